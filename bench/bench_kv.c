@@ -11,7 +11,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/messages.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"

@@ -5,7 +5,7 @@
 #define CONCLAVE_CTL_CMD_H
 
 #include "ctl/ctl_flags.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 
 #define CTL_STRING(n, i, u)                                                                        \
     {                                                                                              \

@@ -17,7 +17,7 @@
 #include "ctl/ctl_text.h"
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"

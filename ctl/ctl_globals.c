@@ -12,7 +12,7 @@
 #include "ctl/ctl_discovery.h"
 #include "ctl/ctl_secure.h"
 #include "lib/loop/loop.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/xmalloc.h"
 
 #define STRING(n, u)                                                                               \

@@ -6,7 +6,7 @@
 #define CONCLAVE_CTL_CTL_KEEPALIVE_H
 
 #include "ctl/ctl_client.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 
 struct loop;
 struct ctl_keepalive;

@@ -1,6 +1,6 @@
 /* The methods conclavectl calls: path, answer, and whether calling twice changes nothing. */
 #include "ctl/ctl_client.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 
 #define METHOD(name, service, rpc, answer, reads)                                                  \
     const struct ctl_method ctl_method_##name = {.path = "/etcdserverpb." service "/" rpc,         \

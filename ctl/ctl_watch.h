@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 #include "ctl/ctl_client.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 
 struct loop;
 struct ctl_watch;

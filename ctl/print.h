@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 #include "ctl/ctl.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 
 /* true when the format was json or protobuf, and the message has been printed. */
 bool print_encoded(const struct ctl *c, const void *message);

@@ -13,7 +13,7 @@
 #include "ctl/ctl_client.h"
 #include "ctl/ctl_secure.h"
 #include "lib/loop/loop.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
 

@@ -13,7 +13,7 @@
 #include "lib/http/http_path.h"
 #include "lib/http/http_server.h"
 #include "lib/metrics/metrics.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

@@ -9,7 +9,7 @@
 #include <stddef.h>
 #include "gatewayd/grpc.h"
 #include "gatewayd/json_scan.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 

@@ -26,7 +26,7 @@
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

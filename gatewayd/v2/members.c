@@ -15,7 +15,7 @@
 #include "gatewayd/v2/v2.h"
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/go_text.h"
 #include "lib/util/macros.h"

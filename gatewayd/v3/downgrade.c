@@ -10,7 +10,7 @@
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc.h"
-#include "lib/proto/downgrade.h"
+#include "lib/etcd/downgrade.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

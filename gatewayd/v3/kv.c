@@ -1,12 +1,12 @@
 /*
  * KV service (etcd rpc.proto KV). A request is checked here before it costs a proposal (etcd
- * api/v3rpc key.go, lib/proto/kv_check), then its bytes travel unchanged.
+ * api/v3rpc key.go, lib/etcd/kv_check), then its bytes travel unchanged.
  */
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc.h"
 #include "gatewayd/quota.h"
 #include "gatewayd/v3/range_stream.h"
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
 

@@ -11,7 +11,7 @@
 #include "gatewayd/v3/downgrade.h"
 #include "gatewayd/v3/health.h"
 #include "gatewayd/v3/snapshot.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

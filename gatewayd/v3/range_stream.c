@@ -7,7 +7,7 @@
 
 #include <stdlib.h>
 #include "gatewayd/gatewayd.h"
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

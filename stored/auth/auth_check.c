@@ -1,7 +1,7 @@
 #include "stored/auth/auth_check.h"
 
 #include <stddef.h>
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
 #include "stored/auth/auth_store.h"

@@ -16,7 +16,7 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-#include "lib/proto/downgrade.h"
+#include "lib/etcd/downgrade.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"

@@ -10,7 +10,7 @@
 
 #include "gatewayd/json_codec.h"
 #include "gatewayd/json_scan.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "tests/fuzz/fuzz.h"

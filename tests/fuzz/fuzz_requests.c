@@ -1,7 +1,7 @@
 /* Clients' KV requests: the decoders, and the checks behind them. The first byte chooses the request. */
 #include <assert.h>
 
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"

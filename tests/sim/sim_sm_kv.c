@@ -8,8 +8,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/proto/etcd/rpc.pb-c.h"
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/rpc.pb-c.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/v2.h"
 #include "lib/util/crc32c.h"

@@ -7,8 +7,8 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/proto/etcd/rpc.pb-c.h"
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/rpc.pb-c.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"

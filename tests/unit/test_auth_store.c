@@ -1,6 +1,6 @@
 #include <criterion/criterion.h>
 
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"

@@ -1,7 +1,7 @@
 /* Versions a cluster may be downgraded to. */
 #include <criterion/criterion.h>
 
-#include "lib/proto/downgrade.h"
+#include "lib/etcd/downgrade.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 

@@ -7,7 +7,7 @@
 #include "gatewayd/json_codec.h"
 #include "gatewayd/json_scan.h"
 #include "gatewayd/json_string.h"
-#include "lib/proto/etcd/rpc.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/base64.h"
 
 #define PUT &etcdserverpb__put_request__descriptor

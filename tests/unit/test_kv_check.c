@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
 #include "lib/util/buf.h"

@@ -11,7 +11,7 @@
  * Keys that are put are numbered in their order. A delete then covers a run of numbers, and a Fenwick
  * tree knows how many deletes in force cover one.
  */
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 
 #include <assert.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
  * form of its ops are checked on the way, and from the first refusal on nothing is stored: the rest is
  * only read, because a malformed message is called that whatever else is wrong with it.
  */
-#include "lib/proto/kv_check.h"
+#include "lib/etcd/kv_check.h"
 
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"

@@ -2,8 +2,8 @@
  * Which cluster version a downgrade may go to (etcd Maintenance.Downgrade): the minor release
  * before the cluster's own, one downgrade at a time.
  */
-#ifndef CONCLAVE_PROTO_DOWNGRADE_H
-#define CONCLAVE_PROTO_DOWNGRADE_H
+#ifndef CONCLAVE_ETCD_DOWNGRADE_H
+#define CONCLAVE_ETCD_DOWNGRADE_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -8,8 +8,8 @@
  * Results: OUT_OK, OUT_MALFORMED or, from the checks, etcd's refusal in etcd's order
  * (api/v3rpc key.go).
  */
-#ifndef CONCLAVE_PROTO_KV_CHECK_H
-#define CONCLAVE_PROTO_KV_CHECK_H
+#ifndef CONCLAVE_ETCD_KV_CHECK_H
+#define CONCLAVE_ETCD_KV_CHECK_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-#include "lib/proto/downgrade.h"
+#include "lib/etcd/downgrade.h"
 
 #include <errno.h>
 #include <inttypes.h>
