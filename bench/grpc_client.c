@@ -305,13 +305,12 @@ static void call_end(struct grpc_call *call, size_t outcome)
 static void on_field(void *user, struct bytes name, struct bytes value)
 {
     struct grpc_client *c = user;
-    size_t code = 0;
+    int code;
 
-    if (!bytes_eq(name, BYTES_LIT("grpc-status")) || value.len == 0 || value.len > 2)
+    if (!bytes_eq(name, BYTES_LIT("grpc-status")))
         return;
-    for (size_t i = 0; i < value.len; i++)
-        code = code * 10 + (size_t)(value.data[i] - '0');
-    c->status = code < GRPC_CODES ? code : GRPC_NO_STATUS;
+    code = grpc_code_parse(value);
+    c->status = code >= 0 && code < GRPC_CODE_COUNT ? (size_t)code : GRPC_NO_STATUS;
 }
 
 /* Nothing but references of one byte each: such a block changes no table. */

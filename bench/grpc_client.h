@@ -17,6 +17,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "lib/grpc/grpc_code.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 
@@ -26,10 +27,8 @@ struct tls_context;
 
 /* How a call ended: a gRPC code (0 is OK), or one of these. */
 enum {
-    GRPC_NOT_FOUND = 5,
-    GRPC_CODES = 17,
-    GRPC_NO_STATUS = GRPC_CODES, /* an answer without one */
-    GRPC_BROKEN,                 /* reset, or the connection was lost */
+    GRPC_NO_STATUS = GRPC_CODE_COUNT, /* an answer without one */
+    GRPC_BROKEN,                      /* reset, or the connection was lost */
     GRPC_OUTCOMES,
 };
 

@@ -4,8 +4,8 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include "bench/grpc_message.h"
 #include "bench/session.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -110,7 +110,7 @@ static void on_alive_data(void *user, struct bytes data)
     struct lease_stream *s = user;
 
     s->owner->result->bytes_in += data.len;
-    grpc_messages(&s->rest, data, on_alive, s);
+    grpc_frames_feed(&s->rest, data, on_alive, s);
 }
 
 static void on_alive_closed(void *user, size_t outcome)
@@ -138,17 +138,17 @@ static void on_grant_data(void *user, struct bytes data)
 {
     struct lease_stream *s = user;
 
-    grpc_messages(&s->rest, data, on_granted, s);
+    grpc_frames_feed(&s->rest, data, on_granted, s);
 }
 
 static void stream_open(struct lease_stream *s)
 {
     static const struct grpc_call_handler handler = {.on_data = on_alive_data,
                                                      .on_closed = on_alive_closed};
-    size_t begin = grpc_message_begin(&s->request);
+    size_t begin = grpc_frame_begin(&s->request);
 
     pb_put_u64(&s->request, 1, s->lease);
-    grpc_message_end(&s->request, begin);
+    grpc_frame_end(&s->request, begin);
     buf_clear(&s->rest);
     s->owner->open +=
         grpc_call_start(s->client, &s->call, PATH_KEEPALIVE, BYTES_EMPTY, true, &handler, s);
@@ -172,10 +172,10 @@ static void grant_all(struct keepalive *k)
                                                      .on_closed = on_grant_closed};
     const struct load_options *o = k->session.options;
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
-    size_t begin = grpc_message_begin(&request);
+    size_t begin = grpc_frame_begin(&request);
 
     pb_put_u64(&request, 1, o->workload.lease_ttl_s);
-    grpc_message_end(&request, begin);
+    grpc_frame_end(&request, begin);
     for (size_t i = 0; i < k->stream_count; i++) {
         struct lease_stream *s = &k->streams[i];
 

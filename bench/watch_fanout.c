@@ -10,8 +10,8 @@
 #include <string.h>
 #include <sys/timerfd.h>
 #include <unistd.h>
-#include "bench/grpc_message.h"
 #include "bench/session.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -221,7 +221,7 @@ static void on_data(void *user, struct bytes data)
     struct watch_stream *s = user;
 
     s->owner->result->bytes_in += data.len;
-    grpc_messages(&s->rest, data, on_response, s);
+    grpc_frames_feed(&s->rest, data, on_response, s);
 }
 
 static void on_closed(void *user, size_t outcome)
@@ -245,10 +245,10 @@ static void watch_all(struct watch_fanout *w)
 
         buf_clear(&requests);
         for (uint64_t n = 0; n < watches; n++) {
-            size_t begin = grpc_message_begin(&requests);
+            size_t begin = grpc_frame_begin(&requests);
 
             pb_put_message(&requests, 1, buf_bytes(&key)); /* WatchRequest.create_request */
-            grpc_message_end(&requests, begin);
+            grpc_frame_end(&requests, begin);
         }
         s->owner = w;
         if (!grpc_call_start(session_client(&w->session, i / o->streams), &s->call, PATH_WATCH,
@@ -261,14 +261,14 @@ static void make_put(struct watch_fanout *w)
 {
     CLEANUP(buf_fini) struct buf value = BUF_INIT;
     size_t size = MAX(w->session.options->workload.value_bytes, (size_t)NUMBER_DIGITS);
-    size_t begin = grpc_message_begin(&w->request);
+    size_t begin = grpc_frame_begin(&w->request);
 
     for (size_t i = 0; i < size; i++)
         buf_append_u8(&value, (uint8_t)('a' + i % 26));
     pb_put_bytes(&w->request, 1, BYTES_LIT(KEY));
     pb_put_bytes(&w->request, 2, buf_bytes(&value));
     w->number_at = w->request.len - size;
-    grpc_message_end(&w->request, begin);
+    grpc_frame_end(&w->request, begin);
 }
 
 static void on_stop_tick(void *user)

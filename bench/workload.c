@@ -6,7 +6,7 @@
 
 #include <assert.h>
 #include <string.h>
-#include "bench/grpc_message.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/wire/pb.h"
 
 #define KEY_PREFIX "bench/"
@@ -138,7 +138,7 @@ static void message_init(struct workload_message *m, const struct workload_optio
     size_t begin;
 
     *b = BUF_INIT;
-    begin = grpc_message_begin(b);
+    begin = grpc_frame_begin(b);
     switch (kind) {
     case WORKLOAD_PUT:
     case WORKLOAD_PUT_ONE:
@@ -163,7 +163,7 @@ static void message_init(struct workload_message *m, const struct workload_optio
         put_range(b, o, kind);
         break;
     }
-    grpc_message_end(b, begin);
+    grpc_frame_end(b, begin);
     find_keys(m);
     if (o->random_values && o->value_bytes > 0 && strcmp(m->path, PATH_RANGE) != 0)
         find_values(m, o->value_bytes);

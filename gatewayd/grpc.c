@@ -16,7 +16,7 @@
 #include "gatewayd/front.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc_message.h"
-#include "gatewayd/grpc_timeout.h"
+#include "lib/grpc/grpc_timeout.h"
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -33,7 +33,6 @@
 enum {
     METHOD_SLOT_BITS = 8, /* several times the number of methods */
     METHOD_SLOTS = 1 << METHOD_SLOT_BITS,
-    MESSAGE_PREFIX_BYTES = GRPC_PREFIX_BYTES, /* compressed flag, length BE32 */
     /* What etcd adds around the client's bytes before it compares with max-request-bytes: the
      * field's tag and length, and a header with a 64-bit id (etcd raft_internal.proto). */
     RAFT_REQUEST_OVERHEAD_BYTES = 18,
@@ -176,7 +175,7 @@ uint64_t grpc_bytes_sent(const struct grpc_service *s)
 
 size_t grpc_body_limit(const struct gatewayd *gw)
 {
-    return grpc_message_limit(gw) + MESSAGE_PREFIX_BYTES;
+    return grpc_message_limit(gw) + GRPC_PREFIX_BYTES;
 }
 
 /* ---- answers ---- */
@@ -218,28 +217,20 @@ static void respond_status(struct http_req *req, int http_status, enum grpc_code
                            struct bytes text)
 {
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
-    char number[12];
     struct http_header headers[3] = {content_type};
 
     grpc_message_encode(&message, text);
-    snprintf(number, sizeof(number), "%d", (int)code);
-    headers[1] = (struct http_header){BYTES_LIT("grpc-status"), bytes_str(number)};
+    headers[1] = (struct http_header){BYTES_LIT("grpc-status"), grpc_code_digits(code)};
     headers[2] = (struct http_header){BYTES_LIT("grpc-message"), buf_bytes(&message)};
     http_respond(
         req, &(struct http_response){.status = http_status, .headers = headers, .header_count = 3});
-}
-
-void grpc_put_prefix(uint8_t prefix[GRPC_PREFIX_BYTES], size_t len)
-{
-    prefix[0] = 0; /* not compressed */
-    wire_store_be32(prefix + 1, (uint32_t)len);
 }
 
 static const struct http_header trailer_ok = HTTP_HEADER("grpc-status", "0");
 
 static void wire_reply(struct grpc_call *call, struct bytes message)
 {
-    uint8_t prefix[MESSAGE_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES];
     struct bytes body[2] = {bytes_of(prefix, sizeof(prefix)), message};
 
     grpc_put_prefix(prefix, message.len);
@@ -275,7 +266,6 @@ static void wire_end(struct grpc_call *call, enum grpc_code code, const char *te
 {
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
     struct http_header trailers[2];
-    char number[12];
 
     if (!call->streaming) {
         respond_status(call->req, 200, code, bytes_str(text));
@@ -286,8 +276,7 @@ static void wire_end(struct grpc_call *call, enum grpc_code code, const char *te
         return;
     }
     grpc_message_encode(&message, bytes_str(text));
-    snprintf(number, sizeof(number), "%d", (int)code);
-    trailers[0] = (struct http_header){BYTES_LIT("grpc-status"), bytes_str(number)};
+    trailers[0] = (struct http_header){BYTES_LIT("grpc-status"), grpc_code_digits(code)};
     trailers[1] = (struct http_header){BYTES_LIT("grpc-message"), buf_bytes(&message)};
     http_respond_end(call->req, trailers, message.len != 0 ? 2 : 1);
 }
@@ -344,7 +333,7 @@ void grpc_stream_write(struct grpc_call *call, struct bytes framed, size_t messa
     assert(!call->ended);
     stream_begin(call);
     call->method->stats.messages_sent += message_count;
-    call->gw->grpc->bytes_sent += framed.len - message_count * MESSAGE_PREFIX_BYTES;
+    call->gw->grpc->bytes_sent += framed.len - message_count * GRPC_PREFIX_BYTES;
     call->writer->data(call, &framed, 1);
 }
 
@@ -363,7 +352,7 @@ void grpc_stream_write_shared(struct grpc_call *call, struct shared_bytes *share
 
 void grpc_stream_send(struct grpc_call *call, struct bytes message)
 {
-    uint8_t prefix[MESSAGE_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES];
     struct bytes pieces[2] = {bytes_of(prefix, sizeof(prefix)), message};
 
     assert(!call->ended);
@@ -448,7 +437,7 @@ void grpc_on_leader_change(struct grpc_service *s)
 
 static void relay_part(struct grpc_call *call, struct bytes part, uint64_t total_bytes)
 {
-    uint8_t prefix[MESSAGE_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES];
     struct bytes pieces[2] = {bytes_of(prefix, sizeof(prefix)), part};
 
     if (call->streaming) {
@@ -837,7 +826,7 @@ static void on_too_large(struct gatewayd *gw, struct http_req *req)
     call = wire_call_new(gw, req, method);
     if (call == NULL)
         return;
-    if (body.len >= MESSAGE_PREFIX_BYTES)
+    if (body.len >= GRPC_PREFIX_BYTES)
         text = xasprintf("grpc: received message larger than max (%u vs. %zu)",
                          wire_load_be32(body.data + 1), max);
     else

@@ -25,6 +25,7 @@
 #include "gatewayd/backend.h"
 #include "gatewayd/grpc_auth.h"
 #include "gatewayd/grpc_status.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/http/http_server.h"
 #include "lib/metrics/metrics.h"
 #include "lib/util/buf.h"
@@ -163,8 +164,6 @@ void grpc_on_leader_change(struct grpc_service *s);
 void grpc_end_streams(struct grpc_service *s);
 
 /* A message to the client of a stream, in pieces; or messages that have their prefixes already. */
-enum { GRPC_PREFIX_BYTES = 5 };
-void grpc_put_prefix(uint8_t prefix[GRPC_PREFIX_BYTES], size_t message_len);
 void grpc_stream_send(struct grpc_call *call, struct bytes message);
 void grpc_stream_write(struct grpc_call *call, struct bytes framed, size_t message_count);
 /* Goes on with a message that grpc_stream_write has begun: a part of shared bytes. */

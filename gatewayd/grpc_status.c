@@ -113,38 +113,9 @@ static const struct grpc_status table[OUT_COUNT] = {
     [OUT_NOT_PROPOSED] = {GRPC_DEADLINE_EXCEEDED, "context deadline exceeded"},
 };
 
-static const char *const code_names[GRPC_CODE_COUNT] = {
-    "OK",       "Canceled",        "Unknown",          "InvalidArgument",   "DeadlineExceeded",
-    "NotFound", "AlreadyExists",   "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
-    "Aborted",  "OutOfRange",      "Unimplemented",    "Internal",          "Unavailable",
-    "DataLoss", "Unauthenticated",
-};
-
 struct grpc_status grpc_status_of_outcome(int outcome)
 {
     if (outcome < 0 || outcome >= OUT_COUNT || table[outcome].text == NULL)
         return (struct grpc_status){GRPC_UNKNOWN, "etcdserver: unknown error"};
     return table[outcome];
-}
-
-const char *grpc_code_name(enum grpc_code code)
-{
-    return code < GRPC_CODE_COUNT ? code_names[code] : code_names[GRPC_UNKNOWN];
-}
-
-void grpc_message_encode(struct buf *b, struct bytes text)
-{
-    static const char hex[] = "0123456789ABCDEF";
-
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i];
-
-        if (c >= 0x20 && c <= 0x7e && c != '%') {
-            buf_append_u8(b, c);
-            continue;
-        }
-        buf_append_u8(b, '%');
-        buf_append_u8(b, (uint8_t)hex[c >> 4]);
-        buf_append_u8(b, (uint8_t)hex[c & 15]);
-    }
 }

@@ -87,8 +87,7 @@ static void visit_handled(void *user, const struct grpc_method *m)
 
     method_labels(method, m);
     for (int code = 0; code < GRPC_CODE_COUNT; code++) {
-        snprintf(labels, sizeof(labels), "grpc_code=\"%s\",%s",
-                 grpc_code_name((enum grpc_code)code), method);
+        snprintf(labels, sizeof(labels), "grpc_code=\"%s\",%s", grpc_code_name(code), method);
         metrics_sample(user, "grpc_server_handled_total", labels, m->stats.handled[code]);
     }
 }

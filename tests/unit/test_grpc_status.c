@@ -49,12 +49,3 @@ Test(grpc_status, etcd_texts_that_clients_compare)
         cr_assert_str_eq(s.text, rows[i].text);
     }
 }
-
-Test(grpc_status, message_is_percent_encoded)
-{
-    struct buf b = BUF_INIT;
-
-    grpc_message_encode(&b, BYTES_LIT("a b%\n\xc3\xa9~"));
-    cr_assert(bytes_eq(buf_bytes(&b), BYTES_LIT("a b%25%0A%C3%A9~")));
-    buf_fini(&b);
-}

@@ -1,7 +1,7 @@
 /* The header grpc-timeout: what counts, and what grpc-go refuses. */
 #include <criterion/criterion.h>
 
-#include "gatewayd/grpc_timeout.h"
+#include "lib/grpc/grpc_timeout.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

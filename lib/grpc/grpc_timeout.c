@@ -1,4 +1,4 @@
-#include "gatewayd/grpc_timeout.h"
+#include "lib/grpc/grpc_timeout.h"
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

@@ -3,8 +3,8 @@
  * that is not understood refuses the call, as grpc-go's server does: without its deadline a write
  * would be done that nobody waits for any more.
  */
-#ifndef CONCLAVE_GATEWAYD_GRPC_TIMEOUT_H
-#define CONCLAVE_GATEWAYD_GRPC_TIMEOUT_H
+#ifndef CONCLAVE_GRPC_GRPC_TIMEOUT_H
+#define CONCLAVE_GRPC_GRPC_TIMEOUT_H
 
 #include <stdint.h>
 #include "lib/util/bytes.h"
