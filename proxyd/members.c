@@ -21,6 +21,7 @@
 #include "lib/util/xmalloc.h"
 #include "proxyd/cluster_list.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/spare.h"
 
 enum {
     ENDPOINTS_MAX = 64,  /* numbers are bits */
@@ -278,6 +279,11 @@ bool endpoint_leads_back(struct endpoint *e, const struct http_call *call)
 
 /* ---- the list ---- */
 
+static uint64_t refresh_ms(const struct members *m)
+{
+    return m->p->conf->standby ? SPARE_ASK_MS : bounded(m->p->conf->refresh_ms);
+}
+
 static void question_end(struct question *q)
 {
     lookup_forget(TAKE(q->lookup));
@@ -331,11 +337,13 @@ static void on_question_closed(void *user, struct http_call *call, int error)
     if (error == 0 && http_call_status(call) == 200 &&
         cluster_list_parse(buf_bytes(&m->question.answer), &list) == 0) {
         take_list(m, &list);
+        if (m->p->conf->standby)
+            spare_on_members(m->p, buf_bytes(&m->question.answer));
         m->unanswered = 0;
         if (!list.is_whole)
             m->ask_ms = ASK_AGAIN_MS;
         else if (all_are_up(m))
-            m->ask_ms = bounded(m->p->conf->refresh_ms);
+            m->ask_ms = refresh_ms(m);
         loop_timer_start(m->refresh, m->ask_ms, 0);
     }
     cluster_list_fini(&list);
@@ -364,6 +372,7 @@ static void on_question_address(void *user, char *const *addresses, const char *
                                                           .on_closed = on_question_closed};
     struct members *m = user;
     struct question *q = &m->question;
+    const struct http_header offer = {BYTES_LIT(SPARE_HEADER), bytes_str(m->p->conf->peer_urls)};
 
     q->lookup = NULL;
     if (addresses != NULL)
@@ -375,6 +384,8 @@ static void on_question_address(void *user, char *const *addresses, const char *
     }
     http_call_start(q->client, &(struct http_call_args){.method = BYTES_LIT("GET"),
                                                         .path = BYTES_LIT("/members"),
+                                                        .headers = &offer,
+                                                        .header_count = m->p->conf->standby ? 1 : 0,
                                                         .deadline_ms = ASK_MS,
                                                         .handler = &call_handler,
                                                         .user = m});
@@ -393,7 +404,7 @@ static void on_refresh(void *user)
     if (m->unanswered >= m->peers.count)
         m->unanswered = 0;
     if (m->unanswered++ == 0 && m->known && members_pick(m, 0) != NULL)
-        m->ask_ms = MIN(m->ask_ms * 2, bounded(m->p->conf->refresh_ms));
+        m->ask_ms = MIN(m->ask_ms * 2, refresh_ms(m));
     question_end(q);
     if (url_parse(bytes_str(m->peers.items[m->peer_next++ % m->peers.count]), &q->url, &why) != 0)
         return;

@@ -16,6 +16,8 @@ const struct conf_field proxyd_conf_fields[] = {
     TEXT("data-dir", data_dir, "default.etcd"),
     TEXT("proxy", proxy, "on"),
     TEXT("initial-cluster", initial_cluster, ""),
+    {.name = "standby", .type = CONF_BOOL, .offset = FIELD(standby), .def = "false"},
+    TEXT("initial-advertise-peer-urls", peer_urls, ""),
     TEXT("proxy-endpoints", endpoints, ""),
     {.name = "proxy-insecure-skip-tls-verify",
      .type = CONF_BOOL,

@@ -14,6 +14,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/members/replacement.h"
+#include "raftd/raftd_reconfig.h"
 
 enum {
     TAIL_BYTES = 8 << 20, /* read from the log per step when the core starts */
@@ -123,6 +125,7 @@ static int raftd_start(void *state, struct daemon *d)
     r->tick = loop_timer_new(r->loop, "raftd_tick", raftd_tick, r);
     r->proposals = raftd_proposals_new(r);
     r->reads = raftd_reads_new(r);
+    r->healer = raftd_healer_new(r);
     r->gateways = xcalloc(r->conf->gateway_count + 1, sizeof(*r->gateways));
     get_listeners(r);
     args.listeners = r->listeners;
@@ -211,6 +214,7 @@ static void raftd_fini(void *state)
     raftd_moves_fini(r);
     raftd_proposals_free(r->proposals);
     raftd_reads_free(r->reads);
+    healer_free(r->healer);
     for (size_t i = 0; i < RAFTD_READIES_MAX; i++)
         raft_ready_fini(&r->slots[i].rd);
     raft_free(r->raft);
@@ -382,7 +386,7 @@ int raftd_core_start(struct raftd *r)
     }
     r->members_index = r->hello.applied_index;
     if (raftd_is_removed(r))
-        raftd_removed(r);
+        raftd_removed(r, &r->members);
     raftd_logs_on_members(r);
     if (raftd_logs_is_out(r)) {
         raftd_peers_sync(r); /* who is told by it can tell the operator */
@@ -425,9 +429,28 @@ bool raftd_is_removed(const struct raftd *r)
     return self != NULL && self->removed;
 }
 
-/* The supervisor knows these words, and lets the member end (supervisor/child.c). */
-void raftd_removed(struct raftd *r)
+NORETURN static void become_spare(struct raftd *r, const struct raftd_members *members)
 {
+    struct buf cluster = BUF_INIT;
+
+    for (size_t i = 0; i < members->count; i++) {
+        const struct raftd_member *m = &members->list[i];
+
+        for (size_t k = 0; k < m->peer_urls.count && !m->removed; k++)
+            buf_appendf(&cluster, "%s%" PRIx64 "=%s", cluster.len != 0 ? "," : "", m->id,
+                        m->peer_urls.items[k]);
+    }
+    buf_append_u8(&cluster, '\0');
+    daemon_change_role(r->d, DAEMON_ROLE_SPARE, (const char *)cluster.data);
+    daemon_fatal(r->d, "the member has been removed from the cluster");
+}
+
+/* The supervisor knows these words, and lets the member end (supervisor/child.c). */
+void raftd_removed(struct raftd *r, const struct raftd_members *members)
+{
+    if (r->conf->standby ||
+        (r->conf->replace_after_ns != 0 && replacement_has_successor(members, r->member_id)))
+        become_spare(r, members);
     daemon_fatal(r->d, "the member has been permanently removed from the cluster: the data "
                        "directory used by this member must be removed");
 }

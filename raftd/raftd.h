@@ -23,6 +23,7 @@
 #include "lib/util/list.h"
 #include "lib/util/url.h"
 #include "raftd/core/raft.h"
+#include "raftd/members/healer.h"
 #include "raftd/peer/peer_tls.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_appends.h"
@@ -46,6 +47,8 @@ struct raftd_conf {
     struct peer_tls_conf tls;
     bool strict_reconfig_check;
     uint64_t max_learners;
+    uint64_t replace_after_ns; /* 0: never */
+    bool standby;
     bool initial_corrupt_check;
     uint64_t corrupt_check_ns; /* 0: never */
 };
@@ -148,6 +151,8 @@ struct raftd {
     struct loop_timer *boot_timer;
     struct raftd_members members; /* as of members_index */
     uint64_t members_index;
+    struct healer *healer;
+    bool voter_told; /* to the supervisor of a former spare */
 
     /* core */
     struct raft *raft;
@@ -262,7 +267,8 @@ void raftd_check_ready(struct raftd *r);
 /* The connections to it end after that time. False: there are too many such. */
 bool raftd_peer_leaves(struct raftd *r, uint64_t id, uint64_t after_ms);
 bool raftd_is_removed(const struct raftd *r); /* by the member table as it is now */
-NORETURN void raftd_removed(struct raftd *r); /* ends this member for good */
+/* Ends this member for good; `members` is the table that says so. */
+NORETURN void raftd_removed(struct raftd *r, const struct raftd_members *members);
 
 /* ---- raftd_bootstrap.c: the part with state; raftd_bootstrap.h has the pure part ---- */
 int raftd_boot_open(struct raftd *r);   /* directories, lock, log; may block. -errno, logged */
@@ -330,6 +336,8 @@ void raftd_proposals_free(struct raftd_proposals *p);
 void raftd_propose(struct raftd_gateway *g, uint64_t request_id, struct bytes payload);
 /* Own ones, nobody waits for: 0, or an outcome. */
 int raftd_propose_own(struct raftd *r, enum proto_kind kind, struct bytes body);
+/* A membership change that this leader has decided itself. True: it has entered the log. */
+bool raftd_propose_own_change(struct raftd *r, const struct proto_conf_change *change);
 void raftd_proposals_on_forwarded(struct raftd *r, uint64_t from, struct bytes payload);
 void raftd_proposals_on_refused(struct raftd *r, const struct peer_propose_failed *m);
 void raftd_proposals_on_committed(struct raftd *r, const struct proto_payload *payload);

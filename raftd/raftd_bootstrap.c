@@ -297,7 +297,7 @@ void raftd_boot_on_members(struct raftd *r, const struct peer_header *h, struct 
     if (r->phase != RAFTD_ASKING) {
         self = raftd_members_find(&members, r->member_id);
         if (m.cluster_id == r->cluster_id && self != NULL && self->removed)
-            raftd_removed(r);
+            raftd_removed(r, &members);
         raftd_members_fini(&members);
         return;
     }

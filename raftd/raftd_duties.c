@@ -294,6 +294,19 @@ static void note_late_heartbeat(struct raftd *r)
     r->ticked_ms = now;
 }
 
+/* A learner refuses most requests, so a former spare keeps its proxy until this member votes. */
+static void tell_promotion(struct raftd *r)
+{
+    const struct raftd_member *self;
+
+    if (!r->conf->standby || r->voter_told)
+        return;
+    self = raftd_members_find(&r->members, r->member_id);
+    r->voter_told = self != NULL && !self->removed && !self->is_learner;
+    if (r->voter_told)
+        daemon_change_role(r->d, DAEMON_ROLE_VOTER, "");
+}
+
 void raftd_tick(void *user)
 {
     struct raftd *r = user;
@@ -318,7 +331,9 @@ void raftd_tick(void *user)
     check_handover(r);
     raftd_moves_settle(r);
     raftd_corruption_tick(r);
+    healer_tick(r->healer, r->raft, raftd_now_ms(r));
+    tell_promotion(r);
     if (r->removed_at_ms != 0 && raftd_now_ms(r) - r->removed_at_ms >= REMOVED_EXIT_MS)
-        raftd_removed(r);
+        raftd_removed(r, &r->members);
     raftd_arm(r);
 }

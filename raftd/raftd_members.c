@@ -145,6 +145,11 @@ static int check_urls(const struct raftd_members *m, const struct proto_member *
     return out;
 }
 
+bool raftd_members_urls_are_free(const struct raftd_members *m, struct bytes peer_urls)
+{
+    return check_urls(m, &(struct proto_member){.peer_urls = peer_urls}) == 0;
+}
+
 static size_t count_living(const struct raftd_members *m, bool voters_only)
 {
     size_t n = 0;

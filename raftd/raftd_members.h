@@ -40,6 +40,7 @@ struct raftd_member *raftd_members_find(const struct raftd_members *m, uint64_t 
  * OUT_TOO_MANY_LEARNERS (the table is full). */
 int raftd_members_apply(struct raftd_members *m, const struct proto_conf_change *c);
 int raftd_members_check(const struct raftd_members *m, const struct proto_conf_change *c);
+bool raftd_members_urls_are_free(const struct raftd_members *m, struct bytes peer_urls);
 /* The voters and learners among them. */
 void raftd_members_conf(const struct raftd_members *m, struct raft_conf *ret);
 /* What the core is told of a change that was made. */

@@ -151,6 +151,11 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_members_without_log", "gauge",
                 "Members that came back without the log they are known by, and do not count.",
                 raftd_logs_refused(r));
+    metrics_u64(b, "conclave_raftd_members_replaced_total", "counter",
+                "Lost members whose successor this member promoted as the leader.",
+                healer_replaced_count(r->healer));
+    metrics_u64(b, "conclave_raftd_spares", "gauge", "Spares that stand by to replace a member.",
+                healer_spare_count(r->healer));
     metrics_u64(b, "conclave_raftd_nonsense_total", "counter",
                 "Messages of other daemons or members that made no sense.", r->counters.nonsense);
     metrics_u64(b, "conclave_raftd_snapshots_received_total", "counter",

@@ -198,8 +198,16 @@ static void tell_members(void *user, struct buf *out)
     raftd_members_json(&r->members, out);
 }
 
+static void on_spare(void *user, struct bytes peer_urls)
+{
+    struct raftd *r = user;
+
+    healer_on_offer(r->healer, peer_urls, raftd_now_ms(r));
+}
+
 const struct peers_ops raftd_peers_ops = {.on_frame = on_frame,
                                           .on_up = on_up,
                                           .on_down = on_down,
                                           .on_bulk_down = on_bulk_down,
-                                          .tell_members = tell_members};
+                                          .tell_members = tell_members,
+                                          .on_spare = on_spare};

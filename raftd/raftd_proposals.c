@@ -379,6 +379,22 @@ int raftd_propose_own(struct raftd *r, enum proto_kind kind, struct bytes body)
     return out == HANDED_WAIT ? OUT_NO_LEADER : out;
 }
 
+bool raftd_propose_own_change(struct raftd *r, const struct proto_conf_change *change)
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    struct proto_payload payload = {.kind = PROTO_KIND_CONF_CHANGE, .origin_member = r->member_id};
+    struct raft_proposed place;
+
+    if (raftd_members_check(&r->members, change) != 0 || !raftd_local_reads_withdrawn(r))
+        return false;
+    proto_conf_change_encode(&body, change);
+    payload.body = buf_bytes(&body);
+    proto_payload_encode(&b, &payload);
+    raftd_arm(r);
+    return raft_propose(r->raft, RAFT_ENTRY_CONF, buf_bytes(&b), &place) == 0;
+}
+
 /* ---- from other members ---- */
 
 static void refuse_forwarded(struct raftd *r, uint64_t to, const struct proto_payload *payload,

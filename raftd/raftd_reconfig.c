@@ -188,3 +188,28 @@ int raftd_reconfig_check(struct raftd *r, const struct proto_conf_change *c)
 
     return reconfig_check(&view, c);
 }
+
+static bool is_there(void *user, uint64_t id)
+{
+    const struct raftd *r = user;
+
+    return id == r->member_id || is_alive(r, id, 0);
+}
+
+static bool propose(void *user, const struct proto_conf_change *change)
+{
+    return raftd_propose_own_change(user, change);
+}
+
+struct healer *raftd_healer_new(struct raftd *r)
+{
+    return healer_new(&(struct healer_args){
+        .members = &r->members,
+        .replace_after_ms = r->conf->replace_after_ns / 1000000,
+        .heartbeat_ms = r->conf->heartbeat_ms,
+        .election_ms = r->conf->election_ms,
+        .is_there = is_there,
+        .propose = propose,
+        .user = r,
+    });
+}

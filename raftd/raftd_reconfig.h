@@ -36,5 +36,7 @@ int reconfig_check(const struct reconfig_view *v, const struct proto_conf_change
 
 /* The same, of this leader. */
 int raftd_reconfig_check(struct raftd *r, const struct proto_conf_change *c);
+/* The healer that acts on this leader's view. */
+struct healer *raftd_healer_new(struct raftd *r);
 
 #endif

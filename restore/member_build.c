@@ -10,7 +10,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/stored_dir.h"

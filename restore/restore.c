@@ -17,7 +17,7 @@
 #include "raftd/raftd_bootstrap.h"
 #include "restore/member_build.h"
 #include "restore/member_export.h"
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 
 enum { FIRST_TERM = 1 /* as etcd's restore */ };
 

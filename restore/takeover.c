@@ -23,7 +23,7 @@
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
 #include "restore/takeover_place.h"
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv.h"
 

@@ -11,7 +11,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 
 static char *in(const char *dir, const char *name)
 {

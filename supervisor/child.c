@@ -164,6 +164,9 @@ static void on_message(struct child *c, char *text, size_t len)
             c->ping_seconds = 0;
     } else if (strcmp(text, "HANDED-OVER") == 0) {
         c->args.ops->on_handed_over(c->args.user, c);
+    } else if (strncmp(text, "ROLE ", 5) == 0 && (end = strchr(text + 5, ' ')) != NULL) {
+        *end = '\0';
+        c->args.ops->on_role(c->args.user, c, text + 5, end + 1);
     } else if (strncmp(text, "FATAL ", 6) == 0) {
         set_text(&c->fatal, text + 6);
     } else {

@@ -35,6 +35,8 @@ struct child_ops {
     /* It failed again and again and now lives on: it is not quiet any more. */
     void (*on_settled)(void *user, struct child *c);
     void (*on_handed_over)(void *user, struct child *c);
+    /* The cluster has given this host another role; see daemon_change_role. */
+    void (*on_role)(void *user, struct child *c, const char *role, const char *cluster);
     /* It ended with a message for the operator before it was ever up: no use to try again. */
     void (*on_fatal)(void *user, struct child *c, const char *text);
     /* This member was removed from the cluster: no use either, and no failure. */

@@ -9,6 +9,7 @@
 const struct daemon_kind daemon_kinds[] = {
     {
         .name = "raftd",
+        .roles = ROLE_LEARNER | ROLE_MEMBER,
         .mask = FOR_RAFTD,
         .step = 2,
         .stop_ms = 5000,
@@ -17,12 +18,14 @@ const struct daemon_kind daemon_kinds[] = {
     },
     {
         .name = "stored",
+        .roles = ROLE_LEARNER | ROLE_MEMBER,
         .mask = FOR_STORED,
         .step = 1,
         .stop_ms = 10000,
     },
     {
         .name = "gatewayd",
+        .roles = ROLE_MEMBER,
         .mask = FOR_GATEWAYD,
         .count = "gateway-count",
         .stop_ms = 5000,
@@ -32,7 +35,7 @@ const struct daemon_kind daemon_kinds[] = {
     },
     {
         .name = "proxyd",
-        .of_proxy = true,
+        .roles = ROLE_PROXY | ROLE_LEARNER,
         .mask = FOR_PROXYD,
         .stop_ms = 5000,
         .lists = {{"listen-client-urls", "", NULL}, {"listen-metrics-urls", "metrics+", NULL}},
@@ -45,9 +48,12 @@ bool daemons_are_proxy(const struct settings *s)
     return strcmp(settings_text(s, "proxy"), "off") != 0;
 }
 
-bool daemon_kind_runs(const struct daemon_kind *kind, const struct settings *s)
+bool daemon_kind_may_run(const struct daemon_kind *kind, const struct settings *s)
 {
-    return kind->of_proxy == daemons_are_proxy(s);
+    if (daemons_are_proxy(s))
+        return (kind->roles & ROLE_PROXY) != 0 || settings_bool(s, "standby");
+    return (kind->roles & ROLE_MEMBER) != 0 || settings_bool(s, "standby") ||
+           settings_duration_ms(s, "replace-after") != 0;
 }
 
 const struct daemon_kind *daemon_kind_find(const char *name)

@@ -12,6 +12,12 @@
 
 enum { DAEMON_LISTS_MAX = 3 };
 
+enum host_role {
+    ROLE_PROXY = 1,
+    ROLE_LEARNER = 2, /* a spare that catches up: proxyd still serves its clients (standby.h) */
+    ROLE_MEMBER = 4,
+};
+
 /* A setting with URLs to listen on. The daemon is told what each is for by what stands before it. */
 struct daemon_list {
     const char *setting;
@@ -21,20 +27,20 @@ struct daemon_list {
 
 struct daemon_kind {
     const char *name;
-    bool of_proxy;     /* else of a member */
-    unsigned int mask; /* of the settings it gets: enum setting_daemon */
-    const char *count; /* setting that says how many run; NULL: one */
-    unsigned int step; /* at a stop: those of one step together, from 0 on */
-    uint64_t stop_ms;  /* until it is killed */
-    bool hands_over;   /* leadership, before anything stops */
+    unsigned int roles; /* in which it runs: enum host_role */
+    unsigned int mask;  /* of the settings it gets: enum setting_daemon */
+    const char *count;  /* setting that says how many run; NULL: one */
+    unsigned int step;  /* at a stop: those of one step together, from 0 on */
+    uint64_t stop_ms;   /* until it is killed */
+    bool hands_over;    /* leadership, before anything stops */
     struct daemon_list lists[DAEMON_LISTS_MAX];
 };
 extern const struct daemon_kind daemon_kinds[];
 extern const size_t daemon_kind_count;
 
 bool daemons_are_proxy(const struct settings *s);
-/* It runs here. */
-bool daemon_kind_runs(const struct daemon_kind *kind, const struct settings *s);
+/* The daemon runs on this host, now or in a role that the host may get. */
+bool daemon_kind_may_run(const struct daemon_kind *kind, const struct settings *s);
 const struct daemon_kind *daemon_kind_find(const char *name); /* it exists */
 
 #endif

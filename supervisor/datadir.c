@@ -10,6 +10,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -97,7 +98,8 @@ static bool is_of_takeover(const char *name)
 /* Warns about what is not ours and finds out which kind of directory it is. */
 static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_why)
 {
-    static const char *const known[] = {".", "..", "lock", "fixtures", "lost+found", "discovery"};
+    static const char *const known[] = {".",          "..",        "lock",          "fixtures",
+                                        "lost+found", "discovery", DATADIR_REPLACED};
     DIR *dir = opendir(path);
     const struct dirent *e;
 
@@ -153,8 +155,21 @@ enum datadir_use datadir_use_of(const char *path)
     CLEANUP(freep) char *proxy = xasprintf("%s/proxy", path);
 
     if (access(member, F_OK) == 0)
-        return DATADIR_MEMBER;
+        return access(proxy, F_OK) == 0 ? DATADIR_BOTH : DATADIR_MEMBER;
     return access(proxy, F_OK) == 0 ? DATADIR_PROXY : DATADIR_UNUSED;
+}
+
+bool datadir_has_log(const struct datadir *d)
+{
+    DIR *dir = opendir(d->wal_path);
+    const struct dirent *e;
+    bool found = false;
+
+    while (dir != NULL && !found && (e = readdir(dir)) != NULL)
+        found = fnmatch("*.wal", e->d_name, 0) == 0;
+    if (dir != NULL)
+        closedir(dir);
+    return found;
 }
 
 static int open_lock(struct datadir *d, char **ret_why)
@@ -182,7 +197,7 @@ static int open_for_proxy(struct datadir *d, char **ret_why)
     return r == 0 ? open_lock(d, ret_why) : r;
 }
 
-int datadir_open(struct datadir *d, const char *path, const char *wal_dir, bool for_proxy,
+int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why)
 {
     CLEANUP(freep) char *member = xasprintf("%s/member", path);
@@ -201,11 +216,11 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, bool 
     if ((r = check_private(path, ret_why)) < 0 ||
         (r = scan(path, &is_member, &is_proxy, ret_why)) < 0)
         return r;
-    if (is_member && is_proxy) {
+    if (is_member && is_proxy && use != DATADIR_BOTH) {
         *ret_why = xstrdup("invalid datadir. Both member and proxy directories exist.");
         return -EINVAL;
     }
-    if (for_proxy)
+    if (use != DATADIR_MEMBER)
         return open_for_proxy(d, ret_why);
     if (takeover_is_due(path)) {
         d->is_etcds = d->is_born = true;
@@ -268,6 +283,9 @@ int datadir_lock_wal(struct datadir *d, char **ret_why)
 {
     static const char what[] = "cannot access WAL directory";
 
+    if (d->wal_fd >= 0) /* of the member that this host was before */
+        close(d->wal_fd);
+    d->wal_fd = -1;
     if (mkdir(d->wal_path, 0700) < 0 && errno != EEXIST)
         return explain(ret_why, -errno, what, d->wal_path);
     d->wal_fd = open(d->wal_path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);

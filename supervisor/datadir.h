@@ -13,6 +13,9 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+/* The directory that keeps the files of a member which was replaced (standby.h). */
+#define DATADIR_REPLACED "replaced-member"
+
 struct datadir {
     char *path;
     int lock_fd; /* read-only, inherited by children; -1: not locked */
@@ -24,13 +27,16 @@ struct datadir {
     bool is_etcds;       /* and it is to be taken over first */
 };
 
+/* What a directory was used for decides, not the flags of a later start. Only a spare that is
+ * becoming a member has the files of both. */
+enum datadir_use { DATADIR_UNUSED, DATADIR_MEMBER, DATADIR_PROXY, DATADIR_BOTH };
+
 /* Creates what is missing and checks what is there. Negative errno with *ret_why (free()); warnings
  * are logged. wal_dir "": inside. */
-int datadir_open(struct datadir *d, const char *path, const char *wal_dir, bool for_proxy,
+int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why);
-/* What a directory was used for decides, not the flags of a later start. */
-enum datadir_use { DATADIR_UNUSED, DATADIR_MEMBER, DATADIR_PROXY };
 enum datadir_use datadir_use_of(const char *path);
+bool datadir_has_log(const struct datadir *d);
 /* 0; -EWOULDBLOCK with *ret_holder the pid that wrote the file (0: unknown); or negative errno. */
 int datadir_try_lock(struct datadir *d, pid_t *ret_holder);
 /* A WAL elsewhere is another member's when this data directory is a copy of its. Negative errno with

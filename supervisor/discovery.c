@@ -38,13 +38,13 @@ static void take_line(void *user, const char *line)
         log_error("%s", value);
     } else if (strncmp(line, "initial-cluster", len) == 0) {
         log_info("discovered the initial cluster %s", value);
-        settings_set(s, "initial-cluster", xstrdup(value));
+        settings_override(s, "initial-cluster", value);
     } else if (strncmp(line, "surplus", len) == 0) {
         log_warn("discovery: the cluster is full; this becomes a proxy of its members %s", value);
-        settings_set(s, "initial-cluster", xstrdup(value));
-        settings_set(s, "proxy", xstrdup("on"));
+        settings_override(s, "initial-cluster", value);
+        settings_override(s, "proxy", "on");
     } else if (strncmp(line, "initial-cluster-token", len) == 0) {
-        settings_set(s, "initial-cluster-token", xstrdup(value));
+        settings_override(s, "initial-cluster-token", value);
     }
 }
 

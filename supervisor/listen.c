@@ -5,6 +5,7 @@
 #include "supervisor/listen.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -86,6 +87,20 @@ static bool join_url(struct listener_set *set, const char *daemon, const char *u
     return false;
 }
 
+/* gatewayd and proxyd take turns at the same sockets when a host changes its role. */
+static const struct listener *find_shared(const struct listener_set *set, const char *setting,
+                                          const char *url)
+{
+    for (size_t i = 0; i < set->count; i++) {
+        const struct listener *l = &set->items[i];
+        const char *plus = strchr(l->url, '+');
+
+        if (strcmp(l->setting, setting) == 0 && strcmp(plus != NULL ? plus + 1 : l->url, url) == 0)
+            return l;
+    }
+    return NULL;
+}
+
 static int open_list(struct listener_set *set, const struct settings *s, const char *daemon,
                      const char *name, const char *mark, char **ret_why)
 {
@@ -94,14 +109,19 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
     for (size_t i = 0; i < urls.count; i++) {
         const struct url *u = &urls.items[i];
         bool local = strncmp(u->scheme, "unix", 4) == 0;
+        const struct listener *shared = find_shared(set, name, u->text);
         struct listener *l;
-        const char *step;
+        const char *step = "dup";
         int fd = -1, r;
 
         if (join_url(set, daemon, u->text, mark))
             continue;
-        r = local ? open_local_socket(u->host, &fd, &step)
-                  : tcp_listen(u, settings_bool(s, "socket-reuse-port"), &fd, &step);
+        if (shared != NULL)
+            r = (fd = fcntl(shared->fd, F_DUPFD_CLOEXEC, 0)) < 0 ? -errno : 0;
+        else if (local)
+            r = open_local_socket(u->host, &fd, &step);
+        else
+            r = tcp_listen(u, settings_bool(s, "socket-reuse-port"), &fd, &step);
         if (r < 0) {
             CLEANUP(freep) char *what = xstrdup(strerror(-r));
 
@@ -114,7 +134,8 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
         }
         set->items = xreallocarray(set->items, set->count + 1, sizeof(*set->items));
         l = &set->items[set->count++];
-        *l = (struct listener){.fd = fd, .daemon = daemon, .url = xasprintf("%s%s", mark, u->text)};
+        *l = (struct listener){
+            .fd = fd, .daemon = daemon, .setting = name, .url = xasprintf("%s%s", mark, u->text)};
         if (local)
             note_local_socket(l, u->host);
     }
@@ -130,7 +151,7 @@ int listener_set_open(struct listener_set *set, const struct settings *s, char *
     for (size_t i = 0; i < daemon_kind_count; i++) {
         const struct daemon_kind *kind = &daemon_kinds[i];
 
-        for (size_t k = 0; k < DAEMON_LISTS_MAX && r == 0 && daemon_kind_runs(kind, s); k++) {
+        for (size_t k = 0; k < DAEMON_LISTS_MAX && r == 0 && daemon_kind_may_run(kind, s); k++) {
             const struct daemon_list *list = &kind->lists[k];
 
             if (list->setting != NULL)

@@ -14,7 +14,8 @@ struct settings;
 
 struct listener {
     int fd;
-    const char *daemon; /* that gets it, "gatewayd" or "raftd" */
+    const char *daemon;  /* that gets it, "gatewayd" or "raftd" */
+    const char *setting; /* that names the URL */
     char *url;
     char *path; /* of a socket in the file system, which is removed in the end; else NULL */
     ino_t inode;

@@ -19,6 +19,7 @@
 #include "supervisor/daemons.h"
 #include "supervisor/discovery.h"
 #include "supervisor/log_rotation.h"
+#include "supervisor/standby.h"
 #include "supervisor/supervisor.h"
 #include "supervisor/takeover.h"
 
@@ -241,14 +242,32 @@ static void choose_mode(struct settings *s)
 {
     enum datadir_use use = datadir_use_of(settings_text(s, "data-dir"));
 
+    standby_recall(s);
     if (use == DATADIR_MEMBER && daemons_are_proxy(s)) {
-        log_warn("%s has the data of a member: --proxy does not count",
-                 settings_text(s, "data-dir"));
-        settings_set(s, "proxy", xstrdup("off"));
-    } else if (use == DATADIR_PROXY && !daemons_are_proxy(s)) {
+        if (!settings_bool(s, "standby"))
+            log_warn("%s has the data of a member: --proxy does not count",
+                     settings_text(s, "data-dir"));
+        settings_override(s, "proxy", "off");
+    } else if ((use == DATADIR_PROXY || (use == DATADIR_BOTH && settings_bool(s, "standby"))) &&
+               !daemons_are_proxy(s)) {
         log_info("%s is that of a proxy: starting one", settings_text(s, "data-dir"));
-        settings_set(s, "proxy", xstrdup("on"));
+        settings_override(s, "proxy", "on");
     }
+}
+
+static enum datadir_use use_wanted(const struct settings *s)
+{
+    if (!daemons_are_proxy(s))
+        return DATADIR_MEMBER;
+    return settings_bool(s, "standby") ? DATADIR_BOTH : DATADIR_PROXY;
+}
+
+static enum host_role first_role(const struct settings *s, const struct datadir *d)
+{
+    if (!daemons_are_proxy(s))
+        return ROLE_MEMBER;
+    return datadir_use_of(d->path) == DATADIR_BOTH && datadir_has_log(d) ? ROLE_LEARNER
+                                                                         : ROLE_PROXY;
 }
 
 static struct supervisor_end serve(struct settings *s, struct datadir *d,
@@ -260,6 +279,7 @@ static struct supervisor_end serve(struct settings *s, struct datadir *d,
 
     sv = supervisor_new(&(struct supervisor_args){
         .settings = s,
+        .role = first_role(s, d),
         .datadir = d,
         .listeners = listeners,
         .rundir = rundir,
@@ -338,7 +358,7 @@ int main(int argc, char **argv, char **env)
 again:
     for_proxy = daemons_are_proxy(&s);
     r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
-                     for_proxy, &why);
+                     use_wanted(&s), &why);
     if (r < 0) {
         log_refusal(why);
         goto fail;
@@ -347,7 +367,7 @@ again:
         goto fail;
     if (take_hold(&datadir, &s, &listeners) < 0)
         goto fail;
-    if (!daemons_are_proxy(&s) && take_member(&datadir, &s, &why) < 0) {
+    if (first_role(&s, &datadir) != ROLE_PROXY && take_member(&datadir, &s, &why) < 0) {
         log_refusal(why);
         goto fail_sockets;
     }

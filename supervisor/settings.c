@@ -464,7 +464,8 @@ void settings_reload(struct settings *s, const struct settings *newer, char **re
         const struct setting_def *d = &setting_defs[i];
         const char *value = settings_text(newer, d->name);
 
-        if (strcmp(settings_text(s, d->name), value) == 0 || d->alias_of != NULL)
+        if (strcmp(settings_text(s, d->name), value) == 0 || d->alias_of != NULL ||
+            s->values[i].overridden)
             continue;
         if (!d->reloadable) {
             buf_appendf(&ignored, "%s%s", ignored.len > 0 ? ", " : "", d->name);

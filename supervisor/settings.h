@@ -88,6 +88,7 @@ struct setting_value {
     char *text; /* NULL: not given */
     enum setting_source source;
     unsigned int line, column; /* in the file, from 1 */
+    bool overridden;           /* by settings_override */
 };
 
 /* Why the settings cannot be used. `text` is one line (two where etcd adds a hint). */
@@ -195,6 +196,8 @@ int settings_prepare_tls(struct settings *s, struct settings_error *ret_error);
 void settings_warn_of_certificates(const struct settings *s);
 /* Replaces a value; it keeps counting as not given. Takes `text`. */
 void settings_set(struct settings *s, const char *name, char *text);
+/* Replaces a value by one that the cluster or the data directory dictates. A reload ignores it. */
+void settings_override(struct settings *s, const char *name, const char *text);
 /* Rules that hold only for a member that has no data yet. */
 int settings_check_birth(const struct settings *s, struct settings_error *ret_error);
 

@@ -41,6 +41,12 @@ void settings_set(struct settings *s, const char *name, char *text)
     v->text = text; /* the source stays: derived values count as not given */
 }
 
+void settings_override(struct settings *s, const char *name, const char *text)
+{
+    settings_set(s, name, xstrdup(text));
+    s->values[settings_find(name)].overridden = true;
+}
+
 static int check_logging(struct settings *s, struct settings_error *e)
 {
     const char *logger = settings_text(s, "logger");
@@ -118,6 +124,40 @@ static int check_proxy(struct settings *s, struct settings_error *e)
                                  "--proxy-resolver-prefix wants --proxy-resolver-ttl and "
                                  "--proxy-advertise-client-url");
     return check_advertised_urls(s, "proxy-endpoints", e);
+}
+
+/* A spare is judged as the member that it will be: its turn is a bad time to find a mistake. */
+static int check_standby(struct settings *s, struct settings_error *e)
+{
+    static const char *const needed[] = {"name", "listen-peer-urls", "initial-advertise-peer-urls",
+                                         "advertise-client-urls"};
+    static const char *const excluded[] = {"proxy-endpoints", "proxy-namespace"};
+    uint64_t after_ms = settings_duration_ms(s, "replace-after");
+    bool replaces = strtoll(settings_text(s, "replace-after"), NULL, 10) != 0;
+
+    if (replaces && (*settings_text(s, "replace-after") == '-' ||
+                     after_ms < settings_u64(s, "election-timeout")))
+        return settings_error_at(s, "replace-after", e,
+                                 "replace-after must be 0 or at least the election timeout, and "
+                                 "should be longer than a reboot, such as 30m");
+    if (!settings_bool(s, "standby"))
+        return 0;
+    if (strcmp(settings_text(s, "proxy"), "on") != 0)
+        return settings_error_at(s, "standby", e, "standby needs --proxy=on: a spare is a proxy");
+    for (size_t i = 0; i < ARRAY_LEN(needed); i++)
+        if (!settings_is_given(s, needed[i]))
+            return settings_error_at(s, "standby", e,
+                                     "standby needs --%s: a spare has all settings of a member",
+                                     needed[i]);
+    for (size_t i = 0; i < ARRAY_LEN(excluded); i++)
+        if (*settings_text(s, excluded[i]) != '\0')
+            return settings_error_at(s, "standby", e, "standby cannot be combined with --%s",
+                                     excluded[i]);
+    if (!replaces)
+        settings_notice(
+            s, true,
+            "replace-after is not set: should this spare become the leader, it will replace no member");
+    return 0;
 }
 
 static int check_discovery(struct settings *s, struct settings_error *e)
@@ -377,7 +417,7 @@ int settings_check(struct settings *s, struct settings_error *e)
         (r = check_proxy(s, e)) < 0 || (r = check_discovery(s, e)) < 0 ||
         (r = check_times(s, e)) < 0 || (r = check_advertise_given(s, e)) < 0 ||
         (r = check_compaction(s, e)) < 0 || (r = check_auth(s, e)) < 0 ||
-        (r = check_limits(s, e)) < 0)
+        (r = check_limits(s, e)) < 0 || (r = check_standby(s, e)) < 0)
         return r;
     r = settings_check_tls(s, e);
     if (r == 0)

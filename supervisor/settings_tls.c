@@ -103,7 +103,8 @@ static int check_side(struct settings *s, const struct side *side, struct settin
 {
     bool is_secure_side = has_secure_url(s, side);
     /* a proxy has no peers, and its certificate towards members is that for peers */
-    bool serves = side->client_cert == NULL || strcmp(settings_text(s, "proxy"), "off") == 0;
+    bool serves = side->client_cert == NULL || strcmp(settings_text(s, "proxy"), "off") == 0 ||
+                  settings_bool(s, "standby");
     int r = 0;
 
     /* etcd looks at half a pair for clients only where a URL needs it */

@@ -19,6 +19,7 @@
 #include <termios.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/log/log_relay.h"
 #include "lib/loop/loop.h"
@@ -28,9 +29,10 @@
 #include "supervisor/daemons.h"
 #include "supervisor/log_rotation.h"
 #include "supervisor/notify.h"
+#include "supervisor/standby.h"
 
 enum {
-    CHILD_COUNT_MAX = 18, /* raftd, stored, 16 gatewayds */
+    CHILD_COUNT_MAX = 19, /* raftd, stored, proxyd, 16 gatewayds */
     WATCH_MS = 1000,
     CERTIFICATES_MS = 24 * 3600 * 1000,
 };
@@ -54,6 +56,9 @@ struct supervisor {
     struct loop_timer *watch_timer, *phase_timer, *watchdog_timer, *certificate_timer;
     struct log_rotation *log_rotation; /* NULL: none */
     struct prng prng;
+    enum host_role role, next_role; /* they differ while daemons of the old role end */
+    char *next_cluster;             /* the members, as of the change of role */
+    struct loop_timer *role_timer;
     enum phase phase;
     unsigned int step;
     bool told_ready;
@@ -94,6 +99,8 @@ static void announce_ready(struct supervisor *sv)
         settings_urls(sv->args.settings, "listen-client-urls");
 
     sv->told_ready = true;
+    /* A raftd that is restarted later must keep the members that have been added since. */
+    settings_override(sv->args.settings, "force-new-cluster", "false");
     notify_manager("READY=1");
     log_info("ready to serve client requests");
     for (size_t i = 0; i < urls.count; i++) {
@@ -279,6 +286,8 @@ static void on_change(void *user, struct child *c)
     if (!sv->told_ready && sv->phase == PHASE_RUNNING && all_are_ready(sv))
         announce_ready(sv);
     tell_status(sv);
+    if (sv->role != sv->next_role)
+        loop_timer_start(sv->role_timer, 0, 0);
     if (sv->phase == PHASE_HANDING_OVER && c == sv->leader && child_state(c) != CHILD_READY)
         stop_now(sv); /* nobody is left who could hand over */
     if (sv->phase != PHASE_RUNNING && child_state(c) == CHILD_BACKOFF)
@@ -307,12 +316,40 @@ static void on_handed_over(void *user, struct child *c)
         stop_now(sv);
 }
 
+static void change_role(struct supervisor *sv, enum host_role role, const char *cluster)
+{
+    sv->next_role = role;
+    free(sv->next_cluster);
+    sv->next_cluster = xstrdup(cluster);
+    loop_timer_start(sv->role_timer, 0, 0); /* a child cannot be freed in its own callback */
+}
+
+static void on_role(void *user, struct child *c, const char *role, const char *cluster)
+{
+    struct supervisor *sv = user;
+
+    if (strcmp(role, DAEMON_ROLE_LEARNER) == 0 && sv->role == ROLE_PROXY)
+        change_role(sv, ROLE_LEARNER, cluster);
+    else if (strcmp(role, DAEMON_ROLE_VOTER) == 0 && sv->next_role == ROLE_LEARNER)
+        change_role(sv, ROLE_MEMBER, cluster);
+    else if (strcmp(role, DAEMON_ROLE_SPARE) == 0)
+        change_role(sv, ROLE_PROXY, cluster);
+}
+
+static bool belongs_to(const struct child *c, enum host_role role)
+{
+    return (daemon_kind_find(child_kind(c))->roles & role) != 0;
+}
+
 static void on_fatal(void *user, struct child *c, const char *text)
 {
     struct supervisor *sv = user;
 
     log_error("%s: %s", child_name(c), text);
-    if (sv->phase != PHASE_RUNNING)
+    /* The clients of a spare keep their proxy when the spare fails to join. */
+    if (sv->next_role == ROLE_LEARNER && !belongs_to(c, ROLE_PROXY))
+        change_role(sv, ROLE_PROXY, settings_text(sv->args.settings, "initial-cluster"));
+    if (sv->phase != PHASE_RUNNING || !belongs_to(c, sv->next_role))
         return;
     sv->end.exit_status = 1;
     stop_now(sv);
@@ -322,6 +359,8 @@ static void on_removed(void *user, struct child *c, const char *text)
 {
     struct supervisor *sv = user;
 
+    if (sv->next_role == ROLE_PROXY)
+        return;
     log_warn("%s: %s; stopping", child_name(c), text);
     if (sv->phase != PHASE_RUNNING)
         return;
@@ -334,6 +373,7 @@ static const struct child_ops child_ops = {
     .on_change = on_change,
     .on_settled = on_settled,
     .on_handed_over = on_handed_over,
+    .on_role = on_role,
     .on_fatal = on_fatal,
     .on_removed = on_removed,
 };
@@ -482,7 +522,7 @@ static bool find_programs(struct supervisor *sv)
     for (size_t i = 0; i < daemon_kind_count; i++) {
         CLEANUP(freep) char *path = xasprintf("%s/%s", sv->args.libexec_dir, daemon_kinds[i].name);
 
-        if (daemon_kind_runs(&daemon_kinds[i], sv->args.settings) && access(path, X_OK) < 0) {
+        if (daemon_kind_may_run(&daemon_kinds[i], sv->args.settings) && access(path, X_OK) < 0) {
             log_error("%s: %s", path, strerror(errno));
             return false;
         }
@@ -502,6 +542,74 @@ static void make_children(struct supervisor *sv, const struct daemon_kind *kind)
         sv->leader = sv->children[sv->child_count - 1];
 }
 
+static bool has_child(const struct supervisor *sv, const struct daemon_kind *kind)
+{
+    for (size_t i = 0; i < sv->child_count; i++)
+        if (strcmp(child_kind(sv->children[i]), kind->name) == 0)
+            return true;
+    return false;
+}
+
+/* Starts the daemons of a role that do not run yet. */
+static void start_role(struct supervisor *sv, enum host_role role)
+{
+    size_t first = sv->child_count;
+
+    for (size_t i = 0; i < daemon_kind_count; i++)
+        if ((daemon_kinds[i].roles & role) != 0 && !has_child(sv, &daemon_kinds[i]))
+            make_children(sv, &daemon_kinds[i]);
+    for (size_t i = first; i < sv->child_count; i++)
+        child_start(sv->children[i]);
+}
+
+/* Stops the daemons that the next role has no use for. True: all of them are gone. */
+static bool dismiss_others(struct supervisor *sv)
+{
+    size_t kept = 0;
+    bool gone = true;
+
+    for (size_t i = 0; i < sv->child_count; i++)
+        if (!belongs_to(sv->children[i], sv->next_role))
+            child_stop(sv->children[i]);
+    for (size_t i = 0; i < sv->child_count; i++) {
+        struct child *c = sv->children[i];
+
+        if (child_state(c) != CHILD_DOWN) {
+            sv->children[kept++] = c;
+            gone = gone && child_state(c) != CHILD_STOPPING;
+            continue;
+        }
+        if (c == sv->leader)
+            sv->leader = NULL;
+        child_free(c);
+    }
+    sv->child_count = kept;
+    return gone;
+}
+
+static void on_role_timer(void *user)
+{
+    struct supervisor *sv = user;
+
+    if (sv->phase != PHASE_RUNNING || sv->role == sv->next_role)
+        return;
+    if (sv->next_role == ROLE_MEMBER)
+        start_role(sv, ROLE_MEMBER); /* gatewayd takes new clients while proxyd drains */
+    if (!dismiss_others(sv))
+        return;
+    if (standby_enter(sv->args.settings, sv->args.datadir, sv->next_role, sv->next_cluster) == 0) {
+        sv->role = sv->next_role;
+    } else if (sv->role == ROLE_MEMBER) {
+        sv->end.exit_status = 1;
+        stop_now(sv);
+        return;
+    } else {
+        sv->role = sv->next_role = ROLE_PROXY;
+    }
+    start_role(sv, sv->role);
+    tell_status(sv);
+}
+
 struct supervisor *supervisor_new(const struct supervisor_args *args)
 {
     struct supervisor *sv = xcalloc(1, sizeof(*sv));
@@ -519,9 +627,8 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
         return NULL;
     }
     prng_init(&sv->prng, (uint64_t)getpid() ^ loop_clock_ns());
-    for (size_t i = 0; i < daemon_kind_count; i++)
-        if (daemon_kind_runs(&daemon_kinds[i], args->settings))
-            make_children(sv, &daemon_kinds[i]);
+    sv->role = sv->next_role = args->role;
+    sv->role_timer = loop_timer_new(sv->loop, "role", on_role_timer, sv);
     sv->on_chld = loop_signal_new(sv->loop, SIGCHLD, on_sigchld, sv);
     sv->on_term = loop_signal_new(sv->loop, SIGTERM, on_sigterm, sv);
     sv->on_int = loop_signal_new(sv->loop, SIGINT, on_sigint, sv);
@@ -543,8 +650,7 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
 
 struct supervisor_end supervisor_run(struct supervisor *sv)
 {
-    for (size_t i = 0; i < sv->child_count; i++)
-        child_start(sv->children[i]);
+    start_role(sv, sv->role);
     loop_run(sv->loop);
     return sv->end;
 }
@@ -556,6 +662,8 @@ void supervisor_free(struct supervisor *sv)
     for (size_t i = 0; i < sv->child_count; i++)
         child_free(sv->children[i]);
     log_rotation_free(sv->log_rotation);
+    free(sv->next_cluster);
+    loop_timer_free(sv->role_timer);
     loop_timer_free(sv->watch_timer);
     loop_timer_free(sv->phase_timer);
     loop_timer_free(sv->certificate_timer);

@@ -5,6 +5,7 @@
 #ifndef CONCLAVE_SUPERVISOR_SUPERVISOR_H
 #define CONCLAVE_SUPERVISOR_SUPERVISOR_H
 
+#include "supervisor/daemons.h"
 #include "supervisor/datadir.h"
 #include "supervisor/listen.h"
 #include "supervisor/rundir.h"
@@ -14,6 +15,7 @@ struct supervisor;
 
 struct supervisor_args {
     struct settings *settings; /* outlives the supervisor; reload changes it */
+    enum host_role role;       /* to begin with */
     struct datadir *datadir;   /* locked */
     const struct listener_set *listeners;
     struct rundir *rundir;

@@ -750,6 +750,13 @@ void daemon_status(struct daemon *d, const char *fmt, ...)
     control_send(d, (const char *)text.data);
 }
 
+void daemon_change_role(struct daemon *d, const char *role, const char *cluster)
+{
+    CLEANUP(freep) char *text = xasprintf("ROLE %s %s", role, cluster);
+
+    control_send(d, text);
+}
+
 void daemon_handed_over(struct daemon *d)
 {
     control_send(d, "HANDED-OVER");

@@ -5,7 +5,8 @@
  *
  * Control channel to the supervisor: a SOCK_SEQPACKET socketpair inherited as a descriptor, text
  * messages, one per packet.
- *   child -> supervisor: "READY", "STATUS <text>", "PONG <n>", "HANDED-OVER", "FATAL <text>"
+ *   child -> supervisor: "READY", "STATUS <text>", "PONG <n>", "HANDED-OVER", "FATAL <text>",
+ *                        "ROLE <role> <members>"
  *   supervisor -> child: "PING <n>", "HANDOVER", "STOP", "RELOAD <fd passed: new conf>",
  *                        "REOPEN-LOG" (log files were renamed)
  * Its end of file means the supervisor gave us up: the daemon calls stop and exits within a second.
@@ -67,6 +68,12 @@ int daemon_listen_fd(const struct daemon *d, size_t i, const char **ret_url); /*
 void daemon_ready(struct daemon *d); /* once; the supervisor counts us as up */
 void daemon_status(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void daemon_handed_over(struct daemon *d);
+/* Tells the supervisor that the cluster has given this host another role (supervisor/standby.h).
+ * `cluster` names the members as initial-cluster does. */
+void daemon_change_role(struct daemon *d, const char *role, const char *cluster);
+#define DAEMON_ROLE_SPARE "spare"
+#define DAEMON_ROLE_LEARNER "learner"
+#define DAEMON_ROLE_VOTER "voter"
 void daemon_stopped(struct daemon *d); /* drained: the loop may end */
 /* Tells the supervisor, which logs it, and ends the process with status 1 without running fini. For
  * disk errors after which no further write may happen. Any thread. */

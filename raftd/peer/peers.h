@@ -42,6 +42,8 @@ struct peers_ops {
     void (*on_bulk_down)(void *user, uint64_t id);
     /* Appends what a proxy is told that asks for the members by HTTP, as etcd's do: JSON. May be NULL */
     void (*tell_members)(void *user, struct buf *out);
+    /* That proxy is a spare, and offers to become a member at these URLs. Set with tell_members */
+    void (*on_spare)(void *user, struct bytes peer_urls);
 };
 
 /* A listening, non-blocking socket, and what it listens on (http:// or https://). */

@@ -25,6 +25,7 @@ enum {
     STRANGERS_MAX = 128,     /* then one has to go */
     STRANGERS_PER_HOST = 16, /* then, if one has to go, it is one of that host */
     STRANGER_FRAME_BYTES_MAX = 1 << 20,
+    HTTP_HEAD_BYTES_MAX = 8192,
     READS_PER_TURN = 16,
     KEEP_BYTES = 1 << 20,
 };
@@ -166,6 +167,25 @@ static int tell_members(struct caller *c)
     return -EACCES;
 }
 
+/* A spare names its peer URLs in a header, so the whole head of the request is awaited. */
+static int take_members_request(struct caller *c, struct bytes in)
+{
+    static const char name[] = "\nx-conclave-spare:";
+    CLEANUP(freep) char *head =
+        xstrndup((const char *)in.data, MIN(in.len, (size_t)HTTP_HEAD_BYTES_MAX));
+    const char *offer = strcasestr(head, name);
+
+    if (strstr(head, "\n\r\n") == NULL && strstr(head, "\n\n") == NULL)
+        return in.len < HTTP_HEAD_BYTES_MAX
+                   ? 0
+                   : refuse(c, "HTTP headers too large", &c->peers->totals.malformed);
+    if (offer != NULL) {
+        offer += strlen(name);
+        c->peers->ops->on_spare(c->peers->user, bytes_of(offer, strcspn(offer, "\r\n")));
+    }
+    return tell_members(c);
+}
+
 static int take_greeting(struct caller *c, struct bytes *in)
 {
     struct peers_totals *totals = &c->peers->totals;
@@ -176,7 +196,7 @@ static int take_greeting(struct caller *c, struct bytes *in)
         return refuse(c, "another version of the protocol", &totals->refused_version);
     }
     if (r < 0 && c->peers->ops->tell_members != NULL && begins_with(*in, "GET /members "))
-        return tell_members(c);
+        return take_members_request(c, *in);
     if (r < 0)
         return refuse(c, who_is_it(c, *in), &totals->malformed);
     if (r == 0)

@@ -386,3 +386,22 @@ def hashes(target):
             raise Failure("defragmentation changed it")
         cluster.stop()
         return f"hash {said.pop()}"
+
+
+@test("members-stay-after-a-forced-start", 5)
+def forced_once(target):
+    """force-new-cluster counts for the start that an operator makes, not for each restart of raftd."""
+    with Cluster(target, 1).start() as cluster:
+        first = cluster.members[0]
+        first.stop()
+        first.own_way = [*cluster.way(), "--force-new-cluster"]
+        first.start()
+        until("the member is ready again", lambda: first.log().rsplit("==== start")[-1].count("ready to serve"))
+        second = add_member(cluster, first, "second")
+        second.start()
+        second.wait_healthy()
+        first.kill_and_recover("raftd")
+        if "second" not in ids(first):
+            raise Failure("the restart of raftd removed the new member")
+        cluster.stop()
+    return "2 members"

@@ -16,7 +16,7 @@
 #include "restore/etcd_log.h"
 #include "restore/etcd_tree.h"
 #include "restore/takeover_place.h"
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 #include "stored/auth/auth_password.h"
 
 /* ---- a log as etcd writes it ---- */

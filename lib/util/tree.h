@@ -1,6 +1,6 @@
-/* Directories that are built beside the place they are meant for. */
-#ifndef CONCLAVE_RESTORE_TREE_H
-#define CONCLAVE_RESTORE_TREE_H
+/* Directories as a whole: made, synced and removed. */
+#ifndef CONCLAVE_UTIL_TREE_H
+#define CONCLAVE_UTIL_TREE_H
 
 void tree_remove(const char *path); /* with all that is in it; fine when there is none */
 /* The names in a directory are durable then. 0 or negative errno. */

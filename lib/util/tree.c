@@ -1,4 +1,4 @@
-#include "restore/tree.h"
+#include "lib/util/tree.h"
 
 #include <errno.h>
 #include <fcntl.h>

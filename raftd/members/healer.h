@@ -1,0 +1,36 @@
+/*
+ * The healer replaces lost members while this member leads. It counts how long each member has been
+ * away, collects the offers of spares, and logs and proposes the steps that replacement.h decides.
+ */
+#ifndef CONCLAVE_RAFTD_MEMBERS_HEALER_H
+#define CONCLAVE_RAFTD_MEMBERS_HEALER_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include "lib/util/bytes.h"
+
+struct healer;
+struct proto_conf_change;
+struct raft;
+struct raftd_members;
+
+struct healer_args {
+    const struct raftd_members *members; /* borrowed */
+    uint64_t replace_after_ms;           /* 0: no member is replaced */
+    uint64_t heartbeat_ms, election_ms;
+    bool (*is_there)(void *user, uint64_t id);
+    /* True: the change has entered the log. */
+    bool (*propose)(void *user, const struct proto_conf_change *change);
+    void *user;
+};
+
+struct healer *healer_new(const struct healer_args *args);
+void healer_free(struct healer *h);
+void healer_on_offer(struct healer *h, struct bytes peer_urls, uint64_t now_ms);
+/* To be called once per heartbeat interval. */
+void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms);
+size_t healer_spare_count(const struct healer *h);
+uint64_t healer_replaced_count(const struct healer *h);
+
+#endif

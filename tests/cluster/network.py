@@ -1,0 +1,52 @@
+"""Hosts in network namespaces of their own, on one bridge. The test itself runs in a fresh namespace too, so no
+packet leaves it and nothing is left behind."""
+
+import subprocess
+import sys
+
+from harness import Failure
+
+
+def run_isolated(program):
+    """Runs a program that may make a Network, and returns its last line."""
+    p = subprocess.run(["unshare", "--map-root-user", "--mount", "--net", sys.executable, program],
+                       capture_output=True, text=True, check=False)
+    if p.returncode != 0:
+        raise Failure(p.stdout + p.stderr)
+    return p.stdout.splitlines()[-1]
+
+
+def ip(words):
+    subprocess.run(["ip", *words.split()], check=True)
+
+
+class Network:
+    def __init__(self):
+        self.hosts = {}
+        subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)  # for the names of namespaces
+        ip("link set lo up")
+        ip("link add lan up type bridge")
+        ip("link set lan address 02:00:00:00:00:fe")  # else it takes the address of a port, which may leave
+        ip("address add 10.77.0.254/24 dev lan")
+
+    def place(self, member):
+        """Gives a member that has not started yet a host of its own."""
+        number = len(self.hosts) + 1
+        host = self.hosts[member] = f"host{number}"
+        address = f"10.77.0.{number}"
+        ip(f"netns add {host}")
+        ip(f"link add {host} up master lan type veth peer name eth0 netns {host}")
+        ip(f"-n {host} address add {address}/24 dev eth0")
+        ip(f"-n {host} link set eth0 up")
+        ip(f"-n {host} link set lo up")
+        member.address = f"{address}:2379"
+        member.client_url, member.peer_url = f"http://{address}:2379", f"http://{address}:2380"
+        args = member.args
+        member.args = lambda: ["nsenter", f"--net=/run/netns/{host}", *args()]
+
+    def cut_off(self, member):
+        """Packets from and to the host vanish; neither side gets an error."""
+        ip(f"link set {self.hosts[member]} nomaster")
+
+    def reconnect(self, member):
+        ip(f"link set {self.hosts[member]} master lan")

@@ -1,0 +1,213 @@
+"""Spares take the places of lost members, and the lost hosts come back as spares."""
+
+import glob
+import os
+import socket
+import subprocess
+
+import grpc
+
+from calls import CLUSTER
+from harness import Cluster, Failure, Member, Target, until
+from leases import Counting
+from load import Load
+from membership import ctl, ids
+from network import Network, run_isolated
+from protobuf_wire import fields_of
+from proxy import Watch
+from tests import test
+from tls import Certs
+
+HEALING = ["--replace-after", "3s"]
+REPLACE_S = 90
+
+
+def make_spare(cluster):
+    """Adds a host that the first members do not know of."""
+    cluster.discovery = cluster.way()
+    spare = Member(cluster, "spare")
+    spare.own_way = ["--proxy", "on", "--standby", *cluster.way()]
+    cluster.members.append(spare)
+    return spare
+
+
+def seats(member):
+    """The member list as a dictionary from peer URL to "voter" or "learner"."""
+    try:
+        with member.client() as c:
+            answer = c.channel.unary_unary(CLUSTER + "MemberList")(b"", timeout=5)
+    except grpc.RpcError:
+        return {}
+    return {m[3][0].decode(): "learner" if m.get(5) else "voter" for m in map(fields_of, fields_of(answer)[2])}
+
+
+def daemons(host):
+    return {p["name"] for p in host.processes()} - {"conclave"}
+
+
+def wait_voters(voters):
+    for m in voters:
+        until(lambda m=m: f"the voters are {[v.name for v in voters]}; {m.name} has {seats(m)} and {daemons(m)}",
+              lambda m=m: seats(m) == {v.peer_url: "voter" for v in voters} and
+              daemons(m) == {"raftd", "stored", "gatewayd"}, REPLACE_S, 0.2)
+
+
+def wait_spare(host):
+    until(f"{host.name} is a proxy", lambda: daemons(host) == {"proxyd"}, REPLACE_S, 0.2)
+    host.wait_healthy()
+
+
+def wait_logged(cluster, text):
+    until(f"a member logs '{text}'", lambda: any(text in m.log() for m in cluster.members), REPLACE_S, 0.2)
+
+
+def heal_on_hosts():
+    network = Network()
+    target = Target.from_environment()
+    with Cluster(target, 3, HEALING) as cluster, Cluster(target, 2) as proxies:
+        voters = list(cluster.members)
+        for host in voters + proxies.members:
+            network.place(host)
+        cluster.start()
+        spare = make_spare(cluster)
+        network.place(spare)
+        spare.start()
+        proxies.discovery = ["--proxy", "on", *cluster.way()]
+        proxies.start()
+        watches = [Watch(p, b"counter") for p in proxies.members]
+        counting = Counting(proxies.members, clients=2)
+        first = list(voters)
+        with Load(proxies.members, clients=2) as load:
+            # The leader goes first. In the end, no member is one that the cluster was born with.
+            leader = cluster.wait_leader(voters)
+            first.sort(key=lambda m: m is not leader)
+            faults = [(Member.destroy, Member.start), (network.cut_off, network.reconnect), (Member.stop, Member.start)]
+            for lost, (lose, bring_back) in zip(first, faults):
+                counting.count_more(5)
+                lose(lost)
+                voters[voters.index(lost)] = spare
+                wait_voters(voters)
+                load.wait_more(20)
+                bring_back(lost)
+                wait_spare(lost)
+                spare = lost
+            counting.count_more(5)
+        summary = f"{load.finish(allow_timeouts=True)}; {counting.finish(proxies.members[0])}"
+        with spare.client() as c:
+            expected = [str(i + 1) for i in range(int(c.get("counter")[0].value))]
+        for watch in watches:
+            until(lambda w=watch: f"a watch sees each increment once: {w.seen}", lambda w=watch: w.seen == expected)
+            watch.end()
+        for step in (1, 2, 3):
+            wait_logged(cluster, f"step {step} of 3")
+        spare.stop()
+        cluster.members.remove(spare)
+        cluster.check_equal()
+        proxies.stop()
+        cluster.stop()
+    return summary
+
+
+@test("standby-heals-hosts", 50)
+def heals_hosts(_target):
+    """Three members, two proxies and a spare on hosts of their own: each member is killed, cut off or stopped."""
+    return run_isolated(__file__)
+
+
+@test("standby-roles-outlive-restarts", 25)
+def roles_outlive_restarts(target):
+    """With TLS and logs on disks of their own. The lost host returns, restarts, and is a member again later."""
+    with Certs() as certs, Cluster(target, 3, certs.flags + HEALING, tls=certs) as cluster:
+        a, b, lost = cluster.members
+        for m in cluster.members:
+            m.own_way = [*cluster.way(), "--wal-dir", os.path.join(m.dir, "wal")]
+        cluster.start()
+        with a.client() as c:
+            c.put("key", "value")
+        lost.stop()
+        wait_logged(cluster, "no spare stands by")
+        spare = make_spare(cluster)
+        spare.start()
+        wait_voters([a, b, spare])
+        spare.kill_and_recover("supervisor")
+        wait_voters([a, b, spare])
+        lost.start()
+        wait_spare(lost)
+        lost.kill("supervisor")
+        wait_spare(lost)
+        b.stop()
+        wait_voters([a, lost, spare])
+        with lost.client() as c:
+            if c.get("key")[0].value != b"value":
+                raise Failure("the new member lacks the key")
+        for kept in ("data/replaced-member/db/CURRENT", "wal/replaced-member/*.wal"):
+            if not glob.glob(os.path.join(lost.dir, kept)):
+                raise Failure(f"{kept} of the former member was not kept")
+        cluster.stop()
+    return "2 replacements"
+
+
+@test("standby-called-off", 15)
+def called_off(target):
+    """The leader cannot reach the spare. The lost member keeps its seat, and the spare's clients keep their proxy."""
+    with Cluster(target, 3, HEALING).start() as cluster, socket.socket() as nowhere:
+        voters = list(cluster.members)
+        nowhere.bind(("127.0.0.1", 0))
+        wrong_url = f"http://127.0.0.1:{nowhere.getsockname()[1]}"
+        spare = make_spare(cluster)
+        spare.own_way += ["--initial-advertise-peer-urls", wrong_url]
+        spare.start()
+        spare.wait_healthy()
+        proxyd = spare.pid("proxyd")
+        voters[2].stop()
+        until("the list shows a learner", lambda: seats(spare).get(wrong_url) == "learner", REPLACE_S, 0.2)
+        wait_logged(cluster, "the cluster has added this spare")
+        voters[2].start()
+        wait_logged(cluster, "is called off")
+        wait_voters(voters)
+        wait_spare(spare)
+        if spare.pid("proxyd") != proxyd:
+            raise Failure("the proxy was restarted")
+        cluster.stop()
+    return "the member stays"
+
+
+@test("standby-by-hand", 12)
+def by_hand(target):
+    """A spare follows member add, promote and remove, and is killed as a learner in between."""
+    with Cluster(target, 1).start() as cluster:
+        first = cluster.members[0]
+        spare = make_spare(cluster)
+        spare.start()
+        wait_logged(cluster, "replace-after is not set here")
+        ctl(first, "member", "add", "spare", "--learner", "--peer-urls", spare.peer_url)
+        until("the spare has joined", lambda: "spare" in ids(first), pause_s=0.2)
+        spare.kill_and_recover("supervisor")
+        until("it is a learner again", lambda: daemons(spare) == {"proxyd", "raftd", "stored"})
+        ctl(first, "member", "promote", ids(first)["spare"])
+        wait_voters([first, spare])
+        ctl(first, "member", "remove", ids(first)["spare"])
+        wait_spare(spare)
+        cluster.stop()
+    return "spare, learner, voter, spare"
+
+
+@test("standby-mistakes", 1)
+def mistakes(target):
+    with Cluster(target, 1) as cluster:
+        whole = cluster.members[0].args()
+        cases = [([*whole, "--standby"], "needs --proxy=on"),
+                 ([*whole, "--standby", "--proxy=readonly"], "needs --proxy=on"),
+                 ([*whole[:7], "--standby", "--proxy=on"], "needs --listen-peer-urls"),
+                 ([*whole, "--standby", "--proxy=on", "--proxy-namespace=a"], "cannot be combined"),
+                 ([*whole, "--replace-after=30ms"], "at least the election timeout")]
+        for args, text in cases:
+            p = subprocess.run(args, capture_output=True, text=True, timeout=30, check=False)
+            if p.returncode != 1 or text not in p.stderr:
+                raise Failure(f"{args}: status {p.returncode}, {p.stderr}")
+    return f"{len(cases)} mistakes"
+
+
+if __name__ == "__main__":
+    print(heal_on_hosts(), flush=True)
+    os._exit(0)  # not waiting for gRPC's threads
