@@ -8,8 +8,8 @@
 #include <unistd.h>
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/http_mux.h"
-#include "gatewayd/json_string.h"
 #include "gatewayd/probe.h"
+#include "lib/json/json_string.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"

@@ -1,7 +1,7 @@
 #include "gatewayd/grpc_message.h"
 
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/grpc_compression.h"
+#include "lib/grpc/grpc_compression.h"
 #include "lib/http/http_server.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

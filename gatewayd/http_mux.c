@@ -8,8 +8,9 @@
 #include "gatewayd/client_tls.h"
 #include "gatewayd/front.h"
 #include "gatewayd/gatewayd.h"
-#include "lib/log/log.h"
+#include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
+#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 
@@ -53,57 +54,11 @@ static const struct front *front_of(const struct http_req *req)
 
 /* ---- in front of every HTTP answer ---- */
 
-/* True when `item` is an element of the comma list, or the list is "*" or empty. */
-static bool list_allows(const char *comma_list, struct bytes item)
-{
-    if (comma_list[0] == '\0')
-        return true;
-    for (const char *pos = comma_list; *pos != '\0';) {
-        size_t len = strcspn(pos, ",");
-
-        if ((len == 1 && pos[0] == '*') || bytes_eq(bytes_of(pos, len), item))
-            return true;
-        pos += len + (pos[len] == ',');
-    }
-    return false;
-}
-
-static struct bytes host_without_port(struct bytes authority)
-{
-    const uint8_t *colon = authority.len != 0 ? memrchr(authority.data, ':', authority.len) : NULL;
-
-    if (authority.len != 0 && authority.data[0] == '[') { /* [v6]:port */
-        const uint8_t *close = memchr(authority.data, ']', authority.len);
-
-        return close != NULL ? bytes_of(authority.data + 1, (size_t)(close - authority.data - 1))
-                             : authority;
-    }
-    return colon != NULL ? bytes_of(authority.data, (size_t)(colon - authority.data)) : authority;
-}
-
 /* CVE-2018-5702: a page in a browser must not reach us under a name that is not ours. */
 static bool allowed_host(const struct gatewayd *gw, const struct http_req *req)
 {
     return front_of(req)->ports == FRONT_GRPC || http_req_tag(req) == FRONT_METRICS ||
-           bytes_eq(http_req_scheme(req), BYTES_LIT("https")) ||
-           list_allows(gw->conf->host_whitelist, host_without_port(http_req_authority(req)));
-}
-
-static void refuse_host(struct http_req *req)
-{
-    struct bytes host = host_without_port(http_req_authority(req));
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-
-    buf_appendf(&text,
-                "\netcd received your request, but the Host header was unrecognized.\n\n"
-                "To fix this, choose one of the following options:\n"
-                "- Enable TLS, then any HTTPS request will be allowed.\n"
-                "- Add the hostname you want to use to the whitelist in settings.\n"
-                "  - e.g. etcd --host-whitelist \"%.*s\"\n\n"
-                "This requirement has been added to help prevent \"DNS Rebinding\" attacks "
-                "(CVE-2018-5702).\n",
-                (int)host.len, host.data);
-    http_respond_text(req, 421, NULL, buf_bytes(&text));
+           http_host_is_allowed(req, gw->conf->host_whitelist);
 }
 
 enum { HEADERS_MAX = 5, EXTRA_HEADERS_MAX = 4 };
@@ -113,8 +68,6 @@ static size_t make_headers(struct http_req *req, const struct gatewayd *gw, int 
                            const char *type, const struct http_header *extra, size_t extra_count,
                            struct http_header headers[HEADERS_MAX + EXTRA_HEADERS_MAX])
 {
-    struct bytes origin = http_req_header(req, "origin");
-    bool any = strcmp(gw->conf->cors, "*") == 0 || gw->conf->cors[0] == '\0';
     size_t n = 0;
 
     assert(extra_count <= EXTRA_HEADERS_MAX);
@@ -122,14 +75,7 @@ static size_t make_headers(struct http_req *req, const struct gatewayd *gw, int 
         headers[n++] = (struct http_header){BYTES_LIT("content-type"), bytes_str(type)};
     if (status >= 400 && type != NULL && strncmp(type, "text/", 5) == 0)
         headers[n++] = HTTP_HEADER("x-content-type-options", "nosniff");
-    if (any || (origin.data != NULL && list_allows(gw->conf->cors, origin))) {
-        headers[n++] =
-            HTTP_HEADER("access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE");
-        headers[n++] = (struct http_header){BYTES_LIT("access-control-allow-origin"),
-                                            any ? BYTES_LIT("*") : origin};
-        headers[n++] =
-            HTTP_HEADER("access-control-allow-headers", "accept, content-type, authorization");
-    }
+    n += http_cors_headers(req, gw->conf->cors, headers + n);
     for (size_t i = 0; i < extra_count; i++)
         headers[n++] = extra[i];
     return n;
@@ -195,7 +141,7 @@ static void on_request(void *user, struct http_req *req)
     struct gatewayd *gw = user;
 
     if (!allowed_host(gw, req))
-        refuse_host(req);
+        http_refuse_host(req);
     else if (front_of(req)->ports != FRONT_GRPC &&
              bytes_eq(http_req_method(req), BYTES_LIT("OPTIONS")))
         http_mux_respond(req, gw, 200, NULL, BYTES_EMPTY);

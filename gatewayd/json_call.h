@@ -8,8 +8,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include "gatewayd/grpc.h"
-#include "gatewayd/json_scan.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/json/json_scan.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 
@@ -45,6 +45,9 @@ void json_take_frames(struct grpc_call *call, const struct bytes *pieces, size_t
 
 /* {"result":...} into j->line, without an end of line. Negative errno: the message is malformed. */
 int json_make_result(struct grpc_call *call, struct bytes message);
+/* Appends the error in the form that fits the call, which is NULL when none was begun. */
+void json_put_error(struct buf *b, const struct grpc_call *call, enum grpc_code code,
+                    const char *text);
 /* j->line has left. */
 void json_line_done(struct json_call *j);
 

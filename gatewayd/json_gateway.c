@@ -15,11 +15,11 @@
 #include "gatewayd/grpc.h"
 #include "gatewayd/http_mux.h"
 #include "gatewayd/json_call.h"
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_error.h"
 #include "gatewayd/json_websocket.h"
 #include "lib/http/http_path.h"
 #include "lib/http/websocket_server.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_error.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
@@ -28,6 +28,16 @@ enum {
     BODY_BYTES_PER_REQUEST_BYTE = 2,
     LINE_KEEP_BYTES = 64 << 10,
 };
+
+void json_put_error(struct buf *b, const struct grpc_call *call, enum grpc_code code,
+                    const char *text)
+{
+    enum json_error_place place = JSON_ERROR_UNARY;
+
+    if (call != NULL && call->method->type != GRPC_UNARY)
+        place = call->streaming ? JSON_ERROR_IN_STREAM : JSON_ERROR_BEFORE_STREAM;
+    json_error_put(b, place, code, text);
+}
 
 /* call: NULL when none was begun. */
 static void respond_status(struct gatewayd *gw, struct http_req *req, const struct grpc_call *call,

@@ -6,10 +6,10 @@
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/json_call.h"
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_error.h"
 #include "lib/http/websocket.h"
 #include "lib/http/websocket_server.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_error.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

@@ -3,8 +3,8 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "gatewayd/grpc_compression.h"
 #include "gatewayd/http_mux.h"
+#include "lib/grpc/grpc_compression.h"
 #include "lib/http/h2_fields.h"
 #include "lib/http/http_path.h"
 #include "lib/util/macros.h"

@@ -8,9 +8,9 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_scan.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_scan.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "tests/fuzz/fuzz.h"

@@ -3,7 +3,7 @@
 #include <string.h>
 #include <zlib.h>
 
-#include "gatewayd/grpc_compression.h"
+#include "lib/grpc/grpc_compression.h"
 #include "lib/util/macros.h"
 
 enum { LIMIT = 100000 };

@@ -4,10 +4,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_scan.h"
-#include "gatewayd/json_string.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_scan.h"
+#include "lib/json/json_string.h"
 #include "lib/util/base64.h"
 
 #define PUT &etcdserverpb__put_request__descriptor

@@ -1,6 +1,6 @@
 /* Integers as protobuf's JSON mapping has them: decimal, whole in any notation, 1.5e1 too. */
-#ifndef CONCLAVE_GATEWAYD_JSON_NUMBERS_H
-#define CONCLAVE_GATEWAYD_JSON_NUMBERS_H
+#ifndef CONCLAVE_JSON_JSON_NUMBERS_H
+#define CONCLAVE_JSON_JSON_NUMBERS_H
 
 #include <protobuf-c/protobuf-c.h>
 #include <stdbool.h>

@@ -2,10 +2,10 @@
  * Messages that a client compressed (gRPC's "compressed flag"). gzip is understood, as in etcd 3.5;
  * answers are never compressed, which the protocol leaves to the server.
  */
-#ifndef CONCLAVE_GATEWAYD_GRPC_COMPRESSION_H
-#define CONCLAVE_GATEWAYD_GRPC_COMPRESSION_H
+#ifndef CONCLAVE_GRPC_GRPC_COMPRESSION_H
+#define CONCLAVE_GRPC_GRPC_COMPRESSION_H
 
-#include "gatewayd/grpc_status.h"
+#include "lib/grpc/grpc_code.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 

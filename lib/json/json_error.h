@@ -8,19 +8,19 @@
  *
  * A stream that fails before its first message has "code" and "message" beside that object too.
  */
-#ifndef CONCLAVE_GATEWAYD_JSON_ERROR_H
-#define CONCLAVE_GATEWAYD_JSON_ERROR_H
+#ifndef CONCLAVE_JSON_JSON_ERROR_H
+#define CONCLAVE_JSON_JSON_ERROR_H
 
-#include "gatewayd/grpc_status.h"
+#include "lib/grpc/grpc_code.h"
 #include "lib/util/buf.h"
 
-struct grpc_call;
+enum json_error_place { JSON_ERROR_UNARY, JSON_ERROR_BEFORE_STREAM, JSON_ERROR_IN_STREAM };
 
 /* grpc-gateway v2, runtime.HTTPStatusFromCode */
 int json_http_status(enum grpc_code code);
 
-/* Appends the object; call: whose error it is, NULL when there was none yet. */
-void json_put_error(struct buf *b, const struct grpc_call *call, enum grpc_code code,
+/* Appends the object. */
+void json_error_put(struct buf *b, enum json_error_place place, enum grpc_code code,
                     const char *text);
 
 #endif

@@ -1,4 +1,4 @@
-#include "gatewayd/json_string.h"
+#include "lib/json/json_string.h"
 
 #include <string.h>
 #include "lib/util/utf8.h"

@@ -1,4 +1,4 @@
-#include "gatewayd/json_numbers.h"
+#include "lib/json/json_numbers.h"
 
 #include "lib/util/macros.h"
 

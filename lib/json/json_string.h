@@ -1,6 +1,6 @@
 /* Strings as JSON has them, with their escapes. */
-#ifndef CONCLAVE_GATEWAYD_JSON_STRING_H
-#define CONCLAVE_GATEWAYD_JSON_STRING_H
+#ifndef CONCLAVE_JSON_JSON_STRING_H
+#define CONCLAVE_JSON_JSON_STRING_H
 
 #include "lib/util/buf.h"
 

@@ -1,8 +1,7 @@
-#include "gatewayd/json_error.h"
+#include "lib/json/json_error.h"
 
 #include <stdbool.h>
-#include "gatewayd/grpc.h"
-#include "gatewayd/json_string.h"
+#include "lib/json/json_string.h"
 
 static const struct {
     int status;
@@ -39,17 +38,15 @@ static void put_stream_error(struct buf *b, enum grpc_code code, const char *tex
     buf_appendf(b, ",\"http_status\":\"%s\",\"code\":%d}", http[code].text, (int)code);
 }
 
-void json_put_error(struct buf *b, const struct grpc_call *call, enum grpc_code code,
+void json_error_put(struct buf *b, enum json_error_place place, enum grpc_code code,
                     const char *text)
 {
-    bool stream = call != NULL && call->method->type != GRPC_UNARY;
-
     buf_appendf(b, "{\"error\":");
-    if (stream)
+    if (place != JSON_ERROR_UNARY)
         put_stream_error(b, code, text);
     else
         json_put_string(b, bytes_str(text));
-    if (!stream || !call->streaming) {
+    if (place != JSON_ERROR_IN_STREAM) {
         buf_appendf(b, ",\"code\":%d,\"message\":", (int)code);
         json_put_string(b, bytes_str(text));
     }

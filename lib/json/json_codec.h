@@ -9,8 +9,8 @@
  * Both ways go from text to wire directly, without a tree of objects: the memory and time that a
  * message takes grow with its bytes, whatever is in it.
  */
-#ifndef CONCLAVE_GATEWAYD_JSON_CODEC_H
-#define CONCLAVE_GATEWAYD_JSON_CODEC_H
+#ifndef CONCLAVE_JSON_JSON_CODEC_H
+#define CONCLAVE_JSON_JSON_CODEC_H
 
 #include <protobuf-c/protobuf-c.h>
 #include "lib/util/buf.h"

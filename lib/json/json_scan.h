@@ -4,8 +4,8 @@
  * soon as it has come. What the object says is json_decode.c's business, which can rely on the
  * syntax. The encoding of strings is not checked here.
  */
-#ifndef CONCLAVE_GATEWAYD_JSON_SCAN_H
-#define CONCLAVE_GATEWAYD_JSON_SCAN_H
+#ifndef CONCLAVE_JSON_JSON_SCAN_H
+#define CONCLAVE_JSON_JSON_SCAN_H
 
 #include <stdbool.h>
 #include <stddef.h>

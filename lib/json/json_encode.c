@@ -4,8 +4,8 @@
  * beginning for each. Of a field that is not repeated the last one counts.
  */
 #include <errno.h>
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_string.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_string.h"
 #include "lib/util/base64.h"
 #include "lib/util/digits.h"
 #include "lib/wire/pb.h"

@@ -1,4 +1,4 @@
-#include "gatewayd/json_scan.h"
+#include "lib/json/json_scan.h"
 
 #include <errno.h>
 #include "lib/util/xmalloc.h"

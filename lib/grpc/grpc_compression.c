@@ -3,7 +3,7 @@
  * (RFC 1952), so the whole is taken out in one step into memory of that size: nothing grows with
  * what a client claims beyond the limit, and zlib needs no window of its own.
  */
-#include "gatewayd/grpc_compression.h"
+#include "lib/grpc/grpc_compression.h"
 
 #include <zlib.h>
 #include "lib/util/xmalloc.h"

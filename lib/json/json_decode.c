@@ -10,10 +10,10 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include "gatewayd/json_codec.h"
-#include "gatewayd/json_numbers.h"
-#include "gatewayd/json_scan.h"
-#include "gatewayd/json_string.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_numbers.h"
+#include "lib/json/json_scan.h"
+#include "lib/json/json_string.h"
 #include "lib/util/base64.h"
 #include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"

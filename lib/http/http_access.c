@@ -1,0 +1,77 @@
+/* See http_access.h. */
+#include "lib/http/http_access.h"
+
+#include <string.h>
+
+#include "lib/http/http_server.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+
+/* True when `item` is an element of the comma list, or the list is "*" or empty. */
+static bool list_allows(const char *comma_list, struct bytes item)
+{
+    if (comma_list[0] == '\0')
+        return true;
+    for (const char *pos = comma_list; *pos != '\0';) {
+        size_t len = strcspn(pos, ",");
+
+        if ((len == 1 && pos[0] == '*') || bytes_eq(bytes_of(pos, len), item))
+            return true;
+        pos += len + (pos[len] == ',');
+    }
+    return false;
+}
+
+static struct bytes host_without_port(struct bytes authority)
+{
+    const uint8_t *colon = authority.len != 0 ? memrchr(authority.data, ':', authority.len) : NULL;
+
+    if (authority.len != 0 && authority.data[0] == '[') { /* [v6]:port */
+        const uint8_t *close = memchr(authority.data, ']', authority.len);
+
+        return close != NULL ? bytes_of(authority.data + 1, (size_t)(close - authority.data - 1))
+                             : authority;
+    }
+    return colon != NULL ? bytes_of(authority.data, (size_t)(colon - authority.data)) : authority;
+}
+
+bool http_host_is_allowed(const struct http_req *req, const char *hosts)
+{
+    return bytes_eq(http_req_scheme(req), BYTES_LIT("https")) ||
+           list_allows(hosts, host_without_port(http_req_authority(req)));
+}
+
+void http_refuse_host(struct http_req *req)
+{
+    struct bytes host = host_without_port(http_req_authority(req));
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    buf_appendf(&text,
+                "\netcd received your request, but the Host header was unrecognized.\n\n"
+                "To fix this, choose one of the following options:\n"
+                "- Enable TLS, then any HTTPS request will be allowed.\n"
+                "- Add the hostname you want to use to the whitelist in settings.\n"
+                "  - e.g. etcd --host-whitelist \"%.*s\"\n\n"
+                "This requirement has been added to help prevent \"DNS Rebinding\" attacks "
+                "(CVE-2018-5702).\n",
+                (int)host.len, host.data);
+    http_respond_text(req, 421, NULL, buf_bytes(&text));
+}
+
+size_t http_cors_headers(const struct http_req *req, const char *origins,
+                         struct http_header headers[HTTP_CORS_HEADERS])
+{
+    struct bytes origin = http_req_header(req, "origin");
+    bool any = strcmp(origins, "*") == 0 || origins[0] == '\0';
+    size_t n = 0;
+
+    if (any || (origin.data != NULL && list_allows(origins, origin))) {
+        headers[n++] =
+            HTTP_HEADER("access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE");
+        headers[n++] = (struct http_header){BYTES_LIT("access-control-allow-origin"),
+                                            any ? BYTES_LIT("*") : origin};
+        headers[n++] =
+            HTTP_HEADER("access-control-allow-headers", "accept, content-type, authorization");
+    }
+    return n;
+}

@@ -1,0 +1,22 @@
+/*
+ * The rules for pages in a browser: etcd's settings cors and host-whitelist. Both are comma lists, in
+ * which "*" or no entry at all allows everything.
+ */
+#ifndef CONCLAVE_HTTP_HTTP_ACCESS_H
+#define CONCLAVE_HTTP_HTTP_ACCESS_H
+
+#include <stdbool.h>
+#include "lib/http/http.h"
+
+struct http_req;
+
+/* With TLS any name is allowed, because the certificate prevents DNS rebinding. */
+bool http_host_is_allowed(const struct http_req *req, const char *hosts);
+void http_refuse_host(struct http_req *req);
+
+enum { HTTP_CORS_HEADERS = 3 };
+/* Returns the number of headers written: none for an origin that is not allowed. */
+size_t http_cors_headers(const struct http_req *req, const char *origins,
+                         struct http_header headers[HTTP_CORS_HEADERS]);
+
+#endif
