@@ -11,6 +11,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/proto/messages.h"
 #include "lib/util/buf.h"
@@ -105,8 +106,8 @@ static void put_all(struct kv *kv, uint64_t *index, size_t count, struct prng *p
             kv_begin_turn(kv);
         make_key(key, k);
         buf_clear(&body);
-        pb_put_bytes(&body, 1, bytes_str(key));
-        pb_put_bytes(&body, 2, bytes_of(value, value_bytes));
+        pb_put_bytes(&body, PB_PUT_REQUEST__KEY, bytes_str(key));
+        pb_put_bytes(&body, PB_PUT_REQUEST__VALUE, bytes_of(value, value_bytes));
         buf_clear(&payload);
         proto_payload_encode(
             &payload, &(struct proto_payload){.kind = PROTO_KIND_PUT, .body = buf_bytes(&body)});

@@ -16,6 +16,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -205,8 +206,9 @@ static void send_put(uint64_t key_number, uint64_t id)
     buf_clear(&put);
     buf_clear(&payload);
     snprintf(key, sizeof(key), "bench/some/longer/prefix/%015" PRIu64, key_number);
-    pb_put_bytes(&put, 1, bytes_str(key));
-    pb_put_bytes(&put, 2, bytes_of(values + id * 257 % VALUES_BYTES, value_len));
+    pb_put_bytes(&put, PB_PUT_REQUEST__KEY, bytes_str(key));
+    pb_put_bytes(&put, PB_PUT_REQUEST__VALUE,
+                 bytes_of(values + id * 257 % VALUES_BYTES, value_len));
     proto_payload_encode(&payload, &(struct proto_payload){.kind = PROTO_KIND_PUT,
                                                            .origin_member = MEMBER,
                                                            .origin_generation = GENERATION,
@@ -236,7 +238,7 @@ static void send_get(uint64_t i)
 
     buf_clear(&range);
     snprintf(key, sizeof(key), "bench/some/longer/prefix/%015" PRIu64, i * 7919 % key_count);
-    pb_put_bytes(&range, 1, bytes_str(key));
+    pb_put_bytes(&range, PB_RANGE_REQUEST__KEY, bytes_str(key));
     b = ipc_link_begin(gateway, PROTO_READ, i);
     proto_read_encode(b, &(struct proto_read){.kind = PROTO_READ_RANGE,
                                               .linearizable = true,
@@ -252,9 +254,9 @@ static void send_range(uint64_t i)
 
     buf_clear(&range);
     snprintf(key, sizeof(key), "bench/some/longer/prefix/%015" PRIu64, i * 7919 % key_count);
-    pb_put_bytes(&range, 1, bytes_str(key));
-    pb_put_bytes(&range, 2, BYTES_LIT("c"));
-    pb_put_u64(&range, 3, 1000);
+    pb_put_bytes(&range, PB_RANGE_REQUEST__KEY, bytes_str(key));
+    pb_put_bytes(&range, PB_RANGE_REQUEST__RANGE_END, BYTES_LIT("c"));
+    pb_put_u64(&range, PB_RANGE_REQUEST__LIMIT, 1000);
     b = ipc_link_begin(gateway, PROTO_READ, i);
     proto_read_encode(b, &(struct proto_read){.kind = PROTO_READ_RANGE, .body = buf_bytes(&range)});
     ipc_link_end(gateway);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "bench/session.h"
+#include "lib/etcd/fields.h"
 #include "lib/grpc/grpc_frame.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
@@ -99,7 +100,8 @@ static void on_alive(void *user, struct bytes message)
     struct lease_stream *s = user;
     uint64_t now_ns = loop_clock_ns();
 
-    stream_answered(s, field_u64(message, 3) > 0 ? 0 : GRPC_NOT_FOUND, now_ns);
+    stream_answered(
+        s, field_u64(message, PB_LEASE_KEEP_ALIVE_RESPONSE__TTL) > 0 ? 0 : GRPC_NOT_FOUND, now_ns);
     stream_send(s, now_ns);
     if (s->start_ns == 0)
         check_end(s->owner);
@@ -131,7 +133,7 @@ static void on_granted(void *user, struct bytes message)
 {
     struct lease_stream *s = user;
 
-    s->lease = field_u64(message, 2);
+    s->lease = field_u64(message, PB_LEASE_GRANT_RESPONSE__ID);
 }
 
 static void on_grant_data(void *user, struct bytes data)
@@ -147,7 +149,7 @@ static void stream_open(struct lease_stream *s)
                                                      .on_closed = on_alive_closed};
     size_t begin = grpc_frame_begin(&s->request);
 
-    pb_put_u64(&s->request, 1, s->lease);
+    pb_put_u64(&s->request, PB_LEASE_KEEP_ALIVE_REQUEST__ID, s->lease);
     grpc_frame_end(&s->request, begin);
     buf_clear(&s->rest);
     s->owner->open +=
@@ -174,7 +176,7 @@ static void grant_all(struct keepalive *k)
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
     size_t begin = grpc_frame_begin(&request);
 
-    pb_put_u64(&request, 1, o->workload.lease_ttl_s);
+    pb_put_u64(&request, PB_LEASE_GRANT_REQUEST__TTL, o->workload.lease_ttl_s);
     grpc_frame_end(&request, begin);
     for (size_t i = 0; i < k->stream_count; i++) {
         struct lease_stream *s = &k->streams[i];

@@ -11,6 +11,7 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 #include "bench/session.h"
+#include "lib/etcd/fields.h"
 #include "lib/grpc/grpc_frame.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -179,7 +180,7 @@ static struct bytes field_bytes(struct bytes message, uint32_t number)
 
 static void on_event(struct watch_fanout *w, struct bytes event)
 {
-    struct bytes value = field_bytes(field_bytes(event, 2), 5); /* Event.kv, KeyValue.value */
+    struct bytes value = field_bytes(field_bytes(event, PB_EVENT__KV), PB_KEY_VALUE__VALUE);
     struct fanout_put *p;
     uint64_t number = 0, now_ns;
 
@@ -205,12 +206,12 @@ static void on_response(void *user, struct bytes message)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 11 && f.type == PB_LENGTH) { /* events */
+        if (f.number == PB_WATCH_RESPONSE__EVENTS && f.type == PB_LENGTH) {
             on_event(w, f.bytes);
-        } else if (f.number == 3 && f.value != 0) { /* created */
+        } else if (f.number == PB_WATCH_RESPONSE__CREATED && f.value != 0) {
             if (++w->created == w->session.options->watchers && !w->running)
                 loop_stop(w->session.loop);
-        } else if (f.number == 4 && f.value != 0) { /* canceled */
+        } else if (f.number == PB_WATCH_RESPONSE__CANCELED && f.value != 0) {
             fail(w, GRPC_BROKEN);
         }
     }
@@ -238,7 +239,7 @@ static void watch_all(struct watch_fanout *w)
     CLEANUP(buf_fini) struct buf key = BUF_INIT;
     CLEANUP(buf_fini) struct buf requests = BUF_INIT;
 
-    pb_put_bytes(&key, 1, BYTES_LIT(KEY));
+    pb_put_bytes(&key, PB_WATCH_CREATE_REQUEST__KEY, BYTES_LIT(KEY));
     for (size_t i = 0; i < w->stream_count; i++) {
         struct watch_stream *s = &w->streams[i];
         uint64_t watches = o->watchers / w->stream_count + (i < o->watchers % w->stream_count);
@@ -247,7 +248,7 @@ static void watch_all(struct watch_fanout *w)
         for (uint64_t n = 0; n < watches; n++) {
             size_t begin = grpc_frame_begin(&requests);
 
-            pb_put_message(&requests, 1, buf_bytes(&key)); /* WatchRequest.create_request */
+            pb_put_message(&requests, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&key));
             grpc_frame_end(&requests, begin);
         }
         s->owner = w;
@@ -265,8 +266,8 @@ static void make_put(struct watch_fanout *w)
 
     for (size_t i = 0; i < size; i++)
         buf_append_u8(&value, (uint8_t)('a' + i % 26));
-    pb_put_bytes(&w->request, 1, BYTES_LIT(KEY));
-    pb_put_bytes(&w->request, 2, buf_bytes(&value));
+    pb_put_bytes(&w->request, PB_PUT_REQUEST__KEY, BYTES_LIT(KEY));
+    pb_put_bytes(&w->request, PB_PUT_REQUEST__VALUE, buf_bytes(&value));
     w->number_at = w->request.len - size;
     grpc_frame_end(&w->request, begin);
 }

@@ -6,6 +6,7 @@
 
 #include <assert.h>
 #include <string.h>
+#include "lib/etcd/fields.h"
 #include "lib/grpc/grpc_frame.h"
 #include "lib/wire/pb.h"
 
@@ -62,8 +63,8 @@ static void put_put(struct buf *b, size_t value_bytes)
 
     for (size_t i = 0; i < value_bytes; i++)
         buf_append_u8(&value, (uint8_t)('a' + i % 26));
-    pb_put_bytes(b, 1, zero_key());
-    pb_put_bytes(b, 2, buf_bytes(&value));
+    pb_put_bytes(b, PB_PUT_REQUEST__KEY, zero_key());
+    pb_put_bytes(b, PB_PUT_REQUEST__VALUE, buf_bytes(&value));
 }
 
 /* RequestOp with request_put, as field `field` of a TxnRequest. */
@@ -73,7 +74,7 @@ static void put_put_op(struct buf *b, uint32_t field, size_t value_bytes)
     CLEANUP(buf_fini) struct buf op = BUF_INIT;
 
     put_put(&put, value_bytes);
-    pb_put_message(&op, 2, buf_bytes(&put));
+    pb_put_message(&op, PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put));
     pb_put_message(b, field, buf_bytes(&op));
 }
 
@@ -81,27 +82,28 @@ static void put_txn(struct buf *b, size_t value_bytes)
 {
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
-    pb_put_u64(&compare, 1, 1); /* GREATER, target VERSION */
-    pb_put_bytes(&compare, 3, zero_key());
-    pb_put_tag(&compare, 4, PB_VARINT); /* than 0: present although it is the default */
+    pb_put_u64(&compare, PB_COMPARE__RESULT, 1); /* GREATER, target VERSION */
+    pb_put_bytes(&compare, PB_COMPARE__KEY, zero_key());
+    pb_put_tag(&compare, PB_COMPARE__VERSION,
+               PB_VARINT); /* than 0: present although it is the default */
     pb_put_varint(&compare, 0);
-    pb_put_message(b, 1, buf_bytes(&compare));
-    put_put_op(b, 2, value_bytes);
-    put_put_op(b, 3, value_bytes);
+    pb_put_message(b, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
+    put_put_op(b, PB_TXN_REQUEST__SUCCESS, value_bytes);
+    put_put_op(b, PB_TXN_REQUEST__FAILURE, value_bytes);
 }
 
 static void put_range(struct buf *b, const struct workload_options *o, enum workload_kind kind)
 {
     if (kind == WORKLOAD_COUNT)
-        pb_put_bytes(b, 1, BYTES_LIT(KEY_PREFIX));
+        pb_put_bytes(b, PB_RANGE_REQUEST__KEY, BYTES_LIT(KEY_PREFIX));
     else
-        pb_put_bytes(b, 1, zero_key());
+        pb_put_bytes(b, PB_RANGE_REQUEST__KEY, zero_key());
     if (kind == WORKLOAD_COUNT || kind == WORKLOAD_RANGE)
-        pb_put_bytes(b, 2, BYTES_LIT(KEY_END));
+        pb_put_bytes(b, PB_RANGE_REQUEST__RANGE_END, BYTES_LIT(KEY_END));
     if (kind == WORKLOAD_RANGE)
-        pb_put_u64(b, 3, o->range_limit);
-    pb_put_bool(b, 7, kind == WORKLOAD_GET_SERIALIZABLE);
-    pb_put_bool(b, 9, kind == WORKLOAD_COUNT);
+        pb_put_u64(b, PB_RANGE_REQUEST__LIMIT, o->range_limit);
+    pb_put_bool(b, PB_RANGE_REQUEST__SERIALIZABLE, kind == WORKLOAD_GET_SERIALIZABLE);
+    pb_put_bool(b, PB_RANGE_REQUEST__COUNT_ONLY, kind == WORKLOAD_COUNT);
 }
 
 static void find_keys(struct workload_message *m)
@@ -120,14 +122,15 @@ static void find_keys(struct workload_message *m)
 /* In a put the value follows the key: tag, length, bytes. */
 static void find_values(struct workload_message *m, size_t value_bytes)
 {
-    enum { VALUE_TAG = 2 << 3 | PB_LENGTH };
+    enum { VALUE_TAG = PB_PUT_REQUEST__VALUE << 3 | PB_LENGTH };
 
     m->value_count = 0;
     for (size_t i = 0; i < m->key_count; i++) {
         size_t at = m->key_at[i] + KEY_DIGITS;
 
         if (m->bytes.data[at] == VALUE_TAG)
-            m->value_at[m->value_count++] = at + pb_size_bytes(2, value_bytes) - value_bytes;
+            m->value_at[m->value_count++] =
+                at + pb_size_bytes(PB_PUT_REQUEST__VALUE, value_bytes) - value_bytes;
     }
 }
 
@@ -152,11 +155,11 @@ static void message_init(struct workload_message *m, const struct workload_optio
     case WORKLOAD_FILL:
         m->path = PATH_TXN;
         for (size_t i = fill_puts(o); i > 0; i--)
-            put_put_op(b, 2, o->value_bytes);
+            put_put_op(b, PB_TXN_REQUEST__SUCCESS, o->value_bytes);
         break;
     case WORKLOAD_LEASE_GRANT:
         m->path = PATH_GRANT;
-        pb_put_u64(b, 1, o->lease_ttl_s);
+        pb_put_u64(b, PB_LEASE_GRANT_REQUEST__TTL, o->lease_ttl_s);
         break;
     default:
         m->path = PATH_RANGE;

@@ -14,8 +14,10 @@
 #include "ctl/ctl_text.h"
 #include "ctl/print.h"
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 
 enum { REVISION_BYTES = 17, DELETED_BYTES = 18 }; /* main '_' sub ['t'] */
 
@@ -62,7 +64,7 @@ static bool parse_key(struct bytes value, struct bytes *ret)
         *ret = BYTES_EMPTY;
         return true;
     }
-    if (value.len < 2 || value.data[0] != 0x0a)
+    if (value.len < 2 || value.data[0] != (PB_KEY_VALUE__KEY << 3 | PB_LENGTH))
         return false;
     for (unsigned int shift = 0; at < value.len && shift < 35; shift += 7) {
         uint8_t byte = value.data[at++];

@@ -5,6 +5,7 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/base64.h"
 #include "lib/util/macros.h"
@@ -28,36 +29,36 @@ static const struct {
     uint16_t field;
     enum proto_kind kind;
 } requests[] = {
-    {3, PROTO_KIND_NOTHING}, /* range */
-    {4, PROTO_KIND_PUT},
-    {5, PROTO_KIND_DELETE_RANGE},
-    {6, PROTO_KIND_TXN},
-    {7, PROTO_KIND_COMPACT},
-    {8, PROTO_KIND_LEASE_GRANT},
-    {9, PROTO_KIND_LEASE_REVOKE},
-    {10, PROTO_KIND_ALARM},
-    {11, PROTO_KIND_NOTHING}, /* lease_checkpoint: the lease only lives longer */
-    {1000, PROTO_KIND_AUTH_ENABLE},
-    {1011, PROTO_KIND_AUTH_DISABLE},
-    {1012, PROTO_KIND_NOTHING}, /* authenticate: tokens end with the process */
-    {1013, PROTO_KIND_NOTHING}, /* auth_status */
-    {1100, PROTO_KIND_USER_ADD},
-    {1101, PROTO_KIND_USER_DELETE},
-    {1102, PROTO_KIND_NOTHING}, /* auth_user_get */
-    {1103, PROTO_KIND_USER_CHANGE_PASSWORD},
-    {1104, PROTO_KIND_USER_GRANT_ROLE},
-    {1105, PROTO_KIND_USER_REVOKE_ROLE},
-    {1106, PROTO_KIND_NOTHING}, /* auth_user_list */
-    {1107, PROTO_KIND_NOTHING}, /* auth_role_list */
-    {1200, PROTO_KIND_ROLE_ADD},
-    {1201, PROTO_KIND_ROLE_DELETE},
-    {1202, PROTO_KIND_NOTHING}, /* auth_role_get */
-    {1203, PROTO_KIND_ROLE_GRANT_PERMISSION},
-    {1204, PROTO_KIND_ROLE_REVOKE_PERMISSION},
-    {1300, PROTO_KIND_NOTHING}, /* cluster_version_set: decided anew */
-    {1301, PROTO_KIND_NOTHING}, /* cluster_member_attr_set: each member tells its own */
-    {1302, PROTO_KIND_NOTHING}, /* downgrade_info_set */
-    {9900, PROTO_KIND_NOTHING}, /* downgrade_version_test */
+    {PB_RAFT_REQUEST__RANGE, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__PUT, PROTO_KIND_PUT},
+    {PB_RAFT_REQUEST__DELETE_RANGE, PROTO_KIND_DELETE_RANGE},
+    {PB_RAFT_REQUEST__TXN, PROTO_KIND_TXN},
+    {PB_RAFT_REQUEST__COMPACT, PROTO_KIND_COMPACT},
+    {PB_RAFT_REQUEST__LEASE_GRANT, PROTO_KIND_LEASE_GRANT},
+    {PB_RAFT_REQUEST__LEASE_REVOKE, PROTO_KIND_LEASE_REVOKE},
+    {PB_RAFT_REQUEST__ALARM, PROTO_KIND_ALARM},
+    {PB_RAFT_REQUEST__LEASE_CHECKPOINT, PROTO_KIND_NOTHING}, /* the lease only lives longer */
+    {PB_RAFT_REQUEST__AUTH_ENABLE, PROTO_KIND_AUTH_ENABLE},
+    {PB_RAFT_REQUEST__AUTH_DISABLE, PROTO_KIND_AUTH_DISABLE},
+    {PB_RAFT_REQUEST__AUTHENTICATE, PROTO_KIND_NOTHING}, /* tokens end with the process */
+    {PB_RAFT_REQUEST__AUTH_STATUS, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__AUTH_USER_ADD, PROTO_KIND_USER_ADD},
+    {PB_RAFT_REQUEST__AUTH_USER_DELETE, PROTO_KIND_USER_DELETE},
+    {PB_RAFT_REQUEST__AUTH_USER_GET, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__AUTH_USER_CHANGE_PASSWORD, PROTO_KIND_USER_CHANGE_PASSWORD},
+    {PB_RAFT_REQUEST__AUTH_USER_GRANT_ROLE, PROTO_KIND_USER_GRANT_ROLE},
+    {PB_RAFT_REQUEST__AUTH_USER_REVOKE_ROLE, PROTO_KIND_USER_REVOKE_ROLE},
+    {PB_RAFT_REQUEST__AUTH_USER_LIST, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__AUTH_ROLE_LIST, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__AUTH_ROLE_ADD, PROTO_KIND_ROLE_ADD},
+    {PB_RAFT_REQUEST__AUTH_ROLE_DELETE, PROTO_KIND_ROLE_DELETE},
+    {PB_RAFT_REQUEST__AUTH_ROLE_GET, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__AUTH_ROLE_GRANT_PERMISSION, PROTO_KIND_ROLE_GRANT_PERMISSION},
+    {PB_RAFT_REQUEST__AUTH_ROLE_REVOKE_PERMISSION, PROTO_KIND_ROLE_REVOKE_PERMISSION},
+    {PB_RAFT_REQUEST__CLUSTER_VERSION_SET, PROTO_KIND_NOTHING},     /* decided anew */
+    {PB_RAFT_REQUEST__CLUSTER_MEMBER_ATTR_SET, PROTO_KIND_NOTHING}, /* each member tells its own */
+    {PB_RAFT_REQUEST__DOWNGRADE_INFO_SET, PROTO_KIND_NOTHING},
+    {PB_RAFT_REQUEST__DOWNGRADE_VERSION_TEST, PROTO_KIND_NOTHING},
 };
 
 static bool read_header(struct bytes message, struct proto_carried *who)
@@ -66,15 +67,14 @@ static bool read_header(struct bytes message, struct proto_carried *who)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 2 && f.type == PB_LENGTH)
+        if (f.number == PB_REQUEST_HEADER__USERNAME && f.type == PB_LENGTH)
             who->user = f.bytes;
-        else if (f.number == 3 && f.type == PB_VARINT)
+        else if (f.number == PB_REQUEST_HEADER__AUTH_REVISION && f.type == PB_VARINT)
             who->auth_revision = f.value;
     }
     return !r.bad;
 }
 
-/* LeaseGrantRequest{1: TTL, 2: ID} */
 static bool put_lease_grant(struct bytes message, struct buf *body)
 {
     struct proto_lease_grant m = {.ttl_min = LEASE_TTL_MIN};
@@ -82,9 +82,9 @@ static bool put_lease_grant(struct bytes message, struct buf *body)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_GRANT_REQUEST__TTL && f.type == PB_VARINT)
             m.ttl = (int64_t)f.value;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_LEASE_GRANT_REQUEST__ID && f.type == PB_VARINT)
             m.id = (int64_t)f.value;
     }
     proto_lease_grant_encode(body, &m);
@@ -104,30 +104,31 @@ static bool put_password(struct bytes password, struct bytes encoded, uint32_t f
     return true;
 }
 
-/* AuthUserAddRequest{1: name, 2: password, 3: {1: no_password}, 4: hash},
- * AuthUserChangePasswordRequest{1: name, 2: password, 3: hash} */
+/* AuthUserAddRequest or AuthUserChangePasswordRequest; both begin with name and password. */
 static bool put_user(struct bytes message, bool is_add, struct buf *body)
 {
     struct pb_reader r = pb_reader(message), options = {0};
     struct bytes password = BYTES_EMPTY, encoded = BYTES_EMPTY;
-    uint32_t hash_field = is_add ? 4 : 3;
+    uint32_t hash_field = is_add ? PB_AUTH_USER_ADD_REQUEST__HASHED_PASSWORD
+                                 : PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD;
     bool has_password = true;
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
         if (f.type != PB_LENGTH)
             continue;
-        if (f.number == 2)
+        if (f.number == PB_AUTH_USER_ADD_REQUEST__PASSWORD)
             password = f.bytes;
         else if (f.number == hash_field)
             encoded = f.bytes;
         else
             pb_put_message(body, f.number, f.bytes);
-        if (is_add && f.number == 3)
+        if (is_add && f.number == PB_AUTH_USER_ADD_REQUEST__OPTIONS)
             options = pb_reader(f.bytes);
     }
     while (pb_next(&options, &f))
-        has_password = has_password && !(f.number == 1 && f.value != 0);
+        has_password =
+            has_password && !(f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.value != 0);
     return !r.bad && !options.bad &&
            (!has_password || put_password(password, encoded, hash_field, body));
 }
@@ -156,9 +157,9 @@ static const char *read_request(struct bytes data, struct proto_carried *who, en
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        bool known = f.number == 1;
+        bool known = f.number == PB_RAFT_REQUEST__ID;
 
-        if (f.number == 100 && f.type == PB_LENGTH) {
+        if (f.number == PB_RAFT_REQUEST__HEADER && f.type == PB_LENGTH) {
             if (!read_header(f.bytes, who))
                 return "not a request of etcd";
             continue;
@@ -185,7 +186,7 @@ bool etcd_entry_is_v2(struct bytes data)
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number == 2)
+        if (f.number == PB_V2_REQUEST__METHOD)
             return f.type == PB_LENGTH && f.bytes.len > 0 && f.bytes.data[0] >= 'A';
     return false;
 }
@@ -255,11 +256,11 @@ int etcd_entry_conf_change(const struct etcd_entry *e, struct proto_conf_change 
 
     *ret = (struct proto_conf_change){0};
     while (pb_next(&r, &f)) {
-        if (f.number == 2 && f.type == PB_VARINT)
+        if (f.number == PB_CONF_CHANGE__TYPE && f.type == PB_VARINT)
             type = f.value;
-        else if (f.number == 3 && f.type == PB_VARINT)
+        else if (f.number == PB_CONF_CHANGE__NODE_ID && f.type == PB_VARINT)
             ret->member.id = f.value;
-        else if (f.number == 4 && f.type == PB_LENGTH)
+        else if (f.number == PB_CONF_CHANGE__CONTEXT && f.type == PB_LENGTH)
             context = f.bytes;
     }
     if (e->type != ETCD_ENTRY_CONF || r.bad || type >= ARRAY_LEN(ops) || ret->member.id == 0)

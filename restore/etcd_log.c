@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -61,53 +62,61 @@ static bool read_fields(struct bytes message, uint64_t numbers[], struct bytes *
 /* Entries that replace others, and those behind a snapshot that came from the leader. */
 static const char *take_entry(struct etcd_log *log, struct bytes message)
 {
-    uint64_t n[4] = {0}; /* 1: type, 2: term, 3: index */
+    uint64_t n[PB_RAFT_ENTRY__INDEX + 1] = {0};
     struct bytes data = BYTES_EMPTY;
     uint64_t first = log->count > 0 ? log->entries[0].index : 0;
 
-    if (!read_fields(message, n, &data, ARRAY_LEN(n)) || n[1] > ETCD_ENTRY_CONF_V2 || n[3] == 0)
+    if (!read_fields(message, n, &data, ARRAY_LEN(n)) ||
+        n[PB_RAFT_ENTRY__TYPE] > ETCD_ENTRY_CONF_V2 || n[PB_RAFT_ENTRY__INDEX] == 0)
         return "not an entry";
-    if (log->count > 0 && n[3] > first + log->count)
+    if (log->count > 0 && n[PB_RAFT_ENTRY__INDEX] > first + log->count)
         return "entries are missing before it";
-    log->count = log->count > 0 && n[3] >= first ? (size_t)(n[3] - first) : 0;
+    log->count = log->count > 0 && n[PB_RAFT_ENTRY__INDEX] >= first
+                     ? (size_t)(n[PB_RAFT_ENTRY__INDEX] - first)
+                     : 0;
     if (log->count == log->cap) {
         log->cap = log->cap * 2 + 1024;
         log->entries = xreallocarray(log->entries, log->cap, sizeof(log->entries[0]));
     }
-    log->entries[log->count++] = (struct etcd_entry){
-        .index = n[3], .term = n[2], .type = (enum etcd_entry_type)n[1], .data = data};
+    log->entries[log->count++] =
+        (struct etcd_entry){.index = n[PB_RAFT_ENTRY__INDEX],
+                            .term = n[PB_RAFT_ENTRY__TERM],
+                            .type = (enum etcd_entry_type)n[PB_RAFT_ENTRY__TYPE],
+                            .data = data};
     return NULL;
 }
 
 static const char *take_snapshot(struct etcd_log *log, struct bytes message)
 {
-    uint64_t n[3] = {0}; /* 1: index, 2: term */
+    uint64_t n[PB_WAL_SNAPSHOT__TERM + 1] = {0};
 
     if (!read_fields(message, n, NULL, ARRAY_LEN(n)))
         return "not a snapshot's place";
-    log->snapshot_index = MAX(log->snapshot_index, n[1]);
-    if (log->count > 0 && n[1] >= log->entries[0].index + log->count)
+    log->snapshot_index = MAX(log->snapshot_index, n[PB_WAL_SNAPSHOT__INDEX]);
+    if (log->count > 0 && n[PB_WAL_SNAPSHOT__INDEX] >= log->entries[0].index + log->count)
         log->count = 0; /* it came from the leader, and what follows begins behind it */
     return NULL;
 }
 
 static const char *take_metadata(struct etcd_log *log, struct bytes message)
 {
-    uint64_t n[3] = {0}; /* 1: member, 2: cluster */
+    uint64_t n[PB_WAL_METADATA__CLUSTER_ID + 1] = {0};
 
-    if (!read_fields(message, n, NULL, ARRAY_LEN(n)) || n[1] == 0 || n[2] == 0)
+    if (!read_fields(message, n, NULL, ARRAY_LEN(n)) || n[PB_WAL_METADATA__MEMBER_ID] == 0 ||
+        n[PB_WAL_METADATA__CLUSTER_ID] == 0)
         return "not a member's identity";
-    if (log->member_id != 0 && (log->member_id != n[1] || log->cluster_id != n[2]))
+    if (log->member_id != 0 && (log->member_id != n[PB_WAL_METADATA__MEMBER_ID] ||
+                                log->cluster_id != n[PB_WAL_METADATA__CLUSTER_ID]))
         return "of another member than the records before it";
-    log->member_id = n[1];
-    log->cluster_id = n[2];
+    log->member_id = n[PB_WAL_METADATA__MEMBER_ID];
+    log->cluster_id = n[PB_WAL_METADATA__CLUSTER_ID];
     return NULL;
 }
 
 /* NULL, or what is wrong. */
 static const char *take(struct place *p, const struct record *r)
 {
-    uint64_t n[4] = {0}; /* of a hard state: 1: term, 2: vote, 3: commit */
+    uint64_t n[PB_HARD_STATE__COMMIT + 1] = {0};
 
     if (r->type == RECORD_CRC) {
         if (p->has_crc && r->crc != p->crc)
@@ -129,9 +138,9 @@ static const char *take(struct place *p, const struct record *r)
     case RECORD_STATE:
         if (!read_fields(r->data, n, NULL, ARRAY_LEN(n)))
             return "not a state";
-        p->log->term = n[1];
-        p->log->vote = n[2];
-        p->log->commit = n[3];
+        p->log->term = n[PB_HARD_STATE__TERM];
+        p->log->vote = n[PB_HARD_STATE__VOTE];
+        p->log->commit = n[PB_HARD_STATE__COMMIT];
         return NULL;
     default:
         return "unknown record";
@@ -176,7 +185,7 @@ static int step(struct place *p, const char **ret_what)
 {
     size_t left = p->file.len - p->at;
     struct record record = {.data = BYTES_EMPTY};
-    uint64_t head, len, padding, n[3] = {0}; /* 1: type, 2: crc */
+    uint64_t head, len, padding, n[PB_WAL_RECORD__CRC + 1] = {0};
     struct place before = *p;
 
     if (left < FRAME_BYTES || (head = load_le64(p->file.data + p->at)) == 0)
@@ -192,8 +201,8 @@ static int step(struct place *p, const char **ret_what)
                      ARRAY_LEN(n))) {
         *ret_what = "not a record";
     } else {
-        record.type = n[1];
-        record.crc = n[2];
+        record.type = n[PB_WAL_RECORD__TYPE];
+        record.crc = n[PB_WAL_RECORD__CRC];
         *ret_what = take(p, &record);
     }
     if (*ret_what == NULL) {

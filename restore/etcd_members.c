@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "lib/bbolt/bbolt.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
@@ -70,10 +71,13 @@ static bool add_snapshot(const struct etcd_members_args *a, struct store_members
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if ((f.number == 3 || f.number == 4) && (f.type == PB_VARINT || f.bytes.len > 0))
+        if ((f.number == PB_CONF_STATE__VOTERS_OUTGOING ||
+             f.number == PB_CONF_STATE__LEARNERS_NEXT) &&
+            (f.type == PB_VARINT || f.bytes.len > 0))
             return false; /* between two sets of voters: nothing in etcd asks for that */
-        if ((f.number == 1 || f.number == 2) && f.type == PB_VARINT)
-            add(a, members, f.value, f.number == 2);
+        if ((f.number == PB_CONF_STATE__VOTERS || f.number == PB_CONF_STATE__LEARNERS) &&
+            f.type == PB_VARINT)
+            add(a, members, f.value, f.number == PB_CONF_STATE__LEARNERS);
     }
     return !r.bad;
 }

@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -35,9 +36,9 @@ const char *etcd_snapshot_read(struct bytes file, struct etcd_snapshot *ret)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_SNAP_FILE__CRC && f.type == PB_VARINT)
             crc = f.value;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_SNAP_FILE__DATA && f.type == PB_LENGTH)
             data = f.bytes;
     }
     if (r.bad || data.len == 0)
@@ -46,18 +47,18 @@ const char *etcd_snapshot_read(struct bytes file, struct etcd_snapshot *ret)
         return "checksum mismatch";
     r = pb_reader(data);
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_RAFT_SNAPSHOT__DATA && f.type == PB_LENGTH)
             ret->store = f.bytes;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_RAFT_SNAPSHOT__METADATA && f.type == PB_LENGTH)
             metadata = f.bytes;
     }
     place = pb_reader(metadata);
     while (pb_next(&place, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_SNAPSHOT_METADATA__CONF_STATE && f.type == PB_LENGTH)
             ret->members = f.bytes;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_SNAPSHOT_METADATA__INDEX && f.type == PB_VARINT)
             ret->index = f.value;
-        else if (f.number == 3 && f.type == PB_VARINT)
+        else if (f.number == PB_SNAPSHOT_METADATA__TERM && f.type == PB_VARINT)
             ret->term = f.value;
     }
     return r.bad || place.bad || ret->index == 0 ? "not a snapshot" : NULL;

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
@@ -72,9 +73,8 @@ static enum proto_v2_op op_of_put(const struct proto_v2_write *m, bool has_exist
 
 /* etcdserverpb.Request */
 struct request {
-    struct bytes texts[7]; /* 2: method, 3: path, 4: value, 6: previous value */
-    uint64_t numbers
-        [18]; /* 5: dir, 7: previous index, 8: must exist, 9: end, 12: recursive, 15: time, 17: refresh */
+    struct bytes texts[PB_V2_REQUEST__PREV_VALUE + 1]; /* both by field number */
+    uint64_t numbers[PB_V2_REQUEST__REFRESH + 1];
     bool has_exist;
 };
 
@@ -89,7 +89,7 @@ static bool read_request(struct bytes data, struct request *ret)
             ret->texts[f.number] = f.bytes;
         else if (f.type == PB_VARINT && f.number < ARRAY_LEN(ret->numbers))
             ret->numbers[f.number] = f.value;
-        ret->has_exist = ret->has_exist || f.number == 8;
+        ret->has_exist = ret->has_exist || f.number == PB_V2_REQUEST__PREV_EXIST;
     }
     return !r.bad;
 }
@@ -105,29 +105,29 @@ const char *etcd_tree_read(const struct etcd_entry *e, int64_t now_ns,
         return NULL;
     if (!read_request(e->data, &r))
         return "a request cannot be read";
-    *m = (struct proto_v2_write){.path = r.texts[3],
-                                 .value = r.texts[4],
-                                 .prev_value = r.texts[6],
-                                 .prev_index = r.numbers[7]};
-    if (bytes_eq(r.texts[2], BYTES_LIT("SYNC"))) {
+    *m = (struct proto_v2_write){.path = r.texts[PB_V2_REQUEST__PATH],
+                                 .value = r.texts[PB_V2_REQUEST__VALUE],
+                                 .prev_value = r.texts[PB_V2_REQUEST__PREV_VALUE],
+                                 .prev_index = r.numbers[PB_V2_REQUEST__PREV_INDEX]};
+    if (bytes_eq(r.texts[PB_V2_REQUEST__METHOD], BYTES_LIT("SYNC"))) {
         ret->kind = ETCD_TREE_EXPIRE;
-        ret->expire_ns = r.numbers[15];
+        ret->expire_ns = r.numbers[PB_V2_REQUEST__TIME];
         return NULL;
     }
-    if (bytes_eq(r.texts[2], BYTES_LIT("PUT")))
-        m->op = op_of_put(m, r.has_exist, r.numbers[8] != 0);
-    else if (bytes_eq(r.texts[2], BYTES_LIT("POST")))
+    if (bytes_eq(r.texts[PB_V2_REQUEST__METHOD], BYTES_LIT("PUT")))
+        m->op = op_of_put(m, r.has_exist, r.numbers[PB_V2_REQUEST__PREV_EXIST] != 0);
+    else if (bytes_eq(r.texts[PB_V2_REQUEST__METHOD], BYTES_LIT("POST")))
         m->op = PROTO_V2_CREATE_IN_ORDER;
-    else if (bytes_eq(r.texts[2], BYTES_LIT("DELETE")))
+    else if (bytes_eq(r.texts[PB_V2_REQUEST__METHOD], BYTES_LIT("DELETE")))
         m->op = m->prev_index > 0 || m->prev_value.len > 0 ? PROTO_V2_COMPARE_AND_DELETE
                                                            : PROTO_V2_DELETE;
     else
         return NULL; /* it only asks */
-    m->flags = (uint8_t)((r.numbers[5] != 0 ? PROTO_V2_DIR : 0) |
-                         (r.numbers[12] != 0 ? PROTO_V2_RECURSIVE : 0) |
-                         (r.numbers[17] != 0 ? PROTO_V2_REFRESH : 0));
-    if (r.numbers[9] != 0)
-        set_ttl(m, (int64_t)r.numbers[9], now_ns);
+    m->flags = (uint8_t)((r.numbers[PB_V2_REQUEST__DIR] != 0 ? PROTO_V2_DIR : 0) |
+                         (r.numbers[PB_V2_REQUEST__RECURSIVE] != 0 ? PROTO_V2_RECURSIVE : 0) |
+                         (r.numbers[PB_V2_REQUEST__REFRESH] != 0 ? PROTO_V2_REFRESH : 0));
+    if (r.numbers[PB_V2_REQUEST__EXPIRATION] != 0)
+        set_ttl(m, (int64_t)r.numbers[PB_V2_REQUEST__EXPIRATION], now_ns);
     while (m->path.len > 1 && m->path.data[m->path.len - 1] == '/')
         m->path.len--; /* etcd names its own directories so */
     if (!proto_v2_path_is_clean(m->path))
@@ -199,13 +199,13 @@ static void take_own_request(struct etcd_tree *t, struct bytes data)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1300 && f.type == PB_LENGTH)
+        if (f.number == PB_RAFT_REQUEST__CLUSTER_VERSION_SET && f.type == PB_LENGTH)
             t->keys->index++;
-        if (f.number != 1301 || f.type != PB_LENGTH)
+        if (f.number != PB_RAFT_REQUEST__CLUSTER_MEMBER_ATTR_SET || f.type != PB_LENGTH)
             continue;
         attributes = pb_reader(f.bytes);
         while (pb_next(&attributes, &f))
-            if (f.number == 1 && f.type == PB_VARINT)
+            if (f.number == PB_MEMBER_ATTR_SET__MEMBER_ID && f.type == PB_VARINT)
                 member = store_members_find(&t->members, f.value);
         t->keys->index += member != NULL && !member->removed;
     }

@@ -14,6 +14,7 @@
 #include <time.h>
 
 #include "lib/auth/auth_jwt.h"
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -411,9 +412,9 @@ static int decode_login(struct bytes body, struct bytes *ret_name, struct bytes 
 
     *ret_name = *ret_password = BYTES_EMPTY;
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_AUTHENTICATE_REQUEST__NAME && f.type == PB_LENGTH)
             *ret_name = f.bytes;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_AUTHENTICATE_REQUEST__PASSWORD && f.type == PB_LENGTH)
             *ret_password = f.bytes;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;

@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <inttypes.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -31,7 +32,7 @@ static void on_tick(void *user)
     if (revision <= state.compact_revision)
         return; /* somebody did it before: counts as done at the next tick */
     log_info("compacting history at revision %" PRId64 " (auto-compaction)", revision);
-    pb_put_i64(&body, 1, revision);
+    pb_put_i64(&body, PB_COMPACTION_REQUEST__REVISION, revision);
     stored_propose_own(s, s->role.term, PROTO_KIND_COMPACT, buf_bytes(&body));
 }
 

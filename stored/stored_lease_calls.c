@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
@@ -113,8 +114,8 @@ static void put_keep_alive(struct stored *s, struct buf *out, const struct lease
 
     wire_put_u32(out, 0);
     kv_put_header(out, &header, call->revision);
-    pb_put_i64(out, 2, item->id);
-    pb_put_i64(out, 3, item->ttl);
+    pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__ID, item->id);
+    pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__TTL, item->ttl);
     len = (uint32_t)(out->len - at - sizeof(len));
     memcpy(out->data + at, &len, sizeof(len));
 }
@@ -129,14 +130,14 @@ static void put_ttl(struct stored *s, struct buf *out, const struct lease_call *
 
     kv_get_state(s->kv, &state);
     kv_put_header(out, &header, state.revision);
-    pb_put_i64(out, 2, item->id);
-    pb_put_i64(out, 3, item->ttl);
-    pb_put_i64(out, 4, item->granted);
+    pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__ID, item->id);
+    pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__TTL, item->ttl);
+    pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, item->granted);
     if (!call->with_keys || l == NULL || item->ttl < 0)
         return;
     keys = lease_keys_sorted(&l->keys);
     for (size_t i = 0; i < l->keys.count; i++)
-        pb_put_message(out, 5, keys[i]);
+        pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, keys[i]);
     free(keys);
 }
 
@@ -487,9 +488,9 @@ static int decode_ttl_request(struct bytes body, int64_t *ret_id, bool *ret_keys
     *ret_id = 0;
     *ret_keys = false;
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_TIME_TO_LIVE_REQUEST__ID && f.type == PB_VARINT)
             *ret_id = (int64_t)f.value;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS && f.type == PB_VARINT)
             *ret_keys = f.value != 0;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
@@ -89,9 +90,9 @@ static void sort_and_encode(void *arg)
     for (size_t i = 0; i < list->count; i++) {
         uint64_t id = (uint64_t)list->items[i].id;
 
-        pb_put_tag(&list->message, 2, PB_LENGTH);
-        pb_put_varint(&list->message, pb_size_u64(1, id));
-        pb_put_u64(&list->message, 1, id);
+        pb_put_tag(&list->message, PB_LEASE_LEASES_RESPONSE__LEASES, PB_LENGTH);
+        pb_put_varint(&list->message, pb_size_u64(PB_LEASE_STATUS__ID, id));
+        pb_put_u64(&list->message, PB_LEASE_STATUS__ID, id);
     }
 }
 

@@ -23,6 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -147,7 +148,7 @@ static int decode_hash_kv(struct bytes message, int64_t *ret_revision)
     int64_t revision = 0;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_HASH_KV_REQUEST__REVISION && f.type == PB_VARINT)
             revision = (int64_t)f.value;
     }
     if (r.bad)

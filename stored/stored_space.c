@@ -14,6 +14,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -106,9 +107,9 @@ static void raise_alarm(struct stored *s)
     loop_timer_start(s->space_timer, RAISE_AGAIN_MS, 0);
     log_warn("the keyspace needs %" PRIu64 " of %" PRIu64 " bytes: raising the NOSPACE alarm",
              stored_used_bytes(s), s->quota_bytes);
-    pb_put_u64(&body, 1, 1); /* ACTIVATE */
-    pb_put_u64(&body, 2, s->member_id);
-    pb_put_u64(&body, 3, STORE_ALARM_NOSPACE);
+    pb_put_u64(&body, PB_ALARM_REQUEST__ACTION, 1); /* ACTIVATE */
+    pb_put_u64(&body, PB_ALARM_REQUEST__MEMBER_ID, s->member_id);
+    pb_put_u64(&body, PB_ALARM_REQUEST__ALARM, STORE_ALARM_NOSPACE);
     stored_propose_own(s, 0, PROTO_KIND_ALARM, buf_bytes(&body));
 }
 

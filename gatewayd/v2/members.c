@@ -12,6 +12,7 @@
 #include "gatewayd/http_mux.h"
 #include "gatewayd/member_change.h"
 #include "gatewayd/v2/v2.h"
+#include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/http/http_server.h"
 #include "lib/json/json_codec.h"
@@ -21,8 +22,6 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-
-enum { ADD_PEER_URLS = 1 }; /* of MemberAddRequest */
 
 static bool method_is(const struct v2_call *call, const char *method)
 {
@@ -281,7 +280,7 @@ static bool read_urls(struct v2_call *call, struct url_list *ret)
     e = json_to_pb(http_req_body(call->req), &etcdserverpb__member_add_request__descriptor,
                    &message, &used, &error);
     if (e == 0)
-        e = member_urls_read(buf_bytes(&message), ADD_PEER_URLS, ret, &error);
+        e = member_urls_read(buf_bytes(&message), PB_MEMBER_ADD_REQUEST__PEER_URLS, ret, &error);
     if (e != 0)
         v2_refuse_message(call, 400, error != NULL ? error : "unexpected end of JSON input");
     return e == 0;

@@ -11,6 +11,7 @@
  */
 #include "gatewayd/grpc.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <openssl/rand.h>
@@ -19,6 +20,7 @@
 #include <string.h>
 #include "gatewayd/backend.h"
 #include "gatewayd/gatewayd.h"
+#include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
@@ -30,14 +32,6 @@
 enum {
     TOKEN_LETTERS = 16,
     LOGIN_RETRY_MS = 5000, /* while auth keeps changing */
-    LOGIN_TOKEN_FIELD = 2, /* AuthenticateResponse.token */
-    /* AuthUserAddRequest, AuthUserChangePasswordRequest */
-    USER_NAME = 1,
-    USER_PASSWORD = 2,
-    ADD_OPTIONS = 3,
-    ADD_HASH = 4,
-    CHANGE_HASH = 3,
-    OPTIONS_NO_PASSWORD = 1,
 };
 
 static void wipe(struct bytes secret)
@@ -68,12 +62,12 @@ static void propose_hash(struct grpc_call *call, struct bytes hash)
     struct password_state *p = call->state;
 
     buf_clear(&p->proposal);
-    pb_put_bytes(&p->proposal, USER_NAME, p->name);
+    pb_put_bytes(&p->proposal, PB_AUTH_USER_ADD_REQUEST__NAME, p->name);
     if (p->kind == PROTO_KIND_USER_ADD) {
-        pb_put_bytes(&p->proposal, ADD_OPTIONS, p->options);
-        pb_put_bytes(&p->proposal, ADD_HASH, hash);
+        pb_put_bytes(&p->proposal, PB_AUTH_USER_ADD_REQUEST__OPTIONS, p->options);
+        pb_put_bytes(&p->proposal, PB_AUTH_USER_ADD_REQUEST__HASHED_PASSWORD, hash);
     } else {
-        pb_put_bytes(&p->proposal, CHANGE_HASH, hash);
+        pb_put_bytes(&p->proposal, PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD, hash);
     }
     grpc_forward_proposal_of(call, p->kind, buf_bytes(&p->proposal));
 }
@@ -98,10 +92,15 @@ static bool decode_no_password(struct bytes options, bool *ret)
 
     *ret = false;
     while (pb_next(&r, &f))
-        if (f.number == OPTIONS_NO_PASSWORD && f.type == PB_VARINT)
+        if (f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.type == PB_VARINT)
             *ret = f.value != 0;
     return !r.bad;
 }
+
+static_assert(PB_AUTH_USER_ADD_REQUEST__NAME == PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__NAME,
+              "decode_password_request serves both");
+static_assert(PB_AUTH_USER_ADD_REQUEST__PASSWORD == PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__PASSWORD,
+              "decode_password_request serves both");
 
 static bool decode_password_request(struct bytes message, struct password_state *p)
 {
@@ -111,11 +110,11 @@ static bool decode_password_request(struct bytes message, struct password_state 
     while (pb_next(&r, &f)) {
         if (f.type != PB_LENGTH)
             continue;
-        if (f.number == USER_NAME)
+        if (f.number == PB_AUTH_USER_ADD_REQUEST__NAME)
             p->name = f.bytes;
-        else if (f.number == USER_PASSWORD)
+        else if (f.number == PB_AUTH_USER_ADD_REQUEST__PASSWORD)
             p->password = f.bytes;
-        else if (f.number == ADD_OPTIONS && p->kind == PROTO_KIND_USER_ADD)
+        else if (f.number == PB_AUTH_USER_ADD_REQUEST__OPTIONS && p->kind == PROTO_KIND_USER_ADD)
             p->options = f.bytes;
     }
     return !r.bad;
@@ -179,7 +178,7 @@ static void reply_token(struct grpc_call *call, struct bytes response, struct by
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
     buf_append_bytes(&reply, response);
-    pb_put_bytes(&reply, LOGIN_TOKEN_FIELD, token);
+    pb_put_bytes(&reply, PB_AUTHENTICATE_RESPONSE__TOKEN, token);
     grpc_reply(call, buf_bytes(&reply));
 }
 

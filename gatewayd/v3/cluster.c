@@ -4,23 +4,16 @@
  * it may be made is decided by raftd of the leader, and the answer is made by our own stored when
  * it executes the entry.
  */
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 
 #include "gatewayd/grpc.h"
 #include "gatewayd/member_change.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
-
-/* Field numbers of the requests. */
-enum {
-    ADD_PEER_URLS = 1,
-    ADD_IS_LEARNER = 2,
-    CHANGE_ID = 1, /* MemberRemove, MemberUpdate, MemberPromote */
-    UPDATE_PEER_URLS = 2,
-    MEMBER_LIST_LINEARIZABLE = 1, /* 3.4 clients do not have it */
-};
 
 /* A change's body lives as long as the call. */
 static void free_body(struct grpc_call *call)
@@ -69,9 +62,9 @@ static bool decodes(struct bytes message)
 
 static void member_add(struct grpc_call *call)
 {
-    bool is_learner = pb_find_u64(call->message, ADD_IS_LEARNER) != 0;
+    bool is_learner = pb_find_u64(call->message, PB_MEMBER_ADD_REQUEST__IS_LEARNER) != 0;
     struct url_list urls;
-    int outcome = read_urls(call->message, ADD_PEER_URLS, &urls);
+    int outcome = read_urls(call->message, PB_MEMBER_ADD_REQUEST__PEER_URLS, &urls);
     struct buf *body;
 
     if (outcome != OUT_OK) {
@@ -84,14 +77,19 @@ static void member_add(struct grpc_call *call)
     grpc_forward_proposal_of(call, PROTO_KIND_CONF_CHANGE, buf_bytes(body));
 }
 
+static_assert(PB_MEMBER_REMOVE_REQUEST__ID == PB_MEMBER_PROMOTE_REQUEST__ID,
+              "change_of_id serves both");
+
 static void change_of_id(struct grpc_call *call, enum proto_conf_op op)
 {
     if (!decodes(call->message)) {
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
     }
-    propose_change(call, &(struct proto_conf_change){
-                             .op = op, .member = {.id = pb_find_u64(call->message, CHANGE_ID)}});
+    propose_change(
+        call,
+        &(struct proto_conf_change){
+            .op = op, .member = {.id = pb_find_u64(call->message, PB_MEMBER_REMOVE_REQUEST__ID)}});
 }
 
 static void member_remove(struct grpc_call *call)
@@ -109,7 +107,7 @@ static void member_promote(struct grpc_call *call)
 static void member_update(struct grpc_call *call)
 {
     struct url_list urls;
-    int outcome = read_urls(call->message, UPDATE_PEER_URLS, &urls);
+    int outcome = read_urls(call->message, PB_MEMBER_UPDATE_REQUEST__PEER_URLS, &urls);
 
     if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
@@ -117,10 +115,11 @@ static void member_update(struct grpc_call *call)
     }
     CLEANUP(freep) char *joined = url_list_join(&urls);
 
-    propose_change(
-        call, &(struct proto_conf_change){.op = PROTO_CONF_UPDATE,
-                                          .member = {.id = pb_find_u64(call->message, CHANGE_ID),
-                                                     .peer_urls = bytes_str(joined)}});
+    propose_change(call,
+                   &(struct proto_conf_change){
+                       .op = PROTO_CONF_UPDATE,
+                       .member = {.id = pb_find_u64(call->message, PB_MEMBER_UPDATE_REQUEST__ID),
+                                  .peer_urls = bytes_str(joined)}});
     url_list_fini(&urls);
 }
 
@@ -130,7 +129,7 @@ static void member_list(struct grpc_call *call)
         grpc_fail_outcome(call, OUT_MALFORMED);
     else
         grpc_forward_read(call, PROTO_READ_MEMBERS,
-                          pb_find_u64(call->message, MEMBER_LIST_LINEARIZABLE) != 0);
+                          pb_find_u64(call->message, PB_MEMBER_LIST_REQUEST__LINEARIZABLE) != 0);
 }
 
 struct grpc_method grpc_cluster_methods[] = {

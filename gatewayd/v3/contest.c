@@ -9,6 +9,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/lease.h"
 #include "gatewayd/watches.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
@@ -21,9 +22,6 @@ enum {
     SORT_DESCEND = 2,
     SORT_BY_CREATE = 2,
     TARGET_CREATE = 1,
-    TXN_COMPARE = 1,
-    TXN_SUCCESS = 2,
-    OP_DELETE = 3,
 };
 
 /* A key on its way out, after its call has ended. */
@@ -58,9 +56,11 @@ static void withdraw(struct contest *c)
     struct gatewayd *gw = c->call->gw;
     CLEANUP(buf_fini) struct buf delete = BUF_INIT;
 
-    pb_put_bytes(&delete, 1, buf_bytes(&c->key));
+    pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&c->key));
     contest_put_compare(&w->body, buf_bytes(&c->key), c->rev);
-    contest_put_op(&w->body, &(struct contest_op){TXN_SUCCESS, OP_DELETE, buf_bytes(&delete)});
+    contest_put_op(&w->body,
+                   &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
+                                        PB_REQUEST_OP__REQUEST_DELETE_RANGE, buf_bytes(&delete)});
     buf_append_bytes(&w->identity, c->call->backend.identity);
     list_push_back(&gw->withdrawals, &w->node);
     w->backend.done = on_withdrawn;
@@ -265,7 +265,7 @@ static void on_lease(struct contest *c)
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number == 2 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_GRANT_RESPONSE__ID && f.type == PB_VARINT)
             c->lease = (int64_t)f.value;
     if (c->lease == 0)
         contest_fail(c, OUT_INTERNAL);
@@ -348,10 +348,10 @@ void contest_put_compare(struct buf *b, struct bytes key, int64_t create_revisio
 {
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
-    pb_put_u64(&compare, 2, TARGET_CREATE);
-    pb_put_bytes(&compare, 3, key);
-    pb_put_i64(&compare, 5, create_revision);
-    pb_put_message(b, TXN_COMPARE, buf_bytes(&compare));
+    pb_put_u64(&compare, PB_COMPARE__TARGET, TARGET_CREATE);
+    pb_put_bytes(&compare, PB_COMPARE__KEY, key);
+    pb_put_i64(&compare, PB_COMPARE__CREATE_REVISION, create_revision);
+    pb_put_message(b, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
 }
 
 void contest_put_op(struct buf *b, const struct contest_op *op)
@@ -364,14 +364,14 @@ void contest_put_op(struct buf *b, const struct contest_op *op)
 
 void contest_put_put(struct buf *b, struct bytes key, struct bytes value, int64_t lease)
 {
-    pb_put_bytes(b, 1, key);
-    pb_put_bytes(b, 2, value);
-    pb_put_i64(b, 3, lease);
+    pb_put_bytes(b, PB_PUT_REQUEST__KEY, key);
+    pb_put_bytes(b, PB_PUT_REQUEST__VALUE, value);
+    pb_put_i64(b, PB_PUT_REQUEST__LEASE, lease);
 }
 
 void contest_put_range(struct buf *b, struct bytes key)
 {
-    pb_put_bytes(b, 1, key);
+    pb_put_bytes(b, PB_RANGE_REQUEST__KEY, key);
 }
 
 void contest_put_top(struct buf *b, struct bytes prefix, bool last, int64_t max_create_revision)
@@ -382,12 +382,12 @@ void contest_put_top(struct buf *b, struct bytes prefix, bool last, int64_t max_
     assert(prefix.len > 0 && prefix.data[prefix.len - 1] == '/');
     buf_append_bytes(&end, prefix);
     end.data[end.len - 1]++;
-    pb_put_bytes(b, 1, prefix);
-    pb_put_bytes(b, 2, buf_bytes(&end));
-    pb_put_u64(b, 3, 1); /* limit */
-    pb_put_u64(b, 5, last ? SORT_DESCEND : SORT_ASCEND);
-    pb_put_u64(b, 6, SORT_BY_CREATE);
-    pb_put_i64(b, 13, max_create_revision);
+    pb_put_bytes(b, PB_RANGE_REQUEST__KEY, prefix);
+    pb_put_bytes(b, PB_RANGE_REQUEST__RANGE_END, buf_bytes(&end));
+    pb_put_u64(b, PB_RANGE_REQUEST__LIMIT, 1);
+    pb_put_u64(b, PB_RANGE_REQUEST__SORT_ORDER, last ? SORT_DESCEND : SORT_ASCEND);
+    pb_put_u64(b, PB_RANGE_REQUEST__SORT_TARGET, SORT_BY_CREATE);
+    pb_put_i64(b, PB_RANGE_REQUEST__MAX_CREATE_REVISION, max_create_revision);
 }
 
 /* ---- answers ---- */
@@ -399,9 +399,9 @@ int contest_decode_range(struct bytes answer, struct bytes *ret_header, struct b
 
     *ret_header = *ret_kv = (struct bytes){0};
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_RANGE_RESPONSE__HEADER && f.type == PB_LENGTH)
             *ret_header = f.bytes;
-        else if (f.number == 2 && f.type == PB_LENGTH && ret_kv->data == NULL)
+        else if (f.number == PB_RANGE_RESPONSE__KVS && f.type == PB_LENGTH && ret_kv->data == NULL)
             *ret_kv = f.bytes;
     }
     return r.bad ? -EBADMSG : 0;
@@ -413,7 +413,8 @@ static int decode_response(struct bytes response, struct contest_txn_answer *ret
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number == 1 && f.type == PB_LENGTH && ret->range_count < ARRAY_LEN(ret->ranges))
+        if (f.number == PB_RESPONSE_OP__RESPONSE_RANGE && f.type == PB_LENGTH &&
+            ret->range_count < ARRAY_LEN(ret->ranges))
             ret->ranges[ret->range_count++] = f.bytes;
     return r.bad ? -EBADMSG : 0;
 }
@@ -426,11 +427,11 @@ int contest_decode_txn(struct bytes answer, struct contest_txn_answer *ret)
 
     *ret = (struct contest_txn_answer){0};
     while (pb_next(&r, &f) && result == 0) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_TXN_RESPONSE__HEADER && f.type == PB_LENGTH)
             ret->header = f.bytes;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_TXN_RESPONSE__SUCCEEDED && f.type == PB_VARINT)
             ret->succeeded = f.value != 0;
-        else if (f.number == 3 && f.type == PB_LENGTH)
+        else if (f.number == PB_TXN_RESPONSE__RESPONSES && f.type == PB_LENGTH)
             result = decode_response(f.bytes, ret);
     }
     return r.bad ? -EBADMSG : result;
@@ -443,13 +444,13 @@ int contest_decode_kv(struct bytes kv, struct contest_kv *ret)
 
     *ret = (struct contest_kv){0};
     while (pb_next(&r, &f)) {
-        if (f.number == 1)
+        if (f.number == PB_KEY_VALUE__KEY)
             ret->key = f.bytes;
-        else if (f.number == 2)
+        else if (f.number == PB_KEY_VALUE__CREATE_REVISION)
             ret->create_revision = (int64_t)f.value;
-        else if (f.number == 3)
+        else if (f.number == PB_KEY_VALUE__MOD_REVISION)
             ret->mod_revision = (int64_t)f.value;
-        else if (f.number == 5)
+        else if (f.number == PB_KEY_VALUE__VALUE)
             ret->value = f.bytes;
     }
     return r.bad || ret->key.len == 0 ? -EBADMSG : 0;
@@ -462,7 +463,7 @@ int64_t contest_header_revision(struct bytes header)
     int64_t revision = 0;
 
     while (pb_next(&r, &f))
-        if (f.number == 3 && f.type == PB_VARINT)
+        if (f.number == PB_RESPONSE_HEADER__REVISION && f.type == PB_VARINT)
             revision = (int64_t)f.value;
     return revision;
 }

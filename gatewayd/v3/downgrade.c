@@ -11,23 +11,12 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc.h"
 #include "lib/etcd/downgrade.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
 enum { ACTION_VALIDATE, ACTION_ENABLE, ACTION_CANCEL };
-
-/* Field numbers of DowngradeRequest, DowngradeResponse and ResponseHeader. */
-enum {
-    REQUEST_ACTION = 1,
-    REQUEST_VERSION = 2,
-    RESPONSE_HEADER = 1,
-    RESPONSE_VERSION = 2,
-    HEADER_CLUSTER_ID = 1,
-    HEADER_MEMBER_ID = 2,
-    HEADER_REVISION = 3,
-    HEADER_RAFT_TERM = 4,
-};
 
 struct downgrade {
     char target[DOWNGRADE_TEXT_BYTES];
@@ -44,12 +33,12 @@ static void reply(struct grpc_call *call, const struct proto_store_status *store
     CLEANUP(buf_fini) struct buf header = BUF_INIT;
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
-    pb_put_u64(&header, HEADER_CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(&header, HEADER_MEMBER_ID, raft->member_id);
-    pb_put_i64(&header, HEADER_REVISION, store->revision);
-    pb_put_u64(&header, HEADER_RAFT_TERM, raft->term);
-    pb_put_message(&message, RESPONSE_HEADER, buf_bytes(&header));
-    pb_put_bytes(&message, RESPONSE_VERSION, downgrade_shown(store->cluster_version));
+    pb_put_u64(&header, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
+    pb_put_u64(&header, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
+    pb_put_i64(&header, PB_RESPONSE_HEADER__REVISION, store->revision);
+    pb_put_u64(&header, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
+    pb_put_message(&message, PB_DOWNGRADE_RESPONSE__HEADER, buf_bytes(&header));
+    pb_put_bytes(&message, PB_DOWNGRADE_RESPONSE__VERSION, downgrade_shown(store->cluster_version));
     grpc_reply(call, buf_bytes(&message));
 }
 
@@ -87,9 +76,9 @@ static int decode(struct bytes message, uint64_t *ret_action, struct bytes *ret_
     *ret_action = ACTION_VALIDATE;
     *ret_version = BYTES_EMPTY;
     while (pb_next(&r, &f)) {
-        if (f.number == REQUEST_ACTION && f.type == PB_VARINT)
+        if (f.number == PB_DOWNGRADE_REQUEST__ACTION && f.type == PB_VARINT)
             *ret_action = f.value;
-        else if (f.number == REQUEST_VERSION && f.type == PB_LENGTH)
+        else if (f.number == PB_DOWNGRADE_REQUEST__VERSION && f.type == PB_LENGTH)
             *ret_version = f.bytes;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;

@@ -2,16 +2,17 @@
  * Election service (etcd v3election.proto): the steps of etcd's concurrency.Election, on behalf of
  * the client. Whoever's key was created first leads; its value is what it proclaims.
  */
+#include <assert.h>
 #include <errno.h>
 
 #include "gatewayd/grpc.h"
 #include "gatewayd/v3/contest.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 
-enum { TXN_SUCCESS = 2, TXN_FAILURE = 3, OP_RANGE = 1, OP_PUT = 2, OP_DELETE = 3 };
-enum { EVENT_TYPE = 1, EVENT_KV = 2, EVENT_DELETE = 1 };
+enum { EVENT_DELETE = 1 };
 
 static const char not_leader[] = "election: not leader";
 static const char no_leader[] = "election: no leader";
@@ -44,7 +45,7 @@ static int decode_request(struct bytes message, uint32_t value_field, struct req
             ret->has_first = true;
         } else if (f.number == value_field && f.type == PB_LENGTH) {
             ret->value = f.bytes;
-        } else if (f.number == 2 && f.type == PB_VARINT) {
+        } else if (f.number == PB_CAMPAIGN_REQUEST__LEASE && f.type == PB_VARINT) {
             ret->lease = (int64_t)f.value;
         }
     }
@@ -59,13 +60,13 @@ static int decode_leader_key(const struct request *request, struct leader_key *r
     *ret =
         (struct leader_key){.is_set = request->has_first, .name = BYTES_EMPTY, .key = BYTES_EMPTY};
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_LEADER_KEY__NAME && f.type == PB_LENGTH)
             ret->name = f.bytes;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_LEADER_KEY__KEY && f.type == PB_LENGTH)
             ret->key = f.bytes;
-        else if (f.number == 3 && f.type == PB_VARINT)
+        else if (f.number == PB_LEADER_KEY__REV && f.type == PB_VARINT)
             ret->rev = (int64_t)f.value;
-        else if (f.number == 4 && f.type == PB_VARINT)
+        else if (f.number == PB_LEADER_KEY__LEASE && f.type == PB_VARINT)
             ret->lease = (int64_t)f.value;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;
@@ -85,7 +86,9 @@ static void put_proclaim(struct contest *c, struct bytes key, int64_t rev)
     CLEANUP(buf_fini) struct buf put = BUF_INIT;
 
     contest_put_put(&put, key, buf_bytes(&c->value), c->lease);
-    put_if_own(c, key, rev, &(struct contest_op){TXN_SUCCESS, OP_PUT, buf_bytes(&put)});
+    put_if_own(
+        c, key, rev,
+        &(struct contest_op){PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
 }
 
 /* ---- Campaign ---- */
@@ -95,13 +98,13 @@ static void reply_leads(struct contest *c)
     CLEANUP(buf_fini) struct buf leader = BUF_INIT;
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
-    pb_put_bytes(&leader, 1, bytes_of(c->prefix.data, c->prefix.len - 1));
-    pb_put_bytes(&leader, 2, buf_bytes(&c->key));
-    pb_put_i64(&leader, 3, c->rev);
-    pb_put_i64(&leader, 4, c->lease);
+    pb_put_bytes(&leader, PB_LEADER_KEY__NAME, bytes_of(c->prefix.data, c->prefix.len - 1));
+    pb_put_bytes(&leader, PB_LEADER_KEY__KEY, buf_bytes(&c->key));
+    pb_put_i64(&leader, PB_LEADER_KEY__REV, c->rev);
+    pb_put_i64(&leader, PB_LEADER_KEY__LEASE, c->lease);
     c->rev = 0; /* the client's to resign now */
-    pb_put_message(&reply, 1, buf_bytes(&c->header));
-    pb_put_message(&reply, 2, buf_bytes(&leader));
+    pb_put_message(&reply, PB_CAMPAIGN_RESPONSE__HEADER, buf_bytes(&c->header));
+    pb_put_message(&reply, PB_CAMPAIGN_RESPONSE__LEADER, buf_bytes(&leader));
     grpc_reply(c->call, buf_bytes(&reply));
 }
 
@@ -167,9 +170,11 @@ static void enter(struct contest *c)
 
     contest_put_put(&put, buf_bytes(&c->key), buf_bytes(&c->value), c->lease);
     contest_put_range(&get, buf_bytes(&c->key));
-    put_if_own(c, buf_bytes(&c->key), 0,
-               &(struct contest_op){TXN_SUCCESS, OP_PUT, buf_bytes(&put)});
-    contest_put_op(&c->body, &(struct contest_op){TXN_FAILURE, OP_RANGE, buf_bytes(&get)});
+    put_if_own(
+        c, buf_bytes(&c->key), 0,
+        &(struct contest_op){PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
+                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get)});
     contest_propose(c, PROTO_KIND_TXN, on_entered);
 }
 
@@ -177,7 +182,7 @@ static void campaign(struct grpc_call *call)
 {
     struct request request;
     struct contest *c;
-    int outcome = decode_request(call->message, 3, &request);
+    int outcome = decode_request(call->message, PB_CAMPAIGN_REQUEST__VALUE, &request);
 
     if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
@@ -191,11 +196,14 @@ static void campaign(struct grpc_call *call)
 
 /* ---- Proclaim, Resign ---- */
 
+static_assert(PB_PROCLAIM_RESPONSE__HEADER == PB_RESIGN_RESPONSE__HEADER,
+              "reply_header serves both");
+
 static void reply_header(struct contest *c, struct bytes header)
 {
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
-    pb_put_message(&reply, 1, header);
+    pb_put_message(&reply, PB_PROCLAIM_RESPONSE__HEADER, header);
     grpc_reply(c->call, buf_bytes(&reply));
 }
 
@@ -216,7 +224,7 @@ static void proclaim_with_lease(struct contest *c)
     struct request request;
     struct leader_key leader;
 
-    if (decode_request(c->call->message, 2, &request) != OUT_OK ||
+    if (decode_request(c->call->message, PB_PROCLAIM_REQUEST__VALUE, &request) != OUT_OK ||
         decode_leader_key(&request, &leader) != OUT_OK) {
         contest_fail(c, OUT_INTERNAL);
         return;
@@ -229,7 +237,7 @@ static void proclaim_with_lease(struct contest *c)
 static struct contest *resume(struct grpc_call *call, struct request *ret_request,
                               struct leader_key *ret_leader)
 {
-    int outcome = decode_request(call->message, 2, ret_request);
+    int outcome = decode_request(call->message, PB_PROCLAIM_REQUEST__VALUE, ret_request);
 
     if (outcome == OUT_OK)
         outcome = decode_leader_key(ret_request, ret_leader);
@@ -276,9 +284,10 @@ static void resign(struct grpc_call *call)
 
     if (c == NULL)
         return;
-    pb_put_bytes(&delete, 1, leader.key);
+    pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, leader.key);
     put_if_own(c, leader.key, leader.rev,
-               &(struct contest_op){TXN_SUCCESS, OP_DELETE, buf_bytes(&delete)});
+               &(struct contest_op){PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_DELETE_RANGE,
+                                    buf_bytes(&delete)});
     contest_propose(c, PROTO_KIND_TXN, on_resigned);
 }
 
@@ -286,8 +295,8 @@ static void resign(struct grpc_call *call)
 
 static void put_leader_response(struct buf *b, struct bytes header, struct bytes kv)
 {
-    pb_put_message(b, 1, header);
-    pb_put_message(b, 2, kv);
+    pb_put_message(b, PB_LEADER_RESPONSE__HEADER, header);
+    pb_put_message(b, PB_LEADER_RESPONSE__KV, kv);
 }
 
 static void on_leader(struct contest *c)
@@ -342,7 +351,8 @@ static void send_leader(struct contest *c, int64_t revision, struct bytes kv)
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        pb_put_u64(&header, f.number, f.number == 3 ? (uint64_t)revision : f.value);
+        pb_put_u64(&header, f.number,
+                   f.number == PB_RESPONSE_HEADER__REVISION ? (uint64_t)revision : f.value);
     put_leader_response(&message, buf_bytes(&header), kv);
     grpc_stream_send(c->call, buf_bytes(&message));
 }
@@ -355,9 +365,9 @@ static int decode_event(struct bytes event, bool *ret_is_delete, struct bytes *r
     *ret_is_delete = false;
     *ret_kv = BYTES_EMPTY;
     while (pb_next(&r, &f)) {
-        if (f.number == EVENT_TYPE && f.type == PB_VARINT)
+        if (f.number == PB_EVENT__TYPE && f.type == PB_VARINT)
             *ret_is_delete = f.value == EVENT_DELETE;
-        else if (f.number == EVENT_KV && f.type == PB_LENGTH)
+        else if (f.number == PB_EVENT__KV && f.type == PB_LENGTH)
             *ret_kv = f.bytes;
     }
     return r.bad ? -1 : 0;

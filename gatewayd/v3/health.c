@@ -5,15 +5,13 @@
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
 enum {
-    CHECK_SERVICE = 1, /* HealthCheckRequest.service */
-    CHECK_STATUS = 1,  /* HealthCheckResponse.status */
-    LIST_STATUSES = 1, /* HealthListResponse.statuses, a map: entries {1: key, 2: value} */
-    MAP_VALUE = 2,
+    MAP_VALUE = 2, /* protobuf writes a map as entries {1: key, 2: value} */
     STATUS_SERVING = 1,
     STATUS_NOT_SERVING = 2,
     STATUS_SERVICE_UNKNOWN = 3,
@@ -39,7 +37,7 @@ static int decode_service(struct bytes message, struct bytes *ret)
 
     *ret = BYTES_EMPTY;
     while (pb_next(&r, &field))
-        if (field.number == CHECK_SERVICE && field.type == PB_LENGTH)
+        if (field.number == PB_HEALTH_CHECK_REQUEST__SERVICE && field.type == PB_LENGTH)
             *ret = field.bytes;
     return r.bad ? OUT_MALFORMED : OUT_OK;
 }
@@ -54,7 +52,7 @@ static void check(struct grpc_call *call)
     } else if (service.len != 0) {
         grpc_fail(call, GRPC_NOT_FOUND, "unknown service");
     } else {
-        pb_put_u64(&reply, CHECK_STATUS, status_now(call->gw));
+        pb_put_u64(&reply, PB_HEALTH_CHECK_RESPONSE__STATUS, status_now(call->gw));
         grpc_reply(call, buf_bytes(&reply));
     }
 }
@@ -65,9 +63,9 @@ static void list(struct grpc_call *call)
     CLEANUP(buf_fini) struct buf entry = BUF_INIT;
     CLEANUP(buf_fini) struct buf status = BUF_INIT;
 
-    pb_put_u64(&status, CHECK_STATUS, status_now(call->gw));
+    pb_put_u64(&status, PB_HEALTH_CHECK_RESPONSE__STATUS, status_now(call->gw));
     pb_put_message(&entry, MAP_VALUE, buf_bytes(&status));
-    pb_put_message(&reply, LIST_STATUSES, buf_bytes(&entry));
+    pb_put_message(&reply, PB_HEALTH_LIST_RESPONSE__STATUSES, buf_bytes(&entry));
     grpc_reply(call, buf_bytes(&reply));
 }
 
@@ -78,7 +76,7 @@ static void tell(struct health_watch *w, unsigned int status)
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
     w->told = status;
-    pb_put_u64(&message, CHECK_STATUS, status);
+    pb_put_u64(&message, PB_HEALTH_CHECK_RESPONSE__STATUS, status);
     grpc_stream_send(w->call, buf_bytes(&message));
 }
 

@@ -15,6 +15,7 @@
 #include "gatewayd/quota.h"
 #include "gatewayd/v3/lease.h"
 #include "gatewayd/v3/renewals.h"
+#include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
@@ -93,7 +94,8 @@ static void grant(struct grpc_call *call)
     body = xcalloc(1, sizeof(*body));
     call->state = body;
     call->free_state = free_buf_state;
-    lease_grant_encode(call->gw, body, number[2], number[1]);
+    lease_grant_encode(call->gw, body, number[PB_LEASE_GRANT_REQUEST__ID],
+                       number[PB_LEASE_GRANT_REQUEST__TTL]);
     call->message = buf_bytes(body);
     quota_forward_proposal(call, PROTO_KIND_LEASE_GRANT, GRANT_COST_BYTES);
 }
@@ -241,7 +243,7 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
         grpc_fail_outcome(call, OUT_TOO_MANY_REQUESTS);
         return;
     }
-    wire_put_i64(&state->waiting, number[1]);
+    wire_put_i64(&state->waiting, number[PB_LEASE_KEEP_ALIVE_REQUEST__ID]);
     ask(call);
 }
 

@@ -6,19 +6,18 @@
 
 #include "gatewayd/grpc.h"
 #include "gatewayd/v3/contest.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
-
-enum { TXN_SUCCESS = 2, TXN_FAILURE = 3, OP_RANGE = 1, OP_PUT = 2 };
 
 static void reply_locked(struct contest *c)
 {
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
     c->rev = 0; /* it is the client's now */
-    pb_put_message(&reply, 1, buf_bytes(&c->header));
-    pb_put_bytes(&reply, 2, buf_bytes(&c->key));
+    pb_put_message(&reply, PB_LOCK_RESPONSE__HEADER, buf_bytes(&c->header));
+    pb_put_bytes(&reply, PB_LOCK_RESPONSE__KEY, buf_bytes(&c->key));
     grpc_reply(c->call, buf_bytes(&reply));
 }
 
@@ -83,10 +82,14 @@ static void enter(struct contest *c)
     contest_put_top(&owner, buf_bytes(&c->prefix), false, 0);
     buf_clear(&c->body);
     contest_put_compare(&c->body, buf_bytes(&c->key), 0);
-    contest_put_op(&c->body, &(struct contest_op){TXN_SUCCESS, OP_PUT, buf_bytes(&put)});
-    contest_put_op(&c->body, &(struct contest_op){TXN_SUCCESS, OP_RANGE, buf_bytes(&owner)});
-    contest_put_op(&c->body, &(struct contest_op){TXN_FAILURE, OP_RANGE, buf_bytes(&get)});
-    contest_put_op(&c->body, &(struct contest_op){TXN_FAILURE, OP_RANGE, buf_bytes(&owner)});
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
+                                                  PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
+                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&owner)});
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
+                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get)});
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
+                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&owner)});
     contest_propose(c, PROTO_KIND_TXN, on_entered);
 }
 
@@ -99,9 +102,9 @@ static void lock(struct grpc_call *call)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_LOCK_REQUEST__NAME && f.type == PB_LENGTH)
             name = f.bytes;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_LOCK_REQUEST__LEASE && f.type == PB_VARINT)
             lease = (int64_t)f.value;
     }
     if (r.bad) {
@@ -122,7 +125,7 @@ static void on_unlocked(struct contest *c)
         contest_fail(c, OUT_INTERNAL);
         return;
     }
-    pb_put_message(&reply, 1, header);
+    pb_put_message(&reply, PB_UNLOCK_RESPONSE__HEADER, header);
     grpc_reply(c->call, buf_bytes(&reply));
 }
 
@@ -135,14 +138,14 @@ static void unlock(struct grpc_call *call)
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number == 1 && f.type == PB_LENGTH)
+        if (f.number == PB_UNLOCK_REQUEST__KEY && f.type == PB_LENGTH)
             key = f.bytes;
     if (r.bad) {
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
     }
     c = contest_new(call, BYTES_EMPTY);
-    pb_put_bytes(&c->body, 1, key);
+    pb_put_bytes(&c->body, PB_DELETE_RANGE_REQUEST__KEY, key);
     contest_propose(c, PROTO_KIND_DELETE_RANGE, on_unlocked);
 }
 

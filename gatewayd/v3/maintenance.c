@@ -11,36 +11,12 @@
 #include "gatewayd/v3/downgrade.h"
 #include "gatewayd/v3/health.h"
 #include "gatewayd/v3/snapshot.h"
+#include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
-
-/* Field numbers of StatusResponse and ResponseHeader. */
-enum {
-    STATUS_HEADER = 1,
-    STATUS_VERSION = 2,
-    STATUS_DB_SIZE = 3,
-    STATUS_LEADER = 4,
-    STATUS_RAFT_INDEX = 5,
-    STATUS_RAFT_TERM = 6,
-    STATUS_RAFT_APPLIED_INDEX = 7,
-    STATUS_ERRORS = 8,
-    STATUS_DB_SIZE_IN_USE = 9,
-    STATUS_IS_LEARNER = 10,
-    STATUS_STORAGE_VERSION = 11,
-    STATUS_DB_SIZE_QUOTA = 12,
-    STATUS_DOWNGRADE_INFO = 13,
-    HEADER_CLUSTER_ID = 1,
-    HEADER_MEMBER_ID = 2,
-    HEADER_REVISION = 3,
-    HEADER_RAFT_TERM = 4,
-    DOWNGRADE_ENABLED = 1,
-    DOWNGRADE_TARGET = 2,
-    HASH_HEADER = 1, /* HashResponse and HashKVResponse alike */
-    HASH_HASH = 2,
-};
 
 /* call->backend asks stored, this asks raftd; the reply waits for both. */
 struct status_state {
@@ -68,14 +44,14 @@ static void put_errors(struct buf *b, const struct proto_raft_status *raft, stru
     struct wire_reader r = wire_reader(alarms);
 
     if (raft->leader_id == 0)
-        pb_put_bytes(b, STATUS_ERRORS, BYTES_LIT("etcdserver: no leader"));
+        pb_put_bytes(b, PB_STATUS_RESPONSE__ERRORS, BYTES_LIT("etcdserver: no leader"));
     while (r.pos < r.end && !r.bad) {
         uint64_t member = wire_get_u64(&r);
         uint32_t type = wire_get_u32(&r);
         CLEANUP(freep) char *text =
             xasprintf("memberID:%" PRIu64 " alarm:%s ", member, alarm_name(type));
 
-        pb_put_bytes(b, STATUS_ERRORS, bytes_str(text));
+        pb_put_bytes(b, PB_STATUS_RESPONSE__ERRORS, bytes_str(text));
     }
 }
 
@@ -86,27 +62,27 @@ static void status_reply(struct status_state *state, const struct proto_store_st
     CLEANUP(buf_fini) struct buf downgrade = BUF_INIT;
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
-    pb_put_u64(&header, HEADER_CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(&header, HEADER_MEMBER_ID, raft->member_id);
-    pb_put_i64(&header, HEADER_REVISION, store->revision);
-    pb_put_u64(&header, HEADER_RAFT_TERM, raft->term);
-    pb_put_message(&reply, STATUS_HEADER, buf_bytes(&header));
-    pb_put_bytes(&reply, STATUS_VERSION, BYTES_LIT(ETCD_API_VERSION));
-    pb_put_u64(&reply, STATUS_DB_SIZE, store->db_bytes);
-    pb_put_u64(&reply, STATUS_LEADER, raft->leader_id);
-    pb_put_u64(&reply, STATUS_RAFT_INDEX, raft->commit_index);
-    pb_put_u64(&reply, STATUS_RAFT_TERM, raft->term);
-    pb_put_u64(&reply, STATUS_RAFT_APPLIED_INDEX, store->applied_index);
+    pb_put_u64(&header, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
+    pb_put_u64(&header, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
+    pb_put_i64(&header, PB_RESPONSE_HEADER__REVISION, store->revision);
+    pb_put_u64(&header, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
+    pb_put_message(&reply, PB_STATUS_RESPONSE__HEADER, buf_bytes(&header));
+    pb_put_bytes(&reply, PB_STATUS_RESPONSE__VERSION, BYTES_LIT(ETCD_API_VERSION));
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE, store->db_bytes);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__LEADER, raft->leader_id);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__RAFT_INDEX, raft->commit_index);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__RAFT_TERM, raft->term);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__RAFT_APPLIED_INDEX, store->applied_index);
     put_errors(&reply, raft, store->alarms);
-    pb_put_u64(&reply, STATUS_DB_SIZE_IN_USE, store->db_bytes_in_use);
-    pb_put_bool(&reply, STATUS_IS_LEARNER, raft->is_learner);
-    pb_put_bytes(&reply, STATUS_STORAGE_VERSION, store->cluster_version);
-    pb_put_u64(&reply, STATUS_DB_SIZE_QUOTA, store->quota_bytes);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE_IN_USE, store->db_bytes_in_use);
+    pb_put_bool(&reply, PB_STATUS_RESPONSE__IS_LEARNER, raft->is_learner);
+    pb_put_bytes(&reply, PB_STATUS_RESPONSE__STORAGE_VERSION, store->cluster_version);
+    pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE_QUOTA, store->quota_bytes);
     if (store->downgrade.len != 0) {
-        pb_put_bool(&downgrade, DOWNGRADE_ENABLED, true);
-        pb_put_bytes(&downgrade, DOWNGRADE_TARGET, store->downgrade);
+        pb_put_bool(&downgrade, PB_DOWNGRADE_INFO__ENABLED, true);
+        pb_put_bytes(&downgrade, PB_DOWNGRADE_INFO__TARGET_VERSION, store->downgrade);
     }
-    pb_put_message(&reply, STATUS_DOWNGRADE_INFO, buf_bytes(&downgrade));
+    pb_put_message(&reply, PB_STATUS_RESPONSE__DOWNGRADE_INFO, buf_bytes(&downgrade));
     grpc_reply(state->call, buf_bytes(&reply));
 }
 
@@ -207,10 +183,10 @@ static void on_hash(struct backend_call *backend, int outcome, struct bytes part
     struct pb_field f;
 
     while (outcome == OUT_OK && pb_next(&r, &f)) {
-        if (f.number == HASH_HEADER && f.type == PB_LENGTH)
-            pb_put_message(&reply, HASH_HEADER, f.bytes);
-        else if (f.number == HASH_HASH && f.type == PB_VARINT)
-            pb_put_u64(&reply, HASH_HASH, f.value);
+        if (f.number == PB_HASH_KV_RESPONSE__HEADER && f.type == PB_LENGTH)
+            pb_put_message(&reply, PB_HASH_RESPONSE__HEADER, f.bytes);
+        else if (f.number == PB_HASH_KV_RESPONSE__HASH && f.type == PB_VARINT)
+            pb_put_u64(&reply, PB_HASH_RESPONSE__HASH, f.value);
     }
     if (outcome == OUT_OK && r.bad)
         outcome = OUT_INTERNAL;

@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 #include "gatewayd/gatewayd.h"
+#include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
@@ -15,22 +16,6 @@
 enum {
     FIRST_CHUNK_KEYS = 10,
     CHUNK_KEYS_MAX = 1 << 20,
-    /* fields of RangeRequest, RangeResponse, ResponseHeader, KeyValue (etcd rpc.proto, kv.proto) */
-    REQUEST_KEY = 1,
-    REQUEST_RANGE_END = 2,
-    REQUEST_LIMIT = 3,
-    REQUEST_REVISION = 4,
-    REQUEST_SORT_ORDER = 5,
-    REQUEST_SERIALIZABLE = 7,
-    REQUEST_KEYS_ONLY = 8,
-    REQUEST_COUNT_ONLY = 9,
-    RESPONSE_HEADER = 1,
-    RESPONSE_KVS = 2,
-    RESPONSE_MORE = 3,
-    RESPONSE_COUNT = 4,
-    HEADER_REVISION = 3,
-    KV_KEY = 1,
-    STREAM_RANGE_RESPONSE = 1,
 };
 
 struct range_stream {
@@ -66,14 +51,15 @@ static void ask(struct grpc_call *call)
     if (s->request.limit > 0)
         limit = MIN(limit, s->request.limit - s->sent);
     buf_clear(&s->body);
-    pb_put_bytes(&s->body, REQUEST_KEY, buf_bytes(&s->key));
-    pb_put_bytes(&s->body, REQUEST_RANGE_END, s->request.range_end);
-    pb_put_i64(&s->body, REQUEST_LIMIT, limit);
-    pb_put_i64(&s->body, REQUEST_REVISION, s->revision != 0 ? s->revision : s->request.revision);
-    pb_put_i64(&s->body, REQUEST_SORT_ORDER, s->request.sort_order);
-    pb_put_bool(&s->body, REQUEST_SERIALIZABLE, s->request.serializable);
-    pb_put_bool(&s->body, REQUEST_KEYS_ONLY, s->request.keys_only);
-    pb_put_bool(&s->body, REQUEST_COUNT_ONLY, s->request.count_only);
+    pb_put_bytes(&s->body, PB_RANGE_REQUEST__KEY, buf_bytes(&s->key));
+    pb_put_bytes(&s->body, PB_RANGE_REQUEST__RANGE_END, s->request.range_end);
+    pb_put_i64(&s->body, PB_RANGE_REQUEST__LIMIT, limit);
+    pb_put_i64(&s->body, PB_RANGE_REQUEST__REVISION,
+               s->revision != 0 ? s->revision : s->request.revision);
+    pb_put_i64(&s->body, PB_RANGE_REQUEST__SORT_ORDER, s->request.sort_order);
+    pb_put_bool(&s->body, PB_RANGE_REQUEST__SERIALIZABLE, s->request.serializable);
+    pb_put_bool(&s->body, PB_RANGE_REQUEST__KEYS_ONLY, s->request.keys_only);
+    pb_put_bool(&s->body, PB_RANGE_REQUEST__COUNT_ONLY, s->request.count_only);
     buf_clear(&s->response);
     call->backend.done = on_part;
     call->backend.body = buf_bytes(&s->body);
@@ -97,23 +83,24 @@ static void read_chunk(struct bytes response, struct chunk *c, struct buf *out)
     *c = (struct chunk){0};
     while (pb_next(&r, &f)) {
         switch (f.number) {
-        case RESPONSE_HEADER:
+        case PB_RANGE_RESPONSE__HEADER:
             c->header = f.bytes;
             inner = pb_reader(f.bytes);
             while (pb_next(&inner, &g))
-                c->revision = g.number == HEADER_REVISION ? (int64_t)g.value : c->revision;
+                c->revision =
+                    g.number == PB_RESPONSE_HEADER__REVISION ? (int64_t)g.value : c->revision;
             break;
-        case RESPONSE_KVS:
-            pb_put_message(out, RESPONSE_KVS, f.bytes);
+        case PB_RANGE_RESPONSE__KVS:
+            pb_put_message(out, PB_RANGE_RESPONSE__KVS, f.bytes);
             c->keys++;
             inner = pb_reader(f.bytes);
             while (pb_next(&inner, &g))
-                c->last_key = g.number == KV_KEY ? g.bytes : c->last_key;
+                c->last_key = g.number == PB_KEY_VALUE__KEY ? g.bytes : c->last_key;
             break;
-        case RESPONSE_MORE:
+        case PB_RANGE_RESPONSE__MORE:
             c->more = f.value != 0;
             break;
-        case RESPONSE_COUNT:
+        case PB_RANGE_RESPONSE__COUNT:
             c->count = (int64_t)f.value;
             break;
         }
@@ -143,16 +130,16 @@ static void send_chunk(struct grpc_call *call)
     s->sent += c.keys;
     last = !c.more || c.keys == 0 || (s->request.limit > 0 && s->sent >= s->request.limit);
     if (last) {
-        pb_put_message(&inner, RESPONSE_HEADER, c.header);
-        pb_put_bool(&inner, RESPONSE_MORE, c.more);
-        pb_put_i64(&inner, RESPONSE_COUNT, s->count);
+        pb_put_message(&inner, PB_RANGE_RESPONSE__HEADER, c.header);
+        pb_put_bool(&inner, PB_RANGE_RESPONSE__MORE, c.more);
+        pb_put_i64(&inner, PB_RANGE_RESPONSE__COUNT, s->count);
     } else {
         buf_clear(&s->key);
         buf_append_bytes(&s->key, c.last_key);
         buf_append_u8(&s->key, 0);
         adapt(s, inner.len, call->gw->conf->max_request_bytes);
     }
-    pb_put_message(&message, STREAM_RANGE_RESPONSE, buf_bytes(&inner));
+    pb_put_message(&message, PB_RANGE_STREAM_RESPONSE__RANGE_RESPONSE, buf_bytes(&inner));
     grpc_stream_send(call, buf_bytes(&message));
     if (last)
         grpc_stream_end(call, GRPC_OK, "");

@@ -7,6 +7,7 @@
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
@@ -14,20 +15,18 @@
 enum {
     CHUNK_BYTES = 32 << 10, /* etcd v3rpc/maintenance.go snapshotSendBufferSize */
     HASH_BYTES = 32,
-    RESPONSE_REMAINING = 2,
-    RESPONSE_BLOB = 3,
 };
 
 /* One message with its prefix. */
 static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes)
 {
-    size_t len =
-        pb_size_u64(RESPONSE_REMAINING, remaining_bytes) + pb_size_bytes(RESPONSE_BLOB, blob.len);
+    size_t len = pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
+                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len);
 
     grpc_put_prefix(buf_reserve(b, GRPC_PREFIX_BYTES), len);
     b->len += GRPC_PREFIX_BYTES;
-    pb_put_u64(b, RESPONSE_REMAINING, remaining_bytes);
-    pb_put_bytes(b, RESPONSE_BLOB, blob);
+    pb_put_u64(b, PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes);
+    pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__BLOB, blob);
 }
 
 /* What is left of the file after `at` bytes of file and hash. */

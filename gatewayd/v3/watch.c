@@ -14,6 +14,7 @@
 #include "gatewayd/grpc.h"
 #include "gatewayd/v3/watch_ids.h"
 #include "gatewayd/watches.h"
+#include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
@@ -21,32 +22,6 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-/* Field numbers. */
-enum {
-    REQUEST_CREATE = 1,
-    REQUEST_CANCEL = 2,
-    REQUEST_PROGRESS = 3,
-    CREATE_KEY = 1,
-    CREATE_RANGE_END = 2,
-    CREATE_START_REVISION = 3,
-    CREATE_PROGRESS_NOTIFY = 4,
-    CREATE_FILTERS = 5,
-    CREATE_PREV_KV = 6,
-    CREATE_WATCH_ID = 7,
-    CREATE_FRAGMENT = 8,
-    CANCEL_WATCH_ID = 1,
-    RESPONSE_HEADER = 1,
-    RESPONSE_WATCH_ID = 2,
-    RESPONSE_CREATED = 3,
-    RESPONSE_CANCELED = 4,
-    RESPONSE_COMPACT_REVISION = 5,
-    RESPONSE_CANCEL_REASON = 6,
-    RESPONSE_FRAGMENT = 7,
-    HEADER_CLUSTER_ID = 1,
-    HEADER_MEMBER_ID = 2,
-    HEADER_REVISION = 3,
-    HEADER_RAFT_TERM = 4,
-};
 enum {
     NO_WATCH_ID = -1,
     FRAGMENT_OVERHEAD_BYTES = 512 << 10, /* etcd: MaxRequestBytesWithOverhead */
@@ -95,13 +70,13 @@ static size_t put_header(const struct watch_call *wc, int64_t revision, struct b
     const struct proto_raft_status *raft = backend_status(wc->call->gw->backend);
     size_t at;
 
-    pb_put_tag(out, RESPONSE_HEADER, PB_LENGTH);
+    pb_put_tag(out, PB_WATCH_RESPONSE__HEADER, PB_LENGTH);
     buf_append_u8(out, 0);
     at = out->len;
-    pb_put_u64(out, HEADER_CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(out, HEADER_MEMBER_ID, raft->member_id);
-    pb_put_i64(out, HEADER_REVISION, revision);
-    pb_put_u64(out, HEADER_RAFT_TERM, raft->term);
+    pb_put_u64(out, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
+    pb_put_u64(out, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
+    pb_put_i64(out, PB_RESPONSE_HEADER__REVISION, revision);
+    pb_put_u64(out, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
     assert(out->len - at < 0x80); /* four numbers */
     out->data[at - 1] = (uint8_t)(out->len - at);
     return out->len;
@@ -117,13 +92,13 @@ static void put_response(struct watch_call *wc, const struct response *r, size_t
     out->len += GRPC_PREFIX_BYTES;
     at = out->len;
     put_header(wc, r->revision, out);
-    pb_put_i64(out, RESPONSE_WATCH_ID, r->watch_id);
-    pb_put_bool(out, RESPONSE_CREATED, r->created);
-    pb_put_bool(out, RESPONSE_CANCELED, r->canceled);
-    pb_put_i64(out, RESPONSE_COMPACT_REVISION, r->compact_revision);
+    pb_put_i64(out, PB_WATCH_RESPONSE__WATCH_ID, r->watch_id);
+    pb_put_bool(out, PB_WATCH_RESPONSE__CREATED, r->created);
+    pb_put_bool(out, PB_WATCH_RESPONSE__CANCELED, r->canceled);
+    pb_put_i64(out, PB_WATCH_RESPONSE__COMPACT_REVISION, r->compact_revision);
     if (r->cancel_reason != NULL)
-        pb_put_bytes(out, RESPONSE_CANCEL_REASON, bytes_str(r->cancel_reason));
-    pb_put_bool(out, RESPONSE_FRAGMENT, r->fragment);
+        pb_put_bytes(out, PB_WATCH_RESPONSE__CANCEL_REASON, bytes_str(r->cancel_reason));
+    pb_put_bool(out, PB_WATCH_RESPONSE__FRAGMENT, r->fragment);
     grpc_put_prefix(out->data + at - GRPC_PREFIX_BYTES, out->len - at + events_len);
     wc->out_count++;
 }
@@ -445,25 +420,27 @@ static bool read_create(struct bytes message, struct watches_create_args *args,
     bool good = true;
 
     while (pb_next(&r, &f)) {
-        bool is_bytes = f.number == CREATE_KEY || f.number == CREATE_RANGE_END;
+        bool is_bytes = f.number == PB_WATCH_CREATE_REQUEST__KEY ||
+                        f.number == PB_WATCH_CREATE_REQUEST__RANGE_END;
 
-        if (f.number <= CREATE_FRAGMENT && f.number != CREATE_FILTERS &&
+        if (f.number <= PB_WATCH_CREATE_REQUEST__FRAGMENT &&
+            f.number != PB_WATCH_CREATE_REQUEST__FILTERS &&
             f.type != (is_bytes ? PB_LENGTH : PB_VARINT))
             return false;
         switch (f.number) {
-        case CREATE_KEY:
+        case PB_WATCH_CREATE_REQUEST__KEY:
             args->key = f.bytes;
             break;
-        case CREATE_RANGE_END:
+        case PB_WATCH_CREATE_REQUEST__RANGE_END:
             args->range_end = f.bytes;
             break;
-        case CREATE_START_REVISION:
+        case PB_WATCH_CREATE_REQUEST__START_REVISION:
             args->start_revision = (int64_t)f.value;
             break;
-        case CREATE_PROGRESS_NOTIFY:
+        case PB_WATCH_CREATE_REQUEST__PROGRESS_NOTIFY:
             p->progress_notify = f.value != 0;
             break;
-        case CREATE_FILTERS:
+        case PB_WATCH_CREATE_REQUEST__FILTERS:
             if (f.type == PB_LENGTH)
                 good = good && read_filters(f.bytes, &args->flags);
             else if (f.type == PB_VARINT)
@@ -471,16 +448,16 @@ static bool read_create(struct bytes message, struct watches_create_args *args,
             else
                 good = false;
             break;
-        case CREATE_PREV_KV:
+        case PB_WATCH_CREATE_REQUEST__PREV_KV:
             if (f.value != 0)
                 args->flags |= PROTO_WATCH_PREV_KV;
             else
                 args->flags &= (uint8_t)~PROTO_WATCH_PREV_KV;
             break;
-        case CREATE_WATCH_ID:
+        case PB_WATCH_CREATE_REQUEST__WATCH_ID:
             p->watch_id = (int64_t)f.value;
             break;
-        case CREATE_FRAGMENT:
+        case PB_WATCH_CREATE_REQUEST__FRAGMENT:
             p->fragment = f.value != 0;
             break;
         default:
@@ -551,9 +528,9 @@ static void take_cancel(struct watch_call *wc, struct bytes message)
     int64_t id = 0;
 
     while (pb_next(&r, &f)) {
-        if (f.number == CANCEL_WATCH_ID && f.type == PB_VARINT)
+        if (f.number == PB_WATCH_CANCEL_REQUEST__WATCH_ID && f.type == PB_VARINT)
             id = (int64_t)f.value;
-        else if (f.number == CANCEL_WATCH_ID)
+        else if (f.number == PB_WATCH_CANCEL_REQUEST__WATCH_ID)
             r.bad = true;
     }
     if (r.bad) {
@@ -574,7 +551,7 @@ static void on_message(struct grpc_call *call, struct bytes message)
     struct pb_field f, last = {0};
 
     while (pb_next(&r, &f)) {
-        if (f.number > REQUEST_PROGRESS)
+        if (f.number > PB_WATCH_REQUEST__PROGRESS_REQUEST)
             continue;
         if (f.type != PB_LENGTH)
             r.bad = true;
@@ -584,11 +561,11 @@ static void on_message(struct grpc_call *call, struct bytes message)
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
     }
-    if (last.number == REQUEST_CREATE)
+    if (last.number == PB_WATCH_REQUEST__CREATE_REQUEST)
         take_create(wc, last.bytes);
-    else if (last.number == REQUEST_CANCEL)
+    else if (last.number == PB_WATCH_REQUEST__CANCEL_REQUEST)
         take_cancel(wc, last.bytes);
-    else if (last.number == REQUEST_PROGRESS)
+    else if (last.number == PB_WATCH_REQUEST__PROGRESS_REQUEST)
         watches_progress(wc->stream, NULL);
 }
 

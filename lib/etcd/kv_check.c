@@ -5,6 +5,7 @@
  */
 #include "lib/etcd/kv_check.h"
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
@@ -45,43 +46,43 @@ int kv_decode_range(struct bytes message, struct kv_range_request *ret)
     *ret = (struct kv_range_request){0};
     while (!r.bad && pb_next(&r, &f)) {
         switch (f.number) {
-        case 1:
+        case PB_RANGE_REQUEST__KEY:
             ret->key = take_bytes(&r, &f);
             break;
-        case 2:
+        case PB_RANGE_REQUEST__RANGE_END:
             ret->range_end = take_bytes(&r, &f);
             break;
-        case 3:
+        case PB_RANGE_REQUEST__LIMIT:
             ret->limit = take_int(&r, &f);
             break;
-        case 4:
+        case PB_RANGE_REQUEST__REVISION:
             ret->revision = take_int(&r, &f);
             break;
-        case 5:
+        case PB_RANGE_REQUEST__SORT_ORDER:
             ret->sort_order = (int32_t)take_int(&r, &f);
             break;
-        case 6:
+        case PB_RANGE_REQUEST__SORT_TARGET:
             ret->sort_target = (int32_t)take_int(&r, &f);
             break;
-        case 7:
+        case PB_RANGE_REQUEST__SERIALIZABLE:
             ret->serializable = take_bool(&r, &f);
             break;
-        case 8:
+        case PB_RANGE_REQUEST__KEYS_ONLY:
             ret->keys_only = take_bool(&r, &f);
             break;
-        case 9:
+        case PB_RANGE_REQUEST__COUNT_ONLY:
             ret->count_only = take_bool(&r, &f);
             break;
-        case 10:
+        case PB_RANGE_REQUEST__MIN_MOD_REVISION:
             ret->min_mod_revision = take_int(&r, &f);
             break;
-        case 11:
+        case PB_RANGE_REQUEST__MAX_MOD_REVISION:
             ret->max_mod_revision = take_int(&r, &f);
             break;
-        case 12:
+        case PB_RANGE_REQUEST__MIN_CREATE_REVISION:
             ret->min_create_revision = take_int(&r, &f);
             break;
-        case 13:
+        case PB_RANGE_REQUEST__MAX_CREATE_REVISION:
             ret->max_create_revision = take_int(&r, &f);
             break;
         default:
@@ -99,22 +100,22 @@ int kv_decode_put(struct bytes message, struct kv_put_request *ret)
     *ret = (struct kv_put_request){0};
     while (!r.bad && pb_next(&r, &f)) {
         switch (f.number) {
-        case 1:
+        case PB_PUT_REQUEST__KEY:
             ret->key = take_bytes(&r, &f);
             break;
-        case 2:
+        case PB_PUT_REQUEST__VALUE:
             ret->value = take_bytes(&r, &f);
             break;
-        case 3:
+        case PB_PUT_REQUEST__LEASE:
             ret->lease = take_int(&r, &f);
             break;
-        case 4:
+        case PB_PUT_REQUEST__PREV_KV:
             ret->prev_kv = take_bool(&r, &f);
             break;
-        case 5:
+        case PB_PUT_REQUEST__IGNORE_VALUE:
             ret->ignore_value = take_bool(&r, &f);
             break;
-        case 6:
+        case PB_PUT_REQUEST__IGNORE_LEASE:
             ret->ignore_lease = take_bool(&r, &f);
             break;
         default:
@@ -132,13 +133,13 @@ int kv_decode_delete(struct bytes message, struct kv_delete_request *ret)
     *ret = (struct kv_delete_request){0};
     while (!r.bad && pb_next(&r, &f)) {
         switch (f.number) {
-        case 1:
+        case PB_DELETE_RANGE_REQUEST__KEY:
             ret->key = take_bytes(&r, &f);
             break;
-        case 2:
+        case PB_DELETE_RANGE_REQUEST__RANGE_END:
             ret->range_end = take_bytes(&r, &f);
             break;
-        case 3:
+        case PB_DELETE_RANGE_REQUEST__PREV_KV:
             ret->prev_kv = take_bool(&r, &f);
             break;
         default:
@@ -155,9 +156,9 @@ int kv_decode_compact(struct bytes message, struct kv_compact_request *ret)
 
     *ret = (struct kv_compact_request){0};
     while (!r.bad && pb_next(&r, &f)) {
-        if (f.number == 1)
+        if (f.number == PB_COMPACTION_REQUEST__REVISION)
             ret->revision = take_int(&r, &f);
-        else if (f.number == 2)
+        else if (f.number == PB_COMPACTION_REQUEST__PHYSICAL)
             ret->physical = take_bool(&r, &f);
     }
     return result_of(&r);
@@ -171,30 +172,30 @@ int kv_decode_compare(struct bytes message, struct kv_compare *ret)
     *ret = (struct kv_compare){.union_target = -1};
     while (!r.bad && pb_next(&r, &f)) {
         switch (f.number) {
-        case 1:
+        case PB_COMPARE__RESULT:
             ret->result = (int32_t)take_int(&r, &f);
             break;
-        case 2:
+        case PB_COMPARE__TARGET:
             ret->target = (int32_t)take_int(&r, &f);
             break;
-        case 3:
+        case PB_COMPARE__KEY:
             ret->key = take_bytes(&r, &f);
             break;
-        case 4:
-        case 5:
-        case 6:
-            ret->union_target = (int32_t)f.number - 4; /* VERSION, CREATE, MOD */
+        case PB_COMPARE__VERSION:
+        case PB_COMPARE__CREATE_REVISION:
+        case PB_COMPARE__MOD_REVISION:
+            ret->union_target = (int32_t)f.number - PB_COMPARE__VERSION; /* VERSION, CREATE, MOD */
             ret->number = take_int(&r, &f);
             break;
-        case 7:
+        case PB_COMPARE__VALUE:
             ret->union_target = KV_TARGET_VALUE;
             ret->value = take_bytes(&r, &f);
             break;
-        case 8:
+        case PB_COMPARE__LEASE:
             ret->union_target = KV_TARGET_LEASE;
             ret->number = take_int(&r, &f);
             break;
-        case 64:
+        case PB_COMPARE__RANGE_END:
             ret->range_end = take_bytes(&r, &f);
             break;
         default:
@@ -265,7 +266,7 @@ static int decode_op(struct txn_decoder *d, struct bytes message, unsigned int d
     ret->type = KV_OP_NONE;
     *ret_refusal = OUT_KEY_NOT_FOUND; /* etcd's answer to an op without content */
     while (outcome == OUT_OK && pb_next(&r, &f)) {
-        if (f.number < 1 || f.number > 4)
+        if (f.number < PB_REQUEST_OP__REQUEST_RANGE || f.number > PB_REQUEST_OP__REQUEST_TXN)
             continue;
         if (f.type != PB_LENGTH)
             return OUT_MALFORMED;
@@ -307,7 +308,7 @@ static int count_fields(struct bytes message, size_t counts[4])
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number >= 1 && f.number <= 3) {
+        if (f.number >= PB_TXN_REQUEST__COMPARE && f.number <= PB_TXN_REQUEST__FAILURE) {
             if (f.type != PB_LENGTH)
                 return OUT_MALFORMED;
             counts[f.number]++;
@@ -330,25 +331,29 @@ static int decode_txn(struct txn_decoder *d, struct bytes message, unsigned int 
     outcome = count_fields(message, counts);
     if (outcome != OUT_OK)
         return outcome;
-    most = MAX(counts[1], MAX(counts[2], counts[3]));
+    most = MAX(counts[PB_TXN_REQUEST__COMPARE],
+               MAX(counts[PB_TXN_REQUEST__SUCCESS], counts[PB_TXN_REQUEST__FAILURE]));
     if (most > ops_max)
         refusals[0] = refuse(d, OUT_TOO_MANY_OPS);
     if (ops_max != SIZE_MAX)
         ops_max -= MIN(most, ops_max); /* what nested ones may use */
     *ret = (struct kv_txn_request){0};
     if (!d->refused) {
-        ret->compares = arena_alloc(d->arena, counts[1] * sizeof(struct bytes));
-        ret->success = arena_alloc(d->arena, counts[2] * sizeof(struct kv_op));
-        ret->failure = arena_alloc(d->arena, counts[3] * sizeof(struct kv_op));
+        ret->compares =
+            arena_alloc(d->arena, counts[PB_TXN_REQUEST__COMPARE] * sizeof(struct bytes));
+        ret->success =
+            arena_alloc(d->arena, counts[PB_TXN_REQUEST__SUCCESS] * sizeof(struct kv_op));
+        ret->failure =
+            arena_alloc(d->arena, counts[PB_TXN_REQUEST__FAILURE] * sizeof(struct kv_op));
     }
     while (outcome == OUT_OK && pb_next(&r, &f)) {
         struct kv_compare compare;
         struct kv_op op;
         int refusal = OUT_OK;
 
-        if (f.number < 1 || f.number > 3)
+        if (f.number < PB_TXN_REQUEST__COMPARE || f.number > PB_TXN_REQUEST__FAILURE)
             continue;
-        if (f.number == 1) {
+        if (f.number == PB_TXN_REQUEST__COMPARE) {
             outcome = kv_decode_compare(f.bytes, &compare);
             refusal = refuse(d, compare.key.len == 0 ? OUT_EMPTY_KEY : OUT_OK);
         } else {
@@ -358,9 +363,9 @@ static int decode_txn(struct txn_decoder *d, struct bytes message, unsigned int 
             refusals[f.number] = refusal;
         if (d->refused)
             continue;
-        if (f.number == 1)
+        if (f.number == PB_TXN_REQUEST__COMPARE)
             ret->compares[ret->compare_count++] = f.bytes;
-        else if (f.number == 2)
+        else if (f.number == PB_TXN_REQUEST__SUCCESS)
             ret->success[ret->success_count++] = op;
         else
             ret->failure[ret->failure_count++] = op;

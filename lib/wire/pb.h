@@ -1,7 +1,7 @@
 /*
  * Protocol buffers wire format (protobuf encoding guide) for the hot paths: writers that append
  * fields to a buf, and a reader that walks the fields of a message. Everything that is not hot
- * uses the protobuf-c types generated from lib/proto/rpc.proto.
+ * uses the protobuf-c types generated from lib/etcd/rpc.proto.
  *
  * proto3 rule: a field that holds its default value is not written; pb_put_* follow it, except
  * pb_put_message, whose presence matters.

@@ -17,6 +17,7 @@
 #include <xxhash.h>
 
 #include "lib/etcd/downgrade.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
@@ -308,7 +309,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     if (answer != NULL) {
         kv_put_header(answer, header, w->main);
         if (m->prev_kv && was_live)
-            pb_put_message(answer, 2, buf_bytes(&kv->scratch));
+            pb_put_message(answer, PB_PUT_RESPONSE__PREV_KV, buf_bytes(&kv->scratch));
     }
     size = kv_record_size(&record);
     assert(size <= KV_RECORD_BYTES_MAX);
@@ -339,7 +340,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
 
 static int append_prev_kv(struct kv *kv, const struct kv_entry *e, struct buf *answer)
 {
-    size_t at = kv_pb_begin(answer, 3);
+    size_t at = kv_pb_begin(answer, PB_DELETE_RANGE_RESPONSE__PREV_KVS);
     int r = kv_get_record(kv, e->mod_revision, e->mod_sub, false, answer);
 
     kv_pb_end(answer, at);
@@ -373,7 +374,7 @@ int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_r
     kv->delete_total++;
     if (answer != NULL) {
         kv_put_header(answer, header, count > 0 || w->sub > 0 ? w->main : w->main - 1);
-        pb_put_u64(answer, 2, count);
+        pb_put_u64(answer, PB_DELETE_RANGE_RESPONSE__DELETED, count);
     }
     if (count == 0)
         return OUT_OK;
@@ -507,11 +508,11 @@ static int decode_alarm(struct bytes body, struct alarm_request *ret)
 
     *ret = (struct alarm_request){0};
     while (pb_next(&r, &f)) {
-        if (f.number == 1)
+        if (f.number == PB_ALARM_REQUEST__ACTION)
             ret->action = (int64_t)f.value;
-        else if (f.number == 2)
+        else if (f.number == PB_ALARM_REQUEST__MEMBER_ID)
             ret->alarm.member_id = f.value;
-        else if (f.number == 3)
+        else if (f.number == PB_ALARM_REQUEST__ALARM)
             ret->alarm.type = (uint32_t)f.value;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;
@@ -578,8 +579,11 @@ static void answer_conf_change(struct kv *kv, struct apply *a,
     kv_put_header(a->message, a->header, 0);
     if (is_add)
         store_members_put_member(store_members_find(&kv->members, change->member.id), a->message,
-                                 2);
-    store_members_put_list(&kv->members, a->message, is_add ? 3 : 2);
+                                 PB_MEMBER_ADD_RESPONSE__MEMBER);
+    /* The responses to remove, update and promote have one layout. */
+    store_members_put_list(&kv->members, a->message,
+                           is_add ? PB_MEMBER_ADD_RESPONSE__MEMBERS
+                                  : PB_MEMBER_REMOVE_RESPONSE__MEMBERS);
 }
 
 static int apply_conf_change(struct kv *kv, struct apply *a, struct bytes body)
@@ -632,7 +636,8 @@ static int apply_downgrade(struct kv *kv, struct apply *a, struct bytes target)
     if (a->message == NULL)
         return OUT_OK;
     kv_put_header(a->message, a->header, kv->revision);
-    pb_put_bytes(a->message, 2, downgrade_shown(kv_cluster_version(kv)));
+    pb_put_bytes(a->message, PB_DOWNGRADE_RESPONSE__VERSION,
+                 downgrade_shown(kv_cluster_version(kv)));
     return OUT_OK;
 }
 

@@ -2,6 +2,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
@@ -234,7 +235,7 @@ static int check_lease(struct kv *kv, const struct auth_identity *who, struct by
     int64_t lease = 0;
 
     while (pb_next(&r, &f))
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
             lease = (int64_t)f.value;
     return r.bad ? OUT_MALFORMED : auth_check_lease(&kv->auth, who, lease, type, &keys);
 }
@@ -258,7 +259,7 @@ static int check_time_to_live(struct kv *kv, const struct auth_identity *who, st
     bool keys = false;
 
     while (pb_next(&r, &f))
-        if (f.number == 2 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS && f.type == PB_VARINT)
             keys = f.value != 0;
     if (!keys && !r.bad)
         return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_USER});
@@ -457,7 +458,7 @@ static int decode_no_password(struct bytes options, bool *ret)
 
     *ret = false;
     while (pb_next(&r, &f))
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.type == PB_VARINT)
             *ret = f.value != 0;
     return r.bad ? OUT_MALFORMED : OUT_OK;
 }
@@ -469,11 +470,11 @@ static int decode_permission(struct bytes message, struct auth_permission_args *
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_PERMISSION__PERM_TYPE && f.type == PB_VARINT)
             args->type = (int32_t)f.value;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_PERMISSION__KEY && f.type == PB_LENGTH)
             args->key = f.bytes;
-        else if (f.number == 3 && f.type == PB_LENGTH)
+        else if (f.number == PB_PERMISSION__RANGE_END && f.type == PB_LENGTH)
             args->range_end = f.bytes;
     }
     return r.bad ? OUT_MALFORMED : OUT_OK;
@@ -621,11 +622,11 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *payload, uint64_t i
 
 static void put_permission(struct buf *b, const struct auth_permission *p)
 {
-    size_t at = kv_pb_begin(b, 2);
+    size_t at = kv_pb_begin(b, PB_AUTH_ROLE_GET_RESPONSE__PERM);
 
-    pb_put_u64(b, 1, (uint64_t)(int64_t)p->type);
-    pb_put_bytes(b, 2, buf_bytes(&p->key));
-    pb_put_bytes(b, 3, buf_bytes(&p->range_end));
+    pb_put_u64(b, PB_PERMISSION__PERM_TYPE, (uint64_t)(int64_t)p->type);
+    pb_put_bytes(b, PB_PERMISSION__KEY, buf_bytes(&p->key));
+    pb_put_bytes(b, PB_PERMISSION__RANGE_END, buf_bytes(&p->range_end));
     kv_pb_end(b, at);
 }
 
@@ -659,7 +660,7 @@ static int read_user(struct kv *kv, struct bytes name, struct buf *message)
     if (user == NULL)
         return OUT_USER_NOT_FOUND;
     for (size_t i = 0; i < user->role_count; i++)
-        pb_put_message(message, 2, buf_bytes(&user->roles[i]));
+        pb_put_message(message, PB_AUTH_USER_GET_RESPONSE__ROLES, buf_bytes(&user->roles[i]));
     return OUT_OK;
 }
 
@@ -690,8 +691,8 @@ int kv_auth_read(struct kv *kv, enum proto_read_kind kind, struct bytes stamp, s
     kv_put_header(message, header, kv->revision);
     switch (kind) {
     case PROTO_READ_AUTH_STATUS:
-        pb_put_bool(message, 2, kv->auth.enabled);
-        pb_put_u64(message, 3, kv->auth.revision);
+        pb_put_bool(message, PB_AUTH_STATUS_RESPONSE__ENABLED, kv->auth.enabled);
+        pb_put_u64(message, PB_AUTH_STATUS_RESPONSE__AUTH_REVISION, kv->auth.revision);
         return OUT_OK;
     case PROTO_READ_USER_GET:
         return read_user(kv, m.first, message);
@@ -699,11 +700,13 @@ int kv_auth_read(struct kv *kv, enum proto_read_kind kind, struct bytes stamp, s
         return read_role(kv, m.first, message);
     case PROTO_READ_USER_LIST:
         for (size_t i = 0; i < kv->auth.user_count; i++)
-            pb_put_message(message, 2, buf_bytes(&kv->auth.users[i].name));
+            pb_put_message(message, PB_AUTH_USER_LIST_RESPONSE__USERS,
+                           buf_bytes(&kv->auth.users[i].name));
         return OUT_OK;
     case PROTO_READ_ROLE_LIST:
         for (size_t i = 0; i < kv->auth.role_count; i++)
-            pb_put_message(message, 2, buf_bytes(&kv->auth.roles[i].name));
+            pb_put_message(message, PB_AUTH_ROLE_LIST_RESPONSE__ROLES,
+                           buf_bytes(&kv->auth.roles[i].name));
         return OUT_OK;
     default:
         return OUT_UNIMPLEMENTED;

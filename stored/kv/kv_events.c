@@ -8,20 +8,14 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv_engine.h"
 
-/* Field numbers: WatchResponse.events, Event, KeyValue. */
 enum {
-    RESPONSE_EVENTS = 11,
-    EVENT_TYPE = 1,
-    EVENT_KV = 2,
-    EVENT_PREV_KV = 3,
     EVENT_TYPE_DELETE = 1,
-    KEY_VALUE_KEY = 1,
-    KEY_VALUE_MOD_REVISION = 3,
 };
 
 enum { RANGE_CELLS = 64 };
@@ -38,7 +32,7 @@ static struct bytes record_key(struct bytes record)
     struct pb_reader r = pb_reader(record);
     struct pb_field f;
 
-    return pb_next(&r, &f) && f.number == KEY_VALUE_KEY ? f.bytes : BYTES_EMPTY;
+    return pb_next(&r, &f) && f.number == PB_KEY_VALUE__KEY ? f.bytes : BYTES_EMPTY;
 }
 
 static struct kv_event event_of(int64_t main, uint32_t sub, struct bytes record)
@@ -142,26 +136,26 @@ int kv_event_prev(struct kv *kv, struct bytes key, int64_t main, struct buf *ret
 void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf *ret)
 {
     size_t kv_len = event->is_delete
-                        ? pb_size_bytes(KEY_VALUE_KEY, event->key.len) +
-                              pb_size_u64(KEY_VALUE_MOD_REVISION, (uint64_t)event->main)
+                        ? pb_size_bytes(PB_KEY_VALUE__KEY, event->key.len) +
+                              pb_size_u64(PB_KEY_VALUE__MOD_REVISION, (uint64_t)event->main)
                         : event->record.len;
-    size_t len = pb_size_message(EVENT_KV, kv_len) + pb_size_bytes(EVENT_PREV_KV, prev.len);
+    size_t len = pb_size_message(PB_EVENT__KV, kv_len) + pb_size_bytes(PB_EVENT__PREV_KV, prev.len);
 
     if (event->is_delete)
-        len += pb_size_u64(EVENT_TYPE, EVENT_TYPE_DELETE);
+        len += pb_size_u64(PB_EVENT__TYPE, EVENT_TYPE_DELETE);
     buf_reserve(ret, len + 16);
-    pb_put_tag(ret, RESPONSE_EVENTS, PB_LENGTH);
+    pb_put_tag(ret, PB_WATCH_RESPONSE__EVENTS, PB_LENGTH);
     pb_put_varint(ret, len);
     if (event->is_delete) {
-        pb_put_u64(ret, EVENT_TYPE, EVENT_TYPE_DELETE);
-        pb_put_tag(ret, EVENT_KV, PB_LENGTH);
+        pb_put_u64(ret, PB_EVENT__TYPE, EVENT_TYPE_DELETE);
+        pb_put_tag(ret, PB_EVENT__KV, PB_LENGTH);
         pb_put_varint(ret, kv_len);
-        pb_put_bytes(ret, KEY_VALUE_KEY, event->key);
-        pb_put_i64(ret, KEY_VALUE_MOD_REVISION, event->main);
+        pb_put_bytes(ret, PB_KEY_VALUE__KEY, event->key);
+        pb_put_i64(ret, PB_KEY_VALUE__MOD_REVISION, event->main);
     } else {
-        pb_put_message(ret, EVENT_KV, event->record);
+        pb_put_message(ret, PB_EVENT__KV, event->record);
     }
-    pb_put_bytes(ret, EVENT_PREV_KV, prev);
+    pb_put_bytes(ret, PB_EVENT__PREV_KV, prev);
 }
 
 /* ---- the log ---- */

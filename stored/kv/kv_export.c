@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #include "lib/bbolt/bbolt_writer.h"
+#include "lib/etcd/fields.h"
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
@@ -199,8 +200,8 @@ static void add_alarms(struct kv_export *e, const struct store_alarms *a)
     for (size_t i = 0; i < a->count; i++) {
         CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
-        pb_put_u64(&message, 1, a->list[i].member_id);
-        pb_put_u64(&message, 2, a->list[i].type);
+        pb_put_u64(&message, PB_ALARM_MEMBER__MEMBER_ID, a->list[i].member_id);
+        pb_put_u64(&message, PB_ALARM_MEMBER__ALARM, a->list[i].type);
         add(e, ETCD_ALARM, buf_bytes(&message), BYTES_EMPTY);
     }
 }
@@ -210,12 +211,12 @@ static void add_user(struct kv_export *e, const struct auth_user *user)
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
     CLEANUP(buf_fini) struct buf options = BUF_INIT;
 
-    pb_put_bytes(&message, 1, buf_bytes(&user->name));
-    pb_put_bytes(&message, 2, buf_bytes(&user->password));
+    pb_put_bytes(&message, PB_USER__NAME, buf_bytes(&user->name));
+    pb_put_bytes(&message, PB_USER__PASSWORD, buf_bytes(&user->password));
     for (size_t i = 0; i < user->role_count; i++)
-        pb_put_bytes(&message, 3, buf_bytes(&user->roles[i]));
-    pb_put_bool(&options, 1, user->no_password);
-    pb_put_message(&message, 4, buf_bytes(&options));
+        pb_put_bytes(&message, PB_USER__ROLES, buf_bytes(&user->roles[i]));
+    pb_put_bool(&options, PB_USER_ADD_OPTIONS__NO_PASSWORD, user->no_password);
+    pb_put_message(&message, PB_USER__OPTIONS, buf_bytes(&options));
     add(e, ETCD_AUTH_USERS, buf_bytes(&user->name), buf_bytes(&message));
 }
 
@@ -223,15 +224,15 @@ static void add_role(struct kv_export *e, const struct auth_role *role)
 {
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
-    pb_put_bytes(&message, 1, buf_bytes(&role->name));
+    pb_put_bytes(&message, PB_ROLE__NAME, buf_bytes(&role->name));
     for (size_t i = 0; i < role->permission_count; i++) {
         const struct auth_permission *p = &role->permissions[i];
         CLEANUP(buf_fini) struct buf permission = BUF_INIT;
 
-        pb_put_i64(&permission, 1, p->type);
-        pb_put_bytes(&permission, 2, buf_bytes(&p->key));
-        pb_put_bytes(&permission, 3, buf_bytes(&p->range_end));
-        pb_put_message(&message, 2, buf_bytes(&permission));
+        pb_put_i64(&permission, PB_PERMISSION__PERM_TYPE, p->type);
+        pb_put_bytes(&permission, PB_PERMISSION__KEY, buf_bytes(&p->key));
+        pb_put_bytes(&permission, PB_PERMISSION__RANGE_END, buf_bytes(&p->range_end));
+        pb_put_message(&message, PB_ROLE__KEY_PERMISSION, buf_bytes(&permission));
     }
     add(e, ETCD_AUTH_ROLES, buf_bytes(&role->name), buf_bytes(&message));
 }
@@ -432,9 +433,9 @@ static bool give_lease(struct kv_export *e)
         return false;
     wire_store_be64(key, (uint64_t)l->id);
     buf_clear(&e->message);
-    pb_put_i64(&e->message, 1, l->id);
-    pb_put_i64(&e->message, 2, l->ttl);
-    pb_put_i64(&e->message, 3, remaining_ttl(e, l));
+    pb_put_i64(&e->message, PB_LEASE__ID, l->id);
+    pb_put_i64(&e->message, PB_LEASE__TTL, l->ttl);
+    pb_put_i64(&e->message, PB_LEASE__REMAINING_TTL, remaining_ttl(e, l));
     bbolt_writer_add(e->writer, bytes_of(key, sizeof(key)), buf_bytes(&e->message));
     return true;
 }

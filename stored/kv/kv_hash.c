@@ -4,6 +4,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
@@ -137,9 +138,10 @@ int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
     if (r < 0)
         return r;
     kv_put_header(message, &h->header, h->current);
-    pb_put_u64(message, 2, h->crc);
-    pb_put_i64(message, 3, h->compact_revision > 0 ? h->compact_revision : -1); /* never: -1 */
-    pb_put_i64(message, 4, h->revision);
+    pb_put_u64(message, PB_HASH_KV_RESPONSE__HASH, h->crc);
+    pb_put_i64(message, PB_HASH_KV_RESPONSE__COMPACT_REVISION,
+               h->compact_revision > 0 ? h->compact_revision : -1); /* never: -1 */
+    pb_put_i64(message, PB_HASH_KV_RESPONSE__HASH_REVISION, h->revision);
     h->done = true;
     return 0;
 }

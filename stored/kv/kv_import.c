@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
@@ -118,9 +119,9 @@ static int take_alarm(struct kv_import *m, const struct bbolt_item *item, char *
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_ALARM_MEMBER__MEMBER_ID && f.type == PB_VARINT)
             alarm.member_id = f.value;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_ALARM_MEMBER__ALARM && f.type == PB_VARINT)
             alarm.type = (uint32_t)MIN(f.value, (uint64_t)UINT32_MAX);
     }
     if (r.bad || m->alarms.count >= ALARMS_MAX) {
@@ -142,11 +143,11 @@ static int take_lease(struct kv_import *m, const struct bbolt_item *item, char *
     int64_t id = 0, ttl = 0, remaining = 0;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE__ID && f.type == PB_VARINT)
             id = (int64_t)f.value;
-        else if (f.number == 2 && f.type == PB_VARINT)
+        else if (f.number == PB_LEASE__TTL && f.type == PB_VARINT)
             ttl = (int64_t)f.value;
-        else if (f.number == 3 && f.type == PB_VARINT)
+        else if (f.number == PB_LEASE__REMAINING_TTL && f.type == PB_VARINT)
             remaining = (int64_t)f.value;
     }
     if (r.bad || lease_table_count(&m->leases) >= LEASES_MAX || v2_lease_is(id) ||
@@ -214,11 +215,11 @@ static int take_permission(struct kv_import *m, struct bytes role, struct bytes 
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_PERMISSION__PERM_TYPE && f.type == PB_VARINT)
             args.type = (int32_t)f.value;
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_PERMISSION__KEY && f.type == PB_LENGTH)
             args.key = f.bytes;
-        else if (f.number == 3 && f.type == PB_LENGTH)
+        else if (f.number == PB_PERMISSION__RANGE_END && f.type == PB_LENGTH)
             args.range_end = f.bytes;
     }
     return r.bad || auth_store_role_grant(&m->auth, &args) != OUT_OK ? -EBADMSG : 0;
@@ -232,7 +233,8 @@ static int take_role(struct kv_import *m, const struct bbolt_item *item, char **
     if (m->auth.role_count >= NAMES_MAX || auth_store_role_add(&m->auth, item->key) != OUT_OK)
         return refuse(ret_error, "impossible role", item->key);
     while (pb_next(&r, &f)) {
-        if (f.number == 2 && f.type == PB_LENGTH && take_permission(m, item->key, f.bytes) != 0)
+        if (f.number == PB_ROLE__KEY_PERMISSION && f.type == PB_LENGTH &&
+            take_permission(m, item->key, f.bytes) != 0)
             return refuse(ret_error, "impossible permission of role", item->key);
     }
     return r.bad ? refuse(ret_error, "cannot read role", item->key) : 0;
@@ -244,13 +246,14 @@ static int read_user(struct bytes message, struct auth_user_args *ret)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 2 && f.type == PB_LENGTH)
+        if (f.number == PB_USER__PASSWORD && f.type == PB_LENGTH)
             ret->password = f.bytes;
-        else if (f.number == 4 && f.type == PB_LENGTH)
+        else if (f.number == PB_USER__OPTIONS && f.type == PB_LENGTH)
             options = pb_reader(f.bytes);
     }
     while (pb_next(&options, &f))
-        ret->no_password = ret->no_password || (f.number == 1 && f.value != 0);
+        ret->no_password =
+            ret->no_password || (f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.value != 0);
     return r.bad || options.bad ? -EBADMSG : 0;
 }
 
@@ -266,7 +269,7 @@ static int take_user(struct kv_import *m, const struct bbolt_item *item, char **
         auth_store_user_add(&m->auth, &args) != OUT_OK)
         return refuse(ret_error, "impossible user", item->key);
     while (pb_next(&r, &f)) {
-        if (f.number == 3 && f.type == PB_LENGTH)
+        if (f.number == PB_USER__ROLES && f.type == PB_LENGTH)
             auth_store_user_grant(&m->auth, item->key, f.bytes, &changed);
     }
     return 0;

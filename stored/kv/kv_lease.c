@@ -8,6 +8,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
@@ -58,8 +59,8 @@ int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_heade
     if (outcome != OUT_OK || message == NULL)
         return outcome;
     kv_put_header(message, header, kv->revision);
-    pb_put_i64(message, 2, l->id);
-    pb_put_i64(message, 3, l->ttl);
+    pb_put_i64(message, PB_LEASE_GRANT_RESPONSE__ID, l->id);
+    pb_put_i64(message, PB_LEASE_GRANT_RESPONSE__TTL, l->ttl);
     return OUT_OK;
 }
 
@@ -84,7 +85,7 @@ static int decode_revoke(struct bytes body, int64_t *ret_id)
 
     *ret_id = 0;
     while (pb_next(&r, &f))
-        if (f.number == 1 && f.type == PB_VARINT)
+        if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
             *ret_id = (int64_t)f.value;
     return r.bad ? OUT_MALFORMED : OUT_OK;
 }

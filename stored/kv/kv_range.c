@@ -21,6 +21,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -127,17 +128,19 @@ static uint64_t framed_size(const struct kv_range *g, const struct kv_entry *e,
 static size_t header_size(const struct kv_range *g)
 {
     const struct kv_header *h = g->header;
-    size_t n = pb_size_u64(3, (uint64_t)g->current);
+    size_t n = pb_size_u64(PB_RESPONSE_HEADER__REVISION, (uint64_t)g->current);
 
     if (h != NULL)
-        n += pb_size_u64(1, h->cluster_id) + pb_size_u64(2, h->member_id) +
-             pb_size_u64(4, h->raft_term);
-    return pb_size_message(1, n);
+        n += pb_size_u64(PB_RESPONSE_HEADER__CLUSTER_ID, h->cluster_id) +
+             pb_size_u64(PB_RESPONSE_HEADER__MEMBER_ID, h->member_id) +
+             pb_size_u64(PB_RESPONSE_HEADER__RAFT_TERM, h->raft_term);
+    return pb_size_message(PB_RANGE_RESPONSE__HEADER, n);
 }
 
 static void set_total(struct kv_range *g)
 {
-    g->total = header_size(g) + g->kvs_bytes + pb_size_u64(3, g->more) + pb_size_u64(4, g->count);
+    g->total = header_size(g) + g->kvs_bytes + pb_size_u64(PB_RANGE_RESPONSE__MORE, g->more) +
+               pb_size_u64(PB_RANGE_RESPONSE__COUNT, g->count);
 }
 
 /* ---- filters ---- */
@@ -520,7 +523,7 @@ static void emit_record(struct kv_range *g, const struct kv_version *v, struct b
 {
     struct bytes record;
 
-    pb_put_tag(out, 2, PB_LENGTH);
+    pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(out, v->size);
     if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
         assert(record.len == v->size);
@@ -546,7 +549,7 @@ static int emit_item(struct kv_range *g, const struct item *item, struct buf *ou
     if (keeps_lease(g))
         r = lease_of(g, item, &record.lease);
     size = kv_record_size(&record);
-    pb_put_tag(out, 2, PB_LENGTH);
+    pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(out, size);
     kv_record_encode(&record, buf_reserve(out, size));
     out->len += size;
@@ -633,8 +636,8 @@ static int emit(struct kv_range *g, size_t max_bytes, struct buf *out)
         if (r < 0 || g->emitted < g->answered)
             return r;
     }
-    pb_put_bool(out, 3, g->more);
-    pb_put_u64(out, 4, g->count);
+    pb_put_bool(out, PB_RANGE_RESPONSE__MORE, g->more);
+    pb_put_u64(out, PB_RANGE_RESPONSE__COUNT, g->count);
     g->phase = DONE;
     return 0;
 }
@@ -774,14 +777,14 @@ static int get_now(struct kv *kv, const struct kv_range_request *m, const struct
     kv_put_header(message, header, kv->revision);
     if (e == NULL)
         return OUT_OK;
-    pb_put_tag(message, 2, PB_LENGTH);
+    pb_put_tag(message, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(message, e->size);
     r = kv_get_record(kv, e->mod_revision, e->mod_sub, true, message);
     if (r < 0) {
         message->len = at;
         return r;
     }
-    pb_put_u64(message, 4, 1);
+    pb_put_u64(message, PB_RANGE_RESPONSE__COUNT, 1);
     return OUT_OK;
 }
 

@@ -4,6 +4,7 @@
 #include <assert.h>
 #include <errno.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 
@@ -24,9 +25,12 @@ enum { MORE_V2 = 1, MORE_V2_OPS = 2, MORE_V2_AT = 4, MORE_FLAGS = 7 };
 
 size_t kv_record_size(const struct kv_record *r)
 {
-    return pb_size_bytes(1, r->key.len) + pb_size_u64(2, (uint64_t)r->create_revision) +
-           pb_size_u64(3, (uint64_t)r->mod_revision) + pb_size_u64(4, (uint64_t)r->version) +
-           pb_size_bytes(5, r->value.len) + pb_size_u64(6, (uint64_t)r->lease) + r->is_delete;
+    return pb_size_bytes(PB_KEY_VALUE__KEY, r->key.len) +
+           pb_size_u64(PB_KEY_VALUE__CREATE_REVISION, (uint64_t)r->create_revision) +
+           pb_size_u64(PB_KEY_VALUE__MOD_REVISION, (uint64_t)r->mod_revision) +
+           pb_size_u64(PB_KEY_VALUE__VERSION, (uint64_t)r->version) +
+           pb_size_bytes(PB_KEY_VALUE__VALUE, r->value.len) +
+           pb_size_u64(PB_KEY_VALUE__LEASE, (uint64_t)r->lease) + r->is_delete;
 }
 
 static uint8_t *put_varint(uint8_t *p, uint64_t v)
@@ -63,12 +67,12 @@ void kv_record_encode(const struct kv_record *r, uint8_t *out)
 
     if (r->is_delete)
         *p++ = 0;
-    p = put_run(p, 1, r->key);
-    p = put_number(p, 2, r->create_revision);
-    p = put_number(p, 3, r->mod_revision);
-    p = put_number(p, 4, r->version);
-    p = put_run(p, 5, r->value);
-    p = put_number(p, 6, r->lease);
+    p = put_run(p, PB_KEY_VALUE__KEY, r->key);
+    p = put_number(p, PB_KEY_VALUE__CREATE_REVISION, r->create_revision);
+    p = put_number(p, PB_KEY_VALUE__MOD_REVISION, r->mod_revision);
+    p = put_number(p, PB_KEY_VALUE__VERSION, r->version);
+    p = put_run(p, PB_KEY_VALUE__VALUE, r->value);
+    p = put_number(p, PB_KEY_VALUE__LEASE, r->lease);
     assert((size_t)(p - out) == kv_record_size(r));
 }
 
@@ -86,22 +90,22 @@ int kv_record_decode(struct bytes data, struct kv_record *ret)
     r = pb_reader(data);
     while (pb_next(&r, &f)) {
         switch (f.number) {
-        case 1:
+        case PB_KEY_VALUE__KEY:
             ret->key = f.bytes;
             break;
-        case 2:
+        case PB_KEY_VALUE__CREATE_REVISION:
             ret->create_revision = (int64_t)f.value;
             break;
-        case 3:
+        case PB_KEY_VALUE__MOD_REVISION:
             ret->mod_revision = (int64_t)f.value;
             break;
-        case 4:
+        case PB_KEY_VALUE__VERSION:
             ret->version = (int64_t)f.value;
             break;
-        case 5:
+        case PB_KEY_VALUE__VALUE:
             ret->value = f.bytes;
             break;
-        case 6:
+        case PB_KEY_VALUE__LEASE:
             ret->lease = (int64_t)f.value;
             break;
         default:
@@ -140,15 +144,15 @@ void kv_pb_end(struct buf *b, size_t at)
 
 void kv_put_header(struct buf *b, const struct kv_header *header, int64_t revision)
 {
-    size_t at = kv_pb_begin(b, 1);
+    size_t at = kv_pb_begin(b, PB_RANGE_RESPONSE__HEADER); /* the same in every response */
 
     if (header != NULL) {
-        pb_put_u64(b, 1, header->cluster_id);
-        pb_put_u64(b, 2, header->member_id);
+        pb_put_u64(b, PB_RESPONSE_HEADER__CLUSTER_ID, header->cluster_id);
+        pb_put_u64(b, PB_RESPONSE_HEADER__MEMBER_ID, header->member_id);
     }
-    pb_put_i64(b, 3, revision);
+    pb_put_i64(b, PB_RESPONSE_HEADER__REVISION, revision);
     if (header != NULL)
-        pb_put_u64(b, 4, header->raft_term);
+        pb_put_u64(b, PB_RESPONSE_HEADER__RAFT_TERM, header->raft_term);
     kv_pb_end(b, at);
 }
 

@@ -8,6 +8,7 @@
 
 #include <assert.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
 
@@ -288,9 +289,10 @@ static int execute_nested(struct kv *kv, struct kv_writer *w, const struct kv_tx
 
     if (a == NULL)
         return execute_path(kv, w, m, NULL);
-    response = begin_nested(a, 3);
+    response = begin_nested(a, PB_TXN_RESPONSE__RESPONSES);
     body = begin_nested(a, KV_OP_TXN);
-    pb_put_message(a->out, 1, BYTES_EMPTY); /* etcd's nested answers: an empty header */
+    pb_put_message(a->out, PB_TXN_RESPONSE__HEADER,
+                   BYTES_EMPTY); /* etcd's nested answers: an empty header */
     r = execute_path(kv, w, m, a);
     end_nested(a, body);
     end_nested(a, response);
@@ -305,7 +307,7 @@ static int execute_plain(struct kv *kv, struct kv_writer *w, const struct kv_op 
 
     if (a == NULL)
         return execute_op(kv, w, op, NULL);
-    response = kv_pb_begin(a->out, 3);
+    response = kv_pb_begin(a->out, PB_TXN_RESPONSE__RESPONSES);
     body = kv_pb_begin(a->out, (uint32_t)op->type);
     r = execute_op(kv, w, op, a->out);
     kv_pb_end(a->out, body);
@@ -323,7 +325,7 @@ static int execute_path(struct kv *kv, struct kv_writer *w, const struct kv_txn_
     int r = OUT_OK;
 
     if (a != NULL)
-        pb_put_bool(a->out, 2, m->succeeded);
+        pb_put_bool(a->out, PB_TXN_RESPONSE__SUCCEEDED, m->succeeded);
     ops = path_of(m, &count);
     for (size_t i = 0; i < count && r == OUT_OK; i++)
         r = ops[i].type == KV_OP_TXN ? execute_nested(kv, w, ops[i].txn, a)

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -106,10 +107,10 @@ void store_alarms_put_list(const struct store_alarms *a, uint32_t type, struct b
         if (type != STORE_ALARM_NONE && a->list[i].type != type)
             continue;
 
-        size_t at = kv_pb_begin(b, 2);
+        size_t at = kv_pb_begin(b, PB_ALARM_RESPONSE__ALARMS);
 
-        pb_put_u64(b, 1, a->list[i].member_id);
-        pb_put_u64(b, 2, a->list[i].type);
+        pb_put_u64(b, PB_ALARM_MEMBER__MEMBER_ID, a->list[i].member_id);
+        pb_put_u64(b, PB_ALARM_MEMBER__ALARM, a->list[i].type);
         kv_pb_end(b, at);
     }
 }

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
@@ -221,11 +222,11 @@ void store_members_put_member(const struct store_member *m, struct buf *b, uint3
 {
     size_t at = kv_pb_begin(b, field);
 
-    pb_put_u64(b, 1, m->id);
-    pb_put_bytes(b, 2, buf_bytes(&m->name));
-    put_urls(b, 3, buf_bytes(&m->peer_urls));
-    put_urls(b, 4, buf_bytes(&m->client_urls));
-    pb_put_bool(b, 5, m->is_learner);
+    pb_put_u64(b, PB_MEMBER__ID, m->id);
+    pb_put_bytes(b, PB_MEMBER__NAME, buf_bytes(&m->name));
+    put_urls(b, PB_MEMBER__PEER_URLS, buf_bytes(&m->peer_urls));
+    put_urls(b, PB_MEMBER__CLIENT_URLS, buf_bytes(&m->client_urls));
+    pb_put_bool(b, PB_MEMBER__IS_LEARNER, m->is_learner);
     kv_pb_end(b, at);
 }
 
@@ -240,5 +241,5 @@ void store_members_list_response(const struct store_members *m, const struct kv_
                                  struct buf *b)
 {
     kv_put_header(b, header, 0);
-    store_members_put_list(m, b, 2);
+    store_members_put_list(m, b, PB_MEMBER_LIST_RESPONSE__MEMBERS);
 }
