@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <sys/resource.h>
 #include <unistd.h>
+#include "lib/grpc/grpc_frame.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -104,11 +105,10 @@ int main(int argc, char **argv)
         fprintf(stderr, "usage: %s PORT [BODY_BYTES]\n", argv[0]);
         return 1;
     }
-    if (body >= 5) {
+    if (body >= GRPC_PREFIX_BYTES) {
         uint8_t *m = xcalloc(1, body);
-        uint32_t len = htonl((uint32_t)(body - 5));
 
-        memcpy(m + 1, &len, 4);
+        grpc_put_prefix(m, body - GRPC_PREFIX_BYTES);
         bench.message = bytes_of(m, body);
     }
     addr.sin_port = htons((uint16_t)strtoul(argv[1], NULL, 10));
@@ -130,7 +130,7 @@ int main(int argc, char **argv)
         loop_signal_free(signals[i]);
     http_server_free(bench.server);
     loop_free(bench.loop);
-    if (body >= 5)
+    if (body >= GRPC_PREFIX_BYTES)
         free((void *)bench.message.data);
     return 0;
 }

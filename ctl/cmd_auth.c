@@ -20,20 +20,20 @@ static int run_enable(struct ctl *c, struct ctl_args *a)
     role.name = grant.user = grant.role = root;
     for (int attempt = 0;; attempt++) {
         ProtobufCMessage *answer = NULL;
-        struct ctl_error error = {0};
+        struct grpc_error error = {0};
 
-        if (ctl_try(c, &ctl_method_auth_enable, &request, &answer, &error) == 0) {
+        if (ctl_try(c, &etcd_method_auth_enable, &request, &answer, &error) == 0) {
             print_done(c, answer, "Authentication Enabled");
             return CTL_EXIT_SUCCESS;
         }
         if (attempt > 1 ||
             strcmp(error.message, "etcdserver: root user does not have root role") != 0)
             ctl_die(CTL_EXIT_ERROR, "%s", error.message);
-        ctl_error_fini(&error);
-        if (ctl_try(c, &ctl_method_role_add, &role, &answer, &error) == 0)
+        grpc_error_fini(&error);
+        if (ctl_try(c, &etcd_method_role_add, &role, &answer, &error) == 0)
             ctl_answer_free(answer);
-        ctl_error_fini(&error);
-        ctl_answer_free(ctl_ask(c, &ctl_method_user_grant, &grant));
+        grpc_error_fini(&error);
+        ctl_answer_free(ctl_ask(c, &etcd_method_user_grant, &grant));
     }
 }
 
@@ -43,7 +43,7 @@ static int run_disable(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "auth disable command does not accept any arguments");
-    print_done(c, ctl_ask(c, &ctl_method_auth_disable, &request), "Authentication Disabled");
+    print_done(c, ctl_ask(c, &etcd_method_auth_disable, &request), "Authentication Disabled");
     return CTL_EXIT_SUCCESS;
 }
 
@@ -54,7 +54,7 @@ static int run_status(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "auth status command does not accept any arguments");
-    r = ctl_ask(c, &ctl_method_auth_status, &request);
+    r = ctl_ask(c, &etcd_method_auth_status, &request);
     print_done(c, r, "Authentication Status: %s\nAuthRevision: %" PRIu64,
                r->enabled ? "true" : "false", r->authrevision);
     return CTL_EXIT_SUCCESS;

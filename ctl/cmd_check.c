@@ -30,7 +30,7 @@ enum {
 
 struct load {
     struct ctl *c;
-    struct ctl_client **clients;
+    struct grpc_channel **clients;
     size_t client_count, next_client;
     size_t in_flight_max, in_flight;
     double rate;    /* per second; 0: as fast as it goes */
@@ -104,7 +104,7 @@ static void on_done(void *user, int code, const char *message)
 
 static void put_one(struct load *l)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_message, .on_done = on_done};
+    static const struct grpc_rpc_handler handler = {.on_message = on_message, .on_done = on_done};
     Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
     struct request *r = xmalloc(sizeof(*r));
     uint8_t key[KEY_BYTES + 256];
@@ -118,8 +118,8 @@ static void put_one(struct load *l)
     *r = (struct request){.load = l, .start_ns = loop_clock_ns()};
     l->issued++;
     l->in_flight++;
-    ctl_call_start(l->clients[l->next_client++ % l->client_count],
-                   &(struct ctl_call_args){.method = &ctl_method_put,
+    grpc_rpc_start(l->clients[l->next_client++ % l->client_count],
+                   &(struct grpc_rpc_args){.method = &etcd_method_put,
                                            .request = &put.base,
                                            .timeout_ns = l->c->command_ns,
                                            .handler = &handler,
@@ -185,12 +185,12 @@ static void load_run(struct load *l)
     struct loop_timer *progress = loop_timer_new(l->c->loop, "progress", on_progress, l);
 
     l->client_count = MAX(l->in_flight_max / CLIENTS_PER_CONNECTION, (size_t)1);
-    l->clients = xcalloc(l->client_count, sizeof(struct ctl_client *));
+    l->clients = xcalloc(l->client_count, sizeof(struct grpc_channel *));
     l->random = UINT64_C(0x9e3779b97f4a7c15) ^ loop_clock_ns() ^ (uint64_t)getpid() << 32;
     for (size_t i = 0; i < VALUE_BYTES; i++)
         l->value[i] = (uint8_t)random_next(l);
     for (size_t i = 0; i < l->client_count; i++) {
-        struct ctl_error error = {0};
+        struct grpc_error error = {0};
 
         /* each connection goes to one of the endpoints in turn */
         l->clients[i] = ctl_connect_one(l->c, l->c->endpoints[i % l->c->endpoint_count], &error);
@@ -208,7 +208,7 @@ static void load_run(struct load *l)
     loop_timer_free(progress);
     show_progress(l, true);
     for (size_t i = 0; i < l->client_count; i++)
-        ctl_client_free(l->clients[i]);
+        grpc_channel_free(l->clients[i]);
     free(l->clients);
 }
 
@@ -222,7 +222,7 @@ static void require_empty(struct ctl *c, const char *prefix)
     request.key = ctl_data(prefix);
     request.range_end = ctl_prefix_end(request.key);
     request.limit = 1;
-    r = ctl_ask(c, &ctl_method_range, &request);
+    r = ctl_ask(c, &etcd_method_range, &request);
     if (r->n_kvs > 0)
         ctl_die(CTL_EXIT_INVALID_INPUT,
                 "prefix \"%s\" has keys. Delete with '%s del --prefix %s' first", prefix,
@@ -240,7 +240,7 @@ static void clean_up(struct ctl *c, const struct ctl_args *a, const char *prefix
 
     request.key = ctl_data(prefix);
     request.range_end = ctl_prefix_end(request.key);
-    r = ctl_ask(c, &ctl_method_delete, &request);
+    r = ctl_ask(c, &etcd_method_delete, &request);
     revision = r->header != NULL ? r->header->revision : 0;
     ctl_answer_free(r);
     if (ctl_args_bool(a, "auto-compact")) {
@@ -249,23 +249,23 @@ static void clean_up(struct ctl *c, const struct ctl_args *a, const char *prefix
         printf("Compacting with revision %" PRId64 "\n", revision);
         compaction.revision = revision;
         compaction.physical = true;
-        ctl_answer_free(ctl_ask(c, &ctl_method_compact, &compaction));
+        ctl_answer_free(ctl_ask(c, &etcd_method_compact, &compaction));
         printf("Compacted with revision %" PRId64 "\n", revision);
     }
     if (ctl_args_bool(a, "auto-defrag")) {
         for (size_t i = 0; i < c->endpoint_count; i++) {
             Etcdserverpb__DefragmentRequest defrag = ETCDSERVERPB__DEFRAGMENT_REQUEST__INIT;
-            struct ctl_error error = {0};
-            struct ctl_client *client = ctl_connect_one(c, c->endpoints[i], &error);
+            struct grpc_error error = {0};
+            struct grpc_channel *client = ctl_connect_one(c, c->endpoints[i], &error);
             ProtobufCMessage *answer = NULL;
 
             printf("Defragmenting \"%s\"\n", c->endpoints[i]);
-            if (client == NULL || ctl_client_unary(client, &ctl_method_defragment, &defrag.base,
-                                                   c->command_ns, &answer, &error) != 0)
+            if (client == NULL || grpc_channel_unary(client, &etcd_method_defragment, &defrag.base,
+                                                     c->command_ns, &answer, &error) != 0)
                 ctl_die(CTL_EXIT_ERROR, "%s", error.message);
             printf("Defragmented \"%s\"\n", c->endpoints[i]);
             ctl_answer_free(answer);
-            ctl_client_free(client);
+            grpc_channel_free(client);
         }
     }
 }

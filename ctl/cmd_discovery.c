@@ -31,7 +31,7 @@ static void put_size(struct ctl *c, const char *token, int64_t size)
 
     request.key = ctl_data(key);
     request.value = ctl_data(value);
-    ctl_answer_free(ctl_ask(c, &ctl_method_put, &request));
+    ctl_answer_free(ctl_ask(c, &etcd_method_put, &request));
 }
 
 static int run_new(struct ctl *c, struct ctl_args *a)

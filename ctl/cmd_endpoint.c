@@ -19,7 +19,7 @@ size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret)
     Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
     Etcdserverpb__MemberListResponse *r;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
     size_t count = 0;
 
     ctl_globals(c);
@@ -28,7 +28,7 @@ size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret)
         return c->endpoint_count;
     }
     request.linearizable = true;
-    if (ctl_try(c, &ctl_method_member_list, &request, &answer, &error) != 0)
+    if (ctl_try(c, &etcd_method_member_list, &request, &answer, &error) != 0)
         ctl_die(CTL_EXIT_ERROR, "failed to fetch endpoints from etcd cluster member list: %s",
                 error.message);
     r = (Etcdserverpb__MemberListResponse *)(void *)answer;
@@ -43,16 +43,16 @@ size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret)
 }
 
 /* Asks one endpoint. 0 and *ret, or the code. */
-static int ask_one(struct ctl *c, char *endpoint, const struct ctl_method *method,
-                   const void *request, ProtobufCMessage **ret, struct ctl_error *ret_error)
+static int ask_one(struct ctl *c, char *endpoint, const struct etcd_method *method,
+                   const void *request, ProtobufCMessage **ret, struct grpc_error *ret_error)
 {
-    struct ctl_client *client = ctl_connect_one(c, endpoint, ret_error);
+    struct grpc_channel *client = ctl_connect_one(c, endpoint, ret_error);
     int code;
 
     if (client == NULL)
         return ret_error->code;
-    code = ctl_client_unary(client, method, request, c->command_ns, ret, ret_error);
-    ctl_client_free(client);
+    code = grpc_channel_unary(client, method, request, c->command_ns, ret, ret_error);
+    grpc_channel_free(client);
     return code;
 }
 
@@ -69,7 +69,7 @@ struct health {
     bool healthy;
     char *took;
     char *error; /* "" */
-    struct ctl_client *client;
+    struct grpc_channel *client;
     uint64_t start_ns;
     int code;
     size_t order, *answered;
@@ -100,7 +100,7 @@ static void on_health_done(void *user, int code, const char *message)
 
     h->took = ctl_text_duration((int64_t)(loop_clock_ns() - h->start_ns));
     h->code = code;
-    h->healthy = code == 0 || code == CTL_PERMISSION_DENIED;
+    h->healthy = code == 0 || code == GRPC_PERMISSION_DENIED;
     h->error = xstrdup(h->healthy ? "" : message);
     h->order = ++*h->answered;
 }
@@ -108,20 +108,20 @@ static void on_health_done(void *user, int code, const char *message)
 /* One linearizable read; `health` means nothing. */
 static void health_start(struct ctl *c, struct health *h)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_health_message,
+    static const struct grpc_rpc_handler handler = {.on_message = on_health_message,
                                                     .on_done = on_health_done};
     Etcdserverpb__RangeRequest range = ETCDSERVERPB__RANGE_REQUEST__INIT;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     h->start_ns = loop_clock_ns();
     h->client = ctl_connect_one(c, h->endpoint, &error);
     if (h->client == NULL) {
         on_health_done(h, error.code, error.message);
-        ctl_error_fini(&error);
+        grpc_error_fini(&error);
         return;
     }
     range.key = ctl_data("health");
-    ctl_call_start(h->client, &(struct ctl_call_args){.method = &ctl_method_range,
+    grpc_rpc_start(h->client, &(struct grpc_rpc_args){.method = &etcd_method_range,
                                                       .request = &range.base,
                                                       .timeout_ns = c->command_ns,
                                                       .handler = &handler,
@@ -132,23 +132,23 @@ static void health_alarms(struct ctl *c, struct health *h)
 {
     Etcdserverpb__AlarmRequest alarm = ETCDSERVERPB__ALARM_REQUEST__INIT;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
     char *found = NULL;
     int code;
 
     alarm.action = ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__GET;
-    code =
-        ctl_client_unary(h->client, &ctl_method_alarm, &alarm.base, c->command_ns, &answer, &error);
+    code = grpc_channel_unary(h->client, &etcd_method_alarm, &alarm.base, c->command_ns, &answer,
+                              &error);
     if (code == 0) {
         const Etcdserverpb__AlarmResponse *r = (const void *)answer;
 
         if (r->n_alarms > 0)
             found = alarm_text(r);
         ctl_answer_free(answer);
-    } else if (code != CTL_PERMISSION_DENIED) {
+    } else if (code != GRPC_PERMISSION_DENIED) {
         found = xstrdup("Unable to fetch the alarm list");
     }
-    ctl_error_fini(&error);
+    grpc_error_fini(&error);
     if (found != NULL) {
         h->healthy = false;
         free(h->error);
@@ -223,7 +223,7 @@ static int run_health(struct ctl *c, struct ctl_args *a)
     for (size_t i = 0; i < count; i++) {
         if (list[i].code == 0)
             health_alarms(c, &list[i]);
-        ctl_client_free(list[i].client);
+        grpc_channel_free(list[i].client);
         all = all && list[i].healthy;
     }
     qsort(list, count, sizeof(*list), health_cmp);
@@ -301,15 +301,15 @@ static int run_status(struct ctl *c, struct ctl_args *a)
     cells = xcalloc(count * STATUS_COLUMNS + 1, sizeof(*cells));
     for (size_t i = 0; i < count; i++) {
         ProtobufCMessage *answer = NULL;
-        struct ctl_error error = {0};
+        struct grpc_error error = {0};
         const Etcdserverpb__StatusResponse *r;
         char **row = cells + rows * STATUS_COLUMNS;
 
-        if (ask_one(c, endpoints[i], &ctl_method_status, &request, &answer, &error) != 0) {
+        if (ask_one(c, endpoints[i], &etcd_method_status, &request, &answer, &error) != 0) {
             ctl_flush();
             fprintf(stderr, "Failed to get the status of endpoint %s (%s)\n", endpoints[i],
                     error.message);
-            ctl_error_fini(&error);
+            grpc_error_fini(&error);
             failed = true;
             continue;
         }
@@ -382,9 +382,9 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
     request.revision = ctl_args_int(a, "rev");
     for (size_t i = 0; i < count; i++) {
         ProtobufCMessage *answer = NULL;
-        struct ctl_error error = {0};
+        struct grpc_error error = {0};
 
-        if (ask_one(c, endpoints[i], &ctl_method_hash_kv, &request, &answer, &error) != 0) {
+        if (ask_one(c, endpoints[i], &etcd_method_hash_kv, &request, &answer, &error) != 0) {
             ctl_flush();
             fprintf(stderr, "Failed to get the hash of endpoint %s (%s)\n", endpoints[i],
                     error.message);

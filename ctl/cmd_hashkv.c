@@ -16,6 +16,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
+#include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
@@ -218,7 +219,7 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "hashkv requires exactly one argument");
     ctl_globals(c);
     if (access(a->argv[0], R_OK) != 0) {
-        why = ctl_text_errno(errno);
+        why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "open %s: %s", a->argv[0], why);
     }
     if (snapshot_file_open(a->argv[0], &file, &why) != 0 || bbolt_check(&file.db, &why) != 0)

@@ -49,7 +49,7 @@ static int run_put(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__PutResponse *answer;
 
     cmd_put_request(a, true, &request);
-    answer = ctl_ask(c, &ctl_method_put, &request);
+    answer = ctl_ask(c, &etcd_method_put, &request);
     print_put(c, answer);
     ctl_answer_free(answer);
     return CTL_EXIT_SUCCESS;
@@ -200,11 +200,11 @@ static void on_parts_done(void *user, int code, const char *message)
 /* Each part is printed as it comes. */
 static void get_streamed(struct ctl *c, const Etcdserverpb__RangeRequest *request, bool value_only)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_part,
+    static const struct grpc_rpc_handler handler = {.on_message = on_part,
                                                     .on_done = on_parts_done};
     struct get_stream s = {.c = c, .value_only = value_only};
 
-    ctl_call_start(ctl_connect(c), &(struct ctl_call_args){.method = &ctl_method_range_stream,
+    grpc_rpc_start(ctl_connect(c), &(struct grpc_rpc_args){.method = &etcd_method_range_stream,
                                                            .request = &request->base,
                                                            .timeout_ns = c->command_ns,
                                                            .handler = &handler,
@@ -228,7 +228,7 @@ static int run_get(struct ctl *c, struct ctl_args *a)
         get_streamed(c, &request, value_only);
         return CTL_EXIT_SUCCESS;
     }
-    answer = ctl_ask(c, &ctl_method_range, &request);
+    answer = ctl_ask(c, &etcd_method_range, &request);
     if (request.count_only && c->format != CTL_FORMAT_FIELDS)
         ctl_die(CTL_EXIT_BAD_ARGS, "--count-only is only for `--write-out=fields`");
     if (value_only && c->format != CTL_FORMAT_SIMPLE)
@@ -301,7 +301,7 @@ static int run_del(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__DeleteRangeResponse *answer;
 
     cmd_del_request(a, &request);
-    answer = ctl_ask(c, &ctl_method_delete, &request);
+    answer = ctl_ask(c, &etcd_method_delete, &request);
     print_delete(c, answer);
     ctl_answer_free(answer);
     return CTL_EXIT_SUCCESS;
@@ -332,7 +332,7 @@ static int run_compaction(struct ctl *c, struct ctl_args *a)
     if (ctl_parse_int(a->argv[0], 10, &request.revision, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     request.physical = ctl_args_bool(a, "physical");
-    ctl_answer_free(ctl_ask(c, &ctl_method_compact, &request));
+    ctl_answer_free(ctl_ask(c, &etcd_method_compact, &request));
     printf("compacted revision %" PRId64 "\n", request.revision);
     return CTL_EXIT_SUCCESS;
 }

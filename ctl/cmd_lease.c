@@ -21,11 +21,11 @@ static int64_t lease_id(const char *text)
 }
 
 /* The answer, or the end: in etcdctl's words for `what` ("grant"), or in the server's for NULL. */
-static void *ask(struct ctl *c, const struct ctl_method *method, const void *request,
+static void *ask(struct ctl *c, const struct etcd_method *method, const void *request,
                  const char *what)
 {
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     if (ctl_try(c, method, request, &answer, &error) == 0)
         return answer;
@@ -54,7 +54,7 @@ static int run_grant(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "lease grant command needs TTL argument");
     if (ctl_parse_int(a->argv[0], 10, &request.ttl, &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "bad TTL (%s)", why);
-    r = ask(c, &ctl_method_lease_grant, &request, "grant");
+    r = ask(c, &etcd_method_lease_grant, &request, "grant");
     if (c->format == CTL_FORMAT_JSON) {
         json_open(r->header);
         printf("\"ID\":%" PRId64 ",\"TTL\":%" PRId64 ",\"Error\":", r->id, r->ttl);
@@ -87,7 +87,7 @@ static int run_revoke(struct ctl *c, struct ctl_args *a)
     if (a->argc != 1)
         ctl_die(CTL_EXIT_BAD_ARGS, "lease revoke command needs 1 argument");
     request.id = lease_id(a->argv[0]);
-    r = ask(c, &ctl_method_lease_revoke, &request, "revoke");
+    r = ask(c, &etcd_method_lease_revoke, &request, "revoke");
     if (print_encoded_or_lines(c, r))
         ;
     else if (c->format == CTL_FORMAT_FIELDS)
@@ -146,7 +146,7 @@ static int run_timetolive(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "lease timetolive command needs lease ID as argument");
     request.id = lease_id(a->argv[0]);
     request.keys = ctl_args_bool(a, "keys");
-    r = ask(c, &ctl_method_lease_ttl, &request, NULL);
+    r = ask(c, &etcd_method_lease_ttl, &request, NULL);
     if (c->format == CTL_FORMAT_JSON) {
         ttl_json(r);
     } else if (c->format == CTL_FORMAT_FIELDS) {
@@ -180,7 +180,7 @@ static int run_list(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__LeaseLeasesRequest request = ETCDSERVERPB__LEASE_LEASES_REQUEST__INIT;
     Etcdserverpb__LeaseLeasesResponse *r;
 
-    r = ask(c, &ctl_method_lease_list, &request, NULL);
+    r = ask(c, &etcd_method_lease_list, &request, NULL);
     if (c->format == CTL_FORMAT_JSON) {
         json_open(r->header);
         fputs("\"leases\":[", stdout);

@@ -22,7 +22,7 @@ static bool print_key(struct ctl *c, const char *key)
     bool found;
 
     request.key = ctl_data(key);
-    r = ctl_ask(c, &ctl_method_range, &request);
+    r = ctl_ask(c, &etcd_method_range, &request);
     found = r->n_kvs > 0;
     if (found)
         print_get(c, r, false);
@@ -155,7 +155,7 @@ static void observe(struct ctl *c, struct ctl_session *s, const char *name)
         request.sort_order = ETCDSERVERPB__RANGE_REQUEST__SORT_ORDER__ASCEND;
         request.sort_target = ETCDSERVERPB__RANGE_REQUEST__SORT_TARGET__CREATE;
         request.limit = 1;
-        r = ctl_ask(c, &ctl_method_range, &request);
+        r = ctl_ask(c, &etcd_method_range, &request);
         o.key = r->n_kvs > 0 ? r->kvs[0]->key : (ProtobufCBinaryData){0};
         o.changed = false;
         if (r->n_kvs > 0 && r->kvs[0]->create_revision != leader) {

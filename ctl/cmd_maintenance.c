@@ -43,7 +43,7 @@ static Etcdserverpb__AlarmResponse *ask_alarms(struct ctl *c)
     Etcdserverpb__AlarmRequest request = ETCDSERVERPB__ALARM_REQUEST__INIT;
 
     request.action = ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__GET;
-    return ctl_ask(c, &ctl_method_alarm, &request);
+    return ctl_ask(c, &etcd_method_alarm, &request);
 }
 
 static int run_alarm_list(struct ctl *c, struct ctl_args *a)
@@ -72,7 +72,7 @@ static int run_alarm_disarm(struct ctl *c, struct ctl_args *a)
         request.action = ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__DEACTIVATE;
         request.memberid = list->alarms[i]->memberid;
         request.alarm = list->alarms[i]->alarm;
-        ctl_answer_free(ctl_ask(c, &ctl_method_alarm, &request));
+        ctl_answer_free(ctl_ask(c, &etcd_method_alarm, &request));
     }
     done.alarms = list->alarms;
     done.n_alarms = list->n_alarms;
@@ -121,12 +121,12 @@ static int run_defrag(struct ctl *c, struct ctl_args *a)
         return idle_directory("defragment", ctl_args_string(a, "data-dir"));
     count = cmd_endpoint_list(c, ctl_args_bool(a, "cluster"), &endpoints);
     for (size_t i = 0; i < count; i++) {
-        struct ctl_error error = {0};
-        struct ctl_client *client = ctl_connect_one(c, endpoints[i], &error);
+        struct grpc_error error = {0};
+        struct grpc_channel *client = ctl_connect_one(c, endpoints[i], &error);
         ProtobufCMessage *answer = NULL;
 
-        if (client != NULL && ctl_client_unary(client, &ctl_method_defragment, &request.base,
-                                               c->command_ns, &answer, &error) == 0) {
+        if (client != NULL && grpc_channel_unary(client, &etcd_method_defragment, &request.base,
+                                                 c->command_ns, &answer, &error) == 0) {
             printf("Finished defragmenting etcd member[%s]\n", endpoints[i]);
             ctl_answer_free(answer);
         } else {
@@ -134,9 +134,9 @@ static int run_defrag(struct ctl *c, struct ctl_args *a)
             fprintf(stderr, "Failed to defragment etcd member[%s] (%s)\n", endpoints[i],
                     error.message);
             failed = true;
-            ctl_error_fini(&error);
+            grpc_error_fini(&error);
         }
-        ctl_client_free(client);
+        grpc_channel_free(client);
     }
     return failed ? CTL_EXIT_ERROR : CTL_EXIT_SUCCESS;
 }
@@ -200,9 +200,9 @@ static int run_move_leader(struct ctl *c, struct ctl_args *a)
 {
     Etcdserverpb__MoveLeaderRequest request = ETCDSERVERPB__MOVE_LEADER_REQUEST__INIT;
     Etcdserverpb__StatusRequest status = ETCDSERVERPB__STATUS_REQUEST__INIT;
-    struct ctl_client *leader = NULL;
+    struct grpc_channel *leader = NULL;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
     uint64_t leader_id = 0;
     char *why = NULL;
 
@@ -215,13 +215,13 @@ static int run_move_leader(struct ctl *c, struct ctl_args *a)
         const Etcdserverpb__StatusResponse *r;
 
         leader = ctl_connect_one(c, c->endpoints[i], &error);
-        if (leader == NULL || ctl_client_unary(leader, &ctl_method_status, &status.base,
-                                               c->command_ns, &answer, &error) != 0)
+        if (leader == NULL || grpc_channel_unary(leader, &etcd_method_status, &status.base,
+                                                 c->command_ns, &answer, &error) != 0)
             ctl_die(CTL_EXIT_ERROR, "%s", error.message);
         r = (const void *)answer;
         leader_id = r->leader;
         if (r->header == NULL || r->header->member_id != r->leader) {
-            ctl_client_free(leader);
+            grpc_channel_free(leader);
             leader = NULL;
         }
         ctl_answer_free(answer);
@@ -233,12 +233,12 @@ static int run_move_leader(struct ctl *c, struct ctl_args *a)
             buf_appendf(&list, "%s%s", i > 0 ? " " : "", c->endpoints[i]);
         ctl_die(CTL_EXIT_BAD_ARGS, "no leader endpoint given at [%.*s]", (int)list.len, list.data);
     }
-    if (ctl_client_unary(leader, &ctl_method_move_leader, &request.base, c->command_ns, &answer,
-                         &error) != 0)
+    if (grpc_channel_unary(leader, &etcd_method_move_leader, &request.base, c->command_ns, &answer,
+                           &error) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
     print_done(c, answer, "Leadership transferred from %" PRIx64 " to %" PRIx64, leader_id,
                request.targetid);
-    ctl_client_free(leader);
+    grpc_channel_free(leader);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -257,7 +257,7 @@ static int downgrade(struct ctl *c, Etcdserverpb__DowngradeRequest__DowngradeAct
 
     request.action = action;
     request.version = ctl_string(version);
-    r = ctl_ask(c, &ctl_method_downgrade, &request);
+    r = ctl_ask(c, &etcd_method_downgrade, &request);
     print_done(c, r, "Downgrade %s success, cluster version %s", what, r->version);
     return CTL_EXIT_SUCCESS;
 }

@@ -86,7 +86,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "member peer urls not provided");
     request.peerurls = split_urls(urls, &request.n_peerurls);
     request.islearner = ctl_args_bool(a, "learner");
-    r = ctl_ask(c, &ctl_method_member_add, &request);
+    r = ctl_ask(c, &etcd_method_member_add, &request);
     if (r->member == NULL)
         ctl_die(CTL_EXIT_ERROR, "the answer makes no sense");
     if (!print_encoded_or_simple(c, r))
@@ -119,7 +119,7 @@ static int run_remove(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__MemberRemoveResponse *r;
 
     request.id = member_id(a);
-    r = ctl_ask(c, &ctl_method_member_remove, &request);
+    r = ctl_ask(c, &etcd_method_member_remove, &request);
     return print_change(c, r, request.id, "removed from", r->header);
 }
 
@@ -136,7 +136,7 @@ static int run_update(struct ctl *c, struct ctl_args *a)
     if (*urls == '\0')
         ctl_die(CTL_EXIT_BAD_ARGS, "member peer urls not provided");
     request.peerurls = split_urls(urls, &request.n_peerurls);
-    r = ctl_ask(c, &ctl_method_member_update, &request);
+    r = ctl_ask(c, &etcd_method_member_update, &request);
     return print_change(c, r, request.id, "updated in", r->header);
 }
 
@@ -154,7 +154,7 @@ static int run_promote(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__MemberPromoteResponse *r;
 
     request.id = member_id(a);
-    r = ctl_ask(c, &ctl_method_member_promote, &request);
+    r = ctl_ask(c, &etcd_method_member_promote, &request);
     return print_change(c, r, request.id, "promoted in", r->header);
 }
 
@@ -253,7 +253,7 @@ static int run_list(struct ctl *c, struct ctl_args *a)
         request.linearizable = true;
     else if (strcmp(consistency, "s") != 0)
         ctl_die(CTL_EXIT_BAD_FEATURE, "unknown consistency flag \"%s\"", consistency);
-    r = ctl_ask(c, &ctl_method_member_list, &request);
+    r = ctl_ask(c, &etcd_method_member_list, &request);
     if (c->hex && c->format == CTL_FORMAT_JSON)
         list_hex_json(r);
     else if (print_encoded(c, r))

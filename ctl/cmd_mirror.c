@@ -26,7 +26,7 @@ struct change {
 
 struct mirror {
     struct ctl *c;
-    struct ctl_client *to;
+    struct grpc_channel *to;
     const char *prefix, *to_prefix;
     size_t ops_max;
     uint64_t total;
@@ -79,11 +79,12 @@ static void put_one(struct mirror *m, const Mvccpb__KeyValue *kv)
 {
     Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     put.key = mirrored_key(m, kv->key);
     put.value = kv->value;
-    if (ctl_client_unary(m->to, &ctl_method_put, &put.base, m->c->command_ns, &answer, &error) != 0)
+    if (grpc_channel_unary(m->to, &etcd_method_put, &put.base, m->c->command_ns, &answer, &error) !=
+        0)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
     free(put.key.data);
     ctl_answer_free(answer);
@@ -100,7 +101,7 @@ static int64_t copy_base(struct mirror *m)
     source_range(m, &request.key, &request.range_end);
     request.limit = PAGE_KEYS;
     while (more) {
-        Etcdserverpb__RangeResponse *r = ctl_ask(m->c, &ctl_method_range, &request);
+        Etcdserverpb__RangeResponse *r = ctl_ask(m->c, &etcd_method_range, &request);
 
         if (request.revision == 0)
             request.revision = r->header != NULL ? r->header->revision : 0;
@@ -153,7 +154,7 @@ static void apply_changes(struct mirror *m)
     Etcdserverpb__TxnRequest txn = ETCDSERVERPB__TXN_REQUEST__INIT;
     struct change **taken = xcalloc(m->ops_max, sizeof(*taken));
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
     size_t count = 0;
 
     while (count < m->ops_max && !list_empty(&m->changes)) {
@@ -185,7 +186,8 @@ static void apply_changes(struct mirror *m)
         }
         txn.success[i] = op;
     }
-    if (ctl_client_unary(m->to, &ctl_method_txn, &txn.base, m->c->command_ns, &answer, &error) != 0)
+    if (grpc_channel_unary(m->to, &etcd_method_txn, &txn.base, m->c->command_ns, &answer, &error) !=
+        0)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
     ctl_answer_free(answer);
     m->total += count;
@@ -202,15 +204,15 @@ static void apply_changes(struct mirror *m)
 
 /* ---- the command ---- */
 
-static struct ctl_client *connect_destination(struct ctl *c, const struct ctl_args *a)
+static struct grpc_channel *connect_destination(struct ctl *c, const struct ctl_args *a)
 {
     const char *user = ctl_args_string(a, "dest-user");
     const char *password = ctl_args_string(a, "dest-password");
     const char *colon = strchr(user, ':');
     char *endpoint = xstrdup(a->argv[0]);
     struct ctl to = *c;
-    struct ctl_error error = {0};
-    struct ctl_client *client;
+    struct grpc_error error = {0};
+    struct grpc_channel *client;
 
     ctl_globals(c);
     to = *c;

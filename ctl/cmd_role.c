@@ -13,7 +13,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
     const char *name = ctl_only_arg(a, "role add command requires role name as its argument");
 
     request.name = ctl_string(name);
-    print_done(c, ctl_ask(c, &ctl_method_role_add, &request), "Role %s created", name);
+    print_done(c, ctl_ask(c, &etcd_method_role_add, &request), "Role %s created", name);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -26,7 +26,7 @@ static int run_delete(struct ctl *c, struct ctl_args *a)
     const char *name = ctl_only_arg(a, "role delete command requires role name as its argument");
 
     request.role = ctl_string(name);
-    print_done(c, ctl_ask(c, &ctl_method_role_delete, &request), "Role %s deleted", name);
+    print_done(c, ctl_ask(c, &etcd_method_role_delete, &request), "Role %s deleted", name);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -115,7 +115,7 @@ static int run_get(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__AuthRoleGetResponse *r;
 
     request.role = ctl_string(name);
-    r = ctl_ask(c, &ctl_method_role_get, &request);
+    r = ctl_ask(c, &etcd_method_role_get, &request);
     if (c->format == CTL_FORMAT_FIELDS)
         print_fields(r);
     else if (!print_encoded_or_simple(c, r))
@@ -134,7 +134,7 @@ static int run_list(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "role list command requires no arguments");
-    r = ctl_ask(c, &ctl_method_role_list, &request);
+    r = ctl_ask(c, &etcd_method_role_list, &request);
     if (c->format == CTL_FORMAT_FIELDS) {
         print_header_fields(r->header);
         fputs("\"Roles\" :", stdout);
@@ -206,7 +206,7 @@ static int run_grant(struct ctl *c, struct ctl_args *a)
     key_range(a, 2, &permission.key, &permission.range_end);
     request.name = ctl_string(a->argv[0]);
     request.perm = &permission;
-    print_done(c, ctl_ask(c, &ctl_method_role_grant, &request), "Role %s updated", a->argv[0]);
+    print_done(c, ctl_ask(c, &etcd_method_role_grant, &request), "Role %s updated", a->argv[0]);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -232,7 +232,7 @@ static int run_revoke(struct ctl *c, struct ctl_args *a)
                 "argument");
     key_range(a, 1, &request.key, &request.range_end);
     request.role = ctl_string(a->argv[0]);
-    answer = ctl_ask(c, &ctl_method_role_revoke, &request);
+    answer = ctl_ask(c, &etcd_method_role_revoke, &request);
     if (request.range_end.len == 0)
         print_done(c, answer, "Permission of key %s is revoked from role %s", a->argv[1],
                    a->argv[0]);

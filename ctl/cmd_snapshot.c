@@ -19,6 +19,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -106,7 +107,7 @@ static NORETURN void save_failed(const char *part, const char *why)
 
 static int run_save(struct ctl *c, struct ctl_args *a)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_chunk,
+    static const struct grpc_rpc_handler handler = {.on_message = on_chunk,
                                                     .on_done = on_chunks_done};
     Etcdserverpb__SnapshotRequest request = ETCDSERVERPB__SNAPSHOT_REQUEST__INIT;
     struct saving s = {0};
@@ -129,14 +130,14 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     part = xasprintf("%s.part", a->argv[0]);
     s.fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (s.fd < 0) {
-        why = ctl_text_errno(errno);
+        why = go_text_errno(errno);
         ctl_die(CTL_EXIT_INTERRUPTED, "could not open %s (open %s: %s)", part, part, why);
     }
     info("created temporary db file", "path", part);
     info("fetching snapshot", "endpoint", c->endpoints[0]);
-    ctl_call_start(c->client,
-                   &(struct ctl_call_args){
-                       .method = &ctl_method_snapshot,
+    grpc_rpc_start(c->client,
+                   &(struct grpc_rpc_args){
+                       .method = &etcd_method_snapshot,
                        .request = &request.base,
                        .timeout_ns = ctl_args_given(a, "command-timeout") ? c->command_ns : 0,
                        .handler = &handler,
@@ -152,11 +153,11 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     if (s.error == 0 && (fsync(s.fd) != 0 || close(s.fd) != 0))
         s.error = errno;
     if (s.error == 0 && rename(part, a->argv[0]) != 0) {
-        why = ctl_text_errno(errno);
+        why = go_text_errno(errno);
         ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s (%s)", part, a->argv[0], why);
     }
     if (s.error != 0) {
-        CLEANUP(freep) char *text = ctl_text_errno(s.error);
+        CLEANUP(freep) char *text = go_text_errno(s.error);
 
         why = xasprintf("write %s: %s", part, text);
         save_failed(part, why);
@@ -225,7 +226,7 @@ static int run_status(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "snapshot status requires exactly one argument");
     ctl_globals(c);
     if (stat(a->argv[0], &st) != 0) {
-        why = ctl_text_errno(errno);
+        why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "stat %s: %s", a->argv[0], why);
     }
     if (snapshot_file_open(a->argv[0], &file, &why) != 0 ||
@@ -260,7 +261,7 @@ static int run_restore(struct ctl *c, struct ctl_args *a)
     if ((ctl_args_int(a, "bump-revision") != 0) != ctl_args_bool(a, "mark-compacted"))
         ctl_die(CTL_EXIT_BAD_ARGS, "--mark-compacted required if --revision-bump > 0");
     if (access(a->argv[0], R_OK) != 0) {
-        why = ctl_text_errno(errno);
+        why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "open %s: %s", a->argv[0], why);
     }
     for (size_t i = 0; i < ARRAY_LEN(names); i++)

@@ -254,7 +254,7 @@ static int run_txn(struct ctl *c, struct ctl_args *a)
         ctl_flush();
     }
     read_ops(&request.failure, &request.n_failure);
-    answer = ctl_ask(c, &ctl_method_txn, &request);
+    answer = ctl_ask(c, &etcd_method_txn, &request);
     print_txn(c, answer);
     ctl_answer_free(answer);
     return CTL_EXIT_SUCCESS;

@@ -61,7 +61,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
         if (*request.name == '\0')
             ctl_die(CTL_EXIT_BAD_ARGS, "empty user name is not allowed");
     }
-    print_done(c, ctl_ask(c, &ctl_method_user_add, &request), "User %s created", request.name);
+    print_done(c, ctl_ask(c, &etcd_method_user_add, &request), "User %s created", request.name);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -86,7 +86,7 @@ static int run_delete(struct ctl *c, struct ctl_args *a)
     const char *name = ctl_only_arg(a, "user delete command requires user name as its argument");
 
     request.name = ctl_string(name);
-    print_done(c, ctl_ask(c, &ctl_method_user_delete, &request), "User %s deleted", name);
+    print_done(c, ctl_ask(c, &etcd_method_user_delete, &request), "User %s deleted", name);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -102,7 +102,7 @@ static void print_details(struct ctl *c, const Etcdserverpb__AuthUserGetResponse
         Etcdserverpb__AuthRoleGetResponse *role;
 
         request.role = user->roles[i];
-        role = ctl_ask(c, &ctl_method_role_get, &request);
+        role = ctl_ask(c, &etcd_method_role_get, &request);
         putchar('\n');
         cmd_role_print(c, user->roles[i], role);
         ctl_answer_free(role);
@@ -116,7 +116,7 @@ static int run_get(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__AuthUserGetResponse *r;
 
     request.name = ctl_string(name);
-    r = ctl_ask(c, &ctl_method_user_get, &request);
+    r = ctl_ask(c, &etcd_method_user_get, &request);
     if (ctl_args_bool(a, "detail")) {
         printf("User: %s\n", name);
         print_details(c, r);
@@ -144,7 +144,7 @@ static int run_list(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "user list command requires no arguments");
-    r = ctl_ask(c, &ctl_method_user_list, &request);
+    r = ctl_ask(c, &etcd_method_user_list, &request);
     if (!print_encoded_or_simple(c, r))
         for (size_t i = 0; i < r->n_users; i++)
             puts(r->users[i]);
@@ -165,7 +165,7 @@ static int run_passwd(struct ctl *c, struct ctl_args *a)
 
     request.name = ctl_string(name);
     request.password = ask_password(name, ctl_args_bool(a, "interactive"));
-    print_done(c, ctl_ask(c, &ctl_method_user_passwd, &request), "Password updated");
+    print_done(c, ctl_ask(c, &etcd_method_user_passwd, &request), "Password updated");
     return CTL_EXIT_SUCCESS;
 }
 
@@ -192,7 +192,7 @@ static int run_grant_role(struct ctl *c, struct ctl_args *a)
                 "user grant command requires user name and role name as its argument");
     request.user = ctl_string(a->argv[0]);
     request.role = ctl_string(a->argv[1]);
-    print_done(c, ctl_ask(c, &ctl_method_user_grant, &request), "Role %s is granted to user %s",
+    print_done(c, ctl_ask(c, &etcd_method_user_grant, &request), "Role %s is granted to user %s",
                a->argv[1], a->argv[0]);
     return CTL_EXIT_SUCCESS;
 }
@@ -211,7 +211,7 @@ static int run_revoke_role(struct ctl *c, struct ctl_args *a)
                 "user revoke-role requires user name and role name as its argument");
     request.name = ctl_string(a->argv[0]);
     request.role = ctl_string(a->argv[1]);
-    print_done(c, ctl_ask(c, &ctl_method_user_revoke, &request), "Role %s is revoked from user %s",
+    print_done(c, ctl_ask(c, &etcd_method_user_revoke, &request), "Role %s is revoked from user %s",
                a->argv[1], a->argv[0]);
     return CTL_EXIT_SUCCESS;
 }

@@ -15,6 +15,7 @@
 #include "install_dirs.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
 void ctl_flush(void)
@@ -51,18 +52,18 @@ void ctl_die(enum ctl_exit code, const char *fmt, ...)
     ctl_exit((int)code);
 }
 
-int ctl_try(struct ctl *c, const struct ctl_method *method, const void *request,
-            ProtobufCMessage **ret, struct ctl_error *ret_error)
+int ctl_try(struct ctl *c, const struct etcd_method *method, const void *request,
+            ProtobufCMessage **ret, struct grpc_error *ret_error)
 {
-    struct ctl_client *client = ctl_connect(c); /* reads the time limits */
+    struct grpc_channel *client = ctl_connect(c); /* reads the time limits */
 
-    return ctl_client_unary(client, method, request, c->command_ns, ret, ret_error);
+    return grpc_channel_unary(client, method, request, c->command_ns, ret, ret_error);
 }
 
-void *ctl_ask(struct ctl *c, const struct ctl_method *method, const void *request)
+void *ctl_ask(struct ctl *c, const struct etcd_method *method, const void *request)
 {
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     if (ctl_try(c, method, request, &answer, &error) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
@@ -272,7 +273,7 @@ pid_t ctl_spawn(const char *const *argv, const char *const *env, size_t env_coun
     if (strchr(argv[0], '/') == NULL && child_errno == ENOENT) {
         *ret_error = xasprintf("exec: \"%s\": executable file not found in $PATH", argv[0]);
     } else {
-        CLEANUP(freep) char *why = ctl_text_errno(child_errno);
+        CLEANUP(freep) char *why = go_text_errno(child_errno);
 
         *ret_error = xasprintf("fork/exec %s: %s", argv[0], why);
     }

@@ -10,8 +10,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
-#include "ctl/ctl_client.h"
 #include "ctl/ctl_flags.h"
+#include "lib/grpc/grpc_channel.h"
 #include "lib/util/macros.h"
 
 enum ctl_exit {
@@ -54,7 +54,7 @@ struct ctl {
     char *user, *password;
     struct tls_context *tls;
     const char *tls_name; /* what certificates must be for; NULL: the host of the endpoint */
-    struct ctl_client *client;
+    struct grpc_channel *client;
 };
 
 /* "Error: text" on standard error, and the end. */
@@ -71,16 +71,16 @@ extern const struct ctl_help_conf ctl_help;
 /* ctl_globals.c: environment, formats, endpoints, TLS files, user. Dies when they are wrong. */
 void ctl_globals(struct ctl *c);
 /* The client of all endpoints, authenticated where a user is given. */
-struct ctl_client *ctl_connect(struct ctl *c);
+struct grpc_channel *ctl_connect(struct ctl *c);
 /* Another client, of one endpoint; NULL and *ret_error instead of dying. */
-struct ctl_client *ctl_connect_one(struct ctl *c, char *endpoint, struct ctl_error *ret_error);
+struct grpc_channel *ctl_connect_one(struct ctl *c, char *endpoint, struct grpc_error *ret_error);
 
 /* A command's answer (protobuf_c_message_free_unpacked), within --command-timeout; dies with the
  * server's words and CTL_EXIT_ERROR. */
-void *ctl_ask(struct ctl *c, const struct ctl_method *method, const void *request);
+void *ctl_ask(struct ctl *c, const struct etcd_method *method, const void *request);
 /* The same, but returns the code instead of dying; *ret is set on 0. */
-int ctl_try(struct ctl *c, const struct ctl_method *method, const void *request,
-            ProtobufCMessage **ret, struct ctl_error *ret_error);
+int ctl_try(struct ctl *c, const struct etcd_method *method, const void *request,
+            ProtobufCMessage **ret, struct grpc_error *ret_error);
 void ctl_answer_free(void *answer);
 
 /* The only positional argument; dies with `error` when there is none, or another one. */

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 #include "ctl/ctl.h"
 #include "ctl/ctl_discovery.h"
@@ -284,58 +285,81 @@ void ctl_globals(struct ctl *c)
     read_user(c);
 }
 
+/* A warning in the form of etcdctl's log lines. */
+static void warn_unreachable(const char *endpoint, const char *why)
+{
+    CLEANUP(buf_fini) struct buf escaped = BUF_INIT;
+    struct timespec now;
+    struct tm tm;
+    char stamp[32];
+
+    for (const char *p = why; *p != '\0'; p++)
+        buf_appendf(&escaped, *p == '"' || *p == '\\' ? "\\%c" : "%c", *p);
+    buf_append_u8(&escaped, 0);
+    clock_gettime(CLOCK_REALTIME, &now);
+    gmtime_r(&now.tv_sec, &tm);
+    strftime(stamp, sizeof(stamp), "%Y-%m-%dT%H:%M:%S", &tm);
+    fprintf(stderr,
+            "{\"level\":\"warn\",\"ts\":\"%s.%06ldZ\",\"logger\":\"client\",\"msg\":\"no endpoint "
+            "answered\",\"target\":\"%s\",\"error\":\"rpc error: code = %s desc = %s\"}\n",
+            stamp, now.tv_nsec / 1000, endpoint, grpc_code_name(GRPC_DEADLINE_EXCEEDED),
+            (const char *)escaped.data);
+}
+
 /* NULL and *ret_error when the endpoints or the user are refused. */
-static struct ctl_client *connect_to(struct ctl *c, char **endpoints, size_t count,
-                                     struct ctl_error *ret_error)
+static struct grpc_channel *connect_to(struct ctl *c, char **endpoints, size_t count,
+                                       struct grpc_error *ret_error)
 {
     Etcdserverpb__AuthenticateRequest request = ETCDSERVERPB__AUTHENTICATE_REQUEST__INIT;
     ProtobufCMessage *answer = NULL;
     char *why = NULL;
-    struct ctl_client *client;
+    struct grpc_channel *client;
     int code;
 
     ctl_globals(c);
-    client = ctl_client_new(c->loop,
-                            &(struct ctl_client_conf){
-                                .endpoints = endpoints,
-                                .endpoint_count = count,
-                                .dial_ms = loop_ms_from_ns(c->dial_ns),
-                                .keepalive_ms = c->keepalive_ms,
-                                .keepalive_timeout_ms = c->keepalive_timeout_ms,
-                                .tls = c->tls,
-                                .tls_name = c->tls_name,
-                                .request_bytes_max = c->request_bytes_max,
-                                .answer_bytes_max = c->answer_bytes_max,
-                                .token = ctl_args_string(c->args, "auth-jwt-token"),
-                            },
-                            &why);
+    client = grpc_channel_new(c->loop,
+                              &(struct grpc_channel_conf){
+                                  .endpoints = endpoints,
+                                  .endpoint_count = count,
+                                  .dial_ms = loop_ms_from_ns(c->dial_ns),
+                                  .keepalive_ms = c->keepalive_ms,
+                                  .keepalive_timeout_ms = c->keepalive_timeout_ms,
+                                  .tls = c->tls,
+                                  .tls_name = c->tls_name,
+                                  .request_bytes_max = c->request_bytes_max,
+                                  .answer_bytes_max = c->answer_bytes_max,
+                                  .token = ctl_args_string(c->args, "auth-jwt-token"),
+                                  .user_agent = "conclavectl",
+                                  .on_unreachable = warn_unreachable,
+                              },
+                              &why);
     if (client == NULL) {
-        *ret_error = (struct ctl_error){.code = CTL_INVALID_ARGUMENT, .message = why};
+        *ret_error = (struct grpc_error){.code = GRPC_INVALID_ARGUMENT, .message = why};
         return NULL;
     }
     if (c->user == NULL)
         return client;
     request.name = c->user;
     request.password = c->password;
-    code = ctl_client_unary(client, &ctl_method_authenticate, &request.base, c->dial_ns, &answer,
-                            ret_error);
+    code = grpc_channel_unary(client, &etcd_method_authenticate, &request.base, c->dial_ns, &answer,
+                              ret_error);
     if (code == 0) {
-        ctl_client_set_token(client,
-                             ((const Etcdserverpb__AuthenticateResponse *)(void *)answer)->token);
-        ctl_client_set_user(client, c->user, c->password);
+        grpc_channel_set_token(client,
+                               ((const Etcdserverpb__AuthenticateResponse *)(void *)answer)->token);
+        grpc_channel_set_user(client, c->user, c->password);
         ctl_answer_free(answer);
     } else if (strcmp(ret_error->message, "etcdserver: authentication is not enabled") == 0) {
-        ctl_error_fini(ret_error);
+        grpc_error_fini(ret_error);
     } else {
-        ctl_client_free(client);
+        grpc_channel_free(client);
         return NULL;
     }
     return client;
 }
 
-struct ctl_client *ctl_connect(struct ctl *c)
+struct grpc_channel *ctl_connect(struct ctl *c)
 {
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     ctl_globals(c);
     if (c->client == NULL)
@@ -345,7 +369,7 @@ struct ctl_client *ctl_connect(struct ctl *c)
     return c->client;
 }
 
-struct ctl_client *ctl_connect_one(struct ctl *c, char *endpoint, struct ctl_error *ret_error)
+struct grpc_channel *ctl_connect_one(struct ctl *c, char *endpoint, struct grpc_error *ret_error)
 {
     ctl_globals(c);
     return connect_to(c, &endpoint, 1, ret_error);

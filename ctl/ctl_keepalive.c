@@ -10,10 +10,10 @@ enum { AGAIN_MS = 500 };
 
 struct ctl_keepalive {
     struct loop *loop;
-    struct ctl_client *client;
+    struct grpc_channel *client;
     const struct ctl_keepalive_handler *handler;
     void *user;
-    struct ctl_call *call;
+    struct grpc_rpc *call;
     struct loop_timer *timer;  /* the next request, or the next stream */
     struct loop_timer *expiry; /* no answer for too long */
     int64_t lease, ttl;
@@ -65,17 +65,17 @@ static void on_done(void *user, int code, const char *message)
 
 static void keepalive_send(void *user)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_message, .on_done = on_done};
+    static const struct grpc_rpc_handler handler = {.on_message = on_message, .on_done = on_done};
     struct ctl_keepalive *k = user;
     Etcdserverpb__LeaseKeepAliveRequest request = ETCDSERVERPB__LEASE_KEEP_ALIVE_REQUEST__INIT;
 
     request.id = k->lease;
     if (k->call != NULL) {
-        ctl_call_send(k->call, &request.base);
+        grpc_rpc_send(k->call, &request.base);
         return;
     }
     k->call =
-        ctl_call_start(k->client, &(struct ctl_call_args){.method = &ctl_method_lease_keep_alive,
+        grpc_rpc_start(k->client, &(struct grpc_rpc_args){.method = &etcd_method_lease_keep_alive,
                                                           .request = &request.base,
                                                           .stream = true,
                                                           .require_leader = true,
@@ -83,9 +83,9 @@ static void keepalive_send(void *user)
                                                           .user = k});
 }
 
-struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct ctl_client *client, int64_t lease,
-                                        int64_t ttl, const struct ctl_keepalive_handler *handler,
-                                        void *user)
+struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct grpc_channel *client,
+                                        int64_t lease, int64_t ttl,
+                                        const struct ctl_keepalive_handler *handler, void *user)
 {
     struct ctl_keepalive *k = xcalloc(1, sizeof(*k));
 
@@ -107,7 +107,7 @@ void ctl_keepalive_free(struct ctl_keepalive *k)
 {
     if (k == NULL)
         return;
-    ctl_call_free(k->call);
+    grpc_rpc_free(k->call);
     loop_timer_free(k->timer);
     loop_timer_free(k->expiry);
     free(k);

@@ -5,8 +5,8 @@
 #ifndef CONCLAVE_CTL_CTL_KEEPALIVE_H
 #define CONCLAVE_CTL_CTL_KEEPALIVE_H
 
-#include "ctl/ctl_client.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/grpc/grpc_channel.h"
 
 struct loop;
 struct ctl_keepalive;
@@ -15,9 +15,9 @@ struct ctl_keepalive_handler {
     void (*on_alive)(void *user, const Etcdserverpb__LeaseKeepAliveResponse *r); /* may be NULL */
     void (*on_lost)(void *user); /* the last call; must still be freed */
 };
-struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct ctl_client *client, int64_t lease,
-                                        int64_t ttl, const struct ctl_keepalive_handler *handler,
-                                        void *user);
+struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct grpc_channel *client,
+                                        int64_t lease, int64_t ttl,
+                                        const struct ctl_keepalive_handler *handler, void *user);
 void ctl_keepalive_free(struct ctl_keepalive *k); /* not from a callback */
 
 #endif

@@ -7,13 +7,14 @@
 #include "ctl/ctl.h"
 #include "ctl/ctl_text.h"
 #include "lib/tls/tls.h"
+#include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
 /* In the words of the one who opens them; what is wrong inside is the TLS library's to say. */
 static char *why_unreadable(const char *path)
 {
     if (*path != '\0' && access(path, R_OK) != 0) {
-        CLEANUP(freep) char *why = ctl_text_errno(errno);
+        CLEANUP(freep) char *why = go_text_errno(errno);
 
         return xasprintf("open %s: %s", path, why);
     }

@@ -44,7 +44,7 @@ struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s)
     request.ttl = ttl_s;
     ctl_connect(c);
     c->command_ns = 0; /* who waits for others as long as it takes waits for the cluster too */
-    granted = ctl_ask(c, &ctl_method_lease_grant, &request);
+    granted = ctl_ask(c, &etcd_method_lease_grant, &request);
     c->command_ns =
         (uint64_t)MAX(granted->ttl, (int64_t)1) * UINT64_C(1000000000); /* then it is lost */
     s->lease = granted->id;
@@ -59,13 +59,13 @@ void ctl_session_free(struct ctl_session *s)
 {
     Etcdserverpb__LeaseRevokeRequest request = ETCDSERVERPB__LEASE_REVOKE_REQUEST__INIT;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     ctl_keepalive_free(s->keepalive);
     request.id = s->lease;
-    if (ctl_try(s->c, &ctl_method_lease_revoke, &request, &answer, &error) == 0)
+    if (ctl_try(s->c, &etcd_method_lease_revoke, &request, &answer, &error) == 0)
         ctl_answer_free(answer);
-    ctl_error_fini(&error); /* it ends by itself then */
+    grpc_error_fini(&error); /* it ends by itself then */
     loop_signal_free(s->signals[0]);
     loop_signal_free(s->signals[1]);
     free(s);
@@ -121,7 +121,7 @@ static bool place_take(struct ctl_session *s, const char *prefix, const char *va
     txn.success = then;
     txn.failure = otherwise;
     txn.n_success = txn.n_failure = 2;
-    r = ctl_ask(s->c, &ctl_method_txn, &txn);
+    r = ctl_ask(s->c, &etcd_method_txn, &txn);
     free(oldest.range_end.data);
     if (r->header == NULL || r->n_responses != 2 ||
         r->responses[1]->response_case != ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_RANGE)
@@ -173,7 +173,7 @@ static int wait_older(struct ctl_session *s, const char *prefix, const struct ct
         request.sort_target = ETCDSERVERPB__RANGE_REQUEST__SORT_TARGET__CREATE;
         request.limit = 1;
         request.max_create_revision = place->create_revision - 1;
-        r = ctl_ask(s->c, &ctl_method_range, &request);
+        r = ctl_ask(s->c, &etcd_method_range, &request);
         free(request.range_end.data);
         *ret_revision = r->header != NULL ? r->header->revision : 0;
         if (r->n_kvs == 0) {
@@ -215,12 +215,12 @@ void ctl_session_leave(struct ctl_session *s, struct ctl_place *place)
 {
     Etcdserverpb__DeleteRangeRequest request = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
     ProtobufCMessage *answer = NULL;
-    struct ctl_error error = {0};
+    struct grpc_error error = {0};
 
     request.key = ctl_data(place->key);
-    if (ctl_try(s->c, &ctl_method_delete, &request, &answer, &error) == 0)
+    if (ctl_try(s->c, &etcd_method_delete, &request, &answer, &error) == 0)
         ctl_answer_free(answer);
-    ctl_error_fini(&error);
+    grpc_error_fini(&error);
     free(place->key);
     place->key = NULL;
 }

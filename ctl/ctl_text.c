@@ -247,12 +247,3 @@ char *ctl_text_duration(int64_t ns)
     buf_append_u8(&text, '\0');
     return (char *)text.data;
 }
-
-char *ctl_text_errno(int error)
-{
-    char *text = xstrdup(strerror(error));
-
-    if (text[0] >= 'A' && text[0] <= 'Z' && text[1] >= 'a') /* "No such file", not "RFS ..." */
-        text[0] = (char)(text[0] | 0x20);
-    return text;
-}

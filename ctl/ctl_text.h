@@ -21,8 +21,6 @@ void ctl_text_hex(FILE *out, const void *data, size_t len);
 char *ctl_text_size(uint64_t bytes);
 /* "1.5ms", "2m0s". free() */
 char *ctl_text_duration(int64_t ns);
-/* strerror in lower case. free() */
-char *ctl_text_errno(int error);
 
 /* A message as encoding/json writes its Go struct: names of the .proto, empty fields left out. */
 void ctl_json_message(FILE *out, const ProtobufCMessage *message);

@@ -11,9 +11,9 @@ enum { AGAIN_MS = 200 };
 
 struct ctl_watch {
     struct loop *loop;
-    struct ctl_client *client;
+    struct grpc_channel *client;
     struct ctl_watch_args args;
-    struct ctl_call *call;
+    struct grpc_rpc *call;
     struct loop_timer *timer;
     int64_t next_revision; /* 0: not known yet */
     bool ended, in_callback, freed;
@@ -28,7 +28,7 @@ char *ctl_watch_reason(const Etcdserverpb__WatchResponse *response)
     if (response->cancel_reason != NULL && *response->cancel_reason != '\0')
         return strncmp(response->cancel_reason, "rpc error: ", 11) == 0
                    ? xstrdup(response->cancel_reason) /* it is a whole error already */
-                   : ctl_error_text(CTL_FAILED_PRECONDITION, response->cancel_reason);
+                   : grpc_error_text(GRPC_FAILED_PRECONDITION, response->cancel_reason);
     return xstrdup("etcdserver: mvcc: required revision is a future revision");
 }
 
@@ -76,8 +76,8 @@ static void on_done(void *user, int code, const char *message)
     w->call = NULL;
     if (w->ended)
         return;
-    if (code == 0 || code == CTL_UNAVAILABLE || code == CTL_INTERNAL || code == CTL_CANCELED ||
-        code == CTL_UNKNOWN) {
+    if (code == 0 || code == GRPC_UNAVAILABLE || code == GRPC_INTERNAL || code == GRPC_CANCELED ||
+        code == GRPC_UNKNOWN) {
         loop_timer_start(w->timer, AGAIN_MS, 0);
         return;
     }
@@ -87,7 +87,7 @@ static void on_done(void *user, int code, const char *message)
 
 static void watch_create(void *user)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_message, .on_done = on_done};
+    static const struct grpc_rpc_handler handler = {.on_message = on_message, .on_done = on_done};
     struct ctl_watch *w = user;
     Etcdserverpb__WatchRequest request = ETCDSERVERPB__WATCH_REQUEST__INIT;
     Etcdserverpb__WatchCreateRequest create = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
@@ -99,7 +99,7 @@ static void watch_create(void *user)
     create.progress_notify = w->args.progress_notify;
     request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
     request.create_request = &create;
-    w->call = ctl_call_start(w->client, &(struct ctl_call_args){.method = &ctl_method_watch,
+    w->call = grpc_rpc_start(w->client, &(struct grpc_rpc_args){.method = &etcd_method_watch,
                                                                 .request = &request.base,
                                                                 .stream = true,
                                                                 .require_leader = true,
@@ -107,7 +107,7 @@ static void watch_create(void *user)
                                                                 .user = w});
 }
 
-struct ctl_watch *ctl_watch_new(struct loop *loop, struct ctl_client *client,
+struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
                                 const struct ctl_watch_args *args)
 {
     struct ctl_watch *w = xcalloc(1, sizeof(*w));
@@ -129,7 +129,7 @@ void ctl_watch_free(struct ctl_watch *w)
         w->freed = w->ended = true;
         return;
     }
-    ctl_call_free(w->call);
+    grpc_rpc_free(w->call);
     loop_timer_free(w->timer);
     free(w);
 }
@@ -143,5 +143,5 @@ void ctl_watch_request_progress(struct ctl_watch *w)
         return;
     request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_PROGRESS_REQUEST;
     request.progress_request = &progress;
-    ctl_call_send(w->call, &request.base);
+    grpc_rpc_send(w->call, &request.base);
 }

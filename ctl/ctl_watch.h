@@ -6,8 +6,8 @@
 #define CONCLAVE_CTL_CTL_WATCH_H
 
 #include <stdbool.h>
-#include "ctl/ctl_client.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/grpc/grpc_channel.h"
 
 struct loop;
 struct ctl_watch;
@@ -23,7 +23,7 @@ struct ctl_watch_args {
     void (*on_ended)(void *user, const char *message);
     void *user;
 };
-struct ctl_watch *ctl_watch_new(struct loop *loop, struct ctl_client *client,
+struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
                                 const struct ctl_watch_args *args);
 void ctl_watch_free(struct ctl_watch *w);
 void ctl_watch_request_progress(struct ctl_watch *w);

@@ -161,11 +161,11 @@ static void wait_for_change(void *user)
 
 /* ---- the URL ---- */
 
-static void parse_endpoint(struct ctl_endpoint *at, const char *text)
+static void parse_endpoint(struct http_endpoint *at, const char *text)
 {
     CLEANUP(freep) char *why = NULL;
 
-    if (ctl_endpoint_parse(at, text, &why) != 0)
+    if (http_endpoint_parse(at, text, &why) != 0)
         discover_fail("discovery: %s", why);
 }
 
@@ -174,17 +174,17 @@ static void go_by_proxy(struct url_registry *r, const char *proxy)
 {
     CLEANUP(freep) char *with_scheme =
         strstr(proxy, "://") != NULL ? xstrdup(proxy) : xasprintf("http://%s", proxy);
-    struct ctl_endpoint target = r->peer.at;
+    struct http_endpoint target = r->peer.at;
 
     if (target.tls)
         discover_fail("discovery: --discovery-proxy can be used for http:// URLs only");
     free(r->base);
     r->base = xasprintf("http://%s", target.authority);
-    r->peer.at = (struct ctl_endpoint){0};
+    r->peer.at = (struct http_endpoint){0};
     parse_endpoint(&r->peer.at, with_scheme);
     free(r->peer.at.authority);
     r->peer.at.authority = xstrdup(target.authority);
-    ctl_endpoint_fini(&target);
+    http_endpoint_fini(&target);
 }
 
 void discover_by_url(const struct discover_conf *conf)

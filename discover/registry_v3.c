@@ -10,8 +10,8 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "ctl/ctl_client.h"
 #include "ctl/ctl_secure.h"
+#include "lib/grpc/grpc_channel.h"
 #include "lib/loop/loop.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/tls/tls.h"
@@ -21,7 +21,7 @@ enum { NS_PER_MS = 1000000, POLL_S = 1 };
 
 struct key_registry {
     struct loop *loop;
-    struct ctl_client *client;
+    struct grpc_channel *client;
     uint64_t request_ns;
     char *members; /* "/_etcd/registry/TOKEN/members/" */
     char *size;
@@ -33,22 +33,22 @@ static ProtobufCBinaryData data_of(const char *text)
 }
 
 /* Tries again for as long as nobody is there; anything else is said once. */
-static void *ask(struct key_registry *r, const struct ctl_method *method,
+static void *ask(struct key_registry *r, const struct etcd_method *method,
                  const ProtobufCMessage *request)
 {
     unsigned int attempt = 0;
     ProtobufCMessage *answer;
 
     for (;;) {
-        struct ctl_error error = {0};
-        int code = ctl_client_unary(r->client, method, request, r->request_ns, &answer, &error);
+        struct grpc_error error = {0};
+        int code = grpc_channel_unary(r->client, method, request, r->request_ns, &answer, &error);
 
         if (code == 0)
             return answer;
-        if (code != CTL_UNAVAILABLE && code != CTL_DEADLINE_EXCEEDED && code != CTL_UNKNOWN)
+        if (code != GRPC_UNAVAILABLE && code != GRPC_DEADLINE_EXCEEDED && code != GRPC_UNKNOWN)
             discover_fail("discovery: %s", error.message);
         registry_pause(&attempt, error.message);
-        ctl_error_fini(&error);
+        grpc_error_fini(&error);
     }
 }
 
@@ -60,7 +60,7 @@ static char *get_size(void *user)
     char *size = NULL;
 
     request.key = data_of(r->size);
-    answer = ask(r, &ctl_method_range, &request.base);
+    answer = ask(r, &etcd_method_range, &request.base);
     if (answer->n_kvs != 0)
         size = xstrndup((const char *)answer->kvs[0]->value.data, answer->kvs[0]->value.len);
     etcdserverpb__range_response__free_unpacked(answer, NULL);
@@ -78,7 +78,7 @@ static void list(void *user, struct registry_list *ret)
     end[prefix - 1]++; /* "0" follows "/" */
     request.key = data_of(r->members);
     request.range_end = data_of(end);
-    answer = ask(r, &ctl_method_range, &request.base);
+    answer = ask(r, &etcd_method_range, &request.base);
     for (size_t i = 0; i < answer->n_kvs; i++) {
         const Mvccpb__KeyValue *kv = answer->kvs[i];
 
@@ -97,7 +97,7 @@ static bool enter(void *user, const char *id, const char *value)
 
     request.key = data_of(key);
     request.value = data_of(value);
-    etcdserverpb__put_response__free_unpacked(ask(r, &ctl_method_put, &request.base), NULL);
+    etcdserverpb__put_response__free_unpacked(ask(r, &etcd_method_put, &request.base), NULL);
     return true;
 }
 
@@ -118,9 +118,9 @@ static void log_in(struct key_registry *r, const struct discover_conf *conf)
         return;
     request.name = conf->discovery_user;
     request.password = conf->discovery_password;
-    answer = ask(r, &ctl_method_authenticate, &request.base);
-    ctl_client_set_token(r->client, answer->token);
-    ctl_client_set_user(r->client, conf->discovery_user, conf->discovery_password);
+    answer = ask(r, &etcd_method_authenticate, &request.base);
+    grpc_channel_set_token(r->client, answer->token);
+    grpc_channel_set_user(r->client, conf->discovery_user, conf->discovery_password);
     etcdserverpb__authenticate_response__free_unpacked(answer, NULL);
 }
 
@@ -159,23 +159,23 @@ void discover_by_endpoints(const struct discover_conf *conf)
 
     url_list_split(bytes_str(conf->discovery_endpoints), &at);
     tls = make_tls(conf, &at);
-    r.client =
-        ctl_client_new(r.loop,
-                       &(struct ctl_client_conf){
-                           .endpoints = at.items,
-                           .endpoint_count = at.count,
-                           .dial_ms = conf->discovery_dial_timeout_ns / NS_PER_MS,
-                           .keepalive_ms = conf->discovery_keepalive_time_ns / NS_PER_MS,
-                           .keepalive_timeout_ms = conf->discovery_keepalive_timeout_ns / NS_PER_MS,
-                           .tls = tls,
-                           .quiet = true,
-                       },
-                       &why);
+    r.client = grpc_channel_new(
+        r.loop,
+        &(struct grpc_channel_conf){
+            .endpoints = at.items,
+            .endpoint_count = at.count,
+            .dial_ms = conf->discovery_dial_timeout_ns / NS_PER_MS,
+            .keepalive_ms = conf->discovery_keepalive_time_ns / NS_PER_MS,
+            .keepalive_timeout_ms = conf->discovery_keepalive_timeout_ns / NS_PER_MS,
+            .tls = tls,
+            .user_agent = "conclavectl",
+        },
+        &why);
     if (r.client == NULL)
         discover_fail("discovery: %s", why);
     log_in(&r, conf);
     registry_run(conf, conf->discovery_token, &ops, &r);
-    ctl_client_free(r.client);
+    grpc_channel_free(r.client);
     tls_context_free(tls);
     url_list_fini(&at);
     loop_free(r.loop);

@@ -4,7 +4,6 @@
 #include "lib/grpc/grpc_compression.h"
 #include "lib/http/http_server.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/wire.h"
 
 enum { RECEIVE_OVERHEAD_BYTES = 512 << 10 }; /* etcd: grpcOverheadBytes */
 
@@ -64,15 +63,15 @@ bool grpc_unwrap(struct grpc_call *call)
     struct bytes body = http_req_body(call->req);
     const char *error = NULL;
 
-    if (body.len >= GRPC_PREFIX_BYTES && !fits(call, wire_load_be32(body.data + 1)))
+    if (body.len >= GRPC_PREFIX_BYTES && !fits(call, grpc_frame_len(body.data)))
         return false;
     if (body.len == 0)
         error = "cardinality violation: received no request message from "
                 "non-client-streaming RPC";
     else if (body.len < GRPC_PREFIX_BYTES ||
-             wire_load_be32(body.data + 1) > body.len - GRPC_PREFIX_BYTES)
+             grpc_frame_len(body.data) > body.len - GRPC_PREFIX_BYTES)
         error = "unexpected EOF";
-    else if (wire_load_be32(body.data + 1) < body.len - GRPC_PREFIX_BYTES)
+    else if (grpc_frame_len(body.data) < body.len - GRPC_PREFIX_BYTES)
         error = "cardinality violation: received multiple request messages for "
                 "non-client-streaming RPC";
     if (error != NULL) {
@@ -85,19 +84,11 @@ bool grpc_unwrap(struct grpc_call *call)
 
 bool grpc_next_message(struct grpc_call *call, struct bytes *data, struct bytes *ret)
 {
-    size_t len;
     uint8_t flag;
 
     if (call->ended || data->len < GRPC_PREFIX_BYTES)
         return false;
-    len = wire_load_be32(data->data + 1);
-    if (!fits(call, len))
-        return false;
-    if (data->len - GRPC_PREFIX_BYTES < len)
-        return false;
     flag = data->data[0];
-    *ret = bytes_of(data->data + GRPC_PREFIX_BYTES, len);
-    data->data += GRPC_PREFIX_BYTES + len;
-    data->len -= GRPC_PREFIX_BYTES + len;
-    return uncompress(call, flag, ret);
+    return fits(call, grpc_frame_len(data->data)) && grpc_frame_next(data, ret) &&
+           uncompress(call, flag, ret);
 }

@@ -21,7 +21,6 @@
 #include "lib/json/json_codec.h"
 #include "lib/json/json_error.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/wire.h"
 
 enum {
     /* Base64 is 4/3; and some room for names and numbers. */
@@ -109,22 +108,14 @@ void json_take_frames(struct grpc_call *call, const struct bytes *pieces, size_t
                       void (*put)(struct grpc_call *call, struct bytes message))
 {
     struct json_call *j = call->writer_state;
-    size_t taken = 0;
+    struct bytes rest, message;
 
     for (size_t i = 0; i < piece_count; i++)
         buf_append_bytes(&j->framed, pieces[i]);
-    for (;;) {
-        size_t left = j->framed.len - taken, len;
-
-        if (left < GRPC_PREFIX_BYTES)
-            break;
-        len = wire_load_be32(j->framed.data + taken + 1);
-        if (left - GRPC_PREFIX_BYTES < len)
-            break;
-        put(call, bytes_of(j->framed.data + taken + GRPC_PREFIX_BYTES, len));
-        taken += GRPC_PREFIX_BYTES + len;
-    }
-    buf_consume(&j->framed, taken);
+    rest = buf_bytes(&j->framed);
+    while (grpc_frame_next(&rest, &message))
+        put(call, message);
+    buf_consume(&j->framed, j->framed.len - rest.len);
     if (j->framed.len == 0)
         buf_trim(&j->framed, LINE_KEEP_BYTES);
 }

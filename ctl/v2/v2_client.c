@@ -97,7 +97,7 @@ static int endpoint_init(struct endpoint *e, const char *text, char **ret_error)
     }
     path = local || behind == NULL ? NULL : strchr(behind + 3, '/');
     e->path = xstrdup(path != NULL ? path : "");
-    return ctl_endpoint_parse(&e->peer.at, text, ret_error);
+    return http_endpoint_parse(&e->peer.at, text, ret_error);
 }
 
 /* Fisher-Yates. A poor source of chance makes a poor order, no more. */

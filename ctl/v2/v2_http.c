@@ -11,6 +11,7 @@
 #include "ctl/ctl_text.h"
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
+#include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
 enum { TURN_NS_MAX = 1000000000 };
@@ -31,7 +32,7 @@ void v2_answer_fini(struct v2_answer *answer)
 void v2_peer_fini(struct v2_peer *peer)
 {
     http_client_free(peer->http);
-    ctl_endpoint_fini(&peer->at);
+    http_endpoint_fini(&peer->at);
 }
 
 static void on_connected(void *user, struct http_client *http)
@@ -192,8 +193,8 @@ static struct v2_failure connection_failure(const struct v2_peer *peer, const st
                                             int error)
 {
     const char *tls_error = peer->http != NULL ? http_client_tls_error(peer->http) : "";
-    CLEANUP(freep) char *target = ctl_endpoint_target(&peer->at);
-    CLEANUP(freep) char *why = ctl_text_errno(-error);
+    CLEANUP(freep) char *target = http_endpoint_target(&peer->at);
+    CLEANUP(freep) char *why = go_text_errno(-error);
 
     if (x->too_large)
         return (struct v2_failure){.text = xstrdup("the answer is larger than 2 GiB")};
@@ -251,7 +252,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
     struct v2_failure first = {0};
 
     if (!peer_is_connected(http, peer)) {
-        CLEANUP(freep) char *why = ctl_endpoint_resolve(&peer->at);
+        CLEANUP(freep) char *why = http_endpoint_resolve(&peer->at);
 
         if (why != NULL) {
             *ret_failure =

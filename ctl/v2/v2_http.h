@@ -4,7 +4,7 @@
 #ifndef CONCLAVE_CTL_V2_V2_HTTP_H
 #define CONCLAVE_CTL_V2_V2_HTTP_H
 
-#include "ctl/ctl_endpoint.h"
+#include "lib/http/http_endpoint.h"
 #include "lib/util/buf.h"
 
 struct loop;
@@ -12,7 +12,7 @@ struct http_client;
 struct tls_context;
 
 struct v2_peer {
-    struct ctl_endpoint at;
+    struct http_endpoint at;
     const char *url;          /* for messages */
     struct http_client *http; /* NULL: not connected */
     struct v2_exchange *now;

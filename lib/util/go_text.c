@@ -7,6 +7,7 @@
 #include <time.h>
 #include "lib/util/macros.h"
 #include "lib/util/utf8.h"
+#include "lib/util/xmalloc.h"
 
 /* All of ASCII but controls and " & < > \ */
 static const bool is_plain[256] = {
@@ -113,4 +114,13 @@ void go_text_duration(struct buf *b, int64_t ns)
             buf_appendf(b, "%" PRIu64 "m", minutes % 60);
         put_part(b, left % (UINT64_C(60) * NS_PER_S), NS_PER_S, "s");
     }
+}
+
+char *go_text_errno(int error)
+{
+    char *text = xstrdup(strerror(error));
+
+    if (text[0] >= 'A' && text[0] <= 'Z' && text[1] >= 'a') /* "No such file", not "RFS ..." */
+        text[0] = (char)(text[0] | 0x20);
+    return text;
 }

@@ -12,5 +12,7 @@ void go_text_json(struct buf *b, struct bytes text);
 void go_text_time(struct buf *b, int64_t unix_ns);
 /* "1.5ms", "2m0s" */
 void go_text_duration(struct buf *b, int64_t ns);
+/* strerror in lower case. free() */
+char *go_text_errno(int error);
 
 #endif

@@ -1,24 +1,23 @@
 /*
- * See ctl_client.h. An endpoint is idle, connecting or up; one that failed, or took the connection
+ * See grpc_channel.h. An endpoint is idle, connecting or up; one that failed, or took the connection
  * and ended it without a word, is tried again after a pause that doubles. Calls that have no
  * connection wait in `waiting` and start when one is up. Each call owns its framed requests until
  * it is answered, so that it can be sent again.
  */
-#include "ctl/ctl_client.h"
+#include "lib/grpc/grpc_channel.h"
 
 #include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
-#include "ctl/ctl_endpoint.h"
-#include "ctl/ctl_text.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/http/http_client.h"
+#include "lib/http/http_endpoint.h"
 #include "lib/loop/loop.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
+#include "lib/util/go_text.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -26,13 +25,12 @@
 enum {
     PAUSE_MS_MIN = 100,
     PAUSE_MS_MAX = 3000,
-    RETRY_MS = 25,        /* between two sendings of one call */
-    FRAME_HEAD_BYTES = 5, /* of a gRPC message */
+    RETRY_MS = 25, /* between two sendings of one call */
 };
 
 struct endpoint {
-    struct ctl_client *client;
-    struct ctl_endpoint at;
+    struct grpc_channel *channel;
+    struct http_endpoint at;
     struct http_client *http; /* NULL: idle */
     bool up, answers;         /* it took the connection; it said something on it */
     struct loop_timer *timer; /* the pause after a failure */
@@ -40,7 +38,7 @@ struct endpoint {
     char *error; /* of the last attempt */
 };
 
-struct ctl_client {
+struct grpc_channel {
     struct loop *loop;
     struct endpoint *endpoints;
     size_t endpoint_count;
@@ -50,17 +48,19 @@ struct ctl_client {
     uint64_t dial_ms, keepalive_ms, keepalive_timeout_ms;
     uint64_t request_bytes_max, answer_bytes_max;
     char *token, *user, *password;
-    bool quiet, renewing;
-    struct list waiting; /* struct ctl_call.link */
+    const char *user_agent;
+    void (*on_unreachable)(const char *endpoint, const char *why);
+    bool renewing;
+    struct list waiting; /* struct grpc_rpc.link */
     struct list started;
     struct list renewal; /* wait for a new token */
 };
 
-struct ctl_call {
+struct grpc_rpc {
     struct list link;
-    struct ctl_client *client;
-    const struct ctl_method *method;
-    const struct ctl_call_handler *handler;
+    struct grpc_channel *channel;
+    const struct etcd_method *method;
+    const struct grpc_rpc_handler *handler;
     void *user;
     struct http_call *http;
     struct endpoint *endpoint;
@@ -76,57 +76,28 @@ struct ctl_call {
 
 /* ---- errors ---- */
 
-static const char *code_name(int code)
-{
-    static const char *const names[] = {
-        "OK",       "Canceled",       "Unknown",          "InvalidArgument",   "DeadlineExceeded",
-        "NotFound", "AlreadyExists",  "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
-        "Aborted",  "OutOfRange",     "Unimplemented",    "Internal",          "Unavailable",
-        "DataLoss", "Unauthenticated"};
-
-    return code >= 0 && (size_t)code < ARRAY_LEN(names) ? names[code] : "Unknown";
-}
-
-char *ctl_error_text(int code, const char *message)
+char *grpc_error_text(int code, const char *message)
 {
     if (strncmp(message, "etcdserver: ", 12) == 0)
         return xstrdup(message);
-    if (code == CTL_DEADLINE_EXCEEDED)
+    if (code == GRPC_DEADLINE_EXCEEDED)
         return xstrdup("context deadline exceeded");
-    if (code == CTL_CANCELED)
+    if (code == GRPC_CANCELED)
         return xstrdup("context canceled");
-    return xasprintf("rpc error: code = %s desc = %s", code_name(code), message);
+    return xasprintf("rpc error: code = %s desc = %s", grpc_code_name(code), message);
 }
 
-void ctl_error_fini(struct ctl_error *e)
+void grpc_error_fini(struct grpc_error *e)
 {
     free(e->message);
-    *e = (struct ctl_error){0};
-}
-
-static void warn_line(const struct ctl_client *client, const char *target, int code,
-                      const char *why)
-{
-    struct timespec now;
-    struct tm tm;
-    char stamp[32];
-
-    if (client->quiet)
-        return;
-    clock_gettime(CLOCK_REALTIME, &now);
-    gmtime_r(&now.tv_sec, &tm);
-    strftime(stamp, sizeof(stamp), "%Y-%m-%dT%H:%M:%S", &tm);
-    fprintf(stderr,
-            "{\"level\":\"warn\",\"ts\":\"%s.%06ldZ\",\"logger\":\"client\",\"msg\":\"no endpoint "
-            "answered\",\"target\":\"%s\",\"error\":\"rpc error: code = %s desc = %s\"}\n",
-            stamp, now.tv_nsec / 1000, target, code_name(code), why);
+    *e = (struct grpc_error){0};
 }
 
 /* ---- endpoints ---- */
 
 static void endpoint_resolve(struct endpoint *e)
 {
-    CLEANUP(freep) char *why = ctl_endpoint_resolve(&e->at);
+    CLEANUP(freep) char *why = http_endpoint_resolve(&e->at);
 
     if (why == NULL)
         return;
@@ -136,7 +107,7 @@ static void endpoint_resolve(struct endpoint *e)
 }
 
 static void endpoint_connect(void *user);
-static void calls_start(struct ctl_client *client);
+static void calls_start(struct grpc_channel *channel);
 
 static void endpoint_pause(struct endpoint *e)
 {
@@ -150,7 +121,7 @@ static void on_connected(void *user, struct http_client *http)
 
     e->up = true;
     e->answers = false;
-    calls_start(e->client);
+    calls_start(e->channel);
 }
 
 static void on_disconnected(void *user, struct http_client *http, int error)
@@ -160,8 +131,8 @@ static void on_disconnected(void *user, struct http_client *http, int error)
 
     if (!worked) {
         const char *tls_error = http_client_tls_error(http);
-        CLEANUP(freep) char *why = ctl_text_errno(error < 0 ? -error : ECONNRESET);
-        CLEANUP(freep) char *target = ctl_endpoint_target(&e->at);
+        CLEANUP(freep) char *why = go_text_errno(error < 0 ? -error : ECONNRESET);
+        CLEANUP(freep) char *target = http_endpoint_target(&e->at);
 
         free(e->error);
         if (tls_error != NULL && tls_error[0] != '\0')
@@ -191,7 +162,7 @@ static void endpoint_connect(void *user)
     static const struct http_client_handler handler = {.on_connected = on_connected,
                                                        .on_disconnected = on_disconnected};
     struct endpoint *e = user;
-    struct ctl_client *client = e->client;
+    struct grpc_channel *channel = e->channel;
 
     if (e->http != NULL)
         return;
@@ -201,21 +172,21 @@ static void endpoint_connect(void *user)
         CLEANUP(freep) char *target = NULL;
         struct http_client_options options = {
             .version = HTTP_VERSION_2,
-            .connect_ms_max = client->dial_ms,
+            .connect_ms_max = channel->dial_ms,
             .authority = e->at.authority,
-            .keepalive_ms = client->keepalive_ms,
-            .keepalive_timeout_ms = client->keepalive_timeout_ms,
-            .tls = e->at.tls ? client->tls : NULL,
-            .tls_name = client->tls_name != NULL ? client->tls_name
-                        : e->at.local            ? "localhost"
-                                                 : e->at.host,
+            .keepalive_ms = channel->keepalive_ms,
+            .keepalive_timeout_ms = channel->keepalive_timeout_ms,
+            .tls = e->at.tls ? channel->tls : NULL,
+            .tls_name = channel->tls_name != NULL ? channel->tls_name
+                        : e->at.local             ? "localhost"
+                                                  : e->at.host,
         };
 
-        e->http = http_client_connect(client->loop, e->at.addresses[e->at.address_next], e->at.port,
-                                      &options, &handler, e);
+        e->http = http_client_connect(channel->loop, e->at.addresses[e->at.address_next],
+                                      e->at.port, &options, &handler, e);
         if (e->http != NULL)
             return;
-        target = ctl_endpoint_target(&e->at);
+        target = http_endpoint_target(&e->at);
         free(e->error);
         e->error = xasprintf("connection error: desc = \"transport: Error while dialing: dial "
                              "%s: %s\"",
@@ -224,103 +195,100 @@ static void endpoint_connect(void *user)
     endpoint_pause(e);
 }
 
-struct ctl_client *ctl_client_new(struct loop *loop, const struct ctl_client_conf *conf,
-                                  char **ret_error)
+struct grpc_channel *grpc_channel_new(struct loop *loop, const struct grpc_channel_conf *conf,
+                                      char **ret_error)
 {
-    struct ctl_client *client = xcalloc(1, sizeof(*client));
+    struct grpc_channel *channel = xcalloc(1, sizeof(*channel));
 
-    client->loop = loop;
-    client->tls = conf->tls;
-    client->tls_name = conf->tls_name != NULL ? xstrdup(conf->tls_name) : NULL;
-    client->dial_ms = conf->dial_ms;
-    client->keepalive_ms = conf->keepalive_ms;
-    client->keepalive_timeout_ms = conf->keepalive_timeout_ms;
-    client->quiet = conf->quiet;
-    client->request_bytes_max =
-        conf->request_bytes_max != 0 ? conf->request_bytes_max : CTL_REQUEST_BYTES_DEFAULT;
-    client->answer_bytes_max =
+    channel->loop = loop;
+    channel->tls = conf->tls;
+    channel->tls_name = conf->tls_name != NULL ? xstrdup(conf->tls_name) : NULL;
+    channel->dial_ms = conf->dial_ms;
+    channel->keepalive_ms = conf->keepalive_ms;
+    channel->keepalive_timeout_ms = conf->keepalive_timeout_ms;
+    channel->user_agent = conf->user_agent;
+    channel->on_unreachable = conf->on_unreachable;
+    channel->request_bytes_max =
+        conf->request_bytes_max != 0 ? conf->request_bytes_max : GRPC_REQUEST_BYTES_DEFAULT;
+    channel->answer_bytes_max =
         MIN(conf->answer_bytes_max != 0 ? conf->answer_bytes_max : (uint64_t)INT32_MAX, UINT32_MAX);
-    ctl_client_set_token(client, conf->token);
-    list_init(&client->waiting);
-    list_init(&client->started);
-    list_init(&client->renewal);
-    client->endpoints = xcalloc(conf->endpoint_count, sizeof(client->endpoints[0]));
+    grpc_channel_set_token(channel, conf->token);
+    list_init(&channel->waiting);
+    list_init(&channel->started);
+    list_init(&channel->renewal);
+    channel->endpoints = xcalloc(conf->endpoint_count, sizeof(channel->endpoints[0]));
     for (size_t i = 0; i < conf->endpoint_count; i++) {
-        struct endpoint *e = &client->endpoints[i];
+        struct endpoint *e = &channel->endpoints[i];
 
-        client->endpoint_count++;
-        e->client = client;
+        channel->endpoint_count++;
+        e->channel = channel;
         e->pause_ms = PAUSE_MS_MIN;
         e->timer = loop_timer_new(loop, "endpoint", endpoint_connect, e);
-        if (ctl_endpoint_parse(&e->at, conf->endpoints[i], ret_error) != 0) {
-            ctl_client_free(client);
+        if (http_endpoint_parse(&e->at, conf->endpoints[i], ret_error) != 0) {
+            grpc_channel_free(channel);
             return NULL;
         }
-        if (client->tls != NULL && !e->at.plain)
+        if (channel->tls != NULL && !e->at.plain)
             e->at.tls = true; /* certificates were given and the endpoint does not say otherwise */
     }
-    return client;
+    return channel;
 }
 
-static void call_destroy(struct ctl_call *call);
+static void call_destroy(struct grpc_rpc *call);
 
-void ctl_client_free(struct ctl_client *client)
+void grpc_channel_free(struct grpc_channel *channel)
 {
-    if (client == NULL)
+    if (channel == NULL)
         return;
-    for (struct list *lists[] = {&client->waiting, &client->started, &client->renewal}, **l = lists;
+    for (struct list *lists[] = {&channel->waiting, &channel->started, &channel->renewal},
+                     **l = lists;
          l < lists + 3; l++)
         while (!list_empty(*l))
-            call_destroy(LIST_ENTRY((*l)->next, struct ctl_call, link));
-    for (size_t i = 0; i < client->endpoint_count; i++) {
-        struct endpoint *e = &client->endpoints[i];
+            call_destroy(LIST_ENTRY((*l)->next, struct grpc_rpc, link));
+    for (size_t i = 0; i < channel->endpoint_count; i++) {
+        struct endpoint *e = &channel->endpoints[i];
 
         http_client_free(e->http);
         loop_timer_free(e->timer);
-        ctl_endpoint_fini(&e->at);
+        http_endpoint_fini(&e->at);
         free(e->error);
     }
-    free(client->endpoints);
-    free(client->tls_name);
-    free(client->token);
-    free(client->user);
-    free(client->password);
-    free(client);
+    free(channel->endpoints);
+    free(channel->tls_name);
+    free(channel->token);
+    free(channel->user);
+    free(channel->password);
+    free(channel);
 }
 
-void ctl_client_set_token(struct ctl_client *client, const char *token)
+void grpc_channel_set_token(struct grpc_channel *channel, const char *token)
 {
-    free(client->token);
-    client->token = token != NULL && *token != '\0' ? xstrdup(token) : NULL;
+    free(channel->token);
+    channel->token = token != NULL && *token != '\0' ? xstrdup(token) : NULL;
 }
 
-void ctl_client_set_user(struct ctl_client *client, const char *name, const char *password)
+void grpc_channel_set_user(struct grpc_channel *channel, const char *name, const char *password)
 {
-    free(client->user);
-    free(client->password);
-    client->user = xstrdup(name);
-    client->password = xstrdup(password);
-}
-
-size_t ctl_client_endpoint_count(const struct ctl_client *client)
-{
-    return client->endpoint_count;
+    free(channel->user);
+    free(channel->password);
+    channel->user = xstrdup(name);
+    channel->password = xstrdup(password);
 }
 
 /* The next endpoint that is up; starts connecting those that are idle. */
-static struct endpoint *endpoint_pick(struct ctl_client *client)
+static struct endpoint *endpoint_pick(struct grpc_channel *channel)
 {
-    for (size_t i = 0; i < client->endpoint_count; i++) {
-        struct endpoint *e = &client->endpoints[i];
+    for (size_t i = 0; i < channel->endpoint_count; i++) {
+        struct endpoint *e = &channel->endpoints[i];
 
         if (e->http == NULL && !loop_timer_active(e->timer))
             endpoint_connect(e);
     }
-    for (size_t i = 0; i < client->endpoint_count; i++) {
-        struct endpoint *e = &client->endpoints[(client->next + i) % client->endpoint_count];
+    for (size_t i = 0; i < channel->endpoint_count; i++) {
+        struct endpoint *e = &channel->endpoints[(channel->next + i) % channel->endpoint_count];
 
         if (e->up && http_client_connected(e->http)) {
-            client->next = (size_t)(e - client->endpoints) + 1;
+            channel->next = (size_t)(e - channel->endpoints) + 1;
             return e;
         }
     }
@@ -329,14 +297,14 @@ static struct endpoint *endpoint_pick(struct ctl_client *client)
 
 /* ---- calls ---- */
 
-static void call_wait(struct ctl_call *call)
+static void call_wait(struct grpc_rpc *call)
 {
     call->endpoint = NULL;
     list_remove(&call->link);
-    list_push_back(&call->client->waiting, &call->link);
+    list_push_back(&call->channel->waiting, &call->link);
 }
 
-static void call_destroy(struct ctl_call *call)
+static void call_destroy(struct grpc_rpc *call)
 {
     struct http_call *http = call->http;
 
@@ -355,21 +323,21 @@ static void call_destroy(struct ctl_call *call)
     free(call);
 }
 
-static bool is_over(const struct ctl_call *call)
+static bool is_over(const struct grpc_rpc *call)
 {
     return call->deadline_ns != 0 && loop_clock_ns() >= call->deadline_ns;
 }
 
 /* An answer that comes after the deadline is none, whichever the loop hears of first. */
-static void call_done(struct ctl_call *call, int code, const char *message)
+static void call_done(struct grpc_rpc *call, int code, const char *message)
 {
-    const struct ctl_call_handler *handler = call->handler;
+    const struct grpc_rpc_handler *handler = call->handler;
     void *user = call->user;
     CLEANUP(freep) char *text = NULL;
 
     if (code == 0 && is_over(call))
-        code = CTL_DEADLINE_EXCEEDED;
-    text = code != 0 ? ctl_error_text(code, message) : xstrdup("");
+        code = GRPC_DEADLINE_EXCEEDED;
+    text = code != 0 ? grpc_error_text(code, message) : xstrdup("");
     call_destroy(call);
     if (handler != NULL && handler->on_done != NULL)
         handler->on_done(user, code, text);
@@ -377,43 +345,33 @@ static void call_done(struct ctl_call *call, int code, const char *message)
 
 static void on_deadline(void *user)
 {
-    struct ctl_call *call = user;
-    struct ctl_client *client = call->client;
+    struct grpc_rpc *call = user;
+    struct grpc_channel *channel = call->channel;
 
-    if (call->http == NULL) {
-        for (size_t i = 0; i < client->endpoint_count; i++) {
-            const struct endpoint *e = &client->endpoints[i];
+    if (call->http == NULL && channel->on_unreachable != NULL) {
+        for (size_t i = 0; i < channel->endpoint_count; i++) {
+            const struct endpoint *e = &channel->endpoints[i];
 
-            if (!e->up && e->error != NULL) {
-                CLEANUP(freep) char *escaped = xstrdup(e->error);
-                struct buf text = BUF_INIT;
-
-                for (const char *p = escaped; *p != '\0'; p++)
-                    buf_appendf(&text, *p == '"' || *p == '\\' ? "\\%c" : "%c", *p);
-                buf_append_u8(&text, 0);
-                warn_line(client, e->at.text, CTL_DEADLINE_EXCEEDED, (const char *)text.data);
-                buf_fini(&text);
-            }
+            if (!e->up && e->error != NULL)
+                channel->on_unreachable(e->at.text, e->error);
         }
     }
-    call_done(call, CTL_DEADLINE_EXCEEDED, "context deadline exceeded");
+    call_done(call, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
 }
 
 static void frame_append(struct buf *out, const ProtobufCMessage *message)
 {
     size_t size = protobuf_c_message_get_packed_size(message);
-    uint8_t *p = buf_reserve(out, size + 5);
+    size_t begin = grpc_frame_begin(out);
 
-    p[0] = 0;
-    for (int i = 0; i < 4; i++)
-        p[1 + i] = (uint8_t)(size >> (24 - 8 * i));
-    protobuf_c_message_pack(message, p + 5);
-    out->len += size + 5;
+    protobuf_c_message_pack(message, buf_reserve(out, size));
+    out->len += size;
+    grpc_frame_end(out, begin);
 }
 
 static void on_http_headers(void *user, struct http_call *http, int status)
 {
-    struct ctl_call *call = user;
+    struct grpc_rpc *call = user;
 
     if (call->handler == NULL)
         return;
@@ -423,56 +381,31 @@ static void on_http_headers(void *user, struct http_call *http, int status)
 
 static void on_http_data(void *user, struct http_call *http, struct bytes data)
 {
-    struct ctl_call *call = user;
-    size_t at = 0;
+    struct grpc_rpc *call = user;
+    struct bytes rest, message;
 
     if (call->handler == NULL || call->code >= 0)
         return;
     buf_append_bytes(&call->answer, data);
-    while (call->answer.len - at >= 5) {
-        const uint8_t *p = call->answer.data + at;
-        size_t size = (size_t)p[1] << 24 | (size_t)p[2] << 16 | (size_t)p[3] << 8 | p[4];
-        const struct ctl_call_handler *handler = call->handler;
+    rest = buf_bytes(&call->answer);
+    while (rest.len >= GRPC_PREFIX_BYTES) {
+        bool compressed = grpc_frame_is_compressed(rest.data);
+        size_t size = grpc_frame_len(rest.data);
 
-        if (p[0] != 0 || size > call->client->answer_bytes_max) {
-            call->code = p[0] != 0 ? CTL_INTERNAL : CTL_RESOURCE_EXHAUSTED;
-            call->too_large = p[0] != 0 ? 0 : size;
+        if (compressed || size > call->channel->answer_bytes_max) {
+            call->code = compressed ? GRPC_INTERNAL : GRPC_RESOURCE_EXHAUSTED;
+            call->too_large = compressed ? 0 : size;
             http_call_cancel(http);
             return;
         }
-        if (call->answer.len - at - 5 < size)
+        if (!grpc_frame_next(&rest, &message))
             break;
         call->answered = true;
-        at += 5 + size;
-        handler->on_message(call->user, bytes_of(p + 5, size));
+        call->handler->on_message(call->user, message);
         if (call->handler == NULL)
             return; /* freed by its owner */
     }
-    buf_consume(&call->answer, at);
-}
-
-/* "%41" for "A", as grpc-message is written. */
-static char *percent_decode(struct bytes text)
-{
-    char *out = xmalloc(text.len + 1);
-    size_t len = 0;
-
-    for (size_t i = 0; i < text.len; i++) {
-        unsigned int value;
-        char hex[3] = {0};
-
-        if (text.data[i] == '%' && i + 2 < text.len) {
-            memcpy(hex, text.data + i + 1, 2);
-            if (sscanf(hex, "%2x", &value) == 1) {
-                out[len++] = (char)value;
-                i += 2;
-                continue;
-            }
-        }
-        out[len++] = (char)text.data[i];
-    }
-    out[len] = '\0';
-    return out;
+    buf_consume(&call->answer, call->answer.len - rest.len);
 }
 
 /* The status the server gave; -1: none. *ret_message: free() */
@@ -480,58 +413,53 @@ static int grpc_status(struct http_call *http, char **ret_message)
 {
     struct bytes status = http_call_trailer(http, "grpc-status");
     struct bytes message = http_call_trailer(http, "grpc-message");
-    int code = 0;
+    int code;
 
     if (status.data == NULL) {
         status = http_call_header(http, "grpc-status"); /* Trailers-Only */
         message = http_call_header(http, "grpc-message");
     }
-    if (status.data == NULL || status.len == 0 || status.len > 2)
-        return -1;
-    for (size_t i = 0; i < status.len; i++) {
-        if (status.data[i] < '0' || status.data[i] > '9')
-            return -1;
-        code = code * 10 + (status.data[i] - '0');
-    }
-    *ret_message = percent_decode(message);
+    code = grpc_code_parse(status);
+    if (code >= 0)
+        *ret_message = grpc_message_decode(message);
     return code;
 }
 
 /* A request that is too large goes nowhere, not even to the next endpoint. */
 static void on_request_too_large(void *user)
 {
-    struct ctl_call *call = user;
+    struct grpc_rpc *call = user;
     CLEANUP(freep)
     char *message =
         xasprintf("trying to send message larger than max (%zu vs. %" PRIu64 ")",
-                  call->requests.len - FRAME_HEAD_BYTES, call->client->request_bytes_max);
+                  call->requests.len - GRPC_PREFIX_BYTES, call->channel->request_bytes_max);
 
-    call_done(call, CTL_RESOURCE_EXHAUSTED, message);
+    call_done(call, GRPC_RESOURCE_EXHAUSTED, message);
 }
 
 static void on_retry(void *user)
 {
-    struct ctl_call *call = user;
+    struct grpc_rpc *call = user;
 
     call_wait(call);
-    calls_start(call->client);
+    calls_start(call->channel);
 }
 
-static void call_again(struct ctl_call *call)
+static void call_again(struct grpc_rpc *call)
 {
     buf_clear(&call->answer);
     list_remove(&call->link);
-    list_push_back(&call->client->started, &call->link); /* not picked up before the pause ends */
+    list_push_back(&call->channel->started, &call->link); /* not picked up before the pause ends */
     if (call->retry == NULL)
-        call->retry = loop_timer_new(call->client->loop, "retry", on_retry, call);
+        call->retry = loop_timer_new(call->channel->loop, "retry", on_retry, call);
     loop_timer_start(call->retry, RETRY_MS, 0);
 }
 
-static void token_renew(struct ctl_client *client);
+static void token_renew(struct grpc_channel *channel);
 
 static void on_http_closed(void *user, struct http_call *http, int error)
 {
-    struct ctl_call *call = user;
+    struct grpc_rpc *call = user;
     CLEANUP(freep) char *message = NULL;
     int code;
 
@@ -543,7 +471,7 @@ static void on_http_closed(void *user, struct http_call *http, int error)
     if (call->code >= 0) {
         if (call->too_large != 0)
             message = xasprintf("grpc: received message larger than max (%zu vs. %" PRIu64 ")",
-                                call->too_large, call->client->answer_bytes_max);
+                                call->too_large, call->channel->answer_bytes_max);
         call_done(call, call->code, message != NULL ? message : "malformed answer");
         return;
     }
@@ -553,7 +481,7 @@ static void on_http_closed(void *user, struct http_call *http, int error)
 
         message = xasprintf("unexpected HTTP status code received from server: %d (%s)", status,
                             http_status_text(status));
-        code = status == 404 ? CTL_UNIMPLEMENTED : CTL_UNKNOWN;
+        code = status == 404 ? GRPC_UNIMPLEMENTED : GRPC_UNKNOWN;
     } else if (code < 0) {
         uint32_t reset = http_call_reset_code(http);
         bool unsent = error == -ECONNRESET && reset == HTTP_RESET_REFUSED_STREAM;
@@ -562,39 +490,40 @@ static void on_http_closed(void *user, struct http_call *http, int error)
             call_again(call);
             return;
         }
-        code = CTL_UNAVAILABLE;
+        code = GRPC_UNAVAILABLE;
         message = xstrdup("error reading from server: EOF");
     }
-    if (code == CTL_UNAVAILABLE && !call->stream && !call->answered && call->method->reads_only) {
+    if (code == GRPC_UNAVAILABLE && !call->stream && !call->answered && call->method->reads_only) {
         call_again(call);
         return;
     }
-    if (code == CTL_UNAUTHENTICATED && !call->renewed && call->client->user != NULL &&
+    if (code == GRPC_UNAUTHENTICATED && !call->renewed && call->channel->user != NULL &&
         strcmp(message, "etcdserver: invalid auth token") == 0 && !call->stream) {
         call->renewed = true;
         list_remove(&call->link);
-        list_push_back(&call->client->renewal, &call->link);
-        token_renew(call->client);
+        list_push_back(&call->channel->renewal, &call->link);
+        token_renew(call->channel);
         return;
     }
     call_done(call, code, message);
 }
 
-static bool call_send_on(struct ctl_call *call, struct endpoint *e)
+static bool call_send_on(struct grpc_rpc *call, struct endpoint *e)
 {
     static const struct http_call_handler handler = {
         .on_headers = on_http_headers, .on_data = on_http_data, .on_closed = on_http_closed};
-    struct http_header headers[6] = {HTTP_HEADER("content-type", "application/grpc"),
-                                     HTTP_HEADER("te", "trailers"),
-                                     HTTP_HEADER("user-agent", "conclavectl")};
+    struct http_header headers[6] = {
+        HTTP_HEADER("content-type", "application/grpc"),
+        HTTP_HEADER("te", "trailers"),
+        {BYTES_LIT("user-agent"), bytes_str(call->channel->user_agent)}};
     size_t header_count = 3;
     struct bytes body = buf_bytes(&call->requests);
 
     if (call->require_leader)
         headers[header_count++] = HTTP_HEADER("hasleader", "true");
-    if (call->client->token != NULL) {
+    if (call->channel->token != NULL) {
         headers[header_count] = HTTP_HEADER("token", "");
-        headers[header_count++].value = bytes_str(call->client->token);
+        headers[header_count++].value = bytes_str(call->channel->token);
     }
     call->http = http_call_start(e->http, &(struct http_call_args){
                                               .method = BYTES_LIT("POST"),
@@ -611,34 +540,34 @@ static bool call_send_on(struct ctl_call *call, struct endpoint *e)
         return false;
     call->endpoint = e;
     list_remove(&call->link);
-    list_push_back(&call->client->started, &call->link);
+    list_push_back(&call->channel->started, &call->link);
     return true;
 }
 
 /* Starts what waits, as far as there are connections. What is over is not sent any more: its timer
  * ends it. */
-static void calls_start(struct ctl_client *client)
+static void calls_start(struct grpc_channel *channel)
 {
-    while (!list_empty(&client->waiting)) {
-        struct ctl_call *call = LIST_ENTRY(client->waiting.next, struct ctl_call, link);
+    while (!list_empty(&channel->waiting)) {
+        struct grpc_rpc *call = LIST_ENTRY(channel->waiting.next, struct grpc_rpc, link);
         struct endpoint *e;
 
         if (is_over(call)) {
             list_remove(&call->link);
-            list_push_back(&client->started, &call->link);
+            list_push_back(&channel->started, &call->link);
             continue;
         }
-        e = endpoint_pick(client);
+        e = endpoint_pick(channel);
         if (e == NULL || !call_send_on(call, e))
             return;
     }
 }
 
-struct ctl_call *ctl_call_start(struct ctl_client *client, const struct ctl_call_args *args)
+struct grpc_rpc *grpc_rpc_start(struct grpc_channel *channel, const struct grpc_rpc_args *args)
 {
-    struct ctl_call *call = xcalloc(1, sizeof(*call));
+    struct grpc_rpc *call = xcalloc(1, sizeof(*call));
 
-    call->client = client;
+    call->channel = channel;
     call->method = args->method;
     call->handler = args->handler;
     call->user = args->user;
@@ -651,21 +580,21 @@ struct ctl_call *ctl_call_start(struct ctl_client *client, const struct ctl_call
         frame_append(&call->requests, args->request);
     if (args->timeout_ns != 0) {
         call->deadline_ns = loop_clock_ns() + args->timeout_ns;
-        call->timer = loop_timer_new(client->loop, "deadline", on_deadline, call);
+        call->timer = loop_timer_new(channel->loop, "deadline", on_deadline, call);
         loop_timer_start(call->timer, loop_ms_from_ns(args->timeout_ns), 0);
     }
-    if (call->requests.len > client->request_bytes_max + FRAME_HEAD_BYTES) {
-        call->retry = loop_timer_new(client->loop, "too large", on_request_too_large, call);
-        list_push_back(&client->started, &call->link);
+    if (call->requests.len > channel->request_bytes_max + GRPC_PREFIX_BYTES) {
+        call->retry = loop_timer_new(channel->loop, "too large", on_request_too_large, call);
+        list_push_back(&channel->started, &call->link);
         loop_timer_start(call->retry, 0, 0);
         return call;
     }
     call_wait(call);
-    calls_start(client);
+    calls_start(channel);
     return call;
 }
 
-void ctl_call_send(struct ctl_call *call, const ProtobufCMessage *message)
+void grpc_rpc_send(struct grpc_rpc *call, const ProtobufCMessage *message)
 {
     if (call->http == NULL) {
         frame_append(&call->requests, message);
@@ -676,7 +605,7 @@ void ctl_call_send(struct ctl_call *call, const ProtobufCMessage *message)
     http_call_data(call->http, buf_bytes(&call->requests));
 }
 
-void ctl_call_finish(struct ctl_call *call)
+void grpc_rpc_finish(struct grpc_rpc *call)
 {
     if (call->finished)
         return;
@@ -685,7 +614,7 @@ void ctl_call_finish(struct ctl_call *call)
         http_call_end(call->http);
 }
 
-void ctl_call_free(struct ctl_call *call)
+void grpc_rpc_free(struct grpc_rpc *call)
 {
     if (call != NULL)
         call_destroy(call);
@@ -695,56 +624,56 @@ void ctl_call_free(struct ctl_call *call)
 
 static void on_token(void *user, struct bytes message)
 {
-    struct ctl_client *client = user;
+    struct grpc_channel *channel = user;
     Etcdserverpb__AuthenticateResponse *answer =
         etcdserverpb__authenticate_response__unpack(NULL, message.len, message.data);
 
     if (answer != NULL)
-        ctl_client_set_token(client, answer->token);
+        grpc_channel_set_token(channel, answer->token);
     etcdserverpb__authenticate_response__free_unpacked(answer, NULL);
 }
 
 static void on_token_done(void *user, int code, const char *message)
 {
-    struct ctl_client *client = user;
+    struct grpc_channel *channel = user;
 
-    client->renewing = false;
-    while (!list_empty(&client->renewal)) {
-        struct ctl_call *call = LIST_ENTRY(client->renewal.next, struct ctl_call, link);
+    channel->renewing = false;
+    while (!list_empty(&channel->renewal)) {
+        struct grpc_rpc *call = LIST_ENTRY(channel->renewal.next, struct grpc_rpc, link);
 
         if (code == 0)
             call_wait(call);
         else
             call_done(call, code, message);
     }
-    calls_start(client);
+    calls_start(channel);
 }
 
-static void token_renew(struct ctl_client *client)
+static void token_renew(struct grpc_channel *channel)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_token,
+    static const struct grpc_rpc_handler handler = {.on_message = on_token,
                                                     .on_done = on_token_done};
     Etcdserverpb__AuthenticateRequest request = ETCDSERVERPB__AUTHENTICATE_REQUEST__INIT;
 
-    if (client->renewing)
+    if (channel->renewing)
         return;
-    client->renewing = true;
-    request.name = client->user;
-    request.password = client->password;
-    ctl_client_set_token(client, NULL);
-    ctl_call_start(client, &(struct ctl_call_args){.method = &ctl_method_authenticate,
-                                                   .request = &request.base,
-                                                   .timeout_ns = UINT64_C(5000000000),
-                                                   .handler = &handler,
-                                                   .user = client});
+    channel->renewing = true;
+    request.name = channel->user;
+    request.password = channel->password;
+    grpc_channel_set_token(channel, NULL);
+    grpc_rpc_start(channel, &(struct grpc_rpc_args){.method = &etcd_method_authenticate,
+                                                    .request = &request.base,
+                                                    .timeout_ns = UINT64_C(5000000000),
+                                                    .handler = &handler,
+                                                    .user = channel});
 }
 
 /* ---- waiting for one answer ---- */
 
 struct unary {
-    const struct ctl_method *method;
+    const struct etcd_method *method;
     ProtobufCMessage *answer;
-    struct ctl_error error;
+    struct grpc_error error;
     bool done, malformed;
 };
 
@@ -764,29 +693,29 @@ static void on_unary_done(void *user, int code, const char *message)
 
     u->done = true;
     if (code == 0 && u->answer == NULL) {
-        u->error.code = CTL_INTERNAL;
-        u->error.message = ctl_error_text(CTL_INTERNAL, "the answer makes no sense");
+        u->error.code = GRPC_INTERNAL;
+        u->error.message = grpc_error_text(GRPC_INTERNAL, "the answer makes no sense");
         return;
     }
     u->error.code = code;
     u->error.message = code != 0 ? xstrdup(message) : NULL;
 }
 
-int ctl_client_unary(struct ctl_client *client, const struct ctl_method *method,
-                     const ProtobufCMessage *request, uint64_t timeout_ns, ProtobufCMessage **ret,
-                     struct ctl_error *ret_error)
+int grpc_channel_unary(struct grpc_channel *channel, const struct etcd_method *method,
+                       const ProtobufCMessage *request, uint64_t timeout_ns, ProtobufCMessage **ret,
+                       struct grpc_error *ret_error)
 {
-    static const struct ctl_call_handler handler = {.on_message = on_unary_message,
+    static const struct grpc_rpc_handler handler = {.on_message = on_unary_message,
                                                     .on_done = on_unary_done};
     struct unary u = {.method = method};
 
-    ctl_call_start(client, &(struct ctl_call_args){.method = method,
-                                                   .request = request,
-                                                   .timeout_ns = timeout_ns,
-                                                   .handler = &handler,
-                                                   .user = &u});
+    grpc_rpc_start(channel, &(struct grpc_rpc_args){.method = method,
+                                                    .request = request,
+                                                    .timeout_ns = timeout_ns,
+                                                    .handler = &handler,
+                                                    .user = &u});
     while (!u.done)
-        loop_run_once(client->loop, 1000);
+        loop_run_once(channel->loop, 1000);
     if (u.error.code != 0) {
         if (u.answer != NULL)
             protobuf_c_message_free_unpacked(u.answer, NULL);

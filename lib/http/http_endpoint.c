@@ -1,5 +1,5 @@
-/* See ctl_endpoint.h. */
-#include "ctl/ctl_endpoint.h"
+/* See http_endpoint.h. */
+#include "lib/http/http_endpoint.h"
 
 #include <errno.h>
 #include <netdb.h>
@@ -11,7 +11,7 @@
 #include "lib/util/xmalloc.h"
 
 /* "unix://PATH", "unix:PATH" and the same with TLS. False: something else. */
-static bool parse_local(struct ctl_endpoint *e, const char *text)
+static bool parse_local(struct http_endpoint *e, const char *text)
 {
     const char *rest;
 
@@ -29,7 +29,7 @@ static bool parse_local(struct ctl_endpoint *e, const char *text)
     return true;
 }
 
-int ctl_endpoint_parse(struct ctl_endpoint *e, const char *text, char **ret_error)
+int http_endpoint_parse(struct http_endpoint *e, const char *text, char **ret_error)
 {
     const char *rest = text, *colon;
     const char *slash;
@@ -83,14 +83,14 @@ int ctl_endpoint_parse(struct ctl_endpoint *e, const char *text, char **ret_erro
     return 0;
 }
 
-void ctl_endpoint_fini(struct ctl_endpoint *e)
+void http_endpoint_fini(struct http_endpoint *e)
 {
     free(e->text);
     free(e->host);
     free(e->authority);
 }
 
-char *ctl_endpoint_resolve(struct ctl_endpoint *e)
+char *http_endpoint_resolve(struct http_endpoint *e)
 {
     struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM}, *list = NULL;
     int r;
@@ -102,8 +102,8 @@ char *ctl_endpoint_resolve(struct ctl_endpoint *e)
         return NULL;
     }
     r = getaddrinfo(e->host, NULL, &hints, &list);
-    for (struct addrinfo *a = list; r == 0 && a != NULL && e->address_count < CTL_ADDRESSES_MAX;
-         a = a->ai_next)
+    for (struct addrinfo *a = list;
+         r == 0 && a != NULL && e->address_count < HTTP_ENDPOINT_ADDRESSES_MAX; a = a->ai_next)
         if (getnameinfo(a->ai_addr, a->ai_addrlen, e->addresses[e->address_count],
                         sizeof(e->addresses[0]), NULL, 0, NI_NUMERICHOST) == 0)
             e->address_count++;
@@ -116,7 +116,7 @@ char *ctl_endpoint_resolve(struct ctl_endpoint *e)
     return e->address_count > 0 ? NULL : xasprintf("lookup %s: %s", e->host, gai_strerror(r));
 }
 
-char *ctl_endpoint_target(const struct ctl_endpoint *e)
+char *http_endpoint_target(const struct http_endpoint *e)
 {
     const char *address = e->addresses[e->address_next];
 

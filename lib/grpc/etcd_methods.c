@@ -1,12 +1,13 @@
-/* The methods conclavectl calls: path, answer, and whether calling twice changes nothing. */
-#include "ctl/ctl_client.h"
+/* etcd's methods: path, answer, and whether calling twice changes nothing. */
+#include "lib/grpc/etcd_methods.h"
+
 #include "lib/etcd/rpc.pb-c.h"
 
 #define METHOD(name, service, rpc, answer, reads)                                                  \
-    const struct ctl_method ctl_method_##name = {.path = "/etcdserverpb." service "/" rpc,         \
-                                                 .response =                                       \
-                                                     &etcdserverpb__##answer##__descriptor,        \
-                                                 .reads_only = reads}
+    const struct etcd_method etcd_method_##name = {.path = "/etcdserverpb." service "/" rpc,       \
+                                                   .response =                                     \
+                                                       &etcdserverpb__##answer##__descriptor,      \
+                                                   .reads_only = reads}
 
 METHOD(range, "KV", "Range", range_response, true);
 METHOD(range_stream, "KV", "RangeStream", range_stream_response, true);
