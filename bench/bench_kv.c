@@ -13,7 +13,8 @@
 
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"

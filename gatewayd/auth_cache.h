@@ -7,7 +7,7 @@
 #define CONCLAVE_GATEWAYD_AUTH_CACHE_H
 
 #include <stdbool.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/util/bytes.h"
 #include "lib/util/list.h"
 

@@ -18,6 +18,9 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_raftd.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/util/bytes.h"
 #include "lib/util/list.h"

@@ -9,7 +9,7 @@
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"

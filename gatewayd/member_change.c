@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <time.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

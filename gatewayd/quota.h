@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 
 struct backend;
 struct grpc_call;

@@ -3,7 +3,7 @@
 #include <netdb.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/macros.h"
 #include "lib/util/member_id.h"
 #include "lib/util/xmalloc.h"

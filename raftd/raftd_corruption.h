@@ -11,7 +11,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
 
 struct contents_answer {
     uint64_t member_id;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/log/log.h"
+#include "lib/proto/gatewayd_raftd.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "raftd/raftd.h"

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/url.h"
 #include "raftd/core/raft.h"

@@ -10,7 +10,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 
 struct raftd;
 struct raftd_members;

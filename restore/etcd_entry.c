@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/base64.h"
 #include "lib/util/macros.h"

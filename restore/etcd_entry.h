@@ -1,11 +1,11 @@
 /*
- * Entries of etcd's log as entries of ours (lib/proto/messages.h, proto_carried): what a client asked for, and who
+ * Entries of etcd's log as entries of ours (lib/proto/entry.h, proto_carried): what a client asked for, and who
  * it was. Passwords become hashes, and logins are left out: no password is in a log of ours.
  */
 #ifndef CONCLAVE_RESTORE_ETCD_ENTRY_H
 #define CONCLAVE_RESTORE_ETCD_ENTRY_H
 
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "restore/etcd_log.h"
 

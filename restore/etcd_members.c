@@ -7,7 +7,7 @@
 
 #include "lib/bbolt/bbolt.h"
 #include "lib/etcd/fields.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "lib/etcd/fields.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/v2_auth.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

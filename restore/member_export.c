@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #include "lib/loop/loop.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

@@ -12,6 +12,7 @@
 
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

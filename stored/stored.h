@@ -13,7 +13,10 @@
 
 #include "lib/conf/conf.h"
 #include "lib/log/log_pace.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"

@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/util/bytes.h"
 
 struct stored;

@@ -1,6 +1,7 @@
 #include "lib/proto/watch.h"
 
 #include <errno.h>
+#include "lib/proto/proto_internal.h"
 
 void proto_watch_create_encode(struct buf *b, const struct proto_watch_create *m)
 {
@@ -10,14 +11,6 @@ void proto_watch_create_encode(struct buf *b, const struct proto_watch_create *m
     wire_put_bytes(b, m->identity);
     wire_put_bytes(b, m->key);
     wire_put_bytes(b, m->range_end);
-}
-
-static bool get_bool(struct wire_reader *r)
-{
-    uint8_t v = wire_get_u8(r);
-
-    r->bad = r->bad || v > 1;
-    return v != 0;
 }
 
 int proto_watch_create_decode(struct bytes body, struct proto_watch_create *ret)

@@ -18,8 +18,9 @@
 
 #include "lib/etcd/downgrade.h"
 #include "lib/etcd/fields.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"

@@ -7,7 +7,7 @@
 #ifndef CONCLAVE_STORED_KV_AUTH_H
 #define CONCLAVE_STORED_KV_AUTH_H
 
-#include "lib/proto/messages.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 #include "stored/auth/auth_check.h"

@@ -19,6 +19,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/etcd/kv_check.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/arena.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"

@@ -3,8 +3,10 @@
 
 #include <stdlib.h>
 
+#include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
 #include "lib/util/macros.h"
 #include "stored/kv/kv_internal.h"

@@ -9,6 +9,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
 #include "lib/util/arena.h"
 #include "lib/util/crc32c.h"

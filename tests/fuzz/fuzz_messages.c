@@ -5,7 +5,10 @@
 #include <assert.h>
 
 #include "lib/proto/append_stats.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_raftd.h"
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
 #include "lib/proto/v2_auth.h"
 #include "lib/util/macros.h"

@@ -2,7 +2,9 @@
 #include <assert.h>
 #include <errno.h>
 
+#include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "raftd/peer/peer_msg.h"

@@ -22,7 +22,7 @@
 #include <setjmp.h>
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
 #include "lib/util/macros.h"

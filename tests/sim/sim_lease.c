@@ -11,6 +11,7 @@
 
 #include <inttypes.h>
 #include <string.h>
+#include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"

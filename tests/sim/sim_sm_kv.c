@@ -11,6 +11,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/sim_bug.h"

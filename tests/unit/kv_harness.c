@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"

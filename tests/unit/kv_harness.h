@@ -9,7 +9,7 @@
 #include <stdint.h>
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/etcd/kv_check.h"
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "stored/kv/kv.h"

@@ -11,8 +11,10 @@
 #include <sys/types.h>
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "raftd/raftd_members.h"
 
 enum { NODES_MAX = 4, LOG_MAX = 200000, REQUESTS_MAX = 100000 };

@@ -11,8 +11,11 @@
 #include <stdint.h>
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "stored/stored.h"
 

@@ -10,6 +10,8 @@
 #include "gatewayd/v3/renewals.h"
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"

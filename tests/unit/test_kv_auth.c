@@ -2,6 +2,7 @@
 #include <criterion/criterion.h>
 
 #include <errno.h>
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"

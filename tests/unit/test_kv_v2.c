@@ -3,6 +3,7 @@
 #include <criterion/criterion.h>
 
 #include <stdio.h>
+#include "lib/proto/messages.h"
 #include "lib/proto/v2.h"
 #include "lib/proto/v2_auth.h"
 #include "lib/util/macros.h"

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "lib/proto/messages.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/wire/pb.h"

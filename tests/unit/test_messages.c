@@ -4,8 +4,12 @@
 #include <errno.h>
 
 #include "lib/proto/append_stats.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_raftd.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/watch.h"
 #include "lib/wire/wire.h"
 

@@ -7,9 +7,15 @@
 
 #include <stdio.h>
 #include <string.h>
+#include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_raftd.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
+#include "lib/proto/v2_auth.h"
+#include "lib/proto/watch.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
@@ -85,6 +91,144 @@ static const struct {
     N(PROTO_ENTRY_CONF, 1),
     N(RAFT_ENTRY_NORMAL, 0),
     N(RAFT_ENTRY_CONF, 1),
+    /* lib/proto/entry.h */
+    N(PROTO_KIND_NOTHING, 58),
+    N(PROTO_KIND_V2_EXPIRE, 59),
+    /* lib/proto/v2.h */
+    N(PROTO_V2_DEPTH_MAX, 256),
+    N(PROTO_V2_SLASH, 32),
+    N(PROTO_V2_GET_RECURSIVE, 1),
+    N(PROTO_V2_GET_SLASH, 2),
+    N(PROTO_V2_HEAD_BYTES, 28),
+    N(PROTO_V2_WAIT_RECURSIVE, 1),
+    N(PROTO_V2_WAIT_STREAM, 2),
+    N(PROTO_V2_WAIT_SLASH, 4),
+    /* lib/proto/v2_auth.h */
+    N(PROTO_V2_AUTH_PUT_USER, 1),
+    N(PROTO_V2_AUTH_DELETE_USER, 2),
+    N(PROTO_V2_AUTH_PUT_ROLE, 3),
+    N(PROTO_V2_AUTH_DELETE_ROLE, 4),
+    N(PROTO_V2_AUTH_ENABLE, 5),
+    N(PROTO_V2_AUTH_DISABLE, 6),
+    N(PROTO_V2_AUTH_LISTS, 2),
+    N(PROTO_V2_AUTH_ENABLED, 1),
+    N(PROTO_V2_AUTH_IS_ROOT, 2),
+    N(PROTO_V2_AUTH_USERS, 3),
+    N(PROTO_V2_AUTH_USER, 4),
+    N(PROTO_V2_AUTH_ROLES, 5),
+    N(PROTO_V2_AUTH_ROLE, 6),
+    /* lib/proto/messages.h */
+    N(PROTO_VERSION, 1),
+    N(PROTO_DAEMON_RAFTD, 1),
+    N(PROTO_DAEMON_STORED, 2),
+    N(PROTO_DAEMON_GATEWAYD, 3),
+    N(PROTO_DAEMON_PROXYD, 4),
+    N(PROTO_PROPOSE, 16),
+    N(PROTO_STATUS_GET, 17),
+    N(PROTO_RAFT_CALL, 96),
+    N(PROTO_METRICS_GET, 140),
+    N(PROTO_APPEND_STATS_GET, 142),
+    N(PROTO_PROPOSE_FAILED, 18),
+    N(PROTO_RAFT_STATUS, 19),
+    N(PROTO_RAFT_CALLED, 97),
+    N(PROTO_METRICS, 141),
+    N(PROTO_APPEND_STATS, 143),
+    N(PROTO_READ, 32),
+    N(PROTO_CANCEL, 33),
+    N(PROTO_READ_ACK, 34),
+    N(PROTO_WATCH_CREATE, 64),
+    N(PROTO_WATCH_CANCEL, 65),
+    N(PROTO_WATCH_CLOSE, 66),
+    N(PROTO_WATCH_ACK, 67),
+    N(PROTO_WATCH_PROGRESS, 68),
+    N(PROTO_V2_WAIT, 150),
+    N(PROTO_V2_UNWAIT, 151),
+    N(PROTO_RESULT, 35),
+    N(PROTO_WATCH_CREATED, 72),
+    N(PROTO_WATCH_CANCELED, 73),
+    N(PROTO_WATCH_CLOSED, 74),
+    N(PROTO_WATCH_EVENTS, 75),
+    N(PROTO_WATCH_HISTORY, 76),
+    N(PROTO_WATCH_BEHIND, 77),
+    N(PROTO_WATCH_HEAD, 78),
+    N(PROTO_WATCH_PROGRESSED, 79),
+    N(PROTO_SPACE, 98),
+    N(PROTO_AUTH_CHANGED, 112),
+    N(PROTO_V2_WAITING, 152),
+    N(PROTO_V2_EVENT, 153),
+    N(PROTO_V2_TOLD, 154),
+    N(PROTO_V2_WAIT_AGAIN, 155),
+    N(PROTO_COMMITTED, 48),
+    N(PROTO_ROLE, 49),
+    N(PROTO_BARRIER_INDEX, 50),
+    N(PROTO_SNAP_SEND, 51),
+    N(PROTO_SNAP_RECEIVE, 52),
+    N(PROTO_SNAP_ACTIVATE, 53),
+    N(PROTO_SNAP_CANCEL, 54),
+    N(PROTO_SNAP_ACK, 55),
+    N(PROTO_FORWARDED, 83),
+    N(PROTO_FORWARD_RESULT, 84),
+    N(PROTO_APPLIED, 56),
+    N(PROTO_READ_BARRIER, 57),
+    N(PROTO_ROLE_ACK, 58),
+    N(PROTO_MEMBERS, 59),
+    N(PROTO_SNAP_META, 60),
+    N(PROTO_SNAP_STAGED, 61),
+    N(PROTO_SNAP_DONE, 62),
+    N(PROTO_PROPOSE_OWN, 80),
+    N(PROTO_FORWARD, 81),
+    N(PROTO_FORWARD_REPLY, 82),
+    N(PROTO_CONTENTS, 85),
+    N(PROTO_V2_BEGUN, 156),
+    N(PROTO_SNAP_CHUNK, 63),
+    N(PROTO_RAFT_FOLLOWER, 0),
+    N(PROTO_RAFT_PRE_CANDIDATE, 1),
+    N(PROTO_RAFT_CANDIDATE, 2),
+    N(PROTO_RAFT_LEADER, 3),
+    /* lib/proto/gatewayd_raftd.h */
+    N(PROTO_RAFT_MOVE_LEADER, 1),
+    /* lib/proto/gatewayd_stored.h */
+    N(PROTO_READ_RANGE, 1),
+    N(PROTO_READ_TXN, 2),
+    N(PROTO_READ_MEMBERS, 3),
+    N(PROTO_READ_ALARMS, 4),
+    N(PROTO_READ_HASH_KV, 5),
+    N(PROTO_READ_STATUS, 6),
+    N(PROTO_READ_LEASE_KEEP_ALIVE, 20),
+    N(PROTO_READ_LEASE_TTL, 21),
+    N(PROTO_READ_LEASES, 22),
+    N(PROTO_READ_AUTH_IDENTITY, 30),
+    N(PROTO_READ_AUTH_LOGIN, 31),
+    N(PROTO_READ_AUTH_HASH, 32),
+    N(PROTO_READ_AUTH_NEED, 33),
+    N(PROTO_READ_AUTH_STATUS, 34),
+    N(PROTO_READ_USER_GET, 35),
+    N(PROTO_READ_USER_LIST, 36),
+    N(PROTO_READ_ROLE_GET, 37),
+    N(PROTO_READ_ROLE_LIST, 38),
+    N(PROTO_READ_V2_GET, 40),
+    N(PROTO_READ_V2_STATS, 41),
+    N(PROTO_READ_V2_AUTH, 42),
+    N(PROTO_READ_V2_HASH, 44),
+    N(PROTO_READ_MEMBER_TABLE, 43),
+    N(PROTO_READ_METRICS, 49),
+    N(PROTO_READ_DEFRAGMENT, 50),
+    N(PROTO_READ_SNAPSHOT, 60),
+    N(PROTO_READ_ADMIT, 51),
+    N(PROTO_READ_MAX, 63),
+    N(PROTO_AUTH_NEED_NOTHING_KNOWN, 0),
+    N(PROTO_AUTH_NEED_USER, 1),
+    N(PROTO_AUTH_NEED_ROOT, 2),
+    N(PROTO_AUTH_CLAIM_TOKEN, 1),
+    N(PROTO_AUTH_CLAIM_COMMON_NAME, 2),
+    N(PROTO_AUTH_CLAIM_V2_PASSWORD, 3),
+    N(PROTO_AUTH_CLAIM_V2_COMMON_NAME, 4),
+    /* lib/proto/watch.h */
+    N(PROTO_WATCH_NO_PUT, 1),
+    N(PROTO_WATCH_NO_DELETE, 2),
+    N(PROTO_WATCH_PREV_KV, 4),
+    N(PROTO_WATCH_REFUSE, 8),
+    N(PROTO_WATCH_AGAIN, 16),
     /* between members */
     N(PEER_VERSION, 1),
     N(PEER_LANE_MAIN, 0),
@@ -108,9 +252,6 @@ static const struct {
     N(PEER_LOGS, 17),
     N(PEER_DURABLE, 18),
     N(PEER_TYPE_MAX, 18), /* all of them stand here */
-    N(PEER_HEADER_KNOWS_LOGS >> 31, 1),
-    N(PEER_LOGS, 17),
-    N(PEER_DURABLE, 18),
     N((int)PEER_HEADER_KNOWS_LOGS, INT32_MIN),
     N(RAFT_MSG_APPEND, 1),
     N(RAFT_MSG_APPEND_RESP, 2),
@@ -272,6 +413,29 @@ Test(numbers, layouts_of_entries_stay)
                       .name = BYTES_LIT("n"),
                       .peer_urls = BYTES_LIT("p"),
                       .client_urls = BYTES_LIT("c")});
+    LAYOUT(proto, u64, "1100000000000000", .value = 0x11);
+    LAYOUT(proto, carried, "1100000000000000220000000000000075", .auth_revision = 0x11,
+           .v2_index = 0x22, .user = BYTES_LIT("u"));
+    cr_expect_eq(PROTO_ORIGIN_ETCD, UINT64_MAX);
+}
+
+Test(numbers, layouts_of_v2_entries_stay)
+{
+    struct buf names = BUF_INIT;
+
+    LAYOUT(proto, v2_write,
+           "0508110000000000000022000000000000003300000000000000010000002f010000007076",
+           .op = PROTO_V2_COMPARE_AND_SWAP, .flags = PROTO_V2_TTL, .now_ns = 0x11, .ttl_s = 0x22,
+           .prev_index = 0x33, .path = BYTES_LIT("/"), .prev_value = BYTES_LIT("p"),
+           .value = BYTES_LIT("v"));
+    LAYOUT(proto, v2_auth_change,
+           "03010000006e0100000070010000006101000000620100000063010000006401000000650100000066",
+           .op = PROTO_V2_AUTH_PUT_ROLE, .name = BYTES_LIT("n"), .password = BYTES_LIT("p"),
+           .set = {BYTES_LIT("a"), BYTES_LIT("b")}, .grant = {BYTES_LIT("c"), BYTES_LIT("d")},
+           .revoke = {BYTES_LIT("e"), BYTES_LIT("f")});
+    proto_v2_names_begin(&names);
+    proto_v2_names_add(&names, BYTES_LIT("n"));
+    expect_bytes("names", &names, "01010000006e");
 }
 
 Test(numbers, layouts_between_members_stay)

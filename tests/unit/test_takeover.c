@@ -6,7 +6,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "lib/proto/messages.h"
+#include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"

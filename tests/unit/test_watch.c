@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "lib/proto/messages.h"
 #include "lib/proto/watch.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
