@@ -6,10 +6,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "lib/proto/entry.h"
 #include "lib/proto/v2_auth.h"
+#include "lib/util/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_entry.h"
@@ -31,25 +31,6 @@ static struct bytes text_of(const json_t *string)
 {
     return json_is_string(string) ? bytes_of(json_string_value(string), json_string_length(string))
                                   : BYTES_EMPTY;
-}
-
-/* "2026-12-23T09:40:00.123456789+01:00" as unix time; 0: none, which etcd writes as the year 1. */
-static int64_t read_time(const char *text)
-{
-    struct tm tm = {0};
-    int64_t ns = 0, unit = NS_PER_S / 10, zone = 0, seconds;
-    const char *p = text != NULL ? strptime(text, "%Y-%m-%dT%H:%M:%S", &tm) : NULL;
-    int hours, minutes;
-
-    if (p == NULL || tm.tm_year < 70)
-        return 0;
-    if (*p == '.')
-        for (p++; *p >= '0' && *p <= '9'; p++, unit /= 10)
-            ns += (*p - '0') * unit;
-    if ((*p == '+' || *p == '-') && sscanf(p + 1, "%2d:%2d", &hours, &minutes) == 2)
-        zone = (hours * 60 + minutes) * (*p == '+' ? 60 : -60);
-    seconds = (int64_t)timegm(&tm) - zone;
-    return seconds < INT64_MAX / NS_PER_S ? seconds * NS_PER_S + ns : INT64_MAX;
 }
 
 /* ---- the tree ---- */
@@ -85,7 +66,7 @@ static bool load_children(struct loading *l, json_t *dir, size_t depth);
 static bool load_node(struct loading *l, const char *name, json_t *node, size_t depth)
 {
     json_t *children = json_object_get(node, "Children");
-    int64_t expires_ns = read_time(json_string_value(json_object_get(node, "ExpireTime")));
+    int64_t expires_ns = go_text_read_time(json_string_value(json_object_get(node, "ExpireTime")));
     bool is_dir = json_is_object(children);
     struct v2_node *n =
         is_dir ? v2_node_new_dir(bytes_str(name))

@@ -57,7 +57,7 @@ extern const struct ctl_command v2_cmd_get, v2_cmd_ls, v2_cmd_set, v2_cmd_mk,
     v2_cmd_update, /* keys */
     v2_cmd_rm, v2_cmd_rmdir, v2_cmd_mkdir, v2_cmd_setdir, v2_cmd_updatedir;
 extern const struct ctl_command v2_cmd_watch, v2_cmd_exec_watch;
-extern const struct ctl_command v2_cmd_backup, v2_cmd_member, v2_cmd_cluster_health;
+extern const struct ctl_command v2_cmd_backup, v2_cmd_import, v2_cmd_member, v2_cmd_cluster_health;
 extern const struct ctl_command v2_cmd_user, v2_cmd_role, v2_cmd_auth;
 
 #endif

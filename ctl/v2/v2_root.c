@@ -57,25 +57,12 @@ const struct ctl_flag v2_global_flags[] = {
      .usage = "print the version"},
     CTL_FLAGS_END};
 
-static const struct ctl_command *const children[] = {&v2_cmd_backup,
-                                                     &v2_cmd_cluster_health,
-                                                     &v2_cmd_mk,
-                                                     &v2_cmd_mkdir,
-                                                     &v2_cmd_rm,
-                                                     &v2_cmd_rmdir,
-                                                     &v2_cmd_get,
-                                                     &v2_cmd_ls,
-                                                     &v2_cmd_set,
-                                                     &v2_cmd_setdir,
-                                                     &v2_cmd_update,
-                                                     &v2_cmd_updatedir,
-                                                     &v2_cmd_watch,
-                                                     &v2_cmd_exec_watch,
-                                                     &v2_cmd_member,
-                                                     &v2_cmd_user,
-                                                     &v2_cmd_role,
-                                                     &v2_cmd_auth,
-                                                     NULL};
+static const struct ctl_command *const children[] = {
+    &v2_cmd_backup, &v2_cmd_cluster_health, &v2_cmd_mk,     &v2_cmd_mkdir,
+    &v2_cmd_rm,     &v2_cmd_rmdir,          &v2_cmd_get,    &v2_cmd_ls,
+    &v2_cmd_set,    &v2_cmd_setdir,         &v2_cmd_update, &v2_cmd_updatedir,
+    &v2_cmd_watch,  &v2_cmd_exec_watch,     &v2_cmd_member, &v2_cmd_import,
+    &v2_cmd_user,   &v2_cmd_role,           &v2_cmd_auth,   NULL};
 static const struct ctl_command root = {.use = "conclavectl",
                                         .summary =
                                             "A simple command line client for Conclave and etcd.",

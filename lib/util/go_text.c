@@ -124,3 +124,22 @@ char *go_text_errno(int error)
         text[0] = (char)(text[0] | 0x20);
     return text;
 }
+
+int64_t go_text_read_time(const char *text)
+{
+    const int64_t ns_per_s = 1000000000;
+    struct tm tm = {0};
+    int64_t ns = 0, unit = ns_per_s / 10, zone = 0, seconds;
+    const char *p = text != NULL ? strptime(text, "%Y-%m-%dT%H:%M:%S", &tm) : NULL;
+    int hours, minutes;
+
+    if (p == NULL || tm.tm_year < 70)
+        return 0;
+    if (*p == '.')
+        for (p++; *p >= '0' && *p <= '9'; p++, unit /= 10)
+            ns += (*p - '0') * unit;
+    if ((*p == '+' || *p == '-') && sscanf(p + 1, "%2d:%2d", &hours, &minutes) == 2)
+        zone = (hours * 60 + minutes) * (*p == '+' ? 60 : -60);
+    seconds = (int64_t)timegm(&tm) - zone;
+    return seconds < INT64_MAX / ns_per_s ? seconds * ns_per_s + ns : INT64_MAX;
+}

@@ -10,6 +10,9 @@
 void go_text_json(struct buf *b, struct bytes text);
 /* Unix time as RFC 3339, in UTC, with nanoseconds as far as they say something. */
 void go_text_time(struct buf *b, int64_t unix_ns);
+/* Reads "2026-12-23T09:40:00.123456789+01:00" as unix nanoseconds. Returns 0 for NULL, for other
+ * text, and for Go's zero time, the year 1. */
+int64_t go_text_read_time(const char *text);
 /* "1.5ms", "2m0s" */
 void go_text_duration(struct buf *b, int64_t ns);
 /* strerror in lower case. free() */

@@ -27,6 +27,7 @@ import harness  # noqa: E402
 from compare_ctl import CtlSide, compare_all, finish, parse_args  # noqa: E402
 
 MASKS = [
+    (re.compile(r"^ +import  .*\n", re.M), ""),  # in the help page: only etcdctl 2.x has this command
     (re.compile(r"^stty: .*\n", re.M), ""),  # etcdctl asks it about what is no terminal
     (re.compile(r"^(Cluster-Endpoints: .*\n)\1", re.M), r"\1"),
     (re.compile(r"^For more details, read .*\n\n", re.M), ""),
