@@ -75,6 +75,8 @@ const struct conf_field raftd_conf_fields[] = {
     {.name = "peer-cert-allowed-hostname", .type = CONF_STRING,
      .offset = FIELD(tls.allowed_hostname), .def = "",
      .help = "comma list; empty: any"},
+    {.name = "discovery-srv", .type = CONF_STRING, .offset = FIELD(tls.srv_domain), .def = "",
+     .help = "without peer-trusted-ca-file, members' certificates must be valid for this domain"},
     {.name = "cipher-suites", .type = CONF_STRING, .offset = FIELD(tls.cipher_suites), .def = "",
      .help = "comma list of Go's names; empty: OpenSSL's choice"},
     {.name = "tls-min-version", .type = CONF_STRING, .offset = FIELD(tls.min_version),

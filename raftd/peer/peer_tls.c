@@ -38,6 +38,10 @@ int peer_tls_open(const struct peer_tls_conf *c, struct peer_tls *ret, char **re
     struct peer_tls t = {.skip_san = c->skip_san};
     int r = 0;
 
+    /* A forged SRV record can name any host, and public authorities sign for that host's owner.
+     * Only the domain's owner gets a certificate for the domain. */
+    if (*c->srv_domain != '\0' && *c->ca_file == '\0')
+        t.server_name = c->srv_domain;
     if (*c->cert_file != '\0')
         r = tls_context_new(&args, &t.server, ret_error);
     if (r < 0)

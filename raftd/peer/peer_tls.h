@@ -14,6 +14,7 @@ struct peer_tls_conf {
     bool auto_tls; /* and no certificate was given: none is verified */
     bool skip_san;
     char *allowed_cn, *allowed_hostname;
+    char *srv_domain; /* whose SRV records named the members; "": none */
     char *cipher_suites, *min_version, *max_version;
 };
 

@@ -101,6 +101,7 @@ extern const char *peer_hosts_file; /* tests have their own */
 struct peer_tls {
     struct tls_context *server; /* NULL: no certificate, so nothing listens */
     struct tls_context *client;
+    const char *server_name; /* that a dialled member must prove; NULL: the host of its URL */
     bool skip_san;
 };
 /* 0, or negative errno with *ret_error (free()). */

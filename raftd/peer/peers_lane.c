@@ -275,7 +275,8 @@ static void on_connected(struct lane *l)
         lane_end(l, strerror(error));
         return;
     }
-    peer_conn_begin(&l->conn, is_secure(l) ? l->peers->tls.client : NULL, l->url.host);
+    peer_conn_begin(&l->conn, is_secure(l) ? l->peers->tls.client : NULL,
+                    l->peers->tls.server_name != NULL ? l->peers->tls.server_name : l->url.host);
     l->state = LANE_HANDSHAKE;
     loop_timer_start(l->timer, GREETING_MS, 0);
     on_io(l, 0);

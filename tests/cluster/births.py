@@ -16,6 +16,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from harness import Cluster, Failure, Target, pb, until  # noqa: E402
 from snapshots import ctl, run  # noqa: E402
 from tests import test  # noqa: E402
+from tls import Certs  # noqa: E402
 
 END_S = 30
 
@@ -173,6 +174,44 @@ def name_server():
             stop()
 
 
+def clients_by_dns(target, certs):
+    """conclavectl finds the members by their records, with both APIs."""
+    command = [os.path.join(os.path.dirname(target.program), "conclavectl"), "--discovery-srv", "example.org"]
+    v3 = run([*command, "--cacert", certs.path("ca.pem"), "--dial-timeout", "30s", "get", "met"])
+    v2 = run(["env", "ETCDCTL_API=2", *command, "--ca-file", certs.path("ca.pem"), "--timeout", "30s",
+              "--total-timeout", "30s", "set", "met", "too"])
+    if (v3, v2) != ("met\nyes\n", "too\n"):
+        raise Failure(f"conclavectl printed {v3!r} and {v2!r}")
+
+
+def by_dns_with_tls(target, tell):
+    """With the system's authorities a member must prove the domain; with the cluster's own, its host name."""
+    hosts = "subjectAltName=IP:127.0.0.1,DNS:*.example.org"
+    with Certs() as certs, Cluster(target, 2, tls=certs) as cluster:
+        os.environ["SSL_CERT_FILE"] = certs.path("ca.pem")
+        for side in ("", "peer-"):
+            cluster.flags += [f"--{side}cert-file", certs.path("server.pem"),
+                              f"--{side}key-file", certs.path("server.key")]
+        cluster.discovery = ["--discovery-srv", "example.org"]
+        tell("127.0.0.1", *(f"--srv-host=_etcd-{kind}-ssl._tcp.example.org,{m.name}.example.org,{port}"
+                            for m in cluster.members
+                            for kind, port in (("server", m.peer_port), ("client", m.client_port))))
+        certs.sign("server", "ca", "member", hosts)
+        for m in cluster.members:
+            m.start()
+        until("a certificate without the domain is refused",
+              lambda: all("not for example.org" in m.log() for m in cluster.members))
+        certs.sign("server", "ca", "member", hosts + ",DNS:example.org")
+        cluster.stop()
+        meet(cluster)
+        clients_by_dns(target, certs)
+        cluster.stop()
+        certs.sign("server", "ca", "member", hosts)
+        cluster.flags += ["--peer-trusted-ca-file", certs.path("ca.pem")]
+        meet(cluster)
+        cluster.stop()
+
+
 def among_names():
     target = Target.from_environment()
     with name_server() as tell, Cluster(target, 3) as cluster, Cluster(target, 1) as stranger:
@@ -188,7 +227,8 @@ def among_names():
         stranger.discovery = ["--discovery-srv", "other.org"]
         ends(stranger.members[0], "error querying DNS SRV records for _etcd-server lookup")
         cluster.stop()
-    print("3 members, 2 refusals", flush=True)
+        by_dns_with_tls(target, tell)
+    print("3 members, 2 more with TLS, 3 refusals", flush=True)
     os._exit(0)  # not waiting for gRPC's threads
 
 

@@ -75,6 +75,7 @@ static struct peer_tls_conf conf_of(const char *cert, const char *client_cert, c
                                   .client_key_file = in_dir(client_cert, ".key"),
                                   .ca_file = in_dir(ca, ".pem"),
                                   .crl_file = (char *)"",
+                                  .srv_domain = (char *)"",
                                   .allowed_cn = (char *)"",
                                   .allowed_hostname = (char *)"",
                                   .cipher_suites = (char *)"",
