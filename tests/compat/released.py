@@ -6,7 +6,7 @@ and in killed.json and killed.lease what both hold: 303 keys with histories, one
 with a key, users and roles with auth enabled.
 
 CONCLAVE_PREFIX is where the build to be tried is installed. With CONCLAVE_RELEASED, the prefix of an
-earlier one, a cluster of three is also upgraded from that one, member by member.
+earlier one (build_earlier.sh), a cluster of three is also upgraded from that one, member by member.
 The last line is "N passed, M failed", and the status is 1 if any failed.
 """
 
