@@ -156,6 +156,7 @@ int gatewayd_start(void *state, struct daemon *d)
         }
         log_info("serving %s", url);
     }
+    daemon_listening(d);
     return 0;
 }
 

@@ -65,10 +65,11 @@ struct gatewayd {
     struct log_pace slow_calls;
     uint64_t rejected_log_ms, rejected_unlogged; /* failed handshakes in the log */
     uint64_t crowded_log_ms;                     /* likewise, clients without a connection */
-    uint64_t loginless_log_ms;                   /* likewise, grpc_auth.c's open information */
-    struct list withdrawals;                     /* v3/contest.c */
-    struct list health_watches;                  /* v3/health.c */
-    unsigned int defragments;                    /* under way, while health tells of them */
+    bool origin_warned;         /* the log has told of a request from a foreign web page */
+    uint64_t loginless_log_ms;  /* likewise, grpc_auth.c's open information */
+    struct list withdrawals;    /* v3/contest.c */
+    struct list health_watches; /* v3/health.c */
+    unsigned int defragments;   /* under way, while health tells of them */
     bool stop_on_defragment;
     uint64_t lease_id_last; /* chosen for a client; 0: none yet */
     uint64_t health_success, health_failures;

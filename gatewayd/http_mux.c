@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <string.h>
 
+#include "gatewayd/backend.h"
 #include "gatewayd/client_tls.h"
 #include "gatewayd/front.h"
 #include "gatewayd/gatewayd.h"
@@ -59,6 +60,21 @@ static bool allowed_host(const struct gatewayd *gw, const struct http_req *req)
 {
     return front_of(req)->ports == FRONT_GRPC || http_req_tag(req) == FRONT_METRICS ||
            http_host_is_allowed(req, gw->conf->host_whitelist);
+}
+
+/* A browser sends gRPC's content type only after a preflight, which is plain HTTP and refused. */
+static bool allowed_origin(struct gatewayd *gw, const struct http_req *req)
+{
+    if (front_of(req)->ports == FRONT_GRPC || !http_origin_is_foreign(req))
+        return true;
+    if (http_origin_is_refused(req, gw->conf->cors))
+        return false;
+    if (!gw->origin_warned && backend_auth_is_off(gw->backend)) {
+        gw->origin_warned = true;
+        log_warn(
+            "a web page of another origin has sent a request, and without authentication any such page can write here; `cors: []` refuses them");
+    }
+    return true;
 }
 
 enum { HEADERS_MAX = 5, EXTRA_HEADERS_MAX = 4 };
@@ -131,7 +147,7 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
         i++;
     http_req_set_kind(req, i);
     *body_bytes_max = HTTP_BODY_BYTES_MAX;
-    if (fronts[i]->on_headers == NULL || !allowed_host(gw, req))
+    if (fronts[i]->on_headers == NULL || !allowed_host(gw, req) || !allowed_origin(gw, req))
         return HTTP_BODY_BUFFER;
     return fronts[i]->on_headers(gw, req, body_bytes_max);
 }
@@ -142,6 +158,8 @@ static void on_request(void *user, struct http_req *req)
 
     if (!allowed_host(gw, req))
         http_refuse_host(req);
+    else if (!allowed_origin(gw, req))
+        http_refuse_origin(req);
     else if (front_of(req)->ports != FRONT_GRPC &&
              bytes_eq(http_req_method(req), BYTES_LIT("OPTIONS")))
         http_mux_respond(req, gw, 200, NULL, BYTES_EMPTY);

@@ -417,6 +417,7 @@ int raftd_core_start(struct raftd *r)
         for (uint32_t i = 0; i < config.election_ticks - 2; i++)
             raft_tick(r->raft);
     }
+    daemon_listening(r->d);
     return 0;
 }
 

@@ -242,6 +242,7 @@ struct raftd {
     uint64_t known_leader;        /* as last told to the log */
     uint64_t leaderless_since_ms; /* 0: there is a leader */
     uint64_t leaderless_tell_ms;
+    uint32_t status_crc; /* of the last status line for the supervisor */
     struct raftd_counters counters;
 };
 

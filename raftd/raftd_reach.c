@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include "lib/log/log.h"
 #include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/raftd.h"
 
@@ -57,10 +58,61 @@ static void tell_leaderless(const struct raftd *r, uint64_t since_ms)
              away.len != 0 ? (const char *)away.data : "");
 }
 
+/* A member that has never run has published no name, but initial-cluster may have one for it. */
+static void put_name(struct buf *b, const struct raftd_member *m, const char *initial_cluster)
+{
+    CLEANUP(boot_cluster_fini) struct boot_cluster first = {0};
+    CLEANUP(freep) char *why = NULL;
+    const char *name = m->name;
+
+    if (*name == '\0' && boot_cluster_parse(initial_cluster, &first, &why) == 0)
+        for (size_t i = 0; i < first.count; i++)
+            if (url_list_eq(&first.list[i].urls, &m->peer_urls))
+                name = first.list[i].name;
+    if (*name != '\0')
+        buf_appendf(b, "%s", name);
+    else
+        put_member(b, m);
+}
+
+/* The line in `systemctl status`, such as "no leader: waiting for n2, n3". */
+static void tell_status(struct raftd *r)
+{
+    bool has_leader = raft_leader(r->raft) != 0;
+    CLEANUP(url_list_fini) struct url_list away = {0}; /* names, which the list sorts */
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    uint32_t crc;
+
+    for (size_t i = 0; i < r->members.count; i++) {
+        const struct raftd_member *m = &r->members.list[i];
+
+        if (m->removed || m->id == r->member_id || peers_is_up(r->peers, m->id))
+            continue;
+        put_name(&text, m, r->conf->initial_cluster);
+        url_list_add(&away, buf_bytes(&text));
+        buf_clear(&text);
+    }
+    buf_appendf(&text, "%s",
+                !has_leader          ? "no leader"
+                : raftd_is_leader(r) ? "leader"
+                                     : "follower");
+    for (size_t i = 0; i < away.count; i++)
+        buf_appendf(&text, "%s%s",
+                    i > 0        ? ", "
+                    : has_leader ? ", cannot reach "
+                                 : ": waiting for ",
+                    away.items[i]);
+    crc = crc32c(0, text.data, text.len);
+    if (crc != r->status_crc)
+        daemon_status(r->d, "%.*s", (int)text.len, (const char *)text.data);
+    r->status_crc = crc;
+}
+
 void raftd_reach_tick(struct raftd *r)
 {
     uint64_t now = raftd_now_ms(r);
 
+    tell_status(r);
     if (raft_leader(r->raft) != 0) {
         r->leaderless_since_ms = 0;
     } else if (r->leaderless_since_ms == 0) {

@@ -167,7 +167,7 @@ static int write_log(struct build *b)
     struct wal_options options = {.wal_dir = wal_dir, .snap_dir = snap_dir};
     struct wal_error why = {.text = ""};
     struct wal *wal = NULL;
-    int e = mkdir(snap_dir, 0700) == 0 ? tree_make_parents(wal_dir) : -errno;
+    int e = mkdir(snap_dir, 0700) == 0 ? tree_make_parents(wal_dir, 0700) : -errno;
 
     if (e == 0)
         e = wal_create(&options, &a->who, &first, &wal, &why);
@@ -190,7 +190,7 @@ int member_build(const struct member_build_args *args, struct member_build_resul
     int e;
 
     tree_remove(args->dir); /* of a run that was cut off */
-    e = tree_make_parents(member);
+    e = tree_make_parents(member, 0700);
     if (e != 0)
         return fail(&b, e, args->dir);
     e = write_state(&b);

@@ -114,7 +114,7 @@ static int open_member(struct restore *r)
     int e;
 
     tree_remove(r->building); /* of a run that was cut off */
-    e = tree_make_parents(path);
+    e = tree_make_parents(path, 0700);
     if (e != 0)
         return fail(r, e, r->building);
     e = member_export(&(struct member_export_args){.loop = r->loop,

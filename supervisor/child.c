@@ -30,6 +30,7 @@
 #include "supervisor/conf_fd.h"
 #include "supervisor/deaths.h"
 #include "supervisor/listen.h"
+#include "supervisor/send_text.h"
 
 enum {
     BACKOFF_MS_MIN = 100,
@@ -55,6 +56,7 @@ struct child {
     struct loop_io *control_io;
     struct loop_timer *timer; /* BACKOFF: retry; else: SIGKILL */
 
+    bool listens;    /* in this life */
     bool was_ready;  /* in this life */
     bool ever_ready; /* in any */
     uint64_t started_ms, ready_at_ms;
@@ -107,27 +109,7 @@ static void close_control(struct child *c)
 /* False: the child does not read its channel. Nobody waits for room. */
 static bool send_text(struct child *c, const char *text, int fd)
 {
-    struct iovec iov = {.iov_base = (void *)(uintptr_t)text, .iov_len = strlen(text)};
-    union {
-        struct cmsghdr align;
-        char space[CMSG_SPACE(sizeof(int))];
-    } control = {0};
-    struct msghdr msg = {.msg_iov = &iov, .msg_iovlen = 1};
-
-    if (c->control_fd < 0)
-        return false;
-    if (fd >= 0) {
-        struct cmsghdr *h;
-
-        msg.msg_control = control.space;
-        msg.msg_controllen = sizeof(control.space);
-        h = CMSG_FIRSTHDR(&msg);
-        h->cmsg_level = SOL_SOCKET;
-        h->cmsg_type = SCM_RIGHTS;
-        h->cmsg_len = CMSG_LEN(sizeof(int));
-        memcpy(CMSG_DATA(h), &fd, sizeof(int));
-    }
-    return sendmsg(c->control_fd, &msg, MSG_DONTWAIT | MSG_NOSIGNAL) >= 0;
+    return c->control_fd >= 0 && send_text_packet(c->control_fd, text, fd) == 0;
 }
 
 static void nonsense(struct child *c, const char *text)
@@ -153,6 +135,9 @@ static void on_message(struct child *c, char *text, size_t len)
             child_handle(c, EVENT_UP);
         else if (c->state != CHILD_STOPPING)
             nonsense(c, text);
+    } else if (strcmp(text, "LISTENING") == 0) {
+        c->listens = true;
+        c->args.ops->on_change(c->args.user, c);
     } else if (strncmp(text, "STATUS ", 7) == 0) {
         set_text(&c->status, text + 7);
         c->args.ops->on_change(c->args.user, c);
@@ -244,7 +229,7 @@ static void launch_fini(struct launch *l)
 }
 
 /* In the forked process, of which this is the only thread. No way back. */
-NORETURN static void become(const char *path, const struct launch *l)
+NORETURN static void become(const char *path, int program_fd, const struct launch *l)
 {
     static const int to_default[] = {SIGPIPE, SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
     static const char *const manager_variables[] = {"NOTIFY_SOCKET", "WATCHDOG_USEC",
@@ -273,7 +258,9 @@ NORETURN static void become(const char *path, const struct launch *l)
     }
     for (size_t i = 0; i < l->fd_count; i++)
         fcntl(l->fds[i], F_SETFD, 0);
-    execv(path, l->argv);
+    fexecve(program_fd, l->argv, environ);
+    if (errno == ENOENT) /* a script, such as a wrapper for a debugger, needs its path */
+        execv(path, l->argv);
     _exit(DEATHS_EXEC_FAILED);
 }
 
@@ -318,11 +305,11 @@ static int spawn(struct child *c)
         return r;
     }
     if (pid == 0)
-        become(c->path, &l);
+        become(c->path, c->args.program_fd, &l);
     c->pid = pid;
     c->control_io = loop_io_new(c->args.loop, "child control", c->control_fd, on_control, c);
     loop_io_set(c->control_io, LOOP_READ);
-    c->was_ready = false;
+    c->was_ready = c->listens = false;
     c->ping_seconds = 0;
     c->nonsense = 0;
     set_text(&c->status, NULL);
@@ -596,6 +583,11 @@ void child_watch(struct child *c)
 enum child_state child_state(const struct child *c)
 {
     return c->state;
+}
+
+bool child_listens(const struct child *c)
+{
+    return c->state == CHILD_READY || (c->state == CHILD_STARTING && c->listens);
 }
 
 const char *child_state_name(const struct child *c)

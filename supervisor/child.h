@@ -48,6 +48,7 @@ struct child_args {
     const char *name; /* "gatewayd", in logs and as argv[0]'s base; borrowed */
     size_t index;     /* among processes of that name */
     const char *path; /* of the program; copied */
+    int program_fd;   /* the file that had this path at the start; borrowed */
     int inherited_fd; /* kept open in the child without being told about; -1: none */
     const struct listener_set *listeners; /* it gets its own of them; borrowed */
     uint64_t watchdog_ms;
@@ -70,6 +71,7 @@ void child_reap(struct child *c);       /* after SIGCHLD */
 void child_watch(struct child *c);      /* once a second */
 
 enum child_state child_state(const struct child *c);
+bool child_listens(const struct child *c); /* it is ready, or only waits for other members */
 const char *child_state_name(const struct child *c);
 const char *child_name(const struct child *c); /* with the index when it is not 0 */
 const char *child_kind(const struct child *c);

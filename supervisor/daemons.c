@@ -1,8 +1,14 @@
 #include "supervisor/daemons.h"
 
+#include <assert.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <string.h>
+#include <unistd.h>
 
+#include "lib/log/log.h"
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 
 /* Clients' daemons stop first and finish what they have in flight; then stored, whose answers they
  * needed and which writes a checkpoint; then raftd. */
@@ -62,4 +68,19 @@ const struct daemon_kind *daemon_kind_find(const char *name)
         if (strcmp(daemon_kinds[i].name, name) == 0)
             return &daemon_kinds[i];
     PANIC("no daemon is called %s", name);
+}
+
+int daemon_programs_open(struct daemon_programs *p, const char *dir, const struct settings *s)
+{
+    static_assert(ARRAY_LEN(daemon_kinds) <= DAEMON_KINDS_MAX, "each kind has a descriptor");
+    for (size_t i = 0; i < daemon_kind_count; i++) {
+        CLEANUP(freep) char *path = xasprintf("%s/%s", dir, daemon_kinds[i].name);
+
+        p->fds[i] = access(path, X_OK) == 0 ? open(path, O_PATH | O_CLOEXEC) : -1;
+        if (p->fds[i] < 0 && daemon_kind_may_run(&daemon_kinds[i], s)) {
+            log_error("%s: %s", path, strerror(errno));
+            return -ENOENT;
+        }
+    }
+    return 0;
 }

@@ -10,7 +10,7 @@
 #include <stdint.h>
 #include "supervisor/settings.h"
 
-enum { DAEMON_LISTS_MAX = 3 };
+enum { DAEMON_LISTS_MAX = 3, DAEMON_KINDS_MAX = 8 };
 
 enum host_role {
     ROLE_PROXY = 1,
@@ -42,5 +42,13 @@ bool daemons_are_proxy(const struct settings *s);
 /* The daemon runs on this host, now or in a role that the host may get. */
 bool daemon_kind_may_run(const struct daemon_kind *kind, const struct settings *s);
 const struct daemon_kind *daemon_kind_find(const char *name); /* it exists */
+
+/* The daemons' files, opened at the start and never closed. A daemon that is restarted after an
+ * upgrade of the files is then still of the same build as the others. */
+struct daemon_programs {
+    int fds[DAEMON_KINDS_MAX]; /* in the order of daemon_kinds */
+};
+/* Returns 0, or a negative errno that was logged. */
+int daemon_programs_open(struct daemon_programs *p, const char *dir, const struct settings *s);
 
 #endif

@@ -35,7 +35,11 @@ static int explain(char **ret_why, int r, const char *what, const char *path)
 
     if (text[0] >= 'A' && text[0] <= 'Z')
         text[0] = (char)(text[0] - 'A' + 'a');
-    *ret_why = xasprintf("%s: %s: %s", what, path, text);
+    *ret_why = xasprintf(
+        "%s: %s: %s%s", what, path, text,
+        r == -EROFS && getenv("INVOCATION_ID") != NULL
+            ? "; a unit with ProtectSystem= needs ReadWritePaths= for this directory (systemctl edit)"
+            : "");
     return r;
 }
 
@@ -98,8 +102,8 @@ static bool is_of_takeover(const char *name)
 /* Warns about what is not ours and finds out which kind of directory it is. */
 static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_why)
 {
-    static const char *const known[] = {".",          "..",        "lock",          "fixtures",
-                                        "lost+found", "discovery", DATADIR_REPLACED};
+    static const char *const known[] = {".",          "..",        "lock",   "fixtures",
+                                        "lost+found", "discovery", "format", DATADIR_REPLACED};
     DIR *dir = opendir(path);
     const struct dirent *e;
 
@@ -131,7 +135,7 @@ static bool has_files(const char *path)
     bool found = false;
 
     while (dir != NULL && !found && (e = readdir(dir)) != NULL)
-        found = e->d_name[0] != '.';
+        found = e->d_name[0] != '.' && strcmp(e->d_name, "lost+found") != 0;
     if (dir != NULL)
         closedir(dir);
     return found;
@@ -157,6 +161,31 @@ enum datadir_use datadir_use_of(const char *path)
     if (access(member, F_OK) == 0)
         return access(proxy, F_OK) == 0 ? DATADIR_BOTH : DATADIR_MEMBER;
     return access(proxy, F_OK) == 0 ? DATADIR_PROXY : DATADIR_UNUSED;
+}
+
+bool datadir_is_foreign(const char *path)
+{
+    return datadir_use_of(path) == DATADIR_UNUSED && has_files(path);
+}
+
+/* 0: the directory has no such file, as those of the first release. */
+static unsigned long read_format(const char *dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/format", dir);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
+    char text[16] = "";
+
+    return fd >= 0 && read(fd, text, sizeof(text) - 1) > 0 ? strtoul(text, NULL, 10) : 0;
+}
+
+/* A missing file means the same number, so a full disk is no reason to refuse the start. */
+static void write_format(const char *dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/format", dir);
+    CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+
+    if (fd < 0 || dprintf(fd, "%d\n", DATADIR_FORMAT) < 0 || fsync(fd) < 0)
+        log_warn("cannot write %s: %s", path, strerror(errno));
 }
 
 bool datadir_has_log(const struct datadir *d)
@@ -216,6 +245,12 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
     if ((r = check_private(path, ret_why)) < 0 ||
         (r = scan(path, &is_member, &is_proxy, ret_why)) < 0)
         return r;
+    if (read_format(path) > DATADIR_FORMAT) {
+        *ret_why = xasprintf(
+            "%s has format %lu and this release reads formats up to %d: install the newer release again",
+            path, read_format(path), DATADIR_FORMAT);
+        return -EPROTO;
+    }
     if (is_member && is_proxy && use != DATADIR_BOTH) {
         *ret_why = xstrdup("invalid datadir. Both member and proxy directories exist.");
         return -EINVAL;
@@ -308,17 +343,18 @@ int datadir_note(struct datadir *d)
     struct timespec now;
     size_t len;
 
+    if (read_format(d->path) != DATADIR_FORMAT)
+        write_format(d->path);
     clock_gettime(CLOCK_REALTIME, &now);
     /* seconds leave room for 2^20 generations each and stay below 2^63 for ever */
     d->generation = MAX(reserved, (uint64_t)now.tv_sec << 20);
     text = xasprintf("pid=%ld\ngeneration=%" PRIu64 "\n", (long)getpid(),
                      d->generation + generation_block);
     len = strlen(text);
-    if (ftruncate(d->file_fd, 0) < 0)
-        return -errno;
+    /* The text is written in place, which works on a full disk and never leaves an empty file. */
     if (pwrite(d->file_fd, text, len, 0) != (ssize_t)len)
         return errno != 0 ? -errno : -EIO;
-    if (fsync(d->file_fd) < 0)
+    if (ftruncate(d->file_fd, (off_t)len) < 0 || fsync(d->file_fd) < 0)
         return -errno;
     return 0;
 }

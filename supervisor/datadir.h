@@ -13,6 +13,9 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+/* The number in <data-dir>/format, by which a package refuses a downgrade before it unpacks. */
+#define DATADIR_FORMAT 3
+
 /* The directory that keeps the files of a member which was replaced (standby.h). */
 #define DATADIR_REPLACED "replaced-member"
 
@@ -36,6 +39,8 @@ enum datadir_use { DATADIR_UNUSED, DATADIR_MEMBER, DATADIR_PROXY, DATADIR_BOTH }
 int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why);
 enum datadir_use datadir_use_of(const char *path);
+bool datadir_is_foreign(
+    const char *path); /* it has files, and is neither a member's nor a proxy's */
 bool datadir_has_log(const struct datadir *d);
 /* 0; -EWOULDBLOCK with *ret_holder the pid that wrote the file (0: unknown); or negative errno. */
 int datadir_try_lock(struct datadir *d, pid_t *ret_holder);

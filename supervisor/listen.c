@@ -17,6 +17,7 @@
 #include "lib/util/xmalloc.h"
 #include "supervisor/daemons.h"
 #include "supervisor/settings.h"
+#include "supervisor/socket_store.h"
 
 static bool is_served(const struct sockaddr_un *address)
 {
@@ -101,6 +102,34 @@ static const struct listener *find_shared(const struct listener_set *set, const 
     return NULL;
 }
 
+static bool has_socket(const struct listener_set *set, int fd)
+{
+    struct stat st, other;
+
+    for (size_t i = 0; i < set->count; i++)
+        if (fstat(fd, &st) == 0 && fstat(set->items[i].fd, &other) == 0 &&
+            st.st_ino == other.st_ino)
+            return true;
+    return false;
+}
+
+static int open_tcp_socket(const struct listener_set *set, const struct settings *s,
+                           const struct url *u, int *ret_fd, const char **ret_step)
+{
+    int fd = socket_store_get(u), r;
+
+    /* An address that two settings name has to fail as it does without the store. */
+    if (fd >= 0 && !has_socket(set, fd)) {
+        *ret_fd = fd;
+        return 0;
+    }
+    closep(&fd);
+    r = tcp_listen(u, settings_bool(s, "socket-reuse-port"), ret_fd, ret_step);
+    if (r == 0)
+        socket_store_put(u, *ret_fd);
+    return r;
+}
+
 static int open_list(struct listener_set *set, const struct settings *s, const char *daemon,
                      const char *name, const char *mark, char **ret_why)
 {
@@ -121,7 +150,7 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
         else if (local)
             r = open_local_socket(u->host, &fd, &step);
         else
-            r = tcp_listen(u, settings_bool(s, "socket-reuse-port"), &fd, &step);
+            r = open_tcp_socket(set, s, u, &fd, &step);
         if (r < 0) {
             CLEANUP(freep) char *what = xstrdup(strerror(-r));
 
@@ -142,12 +171,30 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
     return 0;
 }
 
+/* A socket of earlier settings may be in the way of a new one, so it goes first. */
+static void drop_outdated(const struct settings *s)
+{
+    for (size_t i = 0; i < daemon_kind_count; i++) {
+        const struct daemon_kind *kind = &daemon_kinds[i];
+
+        for (size_t k = 0; k < DAEMON_LISTS_MAX && kind->lists[k].setting != NULL; k++) {
+            CLEANUP(setting_urls_fini) struct setting_urls urls =
+                settings_urls(s, kind->lists[k].setting);
+
+            for (size_t n = 0; n < urls.count && daemon_kind_may_run(kind, s); n++)
+                socket_store_want(&urls.items[n]);
+        }
+    }
+    socket_store_prune();
+}
+
 int listener_set_open(struct listener_set *set, const struct settings *s, char **ret_why)
 {
     bool apart = *settings_text(s, "listen-client-http-urls") != '\0';
     int r = 0;
 
     *set = (struct listener_set){0};
+    drop_outdated(s);
     for (size_t i = 0; i < daemon_kind_count; i++) {
         const struct daemon_kind *kind = &daemon_kinds[i];
 

@@ -19,6 +19,8 @@
 #include "supervisor/daemons.h"
 #include "supervisor/discovery.h"
 #include "supervisor/log_rotation.h"
+#include "supervisor/setup.h"
+#include "supervisor/socket_store.h"
 #include "supervisor/standby.h"
 #include "supervisor/supervisor.h"
 #include "supervisor/takeover.h"
@@ -272,7 +274,8 @@ static enum host_role first_role(const struct settings *s, const struct datadir 
 
 static struct supervisor_end serve(struct settings *s, struct datadir *d,
                                    const struct listener_set *listeners, struct rundir *rundir,
-                                   int argc, char **argv, char **env)
+                                   const struct daemon_programs *programs, int argc, char **argv,
+                                   char **env)
 {
     struct supervisor_end end = {.exit_status = 1};
     struct supervisor *sv;
@@ -284,6 +287,7 @@ static struct supervisor_end serve(struct settings *s, struct datadir *d,
         .listeners = listeners,
         .rundir = rundir,
         .libexec_dir = libexec_dir(),
+        .programs = programs,
         .argc = argc,
         .argv = argv,
         .env = env,
@@ -297,6 +301,9 @@ static struct supervisor_end serve(struct settings *s, struct datadir *d,
 /* As etcd: the shell sees that a signal ended us. The first process of a container must not. */
 NORETURN static void finish(struct supervisor_end end)
 {
+    /* A member that cannot run must refuse its clients, so that they go to another one. */
+    if (end.signal == 0)
+        socket_store_prune();
     log_finish();
     if (end.signal != 0 && getpid() != 1) {
         signal(end.signal, SIG_DFL);
@@ -319,6 +326,46 @@ NORETURN static void become_gateway(char **argv)
     exit(EXIT_FAILURE);
 }
 
+static int check_config(const struct settings *s)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    bool is_new = datadir_use_of(settings_text(s, "data-dir")) == DATADIR_UNUSED &&
+                  !daemons_are_proxy(s) && !discovery_is_wanted(s);
+
+    if (s->is_outside) {
+        puts("The configuration is valid. This host is none of its members.");
+        return 0;
+    }
+    for (size_t i = 0; i < s->notice_count; i++)
+        if (s->notices[i].warning)
+            fprintf(stderr, "conclave: warning: %s\n", s->notices[i].text);
+    if (settings_try_tls(s, &error) < 0 || (is_new && settings_check_birth(s, &error) < 0))
+        return report(&error);
+    puts("The configuration is valid.");
+    return 0;
+}
+
+/* Carries out a command line that starts nothing, and returns the exit status. */
+static int answer(const struct settings *s, enum settings_action action)
+{
+    switch (action) {
+    case SETTINGS_CHECK:
+        return check_config(s);
+    case SETTINGS_IS_MEMBER:
+        /* A member whose address is not up yet must fail and be tried again, not be skipped. */
+        return s->is_outside && datadir_use_of(settings_text(s, "data-dir")) == DATADIR_UNUSED;
+    case SETTINGS_HAS_LOCAL_PROXY:
+        return !s->has_local_proxy;
+    case SETTINGS_VERSION:
+        settings_print_version(stdout);
+        return 0;
+    default:
+        settings_print_usage(stderr);
+        settings_print_help(stdout);
+        return 0;
+    }
+}
+
 int main(int argc, char **argv, char **env)
 {
     struct settings s;
@@ -329,24 +376,30 @@ int main(int argc, char **argv, char **env)
     struct datadir datadir;
     CLEANUP(freep) char *why = NULL;
     struct rundir rundir;
+    struct daemon_programs programs;
     bool for_proxy;
     int r;
 
     if (argc > 1 && (strcmp(argv[1], "gateway") == 0 || strcmp(argv[1], "grpc-proxy") == 0))
         become_gateway(argv);
-    if (settings_load(&s, argc, argv, env, &action, &error) < 0) {
+    if (argc > 1 && strcmp(argv[1], "setup") == 0)
+        return setup_main(argc - 1, argv + 1);
+    socket_store_open();
+    r = settings_load(&s, argc, argv, env, &action, &error);
+    if (r == 0 && action == SETTINGS_START && s.is_outside)
+        r = settings_error_at(
+            &s, "cluster-members", &error,
+            "this host has none of the members' addresses; choose a member with --name, or run --local-proxy");
+    if (r < 0) {
         end.exit_status = report(&error);
+        /* A unit with a wrong file has to fail at its start, not be skipped by its condition. */
+        if (action == SETTINGS_IS_MEMBER || action == SETTINGS_HAS_LOCAL_PROXY)
+            end.exit_status = 0;
         settings_error_fini(&error);
         goto fail_settings;
     }
     if (action != SETTINGS_START) {
-        if (action == SETTINGS_HELP) {
-            settings_print_usage(stderr);
-            settings_print_help(stdout);
-        } else {
-            settings_print_version(stdout);
-        }
-        end.exit_status = 0;
+        end.exit_status = answer(&s, action);
         goto fail_settings;
     }
     if (open_log(&s) < 0)
@@ -355,6 +408,8 @@ int main(int argc, char **argv, char **env)
     raise_descriptor_limit();
     log_settings(&s);
     choose_mode(&s);
+    if (daemon_programs_open(&programs, libexec_dir(), &s) < 0)
+        goto fail_settings;
 again:
     for_proxy = daemons_are_proxy(&s);
     r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
@@ -393,7 +448,7 @@ again:
     if ((errno = -datadir_note(&datadir)) != 0)
         log_error("cannot write %s/lock: %s", datadir.path, strerror(errno));
     else
-        end = serve(&s, &datadir, &listeners, &rundir, argc, argv, env);
+        end = serve(&s, &datadir, &listeners, &rundir, &programs, argc, argv, env);
     rundir_close(&rundir);
 fail_sockets:
     listener_set_close(&listeners);

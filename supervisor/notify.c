@@ -11,6 +11,7 @@
 #include <sys/un.h>
 #include <systemd/sd-daemon.h>
 #include "lib/util/xmalloc.h"
+#include "supervisor/send_text.h"
 
 enum { QUEUE_MAX = 64 };
 
@@ -22,30 +23,42 @@ static bool starts_with(const char *text, const char *start)
     return strncmp(text, start, strlen(start)) == 0;
 }
 
-/* False: there is no room. Whatever else goes wrong will go wrong again. */
-static bool try_send(const char *text)
+/* -EAFNOSUPPORT: there is no manager, or its socket is of another kind. */
+static int send_now(const char *text, int passed_fd)
 {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     CLEANUP(closep) int fd = -1;
     size_t len;
 
-    if (path == NULL || (*path != '/' && *path != '@')) {
-        sd_notify(0, text); /* none, or one of another kind */
-        return true;
-    }
+    if (path == NULL || (*path != '/' && *path != '@'))
+        return -EAFNOSUPPORT;
     len = strlen(path);
     if (len >= sizeof(address.sun_path))
-        return true;
+        return -ENAMETOOLONG;
     memcpy(address.sun_path, path, len);
     if (*path == '@')
         address.sun_path[0] = '\0';
     fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    return fd < 0 ||
-           sendto(fd, text, strlen(text), MSG_DONTWAIT | MSG_NOSIGNAL,
-                  (const struct sockaddr *)&address,
-                  (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len)) >= 0 ||
-           errno != EAGAIN;
+    if (fd < 0 || connect(fd, (const struct sockaddr *)&address,
+                          (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len)) < 0)
+        return -errno;
+    return send_text_packet(fd, text, passed_fd);
+}
+
+/* False: there is no room. Whatever else goes wrong will go wrong again. */
+static bool try_send(const char *text)
+{
+    int r = send_now(text, -1);
+
+    if (r == -EAFNOSUPPORT)
+        sd_notify(0, text);
+    return r != -EAGAIN;
+}
+
+bool notify_descriptor(const char *text, int fd)
+{
+    return send_now(text, fd) == 0;
 }
 
 void notify_again(void)

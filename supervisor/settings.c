@@ -13,6 +13,7 @@
 #include <string.h>
 #include <strings.h>
 #include "lib/conf/conf.h"
+#include "lib/http/http_access.h"
 #include "lib/log/log.h"
 #include "lib/util/xmalloc.h"
 
@@ -187,7 +188,8 @@ static int check_origins(const char *text, char **ret_why)
     return 0;
 }
 
-static const char *const level_processes[] = {"supervisor", "raftd", "stored", "gatewayd"};
+static const char *const level_processes[] = {"supervisor", "raftd", "stored", "gatewayd",
+                                              "proxyd"};
 
 /* The level that applies to `process` in "info,raftd=debug"; NULL process: only check. */
 static int find_level(const char *text, const char *process, char **ret_level, char **ret_why)
@@ -321,7 +323,7 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
         }
         break;
     case SETTING_ORIGINS:
-        if (check_origins(text, ret_why) < 0)
+        if (strcmp(text, HTTP_ORIGINS_NONE) != 0 && check_origins(text, ret_why) < 0)
             return -EINVAL;
         break;
     case SETTING_GATES:
@@ -330,6 +332,7 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
         break;
     case SETTING_STRING:
     case SETTING_LIST:
+    case SETTING_HOSTS:
     case SETTING_LEVELS:
     case SETTING_ANY:
         break;

@@ -38,6 +38,7 @@ enum setting_type {
     SETTING_ORIGINS,  /* comma list of URLs, or "*" */
     SETTING_LEVELS,   /* level, or level,daemon=level,...; checked with the others */
     SETTING_GATES,    /* A=true,B=false */
+    SETTING_HOSTS,    /* name=address,...; in a file also a block */
     SETTING_ANY,      /* an old flag whose value nobody reads */
 };
 
@@ -58,6 +59,7 @@ enum setting_daemon {
 
 enum setting_source {
     SOURCE_DEFAULT,
+    SOURCE_CLUSTER, /* filled in from the cluster block */
     SOURCE_ETCD_ENV,
     SOURCE_FILE,
     SOURCE_CONCLAVE_ENV,
@@ -110,9 +112,19 @@ struct settings {
     char *file;                   /* NULL: no configuration file */
     struct settings_notice *notices;
     size_t notice_count;
+    bool is_outside;      /* the cluster block names other hosts only */
+    bool has_local_proxy; /* the cluster block wants one on this host */
 };
 
-enum settings_action { SETTINGS_START, SETTINGS_HELP, SETTINGS_VERSION };
+enum settings_action {
+    SETTINGS_START,
+    SETTINGS_HELP,
+    SETTINGS_VERSION,
+    /* These read all settings, as a start does: */
+    SETTINGS_CHECK,
+    SETTINGS_IS_MEMBER,
+    SETTINGS_HAS_LOCAL_PROXY,
+};
 
 /* The whole way: flags, variables, file, precedence, checks. 0 or -EINVAL with *ret_error filled.
  * `s` is filled either way and released with settings_fini. */
@@ -181,6 +193,8 @@ int settings_read_file(struct setting_layer *layer, const char *path,
 /* Same, from memory; `path` is for messages. */
 int settings_read_yaml(struct setting_layer *layer, const char *path, const void *data, size_t len,
                        struct settings_error *ret_error);
+/* Fills in what follows from the cluster block; before settings_check. May ask a name server. */
+int settings_expand_cluster(struct settings *s, struct settings_error *ret_error);
 /* Cross-setting rules in etcd's order, and the defaults that depend on other settings. */
 int settings_check(struct settings *s, struct settings_error *ret_error);
 /* Numbers that mean nothing here become the nearest that do, with a notice. After the defaults that
@@ -192,6 +206,8 @@ void settings_round(struct settings *s);
 int settings_check_tls(struct settings *s, struct settings_error *ret_error);
 void settings_derive_tls(struct settings *s);
 int settings_prepare_tls(struct settings *s, struct settings_error *ret_error);
+/* Loads the certificate files that are given, and makes none. */
+int settings_try_tls(const struct settings *s, struct settings_error *ret_error);
 /* A line in the log for each own certificate that expired or soon will. */
 void settings_warn_of_certificates(const struct settings *s);
 /* Replaces a value; it keeps counting as not given. Takes `text`. */

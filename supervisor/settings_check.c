@@ -135,8 +135,7 @@ static int check_standby(struct settings *s, struct settings_error *e)
     uint64_t after_ms = settings_duration_ms(s, "replace-after");
     bool replaces = strtoll(settings_text(s, "replace-after"), NULL, 10) != 0;
 
-    if (replaces && (*settings_text(s, "replace-after") == '-' ||
-                     after_ms < settings_u64(s, "election-timeout")))
+    if (replaces && (after_ms < settings_u64(s, "election-timeout")))
         return settings_error_at(s, "replace-after", e,
                                  "replace-after must be 0 or at least the election timeout, and "
                                  "should be longer than a reboot, such as 30m");

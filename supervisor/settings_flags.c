@@ -49,6 +49,24 @@ static int stray_error(struct settings_error *error, const char *word, const cha
     return settings_error_set(error, 1, "\"%s\" is not a valid flag", word);
 }
 
+static enum settings_action action_of(const struct setting_layer *layer)
+{
+    static const char *const flags[] = {
+        [SETTINGS_VERSION] = "version",
+        [SETTINGS_CHECK] = "check-config",
+        [SETTINGS_IS_MEMBER] = "is-member",
+        [SETTINGS_HAS_LOCAL_PROXY] = "has-local-proxy",
+    };
+
+    for (size_t i = SETTINGS_VERSION; i < ARRAY_LEN(flags); i++) {
+        const char *text = layer->values[settings_find(flags[i])].text;
+
+        if (text != NULL && strcmp(text, "true") == 0)
+            return (enum settings_action)i;
+    }
+    return SETTINGS_START;
+}
+
 int settings_read_flags(struct setting_layer *layer, int argc, char *const *argv,
                         enum settings_action *ret_action, struct settings_error *ret_error)
 {
@@ -107,11 +125,6 @@ int settings_read_flags(struct setting_layer *layer, int argc, char *const *argv
     }
     if (i < argc)
         return stray_error(ret_error, argv[i], argv[i - 1]);
-    {
-        const struct setting_value *v = &layer->values[settings_find("version")];
-
-        *ret_action =
-            v->text != NULL && strcmp(v->text, "true") == 0 ? SETTINGS_VERSION : SETTINGS_START;
-    }
+    *ret_action = action_of(layer);
     return 0;
 }

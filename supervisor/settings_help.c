@@ -20,6 +20,9 @@ void settings_print_usage(FILE *out)
           "  conclave --config-file <path>\n"
           "    Run a member with the settings of a YAML file; flags beside it win.\n"
           "\n"
+          "  conclave setup <host>...\n"
+          "    Write the one configuration of all hosts; see conclave setup --help.\n"
+          "\n"
           "  conclave gateway start [flags]\n"
           "    Forward TCP connections to the members; see conclave gateway start --help.\n"
           "\n"
@@ -97,6 +100,8 @@ static const char *type_name(const struct setting_def *d)
         return "duration";
     case SETTING_URLS:
         return "URLs";
+    case SETTING_HOSTS:
+        return "hosts";
     case SETTING_ENUM:
         return "word";
     case SETTING_LIST:

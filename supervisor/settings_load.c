@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/util/xmalloc.h"
 
 struct layers {
@@ -47,6 +48,7 @@ static char *spelling(const struct setting_value *v, const char *name)
     case SOURCE_CONCLAVE_ENV:
         return setting_variable("CONCLAVE_", name);
     case SOURCE_FILE:
+    case SOURCE_CLUSTER:
     case SOURCE_DEFAULT:
         break;
     }
@@ -199,6 +201,25 @@ static const char *file_to_read(const struct layers *l)
     return NULL;
 }
 
+/* With systemd's StateDirectory= the data does not depend on the member's name. A member that has
+ * its data at etcd's default place keeps it there. */
+static void use_state_directory(struct settings *s, char *const *env)
+{
+    static const char prefix[] = "STATE_DIRECTORY=/";
+    const char *name = settings_text(s, "name");
+    CLEANUP(freep) char *usual = xasprintf("%s.etcd", *name != '\0' ? name : "default");
+
+    if (*settings_text(s, "data-dir") != '\0' || access(usual, F_OK) == 0)
+        return;
+    for (; env != NULL && *env != NULL; env++) {
+        if (strncmp(*env, prefix, strlen(prefix)) == 0) {
+            const char *dirs = strchr(*env, '/');
+
+            settings_set(s, "data-dir", xstrndup(dirs, strcspn(dirs, ":")));
+        }
+    }
+}
+
 int settings_load(struct settings *s, int argc, char *const *argv, char *const *env,
                   enum settings_action *ret_action, struct settings_error *ret_error)
 {
@@ -213,7 +234,7 @@ int settings_load(struct settings *s, int argc, char *const *argv, char *const *
     *s = (struct settings){.values = xcalloc(setting_count, sizeof(*s->values))};
 
     r = settings_read_flags(&l.flags, argc, argv, ret_action, ret_error);
-    if (r < 0 || *ret_action != SETTINGS_START)
+    if (r < 0 || *ret_action == SETTINGS_HELP || *ret_action == SETTINGS_VERSION)
         return r;
     r = settings_read_env(&l.etcd_env, &l.own_env, s, env, ret_error);
     if (r < 0)
@@ -245,5 +266,9 @@ int settings_load(struct settings *s, int argc, char *const *argv, char *const *
     }
     merge(s, &l);
     notice_used_variables(s);
+    r = settings_expand_cluster(s, ret_error);
+    if (r < 0)
+        return r;
+    use_state_directory(s, env);
     return settings_check(s, ret_error);
 }

@@ -241,21 +241,29 @@ static int try_context(const struct settings *s, const struct side *side, enum t
     return 0;
 }
 
+static int try_side(const struct settings *s, const struct side *side, struct settings_error *e)
+{
+    if (!has_secure_url(s, side))
+        return 0;
+    if (try_context(s, side, TLS_SERVER, e) < 0)
+        return -EINVAL;
+    return side->client_cert != NULL ? try_context(s, side, TLS_CLIENT, e) : 0;
+}
+
 int settings_prepare_tls(struct settings *s, struct settings_error *e)
 {
-    int r = 0;
+    for (size_t i = 0; i < ARRAY_LEN(sides); i++)
+        if (make_auto(s, &sides[i], e) < 0 || try_side(s, &sides[i], e) < 0)
+            return -EINVAL;
+    return 0;
+}
 
-    for (size_t i = 0; r == 0 && i < ARRAY_LEN(sides); i++) {
-        const struct side *side = &sides[i];
-
-        r = make_auto(s, side, e);
-        if (r < 0 || !has_secure_url(s, side))
-            continue;
-        r = try_context(s, side, TLS_SERVER, e);
-        if (r == 0 && side->client_cert != NULL)
-            r = try_context(s, side, TLS_CLIENT, e);
-    }
-    return r;
+int settings_try_tls(const struct settings *s, struct settings_error *e)
+{
+    for (size_t i = 0; i < ARRAY_LEN(sides); i++)
+        if (!settings_bool(s, sides[i].auto_tls) && try_side(s, &sides[i], e) < 0)
+            return -EINVAL;
+    return 0;
 }
 
 void settings_warn_of_certificates(const struct settings *s)

@@ -13,6 +13,7 @@
 #include <string.h>
 #include <strings.h>
 #include "lib/conf/conf.h"
+#include "lib/http/http_access.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/settings_text.h"
 
@@ -138,6 +139,32 @@ static int join_list(struct yaml_reader *rd, const yaml_node_t *n, const char *k
     return 0;
 }
 
+/* {n1: 10.0.0.1, n2: 10.0.0.2} as the flag's text. */
+static int join_hosts(struct yaml_reader *rd, const yaml_node_t *n, const char *key,
+                      char **ret_text)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+
+    if (n->type != YAML_MAPPING_NODE)
+        return fail_type(rd, n, key, "names with addresses, such as {n1: 10.0.0.1}");
+    for (const yaml_node_pair_t *p = n->data.mapping.pairs.start;
+         p < n->data.mapping.pairs.top && b.len <= SETTING_BYTES_MAX; p++) {
+        const yaml_node_t *name = yaml_document_get_node(rd->doc, p->key);
+        const yaml_node_t *address = yaml_document_get_node(rd->doc, p->value);
+
+        if (name->type != YAML_SCALAR_NODE)
+            return fail_type(rd, name, key, "a name");
+        if (address->type != YAML_SCALAR_NODE)
+            return fail_type(rd, address, key, "an address");
+        if (check_characters(rd, name) < 0 || check_characters(rd, address) < 0)
+            return -EINVAL;
+        buf_appendf(&b, "%s%s=%s", b.len > 0 ? "," : "", scalar_text(name), scalar_text(address));
+    }
+    buf_append_u8(&b, '\0');
+    *ret_text = xstrdup((const char *)b.data);
+    return 0;
+}
+
 static bool takes_list(const struct setting_def *d)
 {
     return d->type == SETTING_LIST || d->type == SETTING_URLS || d->type == SETTING_ORIGINS;
@@ -165,6 +192,13 @@ static int value_text(struct yaml_reader *rd, const struct setting_def *d, const
     uint64_t u;
     int64_t i;
 
+    if (d->type == SETTING_HOSTS && n->type != YAML_SCALAR_NODE)
+        return join_hosts(rd, n, key, ret_text);
+    if (d->type == SETTING_ORIGINS && n->type == YAML_SEQUENCE_NODE &&
+        n->data.sequence.items.start == n->data.sequence.items.top) {
+        *ret_text = xstrdup(HTTP_ORIGINS_NONE);
+        return 0;
+    }
     if (n->type == YAML_SEQUENCE_NODE && takes_list(d))
         return join_list(rd, n, key, ret_text);
     if (n->type == YAML_SCALAR_NODE && check_characters(rd, n) < 0)
@@ -220,6 +254,10 @@ static int read_value(struct yaml_reader *rd, size_t id, const char *key,
     v->source = SOURCE_FILE;
     v->line = (unsigned int)key_node->start_mark.line + 1;
     v->column = (unsigned int)key_node->start_mark.column + 1;
+    if (strcmp(d->name, "cluster-members") == 0 &&
+        (is_null(n) || (n->type == YAML_MAPPING_NODE &&
+                        n->data.mapping.pairs.start == n->data.mapping.pairs.top)))
+        return yaml_fail_at(rd, key_node->start_mark, "%s: no member is named", key);
     if (is_null(n) || (n->type == YAML_SCALAR_NODE && *scalar_text(n) == '\0' &&
                        d->type != SETTING_STRING)) /* an empty text is no number, list, ... */
         return 0;

@@ -115,7 +115,7 @@ static int become_learner(struct settings *s, struct datadir *d, const char *clu
     int r = set_member_aside(d);
 
     if (r == 0)
-        r = tree_make_parents(d->wal_path);
+        r = tree_make_parents(d->wal_path, 0700);
     if (r == 0)
         r = datadir_lock_wal(d, &why);
     if (r == 0)

@@ -61,8 +61,8 @@ struct supervisor {
     struct loop_timer *role_timer;
     enum phase phase;
     unsigned int step;
-    bool told_ready;
-    uint64_t signal_at_ns; /* of the first that asked for the end */
+    bool told_manager, told_ready; /* READY=1; the line in the log */
+    uint64_t signal_at_ns;         /* of the first that asked for the end */
     struct supervisor_end end;
 };
 
@@ -93,6 +93,17 @@ static bool all_are_ready(const struct supervisor *sv)
     return true;
 }
 
+/* The start is over when the daemons listen. Waiting for a leader would block the first of three
+ * hosts, and its boot, until a second one is started. */
+static void tell_started(struct supervisor *sv)
+{
+    for (size_t i = 0; i < sv->child_count; i++)
+        if (!child_listens(sv->children[i]))
+            return;
+    sv->told_manager = true;
+    notify_manager("READY=1");
+}
+
 static void announce_ready(struct supervisor *sv)
 {
     CLEANUP(setting_urls_fini) struct setting_urls urls =
@@ -101,7 +112,6 @@ static void announce_ready(struct supervisor *sv)
     sv->told_ready = true;
     /* A raftd that is restarted later must keep the members that have been added since. */
     settings_override(sv->args.settings, "force-new-cluster", "false");
-    notify_manager("READY=1");
     log_info("ready to serve client requests");
     for (size_t i = 0; i < urls.count; i++) {
         const struct url *u = &urls.items[i];
@@ -286,6 +296,8 @@ static void on_change(void *user, struct child *c)
     if (!sv->told_ready && sv->phase == PHASE_RUNNING && all_are_ready(sv))
         announce_ready(sv);
     tell_status(sv);
+    if (!sv->told_manager && sv->phase == PHASE_RUNNING)
+        tell_started(sv);
     if (sv->role != sv->next_role)
         loop_timer_start(sv->role_timer, 0, 0);
     if (sv->phase == PHASE_HANDING_OVER && c == sv->leader && child_state(c) != CHILD_READY)
@@ -482,7 +494,7 @@ static void reload(struct supervisor *sv)
     }
     settings_error_fini(&error);
     settings_fini(&newer);
-    if (sv->told_ready)
+    if (sv->told_manager)
         notify_manager("READY=1");
 }
 
@@ -507,6 +519,7 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .name = kind->name,
         .index = index,
         .path = path,
+        .program_fd = sv->args.programs->fds[kind - daemon_kinds],
         .inherited_fd = sv->args.datadir->lock_fd,
         .listeners = sv->args.listeners,
         .watchdog_ms = settings_duration_ms(sv->args.settings, "child-watchdog-timeout"),
@@ -515,19 +528,6 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .ops = &child_ops,
         .user = sv,
     });
-}
-
-static bool find_programs(struct supervisor *sv)
-{
-    for (size_t i = 0; i < daemon_kind_count; i++) {
-        CLEANUP(freep) char *path = xasprintf("%s/%s", sv->args.libexec_dir, daemon_kinds[i].name);
-
-        if (daemon_kind_may_run(&daemon_kinds[i], sv->args.settings) && access(path, X_OK) < 0) {
-            log_error("%s: %s", path, strerror(errno));
-            return false;
-        }
-    }
-    return true;
 }
 
 static void make_children(struct supervisor *sv, const struct daemon_kind *kind)
@@ -616,10 +616,6 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
     uint64_t watchdog_us = 0;
 
     sv->args = *args;
-    if (!find_programs(sv)) {
-        free(sv);
-        return NULL;
-    }
     sv->loop = loop_new();
     if (sv->loop == NULL) {
         log_error("cannot make an event loop: %s", strerror(errno));

@@ -20,6 +20,7 @@ struct supervisor_args {
     const struct listener_set *listeners;
     struct rundir *rundir;
     const char *libexec_dir;
+    const struct daemon_programs *programs;
     int argc; /* to read the settings again on reload */
     char *const *argv;
     char *const *env;

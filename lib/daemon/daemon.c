@@ -661,6 +661,7 @@ int daemon_main(const struct daemon_info *info, int argc, char **argv)
     struct daemon *d;
     int r;
 
+    prctl(PR_SET_NAME, info->name); /* before Linux 6.14, fexecve names a process by a number */
     xmalloc_tune();
     d = xcalloc(1, sizeof(*d));
     d->info = info;
@@ -725,6 +726,11 @@ int daemon_listen_fd(const struct daemon *d, size_t i, const char **ret_url)
     if (ret_url != NULL)
         *ret_url = d->listen_urls[i];
     return d->listen_fds[i];
+}
+
+void daemon_listening(struct daemon *d)
+{
+    control_send(d, "LISTENING");
 }
 
 void daemon_ready(struct daemon *d)

@@ -6,7 +6,7 @@
  * Control channel to the supervisor: a SOCK_SEQPACKET socketpair inherited as a descriptor, text
  * messages, one per packet.
  *   child -> supervisor: "READY", "STATUS <text>", "PONG <n>", "HANDED-OVER", "FATAL <text>",
- *                        "ROLE <role> <members>"
+ *                        "LISTENING", "ROLE <role> <members>"
  *   supervisor -> child: "PING <n>", "HANDOVER", "STOP", "RELOAD <fd passed: new conf>",
  *                        "REOPEN-LOG" (log files were renamed)
  * Its end of file means the supervisor gave us up: the daemon calls stop and exits within a second.
@@ -65,6 +65,8 @@ const struct daemon_common *daemon_common(const struct daemon *d);
 size_t daemon_listen_count(const struct daemon *d);
 int daemon_listen_fd(const struct daemon *d, size_t i, const char **ret_url); /* daemon keeps it */
 
+/* The daemon has done its own part, and needs other members to become ready. */
+void daemon_listening(struct daemon *d);
 void daemon_ready(struct daemon *d); /* once; the supervisor counts us as up */
 void daemon_status(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void daemon_handed_over(struct daemon *d);

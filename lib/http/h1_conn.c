@@ -496,15 +496,13 @@ static void h1_eof(struct http_conn *conn)
     }
 }
 
+/* HTTP/1.1 can announce a close only in an answer. A busy client's next request may be on its way,
+ * so a draining server waits a moment for it before it closes a connection between two requests. */
 static void h1_tick(struct http_conn *conn, uint64_t now_ms)
 {
-}
+    const struct h1 *h1 = conn->proto_state;
 
-static void h1_drain(struct http_conn *conn)
-{
-    struct h1 *h1 = conn->proto_state;
-
-    if (h1->cur == NULL)
+    if (conn->draining && h1->cur == NULL && now_ms >= conn->server->drain_idle_ms)
         http_conn_finish(conn);
 }
 
@@ -529,7 +527,6 @@ const struct http_proto h1_proto = {
     .flushed = h1_flushed,
     .eof = h1_eof,
     .tick = h1_tick,
-    .drain = h1_drain,
     .fini = h1_fini,
     .respond = h1_respond,
     .begin = h1_begin,

@@ -6,6 +6,8 @@
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
+#include "lib/util/tcp.h"
+#include "lib/util/xmalloc.h"
 
 /* True when `item` is an element of the comma list, or the list is "*" or empty. */
 static bool list_allows(const char *comma_list, struct bytes item)
@@ -74,4 +76,44 @@ size_t http_cors_headers(const struct http_req *req, const char *origins,
             HTTP_HEADER("access-control-allow-headers", "accept, content-type, authorization");
     }
     return n;
+}
+
+/* Another site can point its own name at this machine (DNS rebinding), unless TLS proves the name. */
+static bool host_is_certain(const struct http_req *req)
+{
+    struct bytes host = host_without_port(http_req_authority(req));
+    CLEANUP(freep) char *text = xstrndup((const char *)host.data, host.len);
+    struct sockaddr_storage address;
+    socklen_t len;
+
+    return bytes_eq(http_req_scheme(req), BYTES_LIT("https")) || strcmp(text, "localhost") == 0 ||
+           tcp_parse_address(text, 0, &address, &len);
+}
+
+bool http_origin_is_foreign(const struct http_req *req)
+{
+    struct bytes origin = http_req_header(req, "origin");
+    const uint8_t *authority;
+
+    if (origin.data == NULL)
+        return false;
+    authority = memmem(origin.data, origin.len, "://", 3);
+    if (authority == NULL)
+        return true;
+    authority += 3;
+    return !bytes_eq(bytes_of(authority, (size_t)(origin.data + origin.len - authority)),
+                     http_req_authority(req)) ||
+           !host_is_certain(req);
+}
+
+bool http_origin_is_refused(const struct http_req *req, const char *cors)
+{
+    return strcmp(cors, HTTP_ORIGINS_NONE) == 0 && http_origin_is_foreign(req);
+}
+
+void http_refuse_origin(struct http_req *req)
+{
+    http_respond_text(
+        req, 403, NULL,
+        BYTES_LIT("Requests with a foreign Origin header are refused here (the setting cors).\n"));
 }

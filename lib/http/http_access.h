@@ -19,4 +19,11 @@ enum { HTTP_CORS_HEADERS = 3 };
 size_t http_cors_headers(const struct http_req *req, const char *origins,
                          struct http_header headers[HTTP_CORS_HEADERS]);
 
+#define HTTP_ORIGINS_NONE "none" /* the value of `cors: []`, which refuses foreign pages */
+/* A browser sends Origin with every write and WebSocket. Most other clients send none, and some
+ * WebSocket libraries send the server's own. */
+bool http_origin_is_foreign(const struct http_req *req);
+bool http_origin_is_refused(const struct http_req *req, const char *cors);
+void http_refuse_origin(struct http_req *req); /* answers 403 */
+
 #endif

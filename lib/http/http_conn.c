@@ -168,8 +168,13 @@ static void conn_tell_rejected(struct http_conn *conn, const char *why)
 
 static int conn_choose(struct http_conn *conn, const struct http_proto *proto)
 {
+    int r;
+
     conn->proto = proto;
-    return proto->start(conn);
+    r = proto->start(conn);
+    if (r == 0 && conn->draining && proto->drain != NULL)
+        proto->drain(conn);
+    return r;
 }
 
 /* First bytes. Consumes nothing until it is clear. What was agreed on in the handshake must then
@@ -432,6 +437,8 @@ void http_conn_tick(struct http_conn *conn, uint64_t now_ms)
         if (!conn->established)
             conn_rejected(conn, "TLS handshake timeout");
         conn->doomed = true;
+    } else if (conn->proto == NULL && conn->draining && now_ms >= conn->server->drain_idle_ms) {
+        conn->doomed = true;
     } else if (conn->proto != NULL && !conn->lingering) {
         conn_check_bodies(conn, now_ms);
         conn->proto->tick(conn, now_ms);
@@ -447,8 +454,6 @@ void http_conn_drain(struct http_conn *conn)
     if (conn->draining)
         return;
     conn->draining = true;
-    if (conn->proto == NULL)
-        http_conn_doom(conn);
-    else if (!conn->lingering)
+    if (conn->proto != NULL && conn->proto->drain != NULL && !conn->lingering)
         conn->proto->drain(conn);
 }

@@ -198,7 +198,7 @@ struct http_proto {
     int (*flushed)(struct http_conn *conn);
     void (*eof)(struct http_conn *conn); /* the peer ended its side */
     void (*tick)(struct http_conn *conn, uint64_t now_ms);
-    void (*drain)(struct http_conn *conn);
+    void (*drain)(struct http_conn *conn); /* NULL: the protocol cannot announce an end */
     void (*fini)(struct http_conn *conn);
     void (*respond)(struct http_req *req, const struct http_response *response);
     void (*begin)(struct http_req *req, int status, const struct http_header *headers,
@@ -276,6 +276,7 @@ struct http_server {
     char date[40]; /* HTTP/1.1 Date, of date_s */
     int64_t date_s;
     bool draining;
+    uint64_t drain_idle_ms; /* from then on, connections without a request are closed */
     uint64_t drain_deadline_ms;
     bool read_secret;        /* what was just read has some of a secret body */
     uint64_t handshake_turn; /* loop turn that handshake_ns belongs to */

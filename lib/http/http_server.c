@@ -293,12 +293,16 @@ int http_server_adopt_tls(struct http_server *server, int fd, struct tls_context
     return http_conn_new(server, fd, (const struct sockaddr *)&addr, tls, 0);
 }
 
+enum { DRAIN_IDLE_MS = 500 };
+
 void http_server_drain(struct http_server *server, uint64_t deadline_ms, void (*done)(void *user),
                        void *user)
 {
     assert(!server->draining);
     server->draining = true;
     server->drain_deadline_ms = loop_now_ms(server->loop) + deadline_ms;
+    server->drain_idle_ms =
+        loop_now_ms(server->loop) + MIN(deadline_ms / 2, (uint64_t)DRAIN_IDLE_MS);
     server->drain_done = done;
     server->drain_user = user;
     while (!list_empty(&server->listeners))

@@ -27,13 +27,13 @@ int tree_sync(const char *path)
     return fd >= 0 && fsync(fd) == 0 ? 0 : -errno;
 }
 
-int tree_make_parents(char *path)
+int tree_make_parents(char *path, mode_t mode)
 {
     for (char *p = path + 1; *p != '\0'; p++) {
         if (*p != '/')
             continue;
         *p = '\0';
-        if (mkdir(path, 0700) != 0 && errno != EEXIST) {
+        if (mkdir(path, mode) != 0 && errno != EEXIST) {
             *p = '/';
             return -errno;
         }

@@ -2,10 +2,12 @@
 #ifndef CONCLAVE_UTIL_TREE_H
 #define CONCLAVE_UTIL_TREE_H
 
+#include <sys/types.h>
+
 void tree_remove(const char *path); /* with all that is in it; fine when there is none */
 /* The names in a directory are durable then. 0 or negative errno. */
 int tree_sync(const char *path);
-/* Everything above the last slash, 0700. 0 or negative errno. */
-int tree_make_parents(char *path);
+/* Everything above the last slash. 0 or negative errno. */
+int tree_make_parents(char *path, mode_t mode);
 
 #endif

@@ -604,7 +604,7 @@ def test_notify(m):
         check("READY=1" not in got, "not ready before every child is")
         m.mode("stored", "")
         until("READY=1")
-        check(any(g.startswith("STATUS=") and "stored ready" in g for g in got) or True, "status")
+        check(any(g.startswith("STATUS=") and "stored ready" in g for g in got), "status")
         m.process.send_signal(signal.SIGTERM)
         until("STOPPING=1")
     m.end()

@@ -564,6 +564,26 @@ static void on_drain_done(void *user)
     ((struct fixture *)user)->drained = true;
 }
 
+Test(http1, drain_answers_a_request_that_was_on_its_way)
+{
+    const char *input = "GET /ok HTTP/1.1\r\n" HOST "\r\n";
+
+    for (int earlier = 0; earlier <= 1; earlier++) {
+        struct fixture f;
+
+        fx_init(&f);
+        if (earlier)
+            fx_send(&f, input, strlen(input));
+        fx_settle(&f);
+        http_server_drain(f.server, 60000, on_drain_done, &f);
+        loop_run_once(f.loop, 0);
+        fx_send(&f, input, strlen(input));
+        fx_until_closed(&f);
+        cr_expect(strstr(fx_text(&f), "Connection: close") != NULL);
+        fx_fini(&f);
+    }
+}
+
 Test(http1, drain_finishes_what_is_open)
 {
     struct fixture f;
@@ -575,7 +595,8 @@ Test(http1, drain_finishes_what_is_open)
     fx_send(&f, input, strlen(input));
     fx_settle(&f);
     http_server_drain(f.server, 60000, on_drain_done, &f);
-    fx_settle(&f);
+    while (http_server_counters(f.server)->connections > 1)
+        loop_run_once(f.loop, 100);
     cr_expect_eq(http_server_counters(f.server)->connections, 1, "the idle one is gone");
     http_respond_text(f.held[0], 200, NULL, BYTES_LIT("late\n"));
     fx_settle(&f);

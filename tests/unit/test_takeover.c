@@ -400,7 +400,7 @@ static void make(const char *dir, const char *path)
     CLEANUP(freep) char *full = xasprintf("%s/%s", dir, path);
     FILE *f;
 
-    cr_assert_eq(tree_make_parents(full), 0);
+    cr_assert_eq(tree_make_parents(full, 0700), 0);
     f = fopen(full, "w");
     cr_assert_not_null(f);
     fclose(f);
