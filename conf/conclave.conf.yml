@@ -1,104 +1,126 @@
-# Conclave: settings of one member.
+# Conclave: the common settings of one member, each with its default.
 #
-# Keys are those of etcd's configuration file; docs/configuration.md lists all of them. Every key may
-# be left out: what stands here is its default, except where marked. A key that nobody knows is an
-# error. Flags and CONCLAVE_* variables win over this file, with a notice in the log.
-#
-# "reload" tells whether `systemctl reload conclave` (SIGHUP) applies a change; otherwise the member
-# has to be restarted.
+# The keys are those of etcd's configuration file; `conclave --help` lists all of them. Every key
+# may be left out, and an unknown key is an error. Flags and CONCLAVE_* variables win over this
+# file. A change needs a restart, unless the text says that a reload (SIGHUP) applies it.
+# For a cluster of several hosts, `conclave setup` writes a much shorter file.
 
-# ---- this member --------------------------------------------------------------------------------
+# ---- Member ----
 
-# Name of this member: text, unique in the cluster, one of the names in initial-cluster. reload: no
+# Human-readable name of this member; a key of initial-cluster at birth.
 name: 'default'
 
-# Directory of all data, mode 0700. Empty: <name>.etcd in the working directory. reload: no
+# Directory of all data; empty: $STATE_DIRECTORY, or <name>.etcd in the working directory.
 data-dir:
 
-# Directory of the write-ahead log; a disk of its own makes writes steadier. Empty: inside data-dir.
-# reload: no
+# Directory of the write-ahead log; empty: <data-dir>/member/wal.
 wal-dir:
 
-# Where clients connect: comma list of URLs, literal IP or localhost. reload: no
-listen-client-urls: http://localhost:2379
-
-# Where the other members connect: comma list of URLs. reload: no
-listen-peer-urls: http://localhost:2380
-
-# More URLs that serve /metrics and /health only; empty: none. reload: no
-listen-metrics-urls:
-
-# ---- the cluster --------------------------------------------------------------------------------
-
-# This member's URLs as clients and as the other members reach them. reload: no
-advertise-client-urls: http://localhost:2379
-initial-advertise-peer-urls: http://localhost:2380
-
-# All members at birth: name=url,name=url,... Read only while there is no data. Empty: this member
-# alone. reload: no
-initial-cluster:
-
-# Makes the ids of this cluster differ from those of others with the same URLs. reload: no
-initial-cluster-token: 'etcd-cluster'
-
-# "new", or "existing" to join a running cluster that was told of this member. reload: no
-initial-cluster-state: 'new'
-
-# ---- timing -------------------------------------------------------------------------------------
-
-# Milliseconds between heartbeats: about the round trip between members. reload: no
-heartbeat-interval: 100
-
-# Milliseconds without a leader until an election; at least 5 heartbeats, at most 50000. The same on
-# all members. reload: no
-election-timeout: 1000
-
-# A member that lost contact asks whether it could win before it disturbs a leader. reload: no
-pre-vote: true
-
-# ---- limits -------------------------------------------------------------------------------------
-
-# Bytes of the largest request. reload: no
-max-request-bytes: 1572864
-
-# Operations in one transaction. reload: no
-max-txn-ops: 128
-
-# gRPC streams of one client connection. reload: no
-max-concurrent-streams: 4294967295
-
-# Shortest interval at which a client may ping; interval of our own pings; wait for their answer.
-# Durations: text as here, or nanoseconds. reload: no
-grpc-keepalive-min-time: 5s
-grpc-keepalive-interval: 2h
-grpc-keepalive-timeout: 20s
-
-# Applied entries between two trims of the raft log, and entries kept for slow followers. reload: no
+# Applied entries between two trims of the raft log; 0: the default.
 snapshot-count: 10000
+
+# Entries kept behind a trim for slow followers; 0: the default.
 snapshot-catchup-entries: 5000
 
-# Bytes of key-value records that are kept in memory for reads. reload: no
+# Milliseconds between heartbeats: about the round trip between members.
+heartbeat-interval: 100
+
+# Milliseconds without a leader until an election starts: at least 5 heartbeats, at most 50000, the
+# same on all members.
+election-timeout: 1000
+
+# URLs to listen on for peers.
+listen-peer-urls: http://localhost:2380
+
+# URLs to listen on for clients: gRPC and HTTP on one port.
+listen-client-urls: http://localhost:2379
+
+# Most operations of one transaction.
+max-txn-ops: 128
+
+# Most bytes of one client request.
+max-request-bytes: 1572864
+
+# Most gRPC streams of one client connection.
+max-concurrent-streams: 4294967295
+
+# Shortest interval at which a client may ping; 0: any (in etcd: five minutes).
+grpc-keepalive-min-time: 5s
+
+# Interval of the server's own pings to an idle connection; 0: none.
+grpc-keepalive-interval: 2h0m0s
+
+# Wait for the answer to such a ping before the connection is closed; 0: none.
+grpc-keepalive-timeout: 20s
+
+# ---- Clustering ----
+
+# This member's peer URLs as the others reach them.
+initial-advertise-peer-urls: http://localhost:2380
+
+# This member's client URLs as clients reach them.
+advertise-client-urls: http://localhost:2379
+
+# Members at birth: name=url,name=url,...
+initial-cluster:
+
+# "new", or "existing" to join a running cluster.
+initial-cluster-state: 'new'
+
+# Makes the ids of this cluster unlike those of others.
+initial-cluster-token: 'etcd-cluster'
+
+# Ask for votes before disturbing a leader.
+pre-vote: true
+
+# ---- Profiling, monitoring, logging ----
+
+# More URLs that serve /metrics and /health.
+listen-metrics-urls:
+
+# default, stdout, stderr, systemd/journal or file paths.
+log-outputs: default
+
+# debug, info, warn, error, panic or fatal; per daemon: info,raftd=debug.
+# A reload applies a change.
+log-level: info
+
+# json: one object per line; console: lines of text.
+log-format:
+
+# Rename the log file when it is large, and go on with a new one.
+enable-log-rotation: false
+
+# From how many MB on, and how many renamed files are kept for how many days (0: all).
+log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+
+# ---- Conclave ----
+
+# gatewayd processes: 1 to 16.
+gateway-count: 1
+
+# With authentication enabled, anyone may still read the member list, the status and the alarms, as
+# in etcd up to 3.5; Patroni 3.0 needs it.
+# A reload applies a change.
+auth-open-cluster-info: false
+
+# Bytes of key-value records that stored keeps in memory.
 value-cache-bytes: 33554432
 
-# Time between two checkpoints of stored's index (0: only at stop), and entries after which one is due
-# earlier: start-up replays what came after the last. reload: yes
-checkpoint-interval: 5m
+# Time between two checkpoints of stored's index; 0: only at stop.
+# A reload applies a change.
+checkpoint-interval: 5m0s
+
+# Entries, or versions they made, after which a checkpoint is due earlier; at least a quarter of
+# the number of keys.
+# A reload applies a change.
 checkpoint-entries: 500000
 
 # Watchers of a stream whose client takes nothing for so long while there is something to take are
-# canceled, and told where they can go on (0: never). reload: no
-watch-stall-timeout: 5m
+# canceled; 0: never.
+watch-stall-timeout: 5m0s
 
-# With authentication enabled, the member list, the status and the alarms need no login, as in etcd up
-# to 3.5. Patroni 3.0 needs it. reload: yes
-auth-open-cluster-info: false
-
-# Processes that serve clients, 1 to 16. reload: no
-gateway-count: 1
-
-# ---- TLS ----------------------------------------------------------------------------------------
-
-# Used by https:// URLs. Files are read again when they change (docs/operations.md). reload: no
+# An example for https:// URLs. The files are read again when they change.
 #client-transport-security:
 #  cert-file: /etc/conclave/server.pem
 #  key-file: /etc/conclave/server.key
@@ -109,18 +131,3 @@ gateway-count: 1
 #  key-file: /etc/conclave/peer.key
 #  client-cert-auth: true
 #  trusted-ca-file: /etc/conclave/ca.pem
-
-# ---- log ----------------------------------------------------------------------------------------
-
-# debug, info, warn, error, panic, fatal; per daemon: info,raftd=debug. reload: yes
-log-level: info
-
-# "console" for lines of text, "json" for one object per line. reload: no
-log-format: console
-
-# default (the journal under systemd, else stderr), stderr, stdout, systemd/journal, paths. reload: no
-log-outputs: [default]
-
-# With one file among them: from maxsize MB on it is renamed and a new one begun. reload: no
-enable-log-rotation: false
-log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'

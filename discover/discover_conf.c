@@ -3,44 +3,31 @@
 
 #include "discover/discover.h"
 
-#define FIELD(member_) offsetof(struct discover_conf, member_)
-#define TEXT(name_, member_)                                                                       \
-    {                                                                                              \
-        .name = name_, .type = CONF_STRING, .offset = FIELD(member_), .def = ""                    \
-    }
-#define SPAN(name_, member_, def_)                                                                 \
-    {                                                                                              \
-        .name = name_, .type = CONF_DURATION, .offset = FIELD(member_), .def = def_                \
-    }
+#define FIELD(name, type, member) CONF_FIELD(struct discover_conf, name, type, member)
+
 const struct conf_field discover_conf_fields[] = {
-    TEXT("name", name),
-    TEXT("data-dir", data_dir),
-    TEXT("initial-cluster-token", initial_cluster_token),
-    TEXT("initial-advertise-peer-urls", initial_advertise_peer_urls),
-    TEXT("proxy", proxy),
-    TEXT("discovery", discovery),
-    TEXT("discovery-fallback", discovery_fallback),
-    TEXT("discovery-proxy", discovery_proxy),
-    TEXT("discovery-srv", discovery_srv),
-    TEXT("discovery-srv-name", discovery_srv_name),
-    TEXT("discovery-token", discovery_token),
-    TEXT("discovery-endpoints", discovery_endpoints),
-    TEXT("discovery-user", discovery_user),
-    TEXT("discovery-password", discovery_password),
-    TEXT("discovery-cert", discovery_cert),
-    TEXT("discovery-key", discovery_key),
-    TEXT("discovery-cacert", discovery_cacert),
-    {.name = "discovery-insecure-transport",
-     .type = CONF_BOOL,
-     .offset = FIELD(discovery_insecure_transport),
-     .def = "true"},
-    {.name = "discovery-insecure-skip-tls-verify",
-     .type = CONF_BOOL,
-     .offset = FIELD(discovery_insecure_skip_tls_verify),
-     .def = "false"},
-    SPAN("discovery-dial-timeout", discovery_dial_timeout_ns, "2s"),
-    SPAN("discovery-request-timeout", discovery_request_timeout_ns, "5s"),
-    SPAN("discovery-keepalive-time", discovery_keepalive_time_ns, "2s"),
-    SPAN("discovery-keepalive-timeout", discovery_keepalive_timeout_ns, "6s"),
+    {FIELD("name", CONF_STRING, name)},
+    {FIELD("data-dir", CONF_STRING, data_dir)},
+    {FIELD("initial-cluster-token", CONF_STRING, initial_cluster_token)},
+    {FIELD("initial-advertise-peer-urls", CONF_STRING, initial_advertise_peer_urls)},
+    {FIELD("proxy", CONF_STRING, proxy)},
+    {FIELD("discovery", CONF_STRING, discovery)},
+    {FIELD("discovery-fallback", CONF_STRING, discovery_fallback)},
+    {FIELD("discovery-proxy", CONF_STRING, discovery_proxy)},
+    {FIELD("discovery-srv", CONF_STRING, discovery_srv)},
+    {FIELD("discovery-srv-name", CONF_STRING, discovery_srv_name)},
+    {FIELD("discovery-token", CONF_STRING, discovery_token)},
+    {FIELD("discovery-endpoints", CONF_STRING, discovery_endpoints)},
+    {FIELD("discovery-user", CONF_STRING, discovery_user)},
+    {FIELD("discovery-password", CONF_STRING, discovery_password)},
+    {FIELD("discovery-cert", CONF_STRING, discovery_cert)},
+    {FIELD("discovery-key", CONF_STRING, discovery_key)},
+    {FIELD("discovery-cacert", CONF_STRING, discovery_cacert)},
+    {FIELD("discovery-insecure-transport", CONF_BOOL, discovery_insecure_transport)},
+    {FIELD("discovery-insecure-skip-tls-verify", CONF_BOOL, discovery_insecure_skip_tls_verify)},
+    {FIELD("discovery-dial-timeout", CONF_DURATION, discovery_dial_timeout_ns)},
+    {FIELD("discovery-request-timeout", CONF_DURATION, discovery_request_timeout_ns)},
+    {FIELD("discovery-keepalive-time", CONF_DURATION, discovery_keepalive_time_ns)},
+    {FIELD("discovery-keepalive-timeout", CONF_DURATION, discovery_keepalive_timeout_ns)},
     CONF_END,
 };

@@ -17,15 +17,6 @@
 #include "lib/log/log.h"
 #include "lib/util/xmalloc.h"
 
-int settings_find(const char *name)
-{
-    for (size_t i = 0; i < setting_count; i++) {
-        if (strcmp(setting_defs[i].name, name) == 0)
-            return (int)i;
-    }
-    return -1;
-}
-
 int settings_find_yaml(const char *path)
 {
     for (size_t i = 0; i < setting_count; i++) {
@@ -309,7 +300,7 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
         return 0;
     case SETTING_URLS:
         if (*text == '\0') { /* as if it were not given */
-            *ret_normal = xstrdup(d->def != NULL ? d->def : "");
+            *ret_normal = xstrdup(setting_default(d));
             return 0;
         }
         if (url_list_parse(bytes_str(text), &urls, ret_why) < 0)
@@ -357,16 +348,11 @@ int setting_put(struct setting_layer *layer, size_t id, const char *text,
 
 /* ---- effective values ---- */
 
-static const char *default_of(size_t id)
-{
-    return setting_defs[id].def != NULL ? setting_defs[id].def : "";
-}
-
 const char *settings_text(const struct settings *s, const char *name)
 {
     size_t id = must_find(name);
 
-    return s->values[id].text != NULL ? s->values[id].text : default_of(id);
+    return s->values[id].text != NULL ? s->values[id].text : setting_default(&setting_defs[id]);
 }
 
 struct setting_urls settings_urls(const struct settings *s, const char *name)

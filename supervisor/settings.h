@@ -1,5 +1,5 @@
 /*
- * Every setting Conclave takes, in one table, and the values given for them.
+ * The values given for the settings of lib/conf/settings_table.c.
  *
  * A setting has one name, the one of etcd's flag. It may be given as a flag, as the variable
  * ETCD_NAME or CONCLAVE_NAME, and as a key of the configuration file (its own name, or its path in
@@ -18,44 +18,13 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
+#include "lib/conf/settings_table.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/url.h"
 
 /* Longest text of one value: far above any real one. */
 enum { SETTING_BYTES_MAX = 64 * 1024 };
-
-enum setting_type {
-    SETTING_STRING,
-    SETTING_BOOL,
-    SETTING_UINT,
-    SETTING_UINT32,
-    SETTING_INT,
-    SETTING_DURATION, /* kept as nanoseconds with the unit: "5000000000ns" */
-    SETTING_URLS,     /* comma list, sorted */
-    SETTING_ENUM,     /* one of .values */
-    SETTING_LIST,     /* comma list of texts */
-    SETTING_ORIGINS,  /* comma list of URLs, or "*" */
-    SETTING_LEVELS,   /* level, or level,daemon=level,...; checked with the others */
-    SETTING_GATES,    /* A=true,B=false */
-    SETTING_HOSTS,    /* name=address,...; in a file also a block */
-    SETTING_ANY,      /* an old flag whose value nobody reads */
-};
-
-enum setting_effect {
-    SETTING_ACTIVE,
-    SETTING_MEANINGLESS, /* etcd knows it; there is nothing here it could change */
-    SETTING_REFUSED,     /* not done yet, and starting without it would be wrong */
-};
-
-enum setting_daemon {
-    FOR_RAFTD = 1,
-    FOR_STORED = 2,
-    FOR_GATEWAYD = 4,
-    FOR_DISCOVERY = 8, /* before the others, at birth */
-    FOR_PROXYD = 16,
-    FOR_ALL = 31,
-};
 
 enum setting_source {
     SOURCE_DEFAULT,
@@ -65,26 +34,6 @@ enum setting_source {
     SOURCE_CONCLAVE_ENV,
     SOURCE_FLAG
 };
-
-struct setting_def {
-    const char *name;
-    enum setting_type type;
-    const char *def; /* NULL: "" */
-    enum setting_effect effect;
-    unsigned int daemons;
-    bool reloadable;
-    bool secret;      /* never printed */
-    bool no_yaml;     /* flag and variable only */
-    const char *yaml; /* path in the file's blocks besides the own name; NULL: none */
-    const char *values;
-    const char *alias_of; /* another spelling of that setting */
-    const char *series;   /* etcd releases that have it; "": only Conclave */
-    const char *group;
-    const char *help;
-};
-
-extern const struct setting_def setting_defs[];
-extern const size_t setting_count;
 
 struct setting_value {
     char *text; /* NULL: not given */
@@ -171,8 +120,6 @@ struct setting_layer {
 void setting_layer_init(struct setting_layer *layer);
 void setting_layer_fini(struct setting_layer *layer);
 
-/* Index of a setting by name, or -1. */
-int settings_find(const char *name);
 /* "; did you mean \"name\"?" for a name that nobody knows, or ""; free(). `in_file`: among the keys
  * of a file. */
 char *settings_suggestion(const char *name, bool in_file);
@@ -223,6 +170,7 @@ char *setting_variable(const char *prefix, const char *name);
 void settings_print_usage(FILE *out);
 void settings_print_help(FILE *out);
 void settings_print_version(FILE *out);
+void settings_print_sample(FILE *out);
 void settings_print_reference(FILE *out); /* docs/configuration.md's table */
 
 #endif

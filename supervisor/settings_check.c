@@ -296,7 +296,7 @@ static int check_effects(struct settings *s, struct settings_error *e)
 
     for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
-        const char *def = d->def != NULL ? d->def : "";
+        const char *def = setting_default(d);
         const char *value = settings_text(s, d->name);
         CLEANUP(freep) char *why = NULL;
         struct setting_layer normal;
@@ -355,12 +355,18 @@ static void advertise_default_host(struct settings *s, const char *listen, const
     settings_notice(s, false, "advertising using detected default host \"%s\"", host);
 }
 
-static void replace_zero(struct settings *s, const char *name, const char *value)
+static void replace_zeros(struct settings *s)
 {
-    const char *text = settings_text(s, name);
+    for (size_t i = 0; i < setting_count; i++) {
+        const struct setting_def *d = &setting_defs[i];
+        const char *text = settings_text(s, d->name);
+        const char *meant = d->zero_is_default ? d->def : d->zero_means;
+        CLEANUP(freep) char *why = NULL;
 
-    if (strcmp(text, "0") == 0 || strcmp(text, "0ns") == 0)
-        settings_set(s, name, xstrdup(value));
+        if (meant != NULL && (strcmp(text, "0") == 0 || strcmp(text, "0ns") == 0))
+            (void)setting_put(&(struct setting_layer){s->values}, i, meant, s->values[i].source,
+                              &why);
+    }
 }
 
 static void derive(struct settings *s)
@@ -389,13 +395,7 @@ static void derive(struct settings *s)
     settings_derive_tls(s);
     if (conf_gate(settings_text(s, "feature-gates"), "InitialCorruptCheck")) /* its name in 3.6 */
         settings_set(s, "experimental-initial-corrupt-check", xstrdup("true"));
-    replace_zero(s, "snapshot-count", "10000");
-    replace_zero(s, "snapshot-catchup-entries", "5000");
-    replace_zero(s, "quota-backend-bytes", "2147483648");
-    replace_zero(s, "max-concurrent-streams", "4294967295");
-    replace_zero(s, "compaction-batch-limit", "1000");
-    replace_zero(s, "compaction-sleep-interval", "10000000ns");
-    replace_zero(s, "watch-progress-notify-interval", "600000000000ns");
+    replace_zeros(s);
     if (settings_duration_ms(s, "child-watchdog-timeout") == 0)
         settings_set(
             s, "child-watchdog-timeout",

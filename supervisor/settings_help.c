@@ -38,11 +38,6 @@ void settings_print_usage(FILE *out)
           out);
 }
 
-static const char *shown_default(const struct setting_def *d)
-{
-    return d->def != NULL ? d->def : "";
-}
-
 void settings_print_help(FILE *out)
 {
     const char *group = "";
@@ -54,7 +49,7 @@ void settings_print_help(FILE *out)
             group = d->group;
             fprintf(out, "%s%s:\n", i > 0 ? "\n" : "", group);
         }
-        fprintf(out, "  --%s '%s'\n    %s%s\n", d->name, shown_default(d), d->help,
+        fprintf(out, "  --%s '%s'\n    %s%s\n", d->name, setting_default(d), d->help,
                 d->effect == SETTING_REFUSED ? " (not available in this version)" : "");
     }
     fputs(
@@ -146,7 +141,7 @@ void settings_print_reference(FILE *out)
         fprintf(out, "| `%s`", d->name);
         if (d->yaml != NULL)
             fprintf(out, " (in a file also `%s`)", d->yaml);
-        fprintf(out, " | %s | `%s` | %s | %s | %s |\n", type_name(d), shown_default(d),
+        fprintf(out, " | %s | `%s` | %s | %s | %s |\n", type_name(d), setting_default(d),
                 effect_name(d), *d->series != '\0' ? d->series : "no", d->help);
     }
 }

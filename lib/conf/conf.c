@@ -10,6 +10,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/conf/settings_table.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -330,6 +331,25 @@ static int load_line(const struct conf_field *fields, void *conf, const char *li
     return set_field(f, conf, value, ret_error);
 }
 
+static const char *default_of(const struct conf_field *f)
+{
+    int id = settings_find(f->name);
+
+    if (f->def != NULL)
+        return f->def;
+    /* The supervisor derives this default. A daemon that is run by hand has the default name's. */
+    if (strcmp(f->name, "data-dir") == 0)
+        return "default.etcd";
+    return id >= 0 ? setting_default(&setting_defs[id]) : "";
+}
+
+const char *conf_help(const struct conf_field *f)
+{
+    int id = settings_find(f->name);
+
+    return f->help != NULL ? f->help : id >= 0 ? setting_defs[id].help : "";
+}
+
 int conf_load(const struct conf_field *fields, void *conf, struct bytes text, char **ret_error)
 {
     const char *p = (const char *)text.data;
@@ -340,9 +360,11 @@ int conf_load(const struct conf_field *fields, void *conf, struct bytes text, ch
     assert(conf != NULL);
     assert(ret_error != NULL);
     for (const struct conf_field *f = fields; f->name != NULL; f++) {
-        if (f->def == NULL && f->type != CONF_STRING)
+        const char *def = default_of(f);
+
+        if (*def == '\0' && f->type != CONF_STRING)
             continue; /* zero, as the caller left it */
-        if (set_field(f, conf, f->def != NULL ? f->def : "", &error) < 0)
+        if (set_field(f, conf, def, &error) < 0)
             PANIC("default of a setting: %s", error);
     }
     while (left > 0) {

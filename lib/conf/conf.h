@@ -23,12 +23,14 @@ struct conf_field {
     const char *name; /* etcd's key name, or our own */
     enum conf_type type;
     size_t offset;   /* into the daemon's conf struct */
-    const char *def; /* default as text */
+    const char *def; /* only for a field that settings_table.c does not have; likewise help */
     uint64_t min, max;
     bool reloadable;
     const char *help; /* unit and meaning, one line */
 };
 /* clang-format off */
+#define CONF_FIELD(struct_, name_, type_, member_) \
+    .name = (name_), .type = (type_), .offset = offsetof(struct_, member_)
 #define CONF_END {.name = NULL}
 /* clang-format on */
 
@@ -37,6 +39,7 @@ struct conf_field {
  * that `fields` does not list: one text feeds several tables. On a bad line returns -EINVAL with a
  * message in *ret_error (free()) that names key and value, and `conf` holds nothing to release. */
 int conf_load(const struct conf_field *fields, void *conf, struct bytes text, char **ret_error);
+const char *conf_help(const struct conf_field *f);
 /* Releases the strings; also fine for a zeroed `conf`, and twice. */
 void conf_fini(const struct conf_field *fields, void *conf);
 

@@ -86,14 +86,10 @@ static const struct conf_field common_fields[] = {
      .help = "directory of the link sockets"},
     {.name = "generation", .type = CONF_U64, .offset = COMMON(generation), .def = "1",
      .help = "grows with every start of any child"},
-    {.name = "log-level", .type = CONF_STRING, .offset = COMMON(log_level), .def = "info",
-     .reloadable = true, .help = "debug, info, warn, error, panic or fatal"},
-    {.name = "log-format", .type = CONF_STRING, .offset = COMMON(log_format), .def = "text",
-     .help = "text (or console) or json"},
-    {.name = "log-outputs", .type = CONF_STRING, .offset = COMMON(log_outputs), .def = "default",
-     .help = "comma list of default, stderr, stdout, systemd/journal, file paths"},
-    {.name = "name", .type = CONF_STRING, .offset = COMMON(member_name), .def = "default",
-     .help = "this member's name"},
+    {.name = "log-level", .type = CONF_STRING, .offset = COMMON(log_level), .reloadable = true},
+    {.name = "log-format", .type = CONF_STRING, .offset = COMMON(log_format)},
+    {.name = "log-outputs", .type = CONF_STRING, .offset = COMMON(log_outputs)},
+    {.name = "name", .type = CONF_STRING, .offset = COMMON(member_name)},
     CONF_END,
     /* clang-format on */
 };
@@ -108,9 +104,9 @@ static void usage(const struct daemon_info *info, FILE *out)
             "Started by the supervisor (conclave); by hand, FILE has lines key=value:\n",
             info->name, info->summary);
     for (const struct conf_field *f = common_fields; f->name != NULL; f++)
-        fprintf(out, "  %-28s %s\n", f->name, f->help);
+        fprintf(out, "  %-28s %s\n", f->name, conf_help(f));
     for (const struct conf_field *f = info->conf; f != NULL && f->name != NULL; f++)
-        fprintf(out, "  %-28s %s\n", f->name, f->help != NULL ? f->help : "");
+        fprintf(out, "  %-28s %s\n", f->name, conf_help(f));
 }
 
 /* A descriptor number that is open in this process; the rest of the text in *ret_rest. */
@@ -215,7 +211,7 @@ static int load_conf(const struct daemon_info *info, struct bytes text,
     if (!log_level_parse(common->log_level, &ignored)) {
         *ret_error = xasprintf("log-level: \"%s\" is not a level", common->log_level);
         r = -EINVAL;
-    } else if (strcmp(common->log_format, "text") != 0 &&
+    } else if (*common->log_format != '\0' && strcmp(common->log_format, "text") != 0 &&
                strcmp(common->log_format, "console") != 0 &&
                strcmp(common->log_format, "json") != 0) {
         *ret_error = xasprintf("log-format: \"%s\" is not a format", common->log_format);

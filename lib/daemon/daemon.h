@@ -1,5 +1,5 @@
 /*
- * The shape all daemons share (style: know one, know all). main.c is a daemon_info table and a
+ * The shape all daemons share. main.c is a daemon_info table and a
  * call of daemon_main, which does in one order: options, configuration, log, limits, signals,
  * init, start, READY, loop, stop, fini, exit code.
  *

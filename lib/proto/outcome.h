@@ -1,5 +1,5 @@
 /*
- * Answers that are "no": the one list (style section 6). Positive, so a function can return 0,
+ * Answers that are "no": the one list. Positive, so a function can return 0,
  * an outcome, or a negative errno. The numbers stay: they travel between members, which may have
  * different versions, and the outcome of an entry is part of the chain hash that members compare. A
  * new one goes to the end.

@@ -1,5 +1,5 @@
 /*
- * Allocation that aborts on failure, for small bounded sizes (style: an untested out-of-memory
+ * Allocation that aborts on failure, for small bounded sizes (an untested out-of-memory
  * branch is worse than a restart). A size that a peer, client or file chose is checked against a
  * named limit first. Everything here is freed with free().
  */

@@ -1,4 +1,4 @@
-/* The keyspace's rules, edge by edge (facts v3-grpc.md 4.3 to 5.6). */
+/* The keyspace's rules, edge by edge. */
 #include <criterion/criterion.h>
 #include <errno.h>
 #include <stdio.h>

@@ -132,7 +132,7 @@ static void check_range(struct world *w, struct harness *h, const struct kv_rang
         if (v == NULL)
             continue;
         count++;
-        /* facts 5.1: without order and filters the limit counts keys first */
+        /* as in etcd, without order and filters the limit counts keys first */
         if (!filters && m->sort_order == KV_SORT_NONE && n == limit + 1)
             continue;
         if (model_passes(m, v))

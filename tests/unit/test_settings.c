@@ -48,7 +48,7 @@ Test(settings, the_table_is_consistent)
 
         setting_layer_init(&layer);
         cr_assert_eq(settings_find(d->name), (int)i, "%s is there twice", d->name);
-        cr_assert_eq(setting_put(&layer, i, d->def != NULL ? d->def : "", SOURCE_FLAG, &why), 0,
+        cr_assert_eq(setting_put(&layer, i, setting_default(d), SOURCE_FLAG, &why), 0,
                      "default of %s: %s", d->name, why);
         if (d->alias_of != NULL)
             cr_assert(settings_find(d->alias_of) >= 0, "%s", d->name);
@@ -713,5 +713,21 @@ Test(settings, the_reference_page_is_up_to_date)
     fclose(out);
     cr_assert(getdelim(&page, &page_len, '\0', in) > 0);
     fclose(in);
-    cr_assert_not_null(strstr(page, tables), "print the tables again with settings_reference");
+    cr_assert_not_null(strstr(page, tables), "run make settings-docs");
+}
+
+Test(settings, the_sample_file_is_up_to_date)
+{
+    CLEANUP(freep) char *made = NULL;
+    CLEANUP(freep) char *file = NULL;
+    size_t made_len = 0, file_len = 0;
+    FILE *out = open_memstream(&made, &made_len);
+    FILE *in = fopen(SRCDIR "/conf/conclave.conf.yml", "r");
+
+    cr_assert(out != NULL && in != NULL);
+    settings_print_sample(out);
+    fclose(out);
+    cr_assert(getdelim(&file, &file_len, '\0', in) > 0);
+    fclose(in);
+    cr_assert_str_eq(file, made, "run make settings-docs");
 }
