@@ -1,140 +1,154 @@
 #!/usr/bin/python3
-"""What stands between clients and a member, under the same load in turn: nothing, TCP forwarders, proxies.
+"""Gateways and proxies under the same load in turn, in front of one member of Conclave and one of etcd.
 
-    bench/gateway.py --conclave PREFIX [--only gateway|proxy]
+    bench/gateway.py --conclave PREFIX --etcd "$(bench/fetch_etcd35.sh)"
 
-Prints a table of Markdown: gets per second of one member of Conclave, and what each costs the forwarder's
-processes.
+Prints two Markdown tables. A cell of the first holds requests per second, the forwarder's processor time
+per request and the median latency. The second is about many watchers of one key.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
-import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
+from typing import Any
 
 from servers import Cluster, Server, find_conclave, find_program, free_ports, stat_fields, tree
 
-LOADS = {"1 connection": ["--connections", "1"],
-         "100 connections": ["--connections", "100"],
-         "100 connections x 10 streams": ["--connections", "100", "--streams", "10"]}
+SHAPES = ((1, 1), (100, 1), (100, 10))  # connections, and streams on each
+KEYS = ["--key-space", "1000"]
 
 
-class Forwarder:
-    """Forwards to one endpoint, or is that endpoint. `requests` and `cpu_s` are of all rounds of a load."""
+class Route:
+    """A way to a member. `command` starts the forwarder; without one, clients go straight to the member."""
 
-    def __init__(self, name: str, command: list[str], address: str, log_path: str) -> None:
-        self.name = name
-        self.address = address
+    def __init__(self, name: str, member: Cluster, command: list[str], bench: str) -> None:
+        self.name = f"{member.server.name} | {name}"
+        self.member = member
         self.process = None
+        address = f"127.0.0.1:{free_ports(1)[0]}" if command else member.endpoints[0]
+        self.bench = [bench, "--endpoints", address]
         if command:
-            with open(log_path, "wb") as log:
-                self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        self.reset()
+            with open(f"{member.directory}/{name}.log", "wb") as log:
+                self.process = subprocess.Popen([word.replace("LISTEN", address) for word in command],
+                                                stdout=log, stderr=log, cwd=member.directory)
 
-    def reset(self) -> None:
-        self.requests = 0
-        self.elapsed_s = self.cpu_s = 0.0
-        self.p50_us: list[float] = []
-
-    def used_s(self) -> float:
-        if self.process is None:
-            return 0.0
-        return sum(int(x) for pid in tree([self.process.pid])
-                   for x in stat_fields(pid)[11:13]) / os.sysconf("SC_CLK_TCK")
-
-    def wait_ready(self, command: list[str]) -> None:
-        for _ in range(300):
-            if subprocess.run([*command, "--endpoints", self.address], stdout=subprocess.DEVNULL,
-                              stderr=subprocess.DEVNULL, check=False).returncode == 0:
-                return
-            time.sleep(0.1)
-        raise RuntimeError(f"{self.name} does not serve")
-
-    def load(self, command: list[str]) -> None:
-        before = self.used_s()
-        out = subprocess.run([*command, "--endpoints", self.address], stdout=subprocess.PIPE, check=True)
-        result = json.loads(out.stdout)
-        self.requests += result["ok"]
-        self.elapsed_s += result["elapsed_s"]
-        self.cpu_s += self.used_s() - before
-        self.p50_us.append(result["p50_us"])
-
-    def columns(self) -> str:
-        p50 = sorted(self.p50_us)[len(self.p50_us) // 2]
-        return f"{self.requests / self.elapsed_s:,.0f} | {self.cpu_s / self.requests * 1e6:.1f} | {p50:,.0f}"
-
-    def stop(self) -> None:
+    def close(self) -> None:
         if self.process is not None:
             self.process.terminate()
             self.process.wait()
 
+    def used_s(self) -> float:
+        pids = tree([self.process.pid]) if self.process else []
+        return sum(int(x) for pid in pids for x in stat_fields(pid)[11:13]) / os.sysconf("SC_CLK_TCK")
 
-def forwarders(args: argparse.Namespace, conclave: str, member: Cluster, directory: str) -> list[Forwarder]:
-    at, peer = member.endpoints[0], member.peers[0]
-    free = [f"127.0.0.1:{port}" for port in free_ports(4)]
-    rows = [
-        ("gateway", "conclave gateway", [conclave, "gateway", "start", "--listen-addr", free[0], "--endpoints", at]),
-        ("gateway", "etcd gateway", [args.etcd, "gateway", "start", "--listen-addr", free[1], "--endpoints", at]),
-        ("proxy", "conclave, proxy: on", [conclave, "--proxy", "on", "--data-dir", directory + "/proxy",
-                                          "--listen-client-urls", "http://" + free[2],
-                                          "--initial-cluster", "a=http://" + peer]),
-        ("proxy", "etcd grpc-proxy", [args.etcd, "grpc-proxy", "start", "--listen-addr", free[3], "--endpoints", at,
-                                      "--data-dir", directory + "/grpc-proxy"]),
-    ]
-    return [Forwarder("none", [], at, "")] + [
-        Forwarder(name, command, address, f"{directory}/{name.replace(' ', '-')}.log")
-        for (kind, name, command), address in zip(rows, free) if args.only in (kind, None)]
+    def wait_ready(self) -> None:
+        for _ in range(300):
+            if subprocess.run([*self.bench, "--total", "1"], capture_output=True, check=False).returncode == 0:
+                return
+            time.sleep(0.1)
+        raise RuntimeError(f"{self.name} does not serve")
+
+    def load(self, *options: object) -> dict[str, Any]:
+        before = self.used_s()
+        out = subprocess.run([*self.bench, "--json", *map(str, options)], stdout=subprocess.PIPE, check=True)
+        return {**json.loads(out.stdout), "cpu_s": self.used_s() - before}
+
+    def member_watches(self) -> int:
+        with urllib.request.urlopen(f"http://{self.member.endpoints[0]}/metrics", timeout=30) as answer:
+            return next(int(float(line.split()[1])) for line in answer
+                        if line.startswith(b"etcd_debugging_mvcc_watcher_total "))
 
 
-def compare(args: argparse.Namespace, conclave: Server, load: str, directory: str) -> None:
-    member = Cluster(conclave, 1, directory + "/member", [])
-    gateways: list[Forwarder] = []
-    try:
-        member.start()
-        gateways += forwarders(args, conclave.path, member, directory)
-        keys = ["--key-space", "1000"]
-        subprocess.run([load, "--endpoints", member.endpoints[0], "--fill", "--total", "1", *keys],
-                       stdout=subprocess.DEVNULL, check=True)
-        for g in gateways:
-            g.wait_ready([load, "--workload", "get", "--total", "1"])
-        print("| load | between | gets/s | CPU us | p50 us |\n| --- | --- | ---: | ---: | ---: |")
-        for name, options in LOADS.items():
-            for g in gateways:
-                g.reset()
-            for _ in range(args.rounds):
-                for g in gateways:
-                    g.load([load, "--workload", "get-serializable", "--json", "--duration", str(args.seconds),
-                            *keys, *options])
-            for g in gateways:
-                print(f"| {name} | {g.name} | {g.columns()} |", flush=True)
-    finally:
-        for g in gateways:
-            g.stop()
-        member.stop()
+def forwarders(conclave: str, etcd: str, member: Cluster) -> dict[str, list[str]]:
+    start = ["start", "--listen-addr", "LISTEN", "--endpoints", member.endpoints[0]]
+    ours = {"proxyd": [conclave, "--proxy", "on", "--data-dir", "proxy", "--listen-client-urls", "http://LISTEN",
+                       "--initial-cluster", "a=http://" + member.peers[0]],
+            "conclave gateway": [conclave, "gateway", *start]}
+    return {"nothing": [], **(ours if member.server.path == conclave else {}),
+            "etcd gateway": [etcd, "gateway", *start], "etcd grpc-proxy": [etcd, "grpc-proxy", *start]}
+
+
+def cell(rounds: list[dict[str, Any]]) -> str:
+    requests, elapsed_s, cpu_s = (sum(r[name] for r in rounds) for name in ("ok", "elapsed_s", "cpu_s"))
+    latency_us = statistics.median(r["p50_us"] for r in rounds)
+    return f"{requests / elapsed_s:,.0f} / {cpu_s / requests * 1e6:.1f} / {latency_us:,.0f}"
+
+
+def print_requests(args: argparse.Namespace, routes: list[Route]) -> None:
+    print("Requests per second / us of the forwarder's CPU per request / median latency in us. Gets are linearizable.")
+    print("\n| request | member | between | " + " | ".join(f"{c} x {s}" for c, s in SHAPES) + " |")
+    print("| --- | --- | --- |" + " ---: |" * len(SHAPES))
+    for workload in ("get", "put"):
+        cells: list[list[str]] = [[] for _ in routes]
+        for connections, streams in SHAPES:
+            rounds = [[route.load("--workload", workload, "--duration", args.seconds, *KEYS, "--connections",
+                                  connections, "--streams", streams) for route in routes] for _ in range(args.rounds)]
+            for i, row in enumerate(cells):
+                row.append(cell([results[i] for results in rounds]))
+        for route, row in zip(routes, cells):
+            print(f"| {workload} | {route.name} | {' | '.join(row)} |", flush=True)
+
+
+def print_watchers(args: argparse.Namespace, routes: list[Route]) -> None:
+    shape = ["--watchers", str(args.watchers), "--connections", "100", "--streams", str(max(args.watchers // 100, 1))]
+    print(f"\n{args.watchers:,} watchers of one key, each on a stream of its own, over 100 connections.\n")
+    print("| member | between | watches at the member | events/s |\n| --- | --- | ---: | ---: |")
+    idle_counts = [route.member_watches() for route in routes]  # etcd's grpc-proxy has watches of its own
+    for route, before in zip(routes, idle_counts):
+        deadline = time.monotonic() + 10
+        while route.member_watches() > before and time.monotonic() < deadline:  # those of the previous route
+            time.sleep(0.05)
+        with subprocess.Popen([*route.bench, "--workload", "watch-idle", *shape], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE) as idle:
+            if idle.stdout is None or idle.stdout.readline().strip() != b"ready":
+                raise RuntimeError(f"{route.name}: the watchers were not created")
+            watches = route.member_watches() - before
+            idle.communicate()
+        rate = route.load("--workload", "watch-fanout", "--duration", 2 * args.seconds, *shape)["event_rate"]
+        print(f"| {route.name} | {watches:,} | {rate:,.0f} |", flush=True)
+
+
+def compare(args: argparse.Namespace, conclave: str, bench: str) -> None:
+    with tempfile.TemporaryDirectory(prefix="bench-gateway-", dir="/var/tmp") as directory, \
+            contextlib.ExitStack() as stack:
+        routes = []
+        for server in (Server("Conclave", conclave), Server("etcd", args.etcd)):
+            member = Cluster(server, 1, f"{directory}/{server.name}", [])
+            stack.callback(member.stop)
+            member.start()
+            for name, command in forwarders(conclave, args.etcd, member).items():
+                if not command or args.only in name:
+                    routes.append(stack.enter_context(contextlib.closing(Route(name, member, command, bench))))
+                    routes[-1].wait_ready()
+            routes[-1].load("--fill", "--total", 1, "--streams", 100, *KEYS)
+        print(server.version() + "\n")
+        print_requests(args, routes)
+        print_watchers(args, [route for route in routes if "gateway" not in route.name])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--conclave", metavar="PREFIX", help="where Conclave is installed")
-    parser.add_argument("--etcd", default="/usr/bin/etcd", help="the other program (%(default)s)")
-    parser.add_argument("--only", choices=["gateway", "proxy"])
-    parser.add_argument("--rounds", type=int, default=8)
-    parser.add_argument("--seconds", type=float, default=0.5, help="of one round with one gateway")
+    parser.add_argument("--etcd", default="/usr/bin/etcd", help="default: %(default)s")
+    parser.add_argument("--only", choices=["gateway", "proxy"], default="")
+    parser.add_argument("--watchers", type=int, default=10000)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=0.4, help="of one round with one gateway")
     args = parser.parse_args()
+    args.etcd = os.path.abspath(args.etcd)
     path, load = find_conclave(args.conclave), find_program("conclave-bench")
     if path is None or load is None:
         sys.exit("Conclave is not installed there, or bench/conclave-bench is not built")
-    directory = tempfile.mkdtemp(prefix="bench-gateway-")
-    try:
-        compare(args, Server("conclave", path), load, directory)
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
+    compare(args, os.path.abspath(path), load)
 
 
 if __name__ == "__main__":
