@@ -97,9 +97,8 @@ static void check_certificate(const struct ctl_args *args)
 static void check_refused(const struct ctl_args *args)
 {
     if (given(args, "experimental-leasing-prefix"))
-        fail("--experimental-leasing-prefix is not available in this version");
-    if (ctl_args_bool(args, "experimental-serializable-ordering"))
-        fail("--experimental-serializable-ordering is not available in this version");
+        fail(
+            "--experimental-leasing-prefix is not available: its cache returns stale values to linearizable reads as soon as any client writes without the leasing protocol");
 }
 
 static void tell_of_idle_flags(const struct ctl_args *args)
@@ -304,6 +303,8 @@ static void add_settings(struct line *l, const struct ctl_args *args)
     }
     if (ctl_args_bool(args, "insecure-skip-tls-verify"))
         add(l, "proxy-insecure-skip-tls-verify", "true");
+    if (ctl_args_bool(args, "experimental-serializable-ordering"))
+        add(l, "proxy-serializable-ordering", "true");
     if (ctl_args_bool(args, "debug"))
         add(l, "log-level", "debug");
 }

@@ -67,6 +67,9 @@ bool grpc_auth_name_is_ignored(const struct gatewayd *gw, const struct http_req 
 {
     const char *name = http_req_peer_cn(req);
 
+    /* A proxy does not expect its name to count, so it needs no refusal. */
+    if (http_req_header(req, "x-conclave-proxy").data != NULL)
+        return false;
     return gw->conf->client_cert_auth && name != NULL && name[0] != '\0' &&
            !backend_auth_is_off(gw->backend);
 }

@@ -1,33 +1,38 @@
-/* gRPC calls of the proxy's own, as far as they are alike: frames, headers, and how they end. */
+/* The gRPC calls that the proxy makes itself: in whose name they run, how they start and how they end. */
 #ifndef CONCLAVE_PROXYD_GRPC_CALL_H
 #define CONCLAVE_PROXYD_GRPC_CALL_H
 
+#include "lib/grpc/grpc_code.h"
+#include "lib/grpc/grpc_frame.h"
 #include "lib/http/http_client.h"
-#include "lib/util/buf.h"
 
-enum { /* of gRPC's codes those that mean something here */
-       GRPC_INVALID_ARGUMENT = 3,
-       GRPC_DEADLINE_EXCEEDED = 4,
-       GRPC_RESOURCE_EXHAUSTED = 8,
-       GRPC_UNIMPLEMENTED = 12,
-       GRPC_UNAVAILABLE = 14,
+/* The metadata of the client that a call is made for. */
+struct caller {
+    char *token, *authorization; /* owned; NULL: not sent */
+    bool requires_leader;
 };
+struct caller caller_copy(const struct caller *from);
+void caller_fini(struct caller *caller);
 
-enum { GRPC_FRAME_BYTES = 5 }; /* in front of a message: 0, and its length */
-void grpc_frame_put(struct buf *b, struct bytes message);
-void grpc_frame_set_len(uint8_t *frame, size_t len);
-size_t grpc_frame_len(const uint8_t *frame); /* of the message behind it */
-
-struct grpc_headers {
-    struct http_header list[8];
-    size_t count;
+struct grpc_call_args {
+    const char *proxy_id, *path;
+    const struct caller *caller; /* NULL: nobody */
+    struct bytes frames;
+    bool stays_open, repeatable;
+    const struct http_call_handler *handler;
+    void *user;
 };
-/* Texts may be NULL: not sent. Borrowed. */
-void grpc_headers_make(struct grpc_headers *h, const char *proxy, const char *token,
-                       const char *authorization, const char *require_leader);
+/* As http_call_start. */
+struct http_call *grpc_call_start(struct http_client *client, const struct grpc_call_args *args);
 
 /* From on_closed. An answer without a status counts as GRPC_UNAVAILABLE. */
 int grpc_status_of_call(const struct http_call *call, int error);
 struct bytes grpc_message_of_call(const struct http_call *call);
+
+/* These tell from the text of an error that the request was refused before anything was executed. */
+bool refusal_is_of_learner(struct bytes text);
+bool refusal_is_harmless(struct bytes text);
+/* After this status, a call that is safe to repeat may succeed at another member. */
+bool refusal_is_temporary(int code, struct bytes text);
 
 #endif

@@ -3,6 +3,8 @@
  *
  *   IDLE --timer--> LOOKING (its name) --> DIALLING --> UP --lost--> IDLE
  *
+ * While it is UP, its timer checks its fitness. Only the fittest endpoints get requests.
+ *
  * Beside them one question is under way at most: who the members are, asked of one peer URL after the
  * other until one answers.
  */
@@ -20,7 +22,10 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/cluster_list.h"
+#include "proxyd/fitness.h"
+#include "proxyd/grpc_call.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/proxyd_tls.h"
 #include "proxyd/spare.h"
 
 enum {
@@ -29,8 +34,12 @@ enum {
     DAY_MS = 24 * 3600 * 1000,
     RETRY_MS_MIN = 100,
     ASK_MS = 5000,
-    ASK_AGAIN_MS = 1000, /* while not all is known; then ever more rarely */
-    KEEPALIVE_MS = 5000, /* a member whose host is gone is noticed after twice that */
+    ASK_AGAIN_MS = 1000,     /* while not all is known; then ever more rarely */
+    ASK_AGAIN_MS_MAX = 4000, /* while a member is missing, its successor may come at any time */
+    CHECK_MS = 1000,         /* between two checks, and for the answer to one */
+    CHECK_LEADERLESS_MS = 100,
+    CALLS_MAX = 1000000000, /* of one connection, whose stream ids last for 2^30 */
+    KEEPALIVE_MS = 5000,    /* a member whose host is gone is noticed after twice that */
 };
 
 #define OUTAGE_NS UINT64_C(5000000000) /* a restart or an election, at most */
@@ -46,8 +55,12 @@ struct endpoint {
     struct http_client *client;
     struct loop_timer *timer;
     uint64_t pause_ms;
-    bool is_loop, told; /* told: that it is down */
-    bool is_gone;       /* from the list; freed once its calls are over */
+    enum fitness fitness;
+    bool is_checking;
+    uint64_t call_count;
+    size_t failure_count; /* chooses among the addresses of its name */
+    bool is_loop, told;   /* told: that it is down */
+    bool is_gone;         /* from the list; freed once its calls are over */
 };
 
 /* Who the members are, asked of one peer. */
@@ -63,15 +76,17 @@ struct members {
     struct proxyd *p;
     struct endpoint *endpoints[ENDPOINTS_MAX]; /* by number */
     unsigned int next;                         /* round robin */
+    unsigned int steady; /* for members_pick_steady; ENDPOINTS_MAX: none yet */
+    uint64_t fittest;    /* bits of the endpoints that get requests */
     struct url_list peers;
-    size_t peer_next;
+    size_t peer_next, failed_rounds;
     struct question question;
     struct loop_timer *refresh;
-    uint64_t ask_ms;         /* until the next round of questions */
-    size_t unanswered;       /* of this round: each peer is asked once */
-    struct tls_context *tls; /* of members, for https:// */
-    bool known;              /* somebody has told */
-    uint64_t lost_ns;        /* when the newest loss of a connection was */
+    uint64_t ask_ms;                    /* until the next round of questions */
+    size_t unanswered;                  /* of this round: each peer is asked once */
+    struct tls_context *tls, *peer_tls; /* for https:// */
+    bool known;                         /* somebody has told */
+    uint64_t lost_ns;                   /* when the newest loss of a connection was */
     void (*on_change)(void *user);
     void *user;
 };
@@ -88,11 +103,22 @@ static uint64_t bounded(uint64_t ms)
     return MIN(MAX(ms, (uint64_t)RETRY_MS_MIN), (uint64_t)DAY_MS);
 }
 
+/* A member may listen on only one of the addresses of its name. */
+static const char *address_in_turn(char *const *addresses, size_t turn)
+{
+    size_t count = 1;
+
+    while (addresses[count] != NULL)
+        count++;
+    return addresses[turn % count];
+}
+
 static struct http_client *dial(struct members *m, const struct url *url, const char *address,
                                 enum http_version version,
                                 const struct http_client_handler *handler, void *user)
 {
     bool tls = strcmp(url->scheme, "https") == 0;
+    struct tls_context *context = url == &m->question.url ? m->peer_tls : m->tls;
 
     return http_client_connect(m->p->loop, address, (uint16_t)strtoul(url->port, NULL, 10),
                                &(struct http_client_options){
@@ -100,7 +126,7 @@ static struct http_client *dial(struct members *m, const struct url *url, const 
                                    .connect_ms_max = bounded(m->p->conf->dial_ms),
                                    .keepalive_ms = KEEPALIVE_MS,
                                    .keepalive_timeout_ms = KEEPALIVE_MS,
-                                   .tls = tls ? m->tls : NULL,
+                                   .tls = tls ? context : NULL,
                                    .tls_name = url->host,
                                },
                                handler, user);
@@ -108,8 +134,46 @@ static struct http_client *dial(struct members *m, const struct url *url, const 
 
 /* ---- endpoints ---- */
 
+static bool is_usable(const struct endpoint *e)
+{
+    return e != NULL && e->state == UP && !e->is_loop && !e->is_gone &&
+           http_client_connected(e->client);
+}
+
+/* A learner refuses most requests, so it gets them only if no other member is known. */
+static void find_fittest(struct members *m)
+{
+    enum fitness best = FITNESS_LEARNER;
+
+    for (size_t i = 0; i < ENDPOINTS_MAX; i++) {
+        const struct endpoint *e = m->endpoints[i];
+
+        if (e != NULL && !e->is_gone && e->fitness != FITNESS_LEARNER)
+            best = MAX(best, (enum fitness)FITNESS_SILENT);
+        if (is_usable(e))
+            best = MAX(best, e->fitness);
+    }
+    m->fittest = 0;
+    for (size_t i = 0; i < ENDPOINTS_MAX; i++)
+        if (is_usable(m->endpoints[i]) && m->endpoints[i]->fitness == best)
+            m->fittest |= UINT64_C(1) << i;
+}
+
+static bool is_among_fittest(const struct members *m, size_t number)
+{
+    return (m->fittest >> number & 1) != 0 && is_usable(m->endpoints[number]);
+}
+
+/* A member that fails may have moved, or another one may have its place. */
+static void ask_soon(struct members *m)
+{
+    m->ask_ms = ASK_AGAIN_MS;
+    loop_timer_start(m->refresh, RETRY_MS_MIN, 0);
+}
+
 static void changed(struct members *m)
 {
+    find_fittest(m);
     if (m->on_change != NULL)
         m->on_change(m->user);
 }
@@ -120,15 +184,59 @@ static void endpoint_down(struct endpoint *e, const char *why)
 
     if (!e->told && !e->is_gone)
         log_warn("member at %s cannot be reached: %s", e->url.text, why);
-    if (!e->told) { /* it may have moved, or another one has its place */
-        e->members->ask_ms = ASK_AGAIN_MS;
-        loop_timer_start(e->members->refresh, RETRY_MS_MIN, 0);
-    }
+    if (!e->told)
+        ask_soon(e->members);
+    e->failure_count += e->state != UP;
     e->told = true;
     e->state = IDLE;
     e->pause_ms = MIN(MAX(e->pause_ms * 2, (uint64_t)RETRY_MS_MIN), longest_ms);
     loop_timer_start(e->timer, e->pause_ms, 0);
     changed(e->members);
+}
+
+static void set_fitness(struct endpoint *e, enum fitness fitness)
+{
+    if (fitness == e->fitness)
+        return;
+    if (e->fitness != FITNESS_UNKNOWN || fitness != FITNESS_FIT)
+        log_info("the member at %s %s", e->url.text, fitness_text(fitness));
+    if (e->fitness == FITNESS_FIT)
+        ask_soon(e->members);
+    e->fitness = fitness;
+    changed(e->members);
+}
+
+static void on_checked(void *user, struct http_call *call, int error)
+{
+    struct endpoint *e = user;
+
+    e->is_checking = false;
+    if (!is_usable(e) || endpoint_leads_back(e, call))
+        return;
+    set_fitness(e, fitness_of_check(call, error));
+    if (e->fitness == FITNESS_LEADERLESS)
+        loop_timer_start(e->timer, CHECK_LEADERLESS_MS, 0);
+}
+
+/* A check has no deadline: while it is open, the connection's pings notice a host that is gone. */
+static void check(struct endpoint *e)
+{
+    static const struct http_call_handler handler = {.on_closed = on_checked};
+    static const uint8_t empty_frame[GRPC_PREFIX_BYTES];
+    const struct grpc_call_args args = {
+        .proxy_id = e->members->p->id,
+        .path = "/grpc.health.v1.Health/Check",
+        .caller = &(struct caller){.requires_leader = true},
+        .frames = bytes_of(empty_frame, sizeof(empty_frame)),
+        .handler = &handler,
+        .user = e,
+    };
+
+    loop_timer_start(e->timer, CHECK_MS, 0);
+    if (e->is_checking || grpc_call_start(e->client, &args) == NULL)
+        set_fitness(e, FITNESS_SILENT);
+    else
+        e->is_checking = true;
 }
 
 static void on_connected(void *user, struct http_client *client)
@@ -139,7 +247,9 @@ static void on_connected(void *user, struct http_client *client)
     e->pause_ms = 0;
     e->told = false;
     log_info("connected to the member at %s", e->url.text);
-    changed(e->members);
+    e->fitness = FITNESS_UNKNOWN;
+    e->call_count = 0;
+    check(e);
 }
 
 static void on_disconnected(void *user, struct http_client *client, int error)
@@ -163,7 +273,8 @@ static void on_address(void *user, char *const *addresses, const char *why)
     e->lookup = NULL;
     if (addresses != NULL) {
         e->state = DIALLING;
-        e->client = dial(e->members, &e->url, addresses[0], HTTP_VERSION_2, &handler, e);
+        e->client = dial(e->members, &e->url, address_in_turn(addresses, e->failure_count),
+                         HTTP_VERSION_2, &handler, e);
         why = strerror(errno);
     }
     if (e->client == NULL)
@@ -173,6 +284,7 @@ static void on_address(void *user, char *const *addresses, const char *why)
 static void endpoint_free(struct endpoint *e)
 {
     e->members->endpoints[e->number] = NULL;
+    e->is_gone = true;
     lookup_forget(e->lookup);
     http_client_free(e->client);
     loop_timer_free(e->timer);
@@ -180,20 +292,46 @@ static void endpoint_free(struct endpoint *e)
     free(e);
 }
 
+static void add_endpoint(struct members *m, const char *text);
+
+/* Its writes may still be answered, so the connection stays until they are. */
+static void retire(struct endpoint *e)
+{
+    e->is_gone = true;
+    loop_timer_start(e->timer, 0, 0);
+    find_fittest(e->members);
+}
+
 static void on_endpoint_timer(void *user)
 {
     struct endpoint *e = user;
+    struct members *m = e->members;
 
-    if (e->is_gone || e->is_loop)
+    if (e->is_gone && (e->client == NULL || http_client_call_count(e->client) == 0)) {
+        endpoint_free(e);
+    } else if (e->is_gone) {
+        http_client_abort_repeatable(e->client);
+        loop_timer_start(e->timer, CHECK_MS, 0);
+    } else if (e->is_loop) {
         return;
-    e->state = LOOKING;
-    e->lookup = lookup_start(e->members->p->loop, url_dial_host(&e->url), on_address, e);
+    } else if (e->state != UP) {
+        e->state = LOOKING;
+        e->lookup = lookup_start(m->p->loop, url_dial_host(&e->url), on_address, e);
+    } else if (e->call_count > CALLS_MAX) {
+        add_endpoint(m, e->url.text);
+        retire(e);
+    } else {
+        check(e);
+        if (m->fittest != 0 && !is_among_fittest(m, e->number))
+            http_client_abort_repeatable(e->client);
+    }
 }
 
 static struct endpoint *find_endpoint(struct members *m, const char *url)
 {
     for (size_t i = 0; i < ENDPOINTS_MAX; i++)
-        if (m->endpoints[i] != NULL && strcmp(m->endpoints[i]->url.text, url) == 0)
+        if (m->endpoints[i] != NULL && !m->endpoints[i]->is_gone &&
+            strcmp(m->endpoints[i]->url.text, url) == 0)
             return m->endpoints[i];
     return NULL;
 }
@@ -233,13 +371,10 @@ static void set_endpoints(struct members *m, const struct url_list *urls)
     for (size_t i = 0; i < ENDPOINTS_MAX; i++) {
         struct endpoint *e = m->endpoints[i];
 
-        if (e == NULL)
+        if (e == NULL || e->is_gone || has_url(urls, e->url.text))
             continue;
-        if (!e->is_gone && !has_url(urls, e->url.text))
-            log_info("%s is no member's any more", e->url.text);
-        e->is_gone = !has_url(urls, e->url.text);
-        if (e->is_gone && (e->client == NULL || http_client_call_count(e->client) == 0))
-            endpoint_free(e);
+        log_info("%s is no member's any more", e->url.text);
+        retire(e);
     }
     for (size_t i = 0; i < urls->count; i++)
         if (find_endpoint(m, urls->items[i]) == NULL)
@@ -256,9 +391,9 @@ struct http_client *endpoint_client(const struct endpoint *e)
     return e->client;
 }
 
-const char *endpoint_url(const struct endpoint *e)
+bool endpoint_is_learner(const struct endpoint *e)
 {
-    return e->url.text;
+    return e->fitness == FITNESS_LEARNER;
 }
 
 bool endpoint_leads_back(struct endpoint *e, const struct http_call *call)
@@ -274,6 +409,7 @@ bool endpoint_leads_back(struct endpoint *e, const struct http_call *call)
             "member's advertise-client-urls are wrong",
             e->url.text);
     e->is_loop = true;
+    find_fittest(e->members);
     return true;
 }
 
@@ -316,7 +452,8 @@ static void take_list(struct members *m, const struct cluster_list *list)
 static bool all_are_up(const struct members *m)
 {
     for (size_t i = 0; i < ENDPOINTS_MAX; i++)
-        if (m->endpoints[i] != NULL && !m->endpoints[i]->is_gone && m->endpoints[i]->told)
+        if (m->endpoints[i] != NULL && !m->endpoints[i]->is_gone &&
+            (m->endpoints[i]->told || !is_among_fittest(m, i)))
             return false;
     return true;
 }
@@ -376,7 +513,8 @@ static void on_question_address(void *user, char *const *addresses, const char *
 
     q->lookup = NULL;
     if (addresses != NULL)
-        q->client = dial(m, &q->url, addresses[0], HTTP_VERSION_1_1, &handler, m);
+        q->client = dial(m, &q->url, address_in_turn(addresses, m->failed_rounds), HTTP_VERSION_1_1,
+                         &handler, m);
     if (q->client == NULL) {
         question_end(q);
         try_next_peer(m);
@@ -396,15 +534,18 @@ static void on_refresh(void *user)
 {
     struct members *m = user;
     struct question *q = &m->question;
+    uint64_t longest_ms = MIN(refresh_ms(m), (uint64_t)ASK_AGAIN_MS_MAX);
     CLEANUP(freep) char *why = NULL;
 
     if (m->peers.count == 0)
         return;
-    loop_timer_start(m->refresh, m->ask_ms, 0);
-    if (m->unanswered >= m->peers.count)
+    loop_timer_start(m->refresh, MIN(m->ask_ms, (uint64_t)ASK_MS), 0);
+    if (m->unanswered >= m->peers.count) {
         m->unanswered = 0;
-    if (m->unanswered++ == 0 && m->known && members_pick(m, 0) != NULL)
-        m->ask_ms = MIN(m->ask_ms * 2, refresh_ms(m));
+        m->failed_rounds++;
+    }
+    if (m->unanswered++ == 0 && m->known && m->fittest != 0)
+        m->ask_ms = MIN(m->ask_ms * 2, longest_ms);
     question_end(q);
     if (url_parse(bytes_str(m->peers.items[m->peer_next++ % m->peers.count]), &q->url, &why) != 0)
         return;
@@ -414,23 +555,50 @@ static void on_refresh(void *user)
 
 /* ---- for requests ---- */
 
-static bool is_usable(const struct endpoint *e)
+static struct endpoint *pick_from(struct members *m, unsigned int first, uint64_t tried)
 {
-    return e != NULL && e->state == UP && !e->is_loop && !e->is_gone &&
-           http_client_connected(e->client);
+    for (uint64_t left = m->fittest & ~tried; left != 0;) {
+        uint64_t later = left >> first << first;
+        unsigned int number = (unsigned int)__builtin_ctzll(later != 0 ? later : left);
+
+        if (is_usable(m->endpoints[number])) {
+            m->endpoints[number]->call_count++;
+            return m->endpoints[number];
+        }
+        left &= ~(UINT64_C(1) << number);
+    }
+    return NULL;
 }
 
 struct endpoint *members_pick(struct members *m, uint64_t tried)
 {
-    for (unsigned int i = 0; i < ENDPOINTS_MAX; i++) {
-        unsigned int number = (m->next + i) % ENDPOINTS_MAX;
+    struct endpoint *e = pick_from(m, m->next, tried);
 
-        if ((tried >> number & 1) == 0 && is_usable(m->endpoints[number])) {
-            m->next = number + 1;
-            return m->endpoints[number];
-        }
-    }
-    return NULL;
+    if (e != NULL)
+        m->next = (e->number + 1) % ENDPOINTS_MAX;
+    return e;
+}
+
+/* The proxy's random id chooses, so that the proxies of a cluster do not all load the same member. */
+struct endpoint *members_pick_steady(struct members *m, uint64_t tried)
+{
+    struct endpoint *e;
+
+    if (m->steady == ENDPOINTS_MAX || !is_among_fittest(m, m->steady))
+        m->steady = (unsigned int)(strtoull(m->p->id, NULL, 16) %
+                                   MAX(members_endpoint_count(m), (size_t)1));
+    e = pick_from(m, m->steady, tried);
+    if (e != NULL)
+        m->steady = e->number;
+    return e;
+}
+
+struct endpoint *members_next(struct members *m, uint64_t *tried)
+{
+    struct endpoint *e = members_pick(m, *tried);
+
+    *tried = e != NULL ? *tried | UINT64_C(1) << e->number : 0;
+    return e;
 }
 
 size_t members_endpoint_count(const struct members *m)
@@ -462,7 +630,7 @@ void members_json(const struct members *m, struct buf *out)
 
     buf_appendf(out, "{\"endpoints\":[");
     for (size_t i = 0; i < ENDPOINTS_MAX; i++) {
-        if (!is_usable(m->endpoints[i]))
+        if (!is_among_fittest(m, i))
             continue;
         buf_appendf(out, "%s\"%s\"", comma, m->endpoints[i]->url.text);
         comma = ",";
@@ -472,35 +640,6 @@ void members_json(const struct members *m, struct buf *out)
 
 /* ---- life ---- */
 
-static int make_tls(struct members *m)
-{
-    const struct proxyd_conf *c = m->p->conf;
-    bool peer = *c->peer_cert_file != '\0' || *c->peer_trusted_ca_file != '\0';
-    const struct tls_args of_endpoints = {
-        .role = TLS_CLIENT,
-        .cert_file = c->peer_cert_file,
-        .key_file = c->peer_key_file,
-        .ca_file = c->peer_trusted_ca_file,
-        .skip_verify = c->skip_verify,
-    };
-    CLEANUP(freep) char *error = NULL;
-    int r = tls_context_new(
-        has_endpoints(m) ? &of_endpoints : &(struct tls_args){
-            .role = TLS_CLIENT,
-            .cert_file = peer ? c->peer_cert_file : c->cert_file,
-            .key_file = peer ? c->peer_key_file : c->key_file,
-            .ca_file = *c->trusted_ca_file != '\0' ? c->trusted_ca_file : c->peer_trusted_ca_file,
-            .cipher_suites = c->cipher_suites,
-            .min_version = c->tls_min_version,
-            .max_version = c->tls_max_version,
-        },
-        &m->tls, &error);
-
-    if (r < 0)
-        log_error("TLS towards members: %s", error);
-    return r;
-}
-
 int members_new(struct proxyd *p, struct members **ret)
 {
     struct members *m = xcalloc(1, sizeof(*m));
@@ -508,9 +647,12 @@ int members_new(struct proxyd *p, struct members **ret)
 
     *ret = m;
     m->p = p;
+    m->steady = ENDPOINTS_MAX;
     m->ask_ms = ASK_AGAIN_MS;
     m->refresh = loop_timer_new(p->loop, "list of members", on_refresh, m);
-    r = make_tls(m);
+    r = proxyd_tls_new(p->conf, PROXYD_TLS_MEMBERS, &m->tls);
+    if (r == 0 && !has_endpoints(m))
+        r = proxyd_tls_new(p->conf, PROXYD_TLS_PEERS, &m->peer_tls);
     if (r < 0)
         return r;
     if (has_endpoints(m)) {
@@ -543,6 +685,7 @@ void members_free(struct members *m)
             endpoint_free(m->endpoints[i]);
     loop_timer_free(m->refresh);
     tls_context_free(m->tls);
+    tls_context_free(m->peer_tls);
     url_list_fini(&m->peers);
     free(m);
 }

@@ -21,21 +21,26 @@ struct proxyd;
 int members_new(struct proxyd *p, struct members **ret);
 void members_free(struct members *m); /* its calls end; NULL is fine */
 
-/* The next that is connected and not in `tried` (a bit per endpoint's number); NULL: none. */
+/* The next of the fittest (fitness.h) that is not in `tried` (a bit per endpoint's number); NULL: none. */
 struct endpoint *members_pick(struct members *m, uint64_t tried);
+/* The same, but it stays with one endpoint while that serves. A plain read of API 2 is answered from
+ * the member's own state, and its clients expect to see their earlier writes. */
+struct endpoint *members_pick_steady(struct members *m, uint64_t tried);
+/* As members_pick, and adds it to *tried. When there is none, *tried is emptied for the next round. */
+struct endpoint *members_next(struct members *m, uint64_t *tried);
 size_t members_endpoint_count(const struct members *m);
 /* Some endpoint is being connected to for the first time, or the last one was lost a moment ago. */
 bool members_may_connect(const struct members *m);
 
 unsigned int endpoint_number(const struct endpoint *e);
 struct http_client *endpoint_client(const struct endpoint *e);
-const char *endpoint_url(const struct endpoint *e);
+bool endpoint_is_learner(const struct endpoint *e);
 /* By this answer, its member is this very proxy: it is left alone from now on. */
 bool endpoint_leads_back(struct endpoint *e, const struct http_call *call);
 
 /* Told when an endpoint is connected, or all have failed: requests that wait look again. */
 void members_on_change(struct members *m, void (*on_change)(void *user), void *user);
-/* {"endpoints":[...]} of those that are connected. */
+/* {"endpoints":[...]} of those that get requests. */
 void members_json(const struct members *m, struct buf *out);
 
 #endif

@@ -2,6 +2,7 @@
 
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "proxyd/grpc_call.h"
@@ -32,35 +33,47 @@ struct shape {
 
 static const struct shape txn_request, txn_response; /* they hold one another */
 
-static const struct shape interval = {{{1, KEY, NULL}, {2, END, NULL}}};
-static const struct shape key_alone = {{{1, KEY, NULL}}};
-static const struct shape name_alone = {{{1, NAME, NULL}}};
-static const struct shape watch_create = {{{1, FIRST, NULL}, {2, END, NULL}}};
-static const struct shape compare = {{{3, KEY, NULL}, {64, END, NULL}}};
-static const struct shape request_op = {{{1, MESSAGE, &interval},
-                                         {2, MESSAGE, &key_alone},
-                                         {3, MESSAGE, &interval},
-                                         {4, MESSAGE, &txn_request}}};
-static const struct shape txn_request = {
-    {{1, MESSAGE, &compare}, {2, MESSAGE, &request_op}, {3, MESSAGE, &request_op}}};
+static const struct shape interval = {
+    {{PB_RANGE_REQUEST__KEY, KEY, NULL}, {PB_RANGE_REQUEST__RANGE_END, END, NULL}}};
+static const struct shape key_alone = {{{PB_PUT_REQUEST__KEY, KEY, NULL}}};
+static const struct shape name_alone = {{{PB_LOCK_REQUEST__NAME, NAME, NULL}}};
+static const struct shape watch_create = {
+    {{PB_WATCH_CREATE_REQUEST__KEY, FIRST, NULL}, {PB_WATCH_CREATE_REQUEST__RANGE_END, END, NULL}}};
+static const struct shape compare = {
+    {{PB_COMPARE__KEY, KEY, NULL}, {PB_COMPARE__RANGE_END, END, NULL}}};
+static const struct shape request_op = {{{PB_REQUEST_OP__REQUEST_RANGE, MESSAGE, &interval},
+                                         {PB_REQUEST_OP__REQUEST_PUT, MESSAGE, &key_alone},
+                                         {PB_REQUEST_OP__REQUEST_DELETE_RANGE, MESSAGE, &interval},
+                                         {PB_REQUEST_OP__REQUEST_TXN, MESSAGE, &txn_request}}};
+static const struct shape txn_request = {{{PB_TXN_REQUEST__COMPARE, MESSAGE, &compare},
+                                          {PB_TXN_REQUEST__SUCCESS, MESSAGE, &request_op},
+                                          {PB_TXN_REQUEST__FAILURE, MESSAGE, &request_op}}};
 
-static const struct shape key_value = {{{1, KNOWN, NULL}}};
-static const struct shape with_key_values = {{{2, MESSAGE, &key_value}}}; /* Range, Put, Leader */
-static const struct shape delete_response = {{{3, MESSAGE, &key_value}}};
-static const struct shape response_op = {{{1, MESSAGE, &with_key_values},
-                                          {2, MESSAGE, &with_key_values},
-                                          {3, MESSAGE, &delete_response},
-                                          {4, MESSAGE, &txn_response}}};
-static const struct shape txn_response = {{{3, MESSAGE, &response_op}}};
-static const struct shape event = {{{2, MESSAGE, &key_value}, {3, MESSAGE, &key_value}}};
-static const struct shape watch_response = {{{11, MESSAGE, &event}}};
-static const struct shape lease_response = {{{5, LISTED, NULL}}};
+static const struct shape key_value = {{{PB_KEY_VALUE__KEY, KNOWN, NULL}}};
+static const struct shape with_key_values = {
+    {{PB_RANGE_RESPONSE__KVS, MESSAGE, &key_value}}}; /* Range, Put, Leader */
+static const struct shape delete_response = {
+    {{PB_DELETE_RANGE_RESPONSE__PREV_KVS, MESSAGE, &key_value}}};
+static const struct shape response_op = {
+    {{PB_RESPONSE_OP__RESPONSE_RANGE, MESSAGE, &with_key_values},
+     {PB_RESPONSE_OP__RESPONSE_PUT, MESSAGE, &with_key_values},
+     {PB_RESPONSE_OP__RESPONSE_DELETE_RANGE, MESSAGE, &delete_response},
+     {PB_RESPONSE_OP__RESPONSE_TXN, MESSAGE, &txn_response}}};
+static const struct shape txn_response = {{{PB_TXN_RESPONSE__RESPONSES, MESSAGE, &response_op}}};
+static const struct shape event = {
+    {{PB_EVENT__KV, MESSAGE, &key_value}, {PB_EVENT__PREV_KV, MESSAGE, &key_value}}};
+static const struct shape watch_response = {{{PB_WATCH_RESPONSE__EVENTS, MESSAGE, &event}}};
+static const struct shape lease_response = {{{PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, LISTED, NULL}}};
 
-static const struct shape lock_response = {{{2, KNOWN, NULL}}};
-static const struct shape leader_key = {{{1, NAME, NULL}, {2, KEY, NULL}}};
-static const struct shape with_leader_key = {{{1, MESSAGE, &leader_key}}}; /* Proclaim, Resign */
-static const struct shape known_leader_key = {{{1, KNOWN, NULL}, {2, KNOWN, NULL}}};
-static const struct shape campaign_response = {{{2, MESSAGE, &known_leader_key}}};
+static const struct shape lock_response = {{{PB_LOCK_RESPONSE__KEY, KNOWN, NULL}}};
+static const struct shape leader_key = {
+    {{PB_LEADER_KEY__NAME, NAME, NULL}, {PB_LEADER_KEY__KEY, KEY, NULL}}};
+static const struct shape with_leader_key = {
+    {{PB_PROCLAIM_REQUEST__LEADER, MESSAGE, &leader_key}}}; /* Proclaim, Resign */
+static const struct shape known_leader_key = {
+    {{PB_LEADER_KEY__NAME, KNOWN, NULL}, {PB_LEADER_KEY__KEY, KNOWN, NULL}}};
+static const struct shape campaign_response = {
+    {{PB_CAMPAIGN_RESPONSE__LEADER, MESSAGE, &known_leader_key}}};
 
 /* Not here: Maintenance/Snapshot and KV/RangeStream, which would bring everybody's keys. */
 static const struct namespace_method methods[] = {
@@ -236,18 +249,18 @@ bool namespace_translate(const struct shape *shape, struct bytes prefix, struct 
 bool namespace_translate_frames(const struct shape *shape, struct bytes prefix, struct bytes *in,
                                 struct buf *out)
 {
-    while (in->len >= GRPC_FRAME_BYTES) {
+    while (in->len >= GRPC_PREFIX_BYTES) {
         size_t len = grpc_frame_len(in->data), start = out->len;
 
         if (in->data[0] != 0)
             return false;
-        if (in->len - GRPC_FRAME_BYTES < len)
+        if (in->len - GRPC_PREFIX_BYTES < len)
             break;
         grpc_frame_put(out, BYTES_EMPTY);
-        if (!namespace_translate(shape, prefix, bytes_of(in->data + GRPC_FRAME_BYTES, len), out))
+        if (!namespace_translate(shape, prefix, bytes_of(in->data + GRPC_PREFIX_BYTES, len), out))
             return false;
-        grpc_frame_set_len(out->data + start, out->len - start - GRPC_FRAME_BYTES);
-        *in = bytes_of(in->data + GRPC_FRAME_BYTES + len, in->len - GRPC_FRAME_BYTES - len);
+        grpc_put_prefix(out->data + start, out->len - start - GRPC_PREFIX_BYTES);
+        *in = bytes_of(in->data + GRPC_PREFIX_BYTES + len, in->len - GRPC_PREFIX_BYTES - len);
     }
     return true;
 }

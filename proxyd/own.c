@@ -19,11 +19,9 @@
 
 void own_respond_grpc(struct http_req *req, int code, const char *text)
 {
-    char number[4];
-    int len = snprintf(number, sizeof(number), "%d", code);
     const struct http_header headers[] = {
         HTTP_HEADER("content-type", "application/grpc"),
-        {BYTES_LIT("grpc-status"), bytes_of(number, (size_t)len)},
+        {BYTES_LIT("grpc-status"), grpc_code_digits(code)},
         {BYTES_LIT("grpc-message"), bytes_str(text)},
     };
 

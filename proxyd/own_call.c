@@ -38,10 +38,9 @@ static void on_data(void *user, struct http_call *call, struct bytes data)
 
 static struct bytes message_of(struct bytes frame)
 {
-    size_t len = frame.len > GRPC_FRAME_BYTES ? frame.len - GRPC_FRAME_BYTES : 0;
+    struct bytes message;
 
-    return len != 0 ? bytes_of(frame.data + GRPC_FRAME_BYTES, MIN(len, grpc_frame_len(frame.data)))
-                    : BYTES_EMPTY;
+    return grpc_frame_next(&frame, &message) ? message : BYTES_EMPTY;
 }
 
 static void on_closed(void *user, struct http_call *call, int error)
@@ -66,32 +65,25 @@ struct own_call *own_call_start(struct proxyd *p, const struct own_call_args *ar
 {
     static const struct http_call_handler handler = {.on_data = on_data, .on_closed = on_closed};
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
-    struct endpoint *at = members_pick(p->members, *tried);
-    struct grpc_headers headers;
+    struct endpoint *at = members_next(p->members, tried);
     struct own_call *c;
-    struct bytes body;
 
-    if (at == NULL) {
-        *tried = 0; /* all were, or none is there */
+    if (at == NULL)
         return NULL;
-    }
-    *tried |= UINT64_C(1) << endpoint_number(at);
     grpc_frame_put(&request, args->message);
-    body = buf_bytes(&request);
-    grpc_headers_make(&headers, p->id, args->token, args->authorization, NULL);
     c = xcalloc(1, sizeof(*c));
     c->at = at;
     c->done = args->done;
     c->user = args->user;
-    c->call =
-        http_call_start(endpoint_client(at), &(struct http_call_args){.method = BYTES_LIT("POST"),
-                                                                      .path = bytes_str(args->path),
-                                                                      .headers = headers.list,
-                                                                      .header_count = headers.count,
-                                                                      .body = &body,
-                                                                      .body_count = 1,
-                                                                      .handler = &handler,
-                                                                      .user = c});
+    c->call = grpc_call_start(endpoint_client(at), &(struct grpc_call_args){
+                                                       .proxy_id = p->id,
+                                                       .path = args->path,
+                                                       .caller = args->caller,
+                                                       .frames = buf_bytes(&request),
+                                                       .repeatable = args->repeatable,
+                                                       .handler = &handler,
+                                                       .user = c,
+                                                   });
     if (c->call != NULL)
         return c;
     free(c);

@@ -5,13 +5,15 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct caller;
 struct own_call;
 struct proxyd;
 
 struct own_call_args {
     const char *path;
     struct bytes message;
-    const char *token, *authorization; /* in whose name; NULL: nobody's */
+    const struct caller *caller; /* NULL: nobody */
+    bool repeatable;             /* it may be given up when its member cannot serve */
     /* From the loop, once: gRPC's code, and the answer's message; or what is wrong when the code is not 0. */
     void (*done)(void *user, int code, struct bytes message);
     void *user;

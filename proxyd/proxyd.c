@@ -15,13 +15,16 @@
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "proxyd/contender.h"
 #include "proxyd/forward.h"
 #include "proxyd/members.h"
 #include "proxyd/own.h"
+#include "proxyd/proxyd_tls.h"
 #include "proxyd/registration.h"
+#include "proxyd/request.h"
 #include "proxyd/watch_groups.h"
 
-enum { DRAIN_MS = 2000 };
+enum { DRAIN_MS = 2000, WITHDRAW_MS = 1000, WITHDRAW_LOOK_MS = 10 };
 
 int proxyd_init(void *state, struct daemon *d)
 {
@@ -34,6 +37,8 @@ int proxyd_init(void *state, struct daemon *d)
     p->conf = daemon_conf(d);
     p->read_only = strcmp(p->conf->proxy, "readonly") == 0;
     list_init(&p->waiting);
+    list_init(&p->leaving);
+    list_init(&p->local_calls);
     p->header_text = BUF_INIT;
     p->again = loop_timer_new(p->loop, "requests again", forward_waiting, p);
     if (getrandom(&drawn, sizeof(drawn), 0) != (ssize_t)sizeof(drawn))
@@ -41,37 +46,9 @@ int proxyd_init(void *state, struct daemon *d)
     snprintf(p->id, sizeof(p->id), "%016" PRIx64, drawn);
     p->metrics = proxy_metrics_new();
     limits.body_ms_max = 0; /* members have their own patience */
-    p->server = http_server_new(p->loop, &forward_handler, p, &limits);
+    p->server = http_server_new(p->loop, &request_handler, p, &limits);
     p->watches = watch_groups_new(p);
     return members_new(p, &p->members);
-}
-
-static int open_tls(struct proxyd *p)
-{
-    const struct proxyd_conf *c = p->conf;
-    CLEANUP(freep) char *error = NULL;
-    int r;
-
-    if (p->tls != NULL)
-        return 0;
-    r = tls_context_new(
-        &(struct tls_args){
-            .role = TLS_SERVER,
-            .cert_file = c->cert_file,
-            .key_file = c->key_file,
-            .ca_file = c->trusted_ca_file,
-            .require_cert = c->client_cert_auth,
-            .crl_file = c->client_crl_file,
-            .allowed_hostname = c->client_cert_allowed_hostname,
-            .cipher_suites = c->cipher_suites,
-            .min_version = c->tls_min_version,
-            .max_version = c->tls_max_version,
-            .http = true,
-        },
-        &p->tls, &error);
-    if (r < 0)
-        log_error("TLS for clients: %s", error);
-    return r;
 }
 
 static int listen_on(struct proxyd *p, int fd, const char *url)
@@ -85,9 +62,9 @@ static int listen_on(struct proxyd *p, int fd, const char *url)
     if (is_metrics)
         url += strlen(metrics_prefix);
     if (*server == NULL)
-        *server = http_server_new(p->loop, &forward_handler, p, &http_limits_default);
+        *server = http_server_new(p->loop, &request_handler, p, &http_limits_default);
     tls = strncmp(url, "https://", 8) == 0 || strncmp(url, "unixs://", 8) == 0;
-    if (tls && (r = open_tls(p)) < 0)
+    if (tls && p->tls == NULL && (r = proxyd_tls_new(p->conf, PROXYD_TLS_CLIENTS, &p->tls)) < 0)
         return r;
     own = dup(fd); /* the server closes what it adopts; the daemon keeps its own */
     if (own < 0)
@@ -120,18 +97,33 @@ int proxyd_start(void *state, struct daemon *d)
     return 0;
 }
 
+/* A waiter's key that stayed behind would block its lock until the lease ends. */
+static void stop_after_withdrawals(void *user)
+{
+    struct proxyd *p = user;
+
+    if (list_empty(&p->leaving) || loop_now_ms(p->loop) - p->drained_ms > WITHDRAW_MS)
+        daemon_stopped(p->daemon);
+    else
+        loop_timer_start(p->stopping, WITHDRAW_LOOK_MS, 0);
+}
+
 static void on_drained(void *user)
 {
     struct proxyd *p = user;
 
-    if (--p->draining == 0)
-        daemon_stopped(p->daemon);
+    if (--p->draining != 0)
+        return;
+    p->drained_ms = loop_now_ms(p->loop);
+    p->stopping = loop_timer_new(p->loop, "stop", stop_after_withdrawals, p);
+    stop_after_withdrawals(p);
 }
 
 void proxyd_stop(void *state)
 {
     struct proxyd *p = state;
 
+    local_calls_stop(p);
     p->draining = p->metrics_only != NULL ? 2 : 1;
     http_server_drain(p->server, DRAIN_MS, on_drained, p);
     if (p->metrics_only != NULL)
@@ -146,10 +138,12 @@ void proxyd_fini(void *state)
         http_server_free(p->server);
     if (p->metrics_only != NULL)
         http_server_free(p->metrics_only);
+    contenders_abandon(p);
     watch_groups_free(p->watches);
     registration_free(p->registration);
     members_free(p->members);
     loop_timer_free(p->again);
+    loop_timer_free(p->stopping);
     buf_fini(&p->header_text);
     tls_context_free(p->tls);
     proxy_metrics_free(p->metrics);

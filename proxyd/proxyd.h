@@ -25,7 +25,7 @@ struct watch_groups;
 struct proxyd_conf {
     char *data_dir, *proxy, *initial_cluster;
     char *endpoints; /* comma list of URLs; "": whatever the peers tell */
-    bool skip_verify;
+    bool skip_verify, serializable_ordering;
     bool standby;    /* this proxy is a spare (spare.h) */
     char *peer_urls; /* of the member that the spare would be */
     char *namespace; /* in front of all keys of clients (namespace.h) */
@@ -35,9 +35,12 @@ struct proxyd_conf {
     uint64_t failure_wait_ms, refresh_ms, dial_ms;
     /* towards clients */
     char *cert_file, *key_file, *trusted_ca_file, *client_crl_file, *client_cert_allowed_hostname;
+    char *client_cert_allowed_cn, *cors, *host_whitelist;
     bool client_cert_auth;
     /* towards members: the same unless given */
     char *peer_cert_file, *peer_key_file, *peer_trusted_ca_file;
+    char *peer_client_cert_file, *peer_client_key_file;
+    bool peer_auto_tls;
     char *cipher_suites, *tls_min_version, *tls_max_version;
 };
 extern const struct conf_field proxyd_conf_fields[];
@@ -52,12 +55,18 @@ struct proxyd {
     struct registration *registration; /* NULL: none is wanted */
     struct list waiting;               /* requests that no member can take now (forward.c) */
     struct loop_timer *again;
+    struct list local_calls;
+    struct list leaving;    /* contenders whose keys are being withdrawn (contender.c) */
+    uint64_t revision_seen; /* the highest in any answer, with serializable ordering */
+    uint64_t next_warning_ms;
     struct buf header_text; /* of the request that is being sent */
     struct proxy_metrics *metrics;
     struct tls_context *tls; /* of clients' ports; NULL: none has it */
     bool read_only, ready;
     char id[24]; /* of this process, drawn: it knows its own requests by it */
     unsigned int draining;
+    struct loop_timer *stopping;
+    uint64_t drained_ms;
 };
 
 /* Hooks for daemon_main. */

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/go_text.h"
@@ -19,7 +20,6 @@
 #include "proxyd/proxyd.h"
 
 enum { AGAIN_MS = 1000, NO_MEMBER_MS = 50, HOST_BYTES_MAX = 256 };
-enum { LEASE_ID = 2, LEASE_TTL = 3 }; /* of both answers about a lease */
 
 struct registration {
     struct proxyd *p;
@@ -63,25 +63,25 @@ static void put_request(const struct registration *r, struct buf *out)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     if (r->step == GRANT) {
-        pb_put_u64(out, 1, c->resolver_ttl_s);
+        pb_put_u64(out, PB_LEASE_GRANT_REQUEST__TTL, c->resolver_ttl_s);
     } else if (r->step == RENEW) {
-        pb_put_u64(out, 1, r->lease);
+        pb_put_u64(out, PB_LEASE_KEEP_ALIVE_REQUEST__ID, r->lease);
     } else {
         buf_appendf(&text, "%s%s/%s", c->namespace, c->resolver_prefix, c->advertise);
-        pb_put_bytes(out, 1, buf_bytes(&text));
+        pb_put_bytes(out, PB_PUT_REQUEST__KEY, buf_bytes(&text));
         buf_clear(&text);
         put_value(r->p, &text);
-        pb_put_bytes(out, 2, buf_bytes(&text));
-        pb_put_u64(out, 3, r->lease);
+        pb_put_bytes(out, PB_PUT_REQUEST__VALUE, buf_bytes(&text));
+        pb_put_u64(out, PB_PUT_REQUEST__LEASE, r->lease);
     }
 }
 
 static void take_answer(struct registration *r, struct bytes message)
 {
-    uint64_t ttl_s = pb_find_u64(message, LEASE_TTL);
+    uint64_t ttl_s = pb_find_u64(message, PB_LEASE_KEEP_ALIVE_RESPONSE__TTL);
 
     if (r->step == GRANT) {
-        r->lease = pb_find_u64(message, LEASE_ID);
+        r->lease = pb_find_u64(message, PB_LEASE_GRANT_RESPONSE__ID);
         r->ttl_s = MAX(ttl_s, UINT64_C(1));
         r->step = PUT;
         loop_timer_start(r->timer, 0, 0);
@@ -128,11 +128,13 @@ static void on_timer(void *user)
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
 
     put_request(r, &request);
-    r->call = own_call_start(
-        r->p,
-        &(struct own_call_args){
-            .path = paths[r->step], .message = buf_bytes(&request), .done = on_answer, .user = r},
-        &r->tried);
+    r->call = own_call_start(r->p,
+                             &(struct own_call_args){.path = paths[r->step],
+                                                     .message = buf_bytes(&request),
+                                                     .repeatable = r->step == RENEW,
+                                                     .done = on_answer,
+                                                     .user = r},
+                             &r->tried);
     if (r->call == NULL)
         loop_timer_start(r->timer, NO_MEMBER_MS, 0);
 }
@@ -166,18 +168,18 @@ void registration_put_request(const struct proxyd *p, struct buf *out)
     CLEANUP(buf_fini) struct buf key = BUF_INIT;
 
     buf_appendf(&key, "%s%s/", p->conf->namespace, p->conf->resolver_prefix);
-    pb_put_bytes(out, 1, buf_bytes(&key));
+    pb_put_bytes(out, PB_RANGE_REQUEST__KEY, buf_bytes(&key));
     key.data[key.len - 1]++; /* the first behind all that begin so */
-    pb_put_bytes(out, 2, buf_bytes(&key));
+    pb_put_bytes(out, PB_RANGE_REQUEST__RANGE_END, buf_bytes(&key));
 }
 
 static void put_member(struct buf *out, struct bytes name, struct bytes url)
 {
     CLEANUP(buf_fini) struct buf member = BUF_INIT;
 
-    pb_put_bytes(&member, 2, name);
-    pb_put_bytes(&member, 4, url);
-    pb_put_message(out, 2, buf_bytes(&member));
+    pb_put_bytes(&member, PB_MEMBER__NAME, name);
+    pb_put_bytes(&member, PB_MEMBER__CLIENT_URLS, url);
+    pb_put_message(out, PB_MEMBER_LIST_RESPONSE__MEMBERS, buf_bytes(&member));
 }
 
 static struct bytes text_in(const json_t *object, const char *name)
@@ -196,7 +198,7 @@ static bool put_registered(struct buf *out, struct bytes key_value)
     struct bytes url, text;
 
     while (value == NULL && pb_next(&r, &f))
-        if (f.number == 5 && f.type == PB_LENGTH)
+        if (f.number == PB_KEY_VALUE__VALUE && f.type == PB_LENGTH)
             value = json_loadb((const char *)f.bytes.data, f.bytes.len, 0, NULL);
     url = text_in(value, "Addr");
     text = text_in(value, "Metadata");
@@ -216,9 +218,9 @@ bool registration_put_list(const struct proxyd *p, struct bytes response, struct
     bool found = false;
 
     while (pb_next(&r, &f)) {
-        if (f.number == 1)
+        if (f.number == PB_RANGE_RESPONSE__HEADER)
             pb_put_field(out, &f);
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_RANGE_RESPONSE__KVS && f.type == PB_LENGTH)
             found = put_registered(out, f.bytes) || found;
     }
     put_host(&host);

@@ -6,6 +6,9 @@
  * A client that wants what comes from now on stands once the cluster has said what now is (now.h). One that
  * names a revision joins when nothing has happened since. Members are asked for the revision before the first
  * that somebody wants: one that is still to come gets no answers about progress.
+ *
+ * A client that cannot join gets a group of its own, which merges into the shared one once it has
+ * caught up. A quiet group asks for progress now and then, so that it can resume after a compaction.
  */
 #include "proxyd/watch_groups.h"
 
@@ -14,12 +17,14 @@
 #include <string.h>
 #include <xxhash.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/util/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 #include "proxyd/grpc_call.h"
 #include "proxyd/members.h"
 #include "proxyd/now.h"
@@ -28,6 +33,7 @@
 
 enum {
     AGAIN_MS = 50,
+    TEND_MS_MIN = 1000,
     LEADERLESS_S = 10, /* then who requires a leader is told */
 };
 
@@ -36,6 +42,7 @@ struct watch_groups {
     struct hmap
         by_key; /* hash of a group's key; those that share theirs with another are not in it */
     struct list all;
+    size_t count;
     struct buf newest; /* ResponseHeader that any member sent */
     int64_t newest_revision;
 };
@@ -48,16 +55,18 @@ struct watch_group {
     uint64_t hash;
     struct buf key; /* identity and wish: what makes two watches the same */
     struct buf wish;
-    char *token, *authorization, *require_leader; /* NULL: not sent */
+    struct caller caller;
     struct endpoint *at;
     struct http_call *call; /* with that */
     uint64_t tried;
     struct buf in, header;
-    struct loop_timer *timer; /* calls again; or frees */
+    size_t held_bytes;        /* of `in`: fragments of a response whose end has not come */
+    int64_t last_tended;      /* `last` at the previous tick */
+    struct loop_timer *timer; /* calls again, tends a live group, or frees */
     int64_t start;            /* as the first client wished */
     int64_t known;            /* all events up to here have been passed on */
     int64_t since, last;      /* nothing is known of before; the newest event */
-    bool live, was_live, partial, is_over;
+    bool live, was_live, is_over;
     uint64_t lost_ns;
     struct now *now; /* under way, for those up to this number */
     uint64_t now_wanted, now_asking, now_answered;
@@ -87,14 +96,13 @@ static void group_free(struct watch_group *g)
     now_forget(g->now);
     buf_fini(&g->now_header);
     list_remove(&g->link);
+    g->gs->count--;
     loop_timer_free(g->timer);
     buf_fini(&g->key);
     buf_fini(&g->wish);
     buf_fini(&g->in);
     buf_fini(&g->header);
-    free(g->token);
-    free(g->authorization);
-    free(g->require_leader);
+    caller_fini(&g->caller);
     free(g);
 }
 
@@ -232,7 +240,7 @@ static void ask_now(struct watch_group *g)
         return;
     g->now_asking = g->now_wanted;
     watch_wish_range(buf_bytes(&g->wish), &range);
-    g->now = now_ask(g->gs->p, buf_bytes(&range), g->token, g->authorization, on_now, g);
+    g->now = now_ask(g->gs->p, buf_bytes(&range), &g->caller, on_now, g);
 }
 
 static void on_created(struct watch_group *g, const struct watch_response *m)
@@ -244,6 +252,7 @@ static void on_created(struct watch_group *g, const struct watch_response *m)
     struct list todo;
 
     g->live = true;
+    loop_timer_start(g->timer, TEND_MS_MIN, 0);
     g->tried = 0;
     if (!g->was_live)
         g->known = g->since = g->last = g->start > 0 ? g->start - 1 : m->header_revision;
@@ -313,7 +322,6 @@ static void tell_events(struct watch_group *g, const struct watch_response *m,
     struct watcher *w;
     struct list todo;
 
-    g->partial = m->fragment;
     g->last = m->last;
     if (!m->fragment)
         g->known = MAX(g->known, m->last);
@@ -366,22 +374,56 @@ static void take_message(struct watch_group *g, struct bytes message)
         tell_progress(g, &m, buf_bytes(&rest));
 }
 
+/* Moves the clients of a group that stands apart to the shared group, if that has had the same events. */
+static void merge(struct watch_group *g)
+{
+    struct watch_group *shared = hmap_get(&g->gs->by_key, g->hash);
+    struct watcher *w;
+
+    if (shared == g || !g->live || g->is_over)
+        return;
+    if (shared == NULL || (shared->since > g->gs->newest_revision && shared->since > g->since)) {
+        hmap_remove(&g->gs->by_key, g->hash); /* nobody can join a watch of the future */
+        hmap_put(&g->gs->by_key, g->hash, g);
+        return;
+    }
+    if (!shared->live || MAX(shared->since, shared->last) > g->known || shared->known < g->last ||
+        !bytes_eq(buf_bytes(&shared->key), buf_bytes(&g->key)))
+        return;
+    LIST_FOREACH(node, &g->watchers) {
+        w = LIST_ENTRY(node, struct watcher, link);
+        if (!w->stands || w->asked != 0)
+            return;
+    }
+    while ((w = let_go(g)) != NULL) {
+        w->start = MAX(w->start, g->known + 1);
+        w->group = shared;
+        list_push_back(&shared->watchers, &w->link);
+        shared->watcher_count++;
+    }
+    group_over(g);
+}
+
+/* Fragments wait for the last one, so that the loss of a member leaves no client with half a revision. */
 static void on_data(void *user, struct http_call *call, struct bytes data)
 {
     struct watch_group *g = user;
-    size_t at = 0;
+    struct bytes rest, whole, message;
+    size_t whole_bytes = 0;
 
     buf_append_bytes(&g->in, data);
-    while (!g->is_over && g->in.len - at >= GRPC_FRAME_BYTES &&
-           g->in.len - at - GRPC_FRAME_BYTES >= grpc_frame_len(g->in.data + at)) {
-        size_t len = grpc_frame_len(g->in.data + at);
-
-        take_message(g, bytes_of(g->in.data + at + GRPC_FRAME_BYTES, len));
-        at += GRPC_FRAME_BYTES + len;
-    }
-    buf_consume(&g->in, at);
+    rest = bytes_of(g->in.data + g->held_bytes, g->in.len - g->held_bytes);
+    while (grpc_frame_next(&rest, &message))
+        if (pb_find_u64(message, PB_WATCH_RESPONSE__FRAGMENT) == 0)
+            whole_bytes = g->in.len - rest.len;
+    g->held_bytes = g->in.len - rest.len - whole_bytes;
+    whole = bytes_of(g->in.data, whole_bytes);
+    while (!g->is_over && grpc_frame_next(&whole, &message))
+        take_message(g, message);
+    buf_consume(&g->in, whole_bytes);
     if (g->in.len == 0)
         buf_trim(&g->in, 0);
+    merge(g);
 }
 
 /* ---- the stream ---- */
@@ -400,10 +442,9 @@ static void on_closed(void *user, struct http_call *call, int error)
         g->lost_ns = loop_clock_ns();
     g->live = false;
     buf_clear(&g->in);
-    if (code != 0 && code != GRPC_UNAVAILABLE)
+    g->held_bytes = 0;
+    if (code != 0 && !refusal_is_temporary(code, grpc_message_of_call(call)))
         fail_all(g, code, grpc_message_of_call(call));
-    else if (g->partial) /* its clients have the half of a revision */
-        fail_all(g, GRPC_UNAVAILABLE, BYTES_LIT("httpproxy: the member was lost"));
     else
         loop_timer_start(g->timer, AGAIN_MS, 0);
 }
@@ -428,35 +469,38 @@ static int64_t start_again(struct watch_group *g)
 static void call_member(struct watch_group *g)
 {
     static const struct http_call_handler handler = {.on_data = on_data, .on_closed = on_closed};
-    struct members *members = g->gs->p->members;
-    struct grpc_headers headers;
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
-    struct endpoint *at = members_pick(members, g->tried);
-    struct bytes body;
 
-    if (at == NULL) { /* all were tried, or none is there */
-        g->tried = 0;
+    g->at = members_next(g->gs->p->members, &g->tried);
+    if (g->at == NULL) {
         loop_timer_start(g->timer, AGAIN_MS, 0);
         return;
     }
-    g->at = at;
-    g->tried |= UINT64_C(1) << endpoint_number(at);
-    grpc_headers_make(&headers, g->gs->p->id, g->token, g->authorization, g->require_leader);
     watch_create_put(&request, buf_bytes(&g->wish), g->was_live ? start_again(g) : g->start);
-    body = buf_bytes(&request);
-    g->call =
-        http_call_start(endpoint_client(at),
-                        &(struct http_call_args){.method = BYTES_LIT("POST"),
-                                                 .path = BYTES_LIT("/etcdserverpb.Watch/Watch"),
-                                                 .headers = headers.list,
-                                                 .header_count = headers.count,
-                                                 .body = &body,
-                                                 .body_count = 1,
-                                                 .body_open = true,
-                                                 .handler = &handler,
-                                                 .user = g});
+    g->call = grpc_call_start(endpoint_client(g->at), &(struct grpc_call_args){
+                                                          .proxy_id = g->gs->p->id,
+                                                          .path = "/etcdserverpb.Watch/Watch",
+                                                          .caller = &g->caller,
+                                                          .frames = buf_bytes(&request),
+                                                          .stays_open = true,
+                                                          .repeatable = true,
+                                                          .handler = &handler,
+                                                          .user = g,
+                                                      });
     if (g->call == NULL)
         loop_timer_start(g->timer, AGAIN_MS, 0);
+}
+
+/* The pause grows with the number of groups: together they ask about once a millisecond at most. */
+static void tend(struct watch_group *g)
+{
+    loop_timer_start(g->timer, MAX(g->gs->count, (size_t)TEND_MS_MIN), 0);
+    if (g->last == g->last_tended)
+        g->wanted++;
+    g->last_tended = g->last;
+    g->asking = g->answered; /* a member drops the question while the watch is behind */
+    send_question(g);
+    merge(g);
 }
 
 static void on_timer(void *user)
@@ -465,7 +509,9 @@ static void on_timer(void *user)
 
     if (g->is_over)
         group_free(g);
-    else if (g->require_leader != NULL &&
+    else if (g->live)
+        tend(g);
+    else if (g->caller.requires_leader &&
              loop_clock_ns() - g->lost_ns > LEADERLESS_S * UINT64_C(1000000000))
         fail_all(g, GRPC_UNAVAILABLE, BYTES_LIT("etcdserver: no leader"));
     else if (g->now != NULL && !g->was_live)
@@ -475,11 +521,6 @@ static void on_timer(void *user)
 }
 
 /* ---- joining ---- */
-
-static char *text_of(struct bytes value)
-{
-    return value.data != NULL ? xstrndup((const char *)value.data, value.len) : NULL;
-}
 
 static struct bytes bytes_maybe(const char *text)
 {
@@ -497,29 +538,25 @@ static void put_part(struct buf *key, struct bytes part)
 /* Nothing that this watcher wants has gone by. */
 static bool fits(const struct watch_group *g, const struct watcher *w)
 {
-    if (g->partial)
-        return false;
     if (!g->was_live)
         return g->start == w->start;
     return w->start == 0 || (w->start > g->since && w->start > g->last);
 }
 
 static struct watch_group *group_new(struct watch_groups *gs, struct buf *key, uint64_t hash,
-                                     struct buf *wish, int64_t start,
-                                     const struct watch_identity *who)
+                                     struct buf *wish, int64_t start, const struct caller *who)
 {
     struct watch_group *g = xcalloc(1, sizeof(*g));
 
     g->gs = gs;
     list_init(&g->watchers);
     list_push_back(&gs->all, &g->link);
+    gs->count++;
     g->hash = hash;
     g->key = *key;
     g->wish = *wish;
     *key = *wish = BUF_INIT;
-    g->token = text_of(who->token);
-    g->authorization = text_of(who->authorization);
-    g->require_leader = text_of(who->require_leader);
+    g->caller = caller_copy(who);
     g->start = start;
     g->lost_ns = loop_clock_ns();
     g->timer = loop_timer_new(gs->p->loop, "watch", on_timer, g);
@@ -532,9 +569,6 @@ static struct watch_group *group_new(struct watch_groups *gs, struct buf *key, u
 /* Into a new group for the same, without any other client. */
 static struct watch_group *move_apart(struct watch_group *g, struct watcher *w, int64_t start)
 {
-    struct watch_identity who = {.token = bytes_maybe(g->token),
-                                 .authorization = bytes_maybe(g->authorization),
-                                 .require_leader = bytes_maybe(g->require_leader)};
     CLEANUP(buf_fini) struct buf wish = BUF_INIT;
     CLEANUP(buf_fini) struct buf key = BUF_INIT;
     struct watch_group *own;
@@ -542,7 +576,7 @@ static struct watch_group *move_apart(struct watch_group *g, struct watcher *w, 
     buf_append_bytes(&wish, buf_bytes(&g->wish));
     buf_append_bytes(&key, buf_bytes(&g->key));
     watcher_leave(w);
-    own = group_new(g->gs, &key, g->hash, &wish, start, &who);
+    own = group_new(g->gs, &key, g->hash, &wish, start, &g->caller);
     w->group = own;
     list_push_back(&own->watchers, &w->link);
     own->watcher_count = 1;
@@ -567,11 +601,12 @@ static void go_on_apart(struct watch_group *g, struct watcher *w)
     struct watch_group *own = move_apart(g, w, w->start);
 
     own->was_live = true;
+    own->wanted = w->asked;
     own->known = own->since = own->last = w->start - 1;
 }
 
 void watcher_join(struct watch_groups *gs, struct watcher *w, struct bytes create,
-                  const struct watch_identity *who)
+                  const struct caller *who)
 {
     CLEANUP(buf_fini) struct buf wish = BUF_INIT;
     CLEANUP(buf_fini) struct buf key = BUF_INIT;
@@ -586,9 +621,9 @@ void watcher_join(struct watch_groups *gs, struct watcher *w, struct bytes creat
     }
     w->start = MAX(m.start, INT64_C(0));
     w->wants_progress = m.progress_notify;
-    put_part(&key, who->token);
-    put_part(&key, who->authorization);
-    put_part(&key, who->require_leader);
+    put_part(&key, bytes_maybe(who->token));
+    put_part(&key, bytes_maybe(who->authorization));
+    buf_append_u8(&key, who->requires_leader);
     put_part(&key, buf_bytes(&wish));
     hash = XXH3_64bits(key.data, key.len);
     g = hmap_get(&gs->by_key, hash);

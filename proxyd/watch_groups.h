@@ -11,6 +11,7 @@
 #include "lib/util/bytes.h"
 #include "lib/util/list.h"
 
+struct caller;
 struct proxyd;
 struct shared_bytes;
 struct watch_group;
@@ -41,18 +42,13 @@ struct watcher {
     bool wants_progress; /* also without events, every now and then */
 };
 
-/* Who asks, as the stream's headers say it. */
-struct watch_identity {
-    struct bytes token, authorization, require_leader;
-};
-
 struct watch_groups;
 struct watch_groups *watch_groups_new(struct proxyd *p);
 void watch_groups_free(struct watch_groups *gs); /* nobody is in any; NULL is fine */
 
 /* create: a WatchCreateRequest. */
 void watcher_join(struct watch_groups *gs, struct watcher *w, struct bytes create,
-                  const struct watch_identity *who);
+                  const struct caller *who);
 void watcher_leave(struct watcher *w); /* harmless when it is in none */
 struct bytes
 watch_groups_header(const struct watch_groups *gs); /* the newest ResponseHeader of all */

@@ -1,33 +1,14 @@
 #include "proxyd/watch_message.h"
 
+#include "lib/etcd/fields.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "proxyd/grpc_call.h"
 #include "proxyd/namespace.h"
 
-enum { REQUEST_CREATE = 1, REQUEST_PROGRESS = 3 };
-enum {
-    CREATE_KEY = 1,
-    CREATE_RANGE_END = 2,
-    CREATE_START = 3,
-    CREATE_PROGRESS = 4,
-    CREATE_WATCH_ID = 7,
-};
-enum { RANGE_KEY = 1, RANGE_END = 2 };
-enum {
-    RESPONSE_HEADER = 1,
-    RESPONSE_WATCH_ID = 2,
-    RESPONSE_CREATED = 3,
-    RESPONSE_CANCELED = 4,
-    RESPONSE_COMPACT_REVISION = 5,
-    RESPONSE_FRAGMENT = 7,
-    RESPONSE_EVENTS = 11,
-};
-enum { HEADER_REVISION = 3, EVENT_KV = 2, KV_MOD_REVISION = 3 };
-
 int64_t watch_header_revision(struct bytes header)
 {
-    return (int64_t)pb_find_u64(header, HEADER_REVISION);
+    return (int64_t)pb_find_u64(header, PB_RESPONSE_HEADER__REVISION);
 }
 
 static int64_t revision_of(struct bytes event)
@@ -37,8 +18,8 @@ static int64_t revision_of(struct bytes event)
     int64_t revision = 0;
 
     while (pb_next(&r, &f))
-        if (f.number == EVENT_KV && f.type == PB_LENGTH)
-            revision = (int64_t)pb_find_u64(f.bytes, KV_MOD_REVISION);
+        if (f.number == PB_EVENT__KV && f.type == PB_LENGTH)
+            revision = (int64_t)pb_find_u64(f.bytes, PB_KEY_VALUE__MOD_REVISION);
     return revision;
 }
 
@@ -49,23 +30,23 @@ bool watch_response_read(struct bytes message, struct watch_response *ret, struc
 
     *ret = (struct watch_response){0};
     while (pb_next(&r, &f)) {
-        if (f.number == RESPONSE_WATCH_ID) {
+        if (f.number == PB_WATCH_RESPONSE__WATCH_ID) {
             ret->watch_id = (int64_t)f.value;
             continue;
         }
         pb_put_field(rest, &f);
-        if (f.number == RESPONSE_HEADER) {
+        if (f.number == PB_WATCH_RESPONSE__HEADER) {
             ret->header = f.bytes;
             ret->header_revision = watch_header_revision(f.bytes);
-        } else if (f.number == RESPONSE_CREATED) {
+        } else if (f.number == PB_WATCH_RESPONSE__CREATED) {
             ret->created = f.value != 0;
-        } else if (f.number == RESPONSE_CANCELED) {
+        } else if (f.number == PB_WATCH_RESPONSE__CANCELED) {
             ret->canceled = f.value != 0;
-        } else if (f.number == RESPONSE_COMPACT_REVISION) {
+        } else if (f.number == PB_WATCH_RESPONSE__COMPACT_REVISION) {
             ret->compact_revision = (int64_t)f.value;
-        } else if (f.number == RESPONSE_FRAGMENT) {
+        } else if (f.number == PB_WATCH_RESPONSE__FRAGMENT) {
             ret->fragment = f.value != 0;
-        } else if (f.number == RESPONSE_EVENTS) {
+        } else if (f.number == PB_WATCH_RESPONSE__EVENTS) {
             ret->last = revision_of(f.bytes);
             ret->first = ret->first == 0 ? ret->last : ret->first;
         }
@@ -79,7 +60,7 @@ void watch_response_from(struct bytes response, int64_t start, struct buf *out)
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number != RESPONSE_EVENTS || revision_of(f.bytes) >= start)
+        if (f.number != PB_WATCH_RESPONSE__EVENTS || revision_of(f.bytes) >= start)
             pb_put_field(out, &f);
 }
 
@@ -90,11 +71,11 @@ bool watch_create_read(struct bytes message, struct watch_create *ret, struct bu
 
     *ret = (struct watch_create){0};
     while (pb_next(&r, &f)) {
-        if (f.number == CREATE_START)
+        if (f.number == PB_WATCH_CREATE_REQUEST__START_REVISION)
             ret->start = (int64_t)f.value;
-        else if (f.number == CREATE_PROGRESS)
+        else if (f.number == PB_WATCH_CREATE_REQUEST__PROGRESS_NOTIFY)
             ret->progress_notify = f.value != 0;
-        else if (f.number == CREATE_WATCH_ID)
+        else if (f.number == PB_WATCH_CREATE_REQUEST__WATCH_ID)
             ret->watch_id = (int64_t)f.value;
         else
             pb_put_field(rest, &f);
@@ -133,13 +114,14 @@ void watch_wish_range(struct bytes rest, struct buf *out)
     struct pb_field f;
 
     while (pb_next(&r, &f)) {
-        if (f.number == CREATE_KEY)
+        if (f.number == PB_WATCH_CREATE_REQUEST__KEY)
             key = f.bytes;
-        else if (f.number == CREATE_RANGE_END)
+        else if (f.number == PB_WATCH_CREATE_REQUEST__RANGE_END)
             end = f.bytes;
     }
-    pb_put_bytes(out, RANGE_KEY, key.len != 0 ? key : BYTES_LIT("\0")); /* none: the first one */
-    pb_put_bytes(out, RANGE_END, end);
+    pb_put_bytes(out, PB_RANGE_REQUEST__KEY,
+                 key.len != 0 ? key : BYTES_LIT("\0")); /* none: the first one */
+    pb_put_bytes(out, PB_RANGE_REQUEST__RANGE_END, end);
 }
 
 static void put_request(struct buf *b, uint32_t field, struct bytes body)
@@ -155,12 +137,12 @@ void watch_create_put(struct buf *b, struct bytes rest, int64_t start)
     CLEANUP(buf_fini) struct buf create = BUF_INIT;
 
     buf_append_bytes(&create, rest);
-    pb_put_i64(&create, CREATE_START, start);
-    pb_put_bool(&create, CREATE_PROGRESS, true);
-    put_request(b, REQUEST_CREATE, buf_bytes(&create));
+    pb_put_i64(&create, PB_WATCH_CREATE_REQUEST__START_REVISION, start);
+    pb_put_bool(&create, PB_WATCH_CREATE_REQUEST__PROGRESS_NOTIFY, true);
+    put_request(b, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
 }
 
 void watch_progress_put(struct buf *b)
 {
-    put_request(b, REQUEST_PROGRESS, BYTES_EMPTY);
+    put_request(b, PB_WATCH_REQUEST__PROGRESS_REQUEST, BYTES_EMPTY);
 }

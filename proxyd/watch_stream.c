@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "lib/http/http_path.h"
-#include "lib/http/http_server.h"
+#include "lib/etcd/fields.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
 #include "lib/util/macros.h"
@@ -17,16 +17,11 @@
 #include "proxyd/watch_groups.h"
 #include "proxyd/watch_message.h"
 
-enum {
-    REQUEST_BYTES_MAX = 2 << 20,
-    NO_WATCH = -1,
-    QUEUED_BYTES_MAX = 8 << 20, /* of a client that does not read: it may go on where it was */
-};
+enum { NO_WATCH = -1 };
 
 struct watch_stream {
     struct proxyd *p;
-    struct http_req *req;
-    struct buf in;
+    struct local_call *client;
     struct hmap watches;  /* by id */
     struct list creating; /* in the order of their requests, which is that of the answers */
     size_t held_bytes;    /* of responses whose watch has not had its turn */
@@ -34,7 +29,6 @@ struct watch_stream {
     size_t questions;         /* for progress, not answered yet */
     struct buf oldest_header; /* of the answer with the smallest revision */
     int64_t oldest_revision;
-    bool begun, over;
 };
 
 struct watch {
@@ -55,70 +49,18 @@ struct held {
 
 /* ---- to the client ---- */
 
-static void begin(struct watch_stream *s)
-{
-    static const struct http_header headers[] = {HTTP_HEADER("content-type", "application/grpc")};
-
-    if (!s->begun)
-        http_respond_begin(s->req, 200, headers, ARRAY_LEN(headers));
-    s->begun = true;
-}
-
-static void finish(struct watch_stream *s, int code, struct bytes message)
-{
-    char number[4];
-    int len = snprintf(number, sizeof(number), "%d", code);
-    const struct http_header trailers[] = {
-        {BYTES_LIT("grpc-status"), bytes_of(number, (size_t)len)},
-        {BYTES_LIT("grpc-message"), message},
-    };
-
-    if (s->over)
-        return;
-    s->over = true;
-    begin(s);
-    http_respond_end(s->req, trailers, message.len != 0 ? 2 : 1);
-}
-
-/* In front of a response that lacks its watch_id: that, and the frame's head. */
-static void put_head(struct buf *b, int64_t id, size_t rest)
-{
-    CLEANUP(buf_fini) struct buf field = BUF_INIT;
-    size_t len;
-
-    pb_put_i64(&field, 2, id);
-    len = field.len + rest;
-    buf_append_u8(b, 0);
-    for (int shift = 24; shift >= 0; shift -= 8)
-        buf_append_u8(b, (uint8_t)(len >> shift));
-    buf_append_bytes(b, buf_bytes(&field));
-}
-
-static void send(struct watch_stream *s, int64_t id, struct bytes rest)
-{
-    CLEANUP(buf_fini) struct buf head = BUF_INIT;
-    struct bytes pieces[2];
-
-    if (s->over)
-        return;
-    put_head(&head, id, rest.len);
-    pieces[0] = buf_bytes(&head);
-    pieces[1] = rest;
-    begin(s);
-    http_respond_data(s->req, pieces, 2);
-}
-
 /* created, canceled and why, with this header */
 static void send_word(struct watch_stream *s, int64_t id, struct bytes header, bool created,
                       bool canceled, const char *why)
 {
     CLEANUP(buf_fini) struct buf rest = BUF_INIT;
 
-    pb_put_message(&rest, 1, header);
-    pb_put_bool(&rest, 3, created);
-    pb_put_bool(&rest, 4, canceled);
-    pb_put_bytes(&rest, 6, bytes_str(why));
-    send(s, id, buf_bytes(&rest));
+    pb_put_message(&rest, PB_WATCH_RESPONSE__HEADER, header);
+    pb_put_i64(&rest, PB_WATCH_RESPONSE__WATCH_ID, id);
+    pb_put_bool(&rest, PB_WATCH_RESPONSE__CREATED, created);
+    pb_put_bool(&rest, PB_WATCH_RESPONSE__CANCELED, canceled);
+    pb_put_bytes(&rest, PB_WATCH_RESPONSE__CANCEL_REASON, bytes_str(why));
+    local_call_send(s->client, buf_bytes(&rest));
 }
 
 /* ---- what becomes of a watch ---- */
@@ -158,15 +100,9 @@ static void pass_on(struct watch *w, struct shared_bytes *response)
 {
     struct watch_stream *s = w->stream;
     CLEANUP(buf_fini) struct buf head = BUF_INIT;
-    struct bytes piece;
 
-    if (s->over)
-        return;
-    put_head(&head, w->id, response->len);
-    piece = buf_bytes(&head);
-    begin(s);
-    http_respond_data(s->req, &piece, 1);
-    http_respond_shared(s->req, response, 0, response->len);
+    pb_put_i64(&head, PB_WATCH_RESPONSE__WATCH_ID, w->id);
+    local_call_send_shared(s->client, buf_bytes(&head), response);
 }
 
 static void hold(struct watch *w, struct shared_bytes *response)
@@ -266,8 +202,7 @@ static void on_response(struct watcher *watcher, struct shared_bytes *response)
         pass_on(w, response);
     else
         hold(w, response);
-    if (http_req_queued(s->req) + s->held_bytes > QUEUED_BYTES_MAX)
-        finish(s, GRPC_UNAVAILABLE, BYTES_LIT("httpproxy: the client does not read its events"));
+    local_call_limit_backlog(s->client, s->held_bytes);
 }
 
 static void on_canceled(struct watcher *watcher, struct bytes response)
@@ -304,7 +239,7 @@ static void on_progress(struct watcher *watcher, struct bytes header, int64_t re
 
 static void on_failed(struct watcher *watcher, int code, struct bytes message)
 {
-    finish(CONTAINER_OF(watcher, struct watch, watcher)->stream, code, message);
+    local_call_end(CONTAINER_OF(watcher, struct watch, watcher)->stream->client, code, message);
 }
 
 static const struct watcher_ops watch_ops = {
@@ -319,18 +254,13 @@ static const struct watcher_ops watch_ops = {
 
 static void create(struct watch_stream *s, struct bytes message)
 {
-    struct watch_identity who = {
-        .token = http_req_header(s->req, "token"),
-        .authorization = http_req_header(s->req, "authorization"),
-        .require_leader = http_req_header(s->req, "hasleader"),
-    };
     CLEANUP(buf_fini) struct buf ignored = BUF_INIT;
     CLEANUP(buf_fini) struct buf named = BUF_INIT;
     struct watch_create m;
     struct watch *w;
 
     if (!watch_enter_namespace(s->p->conf->namespace, &message, &named)) {
-        finish(s, GRPC_INVALID_ARGUMENT, BYTES_LIT("malformed request"));
+        local_call_end(s->client, GRPC_INVALID_ARGUMENT, BYTES_LIT("malformed request"));
         return;
     }
     w = xcalloc(1, sizeof(*w));
@@ -340,20 +270,15 @@ static void create(struct watch_stream *s, struct bytes message)
     w->header = BUF_INIT;
     list_init(&w->held);
     list_push_back(&s->creating, &w->turn);
-    watcher_join(s->p->watches, &w->watcher, message, &who);
+    watcher_join(s->p->watches, &w->watcher, message, local_call_caller(s->client));
 }
 
 static void cancel(struct watch_stream *s, struct bytes message)
 {
-    struct pb_reader r = pb_reader(message);
-    struct pb_field f;
-    uint64_t id = 0;
+    uint64_t id = pb_find_u64(message, PB_WATCH_CANCEL_REQUEST__WATCH_ID);
     struct watch *w;
     bool asked;
 
-    while (pb_next(&r, &f))
-        if (f.number == 1)
-            id = f.value;
     LIST_FOREACH(node, &s->creating) {
         w = LIST_ENTRY(node, struct watch, turn);
         w->unwanted = w->unwanted || (id != 0 && (uint64_t)w->id == id);
@@ -381,75 +306,58 @@ static void ask_progress(struct watch_stream *s)
         watcher_ask_progress(&((struct watch *)w)->watcher);
 }
 
-static void take_request(struct watch_stream *s, struct bytes message)
+static void take_request(void *state, struct bytes message)
 {
+    struct watch_stream *s = state;
     struct pb_reader r = pb_reader(message);
     struct pb_field f;
 
-    while (!s->over && pb_next(&r, &f)) {
-        if (f.number == 1 && f.type == PB_LENGTH)
+    while (!local_call_has_ended(s->client) && pb_next(&r, &f)) {
+        if (f.number == PB_WATCH_REQUEST__CREATE_REQUEST && f.type == PB_LENGTH)
             create(s, f.bytes);
-        else if (f.number == 2 && f.type == PB_LENGTH)
+        else if (f.number == PB_WATCH_REQUEST__CANCEL_REQUEST && f.type == PB_LENGTH)
             cancel(s, f.bytes);
-        else if (f.number == 3)
+        else if (f.number == PB_WATCH_REQUEST__PROGRESS_REQUEST)
             ask_progress(s);
     }
 }
 
-void watch_stream_data(struct watch_stream *s, struct bytes data)
-{
-    size_t at = 0;
-
-    buf_append_bytes(&s->in, data);
-    while (!s->over && s->in.len - at >= GRPC_FRAME_BYTES) {
-        const uint8_t *p = s->in.data + at;
-        size_t len = grpc_frame_len(p);
-
-        if (p[0] != 0)
-            finish(s, GRPC_UNIMPLEMENTED, BYTES_LIT("httpproxy: compressed watch requests"));
-        else if (len > REQUEST_BYTES_MAX)
-            finish(s, GRPC_RESOURCE_EXHAUSTED, BYTES_LIT("httpproxy: the request is too large"));
-        if (s->over || s->in.len - at - GRPC_FRAME_BYTES < len)
-            break;
-        at += GRPC_FRAME_BYTES + len;
-        take_request(s, bytes_of(p + GRPC_FRAME_BYTES, len));
-    }
-    buf_consume(&s->in, at);
-    if (s->in.len == 0)
-        buf_trim(&s->in, 0);
-}
-
 /* ---- life ---- */
 
-bool watch_stream_is_for(const struct http_req *req)
-{
-    return bytes_eq(http_path_only(http_req_path(req)), BYTES_LIT("/etcdserverpb.Watch/Watch"));
-}
-
-struct watch_stream *watch_stream_new(struct proxyd *p, struct http_req *req)
+static void *stream_new(struct proxyd *p, struct local_call *client)
 {
     struct watch_stream *s = xcalloc(1, sizeof(*s));
 
     s->p = p;
-    s->req = req;
+    s->client = client;
     s->watches = HMAP_INIT;
     list_init(&s->creating);
     return s;
 }
 
-void watch_stream_free(struct watch_stream *s)
+static void stream_free(void *state)
 {
+    struct watch_stream *s = state;
     uint64_t id;
     void *w;
 
-    if (s == NULL)
-        return;
     for (size_t at = 0; hmap_next(&s->watches, &at, &id, &w);)
         watch_free(w);
     while (!list_empty(&s->creating))
         watch_free(LIST_ENTRY(s->creating.next, struct watch, turn));
     hmap_fini(&s->watches);
-    buf_fini(&s->in);
     buf_fini(&s->oldest_header);
     free(s);
 }
+
+/* Watches go on when their client has no more requests, as at a member. */
+const struct local_service watch_service = {
+    .input = &etcdserverpb__watch_request__descriptor,
+    .output = &etcdserverpb__watch_response__descriptor,
+    .streams_in = true,
+    .streams_out = true,
+    .translates_keys = true,
+    .open = stream_new,
+    .message = take_request,
+    .close = stream_free,
+};

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "lib/http/websocket_server.h"
+#include "lib/json/json_scan.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -16,10 +17,7 @@ struct websocket_edge {
     struct buf line; /* of the answer, as far as it has come */
     enum websocket_edge_state state;
     bool asks_once, over;
-    struct { /* of the first JSON value, as far as it has come */
-        size_t depth;
-        bool begun, in_string, escaped;
-    } request;
+    struct json_scan scan; /* of the only request, as far as it has come */
 };
 
 struct websocket_edge *websocket_edge_new(struct http_req *req, bool asks_once)
@@ -52,40 +50,25 @@ static void end(struct websocket_edge *e, unsigned int code)
     e->over = true;
 }
 
-/* The request is complete with this byte; what is no object is so at once, for the member to refuse. */
-static bool ends_request(struct websocket_edge *e, uint8_t c)
+/* A mistake in the syntax ends the request too, so that the member can refuse it. */
+static void take_message(struct websocket_edge *e, struct bytes message, struct buf *lines)
 {
-    if (e->request.escaped) {
-        e->request.escaped = false;
-    } else if (e->request.in_string) {
-        e->request.escaped = c == '\\';
-        e->request.in_string = c != '"';
-    } else if (c == '"') {
-        e->request.in_string = true;
-    } else if (c == '{' || c == '[') {
-        e->request.depth++;
-    } else if (c == '}' || c == ']') {
-        e->request.depth--;
-    }
-    e->request.begun = e->request.begun || strchr(" \t\r\n", c) == NULL;
-    return e->request.begun && (e->request.depth == 0 || e->request.depth == SIZE_MAX);
-}
-
-static void take_message(struct websocket_edge *e, struct bytes message, struct buf *ret_lines)
-{
-    size_t len = 0;
+    CLEANUP(freep) char *error = NULL;
+    int r;
 
     if (e->state != WEBSOCKET_ASKS || message.len == 0)
         return;
-    while (e->asks_once && e->state == WEBSOCKET_ASKS && len < message.len)
-        if (ends_request(e, message.data[len++]))
-            e->state = WEBSOCKET_HAS_ASKED;
-    buf_append(ret_lines, message.data, e->asks_once ? len : message.len);
-    buf_append_u8(ret_lines, '\n');
+    buf_append_bytes(lines, message);
+    buf_append_u8(lines, '\n');
+    if (!e->asks_once)
+        return;
+    r = json_scan(&e->scan, buf_bytes(lines), &error);
+    if (r == 0 || r == -EINVAL)
+        e->state = WEBSOCKET_HAS_ASKED;
 }
 
 enum websocket_edge_state websocket_edge_take(struct websocket_edge *e, struct bytes data,
-                                              struct buf *ret_lines)
+                                              struct buf *lines)
 {
     struct websocket_event event;
     int r;
@@ -97,7 +80,7 @@ enum websocket_edge_state websocket_edge_take(struct websocket_edge *e, struct b
         } else if (event.opcode == WEBSOCKET_PING) {
             websocket_send(e->req, WEBSOCKET_PONG, event.payload);
         } else if (event.opcode != WEBSOCKET_PONG) {
-            take_message(e, event.payload, ret_lines);
+            take_message(e, event.payload, lines);
         }
     }
     return e->state;

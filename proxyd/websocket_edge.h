@@ -17,9 +17,9 @@ struct websocket_edge *websocket_edge_new(struct http_req *req, bool asks_once);
 void websocket_edge_free(struct websocket_edge *e); /* NULL is fine */
 
 enum websocket_edge_state { WEBSOCKET_ASKS, WEBSOCKET_HAS_ASKED, WEBSOCKET_LEFT };
-/* What the client sent: *ret_lines gets what is for the member. */
+/* Appends the client's messages to `lines`, which must keep its content if the client asks once. */
 enum websocket_edge_state websocket_edge_take(struct websocket_edge *e, struct bytes data,
-                                              struct buf *ret_lines);
+                                              struct buf *lines);
 
 void websocket_edge_answer(struct websocket_edge *e, struct bytes data); /* what the member sent */
 void websocket_edge_end(struct websocket_edge *e);

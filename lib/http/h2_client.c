@@ -220,6 +220,16 @@ static int h2c_input(struct http_client *client, const uint8_t *data, size_t len
 
 /* Output */
 
+static int before_frame_send(nghttp2_session *session, const nghttp2_frame *frame, void *user)
+{
+    struct http_call *call =
+        frame->hd.type == NGHTTP2_HEADERS ? stream_call(session, frame->hd.stream_id) : NULL;
+
+    if (call != NULL)
+        call->started = true;
+    return 0;
+}
+
 static ssize_t read_data(nghttp2_session *session, int32_t stream_id, uint8_t *to, size_t len,
                          uint32_t *flags, nghttp2_data_source *source, void *user)
 {
@@ -377,6 +387,7 @@ static void h2c_start(struct http_client *client)
     nghttp2_session_callbacks_set_on_data_chunk_recv_callback(cb, on_data_chunk);
     nghttp2_session_callbacks_set_on_stream_close_callback(cb, on_stream_close);
     nghttp2_session_callbacks_set_on_frame_not_send_callback(cb, on_frame_not_send);
+    nghttp2_session_callbacks_set_before_frame_send_callback(cb, before_frame_send);
     nghttp2_session_callbacks_set_send_data_callback(cb, send_data);
     nghttp2_option_set_no_closed_streams(option, 1);
     nghttp2_option_set_no_auto_window_update(option, 1);

@@ -52,6 +52,7 @@ static struct http_call *call_new(struct http_client *client, const struct http_
     call->deferred = call->started = call->answer_over = call->headers_told = false;
     call->headers_too_large = false;
     call->paced = args->paced;
+    call->repeatable = args->repeatable;
     call->secret = args->secret;
     call->head = bytes_eq(args->method, BYTES_LIT("HEAD"));
     call->chunks = (struct http_chunk_queue){NULL, NULL};
@@ -392,6 +393,21 @@ void http_call_cancel(struct http_call *call)
     call->error = -ECANCELED; /* also of one that has failed: its user may be gone by on_closed */
 }
 
+void http_call_set_repeatable(struct http_call *call, bool repeatable)
+{
+    call->repeatable = repeatable;
+}
+
+void http_client_abort_repeatable(struct http_client *client)
+{
+    LIST_FOREACH_SAFE(it, tmp, &client->calls) {
+        struct http_call *call = LIST_ENTRY(it, struct http_call, link);
+
+        if (call->repeatable)
+            call_cancel(call, -ECONNABORTED);
+    }
+}
+
 /* The connection */
 
 void http_client_dirty(struct http_client *client)
@@ -427,6 +443,8 @@ static void close_calls(struct http_client *client)
         struct list *from = !list_empty(&client->over) ? &client->over : &client->calls;
         struct http_call *call = LIST_ENTRY(from->next, struct http_call, link);
 
+        if (!call->started)
+            call->reset_code = HTTP_RESET_REFUSED_STREAM;
         http_call_over(call, call->error != 0 ? call->error : -ECONNRESET);
     }
 }

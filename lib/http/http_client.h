@@ -82,6 +82,7 @@ struct http_call_args {
      * may send as fast as it can. */
     bool paced;
     bool secret;          /* a password is in the body: no copy of it is left once it is sent */
+    bool repeatable;      /* see http_client_abort_repeatable */
     uint64_t deadline_ms; /* 0: none */
     const struct http_call_handler *handler; /* borrowed until on_closed */
     void *user;
@@ -93,6 +94,10 @@ void http_call_data(struct http_call *call, struct bytes data);
 void http_call_end(struct http_call *call);
 /* on_closed follows from the loop with -ECANCELED. */
 void http_call_cancel(struct http_call *call);
+/* Gives up the calls that their owners can repeat at another server. Their on_closed follows from
+ * the loop with -ECONNABORTED. */
+void http_client_abort_repeatable(struct http_client *client);
+void http_call_set_repeatable(struct http_call *call, bool repeatable);
 int http_call_status(const struct http_call *call); /* 0 before on_headers */
 struct bytes http_call_header(const struct http_call *call, const char *name);
 struct bytes http_call_trailer(const struct http_call *call, const char *name);
@@ -104,6 +109,7 @@ struct http_header http_call_trailer_at(const struct http_call *call, size_t i);
 void http_call_consumed(struct http_call *call, size_t len); /* of a paced one's data */
 /* Bytes given to http_call_data that wait for the server's window or the socket. */
 size_t http_call_queued(const struct http_call *call);
+/* HTTP_RESET_REFUSED_STREAM also for a request that had not left when the connection ended. */
 uint32_t http_call_reset_code(const struct http_call *call);
 
 #endif

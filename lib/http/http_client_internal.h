@@ -27,12 +27,12 @@ struct http_call {
     uint32_t reset_code;
     bool open; /* more body may follow */
     bool deferred;
-    bool started;     /* HTTP/1.1: written */
+    bool started;     /* its head has been written */
     bool answer_over; /* the answer is complete */
     bool head;
     bool headers_told;
     bool headers_too_large;
-    bool paced, secret;
+    bool paced, secret, repeatable;
     struct http_chunk_queue chunks;
     size_t queued;
     struct http_field *fields; /* headers, then trailers */

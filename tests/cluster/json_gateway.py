@@ -92,7 +92,7 @@ def json_errors(target):
         text = "etcdserver: user name is empty"
         expect("a stream without a token", asker.ask("/v3/maintenance/snapshot", {}),
                (400, {"error": streamed(3, 400, "Bad Request", text), "code": 3, "message": text}))
-        member.stop()
+        (cluster.proxies or member).stop()
         expect("the end of the watch", json.loads(lines.read().splitlines()[-1]),
                {"error": streamed(14, 503, "Service Unavailable", "etcdserver: server stopped")})
         connection.close()

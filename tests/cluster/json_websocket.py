@@ -165,7 +165,7 @@ def streams(target):
         with Socket(m, "/v3/watch") as s:
             s.send(create("last"))
             s.result()
-            m.stop()
+            (cluster.proxies or m).stop()
             while s.frame()[0] in (TEXT, CLOSE):
                 pass
         return "watches, renewals, goodbyes"

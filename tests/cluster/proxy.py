@@ -24,7 +24,8 @@ END_S = 30
 
 # Other tests, whose clients do not notice that a proxy stands between.
 ALSO_BEHIND = {"auth-table": 13, "compat-grpc": 10, "compat-watch": 17, "watch-through-chaos": 18, "json-errors": 2, "passwords-in-memory": 8,
-               "json-in-pieces": 2, "websocket-streams": 3, "websocket-malformed": 3, "websocket-tokens": 2}
+               "json-in-pieces": 2, "websocket-streams": 3, "websocket-malformed": 3, "websocket-tokens": 2,
+               "compat-json": 6, "compat-etcdctl": 25, "compressed-requests": 3, "watch-fragments": 6}
 
 
 def also_behind(name, seconds):
@@ -153,6 +154,12 @@ def read_only(target):
         if ctl(proxy, "get", "a") != "a\n1\n" or ask(proxy, "/v2/keys/a")[0] != 200 or \
                 ask(proxy, "/v3/kv/range", "POST", b'{"key":"YQ=="}')[0] != 200:
             raise Failure("a read did not pass")
+        for path, body, status in (("kv/txn", b'{"success":[{"request_range":{"key":"YQ=="}}]}', 200),
+                                   ("kv/txn", b'{"failure":[{"request_put":{"key":"YQ=="}}]}', 501),
+                                   ("maintenance/alarm", b"{}", 200), ("maintenance/alarm", b'{"action":1}', 501),
+                                   ("kv/lease/leases", b"{}", 200), ("lock/lock", b"{}", 501)):
+            if ask(proxy, "/v3/" + path, "POST", body)[0] != status:
+                raise Failure(f"{path} with {body} does not get status {status}")
         with proxy.client() as c:
             try:
                 c.put("a", "2")
@@ -179,7 +186,7 @@ def read_only(target):
             raise Failure("it forgot the members")
         proxies.stop()
         cluster.stop()
-    return "4 reads, 4 writes"
+    return "7 reads, 7 writes"
 
 
 @test("proxy-of-itself", 5)
@@ -198,11 +205,10 @@ def of_itself(target):
         for m in cluster.members:
             m.start()
         cluster.members[0].wait_healthy()
-        until("the proxy knows the members", lambda: len(endpoints(proxy)) == 2)
+        until("the loop is told", lambda: "leads back to this proxy" in proxy.log())
+        proxy.wait_healthy()
         for i in range(10):
             ctl(proxy, "put", f"k{i}", "1")
-        if "leads back to this proxy" not in proxy.log():
-            raise Failure("the loop was not told")
         proxies.stop()
         cluster.stop()
     return "10 writes"
@@ -253,6 +259,11 @@ def watchers(cluster):
                for line in ask(m, "/metrics")[1].splitlines() if line.startswith(name + " "))
 
 
+def watch_requests(member):
+    return sum(float(line.split()[-1]) for line in ask(member, "/metrics")[1].splitlines()
+               if line.startswith("grpc_server_msg_received_total") and "etcdserverpb.Watch" in line)
+
+
 @test("proxy-watches", 15)
 def watches(target):
     """Equal watches cost the members one; it outlives its member, and nobody misses or sees twice."""
@@ -268,8 +279,7 @@ def watches(target):
             values = [f"{i}" for i in range(300)]
             clients = [Watch(proxy, b"w") for _ in range(40)] + \
                 [Watch(proxy, b"w", first + 1) for _ in range(40)]
-            if watchers(cluster) > 2:
-                raise Failure(f"{watchers(cluster)} watches at the members for {len(clients)}")
+            until("the members have one watch", lambda: watchers(cluster) == 1)
             for i, value in enumerate(values):
                 until("the put is done", lambda v=value: put_once(c, "w", v))
                 if i % 100 == 50:
@@ -292,7 +302,7 @@ def watches(target):
 
 @test("proxy-watches-apart", 6)
 def watches_apart(target):
-    """Watches for the same that cannot be one: another one begins later, or wants what has been compacted."""
+    """Watches for the same that cannot be one: another one begins later, and a quiet one outlasts a compaction."""
     if target.is_etcd:
         return "skipped: its proxy speaks API 2 alone"
     with Cluster(target, 1) as cluster, Cluster(target, 1) as proxies:
@@ -325,12 +335,16 @@ def watches_apart(target):
             late.create(key=b"quiet")
             late.next()
             c.kv.Compact(pb.CompactionRequest(revision=revision, physical=True), timeout=10)
+            asked = watch_requests(cluster.members[0])
+            until("the proxy asks for the progress of quiet watches",
+                  lambda: watch_requests(cluster.members[0]) > asked + watchers(cluster))
+            late.progress()  # with this answer, the proxy has had those to its own questions
+            late.next()
             cluster.members[0].kill("gatewayd")
-            if not first.next().canceled:
-                raise Failure("a watch of what has been compacted goes on")
+            cluster.wait_healthy()
             revision = c.put("quiet", "1").header.revision
-            if [e.revision for e in late.next().events] != [revision]:
-                raise Failure("a watch of what was not compacted was lost")
+            if any([e.revision for e in stream.next().events] != [revision] for stream in (first, late)):
+                raise Failure("a quiet watch was lost to the compaction")
         proxies.stop()
         cluster.stop()
     return "4 kinds"

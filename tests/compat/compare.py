@@ -81,6 +81,7 @@ class Side:
         for number, name in self.ids:
             text = re.sub(rf"\b{number}\b", name, text)
             text = re.sub(rf"\b{number:x}\b", name, text)
+        text = text.replace(m.own_url or m.client_url, "CLIENT-URL")  # behind a proxy, the list names the member
         text = text.replace(m.client_url, "CLIENT-URL").replace(m.peer_url, "PEER-URL")
         text = text.replace(m.address, "ADDRESS")
         for pattern, replacement in NUMBERS:

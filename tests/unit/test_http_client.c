@@ -753,3 +753,38 @@ Test(http_client, malformed_answers)
         }
     }
 }
+
+static void note_reset_code(void *user, struct http_call *call, int error)
+{
+    *(uint32_t *)user = http_call_reset_code(call);
+}
+
+/* A proxy repeats a write only if it counts as refused. */
+Test(http_client, only_a_request_that_never_left_counts_as_refused)
+{
+    static const struct http_call_handler handler = {.on_closed = note_reset_code};
+
+    for (size_t v = 0; v < ARRAY_LEN(versions); v++) {
+        struct http_client_options options = {.version = versions[v]};
+        uint32_t sent = UINT32_MAX, unsent = UINT32_MAX;
+        struct http_call_args args = {
+            .method = BYTES_LIT("PUT"), .path = BYTES_LIT("/"), .handler = &handler, .user = &sent};
+        struct net n;
+        uint16_t port;
+        int fd = listen_mute(&port);
+
+        net_init(&n, versions[v], NULL);
+        http_client_free(n.client);
+        n.client = http_client_connect(n.f.loop, "127.0.0.1", port, &options, &client_handler, &n);
+        cr_assert_not_null(http_call_start(n.client, &args));
+        while (n.connected == 0)
+            loop_run_once(n.f.loop, 100);
+        loop_run_once(n.f.loop, 0);
+        args.user = &unsent;
+        cr_assert_not_null(http_call_start(n.client, &args));
+        net_fini(&n);
+        cr_expect_eq(sent, HTTP_RESET_NO_ERROR);
+        cr_expect_eq(unsent, HTTP_RESET_REFUSED_STREAM);
+        close(fd);
+    }
+}

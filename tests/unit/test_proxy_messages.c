@@ -5,6 +5,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "proxyd/cluster_list.h"
+#include "proxyd/v2_position.h"
 #include "proxyd/watch_message.h"
 
 static void put_event(struct buf *b, int64_t revision)
@@ -117,5 +118,39 @@ Test(proxy_messages, no_list_of_members)
 
         cr_expect_neq(cluster_list_parse(bytes_str(texts[i]), &list), 0, "%s", texts[i]);
         cluster_list_fini(&list);
+    }
+}
+
+Test(proxy_messages, wait_of_api_2_goes_on_after_its_last_whole_event)
+{
+    static const struct {
+        const char *path, *data;
+        size_t held;
+        uint64_t next_index; /* 0: the request does not wait */
+        bool is_complete;
+    } rows[] = {
+        {"/v2/keys/a", "", 0, 0, false},
+        {"/v2/keys/a?wait=false&wait=true", "", 0, 0, false},
+        {"/v2/keys/a?wait=true&quorum=true", "", 0, 0, false},
+        {"/v2/members?wait=true", "", 0, 0, false},
+        {"/v2/keys/a?&wait=True", "{\"no", 4, 8, false},
+        {"/v2/keys/a?waitIndex=%33&wait=1", "", 0, 3, false},
+        {"/v2/keys/a?wait=true", "{\"node\":{\"modifiedIndex\":9}}\n", 0, 10, true},
+        {"/v2/keys/a?wait=true&stream=true",
+         "{\"node\":{\"value\":\"\\\"modifiedIndex\\\":99\",\"modifiedIndex\":12},"
+         "\"prevNode\":{\"modifiedIndex\":2}}\n{",
+         1, 13, false},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct bytes data = bytes_str(rows[i].data);
+        struct v2_position at;
+
+        if (v2_position_init(&at, bytes_str(rows[i].path))) {
+            v2_position_begin(&at, BYTES_LIT("7"));
+            cr_expect_eq(v2_position_advance(&at, data), data.len - rows[i].held, "row %zu", i);
+        }
+        cr_expect_eq(at.next_index, rows[i].next_index, "row %zu", i);
+        cr_expect_eq(at.is_complete, rows[i].is_complete, "row %zu", i);
     }
 }

@@ -1,0 +1,23 @@
+/*
+ * Whether a member that is connected can serve. An open connection does not tell: the member may hang,
+ * be cut off from the proxy or from the cluster, or be a learner. So the proxy calls gRPC's health check
+ * once a second and requires a leader. This needs no login and causes no traffic between members.
+ */
+#ifndef CONCLAVE_PROXYD_FITNESS_H
+#define CONCLAVE_PROXYD_FITNESS_H
+
+struct http_call;
+
+/* From worst to best. */
+enum fitness {
+    FITNESS_UNKNOWN, /* the first check is under way */
+    FITNESS_LEARNER,
+    FITNESS_SILENT,
+    FITNESS_LEADERLESS,
+    FITNESS_FIT,
+};
+
+enum fitness fitness_of_check(const struct http_call *call, int error);
+const char *fitness_text(enum fitness fitness); /* completes "the member ..." */
+
+#endif
