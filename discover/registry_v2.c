@@ -11,6 +11,7 @@
 #include "ctl/v2/v2_http.h"
 #include "ctl/v2/v2_json.h"
 #include "ctl/v2/v2_url.h"
+#include "discover/tunnel.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
@@ -28,6 +29,7 @@ enum {
 struct url_registry {
     struct v2_http http;
     struct v2_peer peer;
+    struct http_endpoint tunnel_proxy; /* of an https:// registry */
     char *base;     /* what stands in front of a path: "", or scheme and host for a proxy */
     char *path;     /* of the registry */
     uint64_t index; /* of the newest list */
@@ -169,15 +171,29 @@ static void parse_endpoint(struct http_endpoint *at, const char *text)
         discover_fail("discovery: %s", why);
 }
 
-/* As Go's HTTP client: whole URLs are asked of the proxy, in the name of their host. */
+static int dial_by_proxy(void *user, const struct http_endpoint *to, char **ret_error)
+{
+    return tunnel_open(user, to, ret_error);
+}
+
+/* As in Go's HTTP client: https:// goes through a tunnel, and for http:// the proxy is asked for
+ * whole URLs in the name of their host. */
 static void go_by_proxy(struct url_registry *r, const char *proxy)
 {
     CLEANUP(freep) char *with_scheme =
         strstr(proxy, "://") != NULL ? xstrdup(proxy) : xasprintf("http://%s", proxy);
     struct http_endpoint target = r->peer.at;
 
-    if (target.tls)
-        discover_fail("discovery: --discovery-proxy can be used for http:// URLs only");
+    if (strchr(proxy, '@') != NULL)
+        discover_fail("discovery: --discovery-proxy cannot have a user or a password");
+    if (target.tls) {
+        parse_endpoint(&r->tunnel_proxy, with_scheme);
+        if (r->tunnel_proxy.tls || r->tunnel_proxy.local)
+            discover_fail("discovery: for an https:// URL, --discovery-proxy must be http://");
+        r->http.dial = dial_by_proxy;
+        r->http.dial_user = &r->tunnel_proxy;
+        return;
+    }
     free(r->base);
     r->base = xasprintf("http://%s", target.authority);
     r->peer.at = (struct http_endpoint){0};
@@ -210,6 +226,7 @@ void discover_by_url(const struct discover_conf *conf)
         discover_fail("discovery: %s", why);
     registry_run(conf, conf->discovery, &ops, &r);
     v2_peer_fini(&r.peer);
+    http_endpoint_fini(&r.tunnel_proxy);
     tls_context_free(r.http.tls);
     loop_free(r.http.loop);
     free(r.base);

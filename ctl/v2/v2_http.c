@@ -132,13 +132,14 @@ static bool peer_is_connected(struct v2_http *http, struct v2_peer *peer)
 }
 
 /* 0, or a negative errno that says why there is not even an attempt. */
-static int peer_connect(struct v2_http *http, struct v2_peer *peer)
+static int peer_connect(struct v2_http *http, struct v2_peer *peer, const int *fd)
 {
     static const struct http_client_handler handler = {.on_connected = on_connected,
                                                        .on_disconnected = on_disconnected};
     struct http_client_options options = {
         .version = HTTP_VERSION_1_1,
         .connect_ms_max = loop_ms_from_ns(http->connect_ns),
+        .fd = fd,
         .authority = peer->at.authority,
         .tls = peer->at.tls ? http->tls : NULL,
         .tls_name = http->tls_name != NULL ? http->tls_name
@@ -225,7 +226,7 @@ static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_
         return -EIO; /* nothing is sent, so nothing happens */
     }
     if (peer->http == NULL)
-        r = peer_connect(http, peer);
+        r = peer_connect(http, peer, NULL);
     if (r == 0)
         call_start(http, peer, call); /* else the connection's end comes from the loop */
     if (r == 0 && !wait_for_answer(http, peer, headers_until, ret_failure)) {
@@ -245,6 +246,20 @@ static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_
     return 0;
 }
 
+/* Prepares a new connection. NULL, or the reason why there can be none: free(). */
+static char *peer_prepare(struct v2_http *http, struct v2_peer *peer)
+{
+    char *why = NULL;
+    int fd;
+
+    if (http->dial == NULL)
+        return http_endpoint_resolve(&peer->at);
+    fd = http->dial(http->dial_user, &peer->at, &why);
+    if (fd >= 0)
+        peer_connect(http, peer, &fd); /* cannot fail when it is given a socket */
+    return why;
+}
+
 int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call *call,
                struct v2_answer *ret, struct v2_failure *ret_failure)
 {
@@ -252,7 +267,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
     struct v2_failure first = {0};
 
     if (!peer_is_connected(http, peer)) {
-        CLEANUP(freep) char *why = http_endpoint_resolve(&peer->at);
+        CLEANUP(freep) char *why = peer_prepare(http, peer);
 
         if (why != NULL) {
             *ret_failure =

@@ -27,6 +27,10 @@ struct v2_http {
     uint64_t headers_ns;    /* up to the answer's head, connecting included; 0: no limit */
     uint64_t deadline_ns;   /* by loop_clock_ns; 0: none */
     const char *authorized; /* the header's value; NULL: none */
+    /* Makes connections in place of a direct dial: a non-blocking socket, or a negative errno and
+     * *ret_error (free()). May be NULL. */
+    int (*dial)(void *user, const struct http_endpoint *to, char **ret_error);
+    void *dial_user;
 };
 
 struct v2_call {

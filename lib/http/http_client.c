@@ -718,7 +718,8 @@ struct http_client *http_client_connect(struct loop *loop, const char *host, uin
     static const struct http_client_options defaults = {.version = HTTP_VERSION_2};
     struct http_client *client;
     int error = 0;
-    int fd = open_socket(host, port, &error);
+    int fd =
+        options != NULL && options->fd != NULL ? *options->fd : open_socket(host, port, &error);
 
     if (fd < 0) {
         errno = -fd;

@@ -41,6 +41,8 @@ struct http_client_options {
     const char *authority;   /* NULL: made of the address; copied */
     struct tls_context *tls; /* NULL: plain; borrowed for the connection's life */
     const char *tls_name; /* what the server's certificate must be valid for; NULL: the address */
+    /* Not NULL: a connected, non-blocking socket that the client takes over instead of dialling. */
+    const int *fd;
 };
 
 /* Numeric address ("127.0.0.1", "::1") or "unix:PATH" (port ignored): names are resolved elsewhere,
