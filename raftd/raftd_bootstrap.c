@@ -388,36 +388,74 @@ void raftd_boot_tell_members(struct raftd *r, uint64_t id)
 
 /* ---- disaster recovery ---- */
 
-/* Entries that take every other member out of the configuration, behind the last committed one;
- * what was not committed is dropped. */
-int raftd_force_new_cluster(struct raftd *r)
+/* A crash can leave stored ahead of the log. The log must then go on from stored's state, or new
+ * entries would get indexes that stored has already executed. */
+static int align_log_with_stored(struct raftd *r)
+{
+    struct wal_hard_state hs = wal_info(r->wal)->hard_state;
+    struct wal_snapshot marker = {.index = r->hello.applied_index,
+                                  .term = r->hello.applied_term,
+                                  .conf = buf_bytes(&r->hello_conf)};
+    uint64_t term;
+
+    if (marker.index <= hs.commit ||
+        (wal_entry_term(r->wal, marker.index, &term) == 0 && term == marker.term))
+        return 0;
+    hs.commit = marker.index;
+    hs.term = MAX(hs.term, marker.term);
+    return wal_append(r->wal, &(struct wal_batch){.snapshot = &marker, .hard_state = &hs}, true);
+}
+
+/* Finds the last entry to keep and brings `members` up to it. The commit index on disk lags behind
+ * the acknowledged writes, so the whole log is kept, up to an uncommitted removal of this member. */
+static int find_kept_log(struct raftd *r, struct raftd_members *members, uint64_t *ret_last)
 {
     const struct wal_info *info = wal_info(r->wal);
-    struct wal_hard_state hs = info->hard_state;
-    struct raftd_members members = {0};
-    CLEANUP(buf_fini) struct buf data = BUF_INIT;
-    struct wal_entries old = WAL_ENTRIES_INIT;
-    struct wal_entry *entries;
-    size_t count = 0, *ends;
-    int e;
+    CLEANUP(wal_entries_fini) struct wal_entries old = WAL_ENTRIES_INIT;
+    uint64_t index = MAX(r->hello.applied_index + 1, info->first_index);
 
-    /* the members as of the end of the committed log */
-    raftd_members_load(&members, buf_bytes(&r->hello_conf));
-    for (uint64_t i = MAX(r->hello.applied_index + 1, info->first_index); i <= hs.commit;) {
-        e = wal_read_entries(r->wal, i, hs.commit, 1 << 20, &old);
+    while (index <= info->last_index) {
+        int e = wal_read_entries(r->wal, index, info->last_index, 1 << 20, &old);
+
         if (e != 0)
-            goto out;
-        for (size_t k = 0; k < old.count; k++) {
+            return e;
+        for (size_t k = 0; k < old.count; k++, index++) {
             struct proto_payload payload;
             struct proto_conf_change change;
 
-            if (old.entries[k].type == RAFT_ENTRY_CONF &&
-                proto_payload_decode(old.entries[k].data, &payload) == 0 &&
-                proto_conf_change_decode(payload.body, &change) == 0)
-                raftd_members_apply(&members, &change);
+            if (old.entries[k].type != RAFT_ENTRY_CONF ||
+                proto_payload_decode(old.entries[k].data, &payload) != 0 ||
+                proto_conf_change_decode(payload.body, &change) != 0)
+                continue;
+            if (index > info->hard_state.commit && change.op == PROTO_CONF_REMOVE &&
+                change.member.id == r->member_id) {
+                *ret_last = index - 1;
+                return 0;
+            }
+            raftd_members_apply(members, &change);
         }
-        i += old.count;
     }
+    *ret_last = info->last_index;
+    return 0;
+}
+
+/* Commits the log, and behind it entries that take every other member out of the configuration. */
+int raftd_force_new_cluster(struct raftd *r)
+{
+    struct wal_hard_state hs;
+    struct raftd_members members = {0};
+    CLEANUP(buf_fini) struct buf data = BUF_INIT;
+    struct wal_entry *entries;
+    size_t count = 0, *ends;
+    int e = align_log_with_stored(r);
+
+    if (e != 0)
+        return e;
+    hs = wal_info(r->wal)->hard_state;
+    raftd_members_load(&members, buf_bytes(&r->hello_conf));
+    e = find_kept_log(r, &members, &hs.commit);
+    if (e != 0)
+        goto out;
     entries = xcalloc(members.count + 1, sizeof(*entries));
     ends = xcalloc(members.count + 1, sizeof(*ends));
     for (size_t i = 0; i < members.count; i++) {
@@ -441,8 +479,7 @@ int raftd_force_new_cluster(struct raftd *r)
                                         .type = RAFT_ENTRY_CONF,
                                         .data = bytes_of(data.data + start, ends[i] - start)};
     }
-    e = 0;
-    if (count != 0) {
+    if (count != 0 || hs.commit != wal_info(r->wal)->hard_state.commit) {
         struct wal_batch batch = {.entries = entries, .entry_count = count, .hard_state = &hs};
 
         hs.commit += count;
@@ -453,7 +490,6 @@ int raftd_force_new_cluster(struct raftd *r)
     free(entries);
     free(ends);
 out:
-    wal_entries_fini(&old);
     raftd_members_fini(&members);
     return e;
 }

@@ -212,6 +212,48 @@ def mostly_lost(target):
             return finish(cluster, load)
 
 
+def force_alone(cluster, survivor):
+    """All members crash; the survivor goes on alone with the last acknowledged write, also after a restart."""
+    for m in cluster.members:
+        m.destroy()
+    cluster.members = [survivor]
+    for flags in (["--force-new-cluster"], []):
+        cluster.flags = flags
+        cluster.start()
+        if ctl(survivor, "get", "last") != "last\nwrite" or list(ids(survivor)) != [survivor.name]:
+            raise Failure(f"it has {survivor.contents()} and the members {ids(survivor)}")
+        cluster.stop()
+
+
+@test("members-forced-after-a-crash", 8)
+def forced_after_a_crash(target):
+    """The survivor's keyspace is ahead of the commit index on its disk, behind its log, or ahead of its log.
+    With two members, an acknowledged write is in both logs."""
+    if target.is_etcd:
+        return "skipped: etcd drops the last writes"
+    with Cluster(target, 2).start() as cluster:
+        survivor = cluster.members[0]
+        ctl(survivor, "put", "last", "write")
+        force_alone(cluster, survivor)
+    with Cluster(target, 2).start() as cluster:
+        survivor = cluster.pick("follower")
+        survivor.pause(["stored"])
+        ctl(next(m for m in cluster.members if m is not survivor), "put", "last", "write")
+        force_alone(cluster, survivor)
+    with Cluster(target, 2).start() as cluster:
+        survivor = cluster.members[0]
+        log, shorter = os.path.join(survivor.data_dir, "member/wal"), os.path.join(survivor.dir, "wal")
+        cluster.stop()
+        subprocess.run(["cp", "-a", "--sparse=always", log, shorter], check=True)
+        cluster.start()
+        ctl(survivor, "put", "last", "write")
+        cluster.stop()
+        shutil.rmtree(log)
+        os.rename(shorter, log)
+        force_alone(cluster, survivor)
+    return "3 crashes"
+
+
 @test("members-removed-while-down", 20)
 def removed_while_down(target):
     """A member that was away when it was removed ends when it comes back, and can be replaced."""
