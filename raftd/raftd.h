@@ -341,8 +341,11 @@ void raftd_propose(struct raftd_gateway *g, uint64_t request_id, struct bytes pa
 int raftd_propose_own(struct raftd *r, enum proto_kind kind, struct bytes body);
 /* A membership change that this leader has decided itself. True: it has entered the log. */
 bool raftd_propose_own_change(struct raftd *r, const struct proto_conf_change *change);
-void raftd_proposals_on_forwarded(struct raftd *r, uint64_t from, struct bytes payload);
-void raftd_proposals_on_refused(struct raftd *r, const struct peer_propose_failed *m);
+void raftd_proposals_on_forwarded(struct raftd *r, uint64_t from, const struct peer_frame *f);
+void raftd_proposals_on_refused(struct raftd *r, const struct peer_frame *f);
+/* Before the entry is looked at. */
+void raftd_proposals_on_index(struct raftd *r, uint64_t index);
+bool raftd_proposals_flush_is_due(const struct raftd *r);
 void raftd_proposals_on_committed(struct raftd *r, const struct proto_payload *payload);
 void raftd_proposals_on_aborted(struct raftd *r, const struct raft_entry *e);
 /* Everything handed over in an older term will not become known any more. */

@@ -43,6 +43,7 @@ static void note_entry(struct raftd *r, const struct raft_entry *e)
 {
     struct proto_payload payload;
 
+    raftd_proposals_on_index(r, e->index);
     if (e->term > r->delivered_term) {
         r->delivered_term = e->term;
         raftd_proposals_term_committed(r, e->term);

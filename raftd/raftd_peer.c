@@ -97,7 +97,6 @@ static bool is_introduction(enum peer_type type)
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
 {
     struct raftd *r = user;
-    struct peer_propose_failed failed;
     struct peer_hash hash;
 
     if (r->stopping || (!is_introduction(f->type) && !raftd_logs_counts(r, h, f)))
@@ -110,13 +109,12 @@ static void on_frame(void *user, const struct peer_header *h, const struct peer_
         on_hello(r, h, f);
         break;
     case PEER_PROPOSE:
-        raftd_proposals_on_forwarded(r, h->from, f->body);
+    case PEER_PROPOSE_IN_TERM:
+        raftd_proposals_on_forwarded(r, h->from, f);
         break;
     case PEER_PROPOSE_FAILED:
-        if (peer_propose_failed_decode(f->body, &failed) == 0)
-            raftd_proposals_on_refused(r, &failed);
-        else
-            r->counters.nonsense++;
+    case PEER_PROPOSE_FAILED_IN_TERM:
+        raftd_proposals_on_refused(r, f);
         break;
     case PEER_MEMBERS_QUERY:
         raftd_boot_on_query(r, h, f->body);

@@ -12,6 +12,10 @@
  * ends as unknown. It is known to be lost, as far as that can be known, when an entry of a newer
  * term is committed here before it.
  *
+ * A forwarded proposal keeps its payload, and is queued again when it certainly cannot be executed:
+ * its receiver refused it for not leading, or it was bound to a term and the committed log has
+ * passed that term without it.
+ *
  * A membership change goes the same way but enters the log only when stored has acknowledged that
  * reads need barriers again (ARCHITECTURE.md decision 2).
  */
@@ -25,7 +29,7 @@
 #include "raftd/raftd.h"
 #include "raftd/raftd_reconfig.h"
 
-enum { BUCKETS_MIN = 1024, RECORDS_PER_SLAB = 256 };
+enum { BUCKETS_MIN = 1024, RECORDS_PER_SLAB = 256, KEPT_BYTES_MAX = 32 << 20 };
 
 enum record_state { RECORD_FREE, RECORD_QUEUED, RECORD_SENT };
 
@@ -38,7 +42,8 @@ struct record {
     uint32_t gateway;
     uint8_t state;
     bool is_conf;
-    struct bytes payload; /* QUEUED: owned */
+    bool is_bound;        /* SENT: it can enter the log in that term only */
+    struct bytes payload; /* owned; empty in a SENT one that cannot be repeated */
 };
 
 struct slab {
@@ -60,6 +65,9 @@ struct raftd_proposals {
     struct slab *slabs;
     struct list queued, sent, foreign;
     size_t queued_count, queued_bytes, foreign_count;
+    size_t kept_bytes;   /* of the payloads of SENT records */
+    uint64_t seen_index; /* of the newest committed entry that was looked at */
+    bool flush_due;
 };
 
 struct raftd_proposals *raftd_proposals_new(struct raftd *r)
@@ -93,6 +101,8 @@ void raftd_proposals_free(struct raftd_proposals *p)
     if (p == NULL)
         return;
     LIST_FOREACH(it, &p->queued)
+        free_payload(&LIST_ENTRY(it, struct record, age)->payload);
+    LIST_FOREACH(it, &p->sent)
         free_payload(&LIST_ENTRY(it, struct record, age)->payload);
     while (!list_empty(&p->foreign))
         foreign_free(p, LIST_ENTRY(p->foreign.next, struct foreign_conf, node));
@@ -187,8 +197,10 @@ static void record_free(struct raftd_proposals *p, struct record *rec)
     if (rec->state == RECORD_QUEUED) {
         p->queued_count--;
         p->queued_bytes -= rec->payload.len;
-        free_payload(&rec->payload);
+    } else {
+        p->kept_bytes -= rec->payload.len;
     }
+    free_payload(&rec->payload);
     rec->state = RECORD_FREE;
     rec->next = p->free;
     p->free = rec;
@@ -209,12 +221,21 @@ static void answer(struct raftd *r, struct record *rec, int outcome)
 
 enum handed { HANDED_WAIT = -1, HANDED_OK = 0 /* else an outcome: refused for good */ };
 
-static bool forward(struct raftd *r, uint64_t leader, struct bytes payload)
+/* A membership change may wait on the leader for longer than a term. */
+static bool can_bind(const struct raftd *r, bool is_conf)
 {
-    struct buf *b = peers_begin(r->peers, leader, PEER_LANE_MAIN, PEER_PROPOSE);
+    return !is_conf && peers_knows_terms(r->peers, raft_leader(r->raft));
+}
+
+static bool forward(struct raftd *r, uint64_t leader, struct bytes payload, bool bind)
+{
+    struct buf *b =
+        peers_begin(r->peers, leader, PEER_LANE_MAIN, bind ? PEER_PROPOSE_IN_TERM : PEER_PROPOSE);
 
     if (b == NULL)
         return false;
+    if (bind)
+        wire_put_u64(b, raft_get_term(r->raft));
     buf_append_bytes(b, payload);
     peers_end(r->peers);
     return true;
@@ -268,7 +289,7 @@ static int hand_over(struct raftd *r, struct bytes payload, bool is_conf)
     if (leader != r->member_id && !raftd_v2_may_forward(r, leader, payload))
         return OUT_NOT_CAPABLE;
     if (leader != r->member_id)
-        return forward(r, leader, payload) ? HANDED_OK : HANDED_WAIT;
+        return forward(r, leader, payload, can_bind(r, is_conf)) ? HANDED_OK : HANDED_WAIT;
     if (is_conf)
         return append_conf(r, payload);
     out = append(r, payload);
@@ -277,8 +298,41 @@ static int hand_over(struct raftd *r, struct bytes payload, bool is_conf)
     return out;
 }
 
-static void mark_sent(struct raftd *r, struct record *rec)
+static void mark_queued(struct raftd_proposals *p, struct record *rec)
 {
+    rec->state = RECORD_QUEUED;
+    p->queued_count++;
+    p->queued_bytes += rec->payload.len;
+    list_remove(&rec->age);
+    list_push_back(&p->queued, &rec->age);
+}
+
+/* Within the term of the refusal the next attempt waits for a tick: the leader is handing over. */
+static void queue_again(struct raftd *r, struct record *rec)
+{
+    struct raftd_proposals *p = r->proposals;
+
+    p->kept_bytes -= rec->payload.len;
+    p->flush_due = p->flush_due || rec->term != raft_get_term(r->raft);
+    mark_queued(p, rec);
+    raftd_arm(r);
+}
+
+static bool is_repeatable(const struct record *rec)
+{
+    return rec->is_bound && rec->payload.len != 0;
+}
+
+static void mark_sent(struct raftd *r, struct record *rec, struct bytes payload)
+{
+    bool forwarded = !raftd_is_leader(r);
+
+    if (!forwarded || r->proposals->kept_bytes >= KEPT_BYTES_MAX)
+        free_payload(&rec->payload);
+    else if (rec->payload.len == 0)
+        rec->payload = bytes_of(xmemdup(payload.data, payload.len), payload.len);
+    r->proposals->kept_bytes += rec->payload.len;
+    rec->is_bound = forwarded && can_bind(r, rec->is_conf);
     rec->state = RECORD_SENT;
     rec->term = raft_get_term(r->raft);
     list_remove(&rec->age);
@@ -350,7 +404,7 @@ void raftd_propose(struct raftd_gateway *g, uint64_t request_id, struct bytes pa
     out = p->queued_count != 0 || !raftd_is_named(r) ? (int)HANDED_WAIT
                                                      : hand_over(r, payload, is_conf);
     if (out == HANDED_OK) {
-        mark_sent(r, rec);
+        mark_sent(r, rec, payload);
         raftd_arm(r);
     } else if (out != HANDED_WAIT) {
         answer(r, rec, out);
@@ -358,11 +412,8 @@ void raftd_propose(struct raftd_gateway *g, uint64_t request_id, struct bytes pa
                p->queued_bytes + payload.len > RAFTD_QUEUED_BYTES_MAX) {
         answer(r, rec, OUT_TOO_MANY_REQUESTS);
     } else {
-        rec->state = RECORD_QUEUED;
         rec->payload = bytes_of(xmemdup(payload.data, payload.len), payload.len);
-        p->queued_count++;
-        p->queued_bytes += payload.len;
-        list_push_back(&p->queued, &rec->age);
+        mark_queued(p, rec);
         raftd_arm(r);
     }
 }
@@ -397,21 +448,25 @@ bool raftd_propose_own_change(struct raftd *r, const struct proto_conf_change *c
 
 /* ---- from other members ---- */
 
-static void refuse_forwarded(struct raftd *r, uint64_t to, const struct proto_payload *payload,
-                             int outcome)
+static void refuse_forwarded(struct raftd *r, uint64_t to, raft_term term,
+                             const struct proto_payload *payload, int outcome)
 {
     struct peer_propose_failed m = {.generation = payload->origin_generation,
                                     .request_id = payload->request_id,
                                     .outcome = (uint16_t)outcome};
-    struct buf *b = peers_begin(r->peers, to, PEER_LANE_MAIN, PEER_PROPOSE_FAILED);
+    struct buf *b = peers_begin(r->peers, to, PEER_LANE_MAIN,
+                                term != 0 ? PEER_PROPOSE_FAILED_IN_TERM : PEER_PROPOSE_FAILED);
 
     if (b == NULL)
         return; /* it times out there */
+    if (term != 0)
+        wire_put_u64(b, term);
     peer_propose_failed_encode(b, &m);
     peers_end(r->peers);
 }
 
-static int take_forwarded(struct raftd *r, uint64_t from, struct bytes payload, bool is_conf)
+static int take_forwarded(struct raftd *r, uint64_t from, raft_term term, struct bytes payload,
+                          bool is_conf)
 {
     struct raftd_proposals *p = r->proposals;
     struct foreign_conf *f;
@@ -419,6 +474,8 @@ static int take_forwarded(struct raftd *r, uint64_t from, struct bytes payload, 
 
     if (r->raft == NULL || raft_get_state(r->raft) != RAFT_LEADER)
         return OUT_NO_LEADER; /* never passed on a second time */
+    if (term != 0 && term != raft_get_term(r->raft))
+        return OUT_LEADER_CHANGED;
     if (r->status.commit_index > r->applied_index + RAFTD_APPLY_GAP_MAX)
         return OUT_TOO_MANY_REQUESTS;
     if (!is_conf)
@@ -437,36 +494,71 @@ static int take_forwarded(struct raftd *r, uint64_t from, struct bytes payload, 
     return 0;
 }
 
-void raftd_proposals_on_forwarded(struct raftd *r, uint64_t from, struct bytes payload)
+void raftd_proposals_on_forwarded(struct raftd *r, uint64_t from, const struct peer_frame *f)
 {
+    struct wire_reader reader = wire_reader(f->body);
+    raft_term term = f->type == PEER_PROPOSE_IN_TERM ? wire_get_u64(&reader) : 0;
+    struct bytes payload = wire_rest(&reader);
     struct proto_payload decoded;
     int out;
 
-    if (proto_payload_decode(payload, &decoded) != 0 || decoded.origin_member != from ||
+    if (reader.bad || proto_payload_decode(payload, &decoded) != 0 ||
+        decoded.origin_member != from ||
         decoded.body.len > r->conf->max_request_bytes + RAFTD_REQUEST_OVERHEAD) {
         r->counters.nonsense++;
         return;
     }
-    out = take_forwarded(r, from, payload, decoded.kind == PROTO_KIND_CONF_CHANGE);
+    out = take_forwarded(r, from, term, payload, decoded.kind == PROTO_KIND_CONF_CHANGE);
     if (out == 0)
         raftd_arm(r);
     else if (decoded.origin_generation != 0)
-        refuse_forwarded(r, from, &decoded, out);
+        refuse_forwarded(r, from, term, &decoded, out);
 }
 
-void raftd_proposals_on_refused(struct raftd *r, const struct peer_propose_failed *m)
+void raftd_proposals_on_refused(struct raftd *r, const struct peer_frame *f)
 {
-    struct record *rec = record_find(r->proposals, m->generation, m->request_id);
-    int out = m->outcome;
+    struct wire_reader reader = wire_reader(f->body);
+    raft_term term = f->type == PEER_PROPOSE_FAILED_IN_TERM ? wire_get_u64(&reader) : 0;
+    struct peer_propose_failed m;
+    struct record *rec;
+    int out;
 
-    if (rec == NULL || rec->state != RECORD_SENT)
+    if (reader.bad || peer_propose_failed_decode(wire_rest(&reader), &m) != 0) {
+        r->counters.nonsense++;
         return;
+    }
+    rec = record_find(r->proposals, m.generation, m.request_id);
+    /* The late refusal of an earlier attempt says nothing about the attempt that is under way. */
+    if (rec == NULL || rec->state != RECORD_SENT || term != (rec->is_bound ? rec->term : 0))
+        return;
+    out = m.outcome;
     if (out == OUT_NO_LEADER || out == OUT_NOT_LEADER)
         out = OUT_LEADER_CHANGED; /* it was the leader when we forwarded */
-    answer(r, rec, out < OUT_COUNT && out > 0 ? out : OUT_INTERNAL);
+    if (out == OUT_LEADER_CHANGED && rec->payload.len != 0)
+        queue_again(r, rec);
+    else
+        answer(r, rec, out < OUT_COUNT && out > 0 ? out : OUT_INTERNAL);
 }
 
 /* ---- what becomes of them ---- */
+
+/* A snapshot skips entries, and any proposal that was sent may be among them. */
+void raftd_proposals_on_index(struct raftd *r, uint64_t index)
+{
+    struct raftd_proposals *p = r->proposals;
+
+    if (index > p->seen_index + 1) {
+        LIST_FOREACH(it, &p->sent)
+            free_payload(&LIST_ENTRY(it, struct record, age)->payload);
+        p->kept_bytes = 0;
+    }
+    p->seen_index = MAX(p->seen_index, index);
+}
+
+bool raftd_proposals_flush_is_due(const struct raftd *r)
+{
+    return r->proposals->flush_due;
+}
 
 void raftd_proposals_on_committed(struct raftd *r, const struct proto_payload *payload)
 {
@@ -485,7 +577,7 @@ void raftd_proposals_on_aborted(struct raftd *r, const struct raft_entry *e)
         payload.origin_member != r->member_id)
         return;
     rec = record_find(r->proposals, payload.origin_generation, payload.request_id);
-    if (rec != NULL && rec->state == RECORD_SENT)
+    if (rec != NULL && rec->state == RECORD_SENT && !is_repeatable(rec))
         answer(r, rec, OUT_TIMEOUT_LEADER_FAIL);
 }
 
@@ -498,7 +590,10 @@ void raftd_proposals_term_committed(struct raftd *r, uint64_t term)
 
         if (rec->term >= term)
             break;
-        answer(r, rec, OUT_TIMEOUT_LEADER_FAIL);
+        if (is_repeatable(rec))
+            queue_again(r, rec);
+        else
+            answer(r, rec, OUT_TIMEOUT_LEADER_FAIL);
     }
 }
 
@@ -518,7 +613,7 @@ static void flush_foreign(struct raftd *r)
         if (out == HANDED_WAIT)
             out = OUT_TIMEOUT;
         if (out != 0 && proto_payload_decode(f->payload, &payload) == 0)
-            refuse_forwarded(r, f->from, &payload, out);
+            refuse_forwarded(r, f->from, 0, &payload, out);
         foreign_free(p, f);
         raftd_arm(r);
     }
@@ -528,6 +623,7 @@ void raftd_proposals_flush(struct raftd *r)
 {
     struct raftd_proposals *p = r->proposals;
 
+    p->flush_due = false;
     flush_foreign(r);
     while (!list_empty(&p->queued) && raftd_is_named(r)) {
         struct record *rec = LIST_ENTRY(p->queued.next, struct record, age);
@@ -541,8 +637,7 @@ void raftd_proposals_flush(struct raftd *r)
         }
         p->queued_count--;
         p->queued_bytes -= rec->payload.len;
-        free_payload(&rec->payload);
-        mark_sent(r, rec);
+        mark_sent(r, rec, rec->payload);
         raftd_arm(r);
     }
 }

@@ -185,8 +185,9 @@ void raftd_work(void *user)
     }
     raft_get_status(r->raft, &r->status);
     raftd_status_push(r);
-    if (leader_known) {
+    if (leader_known || raftd_proposals_flush_is_due(r))
         raftd_proposals_flush(r);
+    if (leader_known) {
         raftd_reads_retry(r, true);
         raftd_publish(r);
     }

@@ -44,13 +44,18 @@ enum peer_type {
     /* Only to who answered with PEER_HEADER_KNOWS_LOGS; others end the connection: */
     PEER_LOGS = 17,    /* struct log_claim, repeated: the sender's own, then what it knows */
     PEER_DURABLE = 18, /* u64: so far has `to` of the sender's own come */
-    PEER_TYPE_MAX = PEER_DURABLE,
+    /* Only to a member that answered with PEER_HEADER_KNOWS_TERMS, and back. Both have a u64 term
+     * before the body of their namesake. The proposal enters the log in that term or never. */
+    PEER_PROPOSE_IN_TERM = 19,
+    PEER_PROPOSE_FAILED_IN_TERM = 20,
+    PEER_TYPE_MAX = PEER_PROPOSE_FAILED_IN_TERM,
 };
 
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
  * process number of the answering member's log claim; 0: it has none yet. */
 #define PEER_HEADER_KNOWS_LOGS 0x80000000u
-#define PEER_HEADER_KNOWS_V2 0x40000000u /* it can execute entries of API 2 */
+#define PEER_HEADER_KNOWS_V2 0x40000000u    /* it can execute entries of API 2 */
+#define PEER_HEADER_KNOWS_TERMS 0x20000000u /* it takes PEER_PROPOSE_IN_TERM */
 
 struct peer_header {
     uint32_t lane;                             /* which connection of the sender's this is */

@@ -164,6 +164,7 @@ static int read_answer(struct lane *l)
     if (r > 0 && l->kind == PEER_LANE_MAIN) {
         l->peer->knows_logs = (h.lane & PEER_HEADER_KNOWS_LOGS) != 0;
         l->peer->knows_v2 = (h.lane & PEER_HEADER_KNOWS_V2) != 0;
+        l->peer->knows_terms = (h.lane & PEER_HEADER_KNOWS_TERMS) != 0;
         l->peer->process = h.generation;
     }
     if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)

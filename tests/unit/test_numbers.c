@@ -251,8 +251,11 @@ static const struct {
     N(PEER_PONG, 16),
     N(PEER_LOGS, 17),
     N(PEER_DURABLE, 18),
-    N(PEER_TYPE_MAX, 18), /* all of them stand here */
+    N(PEER_PROPOSE_IN_TERM, 19),
+    N(PEER_PROPOSE_FAILED_IN_TERM, 20),
+    N(PEER_TYPE_MAX, 20), /* all of them stand here */
     N((int)PEER_HEADER_KNOWS_LOGS, INT32_MIN),
+    N(PEER_HEADER_KNOWS_TERMS, 0x20000000),
     N(RAFT_MSG_APPEND, 1),
     N(RAFT_MSG_APPEND_RESP, 2),
     N(RAFT_MSG_HEARTBEAT, 3),

@@ -571,7 +571,8 @@ Test(raftd, leadership_is_moved)
     int out;
 
     start_all(c);
-    put_many(&c->nodes[0], 10);
+    for (int i = 0; i < 3; i++)
+        put_many(&c->nodes[i], 10); /* a member that is still starting cannot take over */
     leader = cluster_leader(c);
     other = &c->nodes[(leader->i + 1) % 3];
     cr_expect_eq(node_move_leader(other, other->member_id), OUT_NOT_LEADER);
