@@ -75,6 +75,20 @@ static void put_name(struct buf *b, const struct raftd_member *m, const char *in
         put_member(b, m);
 }
 
+/* systemd/restart-in-turn reads this place, which all members derive alike from their ids. */
+static void put_place(struct buf *b, const struct raftd *r)
+{
+    size_t place = 0, count = 0;
+
+    for (size_t i = 0; i < r->members.count; i++) {
+        const struct raftd_member *m = &r->members.list[i];
+
+        count += !m->removed;
+        place += !m->removed && m->id <= r->member_id;
+    }
+    buf_appendf(b, ", member %zu of %zu", place, count);
+}
+
 /* The line in `systemctl status`, such as "no leader: waiting for n2, n3". */
 static void tell_status(struct raftd *r)
 {
@@ -102,6 +116,8 @@ static void tell_status(struct raftd *r)
                     : has_leader ? ", cannot reach "
                                  : ": waiting for ",
                     away.items[i]);
+    if (has_leader && away.count == 0)
+        put_place(&text, r);
     crc = crc32c(0, text.data, text.len);
     if (crc != r->status_crc)
         daemon_status(r->d, "%.*s", (int)text.len, (const char *)text.data);

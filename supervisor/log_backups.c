@@ -179,7 +179,10 @@ static bool compress_backup(int dir_fd, const char *name, const atomic_bool *sto
     to = openat(dir_fd, target, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, st.st_mode & 0777);
     if (to < 0)
         return false;
-    if (fchown(to, st.st_uid, st.st_gid) == 0 && pack(from, to, stop))
+    /* The units forbid fchown, also where it would change nothing. */
+    if ((fchown(to, st.st_uid, st.st_gid) == 0 ||
+         (st.st_uid == geteuid() && st.st_gid == getegid())) &&
+        pack(from, to, stop))
         unlinkat(dir_fd, name, 0);
     else
         unlinkat(dir_fd, target, 0);
