@@ -38,6 +38,13 @@ include tests/subdir.am
 DAEMON_LIBS = libdaemon.a libipc.a libloop.a libmetrics.a libconf.a liblog.a libproto.a libetcd.a libgrpc.a libwire.a libutil.a \
 	$(NNG_LIBS) $(UV_LIBS) $(SYSTEMD_LIBS) $(PROTOBUF_C_LIBS) $(CRYPTO_LIBS) $(XXHASH_LIBS) -lpthread -lm
 
+# The archive of a checkout has every tracked file, so it builds, packages and tests as a clone does.
+EXTRA_DIST += LICENSE
+dist-hook:
+	if test -e $(srcdir)/.git; then \
+		git -C $(srcdir) ls-files -z | tar -C $(srcdir) --null -T - -cf - | tar -C $(distdir) -xf -; \
+	fi
+
 .PHONY: unit
 unit: $(BUILT_SOURCES) $(check_PROGRAMS)
 	@fail=0; for t in $(TESTS); do ./$$t || fail=1; done; exit $$fail

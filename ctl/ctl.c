@@ -304,7 +304,9 @@ int ctl_run_restore(const char **argv)
     argv[0] = program;
     status = ctl_run(NULL, argv, NULL, 0, &why);
     if (status < 0)
-        ctl_die(CTL_EXIT_ERROR, "the program that restores cannot be run: %s", why);
+        ctl_die(CTL_EXIT_ERROR,
+                "the program that restores cannot be run: %s; it comes with the package conclave",
+                why);
     return status;
 }
 
