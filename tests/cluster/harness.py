@@ -13,10 +13,8 @@ Waiting is always for something that can be seen, with a deadline; see until().
 import ctypes
 import http.client
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -31,6 +29,8 @@ os.environ.setdefault("GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS", "20")
 import grpc  # noqa: E402
 from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
+
+from ports import free_port  # noqa: E402
 
 PR_SET_CHILD_SUBREAPER = 36
 DAEMONS = ("raftd", "stored", "gatewayd")
@@ -68,7 +68,7 @@ def _stat(pid):
     name = text[text.index(b"(") + 1:text.rindex(b")")].decode(errors="replace")
     rest = text[text.rindex(b")") + 2:].split()
     return {"pid": pid, "name": name, "state": rest[0].decode(), "parent": int(rest[1]),
-            "started": int(rest[19])}
+            "session": int(rest[3]), "started": int(rest[19])}
 
 
 def processes():
@@ -91,33 +91,16 @@ def _marked(pid, mark):
 
 
 def reap():
-    """Collects orphans that became ours; Popen objects keep their own."""
+    """Collects orphans that became ours. Members, and commands in our own session, belong to a Popen object,
+    which would report status 0 for a child that was collected here."""
     known = {m.proc.pid for c in Cluster.live for m in c.members if m.proc is not None}
     for pid, st in [(p, _stat(p)) for p in map(int, filter(str.isdigit, os.listdir("/proc")))]:
-        if st and st["state"] == "Z" and st["parent"] == os.getpid() and pid not in known:
+        if st and st["state"] == "Z" and st["parent"] == os.getpid() and pid not in known and \
+                st["session"] != os.getsid(0):
             try:
                 os.waitpid(pid, os.WNOHANG)
             except OSError:
                 pass
-
-
-_ports = set()
-
-
-def free_port():
-    """A port outside the ephemeral range, so no outgoing connection takes it meanwhile."""
-    while True:
-        port = random.SystemRandom().randrange(11000, 32000)
-        if port in _ports:
-            continue
-        with socket.socket() as s:
-            s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                s.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        _ports.add(port)
-        return port
 
 
 # ---- what is started ----

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3 -IS
 """Stands in for raftd, stored or gatewayd: speaks the control channel and nothing else.
 
 The name it is started under says which daemon it plays. $FAKE_DIR/<name>.mode holds words that
@@ -52,8 +52,9 @@ def modes():
 
 
 mode = modes()
-with open(f"{where}/{name}.conf", "w") as f:
+with open(f"{where}/{name}.{os.getpid()}", "w") as f:
     f.write("".join(f"{k}={v}\n" for k, v in conf.items()))
+os.rename(f.name, f"{where}/{name}.conf")  # a test never reads half of it
 event(f"start {os.getpid()} {conf['generation']}")
 for k in ("NOTIFY_SOCKET", "WATCHDOG_USEC"):
     if k in os.environ:

@@ -12,8 +12,13 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+
+from ports import free_port  # noqa: E402
+
 NAMES = ("raftd", "stored", "gatewayd")
 TIMEOUT = 60
 
@@ -25,12 +30,6 @@ class Failure(Exception):
 def check(condition, text):
     if not condition:
         raise Failure(text)
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 class Member:
@@ -141,7 +140,7 @@ def alive(pid):
     try:
         with open(f"/proc/{pid}/stat") as f:
             return f.read().rsplit(")", 1)[1].split()[0] not in "ZX"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -645,7 +644,7 @@ def test_reload(m):
     m.process.send_signal(signal.SIGHUP)
     for n in ("raftd", "stored", "gatewayd0"):
         m.wait_event(f"^{n} level warn generation True")
-    check("need a restart: heartbeat-interval" in m.log(), "what is not reloaded is told")
+    m.wait_log("need a restart: heartbeat-interval")
     with open(config, "w") as f:
         f.write("log-levle: info\n")
     m.process.send_signal(signal.SIGHUP)
@@ -713,9 +712,9 @@ def main():
             test(m)
             passed += 1
             print(f"ok   {name}", flush=True)
-        except Failure as e:
+        except Exception:
             failed += 1
-            print(f"FAIL {name}: {e}", flush=True)
+            print(f"FAIL {name}: {traceback.format_exc()}", flush=True)
             print("--- log", m.log() if os.path.exists(m.log_path) else "", "--- events",
                   "\n".join(m.events()), "---", sep="\n", flush=True)
         finally:

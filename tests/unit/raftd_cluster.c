@@ -552,17 +552,18 @@ bool node_exited(struct node *n)
 
 /* ---- cluster ---- */
 
-static int free_port(void)
+/* The socket stays bound until the test's process ends, so the kernel gives its port to nobody else.
+ * It does not listen, which lets raftd bind the same port with SO_REUSEADDR. */
+static int reserve_port(void)
 {
     struct sockaddr_in addr = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t len = sizeof(addr);
-    int fd = socket(AF_INET, SOCK_STREAM, 0), port;
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
 
     cr_assert_eq(bind(fd, (struct sockaddr *)&addr, sizeof(addr)), 0);
     cr_assert_eq(getsockname(fd, (struct sockaddr *)&addr, &len), 0);
-    port = ntohs(addr.sin_port);
-    close(fd);
-    return port;
+    cr_assert_eq(setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)), 0);
+    return ntohs(addr.sin_port);
 }
 
 struct cluster *cluster_new(int count, const char *conf)
@@ -581,7 +582,7 @@ struct cluster *cluster_new(int count, const char *conf)
         n->i = i;
         snprintf(n->dir, sizeof(n->dir), "%s/n%d", c->dir, i);
         cr_assert_eq(mkdir(n->dir, 0700), 0);
-        snprintf(n->peer_url, sizeof(n->peer_url), "http://127.0.0.1:%d", free_port());
+        snprintf(n->peer_url, sizeof(n->peer_url), "http://127.0.0.1:%d", reserve_port());
     }
     return c;
 }
