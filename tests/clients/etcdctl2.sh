@@ -10,7 +10,7 @@ endpoint=$1
 export ETCDCTL_API=2 ETCDCTL_ENDPOINTS=$endpoint
 
 mask() {
-    sed -E -e 's/\b[1-9a-f][0-9a-f]{13,15}\b/ID/g' -e 's,http://127.0.0.1:[0-9]+,URL,g' \
+    sed -E -e 's/\b[1-9a-f][0-9a-f]{10,15}\b/ID/g' -e 's,http://127.0.0.1:[0-9]+,URL,g' \
         -e 's/expiration":"[^"]*/expiration":"T/'
 }
 

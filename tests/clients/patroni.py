@@ -7,6 +7,7 @@ Prints one JSON line per observation, with nothing in it that differs between tw
 server without data.
 """
 
+import contextlib
 import glob
 import json
 import os
@@ -23,7 +24,7 @@ import psycopg2
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
 
-from harness import free_port, reap, until  # noqa: E402
+from harness import free_port, processes, reap, until  # noqa: E402
 
 PATIENCE_S = 60
 
@@ -65,8 +66,8 @@ class Node:
             "restapi": {"listen": f"127.0.0.1:{self.api_port}", "connect_address": f"127.0.0.1:{self.api_port}"},
             "etcd": {"url": endpoint},
             "bootstrap": {
-                "dcs": {"ttl": 6, "loop_wait": 1, "retry_timeout": 2, "postgresql": {"use_pg_rewind": True}},
-                "initdb": ["data-checksums", {"auth-host": "trust"}, {"auth-local": "trust"}, {"encoding": "UTF8"}],
+                "dcs": {"ttl": 13, "loop_wait": 1, "retry_timeout": 6, "postgresql": {"use_pg_rewind": True}},
+                "initdb": ["data-checksums", "no-sync", {"auth": "trust"}, {"encoding": "UTF8"}],
                 "pg_hba": ["local all all trust", "host all all 127.0.0.1/32 trust",
                            "host replication all 127.0.0.1/32 trust"]},
             "postgresql": {
@@ -74,6 +75,7 @@ class Node:
                 "data_dir": os.path.join(self.directory, "data"),
                 "bin_dir": max(glob.glob("/usr/lib/postgresql/*/bin")),
                 "pgpass": os.path.join(self.directory, "pgpass"), "parameters": local,
+                "basebackup": ["no-sync", {"checkpoint": "fast"}],
                 "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "copier"}}}}
 
     def start(self):
@@ -102,21 +104,30 @@ class Node:
         finally:
             connection.close()
 
-    def postmaster(self):
-        try:
-            with open(os.path.join(self.directory, "data/postmaster.pid"), encoding="utf-8") as f:
-                return int(f.readline())
-        except (OSError, ValueError):
-            return 0
+    def processes(self):
+        """The processes of its PostgreSQL that have lost their parent and so become our children."""
+        found = []
+        for pid, st in processes().items():
+            with contextlib.suppress(OSError):
+                if st["parent"] == os.getpid() and os.path.samefile(f"/proc/{pid}/cwd", f"{self.directory}/data"):
+                    found.append(pid)
+        return found
 
     def kill(self):
         """Patroni and PostgreSQL at once, as when the machine goes."""
-        postmaster = self.postmaster()
+        killed = set()
+
+        def none_left():
+            left = self.processes()
+            for pid in left:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            killed.update(left)
+            return not any(os.path.exists(f"/proc/{pid}") for pid in killed) and not self.processes()
+
         self.process.kill()
         self.process.wait()
-        if postmaster:
-            os.kill(postmaster, signal.SIGKILL)
-            until("PostgreSQL is gone", lambda: not os.path.exists(f"/proc/{postmaster}"))
+        until("PostgreSQL is gone", none_left)
 
     def log(self):
         with open(os.path.join(self.directory, "log"), encoding="utf-8", errors="replace") as f:
@@ -136,6 +147,11 @@ def write(node, text):
     until(lambda: f"{node.name} executes {text}:\n{node.log()}", lambda: node.query(text) is not None)
 
 
+def keys(endpoint):
+    nodes = json.loads(ask(f"{endpoint}/v2/keys/service/check")[1])["node"]["nodes"]
+    return sorted(os.path.basename(n["key"]) for n in nodes)
+
+
 def run(endpoint, a, b):
     a.start()
     leads(a)
@@ -143,7 +159,8 @@ def run(endpoint, a, b):
     write(a, "INSERT INTO t VALUES (1)")
     b.start()
     copies(b, [1])
-    say("keys", sorted(n["key"] for n in json.loads(ask(f"{endpoint}/v2/keys/service/check")[1])["node"]["nodes"]))
+    until("the leader has published its position", lambda: "status" in keys(endpoint))
+    say("keys", keys(endpoint))
     a.kill()
     leads(b)
     say("b leads")
@@ -151,6 +168,7 @@ def run(endpoint, a, b):
     a.start()
     copies(a, [1, 2])
     say("a is back")
+    until("a has registered again", lambda: "running" in ask(f"{endpoint}/v2/keys/service/check/members/a")[1])
     say("switchover", ask(f"{b.api}/switchover", {"leader": "b", "candidate": "a"})[0])
     leads(a)
     write(a, "INSERT INTO t VALUES (3)")

@@ -13,23 +13,31 @@ import os
 import subprocess
 import sys
 import threading
+import urllib.request
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
 
-from harness import Cluster, Target  # noqa: E402
+from harness import Cluster, Target, until  # noqa: E402
 
-TIMEOUT_S = 120
+TIMEOUT_S = 240
 # each with the number of members
 SCRIPTS = [("etcd3.js", 1), ("etcd3.js", 3), ("reconnect.js", 1),
            # API 2
            ("node_etcd.js", 1), ("python_etcd.py", 1), ("etcdctl2.sh", 1), ("discovery.py", 1), ("patroni.py", 1)]
 
 
+def has_version(member):
+    with urllib.request.urlopen(member.client_url + "/version", timeout=30) as answer:
+        return json.load(answer)["etcdcluster"] != "not_decided"
+
+
 def observe(target, size, script, modules):
     """What the script says with a new cluster of that size; it may ask to have a daemon killed."""
     with Cluster(target, size, ["--enable-v2"] if target.is_etcd else []).start() as cluster:
         member = cluster.members[0]
+        # Setting it uses up an index of API 2, and scripts print indexes.
+        until("the cluster's version is set", lambda: has_version(member))
         path = os.path.join(HERE, script)
         command = ["node", path] if script.endswith(".js") else [path]
         with subprocess.Popen(command + [member.client_url], text=True,

@@ -142,7 +142,7 @@ def lease_kill_leader(target):
         holders = Holders(cluster.members)
         holders.renew_more(5)
         for role in ("raftd", "stored", "gatewayd", "supervisor"):
-            victim = cluster.leader()
+            victim = cluster.wait_leader()
             victim.kill(role)
             holders.renew_more(5, [m for m in cluster.members if m is not victim])
             victim.wait_healthy()
@@ -157,7 +157,7 @@ def lease_pause_leader(target):
         holders = Holders(cluster.members)
         holders.renew_more(5)
         for roles in (("raftd", "stored", "gatewayd"), ("raftd",), ("stored",)):
-            victim = cluster.leader()
+            victim = cluster.wait_leader()
             others = [m for m in cluster.members if m is not victim]
             pids = victim.pause(roles)
             if "raftd" in roles:  # else it leads on, and nobody can renew until it goes on
@@ -260,11 +260,11 @@ def lock_counter(target):
         counting = Counting(cluster.members)
         counting.count_more(30)
         for role in ("raftd", "stored", "gatewayd"):
-            victim = cluster.leader()
+            victim = cluster.wait_leader()
             victim.kill(role)
             counting.count_more(10, [m for m in cluster.members if m is not victim])
             victim.wait_healthy()
-        victim = cluster.leader()
+        victim = cluster.wait_leader()
         pids = victim.pause(("raftd", "stored", "gatewayd"))
         counting.count_more(10, [m for m in cluster.members if m is not victim])
         victim.resume(pids)

@@ -17,7 +17,7 @@ def killed_as_one(target):
         m = cluster.members[0]
         if not target.is_etcd:
             m.pause(DAEMONS)
-        os.kill(m.pid("supervisor"), signal.SIGKILL)
+        m.signal("supervisor", signal.SIGKILL)
         m.proc.wait()
         until(lambda: f"left: {m.processes()}", lambda: reap() or not m.processes(), 10)
         for port in (m.client_port, m.peer_port):
@@ -149,7 +149,7 @@ def log_renamed(target):
 
         until(lambda: f"all write etcd.log, not {log_files_of(m)}", all_follow)
         os.rename(path, path + ".1")
-        os.kill(m.pid("supervisor"), signal.SIGHUP)
+        m.signal("supervisor", signal.SIGHUP)
         until(lambda: f"all follow the signal, not {log_files_of(m)}",
               lambda: os.path.exists(path) and all_follow(), HEAL_S)
         with open(path, "a", encoding="ascii") as f:

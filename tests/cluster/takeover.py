@@ -228,7 +228,6 @@ def api_2(target):
         first = cluster.members[0]
         fill_v2(first)
         keys = Keys(first)
-        keys.do("DELETE", "/short?recursive=true")  # it would end in between
         before, want = keys.ask("GET", "/")[1], tree(first)
         writers = [threading.Thread(target=write_by_api_2, args=(m, m.name)) for m in cluster.members]
         for w in writers:

@@ -1,5 +1,6 @@
 """The tests. Each is a function of a Target that raises Failure, and returns a line for the report."""
 
+import contextlib
 import http.client
 import json
 import os
@@ -123,14 +124,16 @@ def chaos(target):
                     roles = [role] if rng.random() < 0.7 else ["supervisor"] + list(DAEMONS)
                     pids = [pid for pid in map(m.pid, roles) if pid]
                     for pid in pids:
-                        os.kill(pid, signal.SIGSTOP)
+                        with contextlib.suppress(ProcessLookupError):  # it was killed a moment ago
+                            os.kill(pid, signal.SIGSTOP)
                     paused.append((time.monotonic() + rng.random() * 3, m, pids))
                 elif any(p[1] is m for p in paused):
                     pass  # its supervisor may be unable to notice
                 elif role == "supervisor":
                     m.kill(role)
-                elif m.pid(role):
-                    os.kill(m.pid(role), signal.SIGKILL)
+                elif pid := m.pid(role):  # asked once: pid 0 would mean our own process group
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
                 threading.Event().wait(rng.random() * 0.6)
                 for entry in [p for p in paused if p[0] < time.monotonic()]:
                     entry[1].resume(entry[2])
@@ -674,7 +677,7 @@ def scrape(member):
 @test("metrics-of-3", 8)
 def metrics(target):
     with Cluster(target, 3, ["--metrics", "extensive"]).start() as cluster:
-        leader = cluster.leader()
+        leader = cluster.wait_leader()
         with leader.client() as c:
             for i in range(100):
                 c.put(f"key{i}", "x" * 100)

@@ -141,19 +141,27 @@ def counted_from(base, text):
     return re.sub(r'"expiration":"[-0-9]+T[0-9:.]+Z"', '"expiration":"T"', text)
 
 
+def as_given(text, elapsed_s):
+    """The examples give TTLs in hundreds of seconds; no more than the elapsed time may be missing from one."""
+    def given(match):
+        missing = -int(match[1]) % 100
+        return f'"ttl":{int(match[1]) + missing}' if missing <= elapsed_s else match[0]
+    return re.sub(r'"ttl":(\d+)', given, text)
+
+
 @test("v2-examples", 3)
 def v2_examples(target):
     with Cluster(target, 1, flags(target)).start() as cluster:
         keys = Keys(cluster.members[0])
-        base = keys.ask("GET", "")[1]
+        base, begun = keys.ask("GET", "")[1], time.monotonic()
         for method, path, form, status, text in EXAMPLES:
             got = keys.ask(method, path, form)
             what = f"{method} {path} {form}"
             expect(what, got[0], status)
             if text is not None:
-                expect(what, counted_from(base, got[2]), text)
-        keys.ask("PUT", "/t", {"value": "1", "ttl": 1})
-        with keys.open("GET", "/t?wait=true") as response:
+                expect(what, as_given(counted_from(base, got[2]), time.monotonic() - begun), text)
+        index = keys.ask("PUT", "/t", {"value": "1", "ttl": 1})[1]
+        with keys.open("GET", f"/t?wait=true&waitIndex={index + 1}") as response:
             expect("an expired key", json.loads(response.readline())["action"], "expire")
         ctl = subprocess.run(["etcdctl", "--endpoints", cluster.members[0].client_url, "ls", "/"],
                              env={"ETCDCTL_API": "2", "PATH": "/usr/bin:/bin"}, capture_output=True,

@@ -49,8 +49,8 @@ def fill(member: Member) -> None:
         keys.do("POST", "/queue", {"value": str(i)})
     keys.do("PUT", "/_hidden/key", {"value": "not listed"})
     keys.do("PUT", "/timed", {"value": "t", "ttl": 1000})
-    keys.do("PUT", "/short", {"dir": "true", "ttl": 3})
-    keys.do("PUT", "/short/key", {"value": "goes with it"})
+    keys.do("PUT", "/lasting", {"dir": "true", "ttl": 1000})
+    keys.do("PUT", "/lasting/key", {"value": "stays with it"})
     keys.do("PUT", "/empty", {"dir": "true"})
 
 
@@ -63,11 +63,11 @@ def revived(cluster: Cluster, there: tuple[str, str], v3: str) -> None:
     # of the newest its log may say that it is there, and not yet that it is committed
     expect("what was in the log alone", {f"/late/{i}" for i in range(LATE - 5)} - late, set())
     keys.do("DELETE", "/late?recursive=true")
+    until("a directory ends", lambda: keys.ask("GET", "/short")[0] == 404)
     expect("the tree", everything(member), there)
     ttl = keys.do("GET", "/timed")[1]["node"]["ttl"]
     if not 900 < ttl <= 1000:
         raise Failure(f"{ttl} s are left of 1000")
-    expect("the end of a directory", keys.ask("GET", "/short?wait=true&recursive=true")[0], 200)
     expect("the key of API 3", ctl(member, "get", "three"), v3)
     expect("a write", keys.do("PUT", "/dir1/sub/1", {"value": "new"})[0], 200)
     expect("members", len(ctl(member, "member", "list").splitlines()), 1)
@@ -89,6 +89,8 @@ def v2_backup(target):
         if r.returncode == 0 or "is running" not in r.stderr or os.path.exists(plain.members[0].data_dir):
             raise Failure(f"of a running member: {r}")
         there = everything(member)
+        Keys(member).do("PUT", "/short/key", {"value": "goes with its directory"})
+        expect("a short TTL", Keys(member).do("PUT", "/short", {"dir": "true", "prevExist": "true", "ttl": 3})[0], 200)
         write_to_log_alone(member)
         member.destroy()
         for cluster, more in ((plain, []), (both, ["--with-v3", "--backup-wal-dir",

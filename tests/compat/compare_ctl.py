@@ -115,7 +115,7 @@ class CtlSide(Side):
                               (m.peer_url, "PEER-URL")):
                 text = text.replace(url, name)
         if self.port is not None:
-            text = text.replace(str(self.port), "PORT")
+            text = re.sub(rf"\b{self.port}\b", "PORT", text)  # not inside of an id
         for pattern, replacement in MASKS:
             text = pattern.sub(replacement, text)
         return in_one_order(text)

@@ -168,7 +168,7 @@ class Side:
             self.connection = None
 
     def connect(self):
-        sock = socket.create_connection(("127.0.0.1", self.member.client_port), ANSWER_S)
+        sock = socket.create_connection(tuple(self.member.address.split(":")), ANSWER_S)  # its proxy, if it has one
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return sock
 
@@ -255,7 +255,7 @@ class Side:
             more = response.fp.peek(1).strip()
             if not more and select.select([sock], [], [], 0.1)[0]:  # the end of a chunk is nothing
                 more = sock.recv(8, socket.MSG_PEEK).strip() or not sock.recv(8, socket.MSG_PEEK)
-            sock.setblocking(True)
+            sock.settimeout(ANSWER_S)
             return 0, Answer("something" if more else "nothing")
         body = b"".join(response.readline() for _ in range(int(lines))) if lines else response.read()
         return 0, self.masked("", body)
