@@ -13,7 +13,7 @@ enum fitness fitness_of_check(const struct http_call *call, int error)
     if (refusal_is_of_learner(text))
         return FITNESS_LEARNER;
     if (http_call_status(call) == 200 && grpc_status_of_call(call, 0) == GRPC_UNAVAILABLE)
-        return FITNESS_LEADERLESS;
+        return FITNESS_STALLED;
     return FITNESS_FIT;
 }
 
@@ -23,7 +23,7 @@ const char *fitness_text(enum fitness fitness)
         [FITNESS_UNKNOWN] = "has not answered yet",
         [FITNESS_LEARNER] = "is a learner",
         [FITNESS_SILENT] = "does not answer",
-        [FITNESS_LEADERLESS] = "has no leader",
+        [FITNESS_STALLED] = "has no leader or cannot read",
         [FITNESS_FIT] = "serves",
     };
 

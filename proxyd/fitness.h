@@ -1,7 +1,8 @@
 /*
  * Whether a member that is connected can serve. An open connection does not tell: the member may hang,
  * be cut off from the proxy or from the cluster, or be a learner. So the proxy calls gRPC's health check
- * once a second and requires a leader. This needs no login and causes no traffic between members.
+ * once a second and requires a leader. Then it asks for /readyz/linearizable_read, which also finds a
+ * member whose disk or store hangs. Neither needs a login.
  */
 #ifndef CONCLAVE_PROXYD_FITNESS_H
 #define CONCLAVE_PROXYD_FITNESS_H
@@ -13,7 +14,7 @@ enum fitness {
     FITNESS_UNKNOWN, /* the first check is under way */
     FITNESS_LEARNER,
     FITNESS_SILENT,
-    FITNESS_LEADERLESS,
+    FITNESS_STALLED, /* it answers, but has no leader or cannot read */
     FITNESS_FIT,
 };
 

@@ -37,7 +37,7 @@ enum {
     ASK_AGAIN_MS = 1000,     /* while not all is known; then ever more rarely */
     ASK_AGAIN_MS_MAX = 4000, /* while a member is missing, its successor may come at any time */
     CHECK_MS = 1000,         /* between two checks, and for the answer to one */
-    CHECK_LEADERLESS_MS = 100,
+    CHECK_STALLED_MS = 100,
     CALLS_MAX = 1000000000, /* of one connection, whose stream ids last for 2^30 */
     KEEPALIVE_MS = 5000,    /* a member whose host is gone is noticed after twice that */
 };
@@ -56,7 +56,8 @@ struct endpoint {
     struct loop_timer *timer;
     uint64_t pause_ms;
     enum fitness fitness;
-    bool is_checking;
+    bool is_checking, is_reading; /* the two parts of a check */
+    bool lacks_readyz;            /* an older etcd, or a port for gRPC alone */
     uint64_t call_count;
     size_t failure_count; /* chooses among the addresses of its name */
     bool is_loop, told;   /* told: that it is down */
@@ -206,16 +207,52 @@ static void set_fitness(struct endpoint *e, enum fitness fitness)
     changed(e->members);
 }
 
+static void on_read(void *user, struct http_call *call, int error)
+{
+    struct endpoint *e = user;
+    int status = http_call_status(call);
+
+    e->is_reading = false;
+    if (!is_usable(e))
+        return;
+    e->lacks_readyz =
+        (status != 200 && status != 503) || http_call_header(call, "grpc-status").data != NULL;
+    set_fitness(e, status == 503 ? FITNESS_STALLED : FITNESS_FIT);
+}
+
+static void check_reads(struct endpoint *e)
+{
+    static const struct http_call_handler handler = {.on_closed = on_read};
+    const struct http_header via = {BYTES_LIT("x-conclave-proxy"), bytes_str(e->members->p->id)};
+    const struct http_call_args args = {
+        .method = BYTES_LIT("GET"),
+        .path = BYTES_LIT("/readyz/linearizable_read"),
+        .headers = &via,
+        .header_count = 1,
+        .handler = &handler,
+        .user = e,
+    };
+
+    if (e->is_reading || http_call_start(e->client, &args) == NULL)
+        set_fitness(e, FITNESS_STALLED);
+    else
+        e->is_reading = true;
+}
+
 static void on_checked(void *user, struct http_call *call, int error)
 {
     struct endpoint *e = user;
+    enum fitness fitness = fitness_of_check(call, error);
 
     e->is_checking = false;
     if (!is_usable(e) || endpoint_leads_back(e, call))
         return;
-    set_fitness(e, fitness_of_check(call, error));
-    if (e->fitness == FITNESS_LEADERLESS)
-        loop_timer_start(e->timer, CHECK_LEADERLESS_MS, 0);
+    if (fitness == FITNESS_FIT && !e->lacks_readyz)
+        check_reads(e);
+    else
+        set_fitness(e, fitness);
+    if (fitness == FITNESS_STALLED)
+        loop_timer_start(e->timer, CHECK_STALLED_MS, 0);
 }
 
 /* A check has no deadline: while it is open, the connection's pings notice a host that is gone. */
@@ -249,6 +286,7 @@ static void on_connected(void *user, struct http_client *client)
     log_info("connected to the member at %s", e->url.text);
     e->fitness = FITNESS_UNKNOWN;
     e->call_count = 0;
+    e->lacks_readyz = false;
     check(e);
 }
 

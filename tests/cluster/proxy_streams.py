@@ -98,8 +98,8 @@ def lost(fault, member, network):
         (member.stop if fault == "stopped" else member.destroy)()
         yield
         member.start()
-    elif fault == "hanging":
-        pids = member.pause(["gatewayd"])
+    elif fault.endswith("hangs"):
+        pids = member.pause(fault.split()[:1])
         yield
         member.resume(pids)
     elif fault == "cut off":
@@ -114,7 +114,7 @@ def lost(fault, member, network):
 
 def outlive_on_hosts():
     network, target = Network(), Target.from_environment()
-    faults = ("stopped", "killed", "hanging", "cut off", "leaderless")
+    faults = ("stopped", "killed", "gatewayd hangs", "stored hangs", "cut off", "leaderless")
     with Cluster(target, 3) as cluster, Cluster(target, 1, ["--proxy-failure-wait", "200"]) as proxies:
         for member in cluster.members:
             network.place(member)
@@ -139,14 +139,17 @@ def outlive_on_hosts():
             for _ in range(3):
                 renewals.append(grpc_renewals(caller))
                 next(renewals[-1])
-            with lost(fault, cluster.members[number % 3], network):
-                write_round(cluster.members[(number + 1) % 3], number)
+            # While the leader's stored hangs, no member can renew a lease.
+            victim = cluster.pick("follower") if fault == "stored hangs" else cluster.members[number % 3]
+            with lost(fault, victim, network):
+                write_round(next(m for m in cluster.members if m is not victim), number)
                 for _ in range(3):
                     expect(f"a read, {fault}", ask(proxy, "/v3/kv/txn", "POST", b"{}")[0], 200)
                 for client in clients:
                     expect(f"{client.__name__}, {fault}", next(client), [b64(str(number))])
                 for client in renewals:
                     expect(f"renewals, {fault}", next(client), [1, 2])
+                until("the proxy avoids the victim", lambda v=victim: v.client_url not in endpoints(proxy))
             until("the proxy uses all members again", lambda: len(endpoints(proxy)) == 3, 60)
             cluster.wait_healthy()
         until("the set is done", lambda: ask(proxy, "/v2/keys/end?value=now", "PUT")[0] < 300)
