@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import ctypes
 import json
 import os
 import statistics
@@ -21,7 +22,7 @@ import time
 import urllib.request
 from typing import Any
 
-from servers import Cluster, Server, find_conclave, find_program, free_ports, stat_fields, tree
+from servers import Cluster, Server, find_conclave, find_program, free_ports, tree
 
 SHAPES = ((1, 1), (100, 1), (100, 10))  # connections, and streams on each
 KEYS = ["--key-space", "1000"]
@@ -47,8 +48,12 @@ class Route:
             self.process.wait()
 
     def used_s(self) -> float:
-        pids = tree([self.process.pid]) if self.process else []
-        return sum(int(x) for pid in pids for x in stat_fields(pid)[11:13]) / os.sysconf("SC_CLK_TCK")
+        """Reads the processes' CPU clocks, because the ticks in /proc are too coarse for short rounds."""
+        total_s, clock = 0.0, ctypes.c_int()
+        for pid in tree([self.process.pid]) if self.process else []:
+            if ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0:
+                total_s += time.clock_gettime(clock.value)
+        return total_s
 
     def wait_ready(self) -> None:
         for _ in range(300):
