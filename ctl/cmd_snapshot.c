@@ -16,19 +16,11 @@
 #include "ctl/ctl.h"
 #include "ctl/ctl_text.h"
 #include "ctl/print.h"
+#include "ctl/snapshot_fetch.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
-
-enum {
-    BLOCK_BYTES = 512,
-    HASH_BYTES = 32,
-    /* Synced as it comes: a gigabyte synced at the end would keep the log of a member on the same
-     * disk waiting for as long as a quarter of a second. */
-    SYNC_BYTES = 4 << 20,
-};
 
 /* One JSON line on standard error, as the saving of etcdctl writes them. */
 static void info(const char *what, const char *name, const char *value)
@@ -46,59 +38,6 @@ static void info(const char *what, const char *name, const char *value)
 
 /* ---- save ---- */
 
-struct saving {
-    int fd;
-    uint64_t bytes, synced_bytes;
-    int error; /* of writing */
-    char *version;
-    bool done;
-    int code;
-    char *message;
-};
-
-static void sync_some(struct saving *s)
-{
-    if (s->error != 0 || s->bytes - s->synced_bytes < SYNC_BYTES)
-        return;
-    if (fdatasync(s->fd) != 0)
-        s->error = errno;
-    s->synced_bytes = s->bytes;
-}
-
-static void on_chunk(void *user, struct bytes message)
-{
-    struct saving *s = user;
-    Etcdserverpb__SnapshotResponse *r =
-        etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
-
-    for (size_t at = 0; r != NULL && at < r->blob.len && s->error == 0;) {
-        ssize_t n = write(s->fd, r->blob.data + at, r->blob.len - at);
-
-        if (n < 0 && errno != EINTR)
-            s->error = errno;
-        else if (n > 0)
-            at += (size_t)n;
-    }
-    if (r != NULL) {
-        s->bytes += r->blob.len;
-        sync_some(s);
-        if (s->version == NULL && r->version != NULL && *r->version != '\0')
-            s->version = xstrdup(r->version);
-    } else if (s->error == 0) {
-        s->error = EBADMSG;
-    }
-    etcdserverpb__snapshot_response__free_unpacked(r, NULL);
-}
-
-static void on_chunks_done(void *user, int code, const char *message)
-{
-    struct saving *s = user;
-
-    s->done = true;
-    s->code = code;
-    s->message = xstrdup(message);
-}
-
 static NORETURN void save_failed(const char *part, const char *why)
 {
     unlink(part);
@@ -107,10 +46,8 @@ static NORETURN void save_failed(const char *part, const char *why)
 
 static int run_save(struct ctl *c, struct ctl_args *a)
 {
-    static const struct grpc_rpc_handler handler = {.on_message = on_chunk,
-                                                    .on_done = on_chunks_done};
-    Etcdserverpb__SnapshotRequest request = ETCDSERVERPB__SNAPSHOT_REQUEST__INIT;
-    struct saving s = {0};
+    CLEANUP(closep) int fd = -1;
+    CLEANUP(freep) char *version = NULL;
     CLEANUP(freep) char *part = NULL;
     CLEANUP(freep) char *why = NULL;
 
@@ -128,46 +65,24 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     }
     ctl_connect(c);
     part = xasprintf("%s.part", a->argv[0]);
-    s.fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (s.fd < 0) {
+    fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    if (fd < 0) {
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_INTERRUPTED, "could not open %s (open %s: %s)", part, part, why);
     }
     info("created temporary db file", "path", part);
     info("fetching snapshot", "endpoint", c->endpoints[0]);
-    grpc_rpc_start(c->client,
-                   &(struct grpc_rpc_args){
-                       .method = &etcd_method_snapshot,
-                       .request = &request.base,
-                       .timeout_ns = ctl_args_given(a, "command-timeout") ? c->command_ns : 0,
-                       .handler = &handler,
-                       .user = &s});
-    while (!s.done && s.error == 0)
-        loop_run_once(c->loop, 1000);
-    if (s.error == 0 && s.code != 0)
-        save_failed(part, s.message);
-    if (s.error == 0 && s.bytes % BLOCK_BYTES != HASH_BYTES) {
-        why = xasprintf("sha256 checksum not found [bytes: %" PRIu64 "]", s.bytes);
+    why = snapshot_fetch(c, c->client, &(struct snapshot_target){.fd = fd, .path = part}, &version);
+    if (why != NULL)
         save_failed(part, why);
-    }
-    if (s.error == 0 && (fsync(s.fd) != 0 || close(s.fd) != 0))
-        s.error = errno;
-    if (s.error == 0 && rename(part, a->argv[0]) != 0) {
+    if (rename(part, a->argv[0]) != 0) {
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s (%s)", part, a->argv[0], why);
     }
-    if (s.error != 0) {
-        CLEANUP(freep) char *text = go_text_errno(s.error);
-
-        why = xasprintf("write %s: %s", part, text);
-        save_failed(part, why);
-    }
     info("saved", "path", a->argv[0]);
     printf("Snapshot saved at %s\n", a->argv[0]);
-    if (s.version != NULL)
-        printf("Server version %s\n", s.version);
-    free(s.version);
-    free(s.message);
+    if (version != NULL)
+        printf("Server version %s\n", version);
     return CTL_EXIT_SUCCESS;
 }
 
@@ -303,6 +218,7 @@ static const struct ctl_command cmd_restore = {
     .flags = restore_flags,
     .run = run_restore};
 
-static const struct ctl_command *const children[] = {&cmd_save, &cmd_restore, &cmd_status, NULL};
+static const struct ctl_command *const children[] = {&cmd_save, &cmd_restore, &cmd_status,
+                                                     &cmd_snapshot_backup, NULL};
 const struct ctl_command cmd_snapshot = {
     .use = "snapshot <subcommand>", .summary = "Manages etcd node snapshots", .children = children};

@@ -111,7 +111,8 @@ static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_
     if (dir == NULL)
         return explain(ret_why, -errno, "cannot access data directory", path);
     while ((e = readdir(dir)) != NULL) {
-        bool is_known = is_of_takeover(e->d_name);
+        bool is_known =
+            is_of_takeover(e->d_name) || fnmatch(DATADIR_BEFORE_RESTORE "*", e->d_name, 0) == 0;
 
         for (size_t i = 0; i < ARRAY_LEN(known); i++)
             is_known = is_known || strcmp(e->d_name, known[i]) == 0;
@@ -231,6 +232,7 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
 {
     CLEANUP(freep) char *member = xasprintf("%s/member", path);
     CLEANUP(freep) char *wal = *wal_dir != '\0' ? xstrdup(wal_dir) : xasprintf("%s/wal", member);
+    CLEANUP(freep) char *mark = xasprintf("%s/" DATADIR_RESTORE_MARK, path);
     bool is_member, is_proxy;
     int r;
 
@@ -239,6 +241,10 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
                           .file_fd = -1,
                           .wal_path = xstrdup(wal),
                           .wal_fd = -1};
+    if (access(mark, F_OK) == 0) {
+        *ret_why = xasprintf("a restore into %s did not finish: run conclave restore again", path);
+        return -EINVAL;
+    }
     r = make_dirs(path);
     if (r < 0)
         return explain(ret_why, r, "cannot access data directory", path);

@@ -19,6 +19,11 @@
 /* The directory that keeps the files of a member which was replaced (standby.h). */
 #define DATADIR_REPLACED "replaced-member"
 
+/* `conclave restore` keeps the old files in directories with this prefix. */
+#define DATADIR_BEFORE_RESTORE "before-restore-"
+/* This entry exists while old and restored files are mixed, and prevents a start. */
+#define DATADIR_RESTORE_MARK "restore-unfinished"
+
 struct datadir {
     char *path;
     int lock_fd; /* read-only, inherited by children; -1: not locked */

@@ -19,6 +19,7 @@
 #include "supervisor/daemons.h"
 #include "supervisor/discovery.h"
 #include "supervisor/log_rotation.h"
+#include "supervisor/restore_command.h"
 #include "supervisor/setup.h"
 #include "supervisor/socket_store.h"
 #include "supervisor/standby.h"
@@ -384,6 +385,8 @@ int main(int argc, char **argv, char **env)
         become_gateway(argv);
     if (argc > 1 && strcmp(argv[1], "setup") == 0)
         return setup_main(argc - 1, argv + 1);
+    if (argc > 1 && strcmp(argv[1], "restore") == 0)
+        return restore_command_main(argc - 1, argv + 1, libexec_dir());
     socket_store_open();
     r = settings_load(&s, argc, argv, env, &action, &error);
     if (r == 0 && action == SETTINGS_START && s.is_outside)

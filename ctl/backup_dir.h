@@ -1,0 +1,34 @@
+/*
+ * The backups in a directory: conclave-000042-20260131T030000Z.db. The number gives the order and
+ * the time is only for people, so a clock that is set back does no harm. Other names, and entries
+ * that are not regular files, are never touched.
+ */
+#ifndef CONCLAVE_CTL_BACKUP_DIR_H
+#define CONCLAVE_CTL_BACKUP_DIR_H
+
+#include <stddef.h>
+#include <stdint.h>
+
+struct dirent;
+
+struct backup_dir {
+    const char *path;      /* borrowed */
+    int fd;                /* holds the lock */
+    struct dirent **older; /* the backups at the time of opening, oldest first */
+    size_t older_count;
+};
+
+/* Creates and locks the directory. Returns 0, -EWOULDBLOCK if it is in use, or a negative errno. */
+int backup_dir_open(struct backup_dir *d, const char *path);
+void backup_dir_close(struct backup_dir *d);
+char *backup_dir_next_path(const struct backup_dir *d); /* free() */
+
+/* Checks the hash and the structure. Returns 0, -EBADMSG for a damaged file, or another negative
+ * errno for an unreadable one; failures set *ret_why (free()). */
+int backup_verify(const char *path, int64_t *ret_revision, char **ret_why);
+
+/* Removes what a new, durable backup of `revision` makes surplus, and prints what it does. `keep`
+ * includes the new one. Returns 0, or the negative errno of a removal that failed. */
+int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision);
+
+#endif

@@ -1,0 +1,122 @@
+/*
+ * snapshot backup: one run of a backup schedule. The order is fetch, sync, verify, rename, sync the
+ * directory, prune. A run that fails or is killed before the last step has removed no backup.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <string.h>
+#include <unistd.h>
+#include "ctl/backup_dir.h"
+#include "ctl/cmd.h"
+#include "ctl/ctl.h"
+#include "ctl/snapshot_fetch.h"
+#include "lib/util/tree.h"
+#include "lib/util/xmalloc.h"
+
+/* A member that is cut off would deliver the same old state for ever, so it has to answer a
+ * linearizable read first. */
+static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, char **ret_why)
+{
+    Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    struct grpc_channel *channel = ctl_connect_one(c, endpoint, &error);
+    ProtobufCMessage *answer = NULL;
+
+    request.key = ctl_data("health");
+    if (channel != NULL && grpc_channel_unary(channel, &etcd_method_range, &request.base,
+                                              c->command_ns, &answer, &error) == 0) {
+        ctl_answer_free(answer);
+        return channel;
+    }
+    if (channel != NULL)
+        grpc_channel_free(channel);
+    *ret_why = xstrdup(error.message);
+    return NULL;
+}
+
+/* Returns NULL, or the reason for the failure (free()). */
+static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, int64_t *ret_revision)
+{
+    CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    CLEANUP(freep) char *version = NULL;
+    struct snapshot_target target = {.fd = fd, .path = part};
+    struct grpc_channel *channel;
+    char *why = NULL;
+
+    if (fd < 0)
+        return xasprintf("open %s: %s", part, strerror(errno));
+    channel = connect_current(c, endpoint, &why);
+    if (channel == NULL)
+        return why;
+    target.free_bytes_min = (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20;
+    why = snapshot_fetch(c, channel, &target, &version);
+    grpc_channel_free(channel);
+    if (why != NULL)
+        return why;
+    /* The verification should read the disk and not the page cache. */
+    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+    return backup_verify(part, ret_revision, &why) == 0 ? NULL : why;
+}
+
+/* Returns the revision of the snapshot. */
+static int64_t fetch_from_any(struct ctl *c, const char *part)
+{
+    unlink(part); /* of a run that was killed */
+    for (size_t i = 0; i < c->endpoint_count; i++) {
+        int64_t revision = 0;
+        CLEANUP(freep) char *why = fetch_verified(c, c->endpoints[i], part, &revision);
+
+        if (why == NULL)
+            return revision;
+        unlink(part);
+        fprintf(stderr, "No backup from %s: %s\n", c->endpoints[i], why);
+    }
+    ctl_die(CTL_EXIT_INTERRUPTED, "no backup was made; the older ones are untouched");
+}
+
+static int run_backup(struct ctl *c, struct ctl_args *a)
+{
+    const char *where = ctl_only_arg(a, "snapshot backup expects one directory");
+    int64_t keep = ctl_args_int(a, "keep"), free_mib = ctl_args_int(a, "min-free-mib"), revision;
+    CLEANUP(backup_dir_close) struct backup_dir dir = {.fd = -1};
+    CLEANUP(freep) char *part = xasprintf("%s/.conclave-backup.part", where);
+    CLEANUP(freep) char *path = NULL;
+    int r;
+
+    if (*where == '\0')
+        ctl_die(CTL_EXIT_BAD_ARGS, "the name of the directory is empty");
+    if (keep < 1)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--keep must be at least 1");
+    if (free_mib < 0 || free_mib > INT64_MAX >> 20)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--min-free-mib is out of range");
+    ctl_globals(c);
+    signal(SIGXFSZ, SIG_IGN); /* a limit on file sizes is handled like a full disk */
+    r = backup_dir_open(&dir, where);
+    if (r < 0)
+        ctl_die(CTL_EXIT_INTERRUPTED, "%s: %s", where,
+                r == -EWOULDBLOCK ? "another backup is running" : strerror(-r));
+    revision = fetch_from_any(c, part);
+    path = backup_dir_next_path(&dir);
+    r = rename(part, path) == 0 ? tree_sync(where) : -errno;
+    if (r < 0)
+        ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s: %s", part, path, strerror(-r));
+    printf("Backup of revision %" PRId64 " saved and verified at %s\n", revision, path);
+    r = backup_dir_prune(&dir, (uint64_t)keep, revision);
+    if (r < 0)
+        ctl_die(CTL_EXIT_ERROR, "could not remove an old backup from %s: %s", where, strerror(-r));
+    return CTL_EXIT_SUCCESS;
+}
+
+static const struct ctl_flag flags[] = {
+    CTL_INT("keep", "7", "Number of good backups to keep, the new one included"),
+    CTL_INT("min-free-mib", "256", "Fail rather than leave less space on the disk, in MiB"),
+    CTL_FLAGS_END,
+};
+const struct ctl_command cmd_snapshot_backup = {
+    .use = "backup <directory> [options]",
+    .summary = "Adds a verified snapshot to a directory and removes the oldest ones",
+    .flags = flags,
+    .run = run_backup,
+};

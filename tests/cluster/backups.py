@@ -1,0 +1,199 @@
+"""`conclavectl snapshot backup` and `conclave restore`: the promises of docs/backup.md."""
+
+import os
+import pwd
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+from harness import Cluster, Failure, until
+from tests import test
+from tls import Certs
+
+PATIENT = ["--dial-timeout=30s", "--command-timeout=30s"]
+
+
+def expect(got, wanted, what):
+    if got != wanted:
+        raise Failure(f"{what}: {got!r} instead of {wanted!r}")
+
+
+def must(status, text, *command):
+    p = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    if p.returncode != status or text not in p.stdout + p.stderr:
+        raise Failure(f"{command}: not status {status} with {text!r}: {p.returncode}: {p.stdout}{p.stderr}")
+    return p.stdout
+
+
+def ctl(member):
+    return [member.cluster.target.program + "ctl", "--endpoints", member.client_url, *PATIENT]
+
+
+def put(member, key, value="value"):
+    with member.client() as c:
+        c.put(key, value, timeout=30)
+
+
+def backup(member, *flags, says=""):
+    out = must(0, says, *ctl(member), "snapshot", "backup", "saved", "--min-free-mib=1", *flags)
+    return Path(out.splitlines()[0].split()[-1])
+
+
+def numbers():
+    return sorted(int(p.name.split("-")[1]) for p in Path("saved").glob("conclave-*Z.db") if p.is_file())
+
+
+def damage(path):
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2] ^= 1
+    path.write_bytes(data)
+
+
+@test("backup-retention", 2)
+def retention(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        put(m, "key")
+        first = backup(m)
+        expect(first.stat().st_mode & 0o777, 0o600, "the mode")
+        foreign = [Path("saved/mine.db"), Path("saved/conclave-1.db"), Path(f"{first}.keep")]
+        for path in foreign:
+            shutil.copy(first, path)
+        first.rename("saved/conclave-000001-29990101T000000Z.db")  # the clock has been set back since
+        first.mkdir()
+        backup(m, "--keep=2")
+        damage(backup(m, "--keep=2"))
+        expect(numbers(), [2, 3], "the newest two")
+        backup(m, "--keep=2", says="is damaged")
+        expect(numbers(), [2, 3, 4], "two good ones around a damaged one")
+        backup(m, "--keep=2")
+        expect(numbers(), [4, 5], "the damaged one has aged out")
+        m.stop()
+        shutil.rmtree(m.data_dir)
+        cluster.start()
+        for _ in range(2):
+            backup(m, "--keep=1", says="is kept")
+        expect(numbers(), [5, 7], "the last backup before the cluster was wiped")
+        expect([p for p in [first, *foreign] if not p.exists()], [], "foreign files that are gone")
+    return "the right files stay"
+
+
+@test("backup-failures", 5)
+def failures(target):
+    with Cluster(target, 2).start() as cluster, socket.create_server(("127.0.0.1", 0)) as silent:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        backup(m)
+        before = sorted(os.listdir("saved"))
+        words = ["snapshot", "backup", "saved", "--keep=1", "--min-free-mib=0"]
+        must(128, "at least 1", *ctl(m), *words, "--keep=0")
+        must(5, "MiB free", *ctl(m), *words, f"--min-free-mib={1 << 42}")
+        must(5, "file too large", "prlimit", "--fsize=5000", *ctl(m), *words)
+        expect(sorted(os.listdir("saved")), before, "the files after failed runs")
+        program = target.program + "ctl"
+        with subprocess.Popen([program, f"--endpoints=127.0.0.1:{silent.getsockname()[1]}", *PATIENT, *words]) as stuck:
+            until("the first run has its file", Path("saved/.conclave-backup.part").exists)
+            must(5, "another backup is running", *ctl(m), *words)
+            stuck.kill()
+        must(0, "No backup from", program, f"--endpoints=127.0.0.1:bad,{m.address}", *PATIENT, *words)
+        expect((numbers(), len(os.listdir("saved"))), ([2], len(before)), "the files after a killed run")
+        cluster.members[1].destroy()
+        until("the leader is gone", lambda: (status := m.status()) and status.leader == 0)
+        must(5, "untouched", *ctl(m), *words, "--command-timeout=300ms")
+        expect(numbers(), [2], "the files without a quorum")
+    return "no failure costs a backup"
+
+
+@test("backup-with-tls-and-auth", 2)
+def secured(target):
+    with Certs() as certs, Cluster(target, 1, [*certs.flags, "--bcrypt-cost=4"], tls=certs).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        os.environ.update(ETCDCTL_CACERT=certs.path("ca.pem"), ETCDCTL_CERT=certs.path("client.pem"),
+                          ETCDCTL_KEY=certs.path("client.key"))
+        must(0, "", *ctl(m), "user", "add", "root:secret")
+        must(0, "", *ctl(m), "auth", "enable")
+        must(5, "permission denied", *ctl(m), "snapshot", "backup", "saved")
+        os.environ["ETCDCTL_USER"] = "root:secret"
+        backup(m)
+    return "the environment is enough"
+
+
+def configure(member, extra=""):
+    """Moves the member's flags into a file, and returns the flag that names the file."""
+    program, *flags = member.args()
+    path = Path(member.dir, "conclave.yml")
+    path.write_text("".join(f"{k[2:]}: {v}\n" for k, v in zip(flags[::2], flags[1::2], strict=True)) + extra)
+    member.args = lambda: [program, f"--config-file={path}"]
+    return member.args()[1]
+
+
+@test("restore-command", 8)
+def restore_cluster(target):
+    with Cluster(target, 3) as cluster, Cluster(target, 1) as proxies:
+        os.chdir(cluster.dir)
+        split, lost, forgotten = cluster.members
+        config = {m: configure(m, f"wal-dir: {m.dir}/wal\n" if m is split else "") for m in cluster.members}
+        cluster.start()
+        proxy = proxies.members[0]
+        proxy.own_way = ["--proxy", "on", *cluster.way()]
+        proxies.start()
+        put(split, "before")
+        cluster.check_equal()
+        good, bad = backup(proxy), backup(proxy)
+        damage(bad)
+        put(split, "after")
+        old_id = until("a status", split.status).header.cluster_id
+
+        def restore(member, status, text, path=good):
+            must(status, text, target.program, "restore", path, config[member], "--bump-revision=1000")
+
+        restore(split, 1, "is in use")
+        split.stop()
+        lost.stop()
+        before = sorted(Path(split.dir).rglob("*"))
+        restore(split, 1, "is unchanged", bad)
+        restore(split, 1, "not a snapshot", "saved")
+        expect(sorted(Path(split.dir).rglob("*")), before, "the files after a refusal")
+        Path(split.data_dir, "restore-unfinished").mkdir()
+        must(1, "run conclave restore again", *split.args())
+        restore(split, 0, "wal/before-restore-1")
+        restore(split, 0, "data/before-restore-2")
+        shutil.rmtree(lost.data_dir)
+        restore(lost, 0, "n2 is restored")
+        split.start()
+        lost.start()
+        split.wait_healthy()
+        expect(until("a status", split.status).header.cluster_id != old_id, True, "the cluster has a new ID")
+        forgotten.stop()
+        restore(forgotten, 0, "before-restore-1")
+        forgotten.start()
+        cluster.wait_healthy()
+        cluster.check_equal()
+        proxy.wait_healthy()
+        keys, revision = proxy.contents()
+        expect(([k[0] for k in keys], revision), ([b"before"], 1002), "the restored keys")
+    return "three members and their proxy serve the backup"
+
+
+@test("restore-command-owner-and-spare", 2)
+def restore_owner(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        os.chmod(".", 0o755)
+        saved = backup(cluster.members[0])
+        user = pwd.getpwnam("daemon") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
+        # That user may have no access to the tree under test.
+        os.chmod(shutil.copy(next(Path(target.program).parents[1].rglob("conclave-restore")), "."), 0o755)
+        Path("c.yml").write_text("cluster: {members: {a: 127.0.0.2}, spares: {b: 127.0.0.3}}\n")
+        os.chown("c.yml", -1, user.pw_gid)
+        command = ["env", "CONCLAVE_LIBEXECDIR=.", "CONCLAVE_CONFIG_FILE=c.yml", target.program, "restore", saved]
+        must(1, "none of the members' addresses", *command, "--data-dir=new")
+        for _ in range(2):
+            must(0, "a is restored", *command, "--name=a", "--data-dir=new")
+        must(0, "b is no member", *command, "--name=b", "--data-dir=new")
+        expect(sorted(os.listdir("new")), ["before-restore-1", "before-restore-2", "lock"], "a spare's files")
+        expect({p.stat().st_uid for p in [Path("new"), *Path("new").rglob("*")]}, {user.pw_uid}, "the owners")
+    return f"the files belong to {user.pw_name}"
