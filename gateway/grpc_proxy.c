@@ -295,7 +295,7 @@ static void add_settings(struct line *l, const struct ctl_args *args)
     /* Clients that follow the list of members would leave the namespace, or the proxies. */
     if (ctl_args_given(args, "advertise-client-url"))
         add(l, "proxy-advertise-client-url", ctl_args_string(args, "advertise-client-url"));
-    else if (given(args, "resolver-prefix") || given(args, "namespace"))
+    else
         add(l, "proxy-advertise-client-url", listen);
     if (auto_tls) {
         add(l, "auto-tls", "true");

@@ -112,7 +112,7 @@ static void fail(struct forward *f, int status, const char *text)
         {BYTES_LIT("grpc-message"), bytes_str(text)},
     };
 
-    own_count_dropped(f->p, f->req, text);
+    own_count_dropped(f->p, f->req, status);
     if (f->websocket != NULL)
         websocket_edge_fail(f->websocket, GRPC_UNAVAILABLE, text);
     else if (!f->begun)
@@ -360,7 +360,7 @@ static bool call_member(struct forward *f)
         .on_headers = on_headers, .on_data = on_data, .on_closed = on_closed};
     struct bytes body = f->named.len != 0 ? buf_bytes(&f->named) : f->body;
     struct bytes path =
-        f->asks_proxies ? BYTES_LIT("/etcdserverpb.KV/Range") : http_req_path(f->req);
+        f->asks_proxies ? BYTES_LIT("/etcdserverpb.KV/Range") : own_path_at_member(f->req);
     CLEANUP(buf_fini) struct buf resumed = BUF_INIT;
     struct forward_headers headers;
 

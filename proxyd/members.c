@@ -120,6 +120,10 @@ static struct http_client *dial(struct members *m, const struct url *url, const 
 {
     bool tls = strcmp(url->scheme, "https") == 0;
     struct tls_context *context = url == &m->question.url ? m->peer_tls : m->tls;
+    const struct proxyd_conf *c = m->p->conf;
+    /* SRV records can be forged, so without an authority of its own a peer must prove the domain. */
+    bool by_domain = url == &m->question.url && *c->srv_domain != '\0' &&
+                     *c->peer_trusted_ca_file == '\0' && *c->trusted_ca_file == '\0';
 
     return http_client_connect(m->p->loop, address, (uint16_t)strtoul(url->port, NULL, 10),
                                &(struct http_client_options){
@@ -128,7 +132,7 @@ static struct http_client *dial(struct members *m, const struct url *url, const 
                                    .keepalive_ms = KEEPALIVE_MS,
                                    .keepalive_timeout_ms = KEEPALIVE_MS,
                                    .tls = tls ? context : NULL,
-                                   .tls_name = url->host,
+                                   .tls_name = by_domain ? c->srv_domain : url->host,
                                },
                                handler, user);
 }

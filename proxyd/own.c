@@ -120,14 +120,22 @@ static bool is_path(const struct http_req *req, const char *path)
     return bytes_eq(http_path_only(http_req_path(req)), bytes_str(path));
 }
 
-bool own_is_health(const struct http_req *req)
+bool own_is_probe(const struct http_req *req)
 {
-    return is_path(req, "/health") || is_path(req, "/livez") || is_path(req, "/readyz");
+    return is_path(req, "/health") || is_path(req, "/livez") || is_path(req, "/readyz") ||
+           is_path(req, "/proxy/health") || is_path(req, "/metrics");
+}
+
+struct bytes own_path_at_member(const struct http_req *req)
+{
+    struct bytes path = http_req_path(req);
+
+    return bytes_eq(path, BYTES_LIT("/proxy/health")) ? BYTES_LIT("/health") : path;
 }
 
 bool own_is_outside(const struct proxyd *p, const struct http_req *req, bool has_method)
 {
-    return *p->conf->namespace != '\0' && !has_method && !own_is_health(req) &&
+    return *p->conf->namespace != '\0' && !has_method && !own_is_probe(req) &&
            !is_path(req, "/version");
 }
 
@@ -148,8 +156,11 @@ void own_refuse_outside(struct http_req *req, bool grpc)
 static const char *const http_methods[] = {"GET",  "PUT",     "POST", "DELETE",
                                            "HEAD", "OPTIONS", "other"};
 
+static const char *const drop_reasons[] = {"zero_endpoints", "failed_getting_response"};
+
 struct method_figures {
-    uint64_t requests, dropped, handled;
+    uint64_t requests, dropped[ARRAY_LEN(drop_reasons)];
+    uint64_t handled[600]; /* by HTTP status */
     struct metrics_histogram took;
 };
 
@@ -192,29 +203,52 @@ void own_count_handled(struct proxyd *p, const struct http_req *req, uint64_t to
 {
     struct method_figures *f = figures_of(p, req);
 
-    f->handled++;
+    if (http_req_status(req) == 0)
+        return;
+    f->handled[http_req_status(req)]++;
     metrics_histogram_add(&f->took, took_ns);
 }
 
-void own_count_dropped(struct proxyd *p, const struct http_req *req, const char *why)
+void own_count_dropped(struct proxyd *p, const struct http_req *req, int status)
 {
-    figures_of(p, req)->dropped++;
+    figures_of(p, req)->dropped[status != 503]++;
 }
 
-static void put_counts(struct buf *b, const struct proxy_metrics *m, const char *name,
-                       const char *help, size_t offset)
+static void put_count(struct buf *b, const char *name, size_t method, const char *label,
+                      uint64_t count)
 {
-    char labels[32];
+    char labels[96];
 
-    metrics_family(b, name, "counter", help);
+    snprintf(labels, sizeof(labels), "%smethod=\"%s\"", label, http_methods[method]);
+    if (count != 0)
+        metrics_sample(b, name, labels, count);
+}
+
+static void put_counts(struct buf *b, const struct method_figures *by_method)
+{
+    static const char requests[] = "etcd_proxy_requests_total";
+    static const char handled[] = "etcd_proxy_handled_total";
+    static const char dropped[] = "etcd_proxy_dropped_total";
+    char label[64];
+
+    metrics_family(b, requests, "counter", "Requests of clients, by method.");
+    for (size_t i = 0; i < ARRAY_LEN(http_methods); i++)
+        put_count(b, requests, i, "", by_method[i].requests);
+    metrics_family(b, handled, "counter", "Requests that were answered, by method and status.");
     for (size_t i = 0; i < ARRAY_LEN(http_methods); i++) {
-        const struct method_figures *f = &m->by_method[i];
-
-        if (f->requests == 0)
-            continue;
-        snprintf(labels, sizeof(labels), "method=\"%s\"", http_methods[i]);
-        metrics_sample(b, name, labels,
-                       *(const uint64_t *)(const void *)((const char *)f + offset));
+        for (size_t status = 0; status < ARRAY_LEN(by_method->handled); status++) {
+            if (by_method[i].handled[status] == 0)
+                continue;
+            snprintf(label, sizeof(label), "code=\"%zu\",", status);
+            put_count(b, handled, i, label, by_method[i].handled[status]);
+        }
+    }
+    metrics_family(b, dropped, "counter",
+                   "Requests that no member answered, by method and reason.");
+    for (size_t k = 0; k < ARRAY_LEN(drop_reasons); k++) {
+        snprintf(label, sizeof(label), "proxying_error=\"%s\",", drop_reasons[k]);
+        for (size_t i = 0; i < ARRAY_LEN(http_methods); i++)
+            put_count(b, dropped, i, label, by_method[i].dropped[k]);
     }
 }
 
@@ -223,13 +257,7 @@ static void put_metrics(const struct proxyd *p, struct buf *b)
     const struct http_counters *c = http_server_counters(p->server);
     char labels[32];
 
-    put_counts(b, p->metrics, "etcd_proxy_requests_total", "Requests of clients, by method.",
-               offsetof(struct method_figures, requests));
-    put_counts(b, p->metrics, "etcd_proxy_handled_total", "Requests that were answered, by method.",
-               offsetof(struct method_figures, handled));
-    put_counts(b, p->metrics, "etcd_proxy_dropped_total",
-               "Requests that no member answered, by method.",
-               offsetof(struct method_figures, dropped));
+    put_counts(b, p->metrics->by_method);
     metrics_family(b, "etcd_proxy_handling_duration_seconds", "histogram",
                    "Time from a request to the end of its answer.");
     for (size_t i = 0; i < ARRAY_LEN(http_methods); i++) {
@@ -255,9 +283,16 @@ static bool comes_back(const struct proxyd *p, const struct http_req *req)
     return via.len != 0 && memmem(via.data, via.len, p->id, strlen(p->id)) != NULL;
 }
 
+/* As in etcd, /metrics of a grpc-proxy, which has fixed endpoints, is that of a member. */
+static bool asks_own_metrics(const struct proxyd *p, const struct http_req *req)
+{
+    return is_path(req, "/proxy/metrics") ||
+           (*p->conf->endpoints == '\0' && is_path(req, "/metrics"));
+}
+
 bool own_serves(const struct proxyd *p, const struct http_req *req)
 {
-    return comes_back(p, req) || is_path(req, "/metrics") || is_path(req, "/v2/config/local/proxy");
+    return comes_back(p, req) || asks_own_metrics(p, req) || is_path(req, "/v2/config/local/proxy");
 }
 
 void own_serve(struct proxyd *p, struct http_req *req)
@@ -271,7 +306,7 @@ void own_serve(struct proxyd *p, struct http_req *req)
                      &(struct http_response){.status = 508, .headers = &header, .header_count = 1});
     } else if (!bytes_eq(http_req_method(req), BYTES_LIT("GET"))) {
         http_respond_text(req, 405, NULL, BYTES_LIT("Method Not Allowed\n"));
-    } else if (is_path(req, "/metrics")) {
+    } else if (asks_own_metrics(p, req)) {
         put_metrics(p, &body);
         respond(req, 200, "text/plain; version=0.0.4", buf_bytes(&body));
     } else {

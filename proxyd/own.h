@@ -13,7 +13,8 @@ struct http_req;
 struct proxyd;
 
 /* Served also where only metrics are; a member answers. */
-bool own_is_health(const struct http_req *req);
+bool own_is_probe(const struct http_req *req);
+struct bytes own_path_at_member(const struct http_req *req);
 bool own_serves(const struct proxyd *p, const struct http_req *req);
 void own_serve(struct proxyd *p, struct http_req *req);
 
@@ -39,6 +40,6 @@ struct proxy_metrics *proxy_metrics_new(void);
 void proxy_metrics_free(struct proxy_metrics *m); /* NULL is fine */
 void own_count(struct proxyd *p, const struct http_req *req);
 void own_count_handled(struct proxyd *p, const struct http_req *req, uint64_t took_ns);
-void own_count_dropped(struct proxyd *p, const struct http_req *req, const char *why);
+void own_count_dropped(struct proxyd *p, const struct http_req *req, int status);
 
 #endif

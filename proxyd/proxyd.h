@@ -26,9 +26,10 @@ struct proxyd_conf {
     char *data_dir, *proxy, *initial_cluster;
     char *endpoints; /* comma list of URLs; "": whatever the peers tell */
     bool skip_verify, serializable_ordering;
-    bool standby;    /* this proxy is a spare (spare.h) */
-    char *peer_urls; /* of the member that the spare would be */
-    char *namespace; /* in front of all keys of clients (namespace.h) */
+    bool standby;     /* this proxy is a spare (spare.h) */
+    char *peer_urls;  /* of the member that the spare would be */
+    char *srv_domain; /* whose SRV records named the members; "": none */
+    char *namespace;  /* in front of all keys of clients (namespace.h) */
     /* what MemberList tells instead of the members, ""; where this proxy is registered (registration.h), "" */
     char *advertise, *resolver_prefix;
     uint64_t resolver_ttl_s;

@@ -44,7 +44,7 @@ static bool answer_here(struct request *r)
         http_refuse_origin(req);
     else if (own_serves(r->p, req))
         own_serve(r->p, req);
-    else if (http_req_tag(req) != 0 && !own_is_health(req)) /* a port for metrics alone */
+    else if (http_req_tag(req) != 0 && !own_is_probe(req)) /* a port for metrics alone */
         http_respond_text(req, 404, NULL, BYTES_LIT("404 page not found\n"));
     else if (own_is_outside(r->p, req, r->method != NULL))
         own_refuse_outside(req, r->kind.grpc);

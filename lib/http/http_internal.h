@@ -145,6 +145,7 @@ struct http_req {
     struct http_conn *conn;
     void *user;
     unsigned int kind; /* the handler's */
+    int status;        /* of the answer */
     struct bytes method;
     struct bytes path;
     struct bytes authority;

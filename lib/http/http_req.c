@@ -323,6 +323,11 @@ void http_req_set_kind(struct http_req *req, unsigned int kind)
     req->kind = kind;
 }
 
+int http_req_status(const struct http_req *req)
+{
+    return req->status;
+}
+
 unsigned int http_req_kind(const struct http_req *req)
 {
     return req->kind;
@@ -478,6 +483,7 @@ void http_respond(struct http_req *req, const struct http_response *response)
     assert(response->status >= 200 && response->status <= 599);
     if (!answer_begins(req))
         return;
+    req->status = response->status;
     req->ended = true;
     req->conn->proto->respond(req, response);
     http_conn_dirty(req->conn);
@@ -541,6 +547,7 @@ void http_respond_begin(struct http_req *req, int status, const struct http_head
     assert(status >= 200 && status <= 599);
     if (!answer_begins(req))
         return;
+    req->status = status;
     req->conn->proto->begin(req, status, headers, header_count);
     http_conn_dirty(req->conn);
 }

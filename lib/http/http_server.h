@@ -149,6 +149,7 @@ void http_req_park(struct http_req *req);
 /* A number of the handler's own, for what it found out once about the request; 0 at first. */
 void http_req_set_kind(struct http_req *req, unsigned int kind);
 unsigned int http_req_kind(const struct http_req *req);
+int http_req_status(const struct http_req *req); /* of the answer, 200 to 599; 0: there is none */
 enum http_version http_req_version(const struct http_req *req);
 struct bytes http_req_method(const struct http_req *req);
 struct bytes http_req_path(const struct http_req *req);      /* with query */

@@ -12,7 +12,8 @@ import threading
 
 import websocket
 
-from harness import Cluster, Failure, free_port, until
+from harness import Cluster, Failure, Target, free_port, until
+from network import Network, run_isolated
 from tests import test
 
 # Passes descriptors as systemd does: from 3 on, with LISTEN_PID set to the pid that the program will have.
@@ -218,3 +219,37 @@ def setup_and_check(target):
             must(0, "", config, "--is-member")
         expect(os.listdir(), ["c.yml"], "files")
     return "mistakes are named"
+
+
+def share_one_file():
+    network = Network()
+    target = Target.from_environment()
+    with Cluster(target, 5) as cluster:
+        path = cluster.dir + "/conclave.yml"
+        with open(path, "w") as f:
+            f.write("cluster:\n  members: {a: 10.77.0.1, b: 10.77.0.2, c: 10.77.0.3}\n  spares: {d: 10.77.0.4}\n"
+                    "replace-after: 5s\ncors: []\n")
+        *hosts, proxy = cluster.members
+        for m in hosts:
+            m.args = lambda: [target.program, "--config-file", path]
+            network.place(m)
+        proxy.args = lambda: [target.program, "--config-file", path, "--local-proxy"]
+        proxy.address = "127.0.0.1:2379"
+        cluster.start()
+        check_origins(proxy.address)
+        hosts[0].stop()
+        until("the spare votes", lambda: "is a voting member now" in hosts[3].log(), 90)
+        hosts[1].stop()
+        proxy.wait_healthy()
+        cluster.stop()
+    return "3 members, a spare and a proxy"
+
+
+@test("one-file-for-all-hosts", 12)
+def one_file(_target):
+    return run_isolated(__file__)
+
+
+if __name__ == "__main__":
+    print(share_one_file(), flush=True)
+    os._exit(0)  # not waiting for gRPC's threads

@@ -168,8 +168,12 @@ def beside(target):
             for url in (p.client_url, metrics):
                 p.client_url = url
                 status, text = ask(p, "/health")
-                if status != 200 or '"health":"true"' not in text or ask(p, "/metrics")[0] != 200:
+                if status != 200 or '"health":"true"' not in text or "etcd_server_has_leader 1" not in ask(p, "/metrics")[1]:
                     raise Failure(f"{url}: {status} {text}")
+                if program is None:  # etcd has these two from 3.5 on
+                    own = ask(p, "/proxy/metrics")[1]
+                    if ask(p, "/proxy/health") != (status, text) or 'handled_total{code="200",method="GET"}' not in own:
+                        raise Failure(f"{url}: {own}")
             if program is None and ctl(cluster.members[0], "get", "t") != "t\n1\n":
                 raise Failure("the member has something else")
     must_be_alike(*answers)
@@ -213,10 +217,13 @@ def registration(target):
         if leases[0] == leases[1]:
             raise Failure("the old lease came back")
     with Cluster(target, 1).start() as cluster, proxy(cluster, "--advertise-client-url", "x:1") as ours, \
-            proxy(cluster, "--advertise-client-url", "x:1", program=ETCD) as theirs, proxy(cluster) as open_one:
+            proxy(cluster, "--advertise-client-url", "x:1", program=ETCD) as theirs, \
+            proxy(cluster, "--advertise-client-url=") as open_one, proxy(cluster) as usual:
+        if [m[1] for m in members_of(usual)] != [usual.address.replace("127.0.0.1", "localhost")]:
+            raise Failure(f"by default: {members_of(usual)}")
         if members_of(ours) != members_of(theirs) or members_of(open_one) != members_of(cluster.members[0]):
             raise Failure(f"{members_of(ours)} {members_of(theirs)} {members_of(open_one)}")
-    return "5 proxies, 3 leases"
+    return "6 proxies, 3 leases"
 
 
 @test("grpc-proxy-tls", 4)

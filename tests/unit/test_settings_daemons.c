@@ -78,6 +78,8 @@ Test(settings_daemons, what_a_daemon_reads_is_handed_to_it)
             if (is_per_process(f->name))
                 continue;
             cr_assert(id >= 0, "%s reads %s, which is no setting", daemons[i].name, f->name);
+            cr_assert(f->def == NULL && f->help == NULL, "%s repeats the table for %s",
+                      daemons[i].name, f->name);
             if (setting_defs[id].alias_of != NULL)
                 continue; /* arrives under its present name */
             cr_assert((setting_defs[id].daemons & daemons[i].daemon) != 0,
