@@ -35,7 +35,7 @@ include bench/subdir.am
 include tests/subdir.am
 
 # libraries every daemon links, in link order
-DAEMON_LIBS = libdaemon.a libipc.a libloop.a libmetrics.a libconf.a liblog.a libproto.a libetcd.a libgrpc.a libwire.a libutil.a \
+DAEMON_LIBS = libdaemon.a $(SANDBOX_LIBS) libipc.a libloop.a libmetrics.a libconf.a liblog.a libproto.a libetcd.a libgrpc.a libwire.a libutil.a \
 	$(NNG_LIBS) $(UV_LIBS) $(SYSTEMD_LIBS) $(PROTOBUF_C_LIBS) $(CRYPTO_LIBS) $(XXHASH_LIBS) -lpthread -lm
 
 # The archive of a checkout has every tracked file, so it builds, packages and tests as a clone does.

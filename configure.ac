@@ -28,6 +28,7 @@ PKG_CHECK_MODULES([SSL], [libssl >= 3.0])
 PKG_CHECK_MODULES([JANSSON], [jansson])
 PKG_CHECK_MODULES([XXHASH], [libxxhash])
 PKG_CHECK_MODULES([ZLIB], [zlib])
+PKG_CHECK_MODULES([SECCOMP], [libseccomp >= 2.5])
 PKG_CHECK_MODULES([CRITERION], [criterion], [have_criterion=yes], [have_criterion=no])
 AM_CONDITIONAL([HAVE_CRITERION], [test "x$have_criterion" = xyes])
 
@@ -56,6 +57,8 @@ AS_IF([test "x$enable_asan" = xyes], [SAN_FLAGS="$SAN_FLAGS -fsanitize=address -
 AS_IF([test "x$enable_ubsan" = xyes], [SAN_FLAGS="$SAN_FLAGS -fsanitize=undefined -fno-sanitize-recover=undefined"; FORTIFY=])
 AS_IF([test "x$enable_tsan" = xyes], [SAN_FLAGS="$SAN_FLAGS -fsanitize=thread"; FORTIFY=])
 AS_IF([test "x$enable_coverage" = xyes], [SAN_FLAGS="$SAN_FLAGS --coverage"; FORTIFY=])
+AS_IF([test "x$enable_coverage" = xyes],
+      [AC_DEFINE_UNQUOTED([COVERAGE_DIR], ["$PWD"], [where a confined daemon may write its gcov counts])])
 AS_IF([test "x$enable_werror" = xyes], [BASE_CFLAGS="$BASE_CFLAGS -Werror"])
 case " $CFLAGS " in *" -O0 "*) FORTIFY= ;; esac
 AM_CFLAGS="$BASE_CFLAGS $HARDEN_CFLAGS $FORTIFY $SAN_FLAGS"

@@ -7,6 +7,7 @@ static const struct daemon_info gatewayd_info = {
     .conf = gatewayd_conf_fields,
     .conf_size = sizeof(struct gatewayd_conf),
     .state_size = sizeof(struct gatewayd),
+    .sandbox = DAEMON_NO_FILE_WRITES,
     .init = gatewayd_init,
     .start = gatewayd_start,
     .stop = gatewayd_stop,

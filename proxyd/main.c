@@ -1,5 +1,13 @@
 #include "lib/daemon/daemon.h"
+#include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
+
+static char *cluster_list_dir(const void *conf)
+{
+    const struct proxyd_conf *c = conf;
+
+    return xasprintf("%s/proxy", c->data_dir);
+}
 
 static const struct daemon_info proxyd_info = {
     .name = "proxyd",
@@ -7,6 +15,8 @@ static const struct daemon_info proxyd_info = {
     .conf = proxyd_conf_fields,
     .conf_size = sizeof(struct proxyd_conf),
     .state_size = sizeof(struct proxyd),
+    .sandbox = DAEMON_NO_FILE_WRITES,
+    .writable_dir = cluster_list_dir,
     .init = proxyd_init,
     .start = proxyd_start,
     .stop = proxyd_stop,

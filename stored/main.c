@@ -81,6 +81,7 @@ static const struct daemon_info stored_info = {
     .conf = stored_conf_fields,
     .conf_size = sizeof(struct stored_conf),
     .state_size = sizeof(struct stored_process),
+    .sandbox = DAEMON_NO_NETWORK_OR_PROGRAMS,
     .init = process_init,
     .start = process_start,
     .reload = process_reload,

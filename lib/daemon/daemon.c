@@ -29,6 +29,7 @@
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/daemon/confine.h"
 #include "lib/daemon/quiet.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -654,6 +655,7 @@ static int run(struct daemon *d)
 
 int daemon_main(const struct daemon_info *info, int argc, char **argv)
 {
+    CLEANUP(freep) char *unconfined = NULL;
     struct daemon *d;
     int r;
 
@@ -675,8 +677,11 @@ int daemon_main(const struct daemon_info *info, int argc, char **argv)
     d->state = xcalloc(1, info->state_size);
     if (first_conf(d) < 0)
         return EXIT_FAILURE;
-    set_up_log(d);
     set_up_process(d);
+    unconfined = daemon_confine(info, d->conf, d->common.log_outputs);
+    set_up_log(d);
+    if (unconfined != NULL)
+        log_info("%s", unconfined);
     r = run(d);
     if (r != 0) {
         log_error("cannot go on: %s", r < 0 ? strerror(-r) : "see above");

@@ -38,12 +38,18 @@ struct daemon_common {
     char *member_name; /* --name, for log context */
 };
 
+/* The rights that a daemon gives up before its first hook runs (docs/security.md). */
+enum daemon_sandbox { DAEMON_UNCONFINED, DAEMON_NO_NETWORK_OR_PROGRAMS, DAEMON_NO_FILE_WRITES };
+
 struct daemon_info {
     const char *name;
     const char *summary;
     const struct conf_field *conf; /* offsets into the conf struct below */
     size_t conf_size;
     size_t state_size;
+    enum daemon_sandbox sandbox;
+    /* Names an exception to DAEMON_NO_FILE_WRITES; the caller frees the path. May be NULL. */
+    char *(*writable_dir)(const void *conf);
     /* state is zeroed, state_size bytes. Hooks return 0 or negative errno, having logged why. */
     int (*init)(void *state, struct daemon *d);  /* allocate, open files, recover; may block */
     int (*start)(void *state, struct daemon *d); /* register with the loop; from here none blocks */

@@ -64,6 +64,12 @@ static int open_journal(struct log_output *o)
     return 0;
 }
 
+bool log_output_is_path(const char *what)
+{
+    return strcmp(what, "default") != 0 && strcmp(what, "stderr") != 0 &&
+           strcmp(what, "stdout") != 0 && strcmp(what, "systemd/journal") != 0;
+}
+
 int log_output_open(struct log_output *o, const char *what)
 {
     struct log_pump *pump;

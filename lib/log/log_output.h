@@ -32,5 +32,7 @@ bool log_output_write(struct log_output *o, struct bytes data);
 
 /* Where the journal listens. A test has one of its own. */
 extern const char *log_journal_path;
+/* Whether an item of log-outputs names a file, and not a stream or the journal. */
+bool log_output_is_path(const char *what);
 
 #endif
