@@ -1,6 +1,7 @@
 /* Reads lists of hosts and compares them with this machine's interfaces. */
 #include "supervisor/hosts.h"
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <ifaddrs.h>
 #include <inttypes.h>
@@ -33,6 +34,22 @@ static bool is_address(const char *text)
     return is_word(text) && text[strspn(text, "0123456789.")] != '\0';
 }
 
+static bool is_link_local(const char *text)
+{
+    struct in6_addr ip;
+
+    return inet_pton(AF_INET6, text, &ip) == 1 && IN6_IS_ADDR_LINKLOCAL(&ip);
+}
+
+static bool is_same_address(const char *a, const char *b)
+{
+    struct in6_addr x, y;
+
+    if (inet_pton(AF_INET6, a, &x) == 1 && inet_pton(AF_INET6, b, &y) == 1)
+        return memcmp(&x, &y, sizeof(x)) == 0;
+    return strcasecmp(a, b) == 0;
+}
+
 static char *fault_of(const struct hosts *hosts, const char *name, const char *address)
 {
     if (address == NULL)
@@ -45,12 +62,16 @@ static char *fault_of(const struct hosts *hosts, const char *name, const char *a
         return xasprintf(
             "%s: \"%.80s\" is not the IP address or name of one host (without scheme, brackets or port)",
             name, address);
+    if (is_link_local(address))
+        return xasprintf(
+            "%s: %s is link-local; give an address that works without an interface's name", name,
+            address);
     if (hosts->count == HOSTS_MAX)
         return xasprintf("a cluster has at most %d hosts", HOSTS_MAX);
     for (size_t i = 0; i < hosts->count; i++) {
         if (strcmp(hosts->list[i].name, name) == 0)
             return xasprintf("the name %s is given twice", name);
-        if (strcasecmp(hosts->list[i].address, address) == 0)
+        if (is_same_address(hosts->list[i].address, address))
             return xasprintf("%s and %s have the same address, %s", hosts->list[i].name, name,
                              address);
     }
@@ -63,7 +84,7 @@ int hosts_add(struct hosts *hosts, const char *text, char **ret_why)
     char *rest = *copy != '\0' ? copy : NULL, *address;
 
     while ((address = strsep(&rest, ",")) != NULL) {
-        const char *name = strsep(&address, "=");
+        const char *word = strsep(&address, "="), *name = word + strspn(word, " \t");
         char *fault = fault_of(hosts, name, address);
 
         if (fault != NULL) {

@@ -216,6 +216,9 @@ int settings_expand_cluster(struct settings *s, struct settings_error *e)
 
     if (!has_text(s, "cluster-members"))
         return check_unused(s, e);
+    /* Tools that rewrite YAML 1.1 turn `off` into `false`. */
+    if (strcmp(settings_text(s, "cluster-proxy"), "false") == 0)
+        settings_set(s, "cluster-proxy", xstrdup("off"));
     if (read_plan(s, plan, e) < 0)
         return -EINVAL;
     fill_common(s, plan);

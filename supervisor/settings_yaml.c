@@ -139,6 +139,15 @@ static int join_list(struct yaml_reader *rd, const yaml_node_t *n, const char *k
     return 0;
 }
 
+static bool is_empty(const yaml_node_t *n)
+{
+    if (n->type == YAML_MAPPING_NODE)
+        return n->data.mapping.pairs.start == n->data.mapping.pairs.top;
+    if (n->type == YAML_SEQUENCE_NODE)
+        return n->data.sequence.items.start == n->data.sequence.items.top;
+    return is_null(n) || *scalar_text(n) == '\0';
+}
+
 /* {n1: 10.0.0.1, n2: 10.0.0.2} as the flag's text. */
 static int join_hosts(struct yaml_reader *rd, const yaml_node_t *n, const char *key,
                       char **ret_text)
@@ -154,7 +163,7 @@ static int join_hosts(struct yaml_reader *rd, const yaml_node_t *n, const char *
 
         if (name->type != YAML_SCALAR_NODE)
             return fail_type(rd, name, key, "a name");
-        if (address->type != YAML_SCALAR_NODE)
+        if (address->type != YAML_SCALAR_NODE || is_null(address))
             return fail_type(rd, address, key, "an address");
         if (check_characters(rd, name) < 0 || check_characters(rd, address) < 0)
             return -EINVAL;
@@ -254,10 +263,10 @@ static int read_value(struct yaml_reader *rd, size_t id, const char *key,
     v->source = SOURCE_FILE;
     v->line = (unsigned int)key_node->start_mark.line + 1;
     v->column = (unsigned int)key_node->start_mark.column + 1;
-    if (strcmp(d->name, "cluster-members") == 0 &&
-        (is_null(n) || (n->type == YAML_MAPPING_NODE &&
-                        n->data.mapping.pairs.start == n->data.mapping.pairs.top)))
+    if (strcmp(d->name, "cluster-members") == 0 && is_empty(n))
         return yaml_fail_at(rd, key_node->start_mark, "%s: no member is named", key);
+    if (d->type == SETTING_HOSTS && is_empty(n))
+        return 0;
     if (is_null(n) || (n->type == YAML_SCALAR_NODE && *scalar_text(n) == '\0' &&
                        d->type != SETTING_STRING)) /* an empty text is no number, list, ... */
         return 0;
@@ -334,6 +343,9 @@ static int read_block(struct yaml_reader *rd, const yaml_node_t *block, const ch
             id = settings_find_yaml(key);
         if (id >= 0) {
             r = read_value(rd, (size_t)id, path, key_node, value);
+        } else if (strcasecmp(path, "cluster") == 0 && is_empty(value)) {
+            /* With the defaults, every host would found a cluster of its own. */
+            r = yaml_fail_at(rd, key_node->start_mark, "%s: no member is named", key);
         } else if (is_block(path) && depth < BLOCK_DEPTH_MAX) {
             if (value->type == YAML_MAPPING_NODE)
                 r = read_block(rd, value, path, depth + 1);

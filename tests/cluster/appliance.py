@@ -194,6 +194,7 @@ def setup_and_check(target):
         os.chdir(cluster.dir)
         setup, config = ["setup", "--output", "c.yml"], "--config-file=c.yml"
         for text, *hosts in (["no host"], ["same address", "::1", "::1"], ["not the IP address", "127.0.0.300"],
+                             ["same address", "::1", "0::1"], ["link-local", "fe80::1"],
                              ["without scheme", "127.0.0.1:2379"], ["given twice", "a=::1", "a=127.0.0.2"]):
             must(1, text, *setup, *hosts)
         must(0, "member n2, with the peer URL http://", *setup, answers="127.0.0.2, 127.0.0.1 127.0.0.3\r\nno\r\n")
@@ -207,6 +208,9 @@ def setup_and_check(target):
         must(0, "", config, "--has-local-proxy")
         must(1, "none of the members' addresses", config)
         for text, content in (("no member is named", "cluster: {members: {}}"),
+                              ("no member is named", "cluster:"),
+                              ("no member is named", "cluster: {members: ''}"),
+                              ("expected an address", "cluster: {members: {a: 127.0.0.1, b: ~}}"),
                               ("has no members", "cluster: {name: a}"),
                               ("names with addresses", "cluster: {members: [127.0.0.1]}"),
                               ("must differ", "cluster: {members: {a: 127.0.0.1}, peer-port: 2379}"),
@@ -217,6 +221,9 @@ def setup_and_check(target):
                 f.write(content)
             must(1, text, config, "--check-config")
             must(0, "", config, "--is-member")
+        with open("c.yml", "w") as f:
+            f.write("cluster: {members: 'a=127.0.0.1, b=127.0.0.2', spares: [], proxy: false}")
+        must(0, "is valid", config, "--check-config")
         expect(os.listdir(), ["c.yml"], "files")
     return "mistakes are named"
 

@@ -5,6 +5,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "supervisor/hosts.h"
 #include "supervisor/settings.h"
 #include "tests/fuzz/fuzz.h"
 
@@ -23,6 +24,16 @@ static int read_flags(struct setting_layer *layer, struct bytes lines, struct se
     return settings_read_flags(layer, argc, argv, &action, e);
 }
 
+/* Only the parser runs. settings_expand_cluster() would send mutated names to a name server. */
+static void read_hosts(const char *text)
+{
+    CLEANUP(freep) struct hosts *hosts = xcalloc(1, sizeof(*hosts));
+    CLEANUP(freep) char *why = NULL;
+    int r = hosts_add(hosts, text != NULL ? text : "", &why);
+
+    assert((r == 0) == (why == NULL));
+}
+
 static void run(struct bytes input)
 {
     struct setting_layer layer;
@@ -39,6 +50,7 @@ static void run(struct bytes input)
     else
         r = read_flags(&layer, rest, &e);
     assert((r == 0) == (e.text == NULL));
+    read_hosts(layer.values[settings_find("cluster-members")].text);
     settings_error_fini(&e);
     setting_layer_fini(&layer);
 }
@@ -66,10 +78,12 @@ static void seed(struct fuzz_corpus *c)
         "Peer-Transport-Security: {Auto-TLS: false}\n",
         "discovery-config: {token: t, client: {secure: {cacert: c}, auth: {token: x}}}\n",
         "name: &n m1\ndata-dir: *n\n",
+        "cluster:\n  members: {a: 127.0.0.1, b: '::1'}\n  spares:\n    c: localhost\ncors: []\n",
     };
     static const char *const flags[] = {
         "--name=a\n--listen-client-urls=http://127.0.0.1:1,http://[::1]:2\n-heartbeat-interval\n100",
         "--log-level=info,raftd=debug\n--version",
+        "--cluster-members=a=127.0.0.1, b=::1,c=localhost",
         "--cors=*\n--feature-gates=A=true,B=false\n--auto-compaction-retention=1h30m",
     };
 
