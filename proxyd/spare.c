@@ -2,8 +2,11 @@
 #include "proxyd/spare.h"
 
 #include <jansson.h>
+#include <stdlib.h>
+#include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 
 static void read_peer_urls(const json_t *member, struct url_list *ret)
@@ -17,6 +20,24 @@ static void read_peer_urls(const json_t *member, struct url_list *ret)
     }
 }
 
+/* jansson rounds numbers above 2^63, so the id of the member at `place` is taken from the text. */
+static void pass_call(const struct proxyd *p, struct bytes json, size_t place, const char *cluster)
+{
+    static const char key[] = "{\"id\":";
+    CLEANUP(freep) char *text = xstrndup((const char *)json.data, json.len);
+    CLEANUP(freep) char *call = NULL;
+    const char *id = text;
+
+    for (size_t i = 0; i <= place; i++) {
+        id = strstr(id, key);
+        if (id == NULL)
+            return;
+        id += strlen(key);
+    }
+    call = xasprintf("%llx %s", strtoull(id, NULL, 10), cluster);
+    daemon_change_role(p->daemon, DAEMON_ROLE_LEARNER, call);
+}
+
 void spare_on_members(const struct proxyd *p, struct bytes json)
 {
     const char *name = daemon_common(p->daemon)->member_name;
@@ -24,8 +45,7 @@ void spare_on_members(const struct proxyd *p, struct bytes json)
     CLEANUP(url_list_fini) struct url_list own = {0};
     CLEANUP(buf_fini) struct buf cluster = BUF_INIT;
     const json_t *member;
-    bool is_called = false;
-    size_t i;
+    size_t i, own_place = SIZE_MAX;
 
     url_list_split(bytes_str(p->conf->peer_urls), &own);
     json_array_foreach(members, i, member) {
@@ -36,7 +56,7 @@ void spare_on_members(const struct proxyd *p, struct bytes json)
         is_own = url_list_eq(&urls, &own);
         /* A member with client URLs has run before, and this host does not have its log. */
         if (is_own && json_array_size(json_object_get(member, "clientURLs")) == 0)
-            is_called = true;
+            own_place = i;
         for (size_t k = 0; k < urls.count; k++) {
             buf_appendf(&cluster, "%s%s", cluster.len != 0 ? "," : "", name);
             if (!is_own) /* the real names may be empty or equal, and only the URLs matter */
@@ -46,6 +66,6 @@ void spare_on_members(const struct proxyd *p, struct bytes json)
     }
     json_decref(members);
     buf_append_u8(&cluster, '\0');
-    if (is_called)
-        daemon_change_role(p->daemon, DAEMON_ROLE_LEARNER, (const char *)cluster.data);
+    if (own_place != SIZE_MAX)
+        pass_call(p, json, own_place, (const char *)cluster.data);
 }

@@ -52,7 +52,8 @@ struct child {
     enum child_state state;
     pid_t pid; /* 0: none */
     uint64_t generation;
-    int control_fd; /* -1: none */
+    struct buf conf; /* with which this life began */
+    int control_fd;  /* -1: none */
     struct loop_io *control_io;
     struct loop_timer *timer; /* BACKOFF: retry; else: SIGKILL */
 
@@ -267,7 +268,6 @@ NORETURN static void become(const char *path, int program_fd, const struct launc
 static int spawn(struct child *c)
 {
     CLEANUP(launch_fini) struct launch l = {0};
-    CLEANUP(buf_fini) struct buf conf = BUF_INIT;
     CLEANUP(closep) int conf_fd = -1;
     CLEANUP(closep) int far_fd = -1;
     int pair[2];
@@ -276,8 +276,9 @@ static int spawn(struct child *c)
     assert(c->pid == 0);
     c->started_ms = loop_clock_ns() / 1000000;
     c->quiet = deaths_is_pause(&c->deaths, c->started_ms);
-    c->generation = c->args.ops->fill_conf(c->args.user, c, &conf);
-    conf_fd = conf_fd_make(buf_bytes(&conf));
+    c->conf.len = 0;
+    c->generation = c->args.ops->fill_conf(c->args.user, c, &c->conf);
+    conf_fd = conf_fd_make(buf_bytes(&c->conf));
     if (conf_fd < 0)
         return conf_fd;
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) < 0)
@@ -486,6 +487,7 @@ void child_free(struct child *c)
     loop_timer_free(c->timer);
     free(c->name);
     free(c->path);
+    buf_fini(&c->conf);
     free(c->status);
     free(c->fatal);
     deaths_fini(&c->deaths);
@@ -516,11 +518,16 @@ void child_hand_over(struct child *c)
 
 void child_reload(struct child *c, struct bytes conf)
 {
+    CLEANUP(buf_fini) struct buf whole = BUF_INIT;
     CLEANUP(closep) int fd = -1;
 
     if (c->state != CHILD_READY && c->state != CHILD_STARTING)
         return; /* its next start takes the new values anyway */
-    fd = conf_fd_make(conf);
+    /* Later lines win. Settings that the supervisor has overridden since the start keep their old
+     * values, or the daemon would ask for a restart. */
+    buf_append_bytes(&whole, buf_bytes(&c->conf));
+    buf_append_bytes(&whole, conf);
+    fd = conf_fd_make(buf_bytes(&whole));
     if (fd < 0 || !send_text(c, "RELOAD", fd))
         log_warn("%s: could not be told the new settings", c->name);
 }

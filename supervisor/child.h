@@ -65,10 +65,10 @@ void child_start(struct child *c);
 void child_stop(struct child *c); /* ends in DOWN */
 void child_kill(struct child *c); /* SIGKILL now */
 void child_hand_over(struct child *c);
-void child_reload(struct child *c, struct bytes conf);
-void child_reopen_log(struct child *c); /* its files were renamed */
-void child_reap(struct child *c);       /* after SIGCHLD */
-void child_watch(struct child *c);      /* once a second */
+void child_reload(struct child *c, struct bytes conf); /* lines on top of those of its start */
+void child_reopen_log(struct child *c);                /* its files were renamed */
+void child_reap(struct child *c);                      /* after SIGCHLD */
+void child_watch(struct child *c);                     /* once a second */
 
 enum child_state child_state(const struct child *c);
 bool child_listens(const struct child *c); /* it is ready, or only waits for other members */

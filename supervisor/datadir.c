@@ -99,11 +99,16 @@ static bool is_of_takeover(const char *name)
            strcmp(name, "taken-over") == 0;
 }
 
+static bool is_set_aside(const char *name)
+{
+    return strcmp(name, DATADIR_REPLACED) == 0 || strcmp(name, DATADIR_FORMER_LEARNER) == 0;
+}
+
 /* Warns about what is not ours and finds out which kind of directory it is. */
 static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_why)
 {
-    static const char *const known[] = {".",          "..",        "lock",   "fixtures",
-                                        "lost+found", "discovery", "format", DATADIR_REPLACED};
+    static const char *const known[] = {".",          "..",        "lock",  "fixtures",
+                                        "lost+found", "discovery", "format"};
     DIR *dir = opendir(path);
     const struct dirent *e;
 
@@ -111,8 +116,8 @@ static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_
     if (dir == NULL)
         return explain(ret_why, -errno, "cannot access data directory", path);
     while ((e = readdir(dir)) != NULL) {
-        bool is_known =
-            is_of_takeover(e->d_name) || fnmatch(DATADIR_BEFORE_RESTORE "*", e->d_name, 0) == 0;
+        bool is_known = is_of_takeover(e->d_name) || is_set_aside(e->d_name) ||
+                        fnmatch(DATADIR_BEFORE_RESTORE "*", e->d_name, 0) == 0;
 
         for (size_t i = 0; i < ARRAY_LEN(known); i++)
             is_known = is_known || strcmp(e->d_name, known[i]) == 0;
@@ -136,7 +141,8 @@ static bool has_files(const char *path)
     bool found = false;
 
     while (dir != NULL && !found && (e = readdir(dir)) != NULL)
-        found = e->d_name[0] != '.' && strcmp(e->d_name, "lost+found") != 0;
+        found =
+            e->d_name[0] != '.' && strcmp(e->d_name, "lost+found") != 0 && !is_set_aside(e->d_name);
     if (dir != NULL)
         closedir(dir);
     return found;

@@ -18,6 +18,7 @@
 
 /* The directory that keeps the files of a member which was replaced (standby.h). */
 #define DATADIR_REPLACED "replaced-member"
+#define DATADIR_FORMER_LEARNER "former-learner"
 
 /* `conclave restore` keeps the old files in directories with this prefix. */
 #define DATADIR_BEFORE_RESTORE "before-restore-"

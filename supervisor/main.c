@@ -243,9 +243,10 @@ static int check_birth(struct settings *s, const struct datadir *d, bool ask)
 /* As etcd: a directory with a member in it starts as one, and one of a proxy as that. */
 static void choose_mode(struct settings *s)
 {
-    enum datadir_use use = datadir_use_of(settings_text(s, "data-dir"));
+    enum datadir_use use;
 
     standby_recall(s);
+    use = datadir_use_of(settings_text(s, "data-dir"));
     if (use == DATADIR_MEMBER && daemons_are_proxy(s)) {
         if (!settings_bool(s, "standby"))
             log_warn("%s has the data of a member: --proxy does not count",

@@ -434,15 +434,26 @@ const char *settings_log_format(const struct settings *s)
     return strcmp(settings_text(s, "logger"), "zap") == 0 ? "json" : "text";
 }
 
-void settings_write(const struct settings *s, unsigned int daemon, struct buf *out)
+static void write_lines(const struct settings *s, unsigned int daemon, bool all, struct buf *out)
 {
     for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
 
         if ((d->daemons & daemon) == 0 || strncmp(d->name, "log-", 4) == 0)
             continue; /* log lines differ per daemon; the caller writes those */
-        buf_appendf(out, "%s=%s\n", d->name, settings_text(s, d->name));
+        if (all || d->reloadable)
+            buf_appendf(out, "%s=%s\n", d->name, settings_text(s, d->name));
     }
+}
+
+void settings_write(const struct settings *s, unsigned int daemon, struct buf *out)
+{
+    write_lines(s, daemon, true, out);
+}
+
+void settings_write_reloadable(const struct settings *s, unsigned int daemon, struct buf *out)
+{
+    write_lines(s, daemon, false, out);
 }
 
 void settings_reload(struct settings *s, const struct settings *newer, char **ret_ignored)

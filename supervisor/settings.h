@@ -109,6 +109,7 @@ const char *settings_log_format(const struct settings *s); /* "json" or "text" *
 
 /* The part of one daemon as lines "name=value". */
 void settings_write(const struct settings *s, unsigned int daemon, struct buf *out);
+void settings_write_reloadable(const struct settings *s, unsigned int daemon, struct buf *out);
 /* Takes the reloadable values of `newer`; names the others that differ in *ret_ignored (comma
  * list, NULL when none; free()). */
 void settings_reload(struct settings *s, const struct settings *newer, char **ret_ignored);

@@ -19,6 +19,7 @@
 #include "lib/conf/conf.h"
 #include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
+#include "supervisor/discovery.h"
 #include "supervisor/log_rotation.h"
 
 enum {
@@ -152,6 +153,10 @@ static int check_standby(struct settings *s, struct settings_error *e)
         if (*settings_text(s, excluded[i]) != '\0')
             return settings_error_at(s, "standby", e, "standby cannot be combined with --%s",
                                      excluded[i]);
+    if (!settings_is_given(s, "initial-cluster") && !discovery_is_wanted(s))
+        return settings_error_at(
+            s, "standby", e,
+            "standby needs --initial-cluster: a spare has to know where the members are");
     if (!replaces)
         settings_notice(
             s, true,

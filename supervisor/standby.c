@@ -17,6 +17,9 @@
 
 /* This file marks the directory of a replaced member and names the members of that time. */
 #define NOTE "%s/proxy/spare"
+/* The member ids that this spare was called to, one a line. While the file exists, member/ holds the
+ * data of a learner. */
+#define CALLS "%s/proxy/calls"
 
 static void set_spare(struct settings *s, const char *cluster)
 {
@@ -25,13 +28,28 @@ static void set_spare(struct settings *s, const char *cluster)
         settings_override(s, "initial-cluster", cluster);
 }
 
+/* A spare never founds a cluster, whatever an earlier start as a member has left behind. */
+static void forbid_founding(struct settings *s)
+{
+    CLEANUP(freep) char *member = xasprintf("%s/member", settings_text(s, "data-dir"));
+
+    (void)rmdir(member); /* a start that was refused leaves it empty */
+    settings_override(s, "initial-cluster-state", "existing");
+    if (datadir_use_of(settings_text(s, "data-dir")) == DATADIR_MEMBER)
+        log_info("%s exists: this host starts as that member, not as a spare", member);
+}
+
 void standby_recall(struct settings *s)
 {
     CLEANUP(freep) char *path = xasprintf(NOTE, settings_text(s, "data-dir"));
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
     char cluster[4096] = "";
+    bool has_note = fd >= 0 && read(fd, cluster, sizeof(cluster) - 1) >= 0;
 
-    if (fd < 0 || read(fd, cluster, sizeof(cluster) - 1) < 0)
+    if (settings_bool(s, "standby"))
+        forbid_founding(s);
+    /* A crash while proxy/ is made or removed leaves both directories and no note. */
+    if (!has_note && datadir_use_of(settings_text(s, "data-dir")) != DATADIR_BOTH)
         return;
     cluster[strcspn(cluster, "\n")] = '\0';
     /* A host whose settings say `proxy` has its own word on standby. */
@@ -40,28 +58,70 @@ void standby_recall(struct settings *s)
         set_spare(s, cluster);
 }
 
+bool standby_call_is_new(const struct datadir *d, const char *call)
+{
+    CLEANUP(freep) char *path = xasprintf(CALLS, d->path);
+    CLEANUP(freep) char *id = xasprintf("%.*s\n", (int)strcspn(call, " "), call);
+    FILE *file = fopen(path, "re");
+    bool is_new = true;
+    char line[64];
+
+    if (file == NULL)
+        return errno == ENOENT;
+    while (is_new && fgets(line, sizeof(line), file) != NULL)
+        is_new = strcmp(line, id) != 0;
+    fclose(file);
+    return is_new;
+}
+
+static int note_call(const struct datadir *d, const char *call)
+{
+    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
+    CLEANUP(freep) char *path = xasprintf(CALLS, d->path);
+    CLEANUP(closep) int fd = -1;
+
+    if (!standby_call_is_new(d, call))
+        return 0;
+    fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    if (fd < 0 || dprintf(fd, "%.*s\n", (int)strcspn(call, " "), call) < 0 || fsync(fd) < 0)
+        return -errno;
+    return tree_sync(proxy);
+}
+
 static int write_note(const struct datadir *d, const char *cluster)
 {
     CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
     CLEANUP(freep) char *path = xasprintf(NOTE, d->path);
     CLEANUP(closep) int fd = -1;
+    int r;
 
     if (mkdir(proxy, 0700) < 0 && errno != EEXIST)
         return -errno;
     fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0 || dprintf(fd, "%s\n", cluster) < 0 || fsync(fd) < 0)
         return -errno;
-    return tree_sync(proxy);
+    /* Without member/ and proxy/, the next start would be that of a new member. */
+    r = tree_sync(proxy);
+    return r == 0 ? tree_sync(d->path) : r;
 }
 
-static int set_member_aside(const struct datadir *d)
+static void remove_kept(const struct datadir *d, const char *name)
+{
+    CLEANUP(freep) char *data = xasprintf("%s/%s", d->path, name);
+    CLEANUP(freep) char *segments = xasprintf("%s/%s", d->wal_path, name);
+
+    tree_remove(data);
+    tree_remove(segments);
+}
+
+static int set_member_aside(const struct datadir *d, const char *name)
 {
     CLEANUP(freep) char *member = xasprintf("%s/member", d->path);
-    CLEANUP(freep) char *aside = xasprintf("%s/" DATADIR_REPLACED, d->path);
+    CLEANUP(freep) char *aside = xasprintf("%s/%s", d->path, name);
 
     if (access(member, F_OK) < 0)
         return 0;
-    tree_remove(aside);
+    remove_kept(d, name);
     if (rename(member, aside) < 0)
         return -errno;
     log_info("the data of the former member is kept in %s", aside);
@@ -69,12 +129,11 @@ static int set_member_aside(const struct datadir *d)
 }
 
 /* A wal-dir may be a mount point, so its segments move one by one. The directory is locked. */
-static int set_segments_aside(const struct datadir *d)
+static int set_segments_aside(const struct datadir *d, const char *name)
 {
-    CLEANUP(freep) char *aside = xasprintf("%s/" DATADIR_REPLACED, d->wal_path);
+    CLEANUP(freep) char *aside = xasprintf("%s/%s", d->wal_path, name);
     DIR *dir = opendir(d->wal_path);
     const struct dirent *e;
-    bool made = false;
     int r = 0;
 
     if (dir == NULL)
@@ -84,24 +143,37 @@ static int set_segments_aside(const struct datadir *d)
 
         if (fnmatch("*.wal", e->d_name, 0) != 0)
             continue;
-        if (!made)
-            tree_remove(aside);
-        if ((!made && mkdir(aside, 0700) < 0) || renameat(dirfd(dir), e->d_name, AT_FDCWD, to) < 0)
+        if ((mkdir(aside, 0700) < 0 && errno != EEXIST) ||
+            renameat(dirfd(dir), e->d_name, AT_FDCWD, to) < 0)
             r = -errno;
-        made = true;
     }
     closedir(dir);
     return r == 0 ? tree_sync(d->wal_path) : r;
 }
 
+/* A second run completes one that a crash has cut short. */
+static int set_data_aside(struct datadir *d, char **ret_why)
+{
+    CLEANUP(freep) char *calls = xasprintf(CALLS, d->path);
+    const char *name = access(calls, F_OK) == 0 ? DATADIR_FORMER_LEARNER : DATADIR_REPLACED;
+    int r = set_member_aside(d, name);
+
+    if (r < 0 || !datadir_has_log(d))
+        return r;
+    r = datadir_lock_wal(d, ret_why);
+    return r == 0 ? set_segments_aside(d, name) : r;
+}
+
 static int become_spare(struct settings *s, struct datadir *d, const char *cluster)
 {
+    CLEANUP(freep) char *why = NULL;
     int r = write_note(d, cluster);
 
     if (r == 0)
-        r = set_member_aside(d);
+        r = set_data_aside(d, &why);
     if (r < 0) {
-        log_error("%s cannot become the directory of a spare: %s", d->path, strerror(-r));
+        log_error("%s cannot become the directory of a spare: %s", d->path,
+                  why != NULL ? why : strerror(-r));
         return r;
     }
     set_spare(s, cluster);
@@ -109,17 +181,18 @@ static int become_spare(struct settings *s, struct datadir *d, const char *clust
     return 0;
 }
 
-static int become_learner(struct settings *s, struct datadir *d, const char *cluster)
+static int become_learner(struct settings *s, struct datadir *d, const char *call)
 {
+    const char *cluster = strchr(call, ' ');
     CLEANUP(freep) char *why = NULL;
-    int r = set_member_aside(d);
+    int r = cluster != NULL ? set_data_aside(d, &why) : -EBADMSG;
 
+    if (r == 0)
+        r = note_call(d, call);
     if (r == 0)
         r = tree_make_parents(d->wal_path, 0700);
     if (r == 0)
         r = datadir_lock_wal(d, &why);
-    if (r == 0)
-        r = set_segments_aside(d);
     if (r == 0)
         r = tree_sync(d->path);
     if (r < 0) {
@@ -127,7 +200,8 @@ static int become_learner(struct settings *s, struct datadir *d, const char *clu
                   why != NULL ? why : strerror(-r));
         return r;
     }
-    settings_override(s, "initial-cluster", cluster);
+    remove_kept(d, DATADIR_FORMER_LEARNER);
+    settings_override(s, "initial-cluster", cluster + 1);
     settings_override(s, "initial-cluster-state", "existing");
     settings_override(s, "force-new-cluster", "false");
     log_warn("the cluster has added this spare: it catches up, and gatewayd starts once it votes");
@@ -139,6 +213,7 @@ static int become_member(const struct datadir *d)
     CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
 
     tree_remove(proxy);
+    (void)tree_sync(d->path); /* if proxy/ survives, the next start removes it */
     log_warn("this spare is a voting member now");
     return 0;
 }

@@ -271,7 +271,6 @@ static void write_conf(struct supervisor *sv, struct child *c, uint64_t generati
     const struct settings *s = sv->args.settings;
     CLEANUP(freep) char *level = settings_log_level(s, child_kind(c));
 
-    settings_write(s, daemon_kind_find(child_kind(c))->mask, out);
     buf_appendf(out, "run-dir=%s\ngeneration=%" PRIu64 "\n", sv->args.rundir->path, generation);
     buf_appendf(out, "log-level=%s\nlog-format=%s\nlog-outputs=%s\n",
                 child_is_quiet(c) ? "panic" : level, settings_log_format(s),
@@ -285,6 +284,7 @@ static uint64_t fill_conf(void *user, struct child *c, struct buf *out)
     struct supervisor *sv = user;
     uint64_t generation = datadir_next_generation(sv->args.datadir);
 
+    settings_write(sv->args.settings, daemon_kind_find(child_kind(c))->mask, out);
     write_conf(sv, c, generation, out);
     return generation;
 }
@@ -311,6 +311,7 @@ static void send_conf(struct supervisor *sv, struct child *c)
 {
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;
 
+    settings_write_reloadable(sv->args.settings, daemon_kind_find(child_kind(c))->mask, &conf);
     write_conf(sv, c, child_generation(c), &conf);
     child_reload(c, buf_bytes(&conf));
 }
@@ -336,12 +337,22 @@ static void change_role(struct supervisor *sv, enum host_role role, const char *
     loop_timer_start(sv->role_timer, 0, 0); /* a child cannot be freed in its own callback */
 }
 
+/* A learner that was removed before it received the member table never hears of its removal. The
+ * only sign is that the cluster calls this host again, under another id. */
+static bool is_superseded(const struct supervisor *sv, const char *call)
+{
+    return sv->role == ROLE_LEARNER && sv->next_role == ROLE_LEARNER &&
+           child_state(sv->leader) != CHILD_READY && standby_call_is_new(sv->args.datadir, call);
+}
+
 static void on_role(void *user, struct child *c, const char *role, const char *cluster)
 {
     struct supervisor *sv = user;
 
     if (strcmp(role, DAEMON_ROLE_LEARNER) == 0 && sv->role == ROLE_PROXY)
         change_role(sv, ROLE_LEARNER, cluster);
+    else if (strcmp(role, DAEMON_ROLE_LEARNER) == 0 && is_superseded(sv, cluster))
+        change_role(sv, ROLE_PROXY, "");
     else if (strcmp(role, DAEMON_ROLE_VOTER) == 0 && sv->next_role == ROLE_LEARNER)
         change_role(sv, ROLE_MEMBER, cluster);
     else if (strcmp(role, DAEMON_ROLE_SPARE) == 0)

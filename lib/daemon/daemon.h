@@ -77,7 +77,7 @@ void daemon_ready(struct daemon *d); /* once; the supervisor counts us as up */
 void daemon_status(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void daemon_handed_over(struct daemon *d);
 /* Tells the supervisor that the cluster has given this host another role (supervisor/standby.h).
- * `cluster` names the members as initial-cluster does. */
+ * `cluster` names the members as initial-cluster does; a learner's id and a blank come first. */
 void daemon_change_role(struct daemon *d, const char *role, const char *cluster);
 #define DAEMON_ROLE_SPARE "spare"
 #define DAEMON_ROLE_LEARNER "learner"

@@ -155,7 +155,12 @@ static void add_successor(struct healer *h, const struct replacement_step *step,
     const char *urls;
 
     if (count == 0) {
-        warn_stuck(h, step->lost, "no spare stands by (standby: true on a proxy)", now_ms);
+        warn_stuck(
+            h, step->lost,
+            h->spares.count == 0
+                ? "no spare stands by (standby: true on a proxy)"
+                : "no spare stands by at peer URLs that are free; for a spare at the lost member's URLs, use member remove and member add",
+            now_ms);
         return;
     }
     /* Spares take turns, so that one which cannot join does not keep the others out. */

@@ -24,7 +24,10 @@ bool replacement_has_successor(const struct raftd_members *members, uint64_t id)
     for (size_t i = 0; i < members->count; i++) {
         const struct raftd_member *m = &members->list[i];
 
-        if (succeeds(m->id, id) && !(m->removed && m->is_learner))
+        if (!succeeds(m->id, id))
+            continue;
+        /* A learner that was lost while it held the seat has passed it on. */
+        if (!(m->removed && m->is_learner) || replacement_has_successor(members, m->id))
             return true;
     }
     return false;

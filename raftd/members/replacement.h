@@ -57,7 +57,7 @@ struct replacement_step {
 
 struct replacement_step replacement_next(const struct replacement_view *view);
 uint64_t replacement_successor_id(uint64_t lost, unsigned int attempt);
-/* Whether a successor of this member was added and has not been removed as a learner. */
+/* Whether a successor of this member, or of its successor, was added and not removed as a learner. */
 bool replacement_has_successor(const struct raftd_members *members, uint64_t id);
 
 #endif

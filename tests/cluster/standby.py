@@ -2,6 +2,8 @@
 
 import glob
 import os
+import shutil
+import signal
 import socket
 import subprocess
 
@@ -53,7 +55,8 @@ def wait_voters(voters):
 
 
 def wait_spare(host):
-    until(f"{host.name} is a proxy", lambda: daemons(host) == {"proxyd"}, REPLACE_S, 0.2)
+    until(f"{host.name} is a proxy",
+          lambda: daemons(host) == {"proxyd"} and not os.path.exists(host.data_dir + "/member"), REPLACE_S, 0.2)
     host.wait_healthy()
 
 
@@ -131,6 +134,7 @@ def roles_outlive_restarts(target):
         wait_voters([a, b, spare])
         spare.kill_and_recover("supervisor")
         wait_voters([a, b, spare])
+        os.mkdir(lost.data_dir + "/proxy")  # as after a crash in the first step of becoming a spare
         lost.start()
         wait_spare(lost)
         lost.kill("supervisor")
@@ -178,6 +182,7 @@ def by_hand(target):
     with Cluster(target, 1).start() as cluster:
         first = cluster.members[0]
         spare = make_spare(cluster)
+        os.makedirs(spare.data_dir + "/member")  # as after a refused start without --proxy
         spare.start()
         wait_logged(cluster, "replace-after is not set here")
         ctl(first, "member", "add", "spare", "--learner", "--peer-urls", spare.peer_url)
@@ -192,6 +197,43 @@ def by_hand(target):
     return "spare, learner, voter, spare"
 
 
+@test("standby-called-anew", 12)
+def called_anew(target):
+    """A learner is removed while it is down and before it has received anything. It follows the next call, keeps the
+    data of the host's former member, and takes a reload without complaint."""
+    with Cluster(target, 1).start() as cluster:
+        first = cluster.members[0]
+        spare = make_spare(cluster)
+        kept = spare.data_dir + "/replaced-member/db"
+        os.makedirs(kept)
+        libexec = shutil.copytree(os.path.dirname(target.program) + "/../libexec/conclave", spare.dir + "/libexec")
+        with open(libexec + "/stored", "w") as f:
+            f.write("#!/bin/sh\nexec sleep 240\n")  # raftd takes no entries without stored
+        args = spare.args
+        spare.args = lambda: ["env", f"CONCLAVE_LIBEXECDIR={libexec}", *args()]
+        spare.start()
+        add = ["member", "add", "spare", "--learner", "--peer-urls", spare.peer_url]
+        ctl(first, *add)
+        until("the learner has a log", lambda: "starting member" in spare.log(), REPLACE_S)
+        spare.destroy()
+        ctl(first, "member", "remove", ids(first)[spare.peer_url])
+        first.stop()  # it would go on dialling the removed learner for a while
+        first.start()
+        first.wait_healthy()
+        ctl(first, *add)
+        spare.args = args
+        spare.start()
+        until("the spare has joined", lambda: "spare" in ids(first), REPLACE_S, 0.2)
+        if not os.path.exists(kept):
+            raise Failure("an empty learner has displaced the data of the former member")
+        spare.signal("supervisor", signal.SIGHUP)
+        wait_logged(cluster, "conclave: settings reloaded")
+        cluster.stop()
+        if "a restart" in spare.log():
+            raise Failure("a reload of unchanged settings asks for a restart")
+    return "the second call is followed"
+
+
 @test("standby-mistakes", 1)
 def mistakes(target):
     with Cluster(target, 1) as cluster:
@@ -200,6 +242,7 @@ def mistakes(target):
                  ([*whole, "--standby", "--proxy=readonly"], "needs --proxy=on"),
                  ([*whole[:7], "--standby", "--proxy=on"], "needs --listen-peer-urls"),
                  ([*whole, "--standby", "--proxy=on", "--proxy-namespace=a"], "cannot be combined"),
+                 ([*whole[:-2], "--standby", "--proxy=on"], "needs --initial-cluster"),
                  ([*whole, "--replace-after=30ms"], "at least the election timeout")]
         for args, text in cases:
             p = subprocess.run(args, capture_output=True, text=True, timeout=30, check=False)

@@ -102,6 +102,22 @@ Test(replacement, lost_members_are_replaced_one_at_a_time)
     expect(REPLACEMENT_WAIT);
 }
 
+Test(replacement, a_member_stays_replaced_when_its_successor_is_replaced)
+{
+    uint64_t first;
+
+    make_voters(3);
+    health(3)->away_ms = AFTER_MS;
+    first = expect(REPLACEMENT_ADD);
+    health(first)->caught_up = true;
+    expect(REPLACEMENT_REMOVE);
+    health(first)->away_ms = AFTER_MS;
+    health(expect(REPLACEMENT_ADD))->caught_up = true;
+    expect(REPLACEMENT_REMOVE);
+    expect(REPLACEMENT_PROMOTE);
+    cr_assert(replacement_has_successor(&members, 3));
+}
+
 Test(replacement, a_member_that_returns_stays)
 {
     make_voters(3);
