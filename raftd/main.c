@@ -1,3 +1,4 @@
+/* The entry point of raftd; lib/daemon runs the hooks of raftd.c. */
 #include "raftd/raftd.h"
 
 int main(int argc, char **argv)

@@ -1,9 +1,11 @@
+/* The settings that raftd reads, and the checks that involve more than one of them. */
+#include "raftd/raftd_conf.h"
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stddef.h>
 #include <string.h>
 #include "lib/log/log.h"
-#include "raftd/raftd.h"
 
 #define FIELD(name, type, member) CONF_FIELD(struct raftd_conf, name, type, member)
 

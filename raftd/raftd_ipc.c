@@ -1,214 +1,240 @@
 /*
- * Links to stored and to the gatewayds: one table each from message type to handler. A handler
- * decodes and calls, no more.
+ * Passes each event and frame of the member's other daemons to the objects that it concerns. A
+ * handler returns a negative errno for a frame that makes no sense, and the frame is counted.
  */
+#include "raftd/raftd_ipc.h"
+
 #include <errno.h>
 #include <inttypes.h>
-#include <stdlib.h>
 #include <string.h>
+#include "lib/daemon/daemon.h"
+#include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/proto/gatewayd_raftd.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
-#include "lib/wire/wire.h"
+#include "raftd/birth/force_new_cluster.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/keyspace/snap_sender.h"
+#include "raftd/links/gateways.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/members/contacts.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
 #include "raftd/raftd.h"
+#include "raftd/raftd_metrics.h"
+#include "raftd/raftd_turn.h"
+#include "raftd/replication/readies.h"
+#include "raftd/requests/moves.h"
+#include "raftd/requests/proposals.h"
+#include "raftd/requests/proposer.h"
+#include "raftd/requests/questions.h"
+#include "raftd/requests/reads.h"
+#include "raftd/requests/role.h"
+#include "raftd/upkeep/corruption.h"
+#include "raftd/upkeep/leadership.h"
+#include "raftd/upkeep/publisher.h"
 
-static void fill_hello(struct raftd *r, struct buf *body)
+/* ---- stored comes and goes ---- */
+
+/* stored's first HELLO starts the core. Returns false if this member must not take part. */
+static bool start_core(struct raftd *r, const struct proto_hello *hello)
 {
-    struct proto_hello h = {.daemon = PROTO_DAEMON_RAFTD,
-                            .generation = r->generation,
-                            .cluster_id = r->cluster_id,
-                            .member_id = r->member_id};
+    bool log_is_new = r->first.count != 0;
+    struct raft_conf conf;
 
-    proto_hello_encode(body, &h);
-}
-
-/* ---- stored ---- */
-
-static void on_applied(struct raftd *r, const struct ipc_frame *f)
-{
-    struct proto_applied a;
-
-    if (proto_applied_decode(f->body, &a) != 0)
-        r->counters.nonsense++;
-    else
-        raftd_apply_on_applied(r, &a);
-}
-
-static void on_contents(struct raftd *r, const struct ipc_frame *f)
-{
-    struct proto_contents m;
-
-    if (proto_contents_decode(f->body, &m) != 0)
-        r->counters.nonsense++;
-    else
-        raftd_contents_note(r, &m);
-}
-
-static void on_read_barrier(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_reads_add(r, f->id);
-}
-
-static void on_role_ack(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_on_role_ack(r, f->id);
-}
-
-static void on_members(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_apply_on_members(r, f->body);
-}
-
-static void on_snap(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_snap_on_stored(r, f);
-}
-
-static void on_propose_own(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_on_propose_own(r, f->body);
-}
-
-static void on_forward(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_forward(r, f->id, f->body);
-}
-
-static void on_forward_reply(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_forward_on_reply(r, f->id, f->body);
-}
-
-static void on_v2_begun(struct raftd *r, const struct ipc_frame *f)
-{
-    raftd_v2_on_begun(r);
-}
-
-static const struct {
-    uint16_t type;
-    void (*handle)(struct raftd *r, const struct ipc_frame *f);
-} stored_handlers[] = {
-    {PROTO_APPLIED, on_applied},
-    {PROTO_READ_BARRIER, on_read_barrier},
-    {PROTO_ROLE_ACK, on_role_ack},
-    {PROTO_MEMBERS, on_members},
-    {PROTO_SNAP_META, on_snap},
-    {PROTO_SNAP_CHUNK, on_snap},
-    {PROTO_SNAP_ACK, on_snap},
-    {PROTO_SNAP_STAGED, on_snap},
-    {PROTO_SNAP_DONE, on_snap},
-    {PROTO_SNAP_CANCEL, on_snap},
-    {PROTO_PROPOSE_OWN, on_propose_own},
-    {PROTO_FORWARD, on_forward},
-    {PROTO_FORWARD_REPLY, on_forward_reply},
-    {PROTO_CONTENTS, on_contents},
-    {PROTO_V2_BEGUN, on_v2_begun},
-};
-
-static void stored_fill_hello(void *user, struct buf *body)
-{
-    fill_hello(user, body);
-}
-
-static int stored_on_hello(void *user, struct bytes body)
-{
-    struct raftd *r = user;
-    struct proto_hello h;
-    int e = proto_hello_decode(body, &h);
-
-    if (e != 0)
-        return e;
-    if (h.daemon != PROTO_DAEMON_STORED)
-        return -EPERM;
-    if ((h.cluster_id != 0 && h.cluster_id != r->cluster_id) ||
-        (h.member_id != 0 && h.member_id != r->member_id)) {
-        log_error("the keyspace belongs to member %016" PRIx64 " of cluster %016" PRIx64
-                  ", the log to member %016" PRIx64 " of cluster %016" PRIx64,
-                  h.member_id, h.cluster_id, r->member_id, r->cluster_id);
-        return -EPERM;
+    if (log_is_new && hello->applied_index != 0)
+        daemon_fatal(r->self.daemon,
+                     "the keyspace has executed %" PRIu64
+                     " entries but its log is gone; " DAEMON_DAMAGE_ADVICE,
+                     hello->applied_index);
+    if (roster_load(r->roster, hello->conf_state, hello->applied_index) != 0)
+        return false;
+    if (roster_is_removed(r->roster))
+        roster_end_removed(r->roster, roster_members(r->roster));
+    peer_logs_on_members(r->logs);
+    if (peer_logs_is_out(r->logs)) {
+        contacts_sync(r->contacts); /* The other members are to log the refusal too. */
+        return false;
     }
-    buf_clear(&r->hello_conf);
-    buf_append_bytes(&r->hello_conf, h.conf_state);
-    r->hello = h;
-    r->hello.conf_state = BYTES_EMPTY;
-    return 0;
+    if (r->self.conf->force_new_cluster && !log_is_new) {
+        int e = force_new_cluster_log(disk_wal(r->disk), hello, r->self.member_id);
+
+        if (e != 0)
+            daemon_fatal(r->self.daemon, "force-new-cluster: %s", strerror(-e));
+    }
+    raftd_members_conf(roster_members(r->roster), &conf);
+    consensus_start(r->consensus, hello, &conf);
+    readies_start(r->readies);
+    daemon_listening(r->self.daemon);
+    return true;
 }
 
-static void stored_on_up(void *user)
+static void stored_on_hello(void *user, const struct proto_hello *hello)
 {
     struct raftd *r = user;
     int e;
 
-    if (r->stopping)
+    if (r->self.stopping)
         return;
-    log_debug("stored is up, generation %" PRIu64 ", executed %" PRIu64, r->hello.generation,
-              r->hello.applied_index);
-    if (r->raft == NULL && raftd_core_start(r) != 0)
+    log_debug("stored is up, generation %" PRIu64 ", executed %" PRIu64, hello->generation,
+              hello->applied_index);
+    if (consensus_raft(r->consensus) == NULL && !start_core(r, hello))
         return;
-    e = raftd_apply_resume(r);
+    e = feed_resume(r->feed, hello);
     if (e == -ENODATA)
-        daemon_fatal(r->d,
+        daemon_fatal(r->self.daemon,
                      "the keyspace has executed only %" PRIu64
                      " entries, and the log begins later; " DAEMON_DAMAGE_ADVICE,
-                     r->hello.applied_index);
+                     hello->applied_index);
     if (e != 0)
-        daemon_fatal(r->d, "the keyspace does not match the log: %s", strerror(-e));
-    r->stored_up = true;
-    raftd_role_reset(r);
-    raftd_peers_sync(r);
-    /* a snapshot may have been activated before the link broke */
-    raftd_snapshot_activated(r, r->applied_index);
-    raftd_arm(r);
+        daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
+    stored_link_accept(r->stored);
+    role_reset(r->role);
+    contacts_sync(r->contacts);
+    /* A write may wait for a snapshot that stored activated before the link broke. */
+    readies_submit(r->readies);
+    consensus_arm(r->consensus);
 }
 
 static void stored_on_down(void *user)
 {
     struct raftd *r = user;
 
-    if (!r->stored_up)
-        return;
     log_debug("stored is down");
-    r->stored_up = false;
-    r->stored_missed_ms = raftd_now_ms(r);
-    r->stored_offers = 0;
-    r->stored_offered = r->member_id;
-    raftd_contents_note(r, &(struct proto_contents){0});
-    raft_deliver_pause(r->raft);
-    raftd_reads_clear(r);
-    raftd_snap_on_stored_down(r);
-    raftd_role_reset(r);
-    raftd_arm(r);
-}
-
-static void stored_on_frame(void *user, const struct ipc_frame *f)
-{
-    struct raftd *r = user;
-
-    if (!r->stored_up)
-        return;
-    for (size_t i = 0; i < ARRAY_LEN(stored_handlers); i++) {
-        if (stored_handlers[i].type == f->type) {
-            stored_handlers[i].handle(r, f);
-            return;
-        }
-    }
-    r->counters.nonsense++;
+    leadership_on_stored_down(r->leadership);
+    corruption_on_contents(r->corruption, &(struct proto_contents){0});
+    raft_deliver_pause(consensus_raft(r->consensus));
+    reads_clear(r->reads);
+    snap_sender_on_stored_down(r->snap_sender);
+    snap_receiver_on_stored_down(r->snap_receiver);
+    role_reset(r->role);
+    consensus_arm(r->consensus);
 }
 
 static void stored_on_writable(void *user)
 {
     struct raftd *r = user;
 
-    if (r->stored_up) {
-        raft_deliver_resume(r->raft, RAFT_GO_ON);
-        raftd_arm(r);
+    raft_deliver_resume(consensus_raft(r->consensus), RAFT_GO_ON);
+    consensus_arm(r->consensus);
+}
+
+/* ---- frames of stored ---- */
+
+static int on_applied(struct raftd *r, struct bytes body)
+{
+    struct proto_applied a;
+    int changed;
+
+    if (proto_applied_decode(body, &a) != 0)
+        return -EBADMSG;
+    changed = feed_on_applied(r->feed, &a);
+    if (changed > 0)
+        raftd_flush_proposals(r); /* The next membership change may enter the log. */
+    return MIN(changed, 0);
+}
+
+static int on_role_ack(struct raftd *r, uint64_t seq)
+{
+    if (role_on_ack(r->role, seq) != 0)
+        return -EBADMSG;
+    raftd_flush_proposals(r); /* A membership change may have waited for the end of local reads. */
+    consensus_arm(r->consensus);
+    return 0;
+}
+
+static int on_members(struct raftd *r, struct bytes body)
+{
+    if (roster_update(r->roster, body) != 0)
+        return -EBADMSG;
+    publisher_run(r->publisher);
+    /* Requests may have waited for this member's name. */
+    raftd_flush_proposals(r);
+    reads_retry(r->reads, true);
+    consensus_arm(r->consensus);
+    return 0;
+}
+
+static int on_contents(struct raftd *r, struct bytes body)
+{
+    struct proto_contents m;
+
+    if (proto_contents_decode(body, &m) != 0)
+        return -EBADMSG;
+    corruption_on_contents(r->corruption, &m);
+    return 0;
+}
+
+static void on_snap_done(struct raftd *r, const struct ipc_frame *f)
+{
+    if (!snap_receiver_on_done(r->snap_receiver, f))
+        return;
+    readies_submit(r->readies);
+    consensus_arm(r->consensus);
+}
+
+static int dispatch_stored(struct raftd *r, const struct ipc_frame *f)
+{
+    switch (f->type) {
+    case PROTO_APPLIED:
+        return on_applied(r, f->body);
+    case PROTO_READ_BARRIER:
+        reads_add(r->reads, f->id);
+        return 0;
+    case PROTO_ROLE_ACK:
+        return on_role_ack(r, f->id);
+    case PROTO_MEMBERS:
+        return on_members(r, f->body);
+    case PROTO_SNAP_META:
+        return snap_sender_on_meta(r->snap_sender, f);
+    case PROTO_SNAP_CHUNK:
+        snap_sender_on_chunk(r->snap_sender, f);
+        return 0;
+    case PROTO_SNAP_ACK:
+        return snap_receiver_on_ack(r->snap_receiver, f);
+    case PROTO_SNAP_STAGED:
+        return snap_receiver_on_staged(r->snap_receiver, f);
+    case PROTO_SNAP_DONE:
+        on_snap_done(r, f);
+        return 0;
+    case PROTO_SNAP_CANCEL:
+        snap_sender_on_cancel(r->snap_sender, f);
+        snap_receiver_on_stored_cancel(r->snap_receiver, f);
+        return 0;
+    case PROTO_PROPOSE_OWN:
+        return proposer_on_stored(r->proposer, f->body);
+    case PROTO_FORWARD:
+        questions_on_stored(r->questions, f->id, f->body);
+        return 0;
+    case PROTO_FORWARD_REPLY:
+        return questions_on_stored_reply(r->questions, f->id, f->body);
+    case PROTO_CONTENTS:
+        return on_contents(r, f->body);
+    case PROTO_V2_BEGUN:
+        proposer_on_v2_begun(r->proposer);
+        return 0;
+    default:
+        return -EBADMSG;
     }
 }
 
-const struct ipc_link_ops raftd_stored_ops = {
-    .fill_hello = stored_fill_hello,
+static void stored_on_frame(void *user, const struct ipc_frame *f)
+{
+    struct raftd *r = user;
+
+    if (dispatch_stored(r, f) < 0)
+        r->nonsense++;
+}
+
+const struct stored_link_ops raftd_stored_ops = {
     .on_hello = stored_on_hello,
-    .on_up = stored_on_up,
     .on_down = stored_on_down,
     .on_frame = stored_on_frame,
     .on_writable = stored_on_writable,
@@ -216,127 +242,85 @@ const struct ipc_link_ops raftd_stored_ops = {
 
 /* ---- gatewayd ---- */
 
-void raftd_reply_outcome(struct raftd_gateway *g, uint16_t type, uint64_t id, int outcome)
-{
-    struct buf *b = ipc_link_begin(g->link, type, id);
-    struct proto_outcome m = {.outcome = (uint16_t)outcome};
-
-    if (b == NULL)
-        return;
-    proto_outcome_encode(b, &m);
-    ipc_link_end(g->link);
-}
-
-static void send_status(struct raftd_gateway *g, uint64_t id)
+static void put_status(struct raftd *r, struct buf *b)
 {
     struct proto_raft_status status;
-    struct buf *b = ipc_link_begin(g->link, PROTO_RAFT_STATUS, id);
 
-    if (b == NULL)
-        return;
-    raftd_status_fill(g->r, &status);
+    role_get_status(r->role, &status);
     proto_raft_status_encode(b, &status);
-    ipc_link_end(g->link);
 }
 
-static void send_metrics(struct raftd_gateway *g, uint64_t id)
+static void reply(struct raftd *r, const struct gateway_call *call, uint16_t type,
+                  void (*put_body)(struct raftd *r, struct buf *b))
 {
-    struct buf *b = ipc_link_begin(g->link, PROTO_METRICS, id);
+    struct ipc_link *link = gateways_link(r->gateways, call->gateway);
+    struct buf *b = ipc_link_begin(link, type, call->request_id);
 
     if (b == NULL)
         return;
-    raftd_metrics(g->r, b);
-    ipc_link_end(g->link);
+    put_body(r, b);
+    ipc_link_end(link);
 }
 
-static void send_append_stats(struct raftd_gateway *g, uint64_t id)
+static void gateway_on_up(void *user, uint32_t gateway)
 {
-    struct buf *b = ipc_link_begin(g->link, PROTO_APPEND_STATS, id);
-
-    if (b == NULL)
-        return;
-    raftd_append_stats(g->r, b);
-    ipc_link_end(g->link);
+    reply(user, &(struct gateway_call){.gateway = gateway}, PROTO_RAFT_STATUS, put_status);
 }
 
-static void gateway_fill_hello(void *user, struct buf *body)
+static void gateway_on_down(void *user, uint32_t gateway)
 {
-    struct raftd_gateway *g = user;
+    struct raftd *r = user;
 
-    fill_hello(g->r, body);
+    if (!r->self.stopping)
+        proposals_on_gateway_down(r->proposals, gateway);
 }
 
-static int gateway_on_hello(void *user, struct bytes body)
+static int on_call(struct raftd *r, const struct gateway_call *call, struct bytes body)
 {
-    struct raftd_gateway *g = user;
-    struct proto_hello h;
-    int e = proto_hello_decode(body, &h);
+    struct proto_raft_call m;
 
-    if (e != 0)
-        return e;
-    if (h.daemon != PROTO_DAEMON_GATEWAYD || h.gateway_index != g->index)
-        return -EPERM;
-    g->generation = h.generation;
+    if (proto_raft_call_decode(body, &m) != 0)
+        return -EBADMSG;
+    switch (m.op) {
+    case PROTO_RAFT_MOVE_LEADER:
+        moves_add(r->moves, call, m.member);
+        break;
+    }
     return 0;
 }
 
-static void gateway_on_up(void *user)
+static int dispatch_gateway(struct raftd *r, const struct gateway_call *call,
+                            const struct ipc_frame *f)
 {
-    send_status(user, 0);
-}
-
-static void gateway_on_down(void *user)
-{
-    struct raftd_gateway *g = user;
-
-    if (!g->r->stopping)
-        raftd_proposals_gateway_down(g->r, g);
-}
-
-static void on_call(struct raftd_gateway *g, const struct ipc_frame *f)
-{
-    struct proto_raft_call call;
-
-    if (proto_raft_call_decode(f->body, &call) != 0) {
-        g->r->counters.nonsense++;
-        return;
-    }
-    switch (call.op) {
-    case PROTO_RAFT_MOVE_LEADER:
-        raftd_move_leader(g, f->id, call.member);
-        break;
-    }
-}
-
-static void gateway_on_frame(void *user, const struct ipc_frame *f)
-{
-    struct raftd_gateway *g = user;
-
     switch (f->type) {
     case PROTO_PROPOSE:
-        raftd_propose(g, f->id, f->body);
-        break;
+        proposals_add(r->proposals, call, f->body);
+        return 0;
     case PROTO_STATUS_GET:
-        send_status(g, f->id);
-        break;
+        reply(r, call, PROTO_RAFT_STATUS, put_status);
+        return 0;
     case PROTO_METRICS_GET:
-        send_metrics(g, f->id);
-        break;
+        reply(r, call, PROTO_METRICS, raftd_metrics);
+        return 0;
     case PROTO_APPEND_STATS_GET:
-        send_append_stats(g, f->id);
-        break;
+        reply(r, call, PROTO_APPEND_STATS, raftd_append_stats);
+        return 0;
     case PROTO_RAFT_CALL:
-        on_call(g, f);
-        break;
+        return on_call(r, call, f->body);
     default:
-        g->r->counters.nonsense++;
-        break;
+        return -EBADMSG;
     }
 }
 
-const struct ipc_link_ops raftd_gateway_ops = {
-    .fill_hello = gateway_fill_hello,
-    .on_hello = gateway_on_hello,
+static void gateway_on_frame(void *user, const struct gateway_call *call, const struct ipc_frame *f)
+{
+    struct raftd *r = user;
+
+    if (dispatch_gateway(r, call, f) < 0)
+        r->nonsense++;
+}
+
+const struct gateways_ops raftd_gateway_ops = {
     .on_up = gateway_on_up,
     .on_down = gateway_on_down,
     .on_frame = gateway_on_frame,

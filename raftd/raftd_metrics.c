@@ -1,9 +1,31 @@
-/* raftd's metrics: etcd's names where it has them (etcd server/etcdserver, server/storage/wal,
- * server/etcdserver/api/rafthttp metrics.go), else conclave_raftd_... */
+/*
+ * raftd's metrics. They have etcd's names where etcd has them, and else begin with conclave_raftd.
+ */
+#include "raftd/raftd_metrics.h"
+
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/keyspace/snap_sender.h"
+#include "raftd/keyspace/transfers.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/members/healer.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
+#include "raftd/replication/appends.h"
+#include "raftd/replication/messenger.h"
+#include "raftd/replication/readies.h"
+#include "raftd/requests/reads.h"
+#include "raftd/upkeep/leadership.h"
+#include "raftd/wal/wal_thread.h"
 
 static struct metrics_histogram histogram_of(const struct wal_timing *t)
 {
@@ -22,10 +44,9 @@ static void put_wal(struct raftd *r, struct buf *b)
 {
     static const struct metrics_histogram none = {.first_ns = 1000000, .buckets = WAL_SYNC_BUCKETS};
     struct metrics_histogram syncs, markers;
-    struct wal_thread_stats wal = {0};
+    struct wal_thread_stats wal;
 
-    if (r->wal_thread != NULL)
-        wal_thread_get_stats(r->wal_thread, &wal);
+    readies_get_stats(r->readies, &wal);
     syncs = histogram_of(&wal.syncs);
     markers = histogram_of(&wal.markers);
     metrics_whole_histogram(b, "etcd_disk_wal_fsync_duration_seconds",
@@ -48,7 +69,7 @@ static void put_wal(struct raftd *r, struct buf *b)
                 "Segments begun since the start.", wal.segments_cut);
     metrics_u64(b, "conclave_raftd_disk_resignations_total", "counter",
                 "Times this leader resigned because its disk was stuck.",
-                r->counters.disk_resignations);
+                leadership_disk_resignations(r->leadership));
 }
 
 struct per_peer {
@@ -60,10 +81,10 @@ static size_t collect_peers(struct raftd *r, struct per_peer list[PEERS_MAX])
 {
     size_t n = 0;
 
-    for (size_t i = 0; i < r->members.count && n < PEERS_MAX; i++) {
-        uint64_t id = r->members.list[i].id;
+    for (size_t i = 0; i < roster_members(r->roster)->count && n < PEERS_MAX; i++) {
+        uint64_t id = roster_members(r->roster)->list[i].id;
 
-        if (id != r->member_id && peers_get_stats(r->peers, id, &list[n].stats))
+        if (id != r->self.member_id && peers_get_stats(r->peers, id, &list[n].stats))
             list[n++].id = id;
     }
     return n;
@@ -92,13 +113,14 @@ static void put_peers(struct raftd *r, struct buf *b)
     metrics_family(b, "etcd_network_active_peers", "gauge",
                    "The current number of active peer connections.");
     for (size_t i = 0; i < n; i++)
-        metrics_sample(b, "etcd_network_active_peers", local_remote(text, r->member_id, list[i].id),
-                       list[i].stats.up);
+        metrics_sample(b, "etcd_network_active_peers",
+                       local_remote(text, r->self.member_id, list[i].id), list[i].stats.up);
     metrics_family(b, "etcd_network_disconnected_peers_total", "counter",
                    "The total number of disconnected peers.");
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "etcd_network_disconnected_peers_total",
-                       local_remote(text, r->member_id, list[i].id), list[i].stats.disconnects);
+                       local_remote(text, r->self.member_id, list[i].id),
+                       list[i].stats.disconnects);
     metrics_family(b, "etcd_network_peer_received_bytes_total", "counter",
                    "The total number of bytes received from peers.");
     for (size_t i = 0; i < n; i++)
@@ -147,48 +169,51 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     transfers_metrics(&r->transfers, b);
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",
-                r->counters.hash_mismatches);
+                hashes_mismatch_count(r->hashes));
     metrics_u64(b, "conclave_raftd_members_without_log", "gauge",
                 "Members that came back without the log they are known by, and do not count.",
-                raftd_logs_refused(r));
+                peer_logs_refused_count(r->logs));
     metrics_u64(b, "conclave_raftd_members_replaced_total", "counter",
                 "Lost members whose successor this member promoted as the leader.",
                 healer_replaced_count(r->healer));
     metrics_u64(b, "conclave_raftd_spares", "gauge", "Spares that stand by to replace a member.",
                 healer_spare_count(r->healer));
     metrics_u64(b, "conclave_raftd_nonsense_total", "counter",
-                "Messages of other daemons or members that made no sense.", r->counters.nonsense);
+                "Messages of other daemons or members that made no sense.",
+                r->nonsense + feed_malformed_count(r->feed));
     metrics_u64(b, "conclave_raftd_snapshots_received_total", "counter",
-                "Snapshots taken over from a leader.", r->counters.snapshots_received);
+                "Snapshots taken over from a leader.",
+                snap_receiver_received_count(r->snap_receiver));
     metrics_u64(b, "conclave_raftd_snapshots_sent_total", "counter", "Snapshots sent to followers.",
-                r->counters.snapshots_sent);
+                snap_sender_sent_count(r->snap_sender));
     metrics_u64(b, "etcd_server_heartbeat_send_failures_total", "counter",
                 "The total number of leader heartbeat send failures (likely overloaded from slow "
                 "disk).",
-                r->counters.heartbeats_late);
+                leadership_late_count(r->leadership));
     metrics_u64(b, "etcd_server_slow_read_indexes_total", "counter",
                 "The total number of pending read indexes not in sync with leader's or timed out "
                 "read index requests.",
-                r->counters.reads_slow);
+                reads_slow_count(r->reads));
     metrics_process(b, "raftd");
 }
 
 void raftd_append_stats(struct raftd *r, struct buf *b)
 {
-    struct proto_append_stats m = {.started_ns = r->started_ns,
-                                   .leader_since_ns = r->leader_since_ns};
+    const struct appends *appends = messenger_appends(r->messenger);
+    struct proto_append_stats m = {.started_ns = r->self.started_ns,
+                                   .leader_since_ns = consensus_leader_since_ns(r->consensus)};
     uint64_t now_ns = loop_clock_ns();
 
-    appends_tell_flow(&r->appends.received, now_ns, &m.received);
-    appends_tell_flow(&r->appends.sent, now_ns, &m.sent);
+    appends_tell_flow(&appends->received, now_ns, &m.received);
+    appends_tell_flow(&appends->sent, now_ns, &m.sent);
     proto_append_stats_encode(b, &m);
-    for (size_t i = 0; i < r->members.count; i++) {
-        const struct raftd_member *member = &r->members.list[i];
+    for (size_t i = 0; i < roster_members(r->roster)->count; i++) {
+        const struct raftd_member *member = &roster_members(r->roster)->list[i];
         struct proto_append_follower f;
 
-        if (member->id == r->member_id || member->removed)
+        if (member->id == r->self.member_id || member->removed)
             continue;
-        appends_tell_follower(&r->appends, member->id, &f);
+        appends_tell_follower(appends, member->id, &f);
         proto_append_follower_encode(b, &f);
     }
 }

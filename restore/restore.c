@@ -14,7 +14,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "raftd/raftd_bootstrap.h"
+#include "raftd/members/boot_cluster.h"
 #include "restore/member_build.h"
 #include "restore/member_export.h"
 #include "lib/util/tree.h"

@@ -1,14 +1,16 @@
 /*
  * Roles and elections.
  *
- *                 timeout                  majority would vote          majority voted, and our
- *   +----------+ ---------> +---------------+ ---------> +-----------+  own vote is durable
- * +--------+ | follower |            | pre-candidate |            | candidate |
- * --------------------> | leader |
- *   +----------+ <--------- +---------------+            +-----------+ +--------+ ^    a leader, a
- * newer term, or a majority says no    |                                 |
- *        +-----------------------------------------------------+---------------------------------+
- *                                       newer term, no majority heard from for an election timeout
+ *   follower <------------------------------------------------------------+
+ *      | election timeout                                                 |
+ *      v                                                                  |
+ *   pre-candidate --- a leader, a newer term, or a majority says no ------+
+ *      | a majority would vote                                            |
+ *      v                                                                  |
+ *   candidate ------- a leader, a newer term, or a majority says no ------+
+ *      | a majority has voted, and the own vote is durable                |
+ *      v                                                                  |
+ *   leader ---------- a newer term, or no majority for a whole timeout ---+
  *
  * A pre-candidate changes nothing that is kept (Raft thesis 9.6): a member that was cut off comes
  * back without having raised its term. A leader that hears from no majority for an election

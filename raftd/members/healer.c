@@ -13,7 +13,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/spares.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/table.h"
 
 enum { REMIND_MS = 10 * 60 * 1000 };
 

@@ -2,7 +2,7 @@
 #include "raftd/members/replacement.h"
 
 #include "lib/util/macros.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/table.h"
 
 enum { ATTEMPT_BITS = 8 };
 

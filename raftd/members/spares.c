@@ -6,7 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/table.h"
 
 const struct spare *spares_offer(struct spares *s, struct bytes peer_urls, uint64_t now_ms)
 {

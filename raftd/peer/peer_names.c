@@ -97,7 +97,7 @@ static bool resolves_to(const char *name, const struct sockaddr_storage *from)
 }
 
 /* Does a name of the certificate stand for this one of an address? "*.example.com" does so for all
- * below example.com, as in etcd (listener_tls.go, isHostInDNS). */
+ * below example.com, as in etcd. */
 static bool stands_for(const char *name, const char *host)
 {
     size_t len = strlen(host), name_len;

@@ -1,5 +1,5 @@
 /*
- * The connections to the other members (ARCHITECTURE.md decision 7).
+ * The connections to the other members (README.md).
  *
  * Per other member we dial one connection for messages and a second one for snapshot chunks, so
  * that a snapshot never delays a heartbeat; the member dials two to us for what it says. Each

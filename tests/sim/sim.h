@@ -28,7 +28,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "raftd/core/raft.h"
-#include "raftd/known_logs.h"
+#include "raftd/logs/known_logs.h"
 #include "stored/lease/lease_clock.h"
 #include "stored/lease/lease_keeper.h"
 

@@ -4,7 +4,7 @@
  * are removed and replaced as an operator would do it.
  *
  * Every packet begins with what its sender says of logs, as if it had just connected
- * (raftd/raftd_logs.c). A disk is taken away only when all others have noted enough to tell: what
+ * (raftd/logs/peer_logs.c). A disk is taken away only when all others have noted enough to tell: what
  * is beyond that is a second fault of the same kind, which no majority survives.
  */
 #include <assert.h>

@@ -15,7 +15,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/table.h"
 
 enum { NODES_MAX = 4, LOG_MAX = 200000, REQUESTS_MAX = 100000 };
 

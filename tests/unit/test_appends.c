@@ -2,7 +2,7 @@
 #include <criterion/criterion.h>
 
 #include "lib/util/macros.h"
-#include "raftd/raftd_appends.h"
+#include "raftd/replication/appends.h"
 
 enum { MS = 1000000 };
 

@@ -1,9 +1,9 @@
-/* Who holds something else than the others: the rule of raftd_corruption.h, row by row. */
+/* Who holds something else than the others: the rule of upkeep/contents.h, row by row. */
 #include <criterion/criterion.h>
 #include <string.h>
 
 #include "lib/util/macros.h"
-#include "raftd/raftd_corruption.h"
+#include "raftd/upkeep/contents.h"
 
 enum { INDEX = 100 };
 

@@ -3,7 +3,7 @@
 
 #include <errno.h>
 #include "lib/util/macros.h"
-#include "raftd/known_logs.h"
+#include "raftd/logs/known_logs.h"
 
 enum { MEMBER = 0xa, LOG = 1, OTHER = 2 };
 

@@ -19,7 +19,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
-#include "raftd/known_logs.h"
+#include "raftd/logs/known_logs.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
 #include "raftd/wal/wal_internal.h"

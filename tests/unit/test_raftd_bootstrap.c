@@ -7,7 +7,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "raftd/raftd_bootstrap.h"
+#include "raftd/members/boot_cluster.h"
 
 Test(bootstrap, parse)
 {

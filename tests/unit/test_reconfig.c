@@ -5,8 +5,8 @@
 
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "raftd/raftd_reconfig.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/reconfig.h"
+#include "raftd/members/table.h"
 
 /* Members are letters: 'a' is the leader. V: a started voter, v: one that never started; L, l:
  * learners; X: removed. Ids are 1 for the first, and so on; URLs http://<id>:1. */

@@ -9,7 +9,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/spares.h"
-#include "raftd/raftd_members.h"
+#include "raftd/members/table.h"
 
 enum { AFTER_MS = 60000, STEPS = 400 };
 

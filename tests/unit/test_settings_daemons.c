@@ -15,7 +15,7 @@
 #include "lib/conf/conf.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
-#include "raftd/raftd.h"
+#include "raftd/raftd_conf.h"
 #include "stored/stored.h"
 #include "supervisor/settings.h"
 

@@ -2,7 +2,7 @@
 #include <criterion/criterion.h>
 #include <string.h>
 #include "lib/util/macros.h"
-#include "raftd/raftd_transfers.h"
+#include "raftd/keyspace/transfers.h"
 
 static const char *text_of(const struct transfers *t, struct buf *b)
 {

@@ -1,0 +1,245 @@
+/* Asks the members of initial-cluster for their member list, and acts on the answers. */
+#include "raftd/birth/birth.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/log/log_pace.h"
+#include "lib/loop/loop.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/core/raft.h"
+#include "raftd/logs/own_log.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/members/boot_cluster.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+#include "raftd/wal/wal.h"
+
+enum {
+    ASK_NEW_MS = 1500,      /* the other members of a new cluster may not have started yet */
+    ASK_EXISTING_MS = 6000, /* a member of an existing cluster has to answer */
+    ASK_RETRY_MS = 100,
+};
+
+struct birth {
+    struct birth_args args;
+    bool asking;
+    uint64_t deadline_ms;
+    struct loop_timer *timer;
+    struct log_pace other_cluster;
+};
+
+static bool is_existing(const struct raftd_self *self)
+{
+    return strcmp(self->conf->initial_cluster_state, "existing") == 0;
+}
+
+void birth_identify(struct raftd_self *self, struct wal *wal, struct boot_cluster *first)
+{
+    CLEANUP(freep) char *error = NULL;
+    int e;
+
+    if (wal != NULL) {
+        self->cluster_id = wal_info(wal)->metadata.cluster_id;
+        self->member_id = wal_info(wal)->metadata.member_id;
+        return;
+    }
+    e = boot_cluster_parse(self->conf->initial_cluster, first, &error);
+    if (e == 0)
+        e = boot_cluster_check(first, self->name, &self->advertise_urls, &error);
+    if (e != 0)
+        daemon_fatal(self->daemon, "%s", error);
+    if (!is_existing(self)) {
+        self->cluster_id = boot_cluster_derive(first, self->conf->initial_cluster_token);
+        self->member_id = boot_cluster_find(first, self->name)->id;
+    }
+}
+
+struct birth *birth_new(const struct birth_args *args)
+{
+    struct birth *bi = xcalloc(1, sizeof(*bi));
+
+    bi->args = *args;
+    return bi;
+}
+
+void birth_free(struct birth *bi)
+{
+    if (bi == NULL)
+        return;
+    loop_timer_free(bi->timer);
+    free(bi);
+}
+
+/* A new cluster's log begins with one committed configuration entry per member. A joining
+ * member's log begins empty. */
+static void create_log(struct birth *bi)
+{
+    CLEANUP(buf_fini) struct buf data = BUF_INIT;
+    CLEANUP(freep) size_t *ends = xcalloc(bi->args.first->count + 1, sizeof(*ends));
+    CLEANUP(freep) struct wal_entry *entries = xcalloc(bi->args.first->count + 1, sizeof(*entries));
+    struct wal_hard_state hs = {.term = 1, .vote = 0, .commit = bi->args.first->count};
+    struct wal_batch batch = {
+        .entries = entries, .entry_count = bi->args.first->count, .hard_state = &hs};
+
+    boot_cluster_entries(bi->args.first, &data, ends);
+    for (size_t i = 0; i < bi->args.first->count; i++) {
+        size_t start = i != 0 ? ends[i - 1] : 0;
+
+        entries[i] = (struct wal_entry){.index = i + 1,
+                                        .term = 1,
+                                        .type = RAFT_ENTRY_CONF,
+                                        .data = bytes_of(data.data + start, ends[i] - start)};
+    }
+    disk_create_log(bi->args.disk, is_existing(bi->args.self) ? NULL : &batch);
+}
+
+static void finish(struct birth *bi)
+{
+    if (peer_logs_had_log(bi->args.logs))
+        own_log_end_member(bi->args.self, bi->args.members, "has lost its log");
+    if (bi->timer != NULL)
+        loop_timer_stop(bi->timer);
+    if (disk_wal(bi->args.disk) == NULL)
+        create_log(bi);
+    bi->asking = false;
+    bi->args.done(bi->args.user);
+}
+
+static void ask(void *user)
+{
+    struct birth *bi = user;
+    CLEANUP(freep) char *urls = url_list_join(&bi->args.self->advertise_urls);
+
+    if (self_now_ms(bi->args.self) >= bi->deadline_ms) {
+        if (is_existing(bi->args.self))
+            daemon_fatal(bi->args.self->daemon,
+                         "cannot fetch cluster info from peer urls: could not retrieve cluster "
+                         "information from the given URLs: none of the other members in "
+                         "--initial-cluster=%s answered; one has to run and be reachable from here",
+                         bi->args.self->conf->initial_cluster);
+        finish(bi);
+        return;
+    }
+    for (size_t i = 0; i < bi->args.first->count; i++) {
+        uint64_t id = is_existing(bi->args.self) ? i + 1 : bi->args.first->list[i].id;
+        struct buf *b;
+
+        if (strcmp(bi->args.first->list[i].name, bi->args.self->name) == 0)
+            continue;
+        b = peers_begin(bi->args.peers, id, PEER_LANE_MAIN, PEER_MEMBERS_QUERY);
+        if (b == NULL)
+            continue;
+        wire_put_str(b, urls);
+        peers_end(bi->args.peers);
+    }
+}
+
+void birth_start(struct birth *bi)
+{
+    struct raftd_self *self = bi->args.self;
+
+    if (disk_wal(bi->args.disk) != NULL || (bi->args.first->count == 1 && !is_existing(self))) {
+        finish(bi);
+        return;
+    }
+    bi->asking = true;
+    bi->deadline_ms = self_now_ms(self) + (is_existing(self) ? ASK_EXISTING_MS : ASK_NEW_MS);
+    for (size_t i = 0; i < bi->args.first->count; i++) {
+        /* A joining member does not know the ids yet, and numbers its peers meanwhile. */
+        uint64_t id = is_existing(self) ? i + 1 : bi->args.first->list[i].id;
+
+        if (strcmp(bi->args.first->list[i].name, self->name) != 0)
+            peers_set(bi->args.peers, id, &bi->args.first->list[i].urls);
+    }
+    bi->timer = loop_timer_new(self->loop, "raftd_boot", ask, bi);
+    loop_timer_start(bi->timer, 10, ASK_RETRY_MS);
+}
+
+/* ---- answers ---- */
+
+static void join_existing(struct birth *bi, uint64_t cluster_id,
+                          const struct raftd_members *members)
+{
+    struct raftd_self *self = bi->args.self;
+    CLEANUP(freep) char *error = NULL;
+
+    for (size_t i = 0; i < bi->args.first->count; i++)
+        bi->args.first->list[i].id = 0;
+    if (boot_cluster_match(bi->args.first, members, &error) != 0)
+        daemon_fatal(self->daemon, "%s", error);
+    for (size_t i = 0; i < bi->args.first->count; i++)
+        peers_remove(bi->args.peers, i + 1);
+    self->cluster_id = cluster_id;
+    self->member_id = boot_cluster_find(bi->args.first, self->name)->id;
+    /* A member with published client URLs has run before. */
+    if (raftd_members_find(members, self->member_id)->client_urls[0] != '\0')
+        own_log_end_member(self, members, "has lost its log");
+    finish(bi);
+}
+
+static void others_answered(struct birth *bi, uint64_t from)
+{
+    bool all = true;
+
+    for (size_t i = 0; i < bi->args.first->count; i++) {
+        struct boot_member *m = &bi->args.first->list[i];
+
+        if (m->id == from)
+            peers_remove(bi->args.peers, from); /* It is dialled again after the birth. */
+        else if (m->id != bi->args.self->member_id && peers_has(bi->args.peers, m->id))
+            all = false;
+    }
+    if (all)
+        finish(bi);
+}
+
+static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_id,
+                             const struct raftd_members *members)
+{
+    struct raftd_self *self = bi->args.self;
+    const struct raftd_member *own = raftd_members_find(members, self->member_id);
+    uint64_t untold;
+
+    if (cluster_id == self->cluster_id && own != NULL && own->client_urls[0] != '\0')
+        own_log_end_member(self, members, "has already been bootstrapped and has lost its log");
+    if (cluster_id == self->cluster_id && peer_logs_had_log(bi->args.logs))
+        own_log_end_member(self, members, "has lost its log");
+    if (cluster_id != 0 && cluster_id != self->cluster_id &&
+        log_pace_allows(&bi->other_cluster, self_now_ms(self), &untold))
+        log_warn("member %016" PRIx64 " belongs to cluster %016" PRIx64 ", not to %016" PRIx64
+                 ": it was born with another --initial-cluster or --initial-cluster-token, or has "
+                 "the data directory of another cluster",
+                 from, cluster_id, self->cluster_id);
+    others_answered(bi, from);
+}
+
+int birth_on_members(struct birth *bi, uint64_t from, struct bytes body)
+{
+    CLEANUP(raftd_members_fini) struct raftd_members members = {0};
+    struct peer_members m;
+
+    if (peer_members_decode(body, &m) != 0 || raftd_members_load(&members, m.members) != 0)
+        return -EBADMSG;
+    if (!bi->asking) {
+        const struct raftd_member *own = raftd_members_find(&members, bi->args.self->member_id);
+
+        if (m.cluster_id == bi->args.self->cluster_id && own != NULL && own->removed)
+            roster_end_removed(bi->args.roster, &members);
+    } else if (!is_existing(bi->args.self)) {
+        hear_new_cluster(bi, from, m.cluster_id, &members);
+    } else if (m.cluster_id != 0 && members.count != 0) {
+        join_existing(bi, m.cluster_id, &members);
+    }
+    return 0;
+}

@@ -1,0 +1,27 @@
+/*
+ * raftd's part of the data directory: the folders, the lock that keeps a second raftd out, and the
+ * open log. Opening and creating block, and are done before the member takes part.
+ */
+#ifndef CONCLAVE_RAFTD_CONSENSUS_DISK_H
+#define CONCLAVE_RAFTD_CONSENSUS_DISK_H
+
+struct disk;
+struct raftd_self;
+struct wal;
+struct wal_batch;
+
+struct disk_args {
+    const struct raftd_self *self;
+};
+
+struct disk *disk_new(const struct disk_args *args);
+void disk_free(struct disk *d);
+/* Opens the log if there is one. Returns 0, or a negative errno after logging the reason. */
+int disk_open(struct disk *d);
+/* Creates the log with its first entries (NULL: none), or ends the process. */
+void disk_create_log(struct disk *d, const struct wal_batch *batch);
+/* Returns NULL while the member has no log. */
+struct wal *disk_wal(const struct disk *d);
+const char *disk_member_dir(const struct disk *d);
+
+#endif

@@ -1,0 +1,253 @@
+/*
+ * Sends COMMITTED frames in index order while the link has credit. The cursor belongs to the core,
+ * and is set back to stored's applied index with every new link.
+ */
+#include "raftd/keyspace/feed.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/log/log.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/list.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/members/contacts.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+
+enum {
+    FRAME_BYTES = 256 << 10, /* of a COMMITTED frame, unless one entry is larger */
+    APPLY_GAP_MAX = 5000,    /* entries that are committed and not executed */
+};
+
+/* A configuration entry that stored has been sent and has not executed yet. */
+struct pending_conf {
+    struct list node;
+    uint64_t index;
+    struct bytes data; /* proto_conf_change; owned */
+};
+
+struct feed {
+    struct feed_args args;
+    uint64_t applied_index, durable_index; /* as stored last reported them */
+    uint64_t sent_index;                   /* of the last entry sent over this link */
+    struct list conf_pending;
+    bool cluster_version_seen;
+    uint64_t malformed_count;
+};
+
+static void pending_free(struct pending_conf *p)
+{
+    list_remove(&p->node);
+    free((void *)(uintptr_t)p->data.data);
+    free(p);
+}
+
+static void forget_pending(struct feed *f)
+{
+    while (!list_empty(&f->conf_pending))
+        pending_free(LIST_ENTRY(f->conf_pending.next, struct pending_conf, node));
+}
+
+struct feed *feed_new(const struct feed_args *args)
+{
+    struct feed *f = xcalloc(1, sizeof(*f));
+
+    f->args = *args;
+    list_init(&f->conf_pending);
+    return f;
+}
+
+void feed_free(struct feed *f)
+{
+    if (f == NULL)
+        return;
+    forget_pending(f);
+    free(f);
+}
+
+/* ---- delivery ---- */
+
+static void note_conf(struct feed *f, const struct raft_entry *e, struct bytes body)
+{
+    struct pending_conf *p = xcalloc(1, sizeof(*p));
+
+    p->index = e->index;
+    p->data = bytes_of(xmemdup(body.data, body.len), body.len);
+    list_push_back(&f->conf_pending, &p->node);
+}
+
+static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_payload *ret)
+{
+    *ret = (struct proto_payload){0};
+    if (e->len == 0)
+        return; /* A new leader's first entry is empty. */
+    if (proto_payload_decode(raft_entry_bytes(e), ret) != 0) {
+        f->malformed_count++;
+        *ret = (struct proto_payload){0};
+    }
+    if (e->type == RAFT_ENTRY_CONF)
+        note_conf(f, e, ret->body);
+    if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
+        f->cluster_version_seen = true;
+}
+
+void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t count,
+                  const struct feed_observer *observer)
+{
+    size_t frame_bytes = 0; /* b->len is that of the whole batch */
+    struct buf *b = NULL;
+
+    for (size_t i = 0; i < count; i++) {
+        const struct raft_entry *e = entries[i];
+        struct proto_entry out = {.index = e->index,
+                                  .term = e->term,
+                                  .type = (enum proto_entry_type)e->type,
+                                  .data = raft_entry_bytes(e)};
+        struct proto_payload payload;
+
+        if (b == NULL)
+            b = stored_link_begin(f->args.stored, PROTO_COMMITTED, 0);
+        if (b == NULL)
+            return; /* The link broke. The next link begins at its own applied index. */
+        proto_entry_encode(b, &out);
+        note_entry(f, e, &payload);
+        observer->on_entry(observer->user, e, &payload);
+        f->sent_index = e->index;
+        frame_bytes += e->len;
+        if (frame_bytes >= FRAME_BYTES || i + 1 == count) {
+            stored_link_end(f->args.stored);
+            frame_bytes = 0;
+            b = NULL;
+        }
+    }
+    if (!stored_link_writable(f->args.stored))
+        raft_deliver_pause(consensus_raft(f->args.consensus));
+}
+
+/* ---- stored is at another index than the feed has brought it to ---- */
+
+static void load_members(struct feed *f, struct bytes list, uint64_t index)
+{
+    if (roster_load(f->args.roster, list, index) == 0)
+        contacts_sync(f->args.contacts);
+}
+
+/* stored has executed more than the core knows of. It activated a snapshot whose marker was not
+ * written, or it got the entries from an earlier raftd process. */
+static int catch_up_core(struct feed *f, const struct proto_hello *hello)
+{
+    struct raft *raft = consensus_raft(f->args.consensus);
+    struct raft_conf conf;
+    raft_term term;
+    uint64_t index = hello->applied_index;
+
+    if (index <= consensus_status(f->args.consensus)->commit_index &&
+        raft_log_term(raft, index, &term) == 0 && term != hello->applied_term) {
+        log_error("stored executed entry %" PRIu64 " of term %" PRIu64
+                  ", the log has it in term %" PRIu64,
+                  index, hello->applied_term, term);
+        return -EBADMSG;
+    }
+    load_members(f, hello->conf_state, index);
+    raftd_members_conf(roster_members(f->args.roster), &conf);
+    raft_jump(raft, index, hello->applied_term, &conf);
+    return 0;
+}
+
+int feed_resume(struct feed *f, const struct proto_hello *hello)
+{
+    uint64_t index = hello->applied_index;
+    int e = 0;
+
+    forget_pending(f);
+    f->applied_index = index;
+    f->durable_index = hello->durable_index;
+    f->sent_index = index;
+    consensus_refresh(f->args.consensus);
+    if (index > consensus_status(f->args.consensus)->applied_index)
+        e = catch_up_core(f, hello);
+    else if (index > roster_index(f->args.roster))
+        load_members(f, hello->conf_state, index);
+    if (e == 0)
+        e = raft_deliver_resume(consensus_raft(f->args.consensus), index);
+    consensus_refresh(f->args.consensus);
+    if (e == 0)
+        hashes_note_chain(f->args.hashes, index, hello->chain_hash);
+    return e;
+}
+
+void feed_on_snapshot(struct feed *f, const struct proto_snap_meta *meta)
+{
+    forget_pending(f);
+    f->applied_index = f->durable_index = f->sent_index = meta->index;
+    load_members(f, meta->conf_state, meta->index);
+    hashes_note_chain(f->args.hashes, meta->index, meta->chain_hash);
+}
+
+/* ---- stored's progress ---- */
+
+int feed_on_applied(struct feed *f, const struct proto_applied *a)
+{
+    bool conf_changed = false;
+
+    if (a->applied_index < f->applied_index || a->applied_index > f->sent_index ||
+        a->durable_index > a->applied_index) {
+        log_warn("stored reports applied index %" PRIu64 " and durable index %" PRIu64
+                 " between %" PRIu64 " and %" PRIu64,
+                 a->applied_index, a->durable_index, f->applied_index, f->sent_index);
+        return -EBADMSG;
+    }
+    f->durable_index = a->durable_index;
+    if (a->applied_index == f->applied_index)
+        return 0;
+    f->applied_index = a->applied_index;
+    while (!list_empty(&f->conf_pending)) {
+        struct pending_conf *p = LIST_ENTRY(f->conf_pending.next, struct pending_conf, node);
+
+        if (p->index > a->applied_index)
+            break;
+        roster_execute(f->args.roster, p->index, p->data);
+        pending_free(p);
+        conf_changed = true;
+    }
+    raft_applied(consensus_raft(f->args.consensus), a->applied_index);
+    hashes_note_chain(f->args.hashes, a->applied_index, a->chain_hash);
+    if (conf_changed) {
+        contacts_sync(f->args.contacts);
+        roster_check_removed(f->args.roster);
+    }
+    consensus_arm(f->args.consensus);
+    return conf_changed ? 1 : 0;
+}
+
+uint64_t feed_applied_index(const struct feed *f)
+{
+    return f->applied_index;
+}
+
+uint64_t feed_durable_index(const struct feed *f)
+{
+    return f->durable_index;
+}
+
+bool feed_is_congested(const struct feed *f)
+{
+    return consensus_status(f->args.consensus)->commit_index > f->applied_index + APPLY_GAP_MAX;
+}
+
+bool feed_saw_cluster_version(const struct feed *f)
+{
+    return f->cluster_version_seen;
+}
+
+uint64_t feed_malformed_count(const struct feed *f)
+{
+    return f->malformed_count;
+}

@@ -1,0 +1,62 @@
+/*
+ * Feeds committed entries to stored, and knows how far stored has executed them and made them
+ * durable. A configuration entry changes the roster and the core when stored reports it executed,
+ * not when it is delivered.
+ */
+#ifndef CONCLAVE_RAFTD_KEYSPACE_FEED_H
+#define CONCLAVE_RAFTD_KEYSPACE_FEED_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct consensus;
+struct contacts;
+struct feed;
+struct hashes;
+struct proto_applied;
+struct proto_hello;
+struct proto_payload;
+struct proto_snap_meta;
+struct raft_entry;
+struct roster;
+struct stored_link;
+
+/* Sees each entry as it is delivered. `payload` is all zero if the entry has none that can be
+ * read. A frame to stored is open meanwhile, so the observer must not send to stored. */
+struct feed_observer {
+    void (*on_entry)(void *user, const struct raft_entry *e, const struct proto_payload *payload);
+    void *user;
+};
+
+struct feed_args {
+    struct consensus *consensus;
+    struct stored_link *stored;
+    struct roster *roster;
+    struct contacts *contacts;
+    struct hashes *hashes;
+};
+
+struct feed *feed_new(const struct feed_args *args);
+void feed_free(struct feed *f);
+
+void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t count,
+                  const struct feed_observer *observer);
+/* Goes on from the HELLO of a new link. Returns 0, -ENODATA if the log no longer reaches back
+ * that far, or another negative errno if keyspace and log contradict each other. */
+int feed_resume(struct feed *f, const struct proto_hello *hello);
+/* Goes on from a snapshot that stored has activated. */
+void feed_on_snapshot(struct feed *f, const struct proto_snap_meta *meta);
+/* Takes stored's APPLIED. Returns 1 if a membership change was executed, else 0, or -EBADMSG. */
+int feed_on_applied(struct feed *f, const struct proto_applied *a);
+
+uint64_t feed_applied_index(const struct feed *f);
+uint64_t feed_durable_index(const struct feed *f);
+/* Whether stored is so far behind the commit index that proposals are refused. */
+bool feed_is_congested(const struct feed *f);
+/* Whether this process has delivered a CLUSTER_VERSION entry. */
+bool feed_saw_cluster_version(const struct feed *f);
+/* The number of delivered entries whose payload could not be read. */
+uint64_t feed_malformed_count(const struct feed *f);
+
+#endif

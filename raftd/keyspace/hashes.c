@@ -1,0 +1,237 @@
+/*
+ * Compares chain hashes. Members report at different indexes, so the newest own hashes are kept in
+ * a ring, and a hash from ahead waits until this member has come as far.
+ */
+#include "raftd/keyspace/hashes.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/core/raft.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+
+enum { HASH_EVERY_TICKS = 10, HASH_RING = 4096 };
+
+struct hashes {
+    struct hashes_args args;
+    uint64_t applied_index, chain_hash; /* as stored last reported them */
+    struct proto_contents contents;     /* likewise */
+    struct {
+        uint64_t index, hash;
+    } hashes[HASH_RING];
+    uint64_t hash_count; /* ever written to the ring */
+    struct {
+        uint64_t id, index, hash;
+        bool pending, differs;
+        struct proto_contents contents;
+    } peer_hashes[RAFT_MEMBERS_MAX];
+    size_t peer_hash_count;
+    bool diverged;
+    bool hash_agreed; /* with some member, since the start */
+    uint64_t hash_tick, hash_mismatches;
+};
+
+struct hashes *hashes_new(const struct hashes_args *args)
+{
+    struct hashes *h = xcalloc(1, sizeof(*h));
+
+    h->args = *args;
+    return h;
+}
+
+void hashes_free(struct hashes *h)
+{
+    free(h);
+}
+
+/* ---- comparing ---- */
+
+static bool find_hash(const struct hashes *h, uint64_t index, uint64_t *ret_hash)
+{
+    uint64_t count = MIN(h->hash_count, (uint64_t)HASH_RING);
+
+    for (uint64_t i = 1; i <= count; i++) {
+        size_t at = (h->hash_count - i) % HASH_RING;
+
+        if (h->hashes[at].index == index) {
+            *ret_hash = h->hashes[at].hash;
+            return true;
+        }
+        if (h->hashes[at].index < index)
+            return false;
+    }
+    return false;
+}
+
+/* A removed member's hash no longer counts. */
+static bool is_different(const struct hashes *h, size_t i)
+{
+    const struct raftd_member *m = raftd_members_find(h->args.members, h->peer_hashes[i].id);
+
+    return h->peer_hashes[i].differs && m != NULL && !m->removed;
+}
+
+/* A member has diverged if it differs from more than half of the others. Of two members both
+ * have, because neither can be shown to be right. */
+static void judge(struct hashes *h)
+{
+    size_t differing = 0,
+           others = raftd_members_count_others(h->args.members, h->args.self->member_id);
+    bool diverged;
+
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        differing += is_different(h, i);
+    diverged = differing * 2 > others;
+    if (diverged == h->diverged)
+        return;
+    h->diverged = diverged;
+    if (!diverged) {
+        log_info("this member's keyspace equals that of the others again");
+        return;
+    }
+    /* As in etcd, only a member that differs from its start on is ended. */
+    if (h->args.self->conf->initial_corrupt_check && !h->hash_agreed)
+        daemon_fatal(h->args.self->daemon,
+                     "checkInitialHashKV failed: found data inconsistency with peers");
+    log_error("this member's keyspace differs from %zu of %zu others: it answers no reads",
+              differing, others);
+}
+
+static void compare_hashes(struct hashes *h)
+{
+    for (size_t i = 0; i < h->peer_hash_count; i++) {
+        uint64_t hash;
+        bool differs;
+
+        if (!h->peer_hashes[i].pending || h->peer_hashes[i].index > h->applied_index)
+            continue;
+        h->peer_hashes[i].pending = false;
+        if (!find_hash(h, h->peer_hashes[i].index, &hash))
+            continue;
+        differs = hash != h->peer_hashes[i].hash;
+        h->hash_agreed = h->hash_agreed || !differs;
+        if (differs == h->peer_hashes[i].differs)
+            continue;
+        h->peer_hashes[i].differs = differs;
+        h->hash_mismatches += differs;
+        if (differs)
+            log_error("the keyspace at index %" PRIu64 " has chain hash %016" PRIx64
+                      ", at member %016" PRIx64 " it has %016" PRIx64,
+                      h->peer_hashes[i].index, hash, h->peer_hashes[i].id, h->peer_hashes[i].hash);
+        judge(h);
+    }
+}
+
+/* ---- exchanging ---- */
+
+/* This runs without stored too, or the leader would wait for a contents hash that never comes. */
+static void tell_hashes(struct hashes *h)
+{
+    struct peer_hash m = {.index = h->applied_index,
+                          .chain_hash = h->chain_hash,
+                          .contents_index = h->contents.index,
+                          .contents_hash = h->contents.hash};
+
+    if (h->applied_index == 0)
+        return;
+    for (size_t i = 0; i < h->args.members->count; i++) {
+        struct buf *b;
+
+        if (h->args.members->list[i].removed ||
+            h->args.members->list[i].id == h->args.self->member_id)
+            continue;
+        b = peers_begin(h->args.peers, h->args.members->list[i].id, PEER_LANE_MAIN, PEER_HASH);
+        if (b == NULL)
+            continue;
+        peer_hash_encode(b, &m);
+        peers_end(h->args.peers);
+    }
+}
+
+void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash)
+{
+    size_t at = h->hash_count % HASH_RING;
+
+    h->applied_index = index;
+    h->chain_hash = chain_hash;
+    if (index == 0)
+        return;
+    h->hashes[at].index = index;
+    h->hashes[at].hash = chain_hash;
+    h->hash_count++;
+}
+
+void hashes_note_contents(struct hashes *h, const struct proto_contents *m)
+{
+    h->contents = *m;
+    tell_hashes(h);
+}
+
+void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
+{
+    size_t i = 0;
+
+    if (raftd_members_find(h->args.members, from) == NULL)
+        return;
+    while (i < h->peer_hash_count && h->peer_hashes[i].id != from)
+        i++;
+    if (i == ARRAY_LEN(h->peer_hashes))
+        return;
+    if (i == h->peer_hash_count) {
+        h->peer_hash_count++;
+        h->peer_hashes[i].id = from;
+        h->peer_hashes[i].differs = false;
+    }
+    h->peer_hashes[i].index = m->index;
+    h->peer_hashes[i].hash = m->chain_hash;
+    h->peer_hashes[i].contents =
+        (struct proto_contents){.index = m->contents_index, .hash = m->contents_hash};
+    h->peer_hashes[i].pending = true;
+    compare_hashes(h);
+}
+
+void hashes_tick(struct hashes *h)
+{
+    if (++h->hash_tick % HASH_EVERY_TICKS != 0)
+        return;
+    compare_hashes(h);
+    tell_hashes(h);
+}
+
+/* ---- results ---- */
+
+bool hashes_diverged(const struct hashes *h)
+{
+    return h->diverged;
+}
+
+size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (is_different(h, i))
+            ret_ids[count++] = h->peer_hashes[i].id;
+    return count;
+}
+
+struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id)
+{
+    if (id == h->args.self->member_id)
+        return h->contents;
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (h->peer_hashes[i].id == id)
+            return h->peer_hashes[i].contents;
+    return (struct proto_contents){0};
+}
+
+uint64_t hashes_mismatch_count(const struct hashes *h)
+{
+    return h->hash_mismatches;
+}

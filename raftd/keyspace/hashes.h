@@ -1,0 +1,45 @@
+/*
+ * Exchanges two hashes with the other members. The chain hash covers the executed entries, and
+ * tells each member by itself whether it differs from most others. The contents hash covers
+ * everything in the keyspace; it is only collected here, and upkeep/corruption.h judges it.
+ */
+#ifndef CONCLAVE_RAFTD_KEYSPACE_HASHES_H
+#define CONCLAVE_RAFTD_KEYSPACE_HASHES_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include "lib/proto/raftd_stored.h"
+
+struct hashes;
+struct peer_hash;
+struct peers;
+struct proto_contents;
+struct raftd_members;
+struct raftd_self;
+
+struct hashes_args {
+    const struct raftd_self *self;
+    struct peers *peers;
+    const struct raftd_members *members;
+};
+
+struct hashes *hashes_new(const struct hashes_args *args);
+void hashes_free(struct hashes *h);
+
+/* Takes stored's chain hash as of an applied index. */
+void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash);
+/* Takes stored's contents hash, and tells the other members at once. */
+void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
+void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
+void hashes_tick(struct hashes *h);
+
+/* Whether this member's chain differs from most others. It then answers no reads. */
+bool hashes_diverged(const struct hashes *h);
+/* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
+size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
+/* The newest contents hash of any member, this one included. It is all zero if there is none. */
+struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id);
+uint64_t hashes_mismatch_count(const struct hashes *h);
+
+#endif

@@ -1,0 +1,284 @@
+/*
+ * The states of the one incoming transfer:
+ *
+ *   NONE -SNAP_META-> RECEIVING -SNAP_STAGED-> STAGED -accepted-> ACTIVATING -SNAP_DONE-> NONE
+ *
+ * At STAGED the core is told of the snapshot as if the leader's message had just come. If the core
+ * has caught up by log meanwhile, the staged keyspace is dropped. Otherwise stored activates it
+ * first, and the log's marker is written second. A crash in between leaves stored ahead of the log,
+ * which the next start mends. The other order would leave a log that stored cannot execute.
+ */
+#include "raftd/keyspace/snap_receiver.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/daemon/daemon.h"
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/transfers.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+
+struct snap_receiver {
+    struct snap_receiver_args args;
+    enum { SNAP_IN_NONE, SNAP_IN_RECEIVING, SNAP_IN_STAGED, SNAP_IN_ACTIVATING } state;
+    uint64_t from, term;
+    uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
+    uint64_t begun_ms, progress_ms;
+    struct buf meta; /* proto_snap_meta */
+    uint64_t snapshots_received;
+};
+
+struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args)
+{
+    struct snap_receiver *in = xcalloc(1, sizeof(*in));
+
+    in->args = *args;
+    return in;
+}
+
+void snap_receiver_free(struct snap_receiver *in)
+{
+    if (in == NULL)
+        return;
+    buf_fini(&in->meta);
+    free(in);
+}
+
+uint64_t snap_receiver_received_count(const struct snap_receiver *in)
+{
+    return in->snapshots_received;
+}
+
+static void in_clear(struct snap_receiver *in, bool success)
+{
+    if (in->state != SNAP_IN_NONE)
+        transfers_end(in->args.transfers, in->from, TRANSFER_RECEIVE, success,
+                      self_now_ms(in->args.self) - in->begun_ms);
+    in->state = SNAP_IN_NONE;
+    buf_clear(&in->meta);
+}
+
+static void tell_end(struct snap_receiver *in, uint64_t to, uint64_t remote_id, uint64_t index,
+                     int outcome)
+{
+    struct peer_snap_end m = {
+        .transfer_id = remote_id, .index = index, .outcome = (uint16_t)outcome};
+    struct buf *b = peers_begin(in->args.peers, to, PEER_LANE_MAIN, PEER_SNAP_END);
+
+    if (b == NULL)
+        return; /* The transfer times out at the leader. */
+    peer_snap_end_encode(b, &m);
+    peers_end(in->args.peers);
+}
+
+static void in_fail(struct snap_receiver *in, int outcome, const char *why)
+{
+    log_warn("receiving the keyspace of member %016" PRIx64 " ended: %s", in->from, why);
+    stored_link_send(in->args.stored, PROTO_SNAP_CANCEL, in->local_id, BYTES_EMPTY);
+    tell_end(in, in->from, in->remote_id, 0, outcome);
+    in_clear(in, false);
+}
+
+/* ---- receiving ---- */
+
+static bool meta_valid(const struct snap_receiver *in, struct bytes body,
+                       struct proto_snap_meta *ret)
+{
+    struct raftd_members members = {0};
+    bool valid;
+
+    if (proto_snap_meta_decode(body, ret) != 0 || ret->cluster_id != in->args.self->cluster_id ||
+        ret->index == 0 || ret->term == 0 || raftd_members_load(&members, ret->conf_state) != 0)
+        return false;
+    valid = members.count != 0;
+    raftd_members_fini(&members);
+    return valid;
+}
+
+int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body)
+{
+    struct proto_snap_meta meta;
+    struct peer_snap_meta m;
+    struct buf *b;
+
+    if (peer_snap_meta_decode(body, &m) != 0 || !meta_valid(in, m.meta, &meta))
+        return -EBADMSG;
+    if (in->state == SNAP_IN_STAGED || in->state == SNAP_IN_ACTIVATING ||
+        !stored_link_is_up(in->args.stored) ||
+        meta.index <= consensus_status(in->args.consensus)->commit_index) {
+        tell_end(in, from, m.transfer_id, 0, OUT_TOO_MANY_REQUESTS);
+        return 0;
+    }
+    if (in->state == SNAP_IN_RECEIVING)
+        in_fail(in, OUT_CANCELED, "another one begins");
+    in->state = SNAP_IN_RECEIVING;
+    in->from = from;
+    in->remote_id = m.transfer_id;
+    in->local_id = transfers_new_id(in->args.transfers);
+    in->term = m.term;
+    in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
+    transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
+    buf_clear(&in->meta);
+    buf_append_bytes(&in->meta, m.meta);
+    log_info("receiving the keyspace at index %" PRIu64 " from member %016" PRIx64, meta.index,
+             from);
+    b = stored_link_begin(in->args.stored, PROTO_SNAP_RECEIVE, in->local_id);
+    if (b == NULL)
+        return 0; /* snap_receiver_on_stored_down follows. */
+    buf_append_bytes(b, m.meta);
+    stored_link_end(in->args.stored);
+    return 0;
+}
+
+static bool in_matches(const struct snap_receiver *in, uint64_t from, struct wire_reader *reader)
+{
+    uint64_t transfer_id = wire_get_u64(reader);
+
+    return !reader->bad && in->state == SNAP_IN_RECEIVING && in->from == from &&
+           in->remote_id == transfer_id;
+}
+
+void snap_receiver_on_chunk(struct snap_receiver *in, uint64_t from, struct bytes body)
+{
+    struct wire_reader reader = wire_reader(body);
+
+    if (!in_matches(in, from, &reader))
+        return;
+    in->progress_ms = self_now_ms(in->args.self);
+    stored_link_send(in->args.stored, PROTO_SNAP_CHUNK, in->local_id, wire_rest(&reader));
+}
+
+void snap_receiver_on_peer_cancel(struct snap_receiver *in, uint64_t from, struct bytes body)
+{
+    struct wire_reader reader = wire_reader(body);
+
+    if (in_matches(in, from, &reader))
+        in_fail(in, OUT_CANCELED, "cancelled by the sender");
+}
+
+int snap_receiver_on_ack(struct snap_receiver *in, const struct ipc_frame *f)
+{
+    struct peer_snap_ack m = {.transfer_id = in->remote_id};
+    struct proto_u64 consumed;
+    struct buf *b;
+
+    if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
+        return 0;
+    if (proto_u64_decode(f->body, &consumed) != 0)
+        return -EBADMSG;
+    m.consumed = consumed.value;
+    b = peers_begin(in->args.peers, in->from, PEER_LANE_MAIN, PEER_SNAP_ACK);
+    if (b == NULL)
+        return 0;
+    peer_snap_ack_encode(b, &m);
+    peers_end(in->args.peers);
+    return 0;
+}
+
+void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_frame *f)
+{
+    if (in->state == SNAP_IN_RECEIVING && f->id == in->local_id)
+        in_fail(in, OUT_INTERNAL, "stored gave up");
+}
+
+/* ---- activating ---- */
+
+/* The keyspace is complete, verified and durable, so the core may hear of it. */
+int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
+{
+    struct raftd_members members = {0};
+    struct raft_snapshot snapshot;
+    struct proto_snap_meta meta;
+    struct proto_outcome outcome;
+    struct raft_msg msg = {.type = RAFT_MSG_SNAPSHOT,
+                           .from = in->from,
+                           .to = in->args.self->member_id,
+                           .term = in->term,
+                           .snapshot = &snapshot};
+
+    if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
+        return 0;
+    if (proto_outcome_decode(f->body, &outcome) != 0 || outcome.outcome != OUT_OK) {
+        in_fail(in, OUT_CORRUPT, "it did not arrive whole");
+        return 0;
+    }
+    if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||
+        raftd_members_load(&members, meta.conf_state) != 0) {
+        in_fail(in, OUT_MALFORMED, "malformed meta data");
+        return 0;
+    }
+    in->state = SNAP_IN_STAGED;
+    snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
+    raftd_members_conf(&members, &snapshot.conf);
+    raftd_members_fini(&members);
+    consensus_arm(in->args.consensus);
+    return raft_step(consensus_raft(in->args.consensus), &msg) != 0 ? -EBADMSG : 0;
+}
+
+bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
+{
+    struct proto_outcome outcome;
+    struct proto_snap_meta meta;
+
+    if (in->state != SNAP_IN_ACTIVATING || f->id != in->local_id)
+        return false;
+    if (proto_outcome_decode(f->body, &outcome) != 0 || outcome.outcome != OUT_OK ||
+        proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0)
+        daemon_fatal(in->args.self->daemon, "the received keyspace could not be activated");
+    log_info("the keyspace is now at index %" PRIu64 ", received from member %016" PRIx64,
+             meta.index, in->from);
+    in->snapshots_received++;
+    tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
+    feed_on_snapshot(in->args.feed, &meta);
+    in_clear(in, true); /* `meta` points into the buffer that this clears. */
+    return true;
+}
+
+void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)
+{
+    struct proto_snap_meta meta;
+
+    if (!stored_link_is_up(in->args.stored) || in->state == SNAP_IN_ACTIVATING)
+        return;
+    if (in->state != SNAP_IN_STAGED || proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||
+        meta.index != s->index)
+        /* The log has no trace of this snapshot, so a restart makes the core forget it. */
+        daemon_fatal(in->args.self->daemon, "the received keyspace at index %" PRIu64 " is gone",
+                     s->index);
+    in->state = SNAP_IN_ACTIVATING;
+    stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id, BYTES_EMPTY);
+}
+
+void snap_receiver_settle(struct snap_receiver *in)
+{
+    if (in->state == SNAP_IN_STAGED)
+        in_fail(in, OUT_CANCELED, "the log has caught up, or the leader changed");
+}
+
+void snap_receiver_on_stored_down(struct snap_receiver *in)
+{
+    if (in->state == SNAP_IN_RECEIVING)
+        in_fail(in, OUT_INTERNAL, "stored went away");
+    else
+        in_clear(in, false); /* stored's next HELLO shows whether it activated the snapshot. */
+}
+
+void snap_receiver_tick(struct snap_receiver *in)
+{
+    if (in->state == SNAP_IN_RECEIVING &&
+        self_now_ms(in->args.self) - in->progress_ms > TRANSFER_STALL_MS)
+        in_fail(in, OUT_TIMEOUT, "no progress");
+}

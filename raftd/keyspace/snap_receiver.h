@@ -1,0 +1,56 @@
+/*
+ * Relays a keyspace from the leader to this member's stored, and has stored activate it once the
+ * core has accepted it.
+ *
+ * Functions with an int result return 0, or -EBADMSG if the frame is malformed.
+ */
+#ifndef CONCLAVE_RAFTD_KEYSPACE_SNAP_RECEIVER_H
+#define CONCLAVE_RAFTD_KEYSPACE_SNAP_RECEIVER_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include "lib/util/bytes.h"
+
+struct consensus;
+struct feed;
+struct ipc_frame;
+struct peers;
+struct raft_snapshot;
+struct raftd_self;
+struct snap_receiver;
+struct stored_link;
+struct transfers;
+
+struct snap_receiver_args {
+    const struct raftd_self *self;
+    struct consensus *consensus;
+    struct peers *peers;
+    struct stored_link *stored;
+    struct feed *feed;
+    struct transfers *transfers;
+};
+
+struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args);
+void snap_receiver_free(struct snap_receiver *in);
+uint64_t snap_receiver_received_count(const struct snap_receiver *in);
+
+/* Frames from the leader. */
+int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body);
+void snap_receiver_on_chunk(struct snap_receiver *in, uint64_t from, struct bytes body);
+void snap_receiver_on_peer_cancel(struct snap_receiver *in, uint64_t from, struct bytes body);
+
+/* Frames from stored. A SNAP_CANCEL that names another transfer is ignored. */
+int snap_receiver_on_ack(struct snap_receiver *in, const struct ipc_frame *f);
+void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_frame *f);
+int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f);
+/* Returns true if the snapshot is now active, so that its marker may be written. */
+bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f);
+
+/* Has stored activate the snapshot that the core accepted. It may be called repeatedly. */
+void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s);
+/* Drops a staged snapshot that the core did not accept. All readies must have been taken. */
+void snap_receiver_settle(struct snap_receiver *in);
+void snap_receiver_on_stored_down(struct snap_receiver *in);
+void snap_receiver_tick(struct snap_receiver *in);
+
+#endif

@@ -1,0 +1,271 @@
+/*
+ * Passes chunks on unchanged, over the bulk connection. The follower's acknowledgements are passed
+ * back to stored, so stored's window spans all hops and no queue grows in between.
+ */
+#include "raftd/keyspace/snap_sender.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/list.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/transfers.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+
+struct outgoing {
+    struct list node;
+    uint64_t peer_id, transfer_id, term, index, started_ms, acked_ms;
+    bool started;
+};
+
+struct snap_sender {
+    struct snap_sender_args args;
+    struct list queue; /* only the first transfer can be started */
+    uint64_t snapshots_sent;
+};
+
+struct snap_sender *snap_sender_new(const struct snap_sender_args *args)
+{
+    struct snap_sender *s = xcalloc(1, sizeof(*s));
+
+    s->args = *args;
+    list_init(&s->queue);
+    return s;
+}
+
+void snap_sender_free(struct snap_sender *s)
+{
+    if (s == NULL)
+        return;
+    while (!list_empty(&s->queue))
+        free(LIST_ENTRY(list_pop_front(&s->queue), struct outgoing, node));
+    free(s);
+}
+
+/* ---- the queue ---- */
+
+static struct outgoing *out_first(struct snap_sender *s)
+{
+    if (list_empty(&s->queue))
+        return NULL;
+    return LIST_ENTRY(s->queue.next, struct outgoing, node);
+}
+
+static struct outgoing *out_by_id(struct snap_sender *s, uint64_t transfer_id)
+{
+    struct outgoing *out = out_first(s);
+
+    return out != NULL && out->started && out->transfer_id == transfer_id ? out : NULL;
+}
+
+static void out_start(struct snap_sender *s)
+{
+    struct outgoing *out = out_first(s);
+
+    if (out == NULL || out->started || !stored_link_is_up(s->args.stored))
+        return;
+    out->transfer_id = transfers_new_id(s->args.transfers);
+    if (!stored_link_send(s->args.stored, PROTO_SNAP_SEND, out->transfer_id, BYTES_EMPTY))
+        return;
+    out->started = true;
+    out->started_ms = self_now_ms(s->args.self);
+    transfers_begin(s->args.transfers, out->peer_id, TRANSFER_SEND);
+    out->term = raft_get_term(consensus_raft(s->args.consensus));
+    out->acked_ms = self_now_ms(s->args.self);
+    log_info("sending the keyspace to member %016" PRIx64, out->peer_id);
+}
+
+/* An index of 0 means that the transfer failed. */
+static void out_end(struct snap_sender *s, struct outgoing *out, uint64_t index, const char *why)
+{
+    uint64_t peer_id = out->peer_id;
+
+    if (out->started)
+        transfers_end(s->args.transfers, peer_id, TRANSFER_SEND, index != 0,
+                      self_now_ms(s->args.self) - out->started_ms);
+    if (index != 0) {
+        s->snapshots_sent++;
+        log_info("member %016" PRIx64 " has the keyspace at index %" PRIu64, peer_id, index);
+    } else {
+        log_warn("sending the keyspace to member %016" PRIx64 " failed: %s", peer_id, why);
+    }
+    list_remove(&out->node);
+    free(out);
+    raft_report_snapshot(consensus_raft(s->args.consensus), peer_id, index);
+    out_start(s);
+    consensus_arm(s->args.consensus);
+}
+
+static void send_peer_id(struct snap_sender *s, uint64_t to, enum peer_type type,
+                         uint64_t transfer_id)
+{
+    struct buf *b = peers_begin(s->args.peers, to, PEER_LANE_BULK, type);
+
+    if (b == NULL)
+        return;
+    wire_put_u64(b, transfer_id);
+    peers_end(s->args.peers);
+}
+
+static void out_abort(struct snap_sender *s, struct outgoing *out, const char *why)
+{
+    if (out->started) {
+        stored_link_send(s->args.stored, PROTO_SNAP_CANCEL, out->transfer_id, BYTES_EMPTY);
+        send_peer_id(s, out->peer_id, PEER_SNAP_CANCEL, out->transfer_id);
+    }
+    out_end(s, out, 0, why);
+}
+
+void snap_sender_add(struct snap_sender *s, uint64_t peer_id)
+{
+    struct outgoing *out = xcalloc(1, sizeof(*out));
+
+    out->peer_id = peer_id;
+    out->acked_ms = self_now_ms(s->args.self);
+    list_push_back(&s->queue, &out->node);
+    out_start(s);
+}
+
+uint64_t snap_sender_sent_count(const struct snap_sender *s)
+{
+    return s->snapshots_sent;
+}
+
+/* ---- frames ---- */
+
+int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
+{
+    struct outgoing *out = out_by_id(s, f->id);
+    struct proto_snap_meta meta;
+    struct peer_snap_meta m;
+    struct buf *b;
+
+    if (out == NULL)
+        return 0;
+    if (proto_snap_meta_decode(f->body, &meta) != 0) {
+        out_abort(s, out, "malformed meta data");
+        return -EBADMSG;
+    }
+    out->index = meta.index;
+    b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_META);
+    if (b == NULL) {
+        out_abort(s, out, "not connected");
+        return 0;
+    }
+    m = (struct peer_snap_meta){
+        .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
+    peer_snap_meta_encode(b, &m);
+    peers_end(s->args.peers);
+    return 0;
+}
+
+void snap_sender_on_chunk(struct snap_sender *s, const struct ipc_frame *f)
+{
+    struct outgoing *out = out_by_id(s, f->id);
+    struct buf *b;
+
+    if (out == NULL)
+        return;
+    b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_CHUNK);
+    if (b == NULL) {
+        out_abort(s, out, "the connection broke");
+        return;
+    }
+    wire_put_u64(b, out->transfer_id);
+    buf_append_bytes(b, f->body);
+    peers_end(s->args.peers);
+}
+
+void snap_sender_on_cancel(struct snap_sender *s, const struct ipc_frame *f)
+{
+    struct outgoing *out = out_by_id(s, f->id);
+
+    if (out != NULL)
+        out_abort(s, out, "stored gave up");
+}
+
+int snap_sender_on_ack(struct snap_sender *s, uint64_t from, struct bytes body)
+{
+    struct peer_snap_ack m;
+    struct outgoing *out;
+    struct buf *b;
+
+    if (peer_snap_ack_decode(body, &m) != 0)
+        return -EBADMSG;
+    out = out_by_id(s, m.transfer_id);
+    if (out == NULL || out->peer_id != from)
+        return 0;
+    out->acked_ms = self_now_ms(s->args.self);
+    b = stored_link_begin(s->args.stored, PROTO_SNAP_ACK, out->transfer_id);
+    if (b == NULL)
+        return 0;
+    proto_u64_encode(b, &(struct proto_u64){.value = m.consumed});
+    stored_link_end(s->args.stored);
+    return 0;
+}
+
+int snap_sender_on_end(struct snap_sender *s, uint64_t from, struct bytes body)
+{
+    struct peer_snap_end m;
+    struct outgoing *out;
+
+    if (peer_snap_end_decode(body, &m) != 0)
+        return -EBADMSG;
+    out = out_by_id(s, m.transfer_id);
+    if (out == NULL || out->peer_id != from)
+        return 0;
+    if (m.index == 0 || m.index != out->index)
+        out_abort(s, out, outcome_name(m.outcome));
+    else
+        out_end(s, out, m.index, NULL);
+    return 0;
+}
+
+/* ---- reasons to give up ---- */
+
+void snap_sender_on_peer_down(struct snap_sender *s, uint64_t peer_id)
+{
+    LIST_FOREACH_SAFE(it, tmp, &s->queue) {
+        struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
+
+        if (out->peer_id == peer_id) {
+            out_abort(s, out, "the connection broke");
+            return;
+        }
+    }
+}
+
+void snap_sender_on_stored_down(struct snap_sender *s)
+{
+    struct outgoing *out = out_first(s);
+
+    if (out != NULL && out->started)
+        out_abort(s, out, "stored went away");
+}
+
+void snap_sender_on_role_changed(struct snap_sender *s)
+{
+    while (!consensus_is_leader(s->args.consensus) && !list_empty(&s->queue))
+        out_abort(s, out_first(s), "no longer leader");
+}
+
+void snap_sender_tick(struct snap_sender *s)
+{
+    struct outgoing *out = out_first(s);
+    uint64_t now = self_now_ms(s->args.self);
+
+    if (out != NULL && out->started && now - out->acked_ms > TRANSFER_STALL_MS)
+        out_abort(s, out, "no progress");
+    out_start(s);
+}

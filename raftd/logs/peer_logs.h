@@ -1,0 +1,57 @@
+/*
+ * Decides whose messages count, by the log that each member is known by (README.md). This is the
+ * object that the rest of raftd asks; it owns the notes and the judgement of the own log.
+ *
+ * Functions that take a frame return 0, or -EBADMSG if the frame is malformed.
+ */
+#ifndef CONCLAVE_RAFTD_LOGS_PEER_LOGS_H
+#define CONCLAVE_RAFTD_LOGS_PEER_LOGS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct disk;
+struct peer_frame;
+struct peer_header;
+struct peer_logs;
+struct peers;
+struct raftd_members;
+struct raftd_self;
+
+struct peer_logs_args {
+    const struct raftd_self *self;
+    struct disk *disk;
+    struct peers *peers;
+    const struct raftd_members *members;
+};
+
+struct peer_logs *peer_logs_new(const struct peer_logs_args *args);
+void peer_logs_free(struct peer_logs *l);
+/* To be called when this member's log is open. */
+void peer_logs_start(struct peer_logs *l);
+/* To be called when the member table is loaded. */
+void peer_logs_on_members(struct peer_logs *l);
+
+void peer_logs_on_up(struct peer_logs *l, uint64_t id);
+/* Tells a member how far this log is durable. To be called before each Raft message to it. */
+void peer_logs_tell(struct peer_logs *l, uint64_t id);
+int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const struct peer_frame *f);
+int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
+                         const struct peer_frame *f);
+
+/* Whether this member's own log is refused. The member then takes no part, and ends soon. */
+bool peer_logs_is_out(const struct peer_logs *l);
+/* Whether another member knew of a log of this member before peer_logs_start. */
+bool peer_logs_had_log(const struct peer_logs *l);
+/* Whether a frame on this connection counts. */
+bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
+                      const struct peer_frame *f);
+/* Whether Raft messages to this member are held back. */
+bool peer_logs_refuses(const struct peer_logs *l, uint64_t id);
+uint64_t peer_logs_refused_count(const struct peer_logs *l);
+/* Without pre-vote each campaign adds to the log. A member that reaches no peer therefore begins
+ * none: it could not win, and an older copy would grow until it passes for the right log. */
+bool peer_logs_may_campaign(const struct peer_logs *l);
+void peer_logs_tick(struct peer_logs *l);
+
+#endif

@@ -1,0 +1,220 @@
+/* Keeps the set of peers in step with the member table, and sends the member list on request. */
+#include "raftd/members/contacts.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/log/log.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/member_id.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/members/boot_cluster.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+
+enum {
+    LINGER_MS = 3000, /* a removed member stays connected, so that it can hear of its removal */
+    TOLD_MS = 1000, /* if it is still there then, it is sent the list and stays this much longer */
+    GUEST_MS = 10000, /* a stranger that asked for the list stays connected */
+};
+
+struct contacts {
+    struct contacts_args args;
+    struct {
+        uint64_t id, at_ms;
+        bool told; /* of its removal */
+    } leaving[PEERS_MAX];
+    size_t leaving_count;
+};
+
+struct contacts *contacts_new(const struct contacts_args *args)
+{
+    struct contacts *c = xcalloc(1, sizeof(*c));
+
+    c->args = *args;
+    return c;
+}
+
+void contacts_free(struct contacts *c)
+{
+    free(c);
+}
+
+/* ---- following the table ---- */
+
+static bool wanted(const struct contacts *c, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(c->args.members, id);
+
+    return m != NULL && !m->removed && id != c->args.self->member_id;
+}
+
+static void set_peer(struct contacts *c, uint64_t id, const struct url_list *urls)
+{
+    int e = peers_set(c->args.peers, id, urls);
+
+    if (e != 0)
+        log_error("cannot dial member %016" PRIx64 ": %s", id, strerror(-e));
+    for (size_t i = 0; i < c->leaving_count;) {
+        if (c->leaving[i].id == id)
+            c->leaving[i] = c->leaving[--c->leaving_count];
+        else
+            i++;
+    }
+}
+
+/* Returns false if too many peers are leaving already. */
+static bool drop_later(struct contacts *c, uint64_t id, uint64_t after_ms)
+{
+    for (size_t i = 0; i < c->leaving_count; i++)
+        if (c->leaving[i].id == id)
+            return true;
+    if (c->leaving_count == ARRAY_LEN(c->leaving))
+        return false;
+    c->leaving[c->leaving_count].id = id;
+    c->leaving[c->leaving_count].told = false;
+    c->leaving[c->leaving_count++].at_ms = self_now_ms(c->args.self) + after_ms;
+    return true;
+}
+
+void contacts_sync(struct contacts *c)
+{
+    for (size_t i = 0; i < c->args.members->count; i++) {
+        const struct raftd_member *m = &c->args.members->list[i];
+
+        if (wanted(c, m->id))
+            set_peer(c, m->id, &m->peer_urls);
+        else if (m->removed && m->id != c->args.self->member_id && peers_has(c->args.peers, m->id))
+            drop_later(c, m->id, LINGER_MS);
+    }
+    if (c->args.members->count != 0)
+        return;
+    for (size_t i = 0; i < c->args.first->count; i++) {
+        if (c->args.first->list[i].id != c->args.self->member_id)
+            set_peer(c, c->args.first->list[i].id, &c->args.first->list[i].urls);
+    }
+}
+
+/* A member that was away when it was removed is dialled once more, to be sent the list. */
+static void dial_removed(struct contacts *c, uint64_t id, const struct url_list *urls)
+{
+    if (!peers_has(c->args.peers, id) && drop_later(c, id, LINGER_MS))
+        peers_set(c->args.peers, id, urls);
+}
+
+int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body)
+{
+    const struct raftd_member *known = raftd_members_find(c->args.members, h->from);
+    struct peer_hello hello;
+    struct url_list urls;
+
+    if (h->from == 0 || h->to != c->args.self->member_id || peers_has(c->args.peers, h->from))
+        return 0;
+    if (peer_hello_decode(body, &hello) != 0)
+        return -EBADMSG;
+    url_list_split(hello.peer_urls, &urls);
+    if (urls.count != 0 && known != NULL && known->removed)
+        dial_removed(c, h->from, &urls);
+    else if (urls.count != 0 && peers_set(c->args.peers, h->from, &urls) == 0)
+        log_info("learned of member %016" PRIx64 " from its own message", h->from);
+    url_list_fini(&urls);
+    return 0;
+}
+
+/* ---- sending the list ---- */
+
+static void tell_members(struct contacts *c, uint64_t id)
+{
+    CLEANUP(buf_fini) struct buf list = BUF_INIT;
+    struct peer_members answer = {0};
+    struct buf *b;
+
+    if (c->args.members->count != 0) {
+        answer.cluster_id = c->args.self->cluster_id;
+        raftd_members_encode(c->args.members, &list);
+        answer.members = buf_bytes(&list);
+    }
+    b = peers_begin(c->args.peers, id, PEER_LANE_MAIN, PEER_MEMBERS);
+    if (b == NULL)
+        return; /* The peer asks again. */
+    peer_members_encode(b, &answer);
+    peers_end(c->args.peers);
+}
+
+/* Returns the id of the member with one of these URLs, or else of a guest that is dialled there. */
+static uint64_t find_asker(struct contacts *c, const struct url_list *urls)
+{
+    uint64_t id;
+
+    for (size_t i = 0; i < c->args.members->count; i++) {
+        const struct raftd_member *m = &c->args.members->list[i];
+
+        for (size_t a = 0; a < m->peer_urls.count && !m->removed; a++) {
+            for (size_t b = 0; b < urls->count; b++) {
+                if (strcmp(m->peer_urls.items[a], urls->items[b]) == 0)
+                    return m->id;
+            }
+        }
+    }
+    for (size_t i = 0; i < c->args.first->count; i++) {
+        if (c->args.first->list[i].id != 0 && url_list_eq(&c->args.first->list[i].urls, urls))
+            return c->args.first->list[i].id;
+    }
+    id = member_id_derive((const char *const *)urls->items, urls->count, "guest", NULL);
+    if (!peers_has(c->args.peers, id) && drop_later(c, id, GUEST_MS))
+        peers_set(c->args.peers, id, urls);
+    return id;
+}
+
+int contacts_on_query(struct contacts *c, struct bytes body)
+{
+    CLEANUP(freep) char *error = NULL;
+    struct wire_reader reader = wire_reader(body);
+    struct bytes text = wire_get_bytes(&reader);
+    struct url_list urls;
+    uint64_t id;
+
+    if (wire_reader_done(&reader) != 0 || url_list_parse(text, &urls, &error) != 0)
+        return -EBADMSG;
+    id = find_asker(c, &urls);
+    url_list_fini(&urls);
+    if (id != c->args.self->member_id)
+        tell_members(c, id);
+    return 0;
+}
+
+bool contacts_tell_removed(struct contacts *c, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(c->args.members, id);
+
+    if (m == NULL || !m->removed || !peers_is_up(c->args.peers, id))
+        return false;
+    tell_members(c, id);
+    return true;
+}
+
+void contacts_tick(struct contacts *c)
+{
+    uint64_t now = self_now_ms(c->args.self);
+
+    for (size_t i = 0; i < c->leaving_count;) {
+        uint64_t id = c->leaving[i].id;
+
+        if (now < c->leaving[i].at_ms) {
+            i++;
+            continue;
+        }
+        if (!c->leaving[i].told && contacts_tell_removed(c, id)) {
+            c->leaving[i].told = true;
+            c->leaving[i++].at_ms = now + TOLD_MS;
+            continue;
+        }
+        c->leaving[i] = c->leaving[--c->leaving_count];
+        peers_remove(c->args.peers, id);
+    }
+}

@@ -1,0 +1,43 @@
+/*
+ * Decides which peers this member dials. Those are the members of the table and, for a short time,
+ * removed members and starting members that have to be told the member list.
+ *
+ * Functions that take a frame's body return 0, or -EBADMSG if the body is malformed.
+ */
+#ifndef CONCLAVE_RAFTD_MEMBERS_CONTACTS_H
+#define CONCLAVE_RAFTD_MEMBERS_CONTACTS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include "lib/util/bytes.h"
+
+struct boot_cluster;
+struct contacts;
+struct peer_header;
+struct peers;
+struct raftd_members;
+struct raftd_self;
+
+struct contacts_args {
+    const struct raftd_self *self;
+    struct peers *peers;
+    const struct raftd_members *members;
+    struct boot_cluster *first;
+};
+
+struct contacts *contacts_new(const struct contacts_args *args);
+void contacts_free(struct contacts *c);
+/* Dials the members of the table or, while the table is empty, those of initial-cluster. */
+void contacts_sync(struct contacts *c);
+/* Dials an unknown sender: a joining member hears from its leader before the table names the
+ * leader. */
+int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body);
+/* Answers a starting member's MEMBERS_QUERY. */
+int contacts_on_query(struct contacts *c, struct bytes body);
+/* Sends the list to a connected peer if it is a removed member, and returns whether it is one.
+ * The leader no longer sends entries to such a member, so it may have missed its removal. */
+bool contacts_tell_removed(struct contacts *c, uint64_t id);
+/* Drops the peers whose time is over. */
+void contacts_tick(struct contacts *c);
+
+#endif

@@ -1,0 +1,135 @@
+/* Checks a membership change as a pure function of the leader's view. */
+#include "raftd/members/reconfig.h"
+
+#include "lib/proto/outcome.h"
+#include "raftd/members/table.h"
+
+static bool is_voter(const struct raftd_member *m)
+{
+    return !m->removed && !m->is_learner;
+}
+
+/* A member has started if it has published its name. A running member counts too, because its
+ * name reaches this table a moment after it begins to serve clients. */
+static bool is_started(const struct reconfig_view *v, const struct raftd_member *m)
+{
+    return m->name[0] != '\0' || m->id == v->self || v->seen(v->user, m->id);
+}
+
+struct count {
+    size_t voters, started;
+};
+
+static struct count count_voters(const struct reconfig_view *v, uint64_t except)
+{
+    const struct raftd_members *m = v->members;
+    struct count n = {0};
+
+    for (size_t i = 0; i < m->count; i++) {
+        if (!is_voter(&m->list[i]) || m->list[i].id == except)
+            continue;
+        n.voters++;
+        n.started += is_started(v, &m->list[i]);
+    }
+    return n;
+}
+
+static bool has_quorum(struct count n)
+{
+    return n.started >= n.voters / 2 + 1;
+}
+
+static size_t count_connected(const struct reconfig_view *v, size_t *ret_voters)
+{
+    size_t connected = 0, voters = 0;
+
+    for (size_t i = 0; i < v->members->count; i++) {
+        const struct raftd_member *m = &v->members->list[i];
+
+        if (!is_voter(m))
+            continue;
+        voters++;
+        connected += m->id == v->self || v->connected(v->user, m->id);
+    }
+    *ret_voters = voters;
+    return connected;
+}
+
+/* With one more voter, the cluster must still have a quorum of members that have started. The
+ * exception is a single member, which cannot grow in any other way. */
+static int may_add(const struct reconfig_view *v, bool as_learner)
+{
+    struct count n = count_voters(v, 0);
+    size_t voters;
+
+    n.voters++;
+    if (!as_learner && !(n.started == 1 && n.voters == 2) && !has_quorum(n))
+        return OUT_MEMBER_NOT_ENOUGH_STARTED;
+    return count_connected(v, &voters) == voters ? 0 : OUT_UNHEALTHY;
+}
+
+/* The remaining voters must have a quorum that has started and is connected. A member that is
+ * down is no part of the current quorum, so removing it costs nothing. */
+static int may_remove(const struct reconfig_view *v, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(v->members, id);
+    size_t voters, connected;
+
+    if (m != NULL && !m->removed && m->is_learner)
+        return 0;
+    if (!has_quorum(count_voters(v, id)))
+        return OUT_MEMBER_NOT_ENOUGH_STARTED;
+    if (id != v->self && !v->seen(v->user, id))
+        return 0;
+    connected = count_connected(v, &voters);
+    return connected - 1 < 1 + (voters - 1) / 2 ? OUT_UNHEALTHY : 0;
+}
+
+static int may_promote(const struct reconfig_view *v, uint64_t id)
+{
+    struct count n = count_voters(v, 0);
+    uint64_t match;
+
+    /* As in etcd, the learner needs nine tenths of the log. */
+    if (v->match(v->user, id, &match) && (double)match < (double)v->leader_match * 0.9)
+        return OUT_LEARNER_NOT_READY;
+    n.voters++;
+    n.started++;
+    return v->strict && !has_quorum(n) ? OUT_MEMBER_NOT_ENOUGH_STARTED : 0;
+}
+
+static int check_strict(const struct reconfig_view *v, const struct proto_conf_change *c)
+{
+    switch (c->op) {
+    case PROTO_CONF_ADD_VOTER:
+    case PROTO_CONF_ADD_LEARNER:
+        return v->strict ? may_add(v, c->op == PROTO_CONF_ADD_LEARNER) : 0;
+    case PROTO_CONF_REMOVE:
+        return v->strict ? may_remove(v, c->member.id) : 0;
+    case PROTO_CONF_PROMOTE:
+        return may_promote(v, c->member.id);
+    case PROTO_CONF_UPDATE:
+        break;
+    }
+    return 0;
+}
+
+static bool is_learner_too_many(const struct reconfig_view *v)
+{
+    size_t learners = 0;
+
+    for (size_t i = 0; i < v->members->count; i++)
+        learners += !v->members->list[i].removed && v->members->list[i].is_learner;
+    return learners >= v->learners_max;
+}
+
+int reconfig_check(const struct reconfig_view *v, const struct proto_conf_change *c)
+{
+    int out = check_strict(v, c);
+
+    if (out == 0)
+        out = raftd_members_check(v->members, c);
+    if (out == 0 && c->op == PROTO_CONF_ADD_LEARNER && is_learner_too_many(v))
+        out = OUT_TOO_MANY_LEARNERS;
+    return out;
+}

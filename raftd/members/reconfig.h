@@ -1,0 +1,37 @@
+/*
+ * The rules for whether a membership change may be tried now. As etcd's strict-reconfig-check, they
+ * refuse a change that could cost the cluster its quorum. They also refuse to promote a learner
+ * that is far behind. The leader asks them before it makes an entry; raftd_members_check decides
+ * again when the entry is executed.
+ */
+#ifndef CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
+#define CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include "lib/proto/entry.h"
+
+struct raftd_members;
+
+/* The leader's view of its cluster. */
+struct reconfig_view {
+    const struct raftd_members *members;
+    uint64_t self;
+    bool strict; /* --strict-reconfig-check */
+    uint64_t learners_max;
+    uint64_t leader_match;
+    /* A member is `seen` if it is reachable now, and `connected` if it has been so for 5 s.
+     * Neither is asked about the leader itself. */
+    bool (*connected)(void *user, uint64_t id);
+    bool (*seen)(void *user, uint64_t id);
+    /* Returns false for a member that is not in the configuration. */
+    bool (*match)(void *user, uint64_t id, uint64_t *ret_index);
+    void *user;
+};
+
+/* 0; OUT_MEMBER_NOT_ENOUGH_STARTED, OUT_UNHEALTHY, OUT_LEARNER_NOT_READY; then those of
+ * raftd_members_check; then OUT_TOO_MANY_LEARNERS. The order is etcd's. */
+int reconfig_check(const struct reconfig_view *v, const struct proto_conf_change *c);
+
+#endif

@@ -1,0 +1,170 @@
+/* Keeps the member table and the core's configuration in step with the executed entries. */
+#include "raftd/members/roster.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/members/replacement.h"
+#include "raftd/members/table.h"
+#include "raftd/self.h"
+
+enum { REMOVED_EXIT_MS = 1000 };
+
+struct roster {
+    struct roster_args args;
+    struct raftd_members members;
+    uint64_t members_index;
+    uint64_t removed_at_ms; /* when this member executed its own removal; 0: it has not */
+    bool voter_told;        /* to the supervisor of a former spare */
+};
+
+struct roster *roster_new(const struct roster_args *args)
+{
+    struct roster *ro = xcalloc(1, sizeof(*ro));
+
+    ro->args = *args;
+    return ro;
+}
+
+void roster_free(struct roster *ro)
+{
+    if (ro == NULL)
+        return;
+    raftd_members_fini(&ro->members);
+    free(ro);
+}
+
+const struct raftd_members *roster_members(const struct roster *ro)
+{
+    return &ro->members;
+}
+
+uint64_t roster_index(const struct roster *ro)
+{
+    return ro->members_index;
+}
+
+/* ---- changes ---- */
+
+int roster_load(struct roster *ro, struct bytes list, uint64_t index)
+{
+    int e = raftd_members_load(&ro->members, list);
+
+    if (e != 0) {
+        log_error("stored sent a malformed member list");
+        return e;
+    }
+    ro->members_index = index;
+    return 0;
+}
+
+int roster_update(struct roster *ro, struct bytes list)
+{
+    return raftd_members_update(&ro->members, list);
+}
+
+void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
+{
+    struct raft_conf_change change = {.op = RAFT_CONF_NONE};
+    struct proto_conf_change c;
+    int out = 0;
+
+    if (index > ro->members_index) {
+        out = proto_conf_change_decode(data, &c) != 0 ? OUT_MALFORMED
+                                                      : raftd_members_apply(&ro->members, &c);
+        ro->members_index = index;
+        if (out == 0) {
+            change.op = raftd_members_conf_op(c.op);
+            change.id = c.member.id;
+            log_info("membership change %d of member %016" PRIx64 " executed at index %" PRIu64,
+                     (int)c.op, c.member.id, index);
+        } else {
+            log_warn("membership change at index %" PRIu64 " has no effect: %s", index,
+                     outcome_name(out));
+        }
+    }
+    out = raft_apply_conf_change(consensus_raft(ro->args.consensus), index, &change);
+    if (out != 0)
+        log_error("the core refuses the membership change at index %" PRIu64 ": %s", index,
+                  outcome_name(out));
+}
+
+/* ---- this member's own row ---- */
+
+bool roster_is_named(const struct roster *ro)
+{
+    const struct raftd_member *self = raftd_members_find(&ro->members, ro->args.self->member_id);
+
+    return self != NULL && (self->removed || self->name[0] != '\0');
+}
+
+bool roster_is_removed(const struct roster *ro)
+{
+    const struct raftd_member *self = raftd_members_find(&ro->members, ro->args.self->member_id);
+
+    return self != NULL && self->removed;
+}
+
+NORETURN static void become_spare(struct roster *ro, const struct raftd_members *members)
+{
+    struct buf cluster = BUF_INIT;
+
+    for (size_t i = 0; i < members->count; i++) {
+        const struct raftd_member *m = &members->list[i];
+
+        for (size_t k = 0; k < m->peer_urls.count && !m->removed; k++)
+            buf_appendf(&cluster, "%s%" PRIx64 "=%s", cluster.len != 0 ? "," : "", m->id,
+                        m->peer_urls.items[k]);
+    }
+    buf_append_u8(&cluster, '\0');
+    daemon_change_role(ro->args.self->daemon, DAEMON_ROLE_SPARE, (const char *)cluster.data);
+    daemon_fatal(ro->args.self->daemon, "the member has been removed from the cluster");
+}
+
+/* The supervisor recognises this message and lets the member end (supervisor/child.c). */
+NORETURN void roster_end_removed(struct roster *ro, const struct raftd_members *members)
+{
+    const struct raftd_self *self = ro->args.self;
+
+    if (self->conf->standby ||
+        (self->conf->replace_after_ns != 0 && replacement_has_successor(members, self->member_id)))
+        become_spare(ro, members);
+    daemon_fatal(self->daemon, "the member has been permanently removed from the cluster: the data "
+                               "directory used by this member must be removed");
+}
+
+void roster_check_removed(struct roster *ro)
+{
+    if (roster_is_removed(ro) && ro->removed_at_ms == 0) {
+        log_error("this member was removed from the cluster");
+        ro->removed_at_ms = self_now_ms(ro->args.self);
+    }
+}
+
+/* A learner refuses most requests, so a former spare keeps its proxy until this member votes. */
+static void tell_promotion(struct roster *ro)
+{
+    const struct raftd_member *self;
+
+    if (!ro->args.self->conf->standby || ro->voter_told)
+        return;
+    self = raftd_members_find(&ro->members, ro->args.self->member_id);
+    ro->voter_told = self != NULL && !self->removed && !self->is_learner;
+    if (ro->voter_told)
+        daemon_change_role(ro->args.self->daemon, DAEMON_ROLE_VOTER, "");
+}
+
+void roster_tick(struct roster *ro)
+{
+    tell_promotion(ro);
+    if (ro->removed_at_ms != 0 && self_now_ms(ro->args.self) - ro->removed_at_ms >= REMOVED_EXIT_MS)
+        roster_end_removed(ro, &ro->members);
+}

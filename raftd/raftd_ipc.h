@@ -1,0 +1,10 @@
+/*
+ * The handlers of the links to stored and to the gatewayds. Their `user` is the process.
+ */
+#ifndef CONCLAVE_RAFTD_IPC_H
+#define CONCLAVE_RAFTD_IPC_H
+
+extern const struct stored_link_ops raftd_stored_ops;
+extern const struct gateways_ops raftd_gateway_ops;
+
+#endif

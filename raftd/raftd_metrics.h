@@ -1,0 +1,15 @@
+/*
+ * Collects the figures of all objects for a gatewayd.
+ */
+#ifndef CONCLAVE_RAFTD_METRICS_H
+#define CONCLAVE_RAFTD_METRICS_H
+
+struct buf;
+struct raftd;
+
+/* Appends raftd's metric families as text. */
+void raftd_metrics(struct raftd *r, struct buf *b);
+/* Appends the body of APPEND_STATS. */
+void raftd_append_stats(struct raftd *r, struct buf *b);
+
+#endif

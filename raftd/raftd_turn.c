@@ -1,0 +1,155 @@
+/*
+ * The turn and the tick.
+ *
+ * All input of a loop turn goes into the core first. The turn then takes the core's readies and
+ * carries them out in the order that core/raft.h demands.
+ *
+ * Ticks never come several in a row. After a pause of the process, the input that has waited is
+ * therefore seen before a second tick can add to an election timeout.
+ */
+#include "raftd/raftd_turn.h"
+
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/keyspace/snap_sender.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/members/contacts.h"
+#include "raftd/members/healer.h"
+#include "raftd/members/roster.h"
+#include "raftd/raftd.h"
+#include "raftd/replication/messenger.h"
+#include "raftd/replication/readies.h"
+#include "raftd/requests/forwarded.h"
+#include "raftd/requests/moves.h"
+#include "raftd/requests/proposals.h"
+#include "raftd/requests/reads.h"
+#include "raftd/requests/role.h"
+#include "raftd/self.h"
+#include "raftd/upkeep/corruption.h"
+#include "raftd/upkeep/leadership.h"
+#include "raftd/upkeep/publisher.h"
+#include "raftd/upkeep/reach.h"
+
+void raftd_flush_proposals(struct raftd *r)
+{
+    forwarded_flush(r->forwarded);
+    proposals_flush(r->proposals);
+}
+
+/* Carries out the parts of a ready that need not wait for its write. */
+static void act_on(struct raftd *r, const struct raft_ready *rd)
+{
+    const struct feed_observer observer = {.on_entry = proposals_on_entry, .user = r->proposals};
+
+    for (size_t i = 0; i < rd->message_now_count; i++)
+        messenger_send(r->messenger, &rd->messages_now[i]);
+    for (size_t i = 0; i < rd->snapshot_peer_count; i++)
+        snap_sender_add(r->snap_sender, rd->snapshot_peers[i]);
+    feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);
+    for (size_t i = 0; i < rd->aborted_count; i++)
+        proposals_on_aborted(r->proposals, rd->aborted[i]);
+    for (size_t i = 0; i < rd->read_state_count; i++)
+        reads_on_state(r->reads, &rd->read_states[i]);
+}
+
+/* Returns whether leader, term or role have changed. */
+static bool carry_out_readies(struct raftd *r)
+{
+    const struct raft_ready *rd;
+    bool soft_changed = false;
+
+    while ((rd = readies_take(r->readies)) != NULL) {
+        soft_changed = soft_changed || rd->soft_changed;
+        act_on(r, rd);
+        readies_submit(r->readies);
+        readies_finish(r->readies); /* A ready without a write is done when those before it are. */
+    }
+    return soft_changed;
+}
+
+/* The only voter has no reason to wait for an election timeout. */
+static void campaign_if_alone(struct raftd *r, struct raft *raft)
+{
+    if (!stored_link_is_up(r->stored) || raft_get_state(raft) != RAFT_FOLLOWER)
+        return;
+    consensus_refresh(r->consensus);
+    if (consensus_status(r->consensus)->sole_voter)
+        raft_campaign(raft);
+}
+
+static void tell_role(struct raftd *r)
+{
+    /* A waiting membership change would never get its turn if the grant were given again. */
+    bool grant = role_may_grant(r->role) && !forwarded_change_waits(r->forwarded) &&
+                 !proposals_change_waits(r->proposals);
+
+    if (!role_push(r->role, grant))
+        return;
+    moves_settle(r->moves);
+    publisher_check_ready(r->publisher);
+}
+
+void raftd_turn(void *user)
+{
+    struct raftd *r = user;
+    struct raft *raft = consensus_raft(r->consensus);
+    bool soft_changed, leader_known;
+
+    if (raft == NULL || r->self.stopping)
+        return;
+    reads_flush(r->reads);
+    readies_finish(r->readies);
+    campaign_if_alone(r, raft);
+    soft_changed = carry_out_readies(r);
+    if (!raft_has_ready(raft))
+        snap_receiver_settle(r->snap_receiver);
+    leader_known = soft_changed && raft_leader(raft) != 0;
+    if (soft_changed) {
+        snap_sender_on_role_changed(r->snap_sender);
+        consensus_note_leader(r->consensus);
+    }
+    consensus_refresh(r->consensus);
+    tell_role(r);
+    if (leader_known || proposals_flush_is_due(r->proposals))
+        raftd_flush_proposals(r);
+    if (leader_known) {
+        reads_retry(r->reads, true);
+        publisher_run(r->publisher);
+    }
+}
+
+void raftd_tick(void *user)
+{
+    struct raftd *r = user;
+    struct raft *raft = consensus_raft(r->consensus);
+
+    raftd_flush_proposals(r);
+    proposals_expire(r->proposals);
+    leadership_time_tick(r->leadership);
+    contacts_tick(r->contacts);
+    if (r->self.stopping)
+        return;
+    peer_logs_tick(r->logs);
+    if (raft == NULL)
+        return;
+    if (peer_logs_may_campaign(r->logs))
+        raft_tick(raft);
+    consensus_fetch_again(r->consensus);
+    reads_retry(r->reads, false);
+    snap_sender_tick(r->snap_sender);
+    snap_receiver_tick(r->snap_receiver);
+    reach_tick(r->reach);
+    publisher_run(r->publisher);
+    readies_shorten_log(r->readies);
+    leadership_tick(r->leadership);
+    moves_settle(r->moves);
+    hashes_tick(r->hashes);
+    corruption_tick(r->corruption);
+    healer_tick(r->healer, raft, self_now_ms(&r->self));
+    roster_tick(r->roster);
+    consensus_arm(r->consensus);
+}

@@ -1,0 +1,87 @@
+/* Encodes and decodes Raft messages, and holds back those that a member must not get. */
+#include "raftd/replication/messenger.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include "lib/loop/loop.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/peer/peers.h"
+#include "raftd/replication/appends.h"
+#include "raftd/requests/api2.h"
+
+struct messenger {
+    struct messenger_args args;
+    struct appends appends;
+};
+
+struct messenger *messenger_new(const struct messenger_args *args)
+{
+    struct messenger *ms = xcalloc(1, sizeof(*ms));
+
+    ms->args = *args;
+    return ms;
+}
+
+void messenger_free(struct messenger *ms)
+{
+    free(ms);
+}
+
+void messenger_send(struct messenger *ms, const struct raft_msg *m)
+{
+    struct buf *b = NULL;
+    size_t start;
+
+    if (!peer_logs_refuses(ms->args.logs, m->to) && api2_may_send(ms->args.peers, m)) {
+        peer_logs_tell(ms->args.logs, m->to);
+        b = peers_begin(ms->args.peers, m->to, PEER_LANE_MAIN, PEER_RAFT);
+    }
+    if (b == NULL) {
+        if (m->type == RAFT_MSG_APPEND)
+            appends_failed(&ms->appends, m->to);
+        raft_report_unreachable(consensus_raft(ms->args.consensus), m->to);
+        return;
+    }
+    start = b->len;
+    peer_raft_msg_encode(b, m);
+    if (m->type == RAFT_MSG_APPEND)
+        appends_sent(&ms->appends, m->to, m->log_index + m->entry_count, b->len - start,
+                     loop_clock_ns());
+    peers_end(ms->args.peers);
+}
+
+static void count_append(struct messenger *ms, const struct raft_msg *m, size_t bytes)
+{
+    if (m->type == RAFT_MSG_APPEND)
+        appends_received(&ms->appends, bytes, loop_clock_ns());
+    else if (m->type == RAFT_MSG_APPEND_RESP && m->reject)
+        appends_failed(&ms->appends, m->from);
+    else if (m->type == RAFT_MSG_APPEND_RESP)
+        appends_acknowledged(&ms->appends, m->from, m->log_index, loop_clock_ns());
+}
+
+int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
+                       const struct peer_frame *f)
+{
+    struct raft *raft = consensus_raft(ms->args.consensus);
+    struct raft_msg m;
+    int out;
+
+    if (raft == NULL)
+        return 0;
+    if (peer_raft_msg_decode(f->body, h, &m) != 0)
+        return -EBADMSG;
+    count_append(ms, &m, f->body.len);
+    out = raft_step(raft, &m);
+    raft_msg_fini(&m);
+    consensus_arm(ms->args.consensus);
+    return out != 0 ? -EBADMSG : 0;
+}
+
+const struct appends *messenger_appends(const struct messenger *ms)
+{
+    return &ms->appends;
+}

@@ -1,0 +1,31 @@
+/*
+ * Carries Raft messages between the core and the peers, and counts the appends among them.
+ */
+#ifndef CONCLAVE_RAFTD_REPLICATION_MESSENGER_H
+#define CONCLAVE_RAFTD_REPLICATION_MESSENGER_H
+
+struct appends;
+struct consensus;
+struct messenger;
+struct peer_frame;
+struct peer_header;
+struct peer_logs;
+struct peers;
+struct raft_msg;
+
+struct messenger_args {
+    struct consensus *consensus;
+    struct peers *peers;
+    struct peer_logs *logs;
+};
+
+struct messenger *messenger_new(const struct messenger_args *args);
+void messenger_free(struct messenger *ms);
+/* A message that cannot be sent is reported to the core, which sends its content again later. */
+void messenger_send(struct messenger *ms, const struct raft_msg *m);
+/* Steps the core with a peer's RAFT frame. Returns 0 or -EBADMSG. */
+int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
+                       const struct peer_frame *f);
+const struct appends *messenger_appends(const struct messenger *ms);
+
+#endif

@@ -1,0 +1,238 @@
+/*
+ * A ring of readies in the core's order. A ready is taken, submitted to the log's thread, and
+ * finished when the thread reports its write durable.
+ *
+ * A ready with a snapshot holds back its own write and all later ones until stored has activated
+ * the snapshot. Only then may the log forget the entries before it.
+ */
+#include "raftd/replication/readies.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+#include "raftd/replication/messenger.h"
+#include "raftd/self.h"
+#include "raftd/wal/wal.h"
+#include "raftd/wal/wal_thread.h"
+
+enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
+
+struct slot {
+    struct raft_ready rd;
+    uint64_t wal_seq; /* the ready is durable when the log's thread has come this far */
+    bool submitted;
+};
+
+struct readies {
+    struct readies_args args;
+    struct slot slots[RAFTD_READIES_MAX];
+    size_t slot_head, slot_count;
+    struct wal_thread *wal_thread;
+    uint64_t wal_submitted, wal_durable;
+    struct wal_entry *wal_batch; /* scratch */
+    size_t wal_batch_cap;
+    uint64_t marker_index; /* of the newest snapshot marker */
+};
+
+struct readies *readies_new(const struct readies_args *args)
+{
+    struct readies *q = xcalloc(1, sizeof(*q));
+
+    q->args = *args;
+    return q;
+}
+
+void readies_free(struct readies *q)
+{
+    if (q == NULL)
+        return;
+    readies_stop(q);
+    for (size_t i = 0; i < RAFTD_READIES_MAX; i++)
+        raft_ready_fini(&q->slots[i].rd);
+    free(q->wal_batch);
+    free(q);
+}
+
+static void on_wal_done(void *user, uint64_t sequence)
+{
+    struct readies *q = user;
+
+    q->wal_durable = sequence;
+    consensus_arm(q->args.consensus);
+}
+
+static void on_wal_fatal(void *user, int err, const char *what)
+{
+    struct readies *q = user;
+
+    daemon_fatal(q->args.self->daemon, "write-ahead log: %s: %s", what,
+                 strerror(err < 0 ? -err : err));
+}
+
+void readies_start(struct readies *q)
+{
+    q->wal_thread = wal_thread_new(&(struct wal_thread_args){
+        .loop = q->args.self->loop,
+        .wal = disk_wal(q->args.disk),
+        .done = on_wal_done,
+        .fatal = on_wal_fatal,
+        .user = q,
+    });
+    q->marker_index = wal_info(disk_wal(q->args.disk))->snapshot.index;
+}
+
+void readies_stop(struct readies *q)
+{
+    if (q != NULL)
+        wal_thread_free(TAKE(q->wal_thread));
+}
+
+void readies_get_stats(const struct readies *q, struct wal_thread_stats *ret)
+{
+    *ret = (struct wal_thread_stats){0};
+    if (q->wal_thread != NULL)
+        wal_thread_get_stats(q->wal_thread, ret);
+}
+
+/* ---- the ring ---- */
+
+static struct slot *slot_at(struct readies *q, size_t i)
+{
+    return &q->slots[(q->slot_head + i) % RAFTD_READIES_MAX];
+}
+
+const struct raft_ready *readies_take(struct readies *q)
+{
+    struct raft *raft = consensus_raft(q->args.consensus);
+    struct slot *slot = slot_at(q, q->slot_count);
+
+    if (!raft_has_ready(raft) || q->slot_count == RAFTD_READIES_MAX)
+        return NULL;
+    slot->submitted = false;
+    raft_take_ready(raft, &slot->rd);
+    q->slot_count++;
+    return &slot->rd;
+}
+
+static void fill_snapshot(struct readies *q, const struct raft_snapshot *s, struct buf *conf,
+                          struct wal_snapshot *ret)
+{
+    raftd_members_encode(roster_members(q->args.roster), conf);
+    *ret = (struct wal_snapshot){.index = s->index, .term = s->term, .conf = buf_bytes(conf)};
+}
+
+static void submit(struct readies *q, struct slot *slot)
+{
+    const struct raft_ready *rd = &slot->rd;
+    CLEANUP(buf_fini) struct buf conf = BUF_INIT;
+    struct wal_snapshot snapshot;
+    struct wal_hard_state hs = {
+        .term = rd->hard_state.term, .vote = rd->hard_state.vote, .commit = rd->hard_state.commit};
+    struct wal_batch batch = {.entry_count = rd->entry_count,
+                              .hard_state = rd->has_hard_state ? &hs : NULL};
+
+    slot->submitted = true;
+    if (!raft_ready_has_write(rd)) {
+        slot->wal_seq = q->wal_submitted;
+        return;
+    }
+    if (rd->entry_count > q->wal_batch_cap) {
+        q->wal_batch_cap = MAX(rd->entry_count, (size_t)256);
+        q->wal_batch = xreallocarray(q->wal_batch, q->wal_batch_cap, sizeof(*q->wal_batch));
+    }
+    for (size_t i = 0; i < rd->entry_count; i++) {
+        const struct raft_entry *e = rd->entries[i];
+
+        q->wal_batch[i] = (struct wal_entry){
+            .index = e->index, .term = e->term, .type = e->type, .data = raft_entry_bytes(e)};
+    }
+    batch.entries = q->wal_batch;
+    if (rd->has_snapshot) {
+        fill_snapshot(q, rd->snapshot, &conf, &snapshot);
+        batch.snapshot = &snapshot;
+        q->marker_index = snapshot.index;
+    }
+    slot->wal_seq = wal_thread_submit(q->wal_thread, &batch, rd->must_sync);
+    q->wal_submitted = slot->wal_seq;
+}
+
+void readies_submit(struct readies *q)
+{
+    for (size_t i = 0; i < q->slot_count; i++) {
+        struct slot *slot = slot_at(q, i);
+
+        if (slot->submitted)
+            continue;
+        if (slot->rd.has_snapshot && feed_applied_index(q->args.feed) < slot->rd.snapshot->index) {
+            snap_receiver_activate(q->args.snap_receiver, slot->rd.snapshot);
+            return;
+        }
+        submit(q, slot);
+    }
+}
+
+void readies_finish(struct readies *q)
+{
+    while (q->slot_count != 0) {
+        struct slot *slot = slot_at(q, 0);
+
+        if (!slot->submitted || slot->wal_seq > q->wal_durable)
+            return;
+        raft_persisted(consensus_raft(q->args.consensus), slot->rd.seq);
+        for (size_t i = 0; i < slot->rd.message_after_count; i++)
+            messenger_send(q->args.messenger, &slot->rd.messages_after[i]);
+        raft_ready_clear(&slot->rd);
+        q->slot_head = (q->slot_head + 1) % RAFTD_READIES_MAX;
+        q->slot_count--;
+    }
+}
+
+/* ---- the log's length ---- */
+
+/* Readies are submitted in order, so the newest one shows whether any waits. */
+static bool write_waits(struct readies *q)
+{
+    return q->slot_count != 0 && !slot_at(q, q->slot_count - 1)->submitted;
+}
+
+void readies_shorten_log(struct readies *q)
+{
+    const struct raftd_self *self = q->args.self;
+    uint64_t every =
+        self->conf->snapshot_count != 0 ? self->conf->snapshot_count : SNAPSHOT_COUNT_DEFAULT;
+    uint64_t keep = self->conf->snapshot_catchup_entries != 0 ? self->conf->snapshot_catchup_entries
+                                                              : CATCHUP_DEFAULT;
+    uint64_t index =
+        MIN(feed_durable_index(q->args.feed), consensus_status(q->args.consensus)->stored_index);
+    CLEANUP(buf_fini) struct buf conf = BUF_INIT;
+    struct wal_snapshot marker = {.index = index};
+    struct wal_batch batch = {.snapshot = &marker};
+
+    /* The marker gets the current member table, so no change may lie above its index. It must
+     * also not overtake a ready that waits for its snapshot. Writes under way do not matter. */
+    if (index < q->marker_index + every || roster_index(q->args.roster) > index || write_waits(q) ||
+        wal_entry_term(disk_wal(q->args.disk), index, &marker.term) != 0)
+        return;
+    raftd_members_encode(roster_members(q->args.roster), &conf);
+    marker.conf = buf_bytes(&conf);
+    q->wal_submitted = wal_thread_submit(q->wal_thread, &batch, false);
+    q->marker_index = index;
+    if (index > keep) {
+        raft_compact(consensus_raft(q->args.consensus), index - keep);
+        wal_thread_trim(q->wal_thread, index - keep);
+    }
+    log_info("the log begins at %" PRIu64 ", marker at %" PRIu64, index > keep ? index - keep : 1,
+             index);
+}

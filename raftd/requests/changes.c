@@ -1,0 +1,146 @@
+/* Gives the rules the leader's view of its members, and appends the changes that pass. */
+#include "raftd/requests/changes.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include "lib/proto/entry.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/logs/peer_logs.h"
+#include "raftd/members/reconfig.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/requests/role.h"
+#include "raftd/self.h"
+
+enum { HEALTH_INTERVAL_MS = 5000 }; /* as in etcd */
+
+struct changes {
+    struct changes_args args;
+};
+
+struct changes *changes_new(const struct changes_args *args)
+{
+    struct changes *ch = xcalloc(1, sizeof(*ch));
+
+    ch->args = *args;
+    return ch;
+}
+
+void changes_free(struct changes *ch)
+{
+    free(ch);
+}
+
+/* ---- the leader's view ---- */
+
+/* A member is alive if it has been connected for since_ms and was heard from lately. An open but
+ * silent connection does not count, and neither does a member that came back without its log. */
+static bool is_alive(const struct changes *ch, uint64_t id, uint64_t since_ms)
+{
+    uint64_t now = self_now_ms(ch->args.self);
+    struct peer_stats stats;
+
+    return !peer_logs_refuses(ch->args.logs, id) && peers_get_stats(ch->args.peers, id, &stats) &&
+           stats.up && stats.up_since_ms != 0 && stats.last_seen_ms != 0 &&
+           now - stats.up_since_ms >= since_ms &&
+           now - stats.last_seen_ms < 2 * ch->args.self->conf->election_ms;
+}
+
+static bool connected(void *user, uint64_t id)
+{
+    const struct changes *ch = user;
+
+    return is_alive(ch, id, HEALTH_INTERVAL_MS);
+}
+
+static bool seen(void *user, uint64_t id)
+{
+    return is_alive(user, id, 0);
+}
+
+static bool match(void *user, uint64_t id, uint64_t *ret_index)
+{
+    const struct changes *ch = user;
+    struct raft_progress progress;
+
+    if (!raft_get_progress(consensus_raft(ch->args.consensus), id, &progress))
+        return false;
+    *ret_index = progress.match_index;
+    return true;
+}
+
+static int check_change(struct changes *ch, const struct proto_conf_change *c)
+{
+    struct reconfig_view view = {.members = ch->args.members,
+                                 .self = ch->args.self->member_id,
+                                 .strict = ch->args.self->conf->strict_reconfig_check,
+                                 .learners_max = ch->args.self->conf->max_learners,
+                                 .leader_match = consensus_status(ch->args.consensus)->stored_index,
+                                 .connected = connected,
+                                 .seen = seen,
+                                 .match = match,
+                                 .user = ch};
+
+    return reconfig_check(&view, c);
+}
+
+/* ---- appending ---- */
+
+static int check_conf(struct changes *ch, struct bytes payload)
+{
+    struct proto_payload decoded;
+    struct proto_conf_change change;
+
+    if (proto_payload_decode(payload, &decoded) != 0 ||
+        proto_conf_change_decode(decoded.body, &change) != 0)
+        return OUT_MALFORMED;
+    return check_change(ch, &change);
+}
+
+int changes_append(struct changes *ch, struct bytes payload)
+{
+    struct raft *raft = consensus_raft(ch->args.consensus);
+    struct raft_proposed place;
+    int out = raft_conf_change_allowed(raft);
+
+    if (out == OUT_UNHEALTHY || out == OUT_LEADER_CHANGED)
+        return -EAGAIN; /* Another change, or a transfer of leadership, is under way. */
+    if (out == 0)
+        out = check_conf(ch, payload);
+    if (out != 0)
+        return out;
+    if (!role_withdraw_grant(ch->args.role))
+        return -EAGAIN;
+    return raft_propose(raft, RAFT_ENTRY_CONF, payload, &place);
+}
+
+bool changes_member_is_there(void *user, uint64_t id)
+{
+    const struct changes *ch = user;
+
+    return id == ch->args.self->member_id || is_alive(ch, id, 0);
+}
+
+bool changes_append_own(void *user, const struct proto_conf_change *change)
+{
+    struct changes *ch = user;
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    struct proto_payload payload = {.kind = PROTO_KIND_CONF_CHANGE,
+                                    .origin_member = ch->args.self->member_id};
+    struct raft_proposed place;
+
+    if (raftd_members_check(ch->args.members, change) != 0 || !role_withdraw_grant(ch->args.role))
+        return false;
+    proto_conf_change_encode(&body, change);
+    payload.body = buf_bytes(&body);
+    proto_payload_encode(&b, &payload);
+    consensus_arm(ch->args.consensus);
+    return raft_propose(consensus_raft(ch->args.consensus), RAFT_ENTRY_CONF, buf_bytes(&b),
+                        &place) == 0;
+}

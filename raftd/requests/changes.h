@@ -1,0 +1,40 @@
+/*
+ * The leader's gate for membership changes. A change enters the log when the rules of
+ * members/reconfig.h allow it, no other change is under way, and stored has given up local reads.
+ */
+#ifndef CONCLAVE_RAFTD_REQUESTS_CHANGES_H
+#define CONCLAVE_RAFTD_REQUESTS_CHANGES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include "lib/util/bytes.h"
+
+struct changes;
+struct consensus;
+struct peer_logs;
+struct peers;
+struct proto_conf_change;
+struct raftd_members;
+struct raftd_self;
+struct role;
+
+struct changes_args {
+    const struct raftd_self *self;
+    struct consensus *consensus;
+    struct peers *peers;
+    const struct raftd_members *members;
+    struct peer_logs *logs;
+    struct role *role;
+};
+
+struct changes *changes_new(const struct changes_args *args);
+void changes_free(struct changes *ch);
+/* Appends a client's change. Returns 0, -EAGAIN if the change has to wait, or a refusal's
+ * outcome. */
+int changes_append(struct changes *ch, struct bytes payload);
+
+/* The callbacks of the healer (members/healer.h); `user` is this object. */
+bool changes_member_is_there(void *user, uint64_t id);
+bool changes_append_own(void *user, const struct proto_conf_change *change);
+
+#endif

@@ -1,0 +1,387 @@
+/*
+ * The states of a proposal:
+ *
+ *   QUEUED --handed over--> SENT --committed--> forgotten
+ *     |  ^                   | |
+ *     |  '--certainly lost---' '--refused for good, perhaps lost, or timed out--> answered
+ *     '--refused for good, or timed out--> answered
+ *
+ * A QUEUED proposal cannot be executed, so it may fail. A SENT proposal without an answer ends as
+ * unknown. README.md ("A change of the leader") says when a proposal is certainly lost.
+ */
+#include "raftd/requests/proposals.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include "lib/proto/entry.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/list.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/links/gateways.h"
+#include "raftd/members/roster.h"
+#include "raftd/peer/peers.h"
+#include "raftd/requests/proposer.h"
+#include "raftd/requests/records.h"
+#include "raftd/self.h"
+
+enum {
+    PENDING_MAX = 200000,        /* proposals in either state */
+    QUEUED_MAX = 5000,           /* a new proposal is refused if so many are queued, */
+    QUEUED_BYTES_MAX = 32 << 20, /* or so many bytes */
+    KEPT_BYTES_MAX = 32 << 20,   /* beyond this, a proposal is sent without keeping its payload */
+};
+
+struct proposals {
+    struct proposals_args args;
+    struct records *records;
+    struct list queued, sent; /* oldest first */
+    size_t queued_count, queued_bytes;
+    size_t kept_bytes;              /* of the payloads of SENT proposals */
+    uint64_t seen_index, seen_term; /* of the newest entry that was delivered to stored */
+    bool flush_due;
+    uint64_t failed_count;
+};
+
+static void free_payload(struct bytes *v)
+{
+    free((void *)(uintptr_t)v->data);
+    *v = BYTES_EMPTY;
+}
+
+static void free_payloads(struct list *list)
+{
+    LIST_FOREACH(it, list)
+        free_payload(&LIST_ENTRY(it, struct record, age)->payload);
+}
+
+struct proposals *proposals_new(const struct proposals_args *args)
+{
+    struct proposals *p = xcalloc(1, sizeof(*p));
+
+    p->args = *args;
+    p->records = records_new();
+    list_init(&p->queued);
+    list_init(&p->sent);
+    return p;
+}
+
+void proposals_free(struct proposals *p)
+{
+    if (p == NULL)
+        return;
+    free_payloads(&p->queued);
+    free_payloads(&p->sent);
+    records_free(p->records);
+    free(p);
+}
+
+/* ---- changes of state ---- */
+
+static void record_free(struct proposals *p, struct record *rec)
+{
+    list_remove(&rec->age);
+    if (rec->state == RECORD_QUEUED) {
+        p->queued_count--;
+        p->queued_bytes -= rec->payload.len;
+    } else {
+        p->kept_bytes -= rec->payload.len;
+    }
+    free_payload(&rec->payload);
+    records_remove(p->records, rec);
+}
+
+static void refuse(struct proposals *p, const struct gateway_call *call, int outcome)
+{
+    p->failed_count++;
+    gateways_reply(p->args.gateways, call, PROTO_PROPOSE_FAILED, outcome);
+}
+
+static void answer(struct proposals *p, struct record *rec, int outcome)
+{
+    refuse(p, &rec->call, outcome);
+    record_free(p, rec);
+}
+
+static void mark_queued(struct proposals *p, struct record *rec)
+{
+    rec->state = RECORD_QUEUED;
+    p->queued_count++;
+    p->queued_bytes += rec->payload.len;
+    list_remove(&rec->age);
+    list_push_back(&p->queued, &rec->age);
+}
+
+/* Within the term of the refusal the next attempt waits for a tick: the leader is handing over. */
+static void queue_again(struct proposals *p, struct record *rec)
+{
+    p->kept_bytes -= rec->payload.len;
+    p->flush_due = p->flush_due || rec->term != raft_get_term(consensus_raft(p->args.consensus));
+    mark_queued(p, rec);
+    consensus_arm(p->args.consensus);
+}
+
+static bool is_repeatable(const struct record *rec)
+{
+    return rec->is_bound && rec->payload.len != 0;
+}
+
+static void mark_sent(struct proposals *p, struct record *rec, struct bytes payload)
+{
+    bool forwarded = !consensus_is_leader(p->args.consensus);
+
+    if (!forwarded || p->kept_bytes >= KEPT_BYTES_MAX)
+        free_payload(&rec->payload);
+    else if (rec->payload.len == 0)
+        rec->payload = bytes_of(xmemdup(payload.data, payload.len), payload.len);
+    p->kept_bytes += rec->payload.len;
+    rec->is_bound = forwarded && proposer_binds_to_term(p->args.proposer, rec->is_conf);
+    rec->state = RECORD_SENT;
+    rec->term = raft_get_term(consensus_raft(p->args.consensus));
+    list_remove(&rec->age);
+    list_push_back(&p->sent, &rec->age);
+}
+
+/* ---- new proposals ---- */
+
+/* Only raftd and stored may propose these kinds. A gatewayd that was taken over must not set the
+ * key that signs identities, or end the leases of other clients. */
+static bool is_internal(enum proto_kind kind)
+{
+    switch (kind) {
+    case PROTO_KIND_MEMBER_ATTR:
+    case PROTO_KIND_CLUSTER_VERSION:
+    case PROTO_KIND_LEASE_KEEPER:
+    case PROTO_KIND_LEASE_CLOCK:
+    case PROTO_KIND_LEASE_EXPIRE:
+    case PROTO_KIND_AUTH_KEY:
+    case PROTO_KIND_CONTENTS:
+    case PROTO_KIND_V2_BEGIN:
+    case PROTO_KIND_NOTHING:
+    case PROTO_KIND_V2_EXPIRE:
+        return true;
+    default:
+        return false;
+    }
+}
+
+/* Returns 0, or the outcome with which the proposal is refused. */
+static int admit(struct proposals *p, const struct gateway_call *call, struct bytes payload,
+                 struct proto_payload *ret)
+{
+    if (proto_payload_decode(payload, ret) != 0 || ret->origin_member != p->args.self->member_id ||
+        ret->origin_generation != call->generation || call->generation == 0 ||
+        ret->request_id != call->request_id || is_internal(ret->kind))
+        return OUT_MALFORMED;
+    if (proposer_is_too_large(p->args.proposer, ret->body))
+        return OUT_REQUEST_TOO_LARGE;
+    if (feed_is_congested(p->args.feed) || records_count(p->records) >= PENDING_MAX)
+        return OUT_TOO_MANY_REQUESTS;
+    if (records_find(p->records, ret->origin_generation, call->request_id) != NULL)
+        return OUT_MALFORMED; /* the id is in use */
+    return 0;
+}
+
+void proposals_add(struct proposals *p, const struct gateway_call *call, struct bytes payload)
+{
+    struct proto_payload decoded;
+    struct record *rec;
+    bool is_conf;
+    int out;
+
+    out = admit(p, call, payload, &decoded);
+    if (out != 0) {
+        refuse(p, call, out);
+        return;
+    }
+    is_conf = decoded.kind == PROTO_KIND_CONF_CHANGE;
+    rec = records_add(p->records, call);
+    rec->is_conf = is_conf;
+    rec->deadline_ms = self_now_ms(p->args.self) + p->args.self->request_timeout_ms;
+    /* A new proposal does not overtake those that are queued. */
+    out = p->queued_count != 0 || !roster_is_named(p->args.roster)
+              ? -EAGAIN
+              : proposer_hand_over(p->args.proposer, payload, is_conf);
+    if (out == 0) {
+        mark_sent(p, rec, payload);
+        consensus_arm(p->args.consensus);
+    } else if (out != -EAGAIN) {
+        answer(p, rec, out);
+    } else if (p->queued_count >= QUEUED_MAX || p->queued_bytes + payload.len > QUEUED_BYTES_MAX) {
+        answer(p, rec, OUT_TOO_MANY_REQUESTS);
+    } else {
+        rec->payload = bytes_of(xmemdup(payload.data, payload.len), payload.len);
+        mark_queued(p, rec);
+        consensus_arm(p->args.consensus);
+    }
+}
+
+void proposals_flush(struct proposals *p)
+{
+    p->flush_due = false;
+    while (!list_empty(&p->queued) && roster_is_named(p->args.roster)) {
+        struct record *rec = LIST_ENTRY(p->queued.next, struct record, age);
+        int out = proposer_hand_over(p->args.proposer, rec->payload, rec->is_conf);
+
+        if (out == -EAGAIN)
+            return;
+        if (out != 0) {
+            answer(p, rec, out);
+            continue;
+        }
+        p->queued_count--;
+        p->queued_bytes -= rec->payload.len;
+        mark_sent(p, rec, rec->payload);
+        consensus_arm(p->args.consensus);
+    }
+}
+
+bool proposals_flush_is_due(const struct proposals *p)
+{
+    return p->flush_due;
+}
+
+/* ---- the fate of sent proposals ---- */
+
+int proposals_on_refused(struct proposals *p, const struct peer_frame *f)
+{
+    struct wire_reader reader = wire_reader(f->body);
+    raft_term term = f->type == PEER_PROPOSE_FAILED_IN_TERM ? wire_get_u64(&reader) : 0;
+    struct peer_propose_failed m;
+    struct record *rec;
+    int out;
+
+    if (reader.bad || peer_propose_failed_decode(wire_rest(&reader), &m) != 0)
+        return -EBADMSG;
+    rec = records_find(p->records, m.generation, m.request_id);
+    /* The late refusal of an earlier attempt says nothing about the attempt that is under way. */
+    if (rec == NULL || rec->state != RECORD_SENT || term != (rec->is_bound ? rec->term : 0))
+        return 0;
+    out = m.outcome;
+    if (out == OUT_NO_LEADER || out == OUT_NOT_LEADER)
+        out = OUT_LEADER_CHANGED; /* The receiver was the leader when it was chosen. */
+    if (out == OUT_LEADER_CHANGED && rec->payload.len != 0)
+        queue_again(p, rec);
+    else
+        answer(p, rec, out < OUT_COUNT && out > 0 ? out : OUT_INTERNAL);
+    return 0;
+}
+
+/* The committed log has reached this term without the proposals that were sent in older terms. */
+static void end_older_terms(struct proposals *p, uint64_t term)
+{
+    struct list *sent = &p->sent;
+
+    while (!list_empty(sent)) {
+        struct record *rec = LIST_ENTRY(sent->next, struct record, age);
+
+        if (rec->term >= term)
+            break;
+        if (is_repeatable(rec))
+            queue_again(p, rec);
+        else
+            answer(p, rec, OUT_TIMEOUT_LEADER_FAIL);
+    }
+}
+
+void proposals_on_entry(void *user, const struct raft_entry *e, const struct proto_payload *payload)
+{
+    struct proposals *p = user;
+    struct record *rec;
+
+    /* A snapshot skips entries, and any proposal that was sent may be among them. */
+    if (e->index > p->seen_index + 1) {
+        free_payloads(&p->sent);
+        p->kept_bytes = 0;
+    }
+    p->seen_index = MAX(p->seen_index, e->index);
+    if (e->term > p->seen_term) {
+        p->seen_term = e->term;
+        end_older_terms(p, e->term);
+    }
+    if (payload->origin_member != p->args.self->member_id || payload->origin_generation == 0)
+        return;
+    rec = records_find(p->records, payload->origin_generation, payload->request_id);
+    if (rec != NULL)
+        record_free(p, rec); /* stored answers the gatewayd. */
+}
+
+void proposals_on_aborted(struct proposals *p, const struct raft_entry *e)
+{
+    struct proto_payload payload;
+    struct record *rec;
+
+    if (proto_payload_decode(raft_entry_bytes(e), &payload) != 0 ||
+        payload.origin_member != p->args.self->member_id)
+        return;
+    rec = records_find(p->records, payload.origin_generation, payload.request_id);
+    if (rec != NULL && rec->state == RECORD_SENT && !is_repeatable(rec))
+        answer(p, rec, OUT_TIMEOUT_LEADER_FAIL);
+}
+
+/* A queued write has waited for a leader. A membership change may have waited for another one. */
+static int outcome_of_late(const struct record *rec)
+{
+    return rec->state == RECORD_QUEUED && !rec->is_conf ? OUT_NOT_PROPOSED : OUT_TIMEOUT;
+}
+
+static void expire(struct proposals *p, struct list *list)
+{
+    uint64_t now = self_now_ms(p->args.self);
+
+    /* A proposal that has changed lists can stand behind younger ones. It then expires with
+     * them, at most one timeout late. */
+    while (!list_empty(list)) {
+        struct record *rec = LIST_ENTRY(list->next, struct record, age);
+
+        if (rec->deadline_ms > now)
+            return;
+        answer(p, rec, outcome_of_late(rec));
+    }
+}
+
+void proposals_expire(struct proposals *p)
+{
+    expire(p, &p->queued);
+    expire(p, &p->sent);
+}
+
+void proposals_on_gateway_down(struct proposals *p, uint32_t gateway)
+{
+    struct list *lists[] = {&p->queued, &p->sent};
+
+    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
+        LIST_FOREACH_SAFE(it, tmp, lists[i]) {
+            struct record *rec = LIST_ENTRY(it, struct record, age);
+
+            if (rec->call.gateway == gateway)
+                record_free(p, rec);
+        }
+    }
+}
+
+bool proposals_change_waits(const struct proposals *p)
+{
+    const struct list *queued = &p->queued;
+
+    LIST_FOREACH(it, (struct list *)(uintptr_t)queued) {
+        if (LIST_ENTRY(it, struct record, age)->is_conf)
+            return true;
+    }
+    return false;
+}
+
+size_t proposals_pending_count(const struct proposals *p)
+{
+    return records_count(p->records);
+}
+
+uint64_t proposals_failed_count(const struct proposals *p)
+{
+    return p->failed_count;
+}

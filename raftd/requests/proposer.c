@@ -1,0 +1,156 @@
+/* Appends or forwards payloads, and puts V2_BEGIN ahead of the first entry of API 2. */
+#include "raftd/requests/proposer.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include "lib/proto/entry.h"
+#include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/peer/peers.h"
+#include "raftd/requests/api2.h"
+#include "raftd/requests/changes.h"
+#include "raftd/self.h"
+
+enum { REQUEST_OVERHEAD = 512 << 10 }; /* allowed in a payload's body beside the request itself */
+
+struct proposer {
+    struct proposer_args args;
+    bool v2_begun;              /* as stored says */
+    raft_term v2_proposed_term; /* in which this member appended V2_BEGIN */
+};
+
+struct proposer *proposer_new(const struct proposer_args *args)
+{
+    struct proposer *p = xcalloc(1, sizeof(*p));
+
+    p->args = *args;
+    return p;
+}
+
+void proposer_free(struct proposer *p)
+{
+    free(p);
+}
+
+bool proposer_is_too_large(const struct proposer *p, struct bytes body)
+{
+    return body.len > p->args.self->conf->max_request_bytes + REQUEST_OVERHEAD;
+}
+
+/* ---- appending ---- */
+
+static int begin_v2(struct proposer *p, struct bytes payload)
+{
+    raft_term term = raft_get_term(consensus_raft(p->args.consensus));
+    int out;
+
+    if (p->v2_begun || p->v2_proposed_term == term || !api2_is_entry(payload))
+        return 0;
+    if (!peers_all_know_v2(p->args.peers))
+        return OUT_NOT_CAPABLE;
+    p->v2_proposed_term = term; /* This is set first, because V2_BEGIN passes here too. */
+    out = proposer_propose_own(p, PROTO_KIND_V2_BEGIN, BYTES_EMPTY);
+    if (out != 0)
+        p->v2_proposed_term = 0;
+    return out;
+}
+
+void proposer_on_v2_begun(struct proposer *p)
+{
+    p->v2_begun = true;
+    peers_need_v2(p->args.peers);
+}
+
+int proposer_append(struct proposer *p, struct bytes payload)
+{
+    struct raft_proposed place;
+    int out = begin_v2(p, payload);
+
+    return out != 0 ? out
+                    : raft_propose(consensus_raft(p->args.consensus), RAFT_ENTRY_NORMAL, payload,
+                                   &place);
+}
+
+/* ---- forwarding ---- */
+
+/* A membership change is never bound, because it may wait on the leader for longer than a term. */
+bool proposer_binds_to_term(const struct proposer *p, bool is_conf)
+{
+    return !is_conf &&
+           peers_knows_terms(p->args.peers, raft_leader(consensus_raft(p->args.consensus)));
+}
+
+static bool forward(struct proposer *p, uint64_t leader, struct bytes payload, bool bind)
+{
+    struct buf *b = peers_begin(p->args.peers, leader, PEER_LANE_MAIN,
+                                bind ? PEER_PROPOSE_IN_TERM : PEER_PROPOSE);
+
+    if (b == NULL)
+        return false;
+    if (bind)
+        wire_put_u64(b, raft_get_term(consensus_raft(p->args.consensus)));
+    buf_append_bytes(b, payload);
+    peers_end(p->args.peers);
+    return true;
+}
+
+int proposer_hand_over(struct proposer *p, struct bytes payload, bool is_conf)
+{
+    struct raft *raft = consensus_raft(p->args.consensus);
+    raft_id leader;
+    int out;
+
+    if (raft == NULL)
+        return -EAGAIN;
+    leader = raft_leader(raft);
+    if (leader == 0)
+        return -EAGAIN;
+    if (leader != p->args.self->member_id && !api2_may_forward(p->args.peers, leader, payload))
+        return OUT_NOT_CAPABLE;
+    if (leader != p->args.self->member_id)
+        return forward(p, leader, payload, proposer_binds_to_term(p, is_conf)) ? 0 : -EAGAIN;
+    if (is_conf)
+        return changes_append(p->args.changes, payload);
+    out = proposer_append(p, payload);
+    if (out == OUT_NO_LEADER || out == OUT_NOT_LEADER || out == OUT_LEADER_CHANGED)
+        return -EAGAIN;
+    return out;
+}
+
+/* ---- entries that no client waits for ---- */
+
+int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes body)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    struct proto_payload payload = {
+        .kind = kind, .origin_member = p->args.self->member_id, .body = body};
+    int out;
+
+    proto_payload_encode(&b, &payload);
+    out = proposer_hand_over(p, buf_bytes(&b), false);
+    consensus_arm(p->args.consensus);
+    return out == -EAGAIN ? OUT_NO_LEADER : out;
+}
+
+int proposer_on_stored(struct proposer *p, struct bytes body)
+{
+    struct proto_propose_own m;
+
+    if (proto_propose_own_decode(body, &m) != 0 || m.kind == PROTO_KIND_CONF_CHANGE ||
+        proposer_is_too_large(p, m.body))
+        return -EBADMSG;
+    if (m.term != 0 && (!consensus_is_leader(p->args.consensus) ||
+                        raft_get_term(consensus_raft(p->args.consensus)) != m.term))
+        return 0; /* stored decided this as the leader of a term that is over. */
+    if (feed_is_congested(p->args.feed))
+        return 0;
+    proposer_propose_own(p, m.kind, m.body);
+    return 0;
+}

@@ -1,0 +1,46 @@
+/*
+ * The way of a payload into the log. The leader appends the payload, and any other member forwards
+ * it unchanged to the leader's raftd. The proposer remembers no proposal.
+ */
+#ifndef CONCLAVE_RAFTD_REQUESTS_PROPOSER_H
+#define CONCLAVE_RAFTD_REQUESTS_PROPOSER_H
+
+#include <stdbool.h>
+#include "lib/proto/entry.h"
+#include "lib/util/bytes.h"
+
+struct changes;
+struct consensus;
+struct feed;
+struct peers;
+struct proposer;
+struct raftd_self;
+
+struct proposer_args {
+    const struct raftd_self *self;
+    struct consensus *consensus;
+    struct peers *peers;
+    struct feed *feed;
+    struct changes *changes;
+};
+
+struct proposer *proposer_new(const struct proposer_args *args);
+void proposer_free(struct proposer *p);
+bool proposer_is_too_large(const struct proposer *p, struct bytes body);
+/* stored has executed V2_BEGIN. */
+void proposer_on_v2_begun(struct proposer *p);
+
+/* Appends a payload that is no membership change. Returns 0, OUT_NOT_CAPABLE, or an outcome of
+ * raft_propose. */
+int proposer_append(struct proposer *p, struct bytes payload);
+/* Whether a payload that is forwarded now can enter the log in the current term only. */
+bool proposer_binds_to_term(const struct proposer *p, bool is_conf);
+/* Appends or forwards. Returns 0, -EAGAIN if the payload has to wait, or a refusal's outcome. */
+int proposer_hand_over(struct proposer *p, struct bytes payload, bool is_conf);
+
+/* Proposes an entry of this member's own, once. Returns 0 or an outcome. */
+int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes body);
+/* Takes stored's PROPOSE_OWN. Returns 0 or -EBADMSG. */
+int proposer_on_stored(struct proposer *p, struct bytes body);
+
+#endif

@@ -1,0 +1,49 @@
+/*
+ * Tells stored and the gatewayds this member's role, and grants stored local reads while this
+ * member is the only voter (README.md, "Local reads").
+ */
+#ifndef CONCLAVE_RAFTD_REQUESTS_ROLE_H
+#define CONCLAVE_RAFTD_REQUESTS_ROLE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct consensus;
+struct feed;
+struct gateways;
+struct hashes;
+struct proto_raft_status;
+struct raftd_self;
+struct role;
+struct roster;
+struct stored_link;
+
+struct role_args {
+    const struct raftd_self *self;
+    struct consensus *consensus;
+    struct stored_link *stored;
+    struct gateways *gateways;
+    struct roster *roster;
+    struct hashes *hashes;
+    struct feed *feed;
+    /* Fills in the counts of pending and failed requests. */
+    void (*count_requests)(void *user, struct proto_raft_status *status);
+    void *user;
+};
+
+struct role *role_new(const struct role_args *args);
+void role_free(struct role *ro);
+void role_get_status(struct role *ro, struct proto_raft_status *ret);
+/* Whether this member is the only voter, leads, has committed an entry of its term, and has no
+ * membership change in its log that is still to be executed. */
+bool role_may_grant(const struct role *ro);
+/* Sends the status if leader, term, role or grant have changed, and returns whether they have. */
+bool role_push(struct role *ro, bool grant);
+/* To be called when the link to stored begins or ends. */
+void role_reset(struct role *ro);
+/* Takes stored's ROLE_ACK. Returns 0 or -EBADMSG. */
+int role_on_ack(struct role *ro, uint64_t seq);
+/* Takes a grant back. Returns true once stored is known to ask for read barriers again. */
+bool role_withdraw_grant(struct role *ro);
+
+#endif

@@ -1,0 +1,46 @@
+/*
+ * The facts about this member and this process that nearly every object reads. They are set during
+ * the start, and only `stopping` changes afterwards. No other object can be reached from here.
+ */
+#ifndef CONCLAVE_RAFTD_SELF_H
+#define CONCLAVE_RAFTD_SELF_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <time.h>
+#include "lib/loop/loop.h"
+#include "lib/util/url.h"
+#include "raftd/raftd_conf.h"
+
+struct daemon;
+struct loop;
+struct raftd_conf;
+
+struct raftd_self {
+    struct daemon *daemon;
+    struct loop *loop;
+    const struct raftd_conf *conf;
+    const char *name;
+    struct url_list advertise_urls;
+    uint64_t cluster_id, member_id; /* 0 until a joining member has heard from the others */
+    uint64_t generation;
+    uint64_t process; /* random; tells other members which process writes this member's log */
+    uint64_t request_timeout_ms;
+    int64_t started_ns; /* unix time */
+    bool stopping;
+};
+
+static inline uint64_t self_now_ms(const struct raftd_self *self)
+{
+    return loop_now_ms(self->loop);
+}
+
+static inline int64_t self_unix_ns(void)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_REALTIME, &now);
+    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+#endif

@@ -1,0 +1,171 @@
+/*
+ * Logs each connection as it comes and goes, and the missing members while there is no leader. That
+ * warning is repeated at doubling intervals, so that a night without a quorum fills no disk.
+ */
+#include "raftd/upkeep/reach.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/macros.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/core/raft.h"
+#include "raftd/members/boot_cluster.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/self.h"
+
+enum { LEADERLESS_TIMEOUTS = 5 }; /* an election that fails now and then is not worth a warning */
+
+struct reach {
+    struct reach_args args;
+    uint64_t leaderless_since_ms; /* 0: there is a leader */
+    uint64_t leaderless_tell_ms;
+    uint32_t status_crc; /* of the last status line */
+};
+
+struct reach *reach_new(const struct reach_args *args)
+{
+    struct reach *re = xcalloc(1, sizeof(*re));
+
+    re->args = *args;
+    return re;
+}
+
+void reach_free(struct reach *re)
+{
+    free(re);
+}
+
+/* Appends "000000000000000a (name, http://host:2380)". */
+static void put_member(struct buf *b, const struct raftd_member *m)
+{
+    CLEANUP(freep) char *urls = url_list_join(&m->peer_urls);
+
+    buf_appendf(b, "%016" PRIx64 " (%s%s%s)", m->id, m->name, *m->name != '\0' ? ", " : "", urls);
+}
+
+static void tell_connection(const struct reach *re, uint64_t id, enum log_level level,
+                            const char *what)
+{
+    const struct raftd_member *m = raftd_members_find(re->args.members, id);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    if (m == NULL || m->removed || re->args.self->stopping)
+        return; /* Connections to guests and removed members are not worth a line. */
+    put_member(&text, m);
+    log_write(level, "%s member %.*s", what, (int)text.len, (const char *)text.data);
+}
+
+void reach_on_up(const struct reach *re, uint64_t id)
+{
+    tell_connection(re, id, LOG_LEVEL_INFO, "connected to");
+}
+
+void reach_on_down(const struct reach *re, uint64_t id)
+{
+    tell_connection(re, id, LOG_LEVEL_WARN, "lost the connection to");
+}
+
+static void tell_leaderless(const struct reach *re, uint64_t since_ms)
+{
+    CLEANUP(buf_fini) struct buf away = BUF_INIT;
+
+    for (size_t i = 0; i < re->args.members->count; i++) {
+        const struct raftd_member *m = &re->args.members->list[i];
+
+        if (m->removed || m->id == re->args.self->member_id || peers_is_up(re->args.peers, m->id))
+            continue;
+        buf_appendf(&away, away.len == 0 ? "; cannot reach member " : ", ");
+        put_member(&away, m);
+    }
+    log_warn("no leader for %" PRIu64 " s%.*s", since_ms / 1000, (int)away.len,
+             away.len != 0 ? (const char *)away.data : "");
+}
+
+/* A member that has never run has published no name, but initial-cluster may have one for it. */
+static void put_name(struct buf *b, const struct raftd_member *m, const char *initial_cluster)
+{
+    CLEANUP(boot_cluster_fini) struct boot_cluster first = {0};
+    CLEANUP(freep) char *why = NULL;
+    const char *name = m->name;
+
+    if (*name == '\0' && boot_cluster_parse(initial_cluster, &first, &why) == 0)
+        for (size_t i = 0; i < first.count; i++)
+            if (url_list_eq(&first.list[i].urls, &m->peer_urls))
+                name = first.list[i].name;
+    if (*name != '\0')
+        buf_appendf(b, "%s", name);
+    else
+        put_member(b, m);
+}
+
+/* systemd/restart-in-turn reads this place, which all members derive alike from their ids. */
+static void put_place(struct buf *b, const struct reach *re)
+{
+    size_t place = 0, count = 0;
+
+    for (size_t i = 0; i < re->args.members->count; i++) {
+        const struct raftd_member *m = &re->args.members->list[i];
+
+        count += !m->removed;
+        place += !m->removed && m->id <= re->args.self->member_id;
+    }
+    buf_appendf(b, ", member %zu of %zu", place, count);
+}
+
+/* The line in `systemctl status`, such as "no leader: waiting for n2, n3". */
+static void tell_status(struct reach *re)
+{
+    bool has_leader = raft_leader(consensus_raft(re->args.consensus)) != 0;
+    CLEANUP(url_list_fini) struct url_list away = {0}; /* names, which the list sorts */
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    uint32_t crc;
+
+    for (size_t i = 0; i < re->args.members->count; i++) {
+        const struct raftd_member *m = &re->args.members->list[i];
+
+        if (m->removed || m->id == re->args.self->member_id || peers_is_up(re->args.peers, m->id))
+            continue;
+        put_name(&text, m, re->args.self->conf->initial_cluster);
+        url_list_add(&away, buf_bytes(&text));
+        buf_clear(&text);
+    }
+    buf_appendf(&text, "%s",
+                !has_leader                               ? "no leader"
+                : consensus_is_leader(re->args.consensus) ? "leader"
+                                                          : "follower");
+    for (size_t i = 0; i < away.count; i++)
+        buf_appendf(&text, "%s%s",
+                    i > 0        ? ", "
+                    : has_leader ? ", cannot reach "
+                                 : ": waiting for ",
+                    away.items[i]);
+    if (has_leader && away.count == 0)
+        put_place(&text, re);
+    crc = crc32c(0, text.data, text.len);
+    if (crc != re->status_crc)
+        daemon_status(re->args.self->daemon, "%.*s", (int)text.len, (const char *)text.data);
+    re->status_crc = crc;
+}
+
+void reach_tick(struct reach *re)
+{
+    uint64_t now = self_now_ms(re->args.self);
+
+    tell_status(re);
+    if (raft_leader(consensus_raft(re->args.consensus)) != 0) {
+        re->leaderless_since_ms = 0;
+    } else if (re->leaderless_since_ms == 0) {
+        re->leaderless_since_ms = now;
+        re->leaderless_tell_ms = now + LEADERLESS_TIMEOUTS * re->args.self->conf->election_ms;
+    } else if (now >= re->leaderless_tell_ms) {
+        tell_leaderless(re, now - re->leaderless_since_ms);
+        re->leaderless_tell_ms = now + (now - re->leaderless_since_ms);
+    }
+}
