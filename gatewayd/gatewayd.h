@@ -26,6 +26,7 @@ struct watches;
 
 struct gatewayd_conf {
     uint64_t gateway_index;
+    char *data_dir, *wal_dir;
     uint64_t max_request_bytes;
     uint64_t max_txn_ops;
     uint64_t max_concurrent_streams;

@@ -7,6 +7,8 @@
 const struct conf_field gatewayd_conf_fields[] = {
     {FIELD("gateway-index", CONF_U64, gateway_index), .max = 63,
      .help = "which gateway of this member, from 0"},
+    {FIELD("data-dir", CONF_STRING, data_dir)},
+    {FIELD("wal-dir", CONF_STRING, wal_dir)},
     {FIELD("max-request-bytes", CONF_U64, max_request_bytes), .min = 1, .max = 48 << 20},
     {FIELD("max-txn-ops", CONF_U64, max_txn_ops), .min = 1},
     {FIELD("max-concurrent-streams", CONF_U64, max_concurrent_streams), .min = 1,

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "gatewayd/backend.h"
+#include "gatewayd/disk_space.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/grpc_status.h"
 #include "gatewayd/http_mux.h"
@@ -77,6 +78,19 @@ static void respond_health(struct health_probe *p)
                      buf_bytes(&body));
 }
 
+/* A member with little space still serves, so only a caller that asks for it hears of that. */
+static int status_of_checks(const struct health_probe *p)
+{
+    const struct gatewayd_conf *conf = p->base.gw->conf;
+
+    if (p->failed)
+        return 503;
+    if (http_query_has(http_req_path(p->base.req), "space", NULL) &&
+        (disk_space_is_low(conf->data_dir) || disk_space_is_low(conf->wal_dir)))
+        return 507;
+    return 200;
+}
+
 static void respond_checks(struct health_probe *p)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
@@ -98,7 +112,7 @@ static void respond_checks(struct health_probe *p)
             buf_appendf(&body, "[-]%s failed: %s\n", check_names[p->checks[i]], p->errors[i]);
     }
     buf_appendf(&body, p->failed ? "\n" : "ok\n");
-    http_mux_respond(p->base.req, p->base.gw, p->failed ? 503 : 200, "text/plain; charset=utf-8",
+    http_mux_respond(p->base.req, p->base.gw, status_of_checks(p), "text/plain; charset=utf-8",
                      buf_bytes(&body));
 }
 

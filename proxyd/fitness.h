@@ -15,6 +15,7 @@ enum fitness {
     FITNESS_LEARNER,
     FITNESS_SILENT,
     FITNESS_STALLED, /* it answers, but has no leader or cannot read */
+    FITNESS_LOW_ON_SPACE,
     FITNESS_FIT,
 };
 

@@ -219,9 +219,11 @@ static void on_read(void *user, struct http_call *call, int error)
     e->is_reading = false;
     if (!is_usable(e))
         return;
-    e->lacks_readyz =
-        (status != 200 && status != 503) || http_call_header(call, "grpc-status").data != NULL;
-    set_fitness(e, status == 503 ? FITNESS_STALLED : FITNESS_FIT);
+    e->lacks_readyz = (status != 200 && status != 503 && status != 507) ||
+                      http_call_header(call, "grpc-status").data != NULL;
+    set_fitness(e, status == 503   ? FITNESS_STALLED
+                   : status == 507 ? FITNESS_LOW_ON_SPACE
+                                   : FITNESS_FIT);
 }
 
 static void check_reads(struct endpoint *e)
@@ -230,7 +232,7 @@ static void check_reads(struct endpoint *e)
     const struct http_header via = {BYTES_LIT("x-conclave-proxy"), bytes_str(e->members->p->id)};
     const struct http_call_args args = {
         .method = BYTES_LIT("GET"),
-        .path = BYTES_LIT("/readyz/linearizable_read"),
+        .path = BYTES_LIT("/readyz/linearizable_read?space"),
         .headers = &via,
         .header_count = 1,
         .handler = &handler,

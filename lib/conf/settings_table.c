@@ -19,7 +19,7 @@ const struct setting_def setting_defs[] = {
      .group = "Member",
      .help = "Directory of all data; empty: $STATE_DIRECTORY, or <name>.etcd in the working directory.",
      .in_sample = true},
-    {.name = "wal-dir", .type = SETTING_STRING, .daemons = FOR_RAFTD, .series = "2.3-",
+    {.name = "wal-dir", .type = SETTING_STRING, .daemons = FOR_RAFTD | FOR_GATEWAYD, .series = "2.3-",
      .group = "Member", .help = "Directory of the write-ahead log; empty: <data-dir>/member/wal.",
      .in_sample = true},
     {.name = "snapshot-count", .type = SETTING_UINT, .def = "10000",
