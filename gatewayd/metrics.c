@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include "config.h"
 #include "gatewayd/gatewayd.h"
@@ -19,6 +20,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
+#include "lib/tls/tls.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -45,6 +47,22 @@ static void put_label(struct buf *b, const char *name, const char *help, const c
 {
     metrics_family(b, name, "gauge", help);
     buf_appendf(b, "%s{%s=\"%s\"} 1\n", name, label, value);
+}
+
+/* The facts that `conclavectl doctor` and the alert rules cannot see from another host. */
+static void put_host(struct buf *b, const struct gatewayd *gw)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_REALTIME, &now);
+    put_label(b, "conclave_version", "The release of Conclave that is running.", "version",
+              PACKAGE_VERSION);
+    metrics_seconds(b, "conclave_gateway_time_seconds", "gauge", "Unix time on this member.",
+                    (double)now.tv_sec + (double)now.tv_nsec / 1e9);
+    if (gw->tls != NULL)
+        metrics_u64(b, "conclave_gateway_certificate_expiry_seconds", "gauge",
+                    "Unix time at which the certificate for clients, or its authority, expires.",
+                    tls_context_expiry(gw->tls));
 }
 
 /* Sum in nanoseconds and count, shown in seconds. */
@@ -360,8 +378,11 @@ static void render(struct scrape *s)
         put_debugging(b, s->base.gw, &s->store);
         put_mvcc(b, &s->store);
         put_older_names(b, &s->store);
+        metrics_u64(b, "conclave_alarm_active", "gauge", "1 while the cluster has an alarm.",
+                    s->store.alarms.len > 0);
     }
     put_unused_parts(b);
+    put_host(b, s->base.gw);
     put_network(b, s->base.gw);
     put_server(b, s);
     client_versions_metrics(&s->base.gw->client_versions, b);

@@ -6,6 +6,7 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/statvfs.h>
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "raftd/consensus/consensus.h"
@@ -20,6 +21,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
+#include "raftd/raftd_conf.h"
 #include "raftd/replication/appends.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
@@ -161,11 +163,33 @@ static void put_refusals(struct raftd *r, struct buf *b)
     metrics_sample(b, name, "Reason=\"version\"", t.refused_version);
 }
 
+/* The facts that `conclavectl doctor` and the alert rules cannot see from another host. */
+static void put_host(struct raftd *r, struct buf *b)
+{
+    static const char name[] = "conclave_raftd_disk_free_bytes";
+    const struct raftd_conf *conf = r->self.conf;
+    uint64_t expiry = r->peers != NULL ? peers_certificate_expiry(r->peers) : 0;
+    struct statvfs fs;
+
+    metrics_family(b, name, "gauge", "Free space on the file systems of the data and of the log.");
+    if (statvfs(conf->data_dir, &fs) == 0)
+        metrics_sample(b, name, "dir=\"data\"", (uint64_t)fs.f_bavail * fs.f_frsize);
+    if (statvfs(*conf->wal_dir != '\0' ? conf->wal_dir : conf->data_dir, &fs) == 0)
+        metrics_sample(b, name, "dir=\"wal\"", (uint64_t)fs.f_bavail * fs.f_frsize);
+    metrics_seconds(b, "conclave_raftd_heartbeat_interval_seconds", "gauge",
+                    "The setting heartbeat-interval.", (double)conf->heartbeat_ms / 1000);
+    if (expiry != 0)
+        metrics_u64(b, "conclave_raftd_certificate_expiry_seconds", "gauge",
+                    "Unix time at which the certificate for peers, or its authority, expires.",
+                    expiry);
+}
+
 void raftd_metrics(struct raftd *r, struct buf *b)
 {
     put_wal(r, b);
     put_peers(r, b);
     put_refusals(r, b);
+    put_host(r, b);
     transfers_metrics(&r->transfers, b);
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",

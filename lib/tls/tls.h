@@ -106,6 +106,9 @@ void tls_stream_peer_names(const struct tls_stream *s,
 /* For people: what the peer's certificate is valid for, and that `name` is not among it. free() */
 char *tls_stream_mismatch(const struct tls_stream *s, const char *name);
 
+/* The Unix time at which the own chain or the last trusted authority expires, whichever is first;
+ * 0 without a certificate. Files that have changed are loaded first, as for a handshake. */
+uint64_t tls_context_expiry(struct tls_context *ctx);
 /* "expired on 2026-12-16 06:12:16 UTC", or "expires on ..." when that is at most so many days away;
  * free(). NULL: neither, or there is no certificate in the file. Blocks. */
 char *tls_cert_expiry(const char *cert_file, unsigned int days);

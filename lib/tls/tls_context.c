@@ -195,6 +195,39 @@ void tls_context_refresh(struct tls_context *ctx)
     ctx->failed = r < 0;
 }
 
+static uint64_t expiry_of(const X509 *cert)
+{
+    struct tm tm;
+
+    if (cert == NULL || ASN1_TIME_to_tm(X509_get0_notAfter(cert), &tm) != 1)
+        return 0;
+    return (uint64_t)MAX(timegm(&tm), (time_t)1);
+}
+
+/* A bundle may still hold a retired authority, so only the last one to expire counts. */
+static uint64_t authorities_expiry(SSL_CTX *ssl)
+{
+    STACK_OF(X509_OBJECT) *all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ssl));
+    uint64_t last = 0;
+
+    for (int i = 0; i < sk_X509_OBJECT_num(all); i++)
+        last = MAX(last, expiry_of(X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i))));
+    return last;
+}
+
+uint64_t tls_context_expiry(struct tls_context *ctx)
+{
+    STACK_OF(X509) *chain = NULL;
+    uint64_t first;
+
+    tls_context_refresh(ctx);
+    first = expiry_of(SSL_CTX_get0_certificate(ctx->ssl));
+    SSL_CTX_get0_chain_certs(ctx->ssl, &chain);
+    for (int i = 0; i < sk_X509_num(chain); i++)
+        first = MIN(first, expiry_of(sk_X509_value(chain, i)));
+    return *ctx->files[TLS_FILE_CA] != '\0' ? MIN(first, authorities_expiry(ctx->ssl)) : first;
+}
+
 static char *copy(const char *text)
 {
     return xstrdup(text != NULL ? text : "");

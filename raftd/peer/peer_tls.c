@@ -104,3 +104,10 @@ int peer_tls_check_names(struct loop *loop, struct tls_stream *s,
         free(names.dns[i]);
     return r;
 }
+
+uint64_t peers_certificate_expiry(struct peers *p)
+{
+    if (p->tls.server == NULL || p->tls_conf->auto_tls)
+        return 0;
+    return MIN(tls_context_expiry(p->tls.server), tls_context_expiry(p->tls.client));
+}

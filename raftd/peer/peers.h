@@ -110,5 +110,7 @@ struct peers_totals {
     uint64_t tls_failures;   /* in both directions */
 };
 void peers_get_totals(const struct peers *p, struct peers_totals *ret);
+/* As tls_context_expiry; 0 where no certificate is verified. */
+uint64_t peers_certificate_expiry(struct peers *p);
 
 #endif
