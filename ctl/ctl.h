@@ -46,6 +46,7 @@ struct ctl {
     bool globals_read;
     enum ctl_format format;
     bool hex;
+    bool is_quiet; /* set by a command that reports unreachable endpoints itself */
     char **endpoints;
     size_t endpoint_count;
     uint64_t dial_ns, command_ns; /* 0: no limit */

@@ -330,7 +330,7 @@ static struct grpc_channel *connect_to(struct ctl *c, char **endpoints, size_t c
                                   .answer_bytes_max = c->answer_bytes_max,
                                   .token = ctl_args_string(c->args, "auth-jwt-token"),
                                   .user_agent = "conclavectl",
-                                  .on_unreachable = warn_unreachable,
+                                  .on_unreachable = c->is_quiet ? NULL : warn_unreachable,
                               },
                               &why);
     if (client == NULL) {

@@ -1,0 +1,40 @@
+/* The state of one run of `conclavectl doctor`, and its steps. docs/doctor.md lists the limits. */
+#ifndef CONCLAVE_CTL_DOCTOR_DOCTOR_H
+#define CONCLAVE_CTL_DOCTOR_DOCTOR_H
+
+#include "ctl/ctl.h"
+#include "ctl/doctor/report.h"
+#include "ctl/doctor/scrape.h"
+#include "lib/etcd/rpc.pb-c.h"
+
+#define DOCTOR_MIB 1048576.0
+/* Room for the log's next segments and for the engine's compactions. */
+#define DOCTOR_FREE_BYTES_MIN (256 * DOCTOR_MIB)
+enum { DOCTOR_FILES_MIN = 8192 };
+
+struct patient {
+    char *name;
+    uint64_t id; /* 0: an endpoint stands in for an unknown member */
+    struct scrape metrics;
+    Etcdserverpb__StatusResponse *status; /* NULL: it gave none */
+};
+
+struct doctor {
+    struct ctl *ctl;
+    struct report report;
+    double sync_s_max;
+    struct grpc_channel *channel; /* of an endpoint with a quorum; NULL: there is none */
+    struct patient *members;
+    size_t member_count;
+};
+
+/* survey.c: fills `channel` and `members`, and reports on quorum, reachability and access. */
+void doctor_survey(struct doctor *d);
+/* checks.c: judges what the members told. */
+void doctor_check_members(struct doctor *d);
+/* prefixes.c: watches the writes for a while. */
+void doctor_check_prefixes(struct doctor *d, uint64_t sample_ns, double hot_rate);
+/* machine.c: judges this host, with `dir` as the place of the data. */
+void doctor_check_machine(struct doctor *d, const char *dir);
+
+#endif

@@ -1,0 +1,133 @@
+/* Collects findings and prints them with the verdict and the advice. */
+#include "ctl/doctor/report.h"
+
+#include <stdarg.h>
+#include <stdlib.h>
+#include "lib/util/xmalloc.h"
+
+static const char *const grades[] = {"skipped", "ok", "warning", "failed"};
+
+static const struct {
+    const char *name, *advice;
+} checks[CHECK_COUNT] = {
+    [CHECK_QUORUM] = {"quorum", "Check --endpoints, and start a majority of the members."},
+    [CHECK_MEMBERS] = {"members", "See `systemctl status conclave` there, and check the firewall."},
+    [CHECK_ACCESS] = {"access",
+                      "Give --user and the TLS flags; /metrics must be at the client URL."},
+    [CHECK_ALARMS] = {"alarms",
+                      "NOSPACE: compact. CORRUPT: replace the member. Then `alarm disarm`."},
+    [CHECK_SYNC] = {"disk-sync", "Writes wait for this. Put wal-dir on an SSD of its own."},
+    [CHECK_ROUND_TRIP] =
+        {"round-trip", "Raise heartbeat-interval to this, and election-timeout to ten times it."},
+    [CHECK_CLOCK] = {"clock", "Run `timedatectl set-ntp true` on both hosts."},
+    [CHECK_FILES] = {"open-files", "Raise LimitNOFILE, or find the client that leaks connections."},
+    [CHECK_QUOTA] = {"quota", "Set auto-compaction-retention, or raise quota-backend-bytes."},
+    [CHECK_SPACE] = {"disk-space", "Free some space, or lower quota-backend-bytes."},
+    [CHECK_CERTIFICATES] = {"certificates",
+                            "Renew the certificate or its authority; no restart is needed."},
+    [CHECK_VERSIONS] = {"versions", "Finish the upgrade, one member at a time."},
+    [CHECK_PREFIXES] = {"hot-prefixes", "See what is written with `conclavectl watch --prefix`."},
+    [CHECK_LOCAL_SYNC] = {"local-sync", "Choose a writable directory on an SSD (--dir)."},
+    [CHECK_LOCAL_SPACE] = {"local-space", "Choose a larger disk, or lower quota-backend-bytes."},
+    [CHECK_LOCAL_FILES] = {"local-files",
+                           "Raise `ulimit -Hn`, or use the systemd unit, which sets its own."},
+};
+
+void report_add(struct report *r, enum check check, enum grade grade, double badness,
+                const char *fmt, ...)
+{
+    struct report_line *line = &r->lines[check];
+    char text[512];
+    va_list args;
+
+    va_start(args, fmt);
+    vsnprintf(text, sizeof(text), fmt, args);
+    va_end(args);
+    /* Names and errors come from the network and must not control the terminal. */
+    for (char *p = text; *p != '\0'; p++)
+        if (*p < ' ' || *p > '~')
+            *p = '?';
+    if (line->findings == NULL)
+        line->findings = json_array();
+    json_array_append_new(line->findings,
+                          json_pack("{ssss}", "status", grades[grade], "text", text));
+    line->problem_count += grade > GRADE_OK;
+    if (line->text != NULL &&
+        (grade < line->grade || (grade == line->grade && badness <= line->badness)))
+        return;
+    free(line->text);
+    line->text = xstrdup(text);
+    line->grade = grade;
+    line->badness = badness;
+}
+
+static void print_as_json(const struct report *r, enum grade verdict)
+{
+    json_t *all = json_object();
+    json_t *root = json_pack("{ssso}", "verdict", grades[verdict], "checks", all);
+
+    for (size_t i = 0; i < CHECK_COUNT; i++) {
+        const struct report_line *line = &r->lines[i];
+        const char *advice = line->grade > GRADE_OK ? checks[i].advice : NULL;
+
+        if (line->text != NULL)
+            json_object_set_new(all, checks[i].name,
+                                json_pack("{ss ss ss* sO}", "status", grades[line->grade], "text",
+                                          line->text, "advice", advice, "findings",
+                                          line->findings));
+    }
+    json_dumpf(root, stdout, JSON_COMPACT);
+    putchar('\n');
+    json_decref(root);
+}
+
+static void print_lines(const struct report *r, enum grade grade)
+{
+    for (size_t i = 0; i < CHECK_COUNT; i++) {
+        const struct report_line *line = &r->lines[i];
+
+        if (line->text == NULL || line->grade != grade)
+            continue;
+        printf("%-8s %-13s %s", grades[grade], checks[i].name, line->text);
+        if (line->problem_count > 1)
+            printf(" (%u more in -w json)", line->problem_count - 1);
+        putchar('\n');
+        if (grade > GRADE_OK)
+            printf("%-8s -> %s\n", "", checks[i].advice);
+    }
+}
+
+static void print_as_text(const struct report *r, enum grade verdict)
+{
+    const char *separator = verdict == GRADE_FAILED ? "FAILED: " : "WARNING: ";
+
+    for (size_t i = 0; i < CHECK_COUNT && verdict > GRADE_OK; i++)
+        if (r->lines[i].grade == verdict) {
+            printf("%s%s", separator, checks[i].name);
+            separator = ", ";
+        }
+    puts(verdict == GRADE_OK ? "OK: no problem found\n" : "\n");
+    for (int grade = GRADE_FAILED; grade >= GRADE_SKIPPED; grade--)
+        print_lines(r, (enum grade)grade);
+}
+
+int report_print(const struct report *r, bool as_json)
+{
+    enum grade verdict = GRADE_OK;
+
+    for (size_t i = 0; i < CHECK_COUNT; i++)
+        verdict = MAX(verdict, r->lines[i].grade);
+    if (as_json)
+        print_as_json(r, verdict);
+    else
+        print_as_text(r, verdict);
+    return (int)verdict - GRADE_OK;
+}
+
+void report_fini(struct report *r)
+{
+    for (size_t i = 0; i < CHECK_COUNT; i++) {
+        free(r->lines[i].text);
+        json_decref(r->lines[i].findings);
+    }
+}

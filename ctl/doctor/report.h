@@ -1,0 +1,55 @@
+/* The doctor's findings. Each check keeps its worst finding, so the report fits one screen. */
+#ifndef CONCLAVE_CTL_DOCTOR_REPORT_H
+#define CONCLAVE_CTL_DOCTOR_REPORT_H
+
+#include <jansson.h>
+#include <stdbool.h>
+#include "lib/util/macros.h"
+
+enum grade { GRADE_SKIPPED, GRADE_OK, GRADE_WARNING, GRADE_FAILED };
+
+enum check {
+    CHECK_QUORUM,
+    CHECK_MEMBERS,
+    CHECK_ACCESS,
+    CHECK_ALARMS,
+    CHECK_SYNC,
+    CHECK_ROUND_TRIP,
+    CHECK_CLOCK,
+    CHECK_FILES,
+    CHECK_QUOTA,
+    CHECK_SPACE,
+    CHECK_CERTIFICATES,
+    CHECK_VERSIONS,
+    CHECK_PREFIXES,
+    CHECK_LOCAL_SYNC,
+    CHECK_LOCAL_SPACE,
+    CHECK_LOCAL_FILES,
+    CHECK_COUNT,
+};
+
+struct report_line {
+    enum grade grade;
+    double badness;
+    char *text; /* NULL: the check did not run */
+    unsigned int problem_count;
+    json_t *findings; /* all of them, for -w json */
+};
+
+struct report {
+    struct report_line lines[CHECK_COUNT];
+};
+
+static inline enum grade grade_of(bool warns, bool fails)
+{
+    return fails ? GRADE_FAILED : warns ? GRADE_WARNING : GRADE_OK;
+}
+
+/* `badness` ranks the findings of one check and grade. */
+void report_add(struct report *r, enum check check, enum grade grade, double badness,
+                const char *fmt, ...) PRINTF_LIKE(5, 6);
+/* Returns the exit status: 0, 1 for warnings, 2 for failures, as monitoring plugins have it. */
+int report_print(const struct report *r, bool as_json);
+void report_fini(struct report *r);
+
+#endif

@@ -1,0 +1,162 @@
+/*
+ * Finds the members through the endpoints, which may be proxies, and asks each at its own client
+ * URL. Most facts come from /metrics, which needs neither a quorum nor a login. Every request has a
+ * deadline, and a failure is a finding that does not end the run.
+ */
+#include "ctl/doctor/doctor.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/util/xmalloc.h"
+
+/* etcd answers a missing user and a wrong password with InvalidArgument. */
+static bool is_denied(const struct grpc_error *e)
+{
+    return e->code == GRPC_PERMISSION_DENIED || e->code == GRPC_UNAUTHENTICATED ||
+           (e->code == GRPC_INVALID_ARGUMENT && strstr(e->message, "etcdserver:") != NULL);
+}
+
+/* Returns the answer, or NULL and *error. */
+static void *ask(const struct doctor *d, struct grpc_channel *channel,
+                 const struct etcd_method *method, const void *request, struct grpc_error *error)
+{
+    ProtobufCMessage *answer = NULL;
+
+    if (channel != NULL)
+        (void)grpc_channel_unary(channel, method, request, d->ctl->command_ns, &answer, error);
+    return answer;
+}
+
+/* A login needs a quorum, so a failed one falls back to a channel without a user. */
+static struct grpc_channel *connect_to(struct doctor *d, char *url, struct grpc_error *error)
+{
+    struct grpc_channel *channel = ctl_connect_one(d->ctl, url, error);
+    char *user;
+
+    if (channel != NULL || d->ctl->user == NULL)
+        return channel;
+    report_add(&d->report, CHECK_ACCESS, GRADE_WARNING, 1, "no login at %s: %s", url,
+               error->message);
+    grpc_error_fini(error);
+    user = TAKE(d->ctl->user);
+    channel = ctl_connect_one(d->ctl, url, error);
+    d->ctl->user = user;
+    return channel;
+}
+
+/* Returns NULL if the member is there, or else the reason (free()). */
+static char *visit_url(struct doctor *d, struct patient *m, char *url)
+{
+    Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    struct grpc_channel *channel;
+
+    scrape_fini(&m->metrics);
+    scrape_fetch(d->ctl, url, &m->metrics);
+    if (m->metrics.is_unreachable)
+        return xstrdup(m->metrics.error);
+    if (scrape_value(&m->metrics, "etcd_server_has_leader") == 0)
+        return xstrdup("it has no leader");
+    channel = connect_to(d, url, &error);
+    m->status = ask(d, channel, &etcd_method_status, &request, &error);
+    if (channel != NULL)
+        grpc_channel_free(channel);
+    if (m->status == NULL && !is_denied(&error))
+        return xstrdup(m->metrics.error != NULL ? m->metrics.error : error.message);
+    if (m->status != NULL && m->id != 0 && m->status->header != NULL &&
+        m->status->header->member_id != m->id) {
+        ctl_answer_free(TAKE(m->status));
+        scrape_fini(&m->metrics);
+        return xasprintf("another member answers at %s", url);
+    }
+    if (m->metrics.text == NULL)
+        report_add(&d->report, CHECK_ACCESS, GRADE_WARNING, 0, "%s gives no metrics: %s", m->name,
+                   m->metrics.error);
+    return NULL;
+}
+
+static void visit(struct doctor *d, const char *name, uint64_t id, char **urls, size_t url_count)
+{
+    CLEANUP(freep) char *why = xstrdup("it was added but has never started");
+    struct patient *m;
+
+    d->members = xreallocarray(d->members, d->member_count + 1, sizeof(*m));
+    m = &d->members[d->member_count++];
+    *m = (struct patient){.name = *name != '\0' ? xstrdup(name) : xasprintf("%" PRIx64, id),
+                          .id = id};
+    for (size_t i = 0; i < url_count && why != NULL; i++) {
+        free(why);
+        why = visit_url(d, m, urls[i]);
+    }
+    if (why != NULL)
+        report_add(&d->report, CHECK_MEMBERS, GRADE_WARNING, m->metrics.is_unreachable, "%s: %s",
+                   m->name, why);
+}
+
+/* Keeps the channel if it serves a linearizable read, and fills *list if that is still NULL. */
+static void enter(struct doctor *d, char *url, Etcdserverpb__MemberListResponse **list,
+                  struct grpc_error *error)
+{
+    Etcdserverpb__MemberListRequest members = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
+    Etcdserverpb__RangeRequest range = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error list_error = {0};
+    CLEANUP(scrape_fini) struct scrape knock = {0};
+    struct grpc_channel *channel;
+    void *answer;
+
+    /* gRPC would retry a refused connection until its deadline and then hide the reason. */
+    scrape_fetch(d->ctl, url, &knock);
+    if (knock.is_unreachable) {
+        error->code = GRPC_UNAVAILABLE;
+        error->message = xstrdup(knock.error);
+        return;
+    }
+    channel = connect_to(d, url, error);
+    if (channel == NULL)
+        return;
+    range.key = ctl_data("health");
+    answer = ask(d, channel, &etcd_method_range, &range, error);
+    if (*list == NULL)
+        *list = ask(d, channel, &etcd_method_member_list, &members, &list_error);
+    /* Permissions are checked after the read index, so a denial proves the quorum too. */
+    if (answer != NULL || is_denied(error))
+        d->channel = channel;
+    else
+        grpc_channel_free(channel);
+    if (*list == NULL && (d->channel != NULL || is_denied(&list_error)))
+        report_add(&d->report, CHECK_ACCESS, GRADE_WARNING, 0, "only the endpoints are checked: %s",
+                   list_error.message);
+    ctl_answer_free(answer);
+}
+
+void doctor_survey(struct doctor *d)
+{
+    const struct ctl *c = d->ctl;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    Etcdserverpb__MemberListResponse *list = NULL;
+
+    for (size_t i = 0; i < c->endpoint_count && d->channel == NULL; i++) {
+        grpc_error_fini(&error);
+        enter(d, c->endpoints[i], &list, &error);
+    }
+    if (d->channel != NULL)
+        report_add(&d->report, CHECK_QUORUM, GRADE_OK, 0, "a linearizable read is answered");
+    else
+        report_add(&d->report, CHECK_QUORUM, GRADE_FAILED, 0, "no endpoint serves a read: %s",
+                   error.message);
+    if (list == NULL) {
+        for (size_t i = 0; i < c->endpoint_count; i++)
+            visit(d, c->endpoints[i], 0, &c->endpoints[i], 1);
+        return;
+    }
+    for (size_t i = 0; i < list->n_members; i++) {
+        const Etcdserverpb__Member *m = list->members[i];
+
+        visit(d, m->name, m->id, m->clienturls, m->n_clienturls);
+    }
+    if (d->report.lines[CHECK_MEMBERS].text == NULL)
+        report_add(&d->report, CHECK_MEMBERS, GRADE_OK, 0, "%zu of %zu answer", d->member_count,
+                   d->member_count);
+    ctl_answer_free(list);
+}
