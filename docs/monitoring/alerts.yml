@@ -1,0 +1,118 @@
+# Alert rules for Prometheus. Each cluster is one job whose name starts with "conclave"; see README.md.
+groups:
+- name: conclave
+  rules:
+  - alert: ConclaveMemberDown
+    expr: up{job=~"conclave.*"} == 0
+    for: 3m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} does not answer"
+      description: See `systemctl status conclave` on that host.
+  - alert: ConclaveNoQuorum
+    expr: sum by (job) (up{job=~"conclave.*"}) <= count by (job) (up{job=~"conclave.*"}) / 2
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.job }} has no majority of running members"
+      description: Start the members; restore a backup only if their data is lost.
+  - alert: ConclaveNoLeader
+    expr: etcd_server_has_leader{job=~"conclave.*"} == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.instance }} has no leader"
+      description: Check the other members and the peer port.
+  - alert: ConclaveAlarm
+    expr: conclave_alarm_active{job=~"conclave.*"} == 1
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.instance }} has an alarm and refuses writes"
+      description: Run `conclavectl doctor`.
+  - alert: ConclaveLeaderChanges
+    expr: increase(etcd_server_leader_changes_seen_total{job=~"conclave.*"}[15m]) > 4
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} sees frequent elections"
+      description: Look at disk sync times and round trips.
+  - alert: ConclaveProposalsFail
+    expr: rate(etcd_server_proposals_failed_total{job=~"conclave.*"}[5m]) > 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has failing writes"
+      description: Look for elections and overload.
+  - alert: ConclaveSlowDisk
+    expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"conclave.*"}[5m])) > 0.1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} takes over 100 ms to sync its log"
+      description: Put wal-dir on an SSD of its own.
+  - alert: ConclaveSlowPeer
+    expr: >-
+      histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~"conclave.*"}[5m]))
+      > ignoring (To) group_left conclave_raftd_heartbeat_interval_seconds{job=~"conclave.*"}
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has round trips above the heartbeat interval"
+      description: Check the network, or raise heartbeat-interval and election-timeout.
+  - alert: ConclaveQuotaNearlyUsed
+    expr: >-
+      etcd_mvcc_db_total_size_in_use_in_bytes{job=~"conclave.*"}
+      / (etcd_server_quota_backend_bytes{job=~"conclave.*"} > 0) > 0.8
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} uses over 80% of its quota"
+      description: Set auto-compaction-retention, or raise quota-backend-bytes.
+  - alert: ConclaveDiskNearlyFull
+    expr: conclave_raftd_disk_free_bytes{job=~"conclave.*"} < 2^30
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.instance }} has less than 1 GiB of free disk"
+      description: Free some space; a member cannot work on a full disk.
+  - alert: ConclaveFileLimit
+    expr: process_open_fds{job=~"conclave.*"} / process_max_fds{job=~"conclave.*"} > 0.8
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} uses over 80% of its file limit"
+      description: Raise LimitNOFILE, or find the client that leaks connections.
+  - alert: ConclaveCertificateEnds
+    expr: >-
+      conclave_gateway_certificate_expiry_seconds{job=~"conclave.*"} - time() < 30 * 86400
+      or conclave_raftd_certificate_expiry_seconds{job=~"conclave.*"} - time() < 30 * 86400
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has a certificate that ends within 30 days"
+      description: Renew the certificate or its authority; no restart is needed.
+  - alert: ConclaveClockOffset
+    expr: >-
+      abs(conclave_gateway_time_seconds{job=~"conclave.*"}
+      - timestamp(conclave_gateway_time_seconds{job=~"conclave.*"})) > 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} differs from Prometheus's clock by over 1 s"
+      description: Run `timedatectl set-ntp true` on both hosts.
+  - alert: ConclaveVersionsDiffer
+    expr: count by (job) (count by (job, version) (conclave_version{job=~"conclave.*"})) > 1
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }} runs different releases"
+      description: Finish the upgrade.
+  - alert: ConclaveNoSpareLeft
+    expr: >-
+      max by (job) (conclave_raftd_spares{job=~"conclave.*"}) == 0
+      and max by (job) (max_over_time(conclave_raftd_spares{job=~"conclave.*"}[1d])) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }} has lost or used its last spare"
+      description: Start another spare.
