@@ -18,14 +18,14 @@ static double unix_time(void)
     return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
 }
 
-void scrape_fetch(struct ctl *c, const char *url, struct scrape *ret)
+void scrape_fetch(struct ctl *c, const char *url, const char *path, struct scrape *ret)
 {
     struct v2_http http = {.loop = c->loop,
                            .tls = c->tls,
                            .tls_name = c->tls_name,
                            .connect_ns = c->dial_ns,
                            .deadline_ns = loop_clock_ns() + c->command_ns};
-    const struct v2_call call = {.method = "GET", .target = BYTES_LIT("/metrics")};
+    const struct v2_call call = {.method = "GET", .target = bytes_str(path)};
     CLEANUP(v2_answer_fini) struct v2_answer answer = {0};
     struct v2_peer peer = {.url = url};
     struct v2_failure failure = {0};

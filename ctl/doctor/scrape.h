@@ -1,4 +1,4 @@
-/* One member's /metrics, and look-ups in that text. */
+/* A page fetched from a member, and look-ups in the text of /metrics. */
 #ifndef CONCLAVE_CTL_DOCTOR_SCRAPE_H
 #define CONCLAVE_CTL_DOCTOR_SCRAPE_H
 
@@ -13,7 +13,7 @@ struct scrape {
 };
 
 /* Takes at most --command-timeout. */
-void scrape_fetch(struct ctl *c, const char *url, struct scrape *ret);
+void scrape_fetch(struct ctl *c, const char *url, const char *path, struct scrape *ret);
 void scrape_fini(struct scrape *s);
 
 /* A series is a name, optionally with its first labels: `name` or `name{a="b"`. */

@@ -36,8 +36,8 @@ static struct grpc_channel *connect_to(struct doctor *d, char *url, struct grpc_
 
     if (channel != NULL || d->ctl->user == NULL)
         return channel;
-    report_add(&d->report, CHECK_ACCESS, GRADE_WARNING, 1, "no login at %s: %s", url,
-               error->message);
+    report_add(&d->report, CHECK_ACCESS, is_denied(error) ? GRADE_WARNING : GRADE_SKIPPED, 1,
+               "no login at %s: %s", url, error->message);
     grpc_error_fini(error);
     user = TAKE(d->ctl->user);
     channel = ctl_connect_one(d->ctl, url, error);
@@ -53,7 +53,7 @@ static char *visit_url(struct doctor *d, struct patient *m, char *url)
     struct grpc_channel *channel;
 
     scrape_fini(&m->metrics);
-    scrape_fetch(d->ctl, url, &m->metrics);
+    scrape_fetch(d->ctl, url, "/metrics", &m->metrics);
     if (m->metrics.is_unreachable)
         return xstrdup(m->metrics.error);
     if (scrape_value(&m->metrics, "etcd_server_has_leader") == 0)
@@ -106,7 +106,7 @@ static void enter(struct doctor *d, char *url, Etcdserverpb__MemberListResponse 
     void *answer;
 
     /* gRPC would retry a refused connection until its deadline and then hide the reason. */
-    scrape_fetch(d->ctl, url, &knock);
+    scrape_fetch(d->ctl, url, "/metrics", &knock);
     if (knock.is_unreachable) {
         error->code = GRPC_UNAVAILABLE;
         error->message = xstrdup(knock.error);
@@ -124,10 +124,56 @@ static void enter(struct doctor *d, char *url, Etcdserverpb__MemberListResponse 
         d->channel = channel;
     else
         grpc_channel_free(channel);
-    if (*list == NULL && (d->channel != NULL || is_denied(&list_error)))
-        report_add(&d->report, CHECK_ACCESS, GRADE_WARNING, 0, "only the endpoints are checked: %s",
-                   list_error.message);
     ctl_answer_free(answer);
+}
+
+static void visit_described(struct doctor *d, json_t *member)
+{
+    const char *name = NULL, *id = NULL;
+    const json_t *list = json_object_get(member, "clientURLs");
+    CLEANUP(freep) char **urls = xcalloc(json_array_size(list) + 1, sizeof(*urls));
+    size_t count = 0;
+
+    for (; json_is_string(json_array_get(list, count)); count++)
+        urls[count] = ctl_string(json_string_value(json_array_get(list, count)));
+    if (json_unpack(member, "{ss ss}", "name", &name, "id", &id) == 0)
+        visit(d, name, strtoull(id, NULL, 16), urls, count);
+}
+
+/* The list of API 2 is public. That of API 3 needs a login, which needs a quorum. */
+static void visit_public_list(struct doctor *d, const char *url)
+{
+    CLEANUP(scrape_fini) struct scrape page = {0};
+    json_t *root, *members;
+
+    scrape_fetch(d->ctl, url, "/v2/members", &page);
+    root = page.text != NULL ? json_loads(page.text, 0, NULL) : NULL;
+    members = json_object_get(root, "members");
+    for (size_t i = 0; i < json_array_size(members); i++)
+        visit_described(d, json_array_get(members, i));
+    json_decref(root);
+}
+
+static void visit_all(struct doctor *d, const Etcdserverpb__MemberListResponse *list)
+{
+    const struct ctl *c = d->ctl;
+
+    for (size_t i = 0; list != NULL && i < list->n_members; i++) {
+        const Etcdserverpb__Member *m = list->members[i];
+
+        visit(d, m->name, m->id, m->clienturls, m->n_clienturls);
+    }
+    for (size_t i = 0; i < c->endpoint_count && d->member_count == 0; i++)
+        visit_public_list(d, c->endpoints[i]);
+    if (d->member_count == 0) {
+        report_add(&d->report, CHECK_ACCESS, d->channel != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
+                   "there is no member list, so only the endpoints are checked");
+        for (size_t i = 0; i < c->endpoint_count; i++)
+            visit(d, c->endpoints[i], 0, &c->endpoints[i], 1);
+    } else if (d->report.lines[CHECK_MEMBERS].text == NULL) {
+        report_add(&d->report, CHECK_MEMBERS, GRADE_OK, 0, "%zu of %zu answer", d->member_count,
+                   d->member_count);
+    }
 }
 
 void doctor_survey(struct doctor *d)
@@ -145,18 +191,6 @@ void doctor_survey(struct doctor *d)
     else
         report_add(&d->report, CHECK_QUORUM, GRADE_FAILED, 0, "no endpoint serves a read: %s",
                    error.message);
-    if (list == NULL) {
-        for (size_t i = 0; i < c->endpoint_count; i++)
-            visit(d, c->endpoints[i], 0, &c->endpoints[i], 1);
-        return;
-    }
-    for (size_t i = 0; i < list->n_members; i++) {
-        const Etcdserverpb__Member *m = list->members[i];
-
-        visit(d, m->name, m->id, m->clienturls, m->n_clienturls);
-    }
-    if (d->report.lines[CHECK_MEMBERS].text == NULL)
-        report_add(&d->report, CHECK_MEMBERS, GRADE_OK, 0, "%zu of %zu answer", d->member_count,
-                   d->member_count);
+    visit_all(d, list);
     ctl_answer_free(list);
 }
