@@ -13,7 +13,7 @@
 #include "lib/util/tree.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
-#include "stored/stored_dir.h"
+#include "stored/state/stored_dir.h"
 
 enum { BATCH_BYTES = 256 << 10, WAIT_MS = 100 };
 

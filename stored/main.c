@@ -1,10 +1,10 @@
-/* stored: the replicated state machine. See stored/README.md. */
+/* Ties stored, the replicated state machine (stored/README.md), to the skeleton of all daemons. */
 #include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
 #include "stored/stored.h"
 
 struct stored_process {
-    struct stored stored; /* first: reached from callbacks */
+    struct stored stored;
     struct daemon *daemon;
 };
 
@@ -53,14 +53,6 @@ static int process_start(void *state, struct daemon *d)
     return stored_start(&p->stored);
 }
 
-static int process_reload(void *state, struct daemon *d)
-{
-    struct stored_process *p = state;
-
-    stored_reload(&p->stored, daemon_conf(d));
-    return 0;
-}
-
 static void process_stop(void *state)
 {
     struct stored_process *p = state;
@@ -84,7 +76,6 @@ static const struct daemon_info stored_info = {
     .sandbox = DAEMON_NO_NETWORK_OR_PROGRAMS,
     .init = process_init,
     .start = process_start,
-    .reload = process_reload,
     .stop = process_stop,
     .fini = process_fini,
 };

@@ -1,6 +1,7 @@
-#include "stored/stored.h"
+/* Maps the names of settings to the fields of struct stored_conf. */
+#include "stored/stored_conf.h"
 
-#include <stddef.h>
+#include "lib/conf/conf.h"
 
 #define FIELD(name, type, member) CONF_FIELD(struct stored_conf, name, type, member)
 

@@ -66,6 +66,7 @@ struct engine_merge {
     int result;
     char what[PATH_MAX + 32];
     void (*done)(void *user);
+    void *user;
 };
 
 struct engine_leveldb {
@@ -476,13 +477,13 @@ static void merge_done(void *arg)
             e->disk_bytes = m->disk_bytes;
             e->measured_bytes = m->written_bytes;
         }
-        m->done(e->args.user);
+        m->done(m->user);
     }
     free(m);
 }
 
 bool engine_leveldb_merge(struct engine_leveldb *e, struct buf *keys, size_t key_count,
-                          void (*done)(void *user))
+                          void (*done)(void *user), void *user)
 {
     if (e->merge != NULL || has_failed(e)) {
         for (size_t i = 0; i < key_count; i++)
@@ -491,7 +492,8 @@ bool engine_leveldb_merge(struct engine_leveldb *e, struct buf *keys, size_t key
         return false;
     }
     e->merge = xcalloc(1, sizeof(*e->merge));
-    *e->merge = (struct engine_merge){.e = e, .keys = keys, .key_count = key_count, .done = done};
+    *e->merge = (struct engine_merge){
+        .e = e, .keys = keys, .key_count = key_count, .done = done, .user = user};
     pthread_mutex_lock(&e->lock);
     e->merge_in_worker = true;
     pthread_mutex_unlock(&e->lock);

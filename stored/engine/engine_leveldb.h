@@ -8,7 +8,7 @@
  *   above it the caller keeps in memory.
  * - Nothing is synced by LevelDB's own log. engine_leveldb_sync notes the written sequence, syncs
  *   every *.log and then the directory on a worker, and reports `durable`. A log that LevelDB
- *   removed meanwhile had its content synced in a table before (ARCHITECTURE.md decision 5). It
+ *   removed meanwhile had its content synced in a table before (stored/README.md). It
  *   runs by itself every sync_bytes or sync_interval_ms of writes.
  * - A failed write, sync or read check is final: `fatal` is called and no further write happens.
  *
@@ -72,7 +72,7 @@ void engine_leveldb_sync(struct engine_leveldb *e);
  * more; writes and reads go on. `done` comes on the loop thread, not when the engine is closed
  * before. False: one is under way already. `keys`: borders of the ranges, ascending; taken over. */
 bool engine_leveldb_merge(struct engine_leveldb *e, struct buf *keys, size_t key_count,
-                          void (*done)(void *user));
+                          void (*done)(void *user), void *user);
 
 struct engine_leveldb_stats {
     uint64_t queued_bytes; /* handed over, not yet written */

@@ -288,7 +288,8 @@ int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct b
 /* A change of the entry being executed, as it goes to the engine. */
 void kv_observe(struct kv *kv, int64_t main, uint32_t sub, struct bytes record);
 
-/* Ranges in etcd's convention: see facts, 4.5. */
+/* A range in etcd's convention: an empty range_end means the key alone, a single zero byte means
+ * all keys from the key on, and any other range_end is the first key outside. */
 struct kv_bounds {
     struct bytes from, to;
     bool is_single, has_to;

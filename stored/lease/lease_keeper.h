@@ -67,7 +67,7 @@ void lease_keeper_fini(struct lease_keeper *k);
 
 /* Takes over at clock_ms of the lease clock. A lease whose deadline the table does not know counts
  * as renewed now: nobody else can renew any more, for what was renewed before this member was
- * elected counts from before that (stored_lease_calls.c). Leases are taken over one by one: when
+ * elected counts from before that (lease_calls.c). Leases are taken over one by one: when
  * something is asked of them, and all others by the calls of lease_keeper_take_due that follow. */
 void lease_keeper_start(struct lease_keeper *k, struct lease_table *table, uint64_t clock_ms);
 void lease_keeper_stop(struct lease_keeper *k); /* the table still exists */

@@ -1,6 +1,7 @@
 /*
- * A node with a TTL hangs on a lease of its own, so that the same keeper decides about both (ARCHITECTURE.md
- * "Leases"). Its id comes from the index that the TTL was set at, and lies in a range that no client
+ * A node with a TTL hangs on a lease of its own, so that the same keeper decides about both
+ * (stored/lease/README.md).
+ * Its id comes from the index that the TTL was set at, and lies in a range that no client
  * can grant, list, renew or end. Ids that clients choose by chance are positive, this range is not.
  */
 #ifndef CONCLAVE_STORED_V2_LEASE_H

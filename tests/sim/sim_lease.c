@@ -1,6 +1,6 @@
 /*
  * What stored does about leases around its keeper, written down a second time for the simulator
- * (stored_leases.c and stored_lease_calls.c need links and a loop): takes over with a term, asks a
+ * (lease_service.c and lease_calls.c need links and a loop): takes over with a term, asks a
  * barrier for renewals, proposes what the keeper wants. The keeper, the lease clock and the table
  * are the real ones, on a clock that runs a little too fast or too slow.
  *

@@ -17,6 +17,11 @@
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
+#include "stored/engine/engine_leveldb.h"
+#include "stored/kv/kv.h"
+#include "stored/links/gateways.h"
+#include "stored/state/state.h"
+#include "stored/state/stored_dir.h"
 #include "stored/stored.h"
 
 enum { MEMBER = 0x8e9e05c5, CLUSTER = 0xcdf81819, GENERATION = 7, TERM = 2, ANSWERS_MAX = 64 };

@@ -3,7 +3,7 @@
 #include <errno.h>
 
 #include "lib/util/macros.h"
-#include "stored/compactor.h"
+#include "stored/upkeep/compactor.h"
 
 #define SECOND UINT64_C(1000000000)
 #define HOUR (3600 * SECOND)

@@ -310,7 +310,7 @@ Test(engine, disk_bytes_count_what_came_while_a_merge_ended, .init = one_worker)
 {
     struct engine_leveldb_stats stats;
 
-    cr_assert(engine_leveldb_merge(engine, NULL, 0, on_measured));
+    cr_assert(engine_leveldb_merge(engine, NULL, 0, on_measured, NULL));
     submit_hold();
     wait_held();
     write_one(1, 1, 1 << 20);

@@ -11,6 +11,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/links/raftd_link.h"
+#include "stored/serve/reads_internal.h"
 
 TestSuite(stored, .init = side_setup, .fini = side_teardown, .timeout = 60);
 
@@ -208,7 +210,7 @@ Test(stored, a_lost_raftd_ends_the_grant_and_barriers_are_asked_again)
     side_send_role(&one, 0, true);
     until(one.role_ack_count == 1);
     side_raftd_stop(&one);
-    until(!one.s.raftd_up);
+    until(!stored_raftd_is_up(one.s.raftd));
     a = side_get(&one, "k", true);
     side_settle();
     cr_assert_null(side_answer(&one, a));
@@ -217,7 +219,7 @@ Test(stored, a_lost_raftd_ends_the_grant_and_barriers_are_asked_again)
     until(one.barrier_count == 1);
     asked = one.barrier_id;
     side_raftd_stop(&one);
-    until(!one.s.raftd_up);
+    until(!stored_raftd_is_up(one.s.raftd));
     b = side_get(&one, "k", true);
     side_raftd_start(&one);
     until(one.barrier_count == 2);
@@ -248,8 +250,8 @@ Test(stored, a_gatewayd_that_leaves_takes_its_reads_along)
     until(one.barrier_count == 1);
     ipc_link_stop(TAKE(one.gateway), 0);
     one.gateway_up = false;
-    until(one.s.gateways[0].generation == 0);
-    cr_assert_eq(one.s.gateways[0].reads.count, 0);
+    until(one.s.gateways->items[0].generation == 0);
+    cr_assert_eq(one.s.reads->lanes[0].by_id.count, 0);
     side_answer_barrier(&one, one.barrier_id, OUT_OK, 0);
     side_settle();
     one.gateway = side_link_start(&one, "stored.gw0", false, &side_gateway_ops);
@@ -396,9 +398,9 @@ static void copy_as_if_killed(struct side *from, struct side *to)
 {
     CLEANUP(freep) char *member = xasprintf("%s/member", to->conf.data_dir);
     CLEANUP(freep) char *db = xasprintf("%s/db", member);
-    CLEANUP(freep) char *id_from = xasprintf("%s/db.id", from->s.dir.path);
+    CLEANUP(freep) char *id_from = xasprintf("%s/db.id", stored_state_dir(from->s.state)->path);
     CLEANUP(freep) char *id_to = xasprintf("%s/db.id", member);
-    DIR *dir = opendir(from->s.dir.db);
+    DIR *dir = opendir(stored_state_dir(from->s.state)->db);
     const struct dirent *entry;
 
     mkdir(to->conf.data_dir, 0700);
@@ -408,7 +410,8 @@ static void copy_as_if_killed(struct side *from, struct side *to)
     while ((entry = readdir(dir)) != NULL) {
         if (entry->d_name[0] == '.')
             continue;
-        CLEANUP(freep) char *a = xasprintf("%s/%s", from->s.dir.db, entry->d_name);
+        CLEANUP(freep) char *a =
+            xasprintf("%s/%s", stored_state_dir(from->s.state)->db, entry->d_name);
         CLEANUP(freep) char *b = xasprintf("%s/%s", db, entry->d_name);
 
         copy_file(a, b);
@@ -424,7 +427,7 @@ Test(stored, a_kill_loses_nothing_that_was_written)
     side_put_many(&one, 300, 100);
     do {
         loop_run_once(loop, 10);
-        engine_leveldb_get_stats(one.s.engine, &stats);
+        engine_leveldb_get_stats(stored_state_engine(one.s.state), &stats);
     } while (stats.queued_bytes > 0);
     copy_as_if_killed(&one, &two);
     side_up(&two);
@@ -458,7 +461,7 @@ Test(stored, a_kill_before_the_write_is_made_up_by_raftd)
     id = side_get_all(&two);
     side_first_value(&two, id, &count);
     cr_assert_eq(count, 300);
-    cr_assert_eq(two.s.cluster_id, CLUSTER);
+    cr_assert_eq(stored_state_cluster_id(two.s.state), CLUSTER);
 }
 
 /* Log and keyspace of two members: no restart mends that. */
@@ -472,12 +475,12 @@ Test(stored, a_raftd_of_another_member_ends_it)
     side_apply_all(&one);
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         side_raftd_stop(&one);
-        until(!one.s.raftd_up);
+        until(!stored_raftd_is_up(one.s.raftd));
         one.cluster_id = rows[i].cluster;
         one.member_id = rows[i].member;
         side_raftd_start(&one);
         until(one.fatal != NULL);
-        cr_assert(!one.s.raftd_up);
+        cr_assert(!stored_raftd_is_up(one.s.raftd));
         cr_assert_not_null(strstr(one.fatal, "have to be of one member"), "%s", one.fatal);
         free(TAKE(one.fatal));
         side_stored_down(&one);
@@ -487,19 +490,19 @@ Test(stored, a_raftd_of_another_member_ends_it)
     one.cluster_id = CLUSTER;
     one.member_id = MEMBER;
     side_raftd_start(&one);
-    until(one.s.raftd_up);
+    until(stored_raftd_is_up(one.s.raftd));
     cr_assert_null(one.fatal);
 }
 
 Test(stored, a_raftd_without_identity_is_refused)
 {
     side_raftd_stop(&one);
-    until(!one.s.raftd_up);
+    until(!stored_raftd_is_up(one.s.raftd));
     one.cluster_id = one.member_id = 0;
     side_raftd_start(&one);
     for (int turn = 0; turn < 20; turn++)
         loop_run_once(loop, 10);
-    cr_assert(!one.s.raftd_up);
+    cr_assert(!stored_raftd_is_up(one.s.raftd));
     cr_assert_null(one.fatal);
 }
 

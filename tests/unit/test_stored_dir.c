@@ -12,7 +12,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/stored_dir.h"
+#include "stored/state/stored_dir.h"
 
 static char root[64];
 static struct stored_dir dir;

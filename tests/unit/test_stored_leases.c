@@ -4,7 +4,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
-#include "stored/stored_leases.h"
+#include "stored/lease/lease_service_internal.h"
 
 TestSuite(stored_leases, .init = side_setup, .fini = side_teardown, .timeout = 60);
 

@@ -9,6 +9,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "stored/transfer/transfer_internal.h"
 
 TestSuite(stored_snapshot, .init = side_setup, .fini = side_teardown, .timeout = 60);
 
@@ -33,7 +34,7 @@ static void fill_one(void)
     side_put_many(&one, 1500, 1000);
     side_put_many(&one, 500, 10);
     side_expect_outcome(&one, side_compact(&one, 100, false), OUT_OK);
-    until(!kv_compact_unfinished(one.s.kv));
+    until(!kv_compact_unfinished(stored_state_kv(one.s.state)));
     side_apply_all(&one);
 }
 
@@ -106,7 +107,7 @@ Test(stored_snapshot, sending_goes_on_only_as_it_is_acknowledged)
     side_apply_all(&one);
     ipc_link_send(one.raftd, PROTO_SNAP_CANCEL, 77, BYTES_EMPTY);
     side_settle();
-    cr_assert_null(one.s.snap_out);
+    cr_assert_null(one.s.transfer->snap_out);
 }
 
 Test(stored_snapshot, a_damaged_snapshot_changes_nothing)
@@ -122,7 +123,7 @@ Test(stored_snapshot, a_damaged_snapshot_changes_nothing)
     until(two.done != -1);
     cr_assert_neq(two.done, OUT_OK);
     side_expect_value(&two, side_get(&two, "other", false), "history");
-    cr_assert_neq(access(two.s.dir.recv, F_OK), 0);
+    cr_assert_neq(access(stored_state_dir(two.s.state)->recv, F_OK), 0);
     cr_assert_null(two.fatal);
 }
 
@@ -130,8 +131,8 @@ Test(stored_snapshot, a_snapshot_that_cannot_be_written_ends_only_itself)
 {
     snapshot_of_one_beside_two();
     send_snapshot_to(&two);
-    until(two.s.snap_in != NULL);
-    side_remove_tree(two.s.dir.recv); /* its sync fails */
+    until(two.s.transfer->snap_in != NULL);
+    side_remove_tree(stored_state_dir(two.s.state)->recv); /* its sync fails */
     until(two.staged != -1);
     cr_assert_neq(two.staged, OUT_OK);
     side_expect_value(&two, side_get(&two, "other", false), "history");
@@ -180,7 +181,7 @@ Test(stored_snapshot, a_crash_in_the_middle_of_an_activation_leaves_a_whole_stat
         until(two.staged != -1);
         cr_assert_eq(two.staged, OUT_OK);
         /* the process ends without taking the staged state away; then some of the renames happen */
-        free(TAKE(two.s.snap_in));
+        free(TAKE(two.s.transfer->snap_in));
         side_stored_down(&two);
         cr_assert_eq(stored_dir_open(&dir, two.conf.data_dir), 0);
         cr_assert_eq(stored_dir_lock(&dir), 0);
@@ -256,7 +257,7 @@ Test(stored_snapshot, an_export_is_of_when_it_was_asked_and_waits_for_acks)
     }
     cr_assert_eq(revision_in(id), 4001);
     cr_assert_eq(revision_in(other), 4101);
-    cr_assert_eq(one.s.export_count, 0);
+    cr_assert_eq(one.s.transfer->export_count, 0);
 }
 
 Test(stored_snapshot, an_export_ends_with_whoever_asked_for_it)
@@ -267,11 +268,11 @@ Test(stored_snapshot, an_export_ends_with_whoever_asked_for_it)
     first = ask_snapshot();
     second = ask_snapshot();
     ipc_link_send(one.gateway, PROTO_CANCEL, first, BYTES_EMPTY);
-    until(one.s.export_count == 1);
+    until(one.s.transfer->export_count == 1);
     until_window_is_full(second);
     ipc_link_stop(TAKE(one.gateway), 0);
     one.gateway_up = false;
-    until(one.s.export_count == 0);
+    until(one.s.transfer->export_count == 0);
 }
 
 Test(stored_snapshot, a_stop_in_the_middle_of_an_export)
@@ -282,7 +283,7 @@ Test(stored_snapshot, a_stop_in_the_middle_of_an_export)
     id = ask_snapshot();
     until(side_answer(&one, id) != NULL);
     ask_snapshot(); /* this one is being measured */
-    until(one.s.export_count == 2);
+    until(one.s.transfer->export_count == 2);
     side_stored_down(&one);
 }
 

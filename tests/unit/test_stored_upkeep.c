@@ -7,6 +7,10 @@
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/store_alarms.h"
+#include "stored/upkeep/checkpoint.h"
+#include "stored/upkeep/contents.h"
+#include "stored/upkeep/defragment.h"
+#include "stored/watch/watch_service_internal.h"
 
 TestSuite(stored_upkeep, .init = side_setup, .fini = side_teardown, .timeout = 60);
 
@@ -23,7 +27,7 @@ Test(stored_upkeep, a_physical_compaction_is_answered_when_it_is_done)
     side_apply_all(&one);
     cr_assert_null(side_answer(&one, id));
     side_expect_outcome(&one, id, OUT_OK);
-    cr_assert(!kv_compact_unfinished(one.s.kv));
+    cr_assert(!kv_compact_unfinished(stored_state_kv(one.s.state)));
     side_expect_outcome(&one, side_compact(&one, 400, false), OUT_COMPACTED);
     side_expect_outcome(&one, side_compact(&one, 4000, true), OUT_FUTURE_REVISION);
 }
@@ -37,7 +41,7 @@ Test(stored_upkeep, nobody_else_waits_for_a_physical_compaction)
     side_put_many(&one, 200, 10);
     id = side_compact(&one, 200, true);
     side_expect_outcome(&one, side_put(&one, "k", "v"), OUT_OK);
-    cr_assert(kv_compact_unfinished(one.s.kv));
+    cr_assert(kv_compact_unfinished(stored_state_kv(one.s.state)));
     cr_assert_null(side_answer(&one, id));
 }
 
@@ -134,14 +138,14 @@ Test(stored_upkeep, a_defragmentation_waits_for_the_removal_of_history)
     side_expect_outcome(&one, side_put(&one, "meanwhile", "1"), OUT_OK);
     side_expect_outcome(&one, first, OUT_OK);
     side_expect_outcome(&one, id, OUT_OK);
-    cr_assert(!kv_compact_unfinished(one.s.kv));
+    cr_assert(!kv_compact_unfinished(stored_state_kv(one.s.state)));
 }
 
 Test(stored_upkeep, a_stop_during_a_defragmentation)
 {
     side_put_many(&one, 200, 1000);
     side_read(&one, one.next_id++, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
-    until(one.s.merging || one.answer_count != 0);
+    until(stored_defragment_stats(one.s.defragment).merging || one.answer_count != 0);
     side_stored_down(&one);
 }
 
@@ -149,8 +153,8 @@ Test(stored_upkeep, a_checkpoint_is_made_while_it_runs)
 {
     one.conf.checkpoint_entries = 100;
     side_put_many(&one, 1000, 100);
-    until(one.s.checkpoint_index == 1000);
-    until(one.s.checkpoint == NULL);
+    until(stored_checkpoint_index(one.s.checkpoint) == 1000);
+    until(!stored_checkpoint_is_running(one.s.checkpoint));
     side_put_many(&one, 10, 100);
     side_stored_down(&one);
     side_stored_up(&one);
@@ -173,14 +177,14 @@ Test(stored_upkeep, a_stop_writes_a_checkpoint_only_when_much_changed)
 {
     side_put_many(&one, 1000, 10);
     restart();
-    cr_assert_eq(one.s.checkpoint_index, 1000);
+    cr_assert_eq(stored_checkpoint_index(one.s.checkpoint), 1000);
     side_put_many(&one, 10, 10);
     restart();
-    cr_assert_eq(one.s.checkpoint_index, 1000);
+    cr_assert_eq(stored_checkpoint_index(one.s.checkpoint), 1000);
     cr_assert_eq(one.hello.applied_index, 1010);
     side_put_many(&one, 100, 10);
     restart();
-    cr_assert_eq(one.s.checkpoint_index, 1110);
+    cr_assert_eq(stored_checkpoint_index(one.s.checkpoint), 1110);
 }
 
 /* A start replays versions, however few entries they came in. */
@@ -200,17 +204,17 @@ Test(stored_upkeep, a_checkpoint_is_due_by_versions_too)
         pb_put_message(&txn, 2, buf_bytes(&op));
     }
     side_commit(&one, PROTO_KIND_TXN, 0, 0, buf_bytes(&txn));
-    until(one.s.checkpoint_index == 1);
+    until(stored_checkpoint_index(one.s.checkpoint) == 1);
 }
 
 Test(stored_upkeep, durable_follows)
 {
     side_put_many(&one, 100, 100);
     cr_assert_leq(one.applied.durable_index, 100);
-    engine_leveldb_sync(one.s.engine);
+    engine_leveldb_sync(stored_state_engine(one.s.state));
     while (one.applied.durable_index < 100) {
         loop_run_once(loop, 100);
-        engine_leveldb_sync(one.s.engine);
+        engine_leveldb_sync(stored_state_engine(one.s.state));
     }
     cr_assert_eq(one.applied.durable_index, 100);
 }
@@ -251,7 +255,7 @@ Test(stored_upkeep, contents_are_told_as_of_the_entry_that_asks)
     }
     index = one.next_index;
     /* one has removed the history and stands still */
-    until(!kv_compact_unfinished(one.s.kv));
+    until(!kv_compact_unfinished(stored_state_kv(one.s.state)));
     ask_contents(&one);
     /* two has it yet, and goes on at once, so that nothing of what it read is left in the end */
     ask_contents(&two);
@@ -259,7 +263,7 @@ Test(stored_upkeep, contents_are_told_as_of_the_entry_that_asks)
     side_compact(&two, 3001, false);
     side_put_many(&two, 100, 10);
     cr_assert_eq(told_contents(&one, index), told_contents(&two, index));
-    until(!kv_compact_unfinished(two.s.kv));
+    until(!kv_compact_unfinished(stored_state_kv(two.s.state)));
 
     /* after a restart it is still the same; what differs, differs */
     side_stored_down(&one);
@@ -283,12 +287,12 @@ Test(stored_upkeep, contents_are_told_as_of_the_entry_that_asks)
 Test(stored_upkeep, a_reading_that_is_given_up_is_not_waited_for)
 {
     side_put_many(&one, 10, 10);
-    stored_contents_begin(&one.s, 10);
+    stored_contents_begin(one.s.contents, 10);
     until(one.contents.index == 10);
-    stored_contents_begin(&one.s, 10);
-    stored_contents_give_up(&one.s);
+    stored_contents_begin(one.s.contents, 10);
+    stored_contents_give_up(one.s.contents);
     until(one.contents.index == 0);
-    cr_assert_null(one.s.contents);
+    cr_assert_not(stored_contents_is_running(one.s.contents));
 }
 
 static void watch(struct stored_gateway *gw, uint32_t id)
@@ -296,23 +300,24 @@ static void watch(struct stored_gateway *gw, uint32_t id)
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
 
     proto_watch_create_encode(&b, &(struct proto_watch_create){.key = BYTES_LIT("key")});
-    cr_assert_eq(stored_watch_frame(gw, PROTO_WATCH_CREATE, id, buf_bytes(&b)), 0);
+    cr_assert_eq(stored_watch_frame(one.s.watch, gw, PROTO_WATCH_CREATE, id, buf_bytes(&b)), 0);
 }
 
 /* A gatewayd that crashes as soon as it is back leaves few watchers, the one before it had all. Only
  * these are worth slices. */
 Test(stored_upkeep, many_watchers_are_never_forgotten_at_once)
 {
-    struct stored_gateway *gw = &one.s.gateways[0];
+    struct stored_gateway *gw = &one.s.gateways->items[0];
+    const struct watch_lane *lane = &one.s.watch->lanes[0];
     const struct watch_hub *many;
 
     for (uint32_t id = 0; id < 1000; id++)
         watch(gw, id);
-    many = gw->watches;
-    stored_watch_gateway_down(gw);
+    many = lane->hub;
+    stored_watch_gateway_down(one.s.watch, gw);
     watch(gw, 0);
-    stored_watch_gateway_down(gw);
-    cr_assert_eq(gw->dropped, many);
-    cr_assert_null(gw->watches);
-    until(gw->dropped == NULL);
+    stored_watch_gateway_down(one.s.watch, gw);
+    cr_assert_eq(lane->dropped, many);
+    cr_assert_null(lane->hub);
+    until(lane->dropped == NULL);
 }

@@ -1,0 +1,51 @@
+/* Executes committed entries on the keyspace and answers the gatewayd that proposed them. */
+#ifndef CONCLAVE_STORED_APPLY_APPLY_H
+#define CONCLAVE_STORED_APPLY_APPLY_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "lib/util/bytes.h"
+
+struct buf;
+struct loop;
+struct stored_apply;
+struct stored_auth;
+struct stored_compact;
+struct stored_conf;
+struct stored_contents;
+struct stored_gateways;
+struct stored_raftd;
+struct stored_report;
+struct stored_state;
+struct stored_turn;
+
+/* Everything here is borrowed and outlives the object. */
+struct stored_apply_args {
+    struct loop *loop;
+    const struct stored_conf *conf;
+    struct buf *scratch; /* shared; its content lasts for one call */
+    struct stored_turn *turn;
+    struct stored_state *state;
+    struct stored_raftd *raftd;
+    struct stored_gateways *gateways;
+    struct stored_auth *auth;
+    struct stored_compact *compact;
+    struct stored_contents *contents;
+    struct stored_report *report;
+};
+
+struct stored_apply *stored_apply_new(const struct stored_apply_args *args);
+void stored_apply_free(struct stored_apply *apply);
+
+/* Queues the entries of a COMMITTED message. */
+void stored_apply_committed(struct stored_apply *apply, struct bytes body);
+/* Executes queued entries for one slice. Returns whether the keyspace may have changed. */
+bool stored_apply_work(struct stored_apply *apply);
+/* Forgets the queue. raftd sends the entries above the applied index again. */
+void stored_apply_reset(struct stored_apply *apply);
+
+void stored_apply_metrics(const struct stored_apply *apply, struct buf *b);
+uint64_t stored_apply_slow_turns(const struct stored_apply *apply);
+
+#endif

@@ -1,0 +1,634 @@
+/*
+ * Checks passwords and tokens in jobs on the loop's workers.
+ *
+ * A job copies its inputs, so it may outlive the gatewayd that asked and the keyspace. At most
+ * AUTH_JOBS_RUNNING jobs of a queue run at once, because the few workers also sync files. Beyond
+ * AUTH_JOBS_WAITING_MAX waiting jobs, callers are refused. Verifying a JWT is fast, so JWTs have
+ * their own queue and never wait behind passwords.
+ */
+#include "stored/auth/auth_service.h"
+
+#include <errno.h>
+#include <openssl/rand.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "lib/auth/auth_jwt.h"
+#include "lib/etcd/fields.h"
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/buf.h"
+#include "lib/util/list.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
+#include "stored/auth/auth_check.h"
+#include "stored/auth/auth_password.h"
+#include "stored/auth/auth_store.h"
+#include "stored/auth/auth_tokens.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/kv_auth.h"
+#include "stored/kv/kv_v2.h"
+#include "stored/links/gateways.h"
+#include "stored/links/raftd_link.h"
+#include "stored/state/state.h"
+#include "stored/stored_conf.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_auth.h"
+#include "stored/v2/v2_store.h"
+
+enum {
+    AUTH_JOBS_RUNNING = 2,
+    AUTH_JOBS_WAITING_MAX = 1000,
+    AUTH_KEY_RETRY_MS = 500,
+    /* How long gatewayd may keep a stamp. gatewayd shows a simple token at least this often, and
+     * each showing counts as a use of the token. Changes of auth are announced at once. */
+    IDENTITY_MS_MAX = 60000,
+    SIMPLE_IDENTITY_MS_MAX = 1000,
+    PASSWORD_BYTES_KEPT = 4096, /* a longer password matches no user */
+};
+
+/* An arbitrary bcrypt hash, so that a login takes equally long whether the user exists or not. */
+static const char nobodys_hash[] =
+    "abcdefghijklmnopqrstuuxozHNa8sOHEZwaidkaMalAhHhvIut0S"; /* the part after the cost */
+
+enum job_type { JOB_LOGIN, JOB_HASH, JOB_JWT, JOB_V2_LOGIN };
+
+struct stored_auth_queue {
+    struct list waiting; /* struct stored_auth_job.node */
+    size_t waiting_count;
+    unsigned int running;
+};
+
+struct stored_auth_job {
+    struct list node, all;
+    struct stored_auth *auth; /* NULL: the service was freed */
+    struct auth_jwt *jwt;     /* a reference */
+    enum job_type type;
+    unsigned int cost;
+    uint32_t gateway;
+    uint64_t generation, request_id;
+    struct buf secret;  /* password or token */
+    struct buf hash;    /* of the password; the result of JOB_HASH */
+    struct buf name;    /* of the user */
+    struct buf token;   /* JOB_LOGIN: the JWT made */
+    uint64_t revision;  /* of auth: when the hash was looked up, or of the JWT */
+    uint64_t expires_s; /* JOB_JWT */
+    uint64_t now_s;
+    int outcome;
+};
+
+struct stored_auth {
+    struct stored_auth_args args;
+    struct auth_jwt *jwt; /* NULL: simple tokens */
+    uint64_t ttl_ms;      /* simple tokens */
+    unsigned int cost;
+    struct stored_auth_queue passwords, tokens;
+    struct list jobs; /* all, by struct stored_auth_job.all */
+    uint64_t told_generation;
+    struct loop_timer *key_timer; /* runs after a key was proposed */
+};
+
+static struct kv *kv_of(const struct stored_auth *auth)
+{
+    return stored_state_kv(auth->args.state);
+}
+
+static uint64_t wall_clock_s(void)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_REALTIME, &now);
+    return (uint64_t)now.tv_sec;
+}
+
+/* ---- jobs ---- */
+
+static void job_free(struct stored_auth_job *job)
+{
+    list_remove(&job->all);
+    auth_secret_fini(&job->secret);
+    auth_secret_fini(&job->hash);
+    auth_secret_fini(&job->token);
+    buf_fini(&job->name);
+    auth_jwt_unref(job->jwt);
+    free(job);
+}
+
+static void run_login(struct stored_auth_job *job)
+{
+    struct auth_jwt_claims claims;
+
+    if (!auth_password_matches(buf_bytes(&job->secret), buf_bytes(&job->hash))) {
+        job->outcome = OUT_AUTH_FAILED;
+        return;
+    }
+    if (job->jwt == NULL || job->name.len == 0)
+        return;
+    claims = (struct auth_jwt_claims){.username = buf_bytes(&job->name),
+                                      .revision = job->revision,
+                                      .expires_s = job->now_s + auth_jwt_ttl_s(job->jwt)};
+    if (!auth_jwt_sign(job->jwt, &claims, &job->token))
+        job->outcome = OUT_INTERNAL;
+}
+
+static void run_jwt(struct stored_auth_job *job)
+{
+    struct auth_jwt_claims claims;
+
+    if (!auth_jwt_verify(job->jwt, buf_bytes(&job->secret), job->now_s, &job->name, &claims)) {
+        job->outcome = OUT_INVALID_AUTH_TOKEN;
+        return;
+    }
+    job->revision = claims.revision;
+    job->expires_s = claims.expires_s;
+}
+
+static void job_run(void *arg)
+{
+    struct stored_auth_job *job = arg;
+
+    switch (job->type) {
+    case JOB_LOGIN:
+        run_login(job);
+        break;
+    case JOB_HASH:
+        job->outcome = auth_password_hash(buf_bytes(&job->secret), job->cost, &job->hash);
+        break;
+    case JOB_JWT:
+        run_jwt(job);
+        break;
+    case JOB_V2_LOGIN:
+        if (!auth_password_matches(buf_bytes(&job->secret), buf_bytes(&job->hash)))
+            job->outcome = OUT_AUTH_FAILED;
+        break;
+    }
+}
+
+static struct stored_auth_queue *queue_of(struct stored_auth *auth,
+                                          const struct stored_auth_job *job)
+{
+    return job->type == JOB_JWT ? &auth->tokens : &auth->passwords;
+}
+
+static void job_done(void *arg);
+
+static void start_jobs(struct stored_auth *auth, struct stored_auth_queue *q)
+{
+    while (q->running < AUTH_JOBS_RUNNING && !list_empty(&q->waiting)) {
+        struct stored_auth_job *job =
+            LIST_ENTRY(list_pop_front(&q->waiting), struct stored_auth_job, node);
+
+        q->waiting_count--;
+        q->running++;
+        loop_submit(auth->args.loop,
+                    &(struct loop_job){.run = job_run, .done = job_done, .arg = job});
+    }
+}
+
+static struct stored_auth_job *job_new(struct stored_auth *auth, struct stored_gateway *gw,
+                                       uint64_t id, enum job_type type, struct bytes secret)
+{
+    struct stored_auth_job *job = xcalloc(1, sizeof(*job));
+
+    list_init(&job->node);
+    list_push_back(&auth->jobs, &job->all);
+    job->auth = auth;
+    job->jwt = auth_jwt_ref(auth->jwt);
+    job->type = type;
+    job->cost = auth->cost;
+    job->gateway = gw->index;
+    job->generation = gw->generation;
+    job->request_id = id;
+    job->now_s = wall_clock_s();
+    job->outcome = OUT_OK;
+    buf_append_bytes(&job->secret, secret);
+    return job;
+}
+
+/* Takes ownership of the job. Returns -EINPROGRESS or a refusal. */
+static int job_submit(struct stored_auth *auth, struct stored_auth_job *job)
+{
+    struct stored_auth_queue *q = queue_of(auth, job);
+
+    if (q->waiting_count >= AUTH_JOBS_WAITING_MAX) {
+        job_free(job);
+        return OUT_TOO_MANY_REQUESTS;
+    }
+    list_push_back(&q->waiting, &job->node);
+    q->waiting_count++;
+    start_jobs(auth, q);
+    return -EINPROGRESS;
+}
+
+/* ---- answers ---- */
+
+static void put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms)
+{
+    proto_auth_identity_encode(
+        out, &(struct proto_auth_identity){.valid_ms = (uint32_t)valid_ms, .stamp = stamp});
+}
+
+/* Puts a stamp for the identity into the scratch buffer. */
+static int vouch(struct stored_auth *auth, const struct auth_identity *identity, uint64_t valid_ms)
+{
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    int outcome = kv_auth_make_stamp(kv_of(auth), identity, &stamp);
+
+    buf_clear(auth->args.scratch);
+    if (outcome == OUT_OK)
+        put_identity(auth->args.scratch, buf_bytes(&stamp), valid_ms);
+    return outcome;
+}
+
+static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
+    uint64_t valid_ms = IDENTITY_MS_MAX, now_s = wall_clock_s();
+
+    if (job->expires_s != 0) {
+        if (job->expires_s <= now_s)
+            return OUT_INVALID_AUTH_TOKEN;
+        valid_ms = MIN(valid_ms, (job->expires_s - now_s) * 1000);
+    }
+    return vouch(auth, &identity, valid_ms);
+}
+
+static int answer_login(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
+    struct kv_header header = stored_raftd_header(auth->args.raftd);
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    CLEANUP(buf_fini) struct buf response = BUF_INIT;
+    int outcome;
+
+    if (job->name.len == 0)
+        return OUT_AUTH_FAILED; /* The user does not exist, even if nobodys_hash matched. */
+    if (kv_auth_store(kv_of(auth))->revision != job->revision)
+        return OUT_AUTH_OLD_REVISION; /* gatewayd asks again */
+    outcome = kv_auth_make_stamp(kv_of(auth), &identity, &stamp);
+    if (outcome != OUT_OK)
+        return outcome;
+    kv_auth_put_header(kv_of(auth), &header, &response);
+    buf_clear(auth->args.scratch);
+    proto_auth_login_encode(auth->args.scratch,
+                            &(struct proto_auth_login){.stamp = buf_bytes(&stamp),
+                                                       .token = buf_bytes(&job->token),
+                                                       .response = buf_bytes(&response)});
+    return OUT_OK;
+}
+
+static int vouch_v2(struct stored_auth *auth, struct bytes user)
+{
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    int outcome = kv_v2_make_stamp(kv_of(auth), user, &stamp);
+
+    buf_clear(auth->args.scratch);
+    if (outcome == OUT_OK)
+        put_identity(auth->args.scratch, buf_bytes(&stamp), IDENTITY_MS_MAX);
+    return outcome;
+}
+
+/* The password may have changed while the worker checked it. */
+static int answer_v2_login(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    const struct v2_account *user =
+        v2_accounts_find(&kv_v2(kv_of(auth))->auth.users, buf_bytes(&job->name));
+
+    if (job->name.len == 0 || user == NULL ||
+        !bytes_eq(buf_bytes(&user->password), buf_bytes(&job->hash)))
+        return OUT_AUTH_FAILED;
+    return vouch_v2(auth, buf_bytes(&job->name));
+}
+
+static void answer(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct stored_gateway *gw = &auth->args.gateways->items[job->gateway];
+    int outcome = job->outcome;
+
+    if (gw->generation != job->generation || stored_turn_is_stopping(auth->args.turn) ||
+        kv_of(auth) == NULL)
+        return;
+    if (outcome == OUT_OK) {
+        buf_clear(auth->args.scratch);
+        switch (job->type) {
+        case JOB_LOGIN:
+            outcome = answer_login(auth, job);
+            break;
+        case JOB_HASH:
+            buf_append_bytes(auth->args.scratch, buf_bytes(&job->hash));
+            break;
+        case JOB_JWT:
+            outcome = answer_jwt(auth, job);
+            break;
+        case JOB_V2_LOGIN:
+            outcome = answer_v2_login(auth, job);
+            break;
+        }
+    }
+    stored_gateway_send_result(gw, job->request_id, outcome,
+                               outcome == OUT_OK ? buf_bytes(auth->args.scratch) : BYTES_EMPTY);
+}
+
+static void job_done(void *arg)
+{
+    struct stored_auth_job *job = arg;
+    struct stored_auth *auth = job->auth;
+    struct stored_auth_queue *q;
+
+    if (auth != NULL) {
+        q = queue_of(auth, job);
+        q->running--;
+        answer(auth, job);
+        start_jobs(auth, q);
+    }
+    job_free(job);
+}
+
+/* ---- requests ---- */
+
+static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                      struct bytes token)
+{
+    struct auth_tokens *tokens = kv_auth_tokens(kv_of(auth));
+    struct auth_identity identity = {0};
+
+    if (auth->jwt != NULL)
+        return job_submit(auth, job_new(auth, gw, id, JOB_JWT, token));
+    auth_tokens_set_clock(tokens, loop_now_ms(auth->args.loop));
+    if (!auth_tokens_find(tokens, token, &identity.name))
+        return OUT_INVALID_AUTH_TOKEN;
+    identity.revision = kv_auth_store(kv_of(auth))->revision;
+    return vouch(auth, &identity, MIN(auth->ttl_ms / 4, (uint64_t)SIMPLE_IDENTITY_MS_MAX));
+}
+
+/* claim: "name:password" */
+static int read_v2_password(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                            struct bytes claim)
+{
+    const uint8_t *colon = claim.len > 0 ? memchr(claim.data, ':', claim.len) : NULL;
+    const struct v2_account *user;
+    struct stored_auth_job *job;
+    struct bytes name, password;
+
+    if (colon == NULL)
+        return OUT_MALFORMED;
+    name = bytes_of(claim.data, (size_t)(colon - claim.data));
+    password = bytes_of(colon + 1, claim.len - name.len - 1);
+    if (password.len > PASSWORD_BYTES_KEPT)
+        return OUT_AUTH_FAILED;
+    user = v2_accounts_find(&kv_v2(kv_of(auth))->auth.users, name);
+    job = job_new(auth, gw, id, JOB_V2_LOGIN, password);
+    if (user != NULL) {
+        buf_append_bytes(&job->name, name);
+        buf_append_bytes(&job->hash, buf_bytes(&user->password));
+    } else {
+        buf_appendf(&job->hash, "$2b$%02u$%s", auth->cost, nobodys_hash);
+    }
+    return job_submit(auth, job);
+}
+
+static int read_v2_identity(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                            const struct proto_auth_claim *claim)
+{
+    const struct v2_auth *accounts = &kv_v2(kv_of(auth))->auth;
+
+    if (!accounts->enabled || (claim->type == PROTO_AUTH_CLAIM_V2_COMMON_NAME &&
+                               v2_accounts_find(&accounts->users, claim->value) == NULL)) {
+        put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
+        return OUT_OK;
+    }
+    return claim->type == PROTO_AUTH_CLAIM_V2_PASSWORD
+               ? read_v2_password(auth, gw, id, claim->value)
+               : vouch_v2(auth, claim->value);
+}
+
+static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                         struct bytes body)
+{
+    struct proto_auth_claim claim;
+    struct auth_identity identity;
+
+    if (proto_auth_claim_decode(body, &claim) != 0)
+        return OUT_MALFORMED;
+    if (claim.type >= PROTO_AUTH_CLAIM_V2_PASSWORD)
+        return read_v2_identity(auth, gw, id, &claim);
+    if (!kv_auth_store(kv_of(auth))->enabled) {
+        put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
+        return OUT_OK;
+    }
+    if (claim.type == PROTO_AUTH_CLAIM_TOKEN)
+        return read_token(auth, gw, id, claim.value);
+    /* As in etcd, each operation checks whether this user exists. */
+    identity = (struct auth_identity){.name = claim.value,
+                                      .revision = kv_auth_store(kv_of(auth))->revision};
+    return identity.name.len == 0 ? OUT_USER_EMPTY : vouch(auth, &identity, IDENTITY_MS_MAX);
+}
+
+static int decode_login(struct bytes body, struct bytes *ret_name, struct bytes *ret_password)
+{
+    struct pb_reader r = pb_reader(body);
+    struct pb_field f;
+
+    *ret_name = *ret_password = BYTES_EMPTY;
+    while (pb_next(&r, &f)) {
+        if (f.number == PB_AUTHENTICATE_REQUEST__NAME && f.type == PB_LENGTH)
+            *ret_name = f.bytes;
+        else if (f.number == PB_AUTHENTICATE_REQUEST__PASSWORD && f.type == PB_LENGTH)
+            *ret_password = f.bytes;
+    }
+    return r.bad ? OUT_MALFORMED : OUT_OK;
+}
+
+static int read_login(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                      struct bytes body)
+{
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+    struct stored_auth_job *job;
+    const struct auth_user *user;
+    struct bytes name, password;
+    int outcome = decode_login(body, &name, &password);
+
+    if (outcome != OUT_OK)
+        return outcome;
+    if (!a->enabled)
+        return OUT_AUTH_NOT_ENABLED;
+    user = auth_store_user(a, name);
+    if (user != NULL && user->no_password)
+        return OUT_NO_PASSWORD_USER;
+    if (auth->jwt != NULL && !auth_jwt_can_sign(auth->jwt))
+        return OUT_AUTH_FAILED; /* A member that has only the public key cannot issue tokens. */
+    if (password.len > PASSWORD_BYTES_KEPT)
+        return OUT_AUTH_FAILED;
+    job = job_new(auth, gw, id, JOB_LOGIN, password);
+    job->revision = a->revision;
+    if (user != NULL) {
+        buf_append_bytes(&job->name, name);
+        buf_append_bytes(&job->hash, buf_bytes(&user->password));
+    } else {
+        buf_appendf(&job->hash, "$2b$%02u$%s", auth->cost, nobodys_hash);
+    }
+    return job_submit(auth, job);
+}
+
+static int read_hash(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                     struct bytes password)
+{
+    if (password.len > AUTH_PASSWORD_BYTES_MAX)
+        return OUT_PASSWORD_TOO_LONG;
+    return job_submit(auth, job_new(auth, gw, id, JOB_HASH, password));
+}
+
+int stored_auth_read(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                     enum proto_read_kind kind, struct bytes body)
+{
+    switch (kind) {
+    case PROTO_READ_AUTH_IDENTITY:
+        return read_identity(auth, gw, id, body);
+    case PROTO_READ_AUTH_LOGIN:
+        return read_login(auth, gw, id, body);
+    case PROTO_READ_AUTH_HASH:
+        return read_hash(auth, gw, id, body);
+    default:
+        return OUT_UNIMPLEMENTED;
+    }
+}
+
+bool stored_auth_needs_barrier(struct stored_auth *auth, const struct proto_read *m)
+{
+    struct proto_auth_claim claim;
+    uint64_t index;
+
+    if (m->kind != PROTO_READ_AUTH_IDENTITY || auth->jwt != NULL || kv_of(auth) == NULL ||
+        proto_auth_claim_decode(m->body, &claim) != 0 || claim.type != PROTO_AUTH_CLAIM_TOKEN ||
+        !auth_token_index(claim.value, &index))
+        return false;
+    return index > kv_applied_index(kv_of(auth));
+}
+
+/* ---- telling gatewayd ---- */
+
+static void tell(struct stored_auth *auth, struct stored_gateway *gw)
+{
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+    struct buf *b = ipc_link_begin(gw->link, PROTO_AUTH_CHANGED, 0);
+
+    if (b == NULL)
+        return; /* The gatewayd is told when it connects again. */
+    proto_auth_state_encode(
+        b, &(struct proto_auth_state){.enabled = a->enabled,
+                                      .v2_enabled = kv_v2(kv_of(auth))->auth.enabled,
+                                      .revision = a->revision});
+    ipc_link_end(gw->link);
+}
+
+void stored_auth_tell(struct stored_auth *auth)
+{
+    uint64_t generation = kv_auth_generation(kv_of(auth));
+
+    if (LIKELY(generation == auth->told_generation))
+        return;
+    auth->told_generation = generation;
+    for (uint64_t i = 0; i < auth->args.gateways->count; i++)
+        if (auth->args.gateways->items[i].generation != 0)
+            tell(auth, &auth->args.gateways->items[i]);
+}
+
+void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
+{
+    if (kv_of(auth) != NULL)
+        tell(auth, gw);
+}
+
+/* ---- the key ---- */
+
+static void on_key_timer(void *user)
+{
+    stored_auth_propose_key(user);
+}
+
+void stored_auth_propose_key(struct stored_auth *auth)
+{
+    uint8_t key[AUTH_KEY_BYTES];
+
+    if (LIKELY(kv_of(auth) == NULL || !kv_auth_needs_key(kv_of(auth))) ||
+        !stored_raftd_has_role(auth->args.raftd) ||
+        stored_raftd_role(auth->args.raftd)->leader_id !=
+            stored_state_member_id(auth->args.state) ||
+        loop_timer_active(auth->key_timer))
+        return;
+    if (RAND_bytes(key, (int)sizeof(key)) != 1)
+        PANIC("there is no randomness");
+    stored_raftd_propose_own(auth->args.raftd, 0, PROTO_KIND_AUTH_KEY, bytes_of(key, sizeof(key)));
+    explicit_bzero(key, sizeof(key));
+    loop_timer_start(auth->key_timer, AUTH_KEY_RETRY_MS, 0);
+}
+
+void stored_auth_before_apply(struct stored_auth *auth)
+{
+    auth_tokens_set_clock(kv_auth_tokens(kv_of(auth)), loop_now_ms(auth->args.loop));
+}
+
+/* ---- life ---- */
+
+uint64_t stored_auth_token_ttl_ms(const struct stored_auth *auth)
+{
+    return auth->ttl_ms;
+}
+
+int stored_auth_configure(struct stored_auth *auth)
+{
+    const char *spec = auth->args.conf->auth_token != NULL ? auth->args.conf->auth_token : "simple";
+    CLEANUP(freep) char *error = NULL;
+
+    auth->ttl_ms =
+        (auth->args.conf->auth_token_ttl_s != 0 ? auth->args.conf->auth_token_ttl_s : 300) * 1000;
+    auth->cost = (unsigned int)auth->args.conf->bcrypt_cost;
+    if (auth->cost < AUTH_COST_MIN || auth->cost > AUTH_COST_MAX) {
+        if (auth->cost != 0)
+            log_warn("bcrypt-cost %u is outside %d to %d: using %d", auth->cost, AUTH_COST_MIN,
+                     AUTH_COST_MAX, AUTH_COST_DEFAULT);
+        auth->cost = AUTH_COST_DEFAULT;
+    }
+    if (auth_token_parse(spec, &auth->jwt, &error) == 0)
+        return 0;
+    /* The supervisor checked the key files at its start, so they have gone bad since. */
+    stored_turn_fatal(auth->args.turn, error);
+    return -EINVAL;
+}
+
+struct stored_auth *stored_auth_new(const struct stored_auth_args *args)
+{
+    struct stored_auth *auth = xcalloc(1, sizeof(*auth));
+
+    auth->args = *args;
+    list_init(&auth->jobs);
+    list_init(&auth->passwords.waiting);
+    list_init(&auth->tokens.waiting);
+    auth->key_timer = loop_timer_new(auth->args.loop, "auth key", on_key_timer, auth);
+    return auth;
+}
+
+void stored_auth_free(struct stored_auth *auth)
+{
+    if (auth == NULL)
+        return;
+    LIST_FOREACH_SAFE(it, tmp, &auth->jobs) {
+        struct stored_auth_job *job = LIST_ENTRY(it, struct stored_auth_job, all);
+
+        job->auth = NULL;
+        list_remove(&job->all);
+        if (!list_empty(&job->node)) { /* job_done frees a job that a worker is running. */
+            list_remove(&job->node);
+            job_free(job);
+        }
+    }
+    loop_timer_free(auth->key_timer);
+    auth_jwt_unref(auth->jwt);
+    free(auth);
+}

@@ -1,0 +1,180 @@
+/*
+ * Makes this stored the keeper of leases while the member leads.
+ *
+ * A leader proposes LEASE_KEEPER with a number of its own, even without leases, so that the first
+ * lease finds a keeper. Once that entry is executed, each entry of an earlier keeper has been
+ * executed or will be ignored, and this keeper takes over.
+ */
+#include "stored/lease/lease_service_internal.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/metrics/metrics.h"
+#include "lib/proto/messages.h"
+#include "lib/util/buf.h"
+#include "lib/util/list.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/lease/lease_clock.h"
+#include "stored/lease/lease_keeper.h"
+#include "stored/lease/lease_table.h"
+#include "stored/links/raftd_link.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_store.h"
+
+enum { KEEPER_AGAIN_MS = 1000 };
+
+/* An odd multiplier that keeps the ids of processes with neighbouring generations far apart. */
+static const uint64_t ID_SPREAD = 0x9e3779b97f4a7c15;
+
+/* ---- role ---- */
+
+static void step_down(struct stored_leases *leases)
+{
+    lease_keeper_stop(&leases->keeper);
+    lease_calls_step_down(leases);
+    leases->keeper_id++;
+    leases->keeper_asked_ms = leases->begin_asked_ms = 0;
+}
+
+void stored_leases_role(struct stored_leases *leases)
+{
+    bool up = stored_raftd_has_role(leases->args.raftd);
+    bool leads = up && stored_raftd_role(leases->args.raftd)->state == PROTO_RAFT_LEADER;
+    uint64_t term = up ? stored_raftd_role(leases->args.raftd)->term : 0;
+
+    if (leads == leases->leads && term == leases->term)
+        return;
+    step_down(leases);
+    leases->leads = leads;
+    leases->term = term;
+    stored_turn_request(leases->args.turn);
+}
+
+void stored_leases_state_gone(struct stored_leases *leases)
+{
+    step_down(leases);
+    lease_calls_state_gone(leases);
+    lease_list_state_gone(leases);
+}
+
+/* Whether this member leads and needs the tick of the timer. */
+static bool is_busy(const struct stored_leases *leases)
+{
+    return leases->leads &&
+           (!lease_keeper_is_active(&leases->keeper) || !list_empty(&leases->fresh) ||
+            lease_table_count(kv_leases(kv_of(leases))) > 0);
+}
+
+static void try_keep(struct stored_leases *leases)
+{
+    struct lease_table *t = kv_leases(kv_of(leases));
+    uint64_t now = lease_now_ms(leases);
+
+    if (t->keeper_term == leases->term && t->keeper_id == leases->keeper_id) {
+        lease_keeper_start(&leases->keeper, t,
+                           lease_clock_at_least(&leases->clock, stored_leases_clock_ms(NULL)));
+        log_info("deciding about %zu leases in term %" PRIu64, lease_table_count(t), leases->term);
+        return;
+    }
+    if (v2_store_wants_begin(kv_v2(kv_of(leases)))) {
+        /* Until V2_BEGIN, the leases of API 2's nodes may have other ids on other members. */
+        if (leases->begin_asked_ms == 0 || now >= leases->begin_asked_ms + KEEPER_AGAIN_MS) {
+            leases->begin_asked_ms = now;
+            stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_V2_BEGIN,
+                                     BYTES_EMPTY);
+        }
+        return;
+    }
+    if (leases->keeper_asked_ms != 0 && now < leases->keeper_asked_ms + KEEPER_AGAIN_MS)
+        return;
+    leases->keeper_asked_ms = now;
+    buf_clear(&leases->message);
+    proto_u64_encode(&leases->message, &(struct proto_u64){.value = leases->keeper_id});
+    stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_LEASE_KEEPER,
+                             buf_bytes(&leases->message));
+}
+
+static void keep(struct stored_leases *leases)
+{
+    if (!lease_keeper_is_active(&leases->keeper))
+        try_keep(leases);
+    if (!lease_keeper_is_active(&leases->keeper))
+        return;
+    lease_calls_keep(leases);
+    lease_propose_expiries(leases);
+}
+
+void stored_leases_work(struct stored_leases *leases)
+{
+    /* The loop's cached time may be older than the proposal of an entry of this turn. */
+    lease_clock_note(&leases->clock, kv_leases(kv_of(leases)), stored_leases_clock_ms(NULL));
+    if (leases->leads)
+        keep(leases);
+    else if (stored_raftd_has_leader(leases->args.raftd))
+        lease_calls_forward(leases);
+    lease_calls_answered(leases);
+    lease_list_work(leases);
+    if (is_busy(leases))
+        stored_leases_start_ticks(leases);
+}
+
+static void on_tick(void *user)
+{
+    struct stored_leases *leases = user;
+
+    if (kv_of(leases) == NULL || stored_turn_has_failed(leases->args.turn))
+        return;
+    lease_calls_tick(leases);
+    if (lease_keeper_is_active(&leases->keeper))
+        lease_propose_deadlines(leases);
+    if (leases->call_count == 0 && !is_busy(leases))
+        loop_timer_stop(leases->timer);
+    stored_turn_request(leases->args.turn);
+}
+
+void stored_leases_metrics(const struct stored_leases *leases, struct buf *b,
+                           const struct kv_stats *kv)
+{
+    metrics_u64(b, "etcd_debugging_lease_granted_total", "counter",
+                "The total number of granted leases.", kv->lease_granted_total);
+    metrics_u64(b, "etcd_debugging_lease_renewed_total", "counter",
+                "The number of renewed leases seen by the leader.", leases->renewed_total);
+    metrics_u64(b, "etcd_debugging_lease_revoked_total", "counter",
+                "The total number of revoked leases.", kv->lease_revoked_total);
+    metrics_u64(b, "etcd_debugging_server_lease_expired_total", "counter",
+                "The total number of expired leases.", kv->lease_expired_total);
+    metrics_whole_histogram(b, "etcd_debugging_lease_ttl_total",
+                            "Bucketed histogram of lease TTLs, in seconds.", kv->lease_ttls);
+    metrics_u64(b, "conclave_stored_leases", "gauge", "Leases that exist.", kv->lease_count);
+}
+
+struct stored_leases *stored_leases_new(const struct stored_leases_args *args)
+{
+    struct stored_leases *leases = xcalloc(1, sizeof(*leases));
+
+    leases->args = *args;
+    lease_keeper_init(&leases->keeper, stored_leases_clock_ms, NULL);
+    lease_calls_init(leases);
+    list_init(&leases->list_callers);
+    leases->keeper_id = args->generation * ID_SPREAD;
+    /* An answer to an earlier process must not match a question of this one. */
+    leases->last_forward_id = args->generation * ID_SPREAD;
+    leases->timer = loop_timer_new(leases->args.loop, "leases", on_tick, leases);
+    return leases;
+}
+
+void stored_leases_free(struct stored_leases *leases)
+{
+    if (leases == NULL)
+        return;
+    lease_calls_fini(leases);
+    lease_list_fini(leases);
+    lease_keeper_fini(&leases->keeper);
+    loop_timer_free(leases->timer);
+    buf_fini(&leases->message);
+    free(leases);
+}

@@ -1,0 +1,62 @@
+/*
+ * Serves renewals, remaining times and the list of leases, and ends leases while this member leads.
+ * README.md in this folder has the design.
+ */
+#ifndef CONCLAVE_STORED_LEASE_LEASE_SERVICE_H
+#define CONCLAVE_STORED_LEASE_LEASE_SERVICE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/util/bytes.h"
+
+struct buf;
+struct kv_stats;
+struct loop;
+struct proto_barrier_index;
+struct stored_gateway;
+struct stored_leases;
+struct stored_raftd;
+struct stored_state;
+struct stored_turn;
+
+/* Everything here is borrowed and outlives the object. */
+struct stored_leases_args {
+    struct loop *loop;
+    uint64_t generation; /* of this process */
+    struct stored_turn *turn;
+    struct stored_state *state;
+    struct stored_raftd *raftd;
+};
+
+struct stored_leases *stored_leases_new(const struct stored_leases_args *args);
+void stored_leases_free(struct stored_leases *leases);
+
+/* Takes LEASE_KEEP_ALIVE or LEASE_TTL. OUT_OK means that the answer is sent later. */
+int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
+                       enum proto_read_kind kind, struct bytes body);
+/* Takes LeaseLeases from the caller with that stamp. Returns -EINPROGRESS, or a refusal. */
+int stored_leases_list(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
+                       struct bytes stamp);
+/* Forgets the requests for lists from a gatewayd. */
+void stored_leases_gateway_down(struct stored_leases *leases, struct stored_gateway *gw);
+
+/* Call this after each ROLE and when the link to raftd breaks. */
+void stored_leases_role(struct stored_leases *leases);
+/* Returns false if the leases did not ask for this barrier. */
+bool stored_leases_barrier_index(struct stored_leases *leases, uint64_t id,
+                                 const struct proto_barrier_index *m);
+/* A question of another member, and the leader's answer to ours. Both return 0 or -EBADMSG. */
+int stored_leases_forwarded(struct stored_leases *leases, uint64_t id, struct bytes body);
+int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, struct bytes body);
+
+/* Runs in each turn, after the entries were executed. */
+void stored_leases_work(struct stored_leases *leases);
+/* Call this before the state closes. */
+void stored_leases_state_gone(struct stored_leases *leases);
+
+void stored_leases_metrics(const struct stored_leases *leases, struct buf *b,
+                           const struct kv_stats *kv);
+
+#endif

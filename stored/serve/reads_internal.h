@@ -1,0 +1,75 @@
+/* The state of the reads, shared by the files reads*.c. */
+#ifndef CONCLAVE_STORED_SERVE_READS_INTERNAL_H
+#define CONCLAVE_STORED_SERVE_READS_INTERNAL_H
+
+#include <stddef.h>
+#include <stdint.h>
+
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/hmap.h"
+#include "lib/util/list.h"
+#include "stored/serve/reads.h"
+#include "stored/state/state.h"
+
+struct kv;
+struct kv_hash;
+struct kv_range;
+struct loop_timer;
+struct proto_read;
+struct stored_export;
+struct stored_gateway;
+struct v2_list;
+
+/* The reads of one gatewayd. */
+struct reads_lane {
+    struct stored_reads *reads;
+    struct stored_gateway *gw;
+    struct hmap by_id;   /* every struct stored_read, waiting or active */
+    struct list blocked; /* reads that wait only for room on the link, or for our ids */
+    uint64_t waiting_bytes;
+};
+
+struct stored_read {
+    struct list node; /* in a barrier, in lane->blocked or in reads->active */
+    struct reads_lane *lane;
+    uint64_t id;
+    /* An active read has one of these sources. */
+    struct kv_range *range;
+    struct kv_hash *hash;
+    struct buf hash_message;
+    struct stored_export *export;
+    struct v2_list *list;
+    uint64_t sent_bytes, acked_bytes;
+    /* A waiting read keeps its request. */
+    enum proto_read_kind kind;
+    size_t stamp_len, body_len;
+    uint8_t bytes[]; /* stamp, body */
+};
+
+struct stored_reads {
+    struct stored_reads_args args;
+    struct reads_lane *lanes;
+    struct list barriers;             /* oldest first */
+    struct loop_timer *barrier_timer; /* runs while the next barrier waits for a leader */
+    struct list active;               /* answers in parts, served round robin */
+};
+
+static inline struct kv *kv_of(const struct stored_reads *reads)
+{
+    return stored_state_kv(reads->args.state);
+}
+
+/* Answers a read now, or begins its answer. */
+void stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m);
+/* Makes an active read, which owns the source that is not NULL. */
+struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
+                                            struct kv_range *range, struct kv_hash *hash,
+                                            struct stored_export *export);
+
+void stored_reads_send_parts(struct stored_reads *reads);
+
+void stored_read_forget_secret(const struct proto_read *m);
+void stored_read_free(struct stored_read *read);
+
+#endif

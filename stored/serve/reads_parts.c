@@ -1,0 +1,204 @@
+/*
+ * Sends large answers in parts. The answers take turns, one part each, for SLICE_NS per turn of the
+ * loop, while their link is writable and their window is open. A large range thus delays neither
+ * writes nor other reads, and a slow client holds only one window.
+ */
+#include "stored/serve/reads_internal.h"
+
+#include <assert.h>
+#include <string.h>
+
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/buf.h"
+#include "lib/util/hmap.h"
+#include "lib/util/list.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/links/gateways.h"
+#include "stored/transfer/transfer.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_list.h"
+
+enum {
+    SLICE_NS = 1000000,    /* per turn */
+    SLICE_CHECK_PARTS = 4, /* parts between two looks at the clock */
+    HASH_RECORDS_PER_STEP = 500,
+};
+
+struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
+                                            struct kv_range *range, struct kv_hash *hash,
+                                            struct stored_export *export)
+{
+    struct stored_read *read = xcalloc(1, sizeof(*read));
+
+    read->lane = lane;
+    read->id = id;
+    read->range = range;
+    read->hash = hash;
+    read->export = export;
+    assert(hmap_get(&lane->by_id, id) == NULL);
+    hmap_put(&lane->by_id, id, read);
+    list_push_back(&lane->reads->active, &read->node);
+    stored_turn_request(lane->reads->args.turn);
+    return read;
+}
+
+static bool part_allowed(const struct stored_read *read)
+{
+    return ipc_link_writable(read->lane->gw->link) &&
+           read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
+}
+
+static void end_active(struct stored_read *read, int outcome)
+{
+    if (outcome != OUT_OK)
+        stored_gateway_send_result(read->lane->gw, read->id, outcome, BYTES_EMPTY);
+    stored_read_free(read);
+}
+
+/* Encodes a part straight into the link's buffer. The first steps only measure the total. */
+static void step_range(struct stored_reads *reads, struct stored_read *read)
+{
+    uint64_t total = kv_range_total(read->range);
+    int r;
+
+    if (total == 0) {
+        buf_clear(reads->args.scratch);
+        r = kv_range_step(read->range, STORED_PART_BYTES, reads->args.scratch);
+        assert(r < 0 || (r == 1 && reads->args.scratch->len == 0));
+    } else {
+        struct buf *out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
+        size_t at;
+
+        proto_result_encode(out, &(struct proto_result){.total_bytes = total});
+        at = out->len;
+        r = kv_range_step(read->range, STORED_PART_BYTES, out);
+        read->sent_bytes += out->len - at;
+        ipc_link_end(read->lane->gw->link);
+    }
+    if (r < 0) {
+        log_error("range: %s", strerror(-r));
+        end_active(read, OUT_INTERNAL);
+        stored_turn_fatal(reads->args.turn, "the engine cannot be read");
+        return;
+    }
+    if (r == 0)
+        end_active(read, OUT_OK);
+}
+
+static void step_hash(struct stored_reads *reads, struct stored_read *read)
+{
+    int r = kv_hash_step(read->hash, HASH_RECORDS_PER_STEP, &read->hash_message);
+
+    if (r == 1)
+        return;
+    if (r < 0) {
+        log_error("hash: %s", strerror(-r));
+        end_active(read, OUT_INTERNAL);
+        stored_turn_fatal(reads->args.turn, "the engine cannot be read");
+        return;
+    }
+    stored_gateway_send_result(read->lane->gw, read->id, OUT_OK, buf_bytes(&read->hash_message));
+    end_active(read, OUT_OK);
+}
+
+/* The length of a listing is known only with its last part. */
+static void step_list(struct stored_reads *reads, struct stored_read *read)
+{
+    bool more;
+
+    buf_clear(reads->args.scratch);
+    more = v2_list_next(read->list, STORED_PART_BYTES, reads->args.scratch);
+    read->sent_bytes += reads->args.scratch->len;
+    if (!more || reads->args.scratch->len > 0)
+        stored_gateway_send_part(read->lane->gw, read->id, more ? UINT64_MAX : read->sent_bytes,
+                                 buf_bytes(reads->args.scratch));
+    if (!more)
+        end_active(read, OUT_OK);
+}
+
+/* Returns whether a part was sent. */
+static bool step_export(struct stored_reads *reads, struct stored_read *read)
+{
+    struct bytes part;
+    struct buf *out;
+    int r = stored_export_next(read->export, STORED_PART_BYTES, &part);
+
+    if (r == 0)
+        return false;
+    if (r < 0) {
+        log_error("snapshot: %s", strerror(-r));
+        end_active(read, OUT_INTERNAL);
+        stored_turn_fatal(reads->args.turn, "the engine cannot be read");
+        return false;
+    }
+    out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
+    if (out == NULL)
+        return false; /* The gatewayd is gone, and the read ends with its link. */
+    proto_result_encode(out, &(struct proto_result){
+                                 .total_bytes = stored_export_total(read->export), .part = part});
+    ipc_link_end(read->lane->gw->link);
+    read->sent_bytes += part.len;
+    if (read->sent_bytes == stored_export_total(read->export))
+        end_active(read, OUT_OK);
+    return true;
+}
+
+/* One part per answer in turn, until the slice is used up. */
+void stored_reads_send_parts(struct stored_reads *reads)
+{
+    uint64_t deadline;
+    bool progress = true;
+    unsigned int parts = 0;
+
+    if (list_empty(&reads->active))
+        return;
+    deadline = loop_clock_ns() + SLICE_NS;
+    while (progress) {
+        struct list round;
+
+        progress = false;
+        list_init(&round);
+        while (!list_empty(&reads->active)) {
+            struct stored_read *read = LIST_ENTRY(reads->active.next, struct stored_read, node);
+
+            /* The read moves to the next round first, because a step may free it. */
+            list_remove(&read->node);
+            list_push_back(&round, &read->node);
+            if (!part_allowed(read))
+                continue;
+            if (read->export != NULL) {
+                progress = step_export(reads, read) || progress;
+            } else {
+                progress = true;
+                if (read->range != NULL)
+                    step_range(reads, read);
+                else if (read->list != NULL)
+                    step_list(reads, read);
+                else
+                    step_hash(reads, read);
+            }
+            if (++parts % SLICE_CHECK_PARTS == 0 && loop_clock_ns() >= deadline)
+                break;
+        }
+        while (!list_empty(&round)) /* Served reads go behind those that the slice did not reach. */
+            list_push_back(&reads->active, list_pop_front(&round));
+        if (progress && loop_clock_ns() >= deadline) {
+            stored_turn_request(reads->args.turn);
+            return;
+        }
+    }
+    /* No answer can go on. A turn follows when a window opens or a link has room. */
+}
+
+/* The sources of these answers are views of the keyspace, and cannot outlive it. */
+void stored_reads_end_active(struct stored_reads *reads)
+{
+    while (!list_empty(&reads->active))
+        end_active(LIST_ENTRY(reads->active.next, struct stored_read, node), OUT_TIMEOUT_CONN_LOST);
+}

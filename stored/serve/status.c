@@ -1,0 +1,150 @@
+/*
+ * Collects the figures of the other objects. A metric has etcd's name where etcd has one, and
+ * begins with conclave_stored_ otherwise. gatewayd makes further metrics of the status.
+ */
+#include "stored/serve/status.h"
+
+#include <stdlib.h>
+
+#include "lib/metrics/metrics.h"
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "stored/apply/apply.h"
+#include "stored/engine/engine_leveldb.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/kv_auth.h"
+#include "stored/kv/store_alarms.h"
+#include "stored/lease/lease_service.h"
+#include "stored/state/state.h"
+#include "stored/transfer/transfer.h"
+#include "stored/upkeep/compact.h"
+#include "stored/upkeep/defragment.h"
+#include "stored/upkeep/space.h"
+#include "stored/v2/v2_service.h"
+#include "stored/watch/watch_service.h"
+
+struct stored_status {
+    struct stored_status_args args;
+};
+
+static struct kv *kv_of(const struct stored_status *status)
+{
+    return stored_state_kv(status->args.state);
+}
+
+static void put_engine(struct stored_status *status, struct buf *b)
+{
+    /* LevelDB lacks two of the steps of a commit in bbolt. */
+    static const struct metrics_histogram none = {.first_ns = 1000000, .buckets = 14};
+    struct engine_leveldb_stats engine;
+
+    engine_leveldb_get_stats(stored_state_engine(status->args.state), &engine);
+    metrics_whole_histogram(b, "etcd_disk_backend_commit_duration_seconds",
+                            "The latency distributions of commit called by backend.",
+                            &engine.syncs);
+    metrics_whole_histogram(b, "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
+                            "Always empty: LevelDB does not rebalance.", &none);
+    metrics_whole_histogram(b, "etcd_debugging_disk_backend_commit_spill_duration_seconds",
+                            "Always empty: LevelDB does not spill.", &none);
+    metrics_whole_histogram(b, "etcd_debugging_disk_backend_commit_write_duration_seconds",
+                            "The latency distributions of writes to the backend.", &engine.writes);
+    metrics_u64(b, "conclave_stored_engine_level0_files", "gauge",
+                "LevelDB files that wait to be sorted in.", engine.level0_files);
+    metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge", "Memory LevelDB says it uses.",
+                engine.memory_bytes);
+    metrics_u64(b, "conclave_stored_engine_queued_bytes", "gauge",
+                "Bytes handed to the engine and not yet written.", engine.queued_bytes);
+}
+
+void stored_status_metrics(struct stored_status *status, uint64_t open_reads, struct buf *b)
+{
+    struct stored_defragment_stats defragment = stored_defragment_stats(status->args.defragment);
+    struct kv_stats kv;
+
+    kv_get_stats(kv_of(status), &kv);
+    put_engine(status, b);
+    metrics_whole_histogram(b, "etcd_disk_backend_defrag_duration_seconds",
+                            "The latency distribution of backend defragmentation.",
+                            defragment.rounds);
+    metrics_whole_histogram(b, "etcd_disk_backend_snapshot_duration_seconds",
+                            "The latency distribution of backend snapshots.",
+                            stored_transfer_send_times(status->args.transfer));
+    metrics_u64(b, "etcd_disk_defrag_inflight", "gauge",
+                "Whether or not defrag is active on the member. 1 means active, 0 means not.",
+                defragment.has_callers);
+    stored_apply_metrics(status->args.apply, b);
+    stored_compact_metrics(status->args.compact, b, &kv);
+    stored_transfer_metrics(status->args.transfer, b);
+    stored_leases_metrics(status->args.leases, b, &kv);
+    stored_watch_metrics(status->args.watch, b);
+    stored_v2_metrics(status->args.v2, b);
+    metrics_u64(b, "etcd_debugging_auth_revision", "gauge", "The current revision of auth store.",
+                kv_auth_store(kv_of(status))->revision);
+    metrics_u64(b, "etcd_debugging_mvcc_total_put_size_in_bytes", "gauge",
+                "The total size of put kv pairs seen by this member.", kv.put_bytes);
+    metrics_u64(b, "etcd_mvcc_db_open_read_transactions", "gauge",
+                "The number of reads that are answered in parts.",
+                open_reads + stored_transfer_is_sending(status->args.transfer));
+    metrics_u64(b, "conclave_stored_cache_hits_total", "counter",
+                "Values found in the value cache.", kv.cache_hits);
+    metrics_u64(b, "conclave_stored_cache_misses_total", "counter", "Values read from the engine.",
+                kv.cache_misses);
+    metrics_u64(b, "conclave_stored_compacting", "gauge",
+                "1 while history is being removed in the background.", kv.kv_compacting);
+    metrics_u64(b, "etcd_server_slow_apply_total", "counter",
+                "The total number of slow apply requests (likely overloaded from slow disk).",
+                stored_apply_slow_turns(status->args.apply));
+    metrics_process(b, "stored");
+}
+
+void stored_status_encode(struct stored_status *status, struct buf *out)
+{
+    CLEANUP(buf_fini) struct buf alarms = BUF_INIT;
+    struct engine_leveldb_stats engine;
+    struct kv_state state;
+    struct kv_stats stats;
+
+    engine_leveldb_get_stats(stored_state_engine(status->args.state), &engine);
+    kv_get_state(kv_of(status), &state);
+    kv_get_stats(kv_of(status), &stats);
+    store_alarms_encode(kv_alarms(kv_of(status)), &alarms);
+    proto_store_status_encode(
+        out,
+        &(struct proto_store_status){
+            .revision = state.revision,
+            .compact_revision = state.compact_revision,
+            .applied_index = state.applied_index,
+            .durable_index = kv_durable_index(kv_of(status)),
+            .db_bytes = engine.disk_bytes,
+            .db_bytes_in_use = MIN(stored_space_used_bytes(status->args.space), engine.disk_bytes),
+            .quota_bytes = stored_space_quota_bytes(status->args.space),
+            .key_count = stats.key_count,
+            .chain_hash = state.chain_hash,
+            .put_total = stats.put_total,
+            .delete_total = stats.delete_total,
+            .txn_total = stats.txn_total,
+            .range_total = stats.range_total,
+            .write_batch_count = engine.writes.count,
+            .write_batch_ns_sum = engine.writes.sum_ns,
+            .cache_bytes = stats.cache_bytes + stats.unwritten_bytes,
+            .index_bytes = stats.index_bytes,
+            .cluster_version = kv_cluster_version(kv_of(status)),
+            .downgrade = kv_downgrade(kv_of(status)),
+            .alarms = buf_bytes(&alarms),
+        });
+}
+
+struct stored_status *stored_status_new(const struct stored_status_args *args)
+{
+    struct stored_status *status = xcalloc(1, sizeof(*status));
+
+    status->args = *args;
+    return status;
+}
+
+void stored_status_free(struct stored_status *status)
+{
+    free(status);
+}

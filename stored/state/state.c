@@ -1,0 +1,339 @@
+/* Locks and recovers the directory, and opens and closes engine and keyspace. */
+#include "stored/state/state.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "stored/engine/engine_leveldb.h"
+#include "stored/kv/kv.h"
+#include "stored/state/stored_dir.h"
+#include "stored/stored_conf.h"
+#include "stored/turn/turn.h"
+
+enum {
+    LOCK_RETRY_MS = 20,
+    LOCK_LOG_EVERY = 500, /* retries */
+};
+
+struct stored_state {
+    struct stored_state_args args;
+    struct stored_dir dir;
+    uint64_t cluster_id, member_id;
+    struct engine_leveldb *engine;
+    struct kv *kv;
+    void (*durable)(void *user);
+    void *durable_user;
+};
+
+/* ---- the directory and its identity ---- */
+
+static int identity_load(struct stored_state *state)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/db.id", state->dir.path);
+    char text[128];
+    uint64_t cluster_id, member_id;
+    ssize_t n;
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
+    char end;
+
+    if (fd < 0)
+        return errno == ENOENT ? 0 : -errno;
+    n = read(fd, text, sizeof(text) - 1);
+    if (n < 0)
+        return -errno;
+    text[n] = '\0';
+    if (sscanf(text, "cluster=%" SCNx64 " member=%" SCNx64 "%c", &cluster_id, &member_id, &end) !=
+            3 ||
+        end != '\n' || cluster_id == 0 || member_id == 0)
+        return -EBADMSG;
+    state->cluster_id = cluster_id;
+    state->member_id = member_id;
+    return 0;
+}
+
+static int identity_save(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/db.id", state->dir.path);
+    CLEANUP(freep) char *tmp = xasprintf("%s/db.id.tmp", state->dir.path);
+    CLEANUP(closep) int fd = open(tmp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    bool no_fsync = state->args.conf->unsafe_no_fsync;
+
+    if (fd < 0 ||
+        dprintf(fd, "cluster=%" PRIx64 " member=%" PRIx64 "\n", cluster_id, member_id) < 0)
+        return -errno;
+    if ((!no_fsync && fsync(fd) != 0) || rename(tmp, path) != 0)
+        return -errno;
+    if (!no_fsync && fsync(state->dir.fd) != 0)
+        return -errno;
+    state->cluster_id = cluster_id;
+    state->member_id = member_id;
+    return 0;
+}
+
+/* Waits for an earlier stored that still holds the directory, because that process may write. */
+static int lock(struct stored_state *state)
+{
+    const struct timespec pause = {.tv_nsec = LOCK_RETRY_MS * 1000000L};
+    unsigned int tries = 0;
+    int r;
+
+    while ((r = stored_dir_lock(&state->dir)) == -EWOULDBLOCK) {
+        if (tries++ % LOCK_LOG_EVERY == 0)
+            log_warn("waiting for the process that holds %s/db.lock", state->dir.path);
+        nanosleep(&pause, NULL);
+    }
+    return r;
+}
+
+int stored_state_claim_dir(struct stored_state *state)
+{
+    int r;
+
+    r = stored_dir_open(&state->dir, state->args.conf->data_dir);
+    if (r < 0) {
+        log_error("cannot open %s/member: %s", state->args.conf->data_dir, strerror(-r));
+        return r;
+    }
+    r = lock(state);
+    if (r < 0) {
+        log_error("cannot lock %s/db.lock: %s", state->dir.path, strerror(-r));
+        return r;
+    }
+    r = stored_dir_recover(&state->dir);
+    if (r < 0) {
+        log_error("cannot prepare %s: %s", state->dir.path, strerror(-r));
+        return r;
+    }
+    r = identity_load(state);
+    if (r == -EBADMSG) {
+        CLEANUP(freep)
+        char *text = xasprintf("%s/db.id is damaged: delete it, it is made anew", state->dir.path);
+
+        stored_turn_fatal(state->args.turn, text);
+    } else if (r < 0) {
+        log_error("cannot read %s/db.id: %s", state->dir.path, strerror(-r));
+    }
+    return r;
+}
+
+int stored_state_check_identity(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)
+{
+    CLEANUP(freep) char *text = NULL;
+    int r;
+
+    if (state->cluster_id == 0) {
+        r = identity_save(state, cluster_id, member_id);
+        if (r < 0) {
+            text = xasprintf("cannot write the identity to %s: %s", state->dir.path, strerror(-r));
+            stored_turn_fatal(state->args.turn, text);
+        }
+        return r;
+    }
+    if (cluster_id == state->cluster_id && member_id == state->member_id)
+        return 0;
+    text = xasprintf("the keyspace in %s belongs to member %" PRIx64 " of cluster %" PRIx64
+                     ", the log to member %" PRIx64 " of cluster %" PRIx64
+                     ": data-dir and wal-dir have to be of one member",
+                     state->dir.path, state->member_id, state->cluster_id, member_id, cluster_id);
+    stored_turn_fatal(state->args.turn, text);
+    return -EPERM;
+}
+
+/* ---- engine and keyspace ---- */
+
+/* Maps the checkpoint file; empty when there is none. */
+static int map_checkpoint(const struct stored_state *state, struct bytes *ret)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/checkpoint", state->dir.db);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
+    struct stat st;
+    void *p;
+
+    *ret = BYTES_EMPTY;
+    if (fd < 0)
+        return errno == ENOENT ? 0 : -errno;
+    if (fstat(fd, &st) != 0)
+        return -errno;
+    if (st.st_size == 0)
+        return 0;
+    p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
+    if (p == MAP_FAILED)
+        return -errno;
+    *ret = bytes_of(p, (size_t)st.st_size);
+    return 0;
+}
+
+static void unmap_checkpoint(struct bytes map)
+{
+    if (map.len > 0)
+        munmap((void *)(uintptr_t)map.data, map.len);
+}
+
+static void on_written(void *user, uint64_t sequence)
+{
+    struct stored_state *state = user;
+
+    kv_on_written(state->kv, sequence);
+    stored_turn_request(state->args.turn); /* Entries may have waited for room in the engine. */
+}
+
+static void on_durable(void *user, uint64_t sequence)
+{
+    struct stored_state *state = user;
+
+    kv_on_durable(state->kv, sequence);
+    state->durable(state->durable_user);
+    /* A checkpoint or a compaction may have waited for this sync. */
+    stored_turn_request(state->args.turn);
+}
+
+/* Recognises LevelDB's errors that no restart mends. "Invalid argument" means a truncated table. */
+static bool tells_damage(const char *text)
+{
+    return strstr(text, "Corruption") != NULL || strstr(text, ".ldb: Invalid argument") != NULL;
+}
+
+static void fatal_damage(struct stored_state *state, const char *text)
+{
+    CLEANUP(freep)
+    char *advised =
+        xasprintf("the keyspace is damaged on the disk (%s); " DAEMON_DAMAGE_ADVICE, text);
+
+    stored_turn_fatal(state->args.turn, advised);
+}
+
+static void on_engine_fatal(void *user, const char *text)
+{
+    struct stored_state *state = user;
+
+    if (tells_damage(text))
+        fatal_damage(state, text);
+    else
+        stored_turn_fatal(state->args.turn, text);
+}
+
+/* Damage and an unknown format are fatal. Other errors are only logged, as a restart may help. */
+static int refuse_state(struct stored_state *state, int r, const char *text)
+{
+    if (r == -EBADMSG || tells_damage(text))
+        fatal_damage(state, text);
+    else if (r == -EPROTO)
+        stored_turn_fatal(state->args.turn, text);
+    else
+        log_error("%s", text);
+    return r;
+}
+
+int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
+{
+    CLEANUP(freep) char *error = NULL;
+    CLEANUP(freep) char *warning = NULL;
+    uint64_t started = loop_clock_ns();
+    struct bytes checkpoint = BYTES_EMPTY;
+    struct kv_state opened;
+    struct kv_stats stats;
+    int r;
+
+    r = engine_leveldb_open(
+        &(struct engine_leveldb_args){.loop = state->args.loop,
+                                      .path = state->dir.db,
+                                      .no_fsync = state->args.conf->unsafe_no_fsync,
+                                      .written = on_written,
+                                      .durable = on_durable,
+                                      .fatal = on_engine_fatal,
+                                      .user = state},
+        &state->engine, &error);
+    if (r < 0)
+        return refuse_state(state, r, error);
+    r = map_checkpoint(state, &checkpoint);
+    if (r < 0)
+        log_warn("cannot read the checkpoint in %s: %s; reading all history instead", state->dir.db,
+                 strerror(-r));
+    r = kv_open(&(struct kv_args){.engine = engine_leveldb_kv(state->engine),
+                                  .cache_bytes = state->args.conf->value_cache_bytes,
+                                  .auth_token_ttl_ms = token_ttl_ms,
+                                  .checkpoint = checkpoint},
+                &state->kv, &error, &warning);
+    unmap_checkpoint(checkpoint);
+    if (warning != NULL)
+        log_warn("%s: %s", state->dir.db, warning);
+    if (r < 0) {
+        CLEANUP(freep) char *text = xasprintf("%s: %s", state->dir.db, error);
+
+        return refuse_state(state, r, text);
+    }
+    kv_get_state(state->kv, &opened);
+    kv_get_stats(state->kv, &stats);
+    log_info("opened %s in %" PRIu64 " ms: index %" PRIu64 ", revision %" PRId64 ", %" PRIu64
+             " keys",
+             state->dir.db, (loop_clock_ns() - started) / 1000000, opened.applied_index,
+             opened.revision, stats.key_count);
+    return 0;
+}
+
+void stored_state_close(struct stored_state *state)
+{
+    kv_free(TAKE(state->kv));
+    engine_leveldb_close(TAKE(state->engine));
+}
+
+void stored_state_on_durable(struct stored_state *state, void (*durable)(void *user), void *user)
+{
+    state->durable = durable;
+    state->durable_user = user;
+}
+
+struct kv *stored_state_kv(const struct stored_state *state)
+{
+    return state->kv;
+}
+
+struct engine_leveldb *stored_state_engine(const struct stored_state *state)
+{
+    return state->engine;
+}
+
+struct stored_dir *stored_state_dir(struct stored_state *state)
+{
+    return &state->dir;
+}
+
+uint64_t stored_state_cluster_id(const struct stored_state *state)
+{
+    return state->cluster_id;
+}
+
+uint64_t stored_state_member_id(const struct stored_state *state)
+{
+    return state->member_id;
+}
+
+struct stored_state *stored_state_new(const struct stored_state_args *args)
+{
+    struct stored_state *state = xcalloc(1, sizeof(*state));
+
+    state->args = *args;
+    state->dir = STORED_DIR_NONE;
+    return state;
+}
+
+void stored_state_free(struct stored_state *state)
+{
+    if (state == NULL)
+        return;
+    stored_dir_close(&state->dir);
+    free(state);
+}

@@ -1,0 +1,12 @@
+/* Starts and stops the links to raftd and to the gatewayds. */
+#ifndef CONCLAVE_STORED_STORED_IPC_H
+#define CONCLAVE_STORED_STORED_IPC_H
+
+struct stored;
+
+/* Returns 0 or a logged negative errno. */
+int stored_ipc_start(struct stored *s);
+/* Accepts links that never started or have stopped already. */
+void stored_ipc_stop(struct stored *s);
+
+#endif

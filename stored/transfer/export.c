@@ -1,0 +1,231 @@
+/*
+ * Produces Maintenance.Snapshot on a worker, at most two pieces ahead of the link.
+ *
+ * One job is one slice: it measures some versions or produces a piece. The worker owns the export
+ * during a slice and the loop owns it in between. The worker holds the mutex for the whole slice,
+ * so freeing waits for it. A job that starts too late finds `cancelled`.
+ *
+ * A backup may take longer, but a put may not. While many entries are executed, the export
+ * therefore keeps a fixed pace. The pace is per processor, because the client often shares our
+ * processors and needs more of them than we do. The pieces are small, because a put passes half a
+ * dozen threads and would wait for a burst at each.
+ */
+#include "stored/transfer/transfer_internal.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdlib.h>
+
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/metrics/metrics.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/processors.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/kv_export.h"
+#include "stored/turn/turn.h"
+
+enum {
+    EXPORTS_MAX = 16,       /* each export pins files that LevelDB would remove */
+    TAKE_LEASES = 4096,     /* per turn: some tenths of a millisecond */
+    MEASURE_RECORDS = 1024, /* per slice: less than a millisecond */
+    PIECE_BYTES = 64 << 10,
+    PIECE_BYTES_KEPT = 256 << 10,    /* a large value makes a larger piece */
+    LOOK_MS = 50,                    /* the interval over which the load is measured */
+    BUSY_ENTRIES = 50,               /* per LOOK_MS: 1000 entries per second */
+    BUSY_NS_PER_KIB = 56000,         /* of one processor: 18 MB/s */
+    LATE_NS = 2000000,               /* the pace makes up for a timer that is this late */
+    MEASURE_COSTS_BYTES = 128 << 10, /* a slice of measuring takes about as long as sending this */
+};
+
+struct stored_export {
+    struct stored_transfer *transfer; /* loop thread only */
+    struct kv_export *export;
+    bool running; /* a job is under way */
+    bool ended;   /* the last piece was produced */
+    bool measured;
+    int result; /* of the worker, once it failed */
+    uint64_t total, begun_ns;
+    struct buf taken; /* being sent, from taken_at on */
+    size_t taken_at;
+    struct loop_timer *pace_timer;
+    uint64_t look_ns, look_index; /* time and applied index at the start of the interval */
+    bool busy;                    /* the last interval had many entries */
+    uint64_t next_ns;             /* while busy, the next slice waits until then */
+    uint64_t busy_ns_per_kib;
+
+    pthread_mutex_t mutex; /* guards the fields below, and `export` while a job runs */
+    bool cancelled;
+    struct buf made; /* the next piece */
+};
+
+static void shell_free(struct stored_export *x)
+{
+    pthread_mutex_destroy(&x->mutex);
+    buf_fini(&x->taken);
+    buf_fini(&x->made);
+    free(x);
+}
+
+/* Worker thread. */
+static void run(void *arg)
+{
+    struct stored_export *x = arg;
+    int r;
+
+    pthread_mutex_lock(&x->mutex);
+    if (!x->cancelled) {
+        if (!x->measured) {
+            r = kv_export_measure(x->export, MEASURE_RECORDS);
+            x->measured = r == 0;
+        } else {
+            r = kv_export_step(x->export, PIECE_BYTES, &x->made);
+            x->ended = r == 0;
+        }
+        x->result = r < 0 ? r : 0;
+    }
+    pthread_mutex_unlock(&x->mutex);
+}
+
+/* ---- pace ---- */
+
+/* Whether the pace allows another slice. If not, a timer requests a turn when it does. */
+static bool has_room(struct stored_export *x)
+{
+    uint64_t now = loop_clock_ns(), passed_ms = (now - x->look_ns) / 1000000;
+
+    if (passed_ms >= LOOK_MS) {
+        x->busy = (kv_applied_index(kv_of(x->transfer)) - x->look_index) * LOOK_MS >=
+                  BUSY_ENTRIES * passed_ms;
+        x->look_ns = now;
+        x->look_index = kv_applied_index(kv_of(x->transfer));
+    }
+    if (!x->busy || now >= x->next_ns)
+        return true;
+    if (!loop_timer_active(x->pace_timer))
+        loop_timer_start(x->pace_timer, (x->next_ns - now) / 1000000 + 1, 0);
+    return false;
+}
+
+static void spend(struct stored_export *x, uint64_t bytes)
+{
+    x->next_ns = MAX(x->next_ns, loop_clock_ns() - LATE_NS) + bytes / 1024 * x->busy_ns_per_kib;
+}
+
+static void on_pace(void *user)
+{
+    struct stored_export *x = user;
+
+    stored_turn_request(x->transfer->args.turn);
+}
+
+/* ---- the worker's results ---- */
+
+static void start(struct stored_export *x);
+
+static void done(void *arg)
+{
+    struct stored_export *x = arg;
+
+    x->running = false;
+    if (x->cancelled) {
+        shell_free(x);
+        return;
+    }
+    if (x->measured && x->total == 0) {
+        x->total = kv_export_total(x->export);
+        log_info("sending a snapshot of revision %" PRId64 ": %" PRIu64
+                 " bytes, measured in %" PRIu64 " ms",
+                 kv_export_revision(x->export), x->total,
+                 (loop_clock_ns() - x->begun_ns) / 1000000);
+    }
+    if (x->made.len == 0)
+        spend(x, MEASURE_COSTS_BYTES);
+    if (x->result == 0 && x->made.len == 0 && has_room(x))
+        start(x);
+    else
+        stored_turn_request(x->transfer->args.turn);
+}
+
+static void start(struct stored_export *x)
+{
+    if (x->running || x->ended || x->result < 0 || x->made.len > 0)
+        return;
+    x->running = true;
+    loop_submit(x->transfer->args.loop, &(struct loop_job){.run = run, .done = done, .arg = x});
+}
+
+struct stored_export *stored_export_new(struct stored_transfer *transfer)
+{
+    struct stored_export *x;
+
+    if (transfer->export_count >= EXPORTS_MAX)
+        return NULL;
+    transfer->export_count++;
+    x = xcalloc(1, sizeof(*x));
+    x->transfer = transfer;
+    x->begun_ns = loop_clock_ns();
+    x->export = kv_export_new(kv_of(transfer));
+    x->pace_timer = loop_timer_new(transfer->args.loop, "snapshot pace", on_pace, x);
+    x->look_ns = x->begun_ns;
+    x->look_index = kv_applied_index(kv_of(x->transfer));
+    x->busy_ns_per_kib = BUSY_NS_PER_KIB * 1000ULL / processors_usable();
+    pthread_mutex_init(&x->mutex, NULL);
+    return x;
+}
+
+void stored_export_free(struct stored_export *x)
+{
+    if (x == NULL)
+        return;
+    x->transfer->export_count--;
+    metrics_histogram_add(&x->transfer->snapshots, loop_clock_ns() - x->begun_ns);
+    loop_timer_free(TAKE(x->pace_timer));
+    pthread_mutex_lock(&x->mutex);
+    x->cancelled = true;
+    kv_export_free(TAKE(x->export));
+    pthread_mutex_unlock(&x->mutex);
+    if (!x->running)
+        shell_free(x); /* Otherwise done() frees the rest. */
+}
+
+int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *ret_part)
+{
+    struct buf spare;
+
+    if (x->taken_at == x->taken.len) {
+        if (x->running)
+            return 0;
+        if (x->result < 0)
+            return x->result;
+        if (x->made.len == 0) {
+            if (!kv_export_take_leases(x->export, TAKE_LEASES))
+                stored_turn_request(x->transfer->args.turn);
+            else if (kv_export_ready(x->export) && has_room(x))
+                start(x);
+            return 0; /* A turn also follows when the engine has written. */
+        }
+        if (!has_room(x))
+            return 0;
+        spend(x, x->made.len);
+        buf_clear(&x->taken);
+        buf_trim(&x->taken, PIECE_BYTES_KEPT);
+        spare = x->taken;
+        x->taken = x->made;
+        x->made = spare;
+        x->taken_at = 0;
+        start(x);
+    }
+    *ret_part = bytes_of(x->taken.data + x->taken_at, MIN(max_bytes, x->taken.len - x->taken_at));
+    x->taken_at += ret_part->len;
+    return 1;
+}
+
+uint64_t stored_export_total(const struct stored_export *x)
+{
+    assert(x->total > 0);
+    return x->total;
+}

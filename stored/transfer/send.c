@@ -1,0 +1,148 @@
+/*
+ * Sends the state to another member. A kv_snapshot is pinned when raftd asks, and is read in slices
+ * while the link is writable and SNAP_ACK keeps the window open. Entries are executed meanwhile.
+ */
+#include "stored/transfer/transfer_internal.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/metrics/metrics.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/store_members.h"
+#include "stored/links/raftd_link.h"
+#include "stored/state/state.h"
+#include "stored/turn/turn.h"
+
+enum {
+    CHUNK_BYTES = 128 << 10,
+    SLICE_NS = 1000000,
+};
+
+struct stored_snap_out {
+    uint64_t id, begun_ns;
+    struct kv_snapshot *snapshot;
+    struct kv_snapshot_meta meta;
+    struct buf members; /* as of meta.index */
+    bool meta_sent;
+    uint64_t sent_bytes, acked_bytes;
+};
+
+void stored_transfer_end_sending(struct stored_transfer *transfer)
+{
+    struct stored_snap_out *out = TAKE(transfer->snap_out);
+
+    if (out == NULL)
+        return;
+    metrics_histogram_add(&transfer->snapshots, loop_clock_ns() - out->begun_ns);
+    kv_snapshot_free(out->snapshot);
+    buf_fini(&out->members);
+    free(out);
+}
+
+void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
+{
+    struct stored_snap_out *out;
+
+    stored_transfer_end_sending(transfer);
+    out = xcalloc(1, sizeof(*out));
+    out->id = id;
+    out->begun_ns = loop_clock_ns();
+    out->snapshot = kv_snapshot_new(kv_of(transfer), &out->meta);
+    store_members_encode(kv_members(kv_of(transfer)), &out->members);
+    transfer->snap_out = out;
+    log_info("sending the state at index %" PRIu64 ", revision %" PRId64, out->meta.index,
+             out->meta.revision);
+    stored_turn_request(transfer->args.turn);
+}
+
+static bool out_chunk(struct stored_transfer *transfer, struct stored_snap_out *out)
+{
+    struct buf *b = transfer->args.scratch, *body;
+    int r;
+
+    buf_clear(b);
+    r = kv_snapshot_step(out->snapshot, CHUNK_BYTES, b);
+    if (r < 0) {
+        CLEANUP(freep) char *text = xasprintf("snapshot: %s", strerror(-r));
+
+        stored_turn_fatal(transfer->args.turn, text);
+        return false;
+    }
+    if (b->len == 0 && r != 0)
+        return true;
+    body = ipc_link_begin(stored_raftd_link(transfer->args.raftd), PROTO_SNAP_CHUNK, out->id);
+    if (body == NULL)
+        return false;
+    proto_snap_chunk_encode(body, &(struct proto_snap_chunk){.offset = out->sent_bytes,
+                                                             .last = r == 0,
+                                                             .data = buf_bytes(b)});
+    ipc_link_end(stored_raftd_link(transfer->args.raftd));
+    out->sent_bytes += b->len;
+    if (r == 0) {
+        log_info("sent the state at index %" PRIu64 ": %" PRIu64 " bytes", out->meta.index,
+                 out->sent_bytes);
+        stored_transfer_end_sending(transfer);
+        return false;
+    }
+    return true;
+}
+
+void snap_out_work(struct stored_transfer *transfer)
+{
+    struct stored_snap_out *out = transfer->snap_out;
+    uint64_t deadline;
+
+    if (out == NULL || !stored_raftd_is_up(transfer->args.raftd) ||
+        !kv_snapshot_ready(out->snapshot))
+        return; /* A turn follows when the engine has written. */
+    if (!out->meta_sent) {
+        struct buf *b =
+            ipc_link_begin(stored_raftd_link(transfer->args.raftd), PROTO_SNAP_META, out->id);
+
+        if (b == NULL)
+            return;
+        proto_snap_meta_encode(b, &(struct proto_snap_meta){
+                                      .index = out->meta.index,
+                                      .term = out->meta.term,
+                                      .chain_hash = out->meta.chain_hash,
+                                      .cluster_id = stored_state_cluster_id(transfer->args.state),
+                                      .conf_state = buf_bytes(&out->members)});
+        ipc_link_end(stored_raftd_link(transfer->args.raftd));
+        out->meta_sent = true;
+    }
+    deadline = loop_clock_ns() + SLICE_NS;
+    do {
+        if (!ipc_link_writable(stored_raftd_link(transfer->args.raftd)) ||
+            out->sent_bytes - out->acked_bytes + CHUNK_BYTES > STORED_SNAP_WINDOW_BYTES)
+            return; /* A turn follows when the link has room or SNAP_ACK arrives. */
+        if (!out_chunk(transfer, out))
+            return;
+    } while (loop_clock_ns() < deadline);
+    stored_turn_request(transfer->args.turn);
+}
+
+void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes)
+{
+    struct stored_snap_out *out = transfer->snap_out;
+
+    if (out == NULL || out->id != id || bytes > out->sent_bytes || bytes < out->acked_bytes)
+        return;
+    out->acked_bytes = bytes;
+    stored_turn_request(transfer->args.turn);
+}
+
+void snap_out_cancel(struct stored_transfer *transfer, uint64_t id)
+{
+    if (transfer->snap_out != NULL && transfer->snap_out->id == id)
+        stored_transfer_end_sending(transfer);
+}

@@ -1,0 +1,43 @@
+/* The state of the transfers, shared by the files of this folder. */
+#ifndef CONCLAVE_STORED_TRANSFER_TRANSFER_INTERNAL_H
+#define CONCLAVE_STORED_TRANSFER_TRANSFER_INTERNAL_H
+
+#include <stdint.h>
+
+#include "lib/metrics/metrics.h"
+#include "lib/util/bytes.h"
+#include "stored/state/state.h"
+#include "stored/transfer/transfer.h"
+
+struct kv;
+struct stored_snap_in;
+struct stored_snap_out;
+
+struct stored_transfer {
+    struct stored_transfer_args args;
+    struct stored_snap_out *snap_out; /* NULL: not sending */
+    struct stored_snap_in *snap_in;   /* NULL: not receiving */
+    unsigned int export_count;
+    struct metrics_histogram snapshots; /* durations of sending and of exports */
+    struct metrics_histogram received, received_syncs;
+};
+
+static inline struct kv *kv_of(const struct stored_transfer *transfer)
+{
+    return stored_state_kv(transfer->args.state);
+}
+
+/* send.c */
+void snap_out_begin(struct stored_transfer *transfer, uint64_t id);
+void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes);
+void snap_out_cancel(struct stored_transfer *transfer, uint64_t id);
+void snap_out_work(struct stored_transfer *transfer);
+
+/* receive.c; a negative result means a malformed message. */
+int snap_in_begin(struct stored_transfer *transfer, uint64_t id, struct bytes body);
+int snap_in_chunk(struct stored_transfer *transfer, uint64_t id, struct bytes body);
+void snap_in_stage(struct stored_transfer *transfer);
+void snap_in_cancel(struct stored_transfer *transfer, uint64_t id);
+void snap_in_end(struct stored_transfer *transfer);
+
+#endif

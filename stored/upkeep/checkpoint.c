@@ -1,0 +1,447 @@
+/*
+ * Decides when a checkpoint is due and takes it through these states:
+ *
+ *     idle --timer or entries--> PRODUCING (slices on the loop, file writes on a worker)
+ *          --> SYNCING (worker) --> WAITING for the engine --> RENAMING (worker)
+ *          --> TRIMMING (the batch records that the checkpoint replaces) --> idle
+ *
+ * A checkpoint gets its name only when the engine is durable up to its index; otherwise it could be
+ * ahead of the engine after a crash of the host. The file lives in the engine's directory, so that
+ * activating a received state cannot combine one state's checkpoint with another's log.
+ *
+ * The cost of a checkpoint grows with the number of keys, and the cost of a start with the changes
+ * since the last checkpoint. A large store therefore waits for more changes than
+ * checkpoint-entries. A clean stop writes a checkpoint in one go, unless replaying the changes is
+ * faster.
+ */
+#include "stored/upkeep/checkpoint.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/util/buf.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "stored/engine/engine_leveldb.h"
+#include "stored/kv/kv.h"
+#include "stored/state/state.h"
+#include "stored/state/stored_dir.h"
+#include "stored/stored_conf.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_store.h"
+
+enum {
+    STEP_BYTES = 64 << 10,
+    BLOCK_BYTES = 1 << 20,    /* handed to the worker at once */
+    TABLES_PART_NS = 8000000, /* between two parts of the small tables: 8 MB/s for LevelDB */
+    SLICE_NS = 500000,
+    TRIM_RECORDS = 1000,
+    POLL_MS = 1000,            /* between checks whether a checkpoint is due */
+    KEYS_PER_CHANGE = 4,       /* a checkpoint is due after one change for every four keys */
+    KEYS_PER_CHANGE_STOP = 32, /* replaying a change costs as much as writing this many keys */
+};
+
+enum checkpoint_state { PRODUCING, SYNCING, WAITING, RENAMING, TRIMMING };
+
+/* A checkpoint being written. While job_running, the worker owns fd, block, the paths and
+ * result. */
+struct checkpoint_file {
+    struct stored_checkpoint *cp; /* NULL: abandoned; job_done frees this struct */
+    enum checkpoint_state state;
+    struct kv_checkpoint *source;
+    uint64_t index, changes;
+    uint64_t next_part_ns;
+    int fd;
+    char *tmp_path, *path, *dir_path;
+    struct buf block;
+    uint64_t bytes;
+    bool last_block, no_fsync, job_running;
+    int result;
+};
+
+struct stored_checkpoint {
+    struct stored_checkpoint_args args;
+    struct loop_timer *timer;
+    struct checkpoint_file *file; /* being written; NULL: idle */
+    uint64_t index;               /* of the checkpoint in place */
+    uint64_t changes;             /* kv_stats.change_count as of that index */
+    uint64_t begun_ns;
+};
+
+static struct kv *kv_of(const struct stored_checkpoint *cp)
+{
+    return stored_state_kv(cp->args.state);
+}
+
+static void checkpoint_free(struct checkpoint_file *c)
+{
+    closep(&c->fd);
+    buf_fini(&c->block);
+    free(c->tmp_path);
+    free(c->path);
+    free(c->dir_path);
+    free(c);
+}
+
+static void paths_init(struct checkpoint_file *c, const struct stored_checkpoint *cp)
+{
+    c->dir_path = xstrdup(stored_state_dir(cp->args.state)->db);
+    c->path = xasprintf("%s/checkpoint", stored_state_dir(cp->args.state)->db);
+    c->tmp_path = xasprintf("%s/checkpoint.tmp", stored_state_dir(cp->args.state)->db);
+    c->no_fsync = cp->args.conf->unsafe_no_fsync;
+    c->fd = -1;
+}
+
+/* ---- file work; on a worker, or on the loop at stop ---- */
+
+static int write_block(struct checkpoint_file *c)
+{
+    size_t done = 0;
+
+    if (c->fd < 0)
+        c->fd = open(c->tmp_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    if (c->fd < 0)
+        return -errno;
+    while (done < c->block.len) {
+        ssize_t n = write(c->fd, c->block.data + done, c->block.len - done);
+
+        if (n < 0 && errno == EINTR)
+            continue;
+        if (n < 0)
+            return -errno;
+        done += (size_t)n;
+    }
+    return 0;
+}
+
+static int sync_file(struct checkpoint_file *c)
+{
+    int r = c->no_fsync || fdatasync(c->fd) == 0 ? 0 : -errno;
+
+    close(c->fd);
+    c->fd = -1;
+    return r;
+}
+
+static int put_in_place(struct checkpoint_file *c)
+{
+    CLEANUP(closep) int dir = open(c->dir_path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (dir < 0 || rename(c->tmp_path, c->path) != 0)
+        return -errno;
+    return c->no_fsync || fsync(dir) == 0 ? 0 : -errno;
+}
+
+static void job_run(void *arg)
+{
+    struct checkpoint_file *c = arg;
+
+    if (c->state == RENAMING)
+        c->result = put_in_place(c);
+    else if (c->state == SYNCING)
+        c->result = sync_file(c);
+    else
+        c->result = write_block(c);
+}
+
+/* ---- the loop's side ---- */
+
+static void drop(struct stored_checkpoint *cp)
+{
+    struct checkpoint_file *c = TAKE(cp->file);
+
+    if (c == NULL)
+        return;
+    kv_checkpoint_free(TAKE(c->source));
+    if (c->job_running)
+        c->cp = NULL;
+    else
+        checkpoint_free(c);
+}
+
+static void advance(struct stored_checkpoint *cp);
+
+static void job_done(void *arg)
+{
+    struct checkpoint_file *c = arg;
+    struct stored_checkpoint *cp = c->cp;
+
+    c->job_running = false;
+    if (cp == NULL) {
+        checkpoint_free(c);
+        return;
+    }
+    if (c->result < 0) {
+        /* No data is lost, as the logs are whole. The engine will report a full disk soon. */
+        log_error("cannot write %s: %s", c->tmp_path, strerror(-c->result));
+        drop(cp);
+        return;
+    }
+    switch (c->state) {
+    case PRODUCING:
+        buf_clear(&c->block);
+        if (c->last_block)
+            c->state = SYNCING;
+        break;
+    case SYNCING:
+        c->state = WAITING;
+        engine_leveldb_sync(stored_state_engine(cp->args.state));
+        break;
+    case RENAMING:
+        cp->index = c->index;
+        cp->changes = c->changes;
+        log_debug("checkpoint at index %" PRIu64 ": %" PRIu64 " bytes", c->index, c->bytes);
+        c->state = TRIMMING;
+        break;
+    case WAITING:
+    case TRIMMING:
+        PANIC("checkpoint job ended in state %d", (int)c->state);
+    }
+    advance(cp);
+}
+
+static void submit(struct stored_checkpoint *cp)
+{
+    cp->file->job_running = true;
+    loop_submit(cp->args.loop,
+                &(struct loop_job){.run = job_run, .done = job_done, .arg = cp->file});
+}
+
+/* At a faster pace, LevelDB would have so much to merge that entries would have to wait. */
+static void produce_tables(struct stored_checkpoint *cp, struct checkpoint_file *c)
+{
+    uint64_t now = loop_clock_ns();
+
+    if (now < c->next_part_ns)
+        return;
+    kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
+    c->next_part_ns = now + TABLES_PART_NS;
+    loop_timer_start(cp->timer, TABLES_PART_NS / 1000000 + 1, POLL_MS);
+}
+
+static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
+{
+    uint64_t deadline = loop_clock_ns() + SLICE_NS;
+    int r = 1;
+
+    if (kv_checkpoint_in_tables(c->source)) {
+        produce_tables(cp, c);
+        return;
+    }
+    while (r == 1 && c->block.len < BLOCK_BYTES && loop_clock_ns() < deadline) {
+        size_t before = c->block.len;
+
+        r = kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
+        c->bytes += c->block.len - before;
+    }
+    if (r < 0) {
+        log_error("checkpoint: %s", strerror(-r));
+        drop(cp);
+        return;
+    }
+    if (r == 0) {
+        c->last_block = true;
+        kv_checkpoint_free(TAKE(c->source));
+    }
+    if (r == 0 || c->block.len >= BLOCK_BYTES)
+        submit(cp);
+    else
+        stored_turn_request(cp->args.turn);
+}
+
+static void advance(struct stored_checkpoint *cp)
+{
+    struct checkpoint_file *c = cp->file;
+
+    if (c == NULL || c->job_running || stored_turn_has_failed(cp->args.turn))
+        return;
+    switch (c->state) {
+    case PRODUCING:
+        produce(cp, c);
+        break;
+    case SYNCING:
+        submit(cp);
+        break;
+    case WAITING: /* Each sync of the engine requests a turn. */
+        if (!kv_checkpoint_is_durable(kv_of(cp)))
+            break;
+        c->state = RENAMING;
+        submit(cp);
+        break;
+    case RENAMING:
+        break;
+    case TRIMMING:
+        if (engine_leveldb_is_full(stored_state_engine(cp->args.state)))
+            break; /* A turn follows when the engine has written. */
+        if (kv_trim_batches(kv_of(cp), c->index, TRIM_RECORDS) == 1)
+            stored_turn_request(cp->args.turn);
+        else
+            drop(cp);
+        break;
+    }
+}
+
+void stored_checkpoint_work(struct stored_checkpoint *cp)
+{
+    advance(cp);
+}
+
+/* The time that a checkpoint takes grows with this count. */
+static uint64_t count_keys(const struct stored_checkpoint *cp, const struct kv_stats *stats)
+{
+    return stats->key_count + kv_v2(kv_of(cp))->root->children.count;
+}
+
+/* Counts the entries that a start would replay, or the versions if there are more of those. */
+static uint64_t changes_since(const struct stored_checkpoint *cp, const struct kv_stats *stats)
+{
+    return MAX(kv_applied_index(kv_of(cp)) - cp->index, stats->change_count - cp->changes);
+}
+
+static void begin(struct stored_checkpoint *cp)
+{
+    struct kv_stats stats;
+    struct checkpoint_file *c = xcalloc(1, sizeof(*c));
+
+    c->cp = cp;
+    paths_init(c, cp);
+    c->source = kv_checkpoint_new(kv_of(cp));
+    c->index = kv_checkpoint_index(c->source);
+    kv_get_stats(kv_of(cp), &stats);
+    c->changes = stats.change_count;
+    cp->file = c;
+    cp->begun_ns = loop_now_ns(cp->args.loop);
+    advance(cp);
+}
+
+static void on_timer(void *user)
+{
+    struct stored_checkpoint *cp = user;
+    struct kv_stats stats;
+    bool due;
+
+    if (kv_of(cp) == NULL || stored_turn_has_failed(cp->args.turn) ||
+        stored_turn_is_stopping(cp->args.turn))
+        return;
+    if (cp->file != NULL) {
+        advance(cp);
+        return;
+    }
+    if (kv_applied_index(kv_of(cp)) == cp->index)
+        return;
+    kv_get_stats(kv_of(cp), &stats);
+    due = changes_since(cp, &stats) >=
+          MAX(cp->args.conf->checkpoint_entries, count_keys(cp, &stats) / KEYS_PER_CHANGE);
+    if (cp->args.conf->checkpoint_interval_ns != 0)
+        due = due ||
+              loop_now_ns(cp->args.loop) - cp->begun_ns >= cp->args.conf->checkpoint_interval_ns;
+    if (due)
+        begin(cp);
+}
+
+void stored_checkpoint_start(struct stored_checkpoint *cp)
+{
+    cp->begun_ns = loop_now_ns(cp->args.loop);
+    cp->timer = loop_timer_new(cp->args.loop, "checkpoint", on_timer, cp);
+    loop_timer_start(cp->timer, POLL_MS, POLL_MS);
+}
+
+void stored_checkpoint_stop(struct stored_checkpoint *cp)
+{
+    loop_timer_free(cp->timer);
+    cp->timer = NULL;
+    drop(cp);
+}
+
+void stored_checkpoint_abandon(struct stored_checkpoint *cp)
+{
+    drop(cp);
+}
+
+/* The links are closed by now, so the file is written on the loop and without slices. */
+int stored_checkpoint_final_write(struct stored_checkpoint *cp, struct checkpoint_file **ret)
+{
+    struct checkpoint_file *c;
+    struct kv_stats stats;
+    int step, r = 0;
+
+    kv_get_stats(kv_of(cp), &stats);
+    if (changes_since(cp, &stats) < count_keys(cp, &stats) / KEYS_PER_CHANGE_STOP)
+        return -EALREADY;
+    c = xcalloc(1, sizeof(*c));
+    paths_init(c, cp);
+    c->source = kv_checkpoint_new(kv_of(cp));
+    c->index = kv_checkpoint_index(c->source);
+    if (c->index == cp->index) {
+        kv_checkpoint_free(TAKE(c->source));
+        checkpoint_free(c);
+        return -EALREADY;
+    }
+    do {
+        step = kv_checkpoint_step(c->source, BLOCK_BYTES, &c->block);
+        if (step >= 0)
+            r = write_block(c);
+        buf_clear(&c->block);
+    } while (step == 1 && r == 0);
+    kv_checkpoint_free(TAKE(c->source));
+    if (step < 0)
+        r = step;
+    if (r == 0)
+        r = sync_file(c);
+    if (r < 0) {
+        checkpoint_free(c);
+        return r;
+    }
+    *ret = c;
+    return 0;
+}
+
+int stored_checkpoint_final_place(struct checkpoint_file *c)
+{
+    int r = put_in_place(c);
+
+    checkpoint_free(c);
+    return r;
+}
+
+void stored_checkpoint_state_open(struct stored_checkpoint *cp)
+{
+    struct kv_stats stats;
+
+    kv_get_stats(kv_of(cp), &stats);
+    cp->index = stats.loaded_index;
+    cp->changes = 0;
+}
+
+uint64_t stored_checkpoint_index(const struct stored_checkpoint *cp)
+{
+    return cp->index;
+}
+
+bool stored_checkpoint_is_running(const struct stored_checkpoint *cp)
+{
+    return cp->file != NULL;
+}
+
+struct stored_checkpoint *stored_checkpoint_new(const struct stored_checkpoint_args *args)
+{
+    struct stored_checkpoint *cp = xcalloc(1, sizeof(*cp));
+
+    cp->args = *args;
+    return cp;
+}
+
+void stored_checkpoint_free(struct stored_checkpoint *cp)
+{
+    if (cp == NULL)
+        return;
+    stored_checkpoint_stop(cp);
+    free(cp);
+}

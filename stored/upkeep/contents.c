@@ -1,0 +1,168 @@
+/*
+ * Reads the tree of API 2 from memory and then every version from the engine. No client waits, so
+ * the slices are short and have pauses between them.
+ *
+ * The tree counts only once the cluster has begun to write by API 2. That happens at the same entry
+ * everywhere, and raftd admits no member of a release without API 2 afterwards.
+ */
+#include "stored/upkeep/contents.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "lib/ipc/ipc.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/messages.h"
+#include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
+#include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/macros.h"
+#include "lib/util/processors.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/links/raftd_link.h"
+#include "stored/state/state.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_state.h"
+#include "stored/v2/v2_store.h"
+
+enum {
+    SLICE_NS = 1000000,
+    PAUSE_MS = 4, /* The hash takes a fifth of a processor, or of our share if that is smaller. */
+    RECORDS_PER_STEP = 50,
+    TREE_BYTES_PER_STEP = 16 << 10,
+};
+
+struct stored_contents {
+    struct stored_contents_args args;
+    struct kv_hash *hash; /* NULL: idle */
+    uint64_t index;       /* of the entry that asked */
+    struct v2_state tree;
+    bool tree_is_read;
+    uint32_t tree_crc;
+    struct loop_timer *timer;
+};
+
+static void tell(struct stored_contents *contents, uint64_t index, uint64_t hash)
+{
+    struct buf *b = stored_raftd_is_up(contents->args.raftd)
+                        ? ipc_link_begin(stored_raftd_link(contents->args.raftd), PROTO_CONTENTS, 0)
+                        : NULL;
+
+    if (b == NULL)
+        return; /* this member is left out of the comparison */
+    proto_contents_encode(b, &(struct proto_contents){.index = index, .hash = hash});
+    ipc_link_end(stored_raftd_link(contents->args.raftd));
+}
+
+static void end(struct stored_contents *contents)
+{
+    kv_hash_free(TAKE(contents->hash));
+    v2_state_fini(&contents->tree);
+    loop_timer_stop(contents->timer);
+}
+
+/* Returns false if the slice ended before the whole tree was read. */
+static bool read_tree(struct stored_contents *contents, uint64_t deadline)
+{
+    CLEANUP(buf_fini) struct buf part = BUF_INIT;
+
+    while (loop_clock_ns() < deadline) {
+        buf_clear(&part);
+        if (!v2_state_next(&contents->tree, TREE_BYTES_PER_STEP, &part)) {
+            v2_state_fini(&contents->tree);
+            contents->tree_is_read = true;
+            return true;
+        }
+        contents->tree_crc = crc32c(contents->tree_crc, part.data, part.len);
+    }
+    return false;
+}
+
+static void on_timer(void *user)
+{
+    struct stored_contents *contents = user;
+    CLEANUP(buf_fini) struct buf response = BUF_INIT; /* HashKVResponse without its header */
+    uint64_t deadline = loop_clock_ns() + SLICE_NS;
+    int r;
+
+    if (!contents->tree_is_read && !read_tree(contents, deadline))
+        return;
+    do
+        r = kv_hash_step(contents->hash, RECORDS_PER_STEP, &response);
+    while (r == 1 && loop_clock_ns() < deadline);
+    if (r == 1)
+        return;
+    if (r < 0) {
+        log_error("reading everything as of entry %" PRIu64 ": %s", contents->index, strerror(-r));
+        end(contents);
+        stored_turn_fatal(contents->args.turn, "the engine cannot be read");
+        return;
+    }
+    /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. */
+    tell(contents, contents->index,
+         1ULL << 32 | crc32c(contents->tree_crc, response.data, response.len));
+    end(contents);
+}
+
+static void begin_tree(struct stored_contents *contents)
+{
+    CLEANUP(buf_fini) struct buf head = BUF_INIT;
+
+    contents->tree_crc = 0;
+    contents->tree_is_read = !kv_v2(stored_state_kv(contents->args.state))->begun;
+    if (contents->tree_is_read)
+        return;
+    v2_state_begin(&contents->tree, kv_v2(stored_state_kv(contents->args.state)));
+    v2_state_head(&contents->tree, &head);
+    contents->tree_crc = crc32c(0, head.data, head.len);
+}
+
+void stored_contents_begin(struct stored_contents *contents, uint64_t index)
+{
+    static const struct kv_header nobody = {0};
+    uint64_t pause_ms = PAUSE_MS * 1000 / MIN(processors_usable(), 1000U);
+    int r;
+
+    end(contents);
+    r = kv_hash_new(stored_state_kv(contents->args.state), 0, &nobody, &contents->hash);
+    assert(r == OUT_OK); /* the present is never compacted away */
+    contents->index = index;
+    begin_tree(contents);
+    tell(contents, index, 0);
+    loop_timer_start(contents->timer, pause_ms, pause_ms);
+}
+
+void stored_contents_give_up(struct stored_contents *contents)
+{
+    if (contents->hash == NULL)
+        return;
+    end(contents);
+    tell(contents, 0, 0);
+}
+
+bool stored_contents_is_running(const struct stored_contents *contents)
+{
+    return contents->hash != NULL;
+}
+
+struct stored_contents *stored_contents_new(const struct stored_contents_args *args)
+{
+    struct stored_contents *contents = xcalloc(1, sizeof(*contents));
+
+    contents->args = *args;
+    contents->timer = loop_timer_new(contents->args.loop, "hash of everything", on_timer, contents);
+    return contents;
+}
+
+void stored_contents_free(struct stored_contents *contents)
+{
+    if (contents == NULL)
+        return;
+    loop_timer_free(contents->timer);
+    free(contents);
+}

@@ -1,0 +1,36 @@
+/*
+ * Hashes the whole keyspace for raftd, which compares the members to find corruption. A CONTENTS
+ * entry asks for the hash, so all members read the same state, however far each has come and
+ * however much compacted history it has removed.
+ */
+#ifndef CONCLAVE_STORED_UPKEEP_CONTENTS_H
+#define CONCLAVE_STORED_UPKEEP_CONTENTS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct loop;
+struct stored_contents;
+struct stored_raftd;
+struct stored_state;
+struct stored_turn;
+
+/* Everything here is borrowed and outlives the object. */
+struct stored_contents_args {
+    struct loop *loop;
+    struct stored_turn *turn;
+    struct stored_state *state;
+    struct stored_raftd *raftd;
+};
+
+struct stored_contents *stored_contents_new(const struct stored_contents_args *args);
+void stored_contents_free(struct stored_contents *contents);
+
+/* Starts a hash as of `index`, the entry executed last. An unfinished hash is given up. */
+void stored_contents_begin(struct stored_contents *contents, uint64_t index);
+/* Call this before the state closes. */
+void stored_contents_give_up(struct stored_contents *contents);
+
+bool stored_contents_is_running(const struct stored_contents *contents);
+
+#endif
