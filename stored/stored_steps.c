@@ -113,6 +113,9 @@ void stored_steps_activate(struct stored *s, uint64_t id)
         return;
     }
     stored_transfer_activated(s->transfer, id);
+    /* Each keyspace counts its changes from zero, so an equal count proves nothing here. */
+    stored_auth_state_replaced(s->auth);
+    stored_report_state_replaced(s->report);
     after_apply(s);
     stored_turn_request(s->turn);
 }

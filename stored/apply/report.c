@@ -118,6 +118,11 @@ void stored_report_link_up(struct stored_report *report)
     send_applied(report);
 }
 
+void stored_report_state_replaced(struct stored_report *report)
+{
+    report->tables_generation = UINT64_MAX;
+}
+
 void stored_report_hurry(struct stored_report *report)
 {
     report->report_now = true;

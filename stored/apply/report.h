@@ -26,5 +26,7 @@ void stored_report_link_up(struct stored_report *report);
 void stored_report_after_apply(struct stored_report *report);
 /* Lets the next APPLIED leave without that delay. */
 void stored_report_hurry(struct stored_report *report);
+/* Makes the next report name the members of a received state. */
+void stored_report_state_replaced(struct stored_report *report);
 
 #endif

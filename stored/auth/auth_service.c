@@ -539,6 +539,11 @@ void stored_auth_tell(struct stored_auth *auth)
             tell(auth, &auth->args.gateways->items[i]);
 }
 
+void stored_auth_state_replaced(struct stored_auth *auth)
+{
+    auth->told_generation = UINT64_MAX;
+}
+
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
 {
     if (kv_of(auth) != NULL)

@@ -54,5 +54,7 @@ void stored_auth_tell(struct stored_auth *auth);
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw);
 /* Proposes a key for stamps if this member leads and the cluster needs one. */
 void stored_auth_propose_key(struct stored_auth *auth);
+/* Makes the next stored_auth_tell announce the auth of a received state. */
+void stored_auth_state_replaced(struct stored_auth *auth);
 
 #endif

@@ -195,6 +195,7 @@ static void gateway_on_frame(void *user, const struct ipc_frame *f)
     struct answer *a = side_answer(d, f->id);
     struct proto_result m;
 
+    d->auth_changed_count += f->type == PROTO_AUTH_CHANGED;
     if (f->type == PROTO_AUTH_CHANGED || f->type == PROTO_WATCH_CREATED)
         return;
     if (f->type == PROTO_SPACE) {

@@ -49,6 +49,26 @@ static void snapshot_of_one_beside_two(void)
     snapshot_of_one();
 }
 
+/* Two received states begin with equal counts of changes, whatever their tables hold. */
+Test(stored_snapshot, members_and_auth_of_each_received_state_are_announced)
+{
+    snapshot_of_one_beside_two();
+    for (int round = 0; round < 2; round++) {
+        unsigned int members, auth;
+
+        two.staged = two.done = -1;
+        send_snapshot_to(&two);
+        until(two.staged != -1);
+        members = two.members_count;
+        auth = two.auth_changed_count;
+        ipc_link_send(two.raftd, PROTO_SNAP_ACTIVATE, 78, BYTES_EMPTY);
+        until(two.done != -1);
+        side_expect_value(&two, side_get(&two, "other", false), NULL);
+        cr_assert_gt(two.auth_changed_count, auth, "round %d", round);
+        until(two.members_count > members);
+    }
+}
+
 Test(stored_snapshot, a_snapshot_makes_an_equal_member)
 {
     CLEANUP(buf_fini) struct buf a = BUF_INIT;
