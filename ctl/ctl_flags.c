@@ -196,7 +196,8 @@ const struct ctl_command *ctl_command_find(const struct ctl_command *parent, con
 
         if (own_len == len && memcmp(own, name, len) == 0)
             return parent->children[i];
-        if (len > 0 && own_len > len && memcmp(own, name, len) == 0) {
+        if (len > 0 && own_len > len && memcmp(own, name, len) == 0 &&
+            !parent->children[i]->needs_whole_name) {
             found = parent->children[i];
             matches++;
         }

@@ -47,6 +47,7 @@ struct ctl_command {
     const struct ctl_command *const *children;     /* ended by NULL; may be NULL */
     int (*run)(struct ctl *c, struct ctl_args *a); /* NULL: shows its help. Returns the exit code */
     bool hidden;
+    bool needs_whole_name; /* it must not make an abbreviation of etcdctl ambiguous */
 };
 
 struct ctl_flag_value {

@@ -58,6 +58,7 @@ static const struct ctl_flag flags[] = {
 };
 const struct ctl_command cmd_doctor = {
     .use = "doctor [options]",
+    .needs_whole_name = true,
     .summary = "Checks the cluster and its machines, and gives advice",
     .description = "The exit status is 0 if all is well, 1 for warnings and 2 for failures.",
     .flags = flags,

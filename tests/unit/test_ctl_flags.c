@@ -201,3 +201,14 @@ Test(ctl_flags, durations)
         free(error);
     }
 }
+
+Test(ctl_flags, a_new_command_leaves_abbreviations_as_they_are)
+{
+    static const struct ctl_command downgrade = {.use = "downgrade"};
+    static const struct ctl_command doctor = {.use = "doctor", .needs_whole_name = true};
+    static const struct ctl_command *const both[] = {&downgrade, &doctor, NULL};
+    const struct ctl_command parent = {.use = "conclavectl", .children = both};
+
+    cr_assert_eq(ctl_command_find(&parent, "do"), &downgrade);
+    cr_assert_eq(ctl_command_find(&parent, "doctor"), &doctor);
+}
