@@ -19,6 +19,7 @@
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/members/replacement.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -211,6 +212,10 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
     const struct raftd_member *own = raftd_members_find(members, self->member_id);
     uint64_t untold;
 
+    /* A replaced host needs no log to become a spare, so it may come back with a new disk. */
+    if (cluster_id == self->cluster_id && own != NULL && own->removed &&
+        self->conf->replace_after_ns != 0 && replacement_has_successor(members, own->id))
+        roster_end_removed(bi->args.roster, members);
     if (cluster_id == self->cluster_id && own != NULL && own->client_urls[0] != '\0')
         own_log_end_member(self, members, "has already been bootstrapped and has lost its log");
     if (cluster_id == self->cluster_id && peer_logs_had_log(bi->args.logs))

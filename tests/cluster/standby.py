@@ -147,6 +147,10 @@ def roles_outlive_restarts(target):
         for kept in ("data/replaced-member/db/CURRENT", "wal/replaced-member/*.wal"):
             if not glob.glob(os.path.join(lost.dir, kept)):
                 raise Failure(f"{kept} of the former member was not kept")
+        for disk in ("data", "wal"):
+            shutil.rmtree(os.path.join(b.dir, disk))
+        b.start()
+        wait_spare(b)
         cluster.stop()
     return "2 replacements"
 
