@@ -1,6 +1,6 @@
 /*
  * A link between two daemons of one member: one nng byte stream over ipc://, carrying batches of
- * frames (ARCHITECTURE.md "Links"). nng_* types stay in this folder.
+ * frames (ARCHITECTURE.md "Messages"). nng_* types stay in this folder.
  *
  * - Frames queued during a loop turn leave as one batch in LOOP_PHASE_FLUSH; while the kernel does
  *   not take all of one, frames gather for the next.

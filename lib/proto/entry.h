@@ -26,7 +26,7 @@ enum proto_kind {
     PROTO_KIND_CONF_CHANGE = 10,    /* in entries of type conf: body: proto_conf_change */
 
     /* what the leader's stored says of leases; without effect unless it is still the one that
-     * decides about them (ARCHITECTURE.md "Leases") */
+     * decides about them (stored/lease/README.md) */
     PROTO_KIND_LEASE_KEEPER = 20, /* body: proto_u64: a number, new each time a stored takes over */
     PROTO_KIND_LEASE_CLOCK = 21,  /* body: proto_lease_clock */
     PROTO_KIND_LEASE_EXPIRE = 22, /* body: u64 keeper, u64 granted, then i64 lease ids */

@@ -135,7 +135,7 @@ struct proto_raft_status {
     enum proto_raft_state state;
     bool is_learner;
     /* Reads need no barrier: this member is the only voter, and raftd will append no membership
-     * change before the ROLE that takes this back has been acknowledged (ARCHITECTURE.md). Valid
+     * change before the ROLE that takes this back has been acknowledged (stored/README.md). Valid
      * once applied >= commit_index of the ROLE that granted it, and only while the link is up. */
     bool local_reads;
     uint64_t leader_changes; /* seen by this process */

@@ -1,5 +1,5 @@
 /*
- * When leases may end, and must (ARCHITECTURE.md "Lease").
+ * When leases may end, and must (stored/lease/README.md).
  *   - never early: not before TTL seconds have gone by since the grant was agreed on, and since the
  *     keeper of any renewal that was answered began to make sure that it leads;
  *   - late by no more than the time without a keeper since the last renewal, and a little: what is
