@@ -141,6 +141,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     }
     if (lane->by_id.count >= WAITING_READS_MAX ||
         lane->waiting_bytes + m.identity.len + m.body.len > WAITING_BYTES_MAX) {
+        stored_read_forget_secret(&m);
         stored_gateway_send_result(gw, id, OUT_TOO_MANY_REQUESTS, BYTES_EMPTY);
         return;
     }
@@ -237,6 +238,7 @@ void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,
                 stored_read_free(read);
             }
             barrier_free(b);
+            stored_turn_request(reads->args.turn); /* The next barrier has waited for this one. */
         }
         return;
     }

@@ -167,6 +167,20 @@ Test(stored, a_barrier_that_fails_fails_its_reads)
     }
 }
 
+Test(stored, reads_behind_a_barrier_that_fails_get_their_own)
+{
+    uint64_t first = side_get(&one, "k", true), second;
+
+    until(one.barrier_count == 1);
+    second = side_get(&one, "k", true);
+    side_settle();
+    side_answer_barrier(&one, one.barrier_id, OUT_TIMEOUT, 0);
+    side_expect_outcome(&one, first, OUT_TIMEOUT);
+    until(one.barrier_count == 2);
+    side_answer_barrier(&one, one.barrier_id, OUT_OK, 0);
+    side_expect_value(&one, second, NULL);
+}
+
 Test(stored, without_a_leader_reads_wait_for_one)
 {
     uint64_t id = side_get(&one, "k", true);
