@@ -83,7 +83,8 @@ struct members {
     size_t peer_next, failed_rounds;
     struct question question;
     struct loop_timer *refresh;
-    uint64_t ask_ms;                    /* until the next round of questions */
+    uint64_t ask_ms; /* until the next round of questions */
+    bool asks_soon;
     size_t unanswered;                  /* of this round: each peer is asked once */
     struct tls_context *tls, *peer_tls; /* for https:// */
     bool known;                         /* somebody has told */
@@ -173,7 +174,9 @@ static bool is_among_fittest(const struct members *m, size_t number)
 static void ask_soon(struct members *m)
 {
     m->ask_ms = ASK_AGAIN_MS;
-    loop_timer_start(m->refresh, RETRY_MS_MIN, 0);
+    if (!m->asks_soon) /* else a series of failures would put the question off for ever */
+        loop_timer_start(m->refresh, RETRY_MS_MIN, 0);
+    m->asks_soon = true;
 }
 
 static void changed(struct members *m)
@@ -251,6 +254,8 @@ static void on_checked(void *user, struct http_call *call, int error)
     enum fitness fitness = fitness_of_check(call, error);
 
     e->is_checking = false;
+    if (error == 0) /* a connection alone proves nothing: the port may hang up at once */
+        e->pause_ms = 0;
     if (!is_usable(e) || endpoint_leads_back(e, call))
         return;
     if (fitness == FITNESS_FIT && !e->lacks_readyz)
@@ -287,7 +292,6 @@ static void on_connected(void *user, struct http_client *client)
     struct endpoint *e = user;
 
     e->state = UP;
-    e->pause_ms = 0;
     e->told = false;
     log_info("connected to the member at %s", e->url.text);
     e->fitness = FITNESS_UNKNOWN;
@@ -525,6 +529,7 @@ static void on_question_closed(void *user, struct http_call *call, int error)
             m->ask_ms = ASK_AGAIN_MS;
         else if (all_are_up(m))
             m->ask_ms = refresh_ms(m);
+        m->asks_soon = false;
         loop_timer_start(m->refresh, m->ask_ms, 0);
     }
     cluster_list_fini(&list);
@@ -583,6 +588,7 @@ static void on_refresh(void *user)
 
     if (m->peers.count == 0)
         return;
+    m->asks_soon = false;
     loop_timer_start(m->refresh, MIN(m->ask_ms, (uint64_t)ASK_MS), 0);
     if (m->unanswered >= m->peers.count) {
         m->unanswered = 0;
