@@ -1,0 +1,294 @@
+"""The life of one cluster, from its installation on. Each step begins where the one before has ended."""
+
+import re
+
+from clients import Load
+from machines import Host, at_once, expect, expect_in
+from runbook import Runbook
+
+RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
+RESTART_IN_TURN = "/usr/libexec/conclave/restart-in-turn"
+
+
+class Site:
+    def __init__(self, groups):
+        self.hosts = [Host(name, i + 1, groups) for i, name in enumerate(["n1", "n2", "n3", "app"])]
+        self.n1, self.n2, self.n3, self.app = self.hosts
+        self.members = self.hosts[:3]
+        self.book = Runbook(self.hosts)
+        self.load = None
+
+    def wait_until_whole(self):
+        for member in self.members:
+            member.wait_for_status(" of 3")
+            member.wait(f"conclavectl --endpoints {member.address}:2379 endpoint health")
+        for host in self.hosts:
+            host.wait("conclavectl endpoint health")
+
+
+def hosts_boot(s):
+    at_once(s.hosts, Host.boot)
+
+
+def installing_starts_nothing(s):
+    at_once(s.hosts, lambda host: host.offer("old"))
+    s.book.follow("Install")
+    s.n1.sh("for unit in conclave conclave-proxy; do systemctl is-enabled $unit; systemctl start $unit; done")
+    s.n1.sh("pgrep conclave", status=1)
+    s.n1.sh("id conclave; test ! -e /var/lib/conclave")
+    complaints = s.n1.sh("systemd-analyze verify --man=no /lib/systemd/system/conclave*")
+    expect(not complaints, complaints)
+
+
+def etcds_unit_works_with_the_path_changed(s):
+    for path in ("usr/bin/etcd", "lib/systemd/system/etcd.service"):
+        s.app.receive(f"/{path}", f"/{path}")
+    s.app.sh("useradd --system etcd; install -d -o etcd /var/lib/etcd; echo ETCD_NAME=veteran >/etc/default/etcd\n"
+             "systemctl daemon-reload; systemctl start etcd")
+    s.app.wait("conclavectl put from etcd")
+    s.book.follow("Move from etcd")
+    s.app.sh(RUNS_INSTALLED_BUILD % "etcd")
+    s.app.wait("etcdctl get from | grep -x etcd; etcdctl member list | grep veteran")
+    s.app.sh("systemctl stop etcd")
+
+
+def cluster_forms(s):
+    s.book.follow("Form a cluster", 0, only=[s.n1])
+    s.n1.wait_for_status("no leader: waiting for n2, n3")
+    s.book.follow("Form a cluster")
+    s.wait_until_whole()
+    expect(s.app.show("ActiveState") == "inactive", "the member's unit is not skipped on the application host")
+    expect_in("root:conclave 640\nconclave:conclave 700",
+              s.n1.sh("stat -c '%U:%G %a' /etc/conclave/conclave.yml /var/lib/conclave"))
+    s.load = Load(s.app, s.members)
+
+
+def monitoring_answers(s):
+    output = s.book.follow("Monitor")
+    expect_in("quorum", output)
+    expect_in("etcd_server_has_leader 1", output)
+
+
+def wrong_file_fails_reload_and_restarts_nothing(s):
+    before = s.n1.show("MainPID")
+    s.n1.sh("echo 'nmae: x' >>/etc/conclave/conclave.yml")
+    s.n1.sh("systemctl reload conclave", status=1)
+    expect_in("its settings are refused", s.n1.sh(RESTART_IN_TURN, status=1))
+    s.n1.sh("sed -i /^nmae/d /etc/conclave/conclave.yml; systemctl reload conclave conclave-proxy")
+    expect(s.n1.show("MainPID") == before, "the member was restarted")
+
+
+def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
+    *_, other, leader = sorted(s.members, key=lambda member: ": leader" in member.show("StatusText"))
+    leader.power_off()
+    other.wait_for_status(f"cannot reach {leader.name}")
+    before = other.show("MainPID")
+    expect_in(f"cannot reach {leader.name}. Later:", other.sh(f"{RESTART_IN_TURN} --patience 1", status=1))
+    expect(other.show("MainPID") == before, "the member was restarted")
+    leader.boot()
+    s.wait_until_whole()
+
+
+def all_members_reboot(s):
+    with s.load.outage():
+        at_once(s.members, Host.power_off)
+        s.n1.boot()
+        s.n1.wait_for_status("no leader: waiting for n2, n3")
+        at_once([s.n2, s.n3], Host.boot)
+        s.wait_until_whole()
+
+
+def all_hosts_upgrade_at_once(s):
+    at_once(s.hosts, lambda host: host.offer("new"))
+    s.book.follow("Upgrade")
+    at_once(s.members, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave"))
+    at_once(s.hosts, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy"))
+    s.wait_until_whole()
+
+
+def downgrade_is_refused_before_unpacking(s):
+    before = s.n1.show("MainPID")
+    s.n1.sh("""mkdir '/srv/a b'; echo 'data-dir: "/srv/a b" # moved' >/etc/conclave/b.yml
+               cp /var/lib/conclave/format .""")
+    for directory in ("/var/lib/conclave", "/srv/a b"):
+        s.n1.sh(f"echo 99 >'{directory}/format'")
+        expect_in(f"{directory} has format 99", s.n1.sh("dpkg -i /debs/old/conclave_*.deb", status=1))
+        s.n1.sh(f"cat format >'{directory}/format'")
+    expect_in("install ok installed", s.n1.sh("dpkg -s conclave"))
+    s.n1.sh(RUNS_INSTALLED_BUILD % "conclave")
+    expect(s.n1.show("MainPID") == before, "the member was restarted")
+
+
+def disk_fills_and_is_freed(s):
+    s.n2.sh("""systemctl stop conclave; mv /var/lib/conclave data; mkdir /var/lib/conclave
+               mount -t tmpfs -o size=300m none /var/lib/conclave; cp -a data/. /var/lib/conclave; rm -r data
+               systemctl start conclave""")
+    s.wait_until_whole()
+    s.n2.sh("cd /var/lib/conclave; fallocate -l $(($(df -m --output=avail . | tail -1) - 100))M ballast")
+    s.app.wait("journalctl -u conclave-proxy | grep '10.0.0.2:2379 is low on disk space'")
+    s.load.check()
+    s.n2.wait("cat /dev/zero >>/var/lib/conclave/ballast || journalctl -u conclave | grep 'No space left'")
+    s.load.advance()
+    expect_in("ballast", s.book.follow("Free a full disk", 0))
+    s.n2.sh("rm /var/lib/conclave/ballast; mount -o remount,size=2g /var/lib/conclave")
+    s.book.follow("Free a full disk", 1)
+    s.wait_until_whole()
+
+
+def instance_runs_and_units_are_confined(s):
+    s.n3.sh("""cat >/etc/conclave/b.yml <<EOF
+cluster: {members: {b: 10.0.0.3}, client-port: 3379, peer-port: 3380}
+log-outputs: [/var/lib/conclave-b/b.log]
+enable-log-rotation: true
+log-rotation-config-json: '{"maxsize": 1, "compress": true}'
+EOF
+systemctl enable --now conclave@b; seq 300000 >>/var/lib/conclave-b/b.log""")
+    s.n3.wait("conclavectl --endpoints 10.0.0.3:3379 put a b; gzip -t /var/lib/conclave-b/b-*.log.gz")
+    scores = {unit: float(re.search(r"Overall exposure level.*: ([\d.]+)",
+                                    s.n3.sh(f"systemd-analyze security {unit}"))[1])
+              for unit in ("conclave", "conclave@b", "conclave-proxy")}
+    expect(max(scores.values()) <= 1.2, f"exposure {scores}")
+    return f"exposure {scores}"
+
+
+def member_is_purged_and_rejoins(s):
+    s.n3.sh("systemctl enable --now conclave-backup.timer; systemctl start conclave-backup")
+    expect_in("member remove", s.book.follow("Uninstall", 0))
+    s.n3.sh("pgrep 'conclave|raftd|stored|gatewayd|proxyd'", status=1)
+    s.n3.sh("ls /etc/conclave/conclave.yml /var/lib/conclave{,-b}/member")
+    s.book.follow("Uninstall", 1)
+    left = s.n3.sh("find /etc /var/lib -name '*conclave*' ! -path '/var/lib/dpkg/*' -prune; id -un conclave")
+    expect(left.split() == ["/var/lib/conclave-backup", "conclave"], f"after the purge: {left}")
+    s.book.follow("Install", only=[s.n3])
+    s.book.follow("Replace a member")
+    s.wait_until_whole()
+
+
+def cluster_grows_and_shrinks(s):
+    s.book.follow("Grow")
+    s.app.wait("conclavectl member list | grep 'started, n4,.*false'")
+    s.book.follow("Shrink")
+    s.wait_until_whole()
+
+
+def no_write_was_lost(s):
+    load, s.load = s.load, None
+    return load.finish()
+
+
+def space_alarm_is_cleared(s):
+    s.n1.sh("""curl -fsS 10.0.0.1:2379/v3/maintenance/alarm -d '{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}'""")
+    expect_in("database space exceeded", s.n1.sh("conclavectl put a b", status=1))
+    s.book.follow("Clear the space alarm")
+    s.n1.wait("conclavectl put a b")
+
+
+def backup_is_restored(s):
+    s.book.follow("Back up")
+    s.app.sh("conclavectl put greeting later")
+    for member in s.members:
+        member.receive(min(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")
+    s.book.follow("Restore")
+    s.wait_until_whole()
+    expect_in("hello", s.app.sh("conclavectl get greeting"))
+
+
+def certificates_are_required(s):
+    s.book.follow("Require certificates", 0)
+    for host in s.hosts:
+        host.receive(s.n1.root / "root/certs" / host.address, "/root/tls")
+    s.book.follow("Require certificates", 1)
+    s.app.wait("conclavectl get greeting | grep hello")
+    for address in ("127.0.0.1", s.n1.address):
+        curl = f"curl -fsS --cacert tls/ca.pem https://{address}:2379/version"
+        s.app.wait(f"{curl} --cert tls/host.pem --key tls/host.key")
+        s.app.sh(f"! {curl}")
+
+
+def survivor_goes_on_alone(s):
+    at_once([s.n2, s.n3], Host.power_off)
+    s.book.follow("Go on without a majority")
+    s.n1.wait_for_status("member 1 of 1")
+    s.app.wait("conclavectl put alone yes; conclavectl get greeting | grep hello")
+
+
+def setting_changes(s):
+    before = s.n1.show("MainPID")
+    s.book.follow("Change a setting", only=[s.n1, s.app])
+    expect(s.n1.show("MainPID") != before, "the member was not restarted")
+    at_once([s.n1, s.app], lambda host: host.wait("conclavectl endpoint health"))
+
+
+def login_is_required(s):
+    s.book.follow("Require a login")
+    expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
+
+
+def data_lives_on_another_disk(s):
+    s.app.sh("conclave setup --force --data-dir /srv/data 10.0.0.4; systemctl daemon-reload; systemctl start conclave")
+    s.app.wait_for_status("member 1 of 1")
+    s.app.sh("dpkg --purge conclave; ls /srv/data/member; test ! -e /etc/systemd/system/conclave.service.d")
+
+
+def every_block_of_the_runbook_ran(s):
+    expect(not s.book.unused, f"no step runs {sorted(s.book.unused)}")
+
+
+def earlier_revision_runs(s):
+    """etcd's keys configure the members, as every revision knows them. The proxy is today's."""
+    at_once(s.hosts, lambda host: host.offer("new" if host is s.app else "revision"))
+    s.book.follow("Install")
+    cluster = ",".join(f"{m.name}=http://{m.address}:2380" for m in s.members)
+    at_once(s.members, lambda m: m.sh(f"""cat >/etc/conclave/conclave.yml <<EOF
+name: {m.name}
+initial-cluster: {cluster}
+listen-peer-urls: http://{m.address}:2380
+initial-advertise-peer-urls: http://{m.address}:2380
+listen-client-urls: http://{m.address}:2379,http://127.0.0.1:2379
+advertise-client-urls: http://{m.address}:2379
+EOF
+systemctl start conclave"""))
+    s.app.sh("conclave setup --encrypt=false 10.0.0.1 10.0.0.2 10.0.0.3; systemctl start conclave-proxy")
+    at_once(s.hosts, lambda host: host.wait("conclavectl endpoint health"))
+    s.load = Load(s.app, s.members)
+
+
+def earlier_revision_is_upgraded(s):
+    """A build that does not tell its place is left running, and the operator follows the package's advice."""
+    at_once(s.members, lambda host: host.offer("new"))
+    outputs = at_once(s.members, lambda host: s.book.follow("Upgrade", only=[host]))
+    for member, output in zip(s.members, outputs, strict=True):
+        if "Later: systemctl restart conclave" in output:
+            member.sh("systemctl restart conclave")
+        member.sh(RUNS_INSTALLED_BUILD % "conclave")
+        member.wait_for_status(" of 3")
+        member.wait("conclavectl endpoint health")
+        s.load.check()
+
+
+STEPS = [
+    hosts_boot,
+    installing_starts_nothing,
+    etcds_unit_works_with_the_path_changed,
+    cluster_forms,
+    monitoring_answers,
+    wrong_file_fails_reload_and_restarts_nothing,
+    leader_reboots_and_nobody_takes_a_turn_meanwhile,
+    all_members_reboot,
+    all_hosts_upgrade_at_once,
+    downgrade_is_refused_before_unpacking,
+    disk_fills_and_is_freed,
+    instance_runs_and_units_are_confined,
+    member_is_purged_and_rejoins,
+    cluster_grows_and_shrinks,
+    no_write_was_lost,
+    space_alarm_is_cleared,
+    backup_is_restored,
+    certificates_are_required,
+    survivor_goes_on_alone,
+    setting_changes,
+    login_is_required,
+    data_lives_on_another_disk,
+    every_block_of_the_runbook_ran,
+]
+STEPS_FROM_REVISION = [hosts_boot, earlier_revision_runs, earlier_revision_is_upgraded, no_write_was_lost]

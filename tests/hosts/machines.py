@@ -1,0 +1,133 @@
+"""Hosts that systemd-nspawn boots, each in its own network namespace on one bridge. The caller runs in fresh
+namespaces itself, so no packet leaves, and mounts and processes end with it."""
+
+import contextlib
+import os
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from packages import DEBS, ROOT, Failure, run, shell
+
+SCRATCH = Path("/run/hosts")
+ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
+
+
+def expect(condition, what):
+    if not condition:
+        raise Failure(what)
+
+
+def expect_in(part, text):
+    expect(part in text, f"expected {part!r} in:\n{text}")
+
+
+def wait_for(what, probe, seconds=120):
+    """Repeats `probe` while it fails or returns False."""
+    deadline, last = time.monotonic() + seconds, ""
+    while time.monotonic() < deadline:
+        try:
+            if probe() is not False:
+                return
+        except (Failure, OSError) as e:
+            last = e
+        time.sleep(0.2)
+    raise Failure(f"waited in vain for {what}: {last}")
+
+
+def at_once(items, action):
+    with ThreadPoolExecutor(len(items)) as pool:
+        return list(pool.map(action, items))
+
+
+@contextlib.contextmanager
+def control_groups():
+    """Yields a new group below ours in each hierarchy that systemd uses. Hosts in one group would take each other's
+    processes for those of their own units."""
+    base, made = Path("/sys/fs/cgroup"), []
+    mounts = {"name=systemd": base / "systemd", "": base / "unified" if (base / "unified").exists() else base}
+    try:
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, kind, path = line.split(":", 2)
+            if kind in mounts and (mounts[kind] / "cgroup.procs").exists():
+                group = mounts[kind] / path.lstrip("/") / f"conclave-hosts-{os.getpid()}"
+                group.mkdir()
+                made.append(group)
+        yield made
+    finally:
+        for group in made:
+            run(["find", group, "-depth", "-type", "d", "-delete"], status=None)
+
+
+def make_network():
+    shell("""mount -t tmpfs -o mode=755 none /run; mkdir "$1"
+             ip link set lo up
+             ip link add lan address 02:00:00:00:00:fe up type bridge
+             ip address add 10.0.0.254/24 dev lan""", SCRATCH)
+
+
+class Host:
+    """Its files are an overlay in memory over the common root, and outlive its reboots."""
+
+    def __init__(self, name, number, groups, root=ROOT):
+        self.name, self.address, self.groups = name, f"10.0.0.{number}", groups
+        self.network, self.root = f"/run/netns/{name}", SCRATCH / name / "root"
+        self.nspawn, self.boots = None, 0
+        self.root.mkdir(parents=True)
+        shell("""mkdir upper work; mount -t overlay -o "lowerdir=$3,upperdir=upper,workdir=work" none root
+                 mkdir -p root/etc; echo $1 >root/etc/hostname; systemd-id128 new >root/etc/machine-id
+                 echo "127.0.0.1 localhost $1" >root/etc/hosts; rm -f root/etc/resolv.conf
+                 ip netns add $1; ip link add $1 up master lan type veth peer name eth0 netns $1
+                 ip -n $1 address add $2/24 dev eth0; ip -n $1 link set eth0 up; ip -n $1 link set lo up""",
+              name, self.address, root, cwd=self.root.parent)
+
+    def spawn(self, *args):
+        self.boots += 1
+        enter = "".join(f"mkdir '{g}'; echo $$ >'{g}/cgroup.procs'; "
+                        for g in (group / f"{self.name}-{self.boots}" for group in self.groups))
+        with open(self.root.parent / "console", "a") as console:
+            self.nspawn = subprocess.Popen(
+                ["sh", "-ec", enter + 'exec "$@"', "sh", "systemd-nspawn", "-D", self.root, f"--machine={self.name}",
+                 "--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off",
+                 "--system-call-filter=landlock_create_ruleset landlock_add_rule landlock_restrict_self",
+                 f"--network-namespace-path={self.network}", *args],
+                stdin=subprocess.DEVNULL, stdout=console, stderr=console, env=ENVIRONMENT)
+
+    def console(self):
+        return (self.root.parent / "console").read_text(errors="replace")
+
+    def boot(self):
+        # The timers of apt would compete with the test for its lock.
+        self.spawn(f"--bind-ro={DEBS}:/debs", "--boot", "systemd.mask=apt-daily.timer",
+                   "systemd.mask=apt-daily-upgrade.timer", "systemd.mask=console-getty.service")
+        self.wait("systemctl is-active multi-user.target")
+
+    def power_off(self):
+        self.nspawn.terminate()  # nspawn turns it into an orderly shutdown
+        self.nspawn.wait(180)
+
+    def sh(self, script, status=0):
+        # Only the child that has become systemd is certain to have left this machine's root.
+        init = run(["pgrep", "-x", "-P", str(self.nspawn.pid), "systemd"]).strip()
+        return run(["nsenter", "-t", init, "-a", "timeout", "180", "bash", "-lc", f"cd; set -e\n{script}"], status,
+                   env=ENVIRONMENT)
+
+    def wait(self, script):
+        wait_for(f"{script} on {self.name}", lambda: self.sh(script))
+
+    def show(self, field, unit="conclave"):
+        return self.sh(f"systemctl show --value -p {field} {unit}").strip()
+
+    def wait_for_status(self, text, unit="conclave"):
+        wait_for(f"the status of {self.name}", lambda: expect_in(text, self.show("StatusText", unit)))
+
+    def offer(self, version):
+        """Puts the packages where the runbook expects them."""
+        self.sh(f"rm -f ./*.deb; cp /debs/{version}/*.deb .")
+
+    def journal(self):
+        return run(["journalctl", "-D", self.root / "var/log/journal", "-o", "short-precise"], status=None)
+
+    def receive(self, source, path):
+        run(["cp", "-r", source, f"{self.root}{path}"])
