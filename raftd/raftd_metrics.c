@@ -191,6 +191,9 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     put_refusals(r, b);
     put_host(r, b);
     transfers_metrics(&r->transfers, b);
+    metrics_u64(b, "conclave_raftd_early_elections_total", "counter",
+                "Elections that this member began early because the leader's process was gone.",
+                consensus_status(r->consensus)->early_campaigns);
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",
                 hashes_mismatch_count(r->hashes));

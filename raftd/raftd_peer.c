@@ -143,6 +143,16 @@ static void on_down(void *user, uint64_t id)
     consensus_arm(r->consensus);
 }
 
+static void on_gone(void *user, uint64_t id)
+{
+    struct raftd *r = user;
+
+    if (!takes_part(r) || !peer_logs_may_campaign(r->logs))
+        return;
+    raft_report_gone(consensus_raft(r->consensus), id);
+    consensus_arm(r->consensus);
+}
+
 /* The bulk connection can end alone, as when a follower is paused while it is sent a snapshot. */
 static void on_bulk_down(void *user, uint64_t id)
 {
@@ -170,6 +180,7 @@ const struct peers_ops raftd_peers_ops = {
     .on_frame = on_frame,
     .on_up = on_up,
     .on_down = on_down,
+    .on_gone = on_gone,
     .on_bulk_down = on_bulk_down,
     .tell_members = tell_members,
     .on_spare = on_spare,

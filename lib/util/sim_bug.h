@@ -31,6 +31,7 @@ enum sim_bug {
     SIM_BUG_AUTH_KEPT_RANGES,  /* what follows from a user's roles is not worked out anew */
     SIM_BUG_TREE_BLIND_SWAP,   /* API 2 swaps without comparing the index */
     SIM_BUG_TREE_EXPIRY_LOST,  /* the end of a node's TTL is not in the batch record */
+    SIM_BUG_BELIEVE_GONE,      /* a follower campaigns on its own report that the leader is gone */
     SIM_BUG_COUNT
 };
 

@@ -514,11 +514,13 @@ static bool msg_valid(const struct raft *r, const struct raft_msg *m)
 }
 
 /* A leader that was heard from lately is not deposed because somebody else did not hear it
- * (leader stickiness, Raft thesis 4.2.3 and 6.4.1), unless it asked for the election itself. */
+ * (leader stickiness, Raft thesis 4.2.3 and 6.4.1), unless it asked for the election itself or
+ * seems to be gone. */
 static bool vote_is_premature(const struct raft *r, const struct raft_msg *m)
 {
     return (m->type == RAFT_MSG_VOTE || m->type == RAFT_MSG_PRE_VOTE) && !m->transfer &&
-           r->leader != 0 && r->election_elapsed < r->config.election_ticks;
+           r->leader != 0 && r->election_elapsed < r->config.election_ticks &&
+           !raft_doubts_leader(r);
 }
 
 /* What a message of a newer term does before it is looked at. False: drop it. */
@@ -580,6 +582,7 @@ static bool from_leader(struct raft *r, const struct raft_msg *m)
     if (r->state != RAFT_FOLLOWER)
         raft_become_follower(r, m->term, m->from);
     raft_set_leader(r, m->from);
+    r->leader_gone = false;
     r->election_elapsed = 0;
     return true;
 }

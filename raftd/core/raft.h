@@ -278,6 +278,9 @@ void raft_compact(struct raft *r, raft_index index);
 void raft_entries_fetched(struct raft *r, raft_id peer);
 /* A message to the peer was not sent, or the connection broke. */
 void raft_report_unreachable(struct raft *r, raft_id peer);
+/* The peer's process seems to have ended. If it is the leader, this member asks for pre-votes at
+ * once. The report may be wrong, and may be repeated. It has no effect with no_pre_vote. */
+void raft_report_gone(struct raft *r, raft_id peer);
 /* The transfer that ready.snapshot_peers asked for has ended: index is what was sent, or 0 when it
  * failed. Must come once for each, sooner or later. */
 void raft_report_snapshot(struct raft *r, raft_id peer, raft_index index);
@@ -341,6 +344,7 @@ struct raft_status {
     /* counters since raft_new */
     uint64_t malformed, unknown_sender, stale_messages, campaigns, leader_changes, conflicts,
         proposals_dropped, reads_failed;
+    uint64_t early_campaigns; /* those begun by raft_report_gone */
 };
 void raft_get_status(const struct raft *r, struct raft_status *ret);
 const struct raft_conf *raft_get_conf(const struct raft *r); /* borrowed until the next input */

@@ -17,6 +17,9 @@
  * timeout steps down (6.2), so its clients learn it, and followers refuse to vote while they hear a
  * leader (4.2.3).
  *
+ * A follower that doubts its leader asks for pre-votes before the timeout, and becomes a candidate
+ * directly if it gets them (README.md, "A leader that is gone").
+ *
  * Configurations count from the moment they are *applied* here, not from the moment they are in the
  * log as the thesis has it. It keeps the configuration equal to what the state machine and
  * its snapshots say, and needs no way back when an entry is dropped. It is safe if nobody campaigns
@@ -53,6 +56,7 @@ void raft_set_leader(struct raft *r, raft_id leader)
         r->counters.leader_changes++;
     raft_reads_drop(r, OUT_LEADER_CHANGED);
     r->leader = leader;
+    r->leader_gone = false;
 }
 
 static void reset(struct raft *r, raft_term term, raft_id leader)
@@ -67,6 +71,7 @@ static void reset(struct raft *r, raft_term term, raft_id leader)
     r->election_elapsed = 0;
     r->heartbeat_elapsed = 0;
     r->transfer_campaign = false;
+    r->leader_gone = false;
     raft_randomize_timeout(r);
     r->vote_count = 0;
     r->transferee = 0;
@@ -120,22 +125,24 @@ static void record_vote(struct raft *r, raft_id id, bool granted)
     r->votes[r->vote_count++] = (struct vote){.id = id, .granted = granted};
 }
 
+static void request_vote(struct raft *r, enum raft_msg_type type, raft_id id)
+{
+    /* a vote is asked for only when our own is durable; a pre-vote binds nobody */
+    struct raft_msg *m =
+        type == RAFT_MSG_VOTE ? raft_send_after(r, type, id) : raft_send_now(r, type, id);
+
+    m->log_index = r->log.last;
+    m->log_term = log_last_term(&r->log);
+    m->transfer = r->transfer_campaign;
+    if (type == RAFT_MSG_PRE_VOTE)
+        m->term = r->term + 1;
+}
+
 static void request_votes(struct raft *r, enum raft_msg_type type)
 {
-    for (uint32_t i = 0; i < r->conf.voter_count; i++) {
-        raft_id id = r->conf.voters[i];
-        struct raft_msg *m;
-
-        if (id == r->id)
-            continue;
-        /* a vote is asked for only when our own is durable; a pre-vote binds nobody */
-        m = type == RAFT_MSG_VOTE ? raft_send_after(r, type, id) : raft_send_now(r, type, id);
-        m->log_index = r->log.last;
-        m->log_term = log_last_term(&r->log);
-        m->transfer = r->transfer_campaign;
-        if (type == RAFT_MSG_PRE_VOTE)
-            m->term = r->term + 1;
-    }
+    for (uint32_t i = 0; i < r->conf.voter_count; i++)
+        if (r->conf.voters[i] != r->id)
+            request_vote(r, type, r->conf.voters[i]);
 }
 
 static void become_candidate(struct raft *r, bool transfer)
@@ -162,13 +169,14 @@ static void tally(struct raft *r)
             rejected++;
     }
     if (granted >= quorum) {
-        if (r->state == RAFT_PRE_CANDIDATE)
+        r->counters.early_campaigns += r->state == RAFT_FOLLOWER;
+        if (r->state != RAFT_CANDIDATE)
             become_candidate(r, false);
         else if (r->durable_term == r->term)
             become_leader(r); /* else: raft_own_vote_durable comes */
         return;
     }
-    if (rejected > r->conf.voter_count - quorum)
+    if (r->state != RAFT_FOLLOWER && rejected > r->conf.voter_count - quorum)
         raft_become_follower(r, r->term, 0); /* wait for the next timeout; the term stays */
 }
 
@@ -208,6 +216,46 @@ void raft_own_vote_durable(struct raft *r)
     tally(r);
 }
 
+/* ---- a leader that seems to be gone ---- */
+
+/* A doubt ends with the election timeout, so it never changes the rules of an ordinary election. */
+bool raft_doubts_leader(const struct raft *r)
+{
+    return r->leader_gone && r->election_elapsed < r->config.election_ticks;
+}
+
+/* Whether this follower is collecting pre-votes. */
+static bool is_polling(const struct raft *r)
+{
+    return raft_doubts_leader(r) && r->vote_count != 0 && raft_promotable(r);
+}
+
+void raft_report_gone(struct raft *r, raft_id peer)
+{
+    assert(peer != 0);
+    if (r->state != RAFT_FOLLOWER || r->leader != peer || r->config.no_pre_vote)
+        return;
+    r->leader_gone = true;
+    r->vote_count = 0;
+    record_vote(r, r->id, true);
+    if (!is_polling(r))
+        return;
+    if (SIM_BUG(BELIEVE_GONE))
+        become_candidate(r, false);
+    else
+        request_votes(r, RAFT_MSG_PRE_VOTE);
+}
+
+/* All followers notice a death at the same moment, and would split the vote without an order. */
+static bool outranks(const struct raft *r, const struct raft_msg *m)
+{
+    raft_term term = log_last_term(&r->log);
+
+    if (term != m->log_term)
+        return term > m->log_term;
+    return r->log.last != m->log_index ? r->log.last > m->log_index : r->id < m->from;
+}
+
 /* ---- voters ---- */
 static bool is_up_to_date(const struct raft *r, const struct raft_msg *m)
 {
@@ -224,6 +272,14 @@ void raft_on_vote_request(struct raft *r, const struct raft_msg *m)
     bool free_to_vote =
         r->vote == m->from || (r->vote == 0 && r->leader == 0) || (pre && m->term > r->term);
 
+    if (pre && m->term > r->term && is_polling(r)) {
+        if (outranks(r, m)) {
+            /* The asker may have ignored our request before it had doubts of its own. */
+            request_vote(r, RAFT_MSG_PRE_VOTE, m->from);
+            return;
+        }
+        r->vote_count = 0; /* This member gives way. */
+    }
     /* A member that learns, or that is not in the configuration it knows, votes too: it may be one
      * of the majority in a newer configuration it has not heard of. */
     if (!free_to_vote || !is_up_to_date(r, m)) {
@@ -245,7 +301,8 @@ void raft_on_vote_response(struct raft *r, const struct raft_msg *m)
 {
     bool pre = m->type == RAFT_MSG_PRE_VOTE_RESP;
 
-    if (pre ? r->state != RAFT_PRE_CANDIDATE || (!m->reject && m->term != r->term + 1)
+    if (pre ? (r->state != RAFT_PRE_CANDIDATE && !is_polling(r)) ||
+                  (!m->reject && m->term != r->term + 1)
             : r->state != RAFT_CANDIDATE) {
         r->counters.stale_messages++;
         return;

@@ -140,6 +140,7 @@ struct raft {
 
     uint32_t election_elapsed, heartbeat_elapsed, election_timeout;
     bool transfer_campaign; /* this candidacy was asked for by the leader */
+    bool leader_gone;       /* so reported, and the leader has not been heard since */
     struct vote votes[RAFT_MEMBERS_MAX];
     size_t vote_count;
 
@@ -214,6 +215,7 @@ void raft_append_own(struct raft *r, enum raft_entry_type type, struct bytes dat
 /* ---- raft_election.c ---- */
 void raft_become_follower(struct raft *r, raft_term term, raft_id leader);
 void raft_set_leader(struct raft *r, raft_id leader);
+bool raft_doubts_leader(const struct raft *r);
 bool raft_promotable(const struct raft *r);
 void raft_hup(struct raft *r, bool transfer);
 void raft_on_vote_request(struct raft *r, const struct raft_msg *m);

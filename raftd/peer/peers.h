@@ -38,6 +38,9 @@ struct peers_ops {
     void (*on_frame)(void *user, const struct peer_header *h, const struct peer_frame *f);
     void (*on_up)(void *user, uint64_t id); /* the main connection stands, the member answered */
     void (*on_down)(void *user, uint64_t id);
+    /* The process that last answered seems to have ended: its URL refuses a connection (told at
+     * each attempt), or another process answers. May be NULL; must not remove the peer. */
+    void (*on_gone)(void *user, uint64_t id);
     /* The bulk connection ended, perhaps alone: of what was said there something may be lost. */
     void (*on_bulk_down)(void *user, uint64_t id);
     /* Appends what a proxy is told that asks for the members by HTTP, as etcd's do: JSON. May be NULL */

@@ -189,6 +189,7 @@ struct peer {
     bool silence_logged, refusal_logged;
     bool knows_logs, knows_v2, knows_terms; /* as it answered last; */
     uint64_t process;
+    size_t answered_url_at;
 };
 
 struct peers {

@@ -72,6 +72,21 @@ static void lane_end(struct lane *l, const char *why)
     }
 }
 
+static void tell_gone(const struct lane *l)
+{
+    if (l->peer->process != 0 && l->peers->ops->on_gone != NULL)
+        l->peers->ops->on_gone(l->peers->user, l->peer->id);
+}
+
+/* A reset or a timeout may be the network's doing, but a refusal comes from the member's host. */
+static void connect_failed(struct lane *l, int error)
+{
+    if (error == ECONNREFUSED && l->kind == PEER_LANE_MAIN &&
+        l->peer->url_at == l->peer->answered_url_at)
+        tell_gone(l);
+    lane_end(l, strerror(error));
+}
+
 /* ---- output ---- */
 
 static int write_out(struct lane *l)
@@ -165,7 +180,10 @@ static int read_answer(struct lane *l)
         l->peer->knows_logs = (h.lane & PEER_HEADER_KNOWS_LOGS) != 0;
         l->peer->knows_v2 = (h.lane & PEER_HEADER_KNOWS_V2) != 0;
         l->peer->knows_terms = (h.lane & PEER_HEADER_KNOWS_TERMS) != 0;
+        if (l->peer->process != h.generation)
+            tell_gone(l);
         l->peer->process = h.generation;
+        l->peer->answered_url_at = l->peer->url_at;
     }
     if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)
         return -ENOTSUP;
@@ -218,7 +236,7 @@ static void connect_next(struct lane *l)
         error = errno;
         peer_conn_close(&l->conn);
     }
-    lane_end(l, strerror(error));
+    connect_failed(l, error);
 }
 
 static void on_addresses(void *user, const struct peer_lookup *answer)
@@ -273,7 +291,7 @@ static void on_connected(struct lane *l)
         return;
     }
     if (error != 0) {
-        lane_end(l, strerror(error));
+        connect_failed(l, error);
         return;
     }
     peer_conn_begin(&l->conn, is_secure(l) ? l->peers->tls.client : NULL,

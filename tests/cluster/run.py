@@ -18,7 +18,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 TEST_TIMEOUT_S = 240
 
 
-MODULES = """handover auth backups doctor monitoring compression corruption discovery_proxy disks errors grpc_requests health json_gateway
+MODULES = """handover failover auth backups doctor monitoring compression corruption discovery_proxy disks errors grpc_requests health json_gateway
     births json_websocket leases logs membership passwords processes proxy snapshots takeover terminal tls v2 v2_auth
     sandbox v2_backup v2_import standby appliance gateway grpc_proxy proxy_access proxy_choices proxy_streams""".split()
 

@@ -314,6 +314,7 @@ enum event_type {
     EV_SNAP_TIMEOUT,
     EV_SUBMIT,
     EV_SPLIT,
+    EV_GONE,    /* a member is told that the process of member `from` has ended */
     EV_OWN,     /* an entry that stored proposes arrives at raftd */
     EV_REPLACE, /* an operator looks for members that are gone */
     EV_SWAP,    /* a tenant revokes and grants at the moment its lease is due */
@@ -383,6 +384,8 @@ struct sim {
     uint32_t log_keep, think_ms, append_bytes, inflight, split_pm;
     uint64_t chaos_end, end;
     bool calm, no_pre_vote;
+    raft_id flapping; /* the follower with a bad link at the end of the run; 0: none yet */
+    raft_term flapping_term;
     bool churn;      /* mostly leaders are hit, again and again */
     bool members;    /* mostly membership changes */
     bool leases;     /* there are tenants */
@@ -454,6 +457,8 @@ raft_id sim_leader(const struct sim *s); /* newest term, up */
 void node_create(struct sim *s, raft_id id, size_t bootstrap_count); /* 0: joins */
 void node_start(struct sim *s, struct sim_node *n);
 /* host: what was not synced may be lost; else only the process dies */
+void gone_announce(struct sim *s, raft_id id); /* sim_gone.c */
+void gone_tick(struct sim *s, struct sim_node *n);
 void node_crash(struct sim *s, struct sim_node *n, bool host);
 void node_sm_crash(struct sim *s, struct sim_node *n);
 void node_event(struct sim *s, struct sim_node *n, const struct event *e);

@@ -42,6 +42,7 @@ static const char *const bug_names[SIM_BUG_COUNT] = {
     [SIM_BUG_AUTH_KEPT_RANGES] = "auth-kept-ranges",
     [SIM_BUG_TREE_BLIND_SWAP] = "tree-blind-swap",
     [SIM_BUG_TREE_EXPIRY_LOST] = "tree-expiry-lost",
+    [SIM_BUG_BELIEVE_GONE] = "believe-gone",
 };
 
 static const char *const kind_names[SIM_KIND_COUNT] = {"any",    "mixed", "churn", "members",

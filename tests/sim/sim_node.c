@@ -326,6 +326,8 @@ void node_crash(struct sim *s, struct sim_node *n, bool host)
     else
         wal_disk_fail_at(n->disk, 0, 0);
     sm_store_crash(n->store, host, &s->prng);
+    if (!host)
+        gone_announce(s, n->id);
     n->state = NODE_DOWN;
     n->life++;
     sim_post(s,
@@ -980,11 +982,15 @@ void node_event(struct sim *s, struct sim_node *n, const struct event *e)
     switch (e->type) {
     case EV_TICK:
         raft_tick(n->raft);
+        gone_tick(s, n);
         lease_tick(s, n);
         sim_post(s, n->tick_us, EV_TICK, n->id);
         break;
     case EV_MESSAGE:
         receive(s, n, e);
+        break;
+    case EV_GONE:
+        raft_report_gone(n->raft, e->from);
         break;
     case EV_DISK:
         disk_done(s, n);

@@ -384,3 +384,50 @@ Test(raft_election, a_newer_term_alone_does_not_restart_the_wait)
     }
     net_free(n);
 }
+
+Test(raft_election, a_leader_that_is_gone_is_replaced_without_a_tick)
+{
+    for (unsigned int row = 0; row < 16; row++) {
+        size_t voters = row & 1 ? 5 : 3;
+        bool together = row & 2, backwards = row & 4, one_is_behind = row & 8;
+        struct net *n = net_new(voters);
+        raft_term term;
+
+        net_elect(n, 1);
+        term = raft_get_term(net_raft(n, 1));
+        n->cut[1][2] = one_is_behind;
+        net_propose(n, 1, "x");
+        net_run(n);
+        net_crash(n, 1);
+        for (raft_id i = 2; i <= voters; i++) {
+            raft_report_gone(net_raft(n, backwards ? voters + 2 - i : i), 1);
+            if (!together)
+                net_run(n);
+        }
+        net_run(n);
+        cr_assert_gt(net_leader(n), 1, "row %u", row);
+        cr_assert_eq(raft_get_term(net_raft(n, 2)), term + 1, "row %u", row);
+        net_check_logs(n);
+        net_free(n);
+    }
+}
+
+Test(raft_election, false_reports_of_a_changing_minority_change_nothing)
+{
+    struct net *n = net_new(5);
+    raft_term term;
+
+    net_elect(n, 1);
+    term = raft_get_term(net_raft(n, 1));
+    for (raft_id round = 0; round < 40; round++) {
+        raft_report_gone(net_raft(n, 2 + round % 4), 1);
+        raft_report_gone(net_raft(n, 2 + (round + 1) % 4), 1);
+        net_run(n);
+        for (raft_id id = 1; id <= 5; id++) {
+            cr_assert_eq(raft_leader(net_raft(n, id)), 1);
+            cr_assert_eq(raft_get_term(net_raft(n, id)), term);
+        }
+        net_tick(n, 1);
+    }
+    net_free(n);
+}
