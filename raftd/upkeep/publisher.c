@@ -56,6 +56,7 @@ static bool is_published(const struct publisher *p)
            strcmp(self->client_urls, p->args.self->conf->advertise_client_urls) == 0;
 }
 
+/* Requests wait for the name, so a lost proposal is repeated well before they time out. */
 static void propose_attributes(struct publisher *p)
 {
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
@@ -68,7 +69,7 @@ static void propose_attributes(struct publisher *p)
         return;
     proto_member_encode(&b, &self);
     if (proposer_propose_own(p->args.proposer, PROTO_KIND_MEMBER_ATTR, buf_bytes(&b)) == 0)
-        p->publish_at_ms = self_now_ms(p->args.self) + p->args.self->request_timeout_ms;
+        p->publish_at_ms = self_now_ms(p->args.self) + p->args.self->conf->election_ms;
 }
 
 /* The leader first executes an entry of its own term, because an older entry may have the
