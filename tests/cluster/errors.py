@@ -206,7 +206,7 @@ def at_follower(path, make):
 
 
 def handing_over(s):
-    """Leadership is being moved to a member that does not answer: the leader takes no proposals."""
+    """Leadership is being moved to a member that does not answer: the move fails, but no put does."""
     leader = s.cluster.wait_leader()
     target, other = [m for m in s.cluster.members if m is not leader]
     target_id = s.member_id(target)
@@ -219,11 +219,10 @@ def handing_over(s):
         outcome = (C.OK, "")
         while not move.done() and outcome[0] == C.OK:
             outcome = s.ask(KV + "Put", msg((1, "a")), through)
-        s.moved = s.ended(move)
+        return s.ended(move) if outcome[0] == C.OK else outcome
     finally:
         target.resume(pids)
         s.cluster.wait_healthy()
-    return outcome
 
 
 def of_nobody(s):
@@ -249,9 +248,12 @@ def lost_with_leader(s):
     through = Caller(follower)
     if s.ask(KV + "Put", msg((1, "a")), through)[0] != C.OK:
         return C.UNKNOWN, "not healthy"
+    # Conclave proposes a lost put again, but not a membership change.
+    request = ((KV + "Put", msg((1, "a"))) if s.cluster.target.is_etcd else
+               (CLUSTER + "MemberUpdate", msg((1, s.member_id(follower)), (2, follower.peer_url))))
     pids = leader.pause(["etcd"] if s.cluster.target.is_etcd else ["raftd"])
     try:
-        return s.ask(KV + "Put", msg((1, "a")), through)
+        return s.ask(*request, through)
     finally:
         leader.resume(pids)
         s.cluster.wait_healthy()
@@ -470,8 +472,8 @@ ROWS = [
     Row(C.UNAVAILABLE, "etcdserver: no leader", alone_of_3=[no_leader_known]),
     Row(C.FAILED_PRECONDITION, "etcdserver: not leader", three=[
         at_follower(MAINT + "MoveLeader", lambda s, m: msg((1, s.member_id(m))))]),
-    Row(C.UNAVAILABLE, "etcdserver: leader changed", handing_over=[
-        often(handing_over, (C.UNAVAILABLE, "etcdserver: leader changed"))]),
+    Row(C.UNAVAILABLE, "etcdserver: leader changed",
+        never="a follower proposes again, unless more than 32 MiB of its proposals are under way"),
     Row(C.FAILED_PRECONDITION, "etcdserver: not capable",
         never="until the first cluster version is decided on, and never afterwards: etcd opens its "
               "client ports after that, and we let requests wait for it"),
@@ -528,7 +530,7 @@ ROWS = [
     Row(C.CANCELLED, "context canceled",
         never="likewise for who made the call; counted, see \"watch canceled\""),
     Row(C.UNKNOWN, "etcdserver: request timed out, leader transfer took too long", handing_over=[
-        lambda s: s.moved]),
+        often(handing_over, (C.UNKNOWN, "etcdserver: request timed out, leader transfer took too long"))]),
     Row(C.UNKNOWN, "etcdserver: unknown method", alone=[
         (MAINT + "Downgrade", msg((1, 9), (2, "3.4")))]),
     Row(C.UNKNOWN, "auth: authentication failed, password was given for no password user", secured=[
@@ -741,7 +743,7 @@ def stopped(target):
 def known_to_gatewayd():
     """The errors of its table, from its source."""
     with open(os.path.join(HERE, "..", "..", "gatewayd", "grpc_status.c"), encoding="utf-8") as f:
-        table = f.read().split("code_names", 1)[0]
+        table = f.read().split("\n};", 1)[0]
     rows = re.findall(r'GRPC_([A-Z_]+),\s*"([^"]+)"\}', table)
     return {(getattr(C, "CANCELLED" if code == "CANCELED" else code), text) for code, text in rows}
 
