@@ -3,23 +3,27 @@
 
 usage: tests/lint/circles.py BUILD_DIR
 
-A file depends on another one if its object file needs a symbol that the other defines. A folder
-whose files share a *_internal.h implements one object, and counts as one file. The process header
+A file depends on another one if its object file needs a symbol that the other defines. Files
+that share a *_internal.h implement one object, and count as one file. The process header
 must not be included from a folder, because a struct's fields can be used without any symbol.
 """
 
 import graphlib
 import pathlib
+import re
 import subprocess
 import sys
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
-DAEMONS = ["raftd"]
+DAEMONS = ["raftd", "stored"]
+# The nodes and maps of API 2 are one recursive data structure.
+PART_OF = {"stored/v2/v2_map.c": "stored/v2/v2_node.c"}
 
 
 def unit_of(source):
-    unit = source.parent if any(source.parent.glob("*_internal.h")) else source
-    return str(unit.relative_to(TOP))
+    shared = re.search(r'#include "(.*_internal\.h)"', source.read_text())
+    path = str(source.relative_to(TOP))
+    return shared[1] if shared else PART_OF.get(path, path)
 
 
 def symbols_of(source, build):
