@@ -113,8 +113,14 @@ static bool has_socket(const struct listener_set *set, int fd)
     return false;
 }
 
-static int open_tcp_socket(const struct listener_set *set, const struct settings *s,
-                           const struct url *u, int *ret_fd, const char **ret_step)
+/* The peer port has to close with the member: its refusals tell the others that their leader is gone. */
+static bool is_kept_in_store(const char *setting)
+{
+    return strcmp(setting, "listen-peer-urls") != 0;
+}
+
+static int open_kept_socket(const struct listener_set *set, const struct settings *s,
+                            const struct url *u, int *ret_fd, const char **ret_step)
 {
     int fd = socket_store_get(u), r;
 
@@ -149,8 +155,10 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
             r = (fd = fcntl(shared->fd, F_DUPFD_CLOEXEC, 0)) < 0 ? -errno : 0;
         else if (local)
             r = open_local_socket(u->host, &fd, &step);
+        else if (is_kept_in_store(name))
+            r = open_kept_socket(set, s, u, &fd, &step);
         else
-            r = open_tcp_socket(set, s, u, &fd, &step);
+            r = tcp_listen(u, settings_bool(s, "socket-reuse-port"), &fd, &step);
         if (r < 0) {
             CLEANUP(freep) char *what = xstrdup(strerror(-r));
 
@@ -181,7 +189,9 @@ static void drop_outdated(const struct settings *s)
             CLEANUP(setting_urls_fini) struct setting_urls urls =
                 settings_urls(s, kind->lists[k].setting);
 
-            for (size_t n = 0; n < urls.count && daemon_kind_may_run(kind, s); n++)
+            if (!daemon_kind_may_run(kind, s) || !is_kept_in_store(kind->lists[k].setting))
+                continue;
+            for (size_t n = 0; n < urls.count; n++)
                 socket_store_want(&urls.items[n]);
         }
     }

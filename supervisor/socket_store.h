@@ -1,5 +1,5 @@
 /*
- * Keeps the listening TCP sockets in the service manager's descriptor store (systemd.service(5),
+ * Keeps the clients' TCP sockets in the service manager's descriptor store (systemd.service(5),
  * FileDescriptorStoreMax). Clients that connect during a restart then wait in the backlog instead
  * of being refused. Without a manager, or without a store, nothing here has an effect.
  */

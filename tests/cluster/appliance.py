@@ -96,7 +96,7 @@ def keeps_sockets(target):
         m.stop()
         port = free_port()
         manager.start(f"--listen-client-urls=http://127.0.0.1:{port}")
-        wanted = {f"conclave-127.0.0.1-{p}" for p in (port, m.peer_port)}
+        wanted = {f"conclave-127.0.0.1-{port}"}  # without the peer port, which has to refuse while the member is down
         until("the store follows the settings", lambda: set(manager.store) == wanted)
         manager.wait("READY", "1")
         m.stop()
