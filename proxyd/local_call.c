@@ -353,14 +353,20 @@ static void read_timeout(struct local_call *call)
     struct bytes text = http_req_header(call->req, "grpc-timeout");
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *complaint = NULL;
+    bool is_json = call->scan != NULL;
     uint64_t timeout_ns = 0;
 
-    if (text.len != 0)
-        error = grpc_timeout_decode(text, SIZE_MAX, &timeout_ns);
+    if (text.len == 0)
+        return;
+    error = grpc_timeout_decode(text, is_json ? SIZE_MAX : GRPC_TIMEOUT_DIGITS_MAX, &timeout_ns);
     if (error != NULL) {
         complaint = xasprintf("invalid grpc-timeout: %.*s", (int)text.len, text.data);
-        fail(call, call->scan != NULL ? GRPC_INVALID_ARGUMENT : GRPC_INTERNAL, complaint);
-    } else if (timeout_ns != 0) {
+        fail(call, is_json ? GRPC_INVALID_ARGUMENT : GRPC_INTERNAL, complaint);
+    } else if (timeout_ns < 1000000) {
+        /* A timer counts milliseconds and would come after the write. For JSON, 0 is no deadline. */
+        if (timeout_ns != 0 || !is_json)
+            on_deadline(call);
+    } else {
         call->deadline = loop_timer_new(call->p->loop, "call deadline", on_deadline, call);
         loop_timer_start(call->deadline, timeout_ns / 1000000 + 1, 0);
     }

@@ -1,12 +1,13 @@
 """gRPC requests as no client library sends them: what must be refused is, and writes nothing."""
 
+import os
 import re
 import subprocess
 import tempfile
 import urllib.error
 import urllib.request
 
-from calls import KV, Caller, rng
+from calls import KV, LEASE, Caller, rng
 from harness import Cluster, Failure
 from protobuf_wire import fields_of, msg
 from tests import test
@@ -96,3 +97,26 @@ def grpc_requests(target):
                 raise Failure(f"JSON, {timeout}: {status}, {revision() - before} writes")
         cluster.stop()
     return f"{len(ROWS)} requests"
+
+
+@test("grpc-deadlines-at-a-proxy", 2)
+def deadlines_at_a_proxy(target):
+    """A proxy takes the steps of a lock itself, so no member sees the deadline of that call."""
+    os.environ["CLUSTER_PROXY"] = "1"
+    rows = [("0n", 4), ("1n", 4), ("1x", 13), ("123456789S", 13), ("20S", 0)]
+    with Cluster(target, 1).start() as cluster, Caller(cluster.members[0]) as caller:
+        member = cluster.members[0]
+        caller.must(LEASE + "LeaseGrant", msg((1, 600), (2, 7)))
+        for timeout, want in rows:
+            # The refusal can come before the body is sent, and curl then shows no answer.
+            answer = subprocess.run(
+                ["nghttp", "-v", "-d", "-", "-H", TYPE, "-H", f"grpc-timeout: {timeout}",
+                 f"http://{member.address}/v3lockpb.Lock/Lock"],
+                input=framed(msg((1, timeout), (2, 7))), capture_output=True, timeout=30, check=False).stdout
+            if f"grpc-status: {want}\n".encode() not in answer:
+                raise Failure(f"{timeout}: {answer}, not {want}")
+        keys, revision = member.contents()
+        if revision != 2:
+            raise Failure(f"{revision - 1} writes for one lock: {keys}")
+        cluster.stop()
+    return f"{len(rows)} locks"
