@@ -25,8 +25,8 @@ snapshot-catchup-entries: 5000
 # Milliseconds between heartbeats: about the round trip between members.
 heartbeat-interval: 100
 
-# Milliseconds without a leader until an election starts: at least 5 heartbeats, at most 50000, the
-# same on all members.
+# Milliseconds within which a silent leader is replaced; the election starts after four fifths of
+# them. At least 5 heartbeats, at most 50000, the same on all members.
 election-timeout: 1000
 
 # URLs to listen on for peers.
@@ -111,10 +111,14 @@ value-cache-bytes: 33554432
 # A reload applies a change.
 checkpoint-interval: 5m0s
 
-# Entries, or versions they made, after which a checkpoint is due earlier; at least a quarter of
-# the number of keys.
+# Entries, or versions they made, after which a checkpoint is due earlier; at least a tenth of the
+# number of keys.
 # A reload applies a change.
 checkpoint-entries: 500000
+
+# Longest time that a daemon stays awake for the next request, while requests follow each other
+# that closely and a processor is free; 0: it always sleeps.
+busy-poll: 100us
 
 # Watchers of a stream whose client takes nothing for so long while there is something to take are
 # canceled; 0: never.

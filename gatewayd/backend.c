@@ -204,6 +204,8 @@ static void begin(struct backend *b, struct backend_call *call, enum backend_cal
     b->inflight_bytes += call->body.len;
     hmap_put(&b->calls_by_id, call->id, call);
     list_push_back(&b->calls, &call->node);
+    if (!loop_timer_active(b->expire_timer))
+        loop_timer_start(b->expire_timer, EXPIRE_TICK_MS, EXPIRE_TICK_MS);
     if (!try_send(b, call))
         b->unsent = true;
 }
@@ -285,6 +287,8 @@ static void on_expire_tick(void *user)
     struct backend *b = user;
     uint64_t now = loop_now_ns(b->args.loop);
 
+    if (list_empty(&b->calls))
+        loop_timer_stop(b->expire_timer);
     for (;;) {
         struct backend_call *late = NULL;
 
@@ -625,7 +629,6 @@ int backend_new(const struct backend_args *args, struct backend **ret)
     b->calls_by_id = HMAP_INIT;
     list_init(&b->calls);
     b->expire_timer = loop_timer_new(args->loop, "backend-expire", on_expire_tick, b);
-    loop_timer_start(b->expire_timer, EXPIRE_TICK_MS, EXPIRE_TICK_MS);
     r = start_link(b, "raftd", &raftd_ops, &b->raftd);
     if (r == 0)
         r = start_link(b, "stored", &stored_ops, &b->stored);

@@ -644,7 +644,7 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
     sv->phase_timer = loop_timer_new(sv->loop, "phase", on_phase_timeout, sv);
     sv->certificate_timer = loop_timer_new(sv->loop, "certificates", on_certificates, sv);
     start_log_rotation(sv);
-    loop_timer_start(sv->watch_timer, WATCH_MS, WATCH_MS);
+    loop_timer_start_chore(sv->watch_timer, WATCH_MS);
     loop_timer_start(sv->certificate_timer, 0, CERTIFICATES_MS);
     if (sd_watchdog_enabled(0, &watchdog_us) > 0) {
         uint64_t half_ms = MAX(watchdog_us / 2000, 1);

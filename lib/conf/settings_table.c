@@ -36,7 +36,8 @@ const struct setting_def setting_defs[] = {
      .in_sample = true},
     {.name = "election-timeout", .type = SETTING_UINT, .def = "1000", .daemons = FOR_ALL,
      .series = "2.3-", .group = "Member",
-     .help = "Milliseconds without a leader until an election starts: at least 5 heartbeats, "
+     .help = "Milliseconds within which a silent leader is replaced; the election starts after "
+             "four fifths of them. At least 5 heartbeats, "
              "at most 50000, the same on all members.", .in_sample = true},
     {.name = "initial-election-tick-advance", .type = SETTING_BOOL, .def = "true",
      .daemons = FOR_RAFTD, .series = "3.1-", .group = "Member",
@@ -582,7 +583,12 @@ const struct setting_def setting_defs[] = {
     {.name = "checkpoint-entries", .type = SETTING_UINT, .def = "500000", .daemons = FOR_STORED,
      .reloadable = true, .series = "", .group = "Conclave",
      .help = "Entries, or versions they made, after which a checkpoint is due earlier; at least a "
-             "quarter of the number of keys.", .in_sample = true},
+             "tenth of the number of keys.", .in_sample = true},
+    {.name = "busy-poll", .type = SETTING_DURATION, .def = "100us", .daemons = FOR_ALL,
+     .series = "", .group = "Conclave",
+     .help = "Longest time that a daemon stays awake for the next request, while requests follow "
+             "each other that closely and a processor is free; 0: it always sleeps.",
+     .in_sample = true},
     {.name = "watch-stall-timeout", .type = SETTING_DURATION, .def = "5m0s",
      .daemons = FOR_STORED, .series = "", .group = "Conclave",
      .help = "Watchers of a stream whose client takes nothing for so long while there is something "

@@ -35,6 +35,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
+#include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -90,6 +91,7 @@ static const struct conf_field common_fields[] = {
     {.name = "log-level", .type = CONF_STRING, .offset = COMMON(log_level), .reloadable = true},
     {.name = "log-format", .type = CONF_STRING, .offset = COMMON(log_format)},
     {.name = "log-outputs", .type = CONF_STRING, .offset = COMMON(log_outputs)},
+    {.name = "busy-poll", .type = CONF_DURATION, .offset = COMMON(busy_poll_ns)},
     {.name = "name", .type = CONF_STRING, .offset = COMMON(member_name)},
     CONF_END,
     /* clang-format on */
@@ -625,10 +627,12 @@ static int run(struct daemon *d)
         log_error("no descriptors left for the event loop");
         return -EMFILE;
     }
+    /* With less than two processors, polling takes its time from the sender of the next input. */
+    loop_set_busy_poll(d->loop, processors_usable() >= 2000 ? d->common.busy_poll_ns : 0);
     loop_set_slow_handler(d->loop, SLOW_CALLBACK_MS * UINT64_C(1000000), on_slow, d);
     d->quiet = daemon_quiet_new(d->loop);
     d->log_timer = loop_timer_new(d->loop, "log", on_log_timer, d);
-    loop_timer_start(d->log_timer, LOG_LOOK_MS, LOG_LOOK_MS);
+    loop_timer_start_chore(d->log_timer, LOG_LOOK_MS);
     if (d->control_fd >= 0) {
         set_up_control(d);
     } else {

@@ -35,6 +35,7 @@ struct daemon_common {
     char *log_level;
     char *log_format;
     char *log_outputs;
+    uint64_t busy_poll_ns;
     char *member_name; /* --name, for log context */
 };
 

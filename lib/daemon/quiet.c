@@ -68,7 +68,7 @@ struct daemon_quiet *daemon_quiet_new(struct loop *loop)
     struct daemon_quiet *q = xcalloc(1, sizeof(*q));
 
     q->timer = loop_timer_new(loop, "quiet", on_look, q);
-    loop_timer_start(q->timer, LOOK_MS, LOOK_MS);
+    loop_timer_start_chore(q->timer, LOOK_MS);
     return q;
 }
 

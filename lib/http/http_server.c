@@ -124,7 +124,7 @@ void http_server_tick_start(struct http_server *server)
     uint64_t ms = tick_ms(&server->limits);
 
     if (!loop_timer_active(server->tick))
-        loop_timer_start(server->tick, ms, ms);
+        loop_timer_start_chore(server->tick, ms);
 }
 
 void http_server_conn_gone(struct http_server *server)

@@ -54,7 +54,7 @@ struct ipc_link_args {
     struct loop *loop;
     const char *name;    /* for logs, of both ends: "link raftd-stored"; copied */
     const char *url;     /* "ipc:///run/conclave/x/raftd.stored"; copied; path at most 107 bytes */
-    bool listen;         /* one side listens, the other dials and redials with back-off 5..100 ms */
+    bool listen;         /* one side listens, the other dials and redials with back-off 5..25 ms */
     size_t credit_bytes; /* 0: IPC_CREDIT_BYTES_DEFAULT */
     uint32_t late_ms;    /* 0: IPC_LATE_MS */
     const struct ipc_link_ops *ops; /* borrowed for the link's life */

@@ -34,7 +34,7 @@
 
 enum {
     REDIAL_MIN_MS = 5,
-    REDIAL_MAX_MS = 100,
+    REDIAL_MAX_MS = 25,
     STABLE_MS = 1000,           /* a connection that lived so long was no flapping */
     IN_BYTES = 64 << 10,        /* received at once, unless a batch is longer */
     OUT_KEEP_BYTES = 256 << 10, /* of buffer, while there is something to send every now and then */
@@ -469,6 +469,8 @@ static void take_batch(struct ipc_link *l, struct bytes batch)
     }
     l->stats.batches_received++;
     l->stats.bytes_received += batch.len;
+    if (h.frame_count > 1)
+        loop_count_inputs(l->loop, h.frame_count - 1);
     take_report(l, h.consumed);
     reader = ipc_batch_reader(batch);
     while (l->state != DOWN && ipc_batch_next(&reader, &frame)) {
@@ -659,7 +661,7 @@ int ipc_link_start(const struct ipc_link_args *args, struct ipc_link **ret_link)
         return r;
     }
     loop_timer_start(l->connect_timer, 0, 0);
-    loop_timer_start(l->quiet_check, QUIET_CHECK_MS, QUIET_CHECK_MS);
+    loop_timer_start_chore(l->quiet_check, QUIET_CHECK_MS);
     wait_for_up(l);
     *ret_link = l;
     return 0;

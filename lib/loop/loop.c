@@ -15,6 +15,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <sched.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
@@ -22,6 +23,7 @@
 #include <time.h>
 #include <unistd.h>
 #include <uv.h>
+#include "lib/loop/awake.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 
@@ -36,6 +38,8 @@ struct loop {
     uint64_t turn;
     bool stopping;
     bool running;
+    struct awake awake;
+    uint64_t inputs; /* of this turn */
 
     struct list armed[LOOP_PHASE_COUNT]; /* hooks due in the hooks part of this turn */
     struct list late[LOOP_PHASE_COUNT];  /* hooks armed too late for it */
@@ -48,6 +52,7 @@ struct loop {
 
 struct loop_timer {
     uv_timer_t uv;
+    uint64_t chore_ms; /* 0: an ordinary timer */
     struct loop *loop;
     const char *name;
     loop_cb cb;
@@ -235,6 +240,7 @@ static void run_turn(struct loop *loop, bool wait)
 {
     assert(!loop->running); /* a callback that runs the loop would reorder everything */
     loop->running = true;
+    loop->inputs = 0;
     uv_run(&loop->uv, wait && !hooks_armed(loop) ? UV_RUN_ONCE : UV_RUN_NOWAIT);
     uv_idle_stop(&loop->no_wait);
     run_hooks(loop);
@@ -242,11 +248,46 @@ static void run_turn(struct loop *loop, bool wait)
     loop->running = false;
 }
 
+/* Runs turns that do not wait, until one has input or the window is over. */
+static bool poll_for_input(struct loop *loop, uint64_t since_ns)
+{
+    uint64_t now = since_ns;
+
+    while (now - since_ns < loop->awake.window_ns && awake_wanted(&loop->awake, now) &&
+           !loop->stopping) {
+        uint64_t offered = now;
+
+        sched_yield(); /* The sender of the next input may need this very processor. */
+        now = loop_clock_ns();
+        awake_note_yield(&loop->awake, now - offered, now);
+        run_turn(loop, false);
+        if (loop->mark_ns != 0 || hooks_armed(loop))
+            return true;
+    }
+    return loop->stopping;
+}
+
 void loop_run(struct loop *loop)
 {
     loop->stopping = false;
-    while (!loop->stopping)
-        run_turn(loop, true);
+    while (!loop->stopping) {
+        uint64_t since_ns = hooks_armed(loop) ? 0 : loop->mark_ns; /* 0: this is no plain wait */
+
+        if (since_ns == 0 || !poll_for_input(loop, since_ns))
+            run_turn(loop, true);
+        if (since_ns != 0 && loop->mark_ns != 0)
+            awake_note_turn(&loop->awake, loop->now_ns - since_ns, loop->inputs);
+    }
+}
+
+void loop_set_busy_poll(struct loop *loop, uint64_t window_ns)
+{
+    loop->awake = (struct awake){.window_ns = window_ns};
+}
+
+void loop_count_inputs(struct loop *loop, uint64_t count)
+{
+    loop->inputs += count;
 }
 
 void loop_run_once(struct loop *loop, uint64_t timeout_ms)
@@ -303,6 +344,8 @@ static void on_timer(uv_timer_t *uv)
     struct loop *loop = timer->loop;
 
     callback_enter(loop);
+    if (timer->chore_ms != 0)
+        loop_timer_start_chore(timer, timer->chore_ms);
     timer->cb(timer->user); /* may free the timer, but its memory stays until it is closed */
     callback_leave(loop, timer->name);
 }
@@ -329,6 +372,14 @@ void loop_timer_start(struct loop_timer *timer, uint64_t after_ms, uint64_t repe
 {
     uv_update_time(&timer->loop->uv); /* else a long callback before us shortens the wait */
     uv_timer_start(&timer->uv, on_timer, after_ms, repeat_ms);
+    timer->chore_ms = 0;
+}
+
+void loop_timer_start_chore(struct loop_timer *timer, uint64_t period_ms)
+{
+    uv_update_time(&timer->loop->uv);
+    uv_timer_start(&timer->uv, on_timer, period_ms - uv_now(&timer->loop->uv) % period_ms, 0);
+    timer->chore_ms = period_ms;
 }
 
 void loop_timer_stop(struct loop_timer *timer)
@@ -372,6 +423,7 @@ static void on_io(uv_poll_t *uv, int status, int uv_events)
             events |= LOOP_HANGUP;
     }
     callback_enter(loop);
+    loop->inputs++;
     io->cb(io->user, events);
     callback_leave(loop, io->name);
 }

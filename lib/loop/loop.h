@@ -37,6 +37,10 @@ void loop_run(struct loop *loop);
 /* Runs one turn, waiting at most timeout_ms (0: do not wait). For tests. */
 void loop_run_once(struct loop *loop, uint64_t timeout_ms);
 void loop_stop(struct loop *loop);
+/* Lets loop_run poll for so long before it sleeps, when that pays (awake.h). 0, the default: never. */
+void loop_set_busy_poll(struct loop *loop, uint64_t window_ns);
+/* Tells that a descriptor has brought further messages besides its first, which speaks against it. */
+void loop_count_inputs(struct loop *loop, uint64_t count);
 
 /* Monotonic clock: as of the start of this turn, and freshly read. */
 uint64_t loop_now_ns(const struct loop *loop);
@@ -58,6 +62,9 @@ uint64_t loop_turn_count(const struct loop *loop);
 struct loop_timer *loop_timer_new(struct loop *loop, const char *name, loop_cb cb, void *user);
 void loop_timer_free(struct loop_timer *timer);
 void loop_timer_start(struct loop_timer *timer, uint64_t after_ms, uint64_t repeat_ms);
+/* Repeats at the multiples of period_ms on the clock, so that an idle process does all its chores
+ * in one wake-up. The first period is shorter. */
+void loop_timer_start_chore(struct loop_timer *timer, uint64_t period_ms);
 void loop_timer_stop(struct loop_timer *timer);
 bool loop_timer_active(const struct loop_timer *timer);
 

@@ -247,7 +247,7 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     list_init(&p->callers);
     p->flush = loop_hook_new(p->loop, "peers_flush", LOOP_PHASE_FLUSH, on_flush, p);
     p->check = loop_timer_new(p->loop, "peers_check", on_check, p);
-    loop_timer_start(p->check, CHECK_MS, CHECK_MS);
+    loop_timer_start_chore(p->check, CHECK_MS);
     r = peers_ports_open(p, args, ret_error);
     if (r != 0)
         peers_stop(p);

@@ -454,3 +454,45 @@ Test(loop, a_limit_that_is_over_before_the_wait_counts, .timeout = 10)
     loop_timer_free(other);
     loop_free(loop);
 }
+
+struct echo {
+    struct loop *loop;
+    int fd[2], count, chores;
+};
+
+static void echo_cb(void *user, unsigned int events)
+{
+    struct echo *e = user;
+    char c;
+
+    cr_assert_eq(read(e->fd[0], &c, 1), 1);
+    if (++e->count < 100)
+        cr_assert_eq(write(e->fd[1], &c, 1), 1);
+}
+
+static void chore_cb(void *user)
+{
+    struct echo *e = user;
+
+    if (e->count == 100 && ++e->chores == 3)
+        loop_stop(e->loop);
+}
+
+Test(loop, a_polling_loop_runs_chores_and_stops, .timeout = 60)
+{
+    struct echo e = {.loop = loop_new()};
+    struct loop_timer *chore = loop_timer_new(e.loop, "chore", chore_cb, &e);
+    struct loop_io *io;
+
+    cr_assert_eq(pipe(e.fd), 0);
+    io = loop_io_new(e.loop, "echo", e.fd[0], echo_cb, &e);
+    loop_io_set(io, LOOP_READ);
+    loop_set_busy_poll(e.loop, UINT64_MAX);
+    loop_timer_start_chore(chore, 5);
+    cr_assert_eq(write(e.fd[1], "x", 1), 1);
+    loop_run(e.loop);
+    cr_assert_geq(e.chores, 3);
+    loop_timer_free(chore);
+    loop_io_free(io);
+    loop_free(e.loop);
+}

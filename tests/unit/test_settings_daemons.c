@@ -44,7 +44,7 @@ static bool is_for_supervisor(const char *name)
     static const char *const names[] = {
         /* clang-format off */
         "name",       "listen-client-urls", "listen-metrics-urls", "socket-reuse-port",
-        "logger",     "log-outputs",        "log-output",          "log-level",
+        "logger",     "log-outputs",        "log-output",          "busy-poll", "log-level",
         "log-format", "debug",              "runtime-dir",         "child-watchdog-timeout",
         "config-file", "version",          "auto-tls",            "self-signed-cert-validity",
         "listen-client-http-urls", "enable-log-rotation", "log-rotation-config-json",

@@ -1,0 +1,34 @@
+/* Cuts write-back and the freeing of blocks into pieces of some tenths of a millisecond. */
+#include "lib/util/gentle_io.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum { WRITE_BYTES = 128 << 10, SHRINK_BYTES = 512 << 10, SHRINK_PAUSE_US = 500 };
+
+int gentle_write_back(int fd, uint64_t offset, uint64_t len)
+{
+    for (uint64_t done = 0; done < len; done += WRITE_BYTES) {
+        if (sync_file_range(fd, (off_t)(offset + done), WRITE_BYTES,
+                            SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER) != 0)
+            /* Some sandboxes lack the call or forbid it. */
+            return errno == ENOSYS || errno == EPERM ? 0 : -errno;
+    }
+    return 0;
+}
+
+void gentle_close(int fd)
+{
+    struct stat st;
+
+    if (fd < 0)
+        return;
+    if (fstat(fd, &st) == 0 && st.st_nlink == 0) {
+        for (off_t size = st.st_size - SHRINK_BYTES; size > 0 && ftruncate(fd, size) == 0;
+             size -= SHRINK_BYTES)
+            usleep(SHRINK_PAUSE_US);
+    }
+    close(fd);
+}
