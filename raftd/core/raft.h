@@ -281,6 +281,12 @@ void raft_report_unreachable(struct raft *r, raft_id peer);
 /* The peer's process seems to have ended. If it is the leader, this member asks for pre-votes at
  * once. The report may be wrong, and may be repeated. It has no effect with no_pre_vote. */
 void raft_report_gone(struct raft *r, raft_id peer);
+/* The part of an election timeout, in any unit, after which a silent leader is doubted too. The rest
+ * is for the election, so that clients wait no longer than the timeout. */
+static inline uint64_t raft_patience(uint64_t election_timeout)
+{
+    return election_timeout - election_timeout / 5;
+}
 /* The transfer that ready.snapshot_peers asked for has ended: index is what was sent, or 0 when it
  * failed. Must come once for each, sooner or later. */
 void raft_report_snapshot(struct raft *r, raft_id peer, raft_index index);

@@ -169,7 +169,9 @@ static void tally(struct raft *r)
             rejected++;
     }
     if (granted >= quorum) {
-        r->counters.early_campaigns += r->state == RAFT_FOLLOWER;
+        r->counters.early_campaigns +=
+            r->state == RAFT_FOLLOWER &&
+            r->election_elapsed < raft_patience(r->config.election_ticks);
         if (r->state != RAFT_CANDIDATE)
             become_candidate(r, false);
         else if (r->durable_term == r->term)
@@ -348,6 +350,17 @@ static void tick_leader(struct raft *r)
     }
 }
 
+/* A follower asks at each tick, because the others may have heard the leader later. One that has
+ * given way does not, or it would split the vote. */
+static void doubt_if_silent(struct raft *r)
+{
+    bool gave_way = r->leader_gone && r->vote_count == 0;
+
+    if (r->leader != 0 && !gave_way && r->election_elapsed < r->config.election_ticks &&
+        r->election_elapsed >= raft_patience(r->config.election_ticks))
+        raft_report_gone(r, r->leader);
+}
+
 void raft_tick(struct raft *r)
 {
     if (r->state == RAFT_LEADER) {
@@ -356,6 +369,7 @@ void raft_tick(struct raft *r)
     }
     raft_reads_tick(r);
     r->election_elapsed++;
+    doubt_if_silent(r);
     if (raft_promotable(r)) {
         if (r->election_elapsed >= r->election_timeout) {
             r->election_elapsed = 0;

@@ -118,7 +118,8 @@ static void check_disk(struct leadership *l)
     readies_get_stats(l->args.readies, &stats);
     if (stats.busy_since_ns == 0 || !consensus_is_leader(l->args.consensus) ||
         consensus_status(l->args.consensus)->sole_voter ||
-        loop_clock_ns() - stats.busy_since_ns < l->args.self->conf->election_ms * 1000000 ||
+        loop_clock_ns() - stats.busy_since_ns <
+            raft_patience(l->args.self->conf->election_ms) * 1000000 ||
         now - l->disk_resigned_ms < DISK_RESIGN_PAUSE * l->args.self->conf->election_ms)
         return;
     log_error("no write to the log was completed for %" PRIu64 " ms, giving up leadership",

@@ -79,6 +79,7 @@ Test(raft_election, up_to_date)
             raft_report_unreachable(net_raft(n, 1), 3); /* no effect on a follower */
             for (int t = 0; t < 10; t++)
                 raft_tick(net_raft(n, 1)); /* the leader went silent */
+            net_run(n);                    /* Its own requests for pre-votes get no answer. */
             m = (struct raft_msg){.type = pre ? RAFT_MSG_PRE_VOTE : RAFT_MSG_VOTE,
                                   .from = 2,
                                   .to = 1,
@@ -430,4 +431,27 @@ Test(raft_election, false_reports_of_a_changing_minority_change_nothing)
         net_tick(n, 1);
     }
     net_free(n);
+}
+
+Test(raft_election, a_silent_leader_is_replaced_within_the_timeout)
+{
+    for (unsigned int row = 0; row < 8; row++) {
+        struct net *n = net_new(row & 1 ? 5 : 3);
+        raft_term term;
+
+        net_elect(n, 1);
+        term = raft_get_term(net_raft(n, 1));
+        n->cut[1][2] = row & 2;
+        net_propose(n, 1, "x");
+        net_run(n);
+        net_crash(n, 1);
+        if (row & 4) /* The members' clocks do not tick together. */
+            raft_tick(net_raft(n, 3));
+        net_tick(n, 7);
+        cr_assert_eq(raft_get_term(net_raft(n, 2)), term, "row %u", row);
+        net_tick(n, 1);
+        cr_assert_gt(net_leader(n), 1, "row %u", row);
+        cr_assert_eq(raft_get_term(net_raft(n, 2)), term + 1, "row %u", row);
+        net_free(n);
+    }
 }
