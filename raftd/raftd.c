@@ -334,6 +334,7 @@ static void make_replication(struct raftd *r)
         .consensus = r->consensus,
         .roster = r->roster,
         .feed = r->feed,
+        .snap_sender = r->snap_sender,
         .snap_receiver = r->snap_receiver,
         .messenger = r->messenger,
     });

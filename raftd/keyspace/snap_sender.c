@@ -14,6 +14,7 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
@@ -31,7 +32,8 @@ struct outgoing {
 
 struct snap_sender {
     struct snap_sender_args args;
-    struct list queue; /* only the first transfer can be started */
+    struct list queue;    /* only the first transfer can be started */
+    struct list received; /* finished transfers whose follower has not caught up yet */
     uint64_t snapshots_sent;
 };
 
@@ -41,6 +43,7 @@ struct snap_sender *snap_sender_new(const struct snap_sender_args *args)
 
     s->args = *args;
     list_init(&s->queue);
+    list_init(&s->received);
     return s;
 }
 
@@ -50,6 +53,8 @@ void snap_sender_free(struct snap_sender *s)
         return;
     while (!list_empty(&s->queue))
         free(LIST_ENTRY(list_pop_front(&s->queue), struct outgoing, node));
+    while (!list_empty(&s->received))
+        free(LIST_ENTRY(list_pop_front(&s->received), struct outgoing, node));
     free(s);
 }
 
@@ -101,7 +106,10 @@ static void out_end(struct snap_sender *s, struct outgoing *out, uint64_t index,
         log_warn("sending the keyspace to member %016" PRIx64 " failed: %s", peer_id, why);
     }
     list_remove(&out->node);
-    free(out);
+    if (index != 0)
+        list_push_back(&s->received, &out->node);
+    else
+        free(out);
     raft_report_snapshot(consensus_raft(s->args.consensus), peer_id, index);
     out_start(s);
     consensus_arm(s->args.consensus);
@@ -140,6 +148,29 @@ void snap_sender_add(struct snap_sender *s, uint64_t peer_id)
 uint64_t snap_sender_sent_count(const struct snap_sender *s)
 {
     return s->snapshots_sent;
+}
+
+uint64_t snap_sender_limit_trim(struct snap_sender *s, uint64_t index)
+{
+    const struct outgoing *first = out_first(s);
+    uint64_t limit = first != NULL && first->index != 0 ? MIN(first->index, index) : index;
+
+    LIST_FOREACH_SAFE(it, tmp, &s->received) {
+        struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
+        struct raft_progress p;
+
+        if (raft_get_progress(consensus_raft(s->args.consensus), out->peer_id, &p) &&
+            p.state != RAFT_SNAPSHOT && p.match_index < MAX(index, out->index + 1) &&
+            peers_is_up(s->args.peers, out->peer_id)) {
+            uint64_t has = MAX(p.match_index, out->index);
+
+            limit = MIN(limit, has);
+        } else {
+            list_remove(it);
+            free(out);
+        }
+    }
+    return limit;
 }
 
 /* ---- frames ---- */

@@ -31,6 +31,9 @@ void snap_sender_free(struct snap_sender *s);
 /* Queues a transfer. The core is told of its end, whatever the outcome. */
 void snap_sender_add(struct snap_sender *s, uint64_t peer_id);
 uint64_t snap_sender_sent_count(const struct snap_sender *s);
+/* Lowers the index up to which the log is dropped, so that a snapshot's follower finds the entries
+ * after it. Otherwise a busy leader would send one snapshot after the other. */
+uint64_t snap_sender_limit_trim(struct snap_sender *s, uint64_t index);
 
 /* Frames from stored. A SNAP_CANCEL that names another transfer is ignored. */
 int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f);

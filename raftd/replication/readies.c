@@ -20,6 +20,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/snap_receiver.h"
+#include "raftd/keyspace/snap_sender.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/replication/messenger.h"
@@ -28,6 +29,8 @@
 #include "raftd/wal/wal_thread.h"
 
 enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
+/* A follower that never catches up must not fill the disk. */
+static const uint64_t HELD_BYTES_MAX = 2ULL << 30;
 
 struct slot {
     struct raft_ready rd;
@@ -43,7 +46,9 @@ struct readies {
     uint64_t wal_submitted, wal_durable;
     struct wal_entry *wal_batch; /* scratch */
     size_t wal_batch_cap;
-    uint64_t marker_index; /* of the newest snapshot marker */
+    uint64_t marker_index;              /* of the newest snapshot marker */
+    uint64_t drop_index, dropped_index; /* up to which entries are to go, and have gone */
+    uint64_t held_from_bytes; /* written when a follower began to hold them back; 0: none does */
 };
 
 struct readies *readies_new(const struct readies_args *args)
@@ -207,6 +212,25 @@ static bool write_waits(struct readies *q)
     return q->slot_count != 0 && !slot_at(q, q->slot_count - 1)->submitted;
 }
 
+static void drop_entries(struct readies *q)
+{
+    uint64_t index = snap_sender_limit_trim(q->args.snap_sender, q->drop_index);
+    struct wal_thread_stats stats;
+
+    readies_get_stats(q, &stats);
+    if (q->held_from_bytes == 0)
+        q->held_from_bytes = stats.bytes_written;
+    if (index == q->drop_index || stats.bytes_written - q->held_from_bytes > HELD_BYTES_MAX) {
+        index = q->drop_index;
+        q->held_from_bytes = 0;
+    }
+    if (index <= q->dropped_index)
+        return;
+    q->dropped_index = index;
+    raft_compact(consensus_raft(q->args.consensus), index);
+    wal_thread_trim(q->wal_thread, index);
+}
+
 void readies_shorten_log(struct readies *q)
 {
     const struct raftd_self *self = q->args.self;
@@ -220,6 +244,8 @@ void readies_shorten_log(struct readies *q)
     struct wal_snapshot marker = {.index = index};
     struct wal_batch batch = {.snapshot = &marker};
 
+    if (q->dropped_index < q->drop_index && !write_waits(q))
+        drop_entries(q);
     /* The marker gets the current member table, so no change may lie above its index. It must
      * also not overtake a ready that waits for its snapshot. Writes under way do not matter. */
     if (index < q->marker_index + every || roster_index(q->args.roster) > index || write_waits(q) ||
@@ -230,9 +256,9 @@ void readies_shorten_log(struct readies *q)
     q->wal_submitted = wal_thread_submit(q->wal_thread, &batch, false);
     q->marker_index = index;
     if (index > keep) {
-        raft_compact(consensus_raft(q->args.consensus), index - keep);
-        wal_thread_trim(q->wal_thread, index - keep);
+        q->drop_index = index - keep;
+        drop_entries(q);
     }
-    log_info("the log begins at %" PRIu64 ", marker at %" PRIu64, index > keep ? index - keep : 1,
-             index);
+    log_info("the log begins at %" PRIu64 ", marker at %" PRIu64,
+             MAX(q->dropped_index, (uint64_t)1), index);
 }

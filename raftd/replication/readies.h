@@ -14,6 +14,7 @@ struct raftd_self;
 struct readies;
 struct roster;
 struct snap_receiver;
+struct snap_sender;
 struct wal_thread_stats;
 
 struct readies_args {
@@ -22,6 +23,7 @@ struct readies_args {
     struct consensus *consensus;
     struct roster *roster;
     struct feed *feed;
+    struct snap_sender *snap_sender;
     struct snap_receiver *snap_receiver;
     struct messenger *messenger;
 };
@@ -43,7 +45,7 @@ void readies_submit(struct readies *q);
 /* Tells the core which readies are durable, and sends the messages that waited for them. */
 void readies_finish(struct readies *q);
 /* Writes a marker every snapshot-count entries that stored has made durable, and drops older
- * entries but for snapshot-catchup-entries. */
+ * entries but for snapshot-catchup-entries and those that a snapshot's follower needs. */
 void readies_shorten_log(struct readies *q);
 
 #endif

@@ -243,8 +243,15 @@ static void on_snap_chunk(struct node *n, const struct ipc_frame *f)
     b = ipc_link_begin(n->stored, PROTO_SNAP_ACK, f->id);
     proto_u64_encode(b, &(struct proto_u64){.value = n->in_bytes});
     ipc_link_end(n->stored);
-    if (chunk.last)
-        send_outcome(n, PROTO_SNAP_STAGED, f->id, OUT_OK);
+    n->staged_held = chunk.last && n->hold_staged;
+    if (chunk.last && !n->hold_staged)
+        node_release_staged(n);
+}
+
+void node_release_staged(struct node *n)
+{
+    n->hold_staged = false;
+    send_outcome(n, PROTO_SNAP_STAGED, n->in_id, OUT_OK);
 }
 
 static void on_snap_activate(struct node *n, const struct ipc_frame *f)

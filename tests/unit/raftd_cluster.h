@@ -58,7 +58,8 @@ struct node {
     bool in_active;
     struct fake_state in_state;
     unsigned int snapshots_sent, snapshots_activated;
-    bool break_at_activate; /* activate, then lose the link before DONE */
+    bool hold_staged, staged_held; /* STAGED waits for node_release_staged */
+    bool break_at_activate;        /* activate, then lose the link before DONE */
 
     struct ipc_link *gateway;
     bool gateway_up;
@@ -100,6 +101,7 @@ void node_stored_start(struct node *n);
 void node_stored_stop(struct node *n);
 void node_gateway_start(struct node *n);
 void node_gateway_stop(struct node *n);
+void node_release_staged(struct node *n);
 bool node_exited(struct node *n);
 
 /* Runs the loop until the condition holds; fails the test after 20 s. */

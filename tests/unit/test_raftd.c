@@ -323,6 +323,24 @@ static uint64_t newest_marker(const struct node *n)
     return newest;
 }
 
+Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
+{
+    struct cluster *c = cluster_new(3, "snapshot-count=200\nsnapshot-catchup-entries=1000\n");
+    struct node *behind, *leader;
+
+    fall_behind(c, &behind);
+    behind->hold_staged = true;
+    node_start(behind);
+    WAIT(c, behind->staged_held && cluster_leader(c) != NULL);
+    leader = cluster_leader(c);
+    while (newest_marker(leader) < behind->in_state.applied + 2000)
+        put_many(leader, 200);
+    node_release_staged(behind);
+    WAIT(c, cluster_converged(c));
+    cr_expect_eq(behind->snapshots_activated, 1);
+    cluster_free(c);
+}
+
 /* The log is shortened while writes are always under way: nobody has to pause for it. */
 Test(raftd, log_trimmed_under_load)
 {
