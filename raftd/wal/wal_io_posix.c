@@ -20,6 +20,7 @@
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
+#include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
@@ -47,6 +48,11 @@ static int posix_create(void *user, const char *path)
 static void posix_close(void *user, int file)
 {
     close(file);
+}
+
+static void posix_close_removed(void *user, int file)
+{
+    gentle_close(file);
 }
 
 static int posix_size(void *user, int file, uint64_t *ret_bytes)
@@ -225,6 +231,7 @@ static const struct wal_io_ops posix_ops = {
     .open = posix_open,
     .create = posix_create,
     .close = posix_close,
+    .close_removed = posix_close_removed,
     .preallocate = posix_preallocate,
     .size = posix_size,
     .pwrite = posix_pwrite,

@@ -22,6 +22,7 @@
 #include "raftd/wal/wal_internal.h"
 
 enum { LAZY_BYTES_MAX = 256 << 10 }; /* unsynced batches wait for company up to this much */
+enum { QUICK_SEGMENT_MS = 3000 };
 
 enum prepare_state {
     PREPARE_NONE,
@@ -57,6 +58,8 @@ struct wal_thread {
     pthread_cond_t files_changed;
     bool files_stop;
     enum prepare_state prepare;
+    uint64_t prepared_ms; /* when the last preparation began */
+    bool fills_quickly;   /* A slow removal would make the next segment late. */
     int prepared_file;
     char prepared_path[PATH_MAX];
     struct wal_segment *trimmed; /* to be removed, oldest first; that one may be under way */
@@ -78,8 +81,11 @@ static void prepare(struct wal_thread *t, unsigned int count)
 {
     const struct wal *w = t->wal;
     char name[WAL_NAME_MAX];
+    uint64_t now_ms = loop_clock_ns() / 1000000;
     int file;
 
+    t->fills_quickly = now_ms - t->prepared_ms < QUICK_SEGMENT_MS;
+    t->prepared_ms = now_ms;
     t->prepare = PREPARE_RUNNING;
     pthread_mutex_unlock(&t->files_lock);
     snprintf(name, sizeof(name), "prepared-%u.tmp", count % 2);
@@ -96,10 +102,12 @@ static void prepare(struct wal_thread *t, unsigned int count)
 static void remove_oldest(struct wal_thread *t)
 {
     struct wal_segment oldest = t->trimmed[0];
+    bool slowly = !t->files_stop && (!t->fills_quickly ||
+                                     loop_clock_ns() / 1000000 - t->prepared_ms > QUICK_SEGMENT_MS);
     int r;
 
     pthread_mutex_unlock(&t->files_lock);
-    r = wal_writer_remove(&t->wal->writer, oldest.sequence, oldest.first_index);
+    r = wal_writer_remove(&t->wal->writer, oldest.sequence, oldest.first_index, slowly);
     if (r < 0)
         fail(t, r, "removal of a segment");
     pthread_mutex_lock(&t->files_lock);
