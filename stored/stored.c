@@ -37,6 +37,7 @@ static void make_base(struct stored *s)
     s->work_hook =
         loop_hook_new(s->args.loop, "stored work", LOOP_PHASE_WORK, stored_steps_turn, s);
     s->turn = stored_turn_new(&(struct stored_turn_args){
+        .loop = s->args.loop,
         .work_hook = s->work_hook,
         .fatal = s->args.fatal,
         .user = s->args.user,
@@ -220,7 +221,8 @@ int stored_start(struct stored *s)
     if (r < 0)
         return r;
     stored_checkpoint_start(s->checkpoint);
-    stored_compact_kick(s->compact);
+    stored_turn_request(s->turn); /* A stop may have interrupted a compaction. */
+    ;
     return stored_ipc_start(s);
 }
 

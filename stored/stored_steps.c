@@ -5,6 +5,7 @@
 
 #include <string.h>
 
+#include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/apply/apply.h"
@@ -41,26 +42,28 @@ static void after_apply(struct stored *s)
     stored_auth_propose_key(s->auth);
     stored_report_after_apply(s->report);
     stored_space_changed(s->space);
-    stored_compact_kick(s->compact);
     stored_steps_check_ready(s);
 }
 
 void stored_steps_turn(void *user)
 {
     struct stored *s = user;
+    bool events_left;
 
     if (stored_state_kv(s->state) == NULL || stored_turn_has_failed(s->turn))
         return;
     /* Entries come first, because watchers, reads and renewals wait for them. */
     if (stored_apply_work(s->apply))
         after_apply(s);
-    stored_watch_work(s->watch);
+    stored_apply_end_leases(s->apply, loop_now_ns(s->args.loop));
+    events_left = stored_watch_work(s->watch);
     stored_reads_work(s->reads);
     stored_leases_work(s->leases);
     stored_transfer_work(s->transfer);
     stored_v2_work(s->v2);
     stored_checkpoint_work(s->checkpoint);
-    stored_compact_kick(s->compact);
+    if (!events_left) /* The events may need previous values. */
+        stored_compact_work(s->compact);
 }
 
 int stored_steps_open_state(struct stored *s)

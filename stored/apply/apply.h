@@ -42,6 +42,8 @@ void stored_apply_free(struct stored_apply *apply);
 void stored_apply_committed(struct stored_apply *apply, struct bytes body);
 /* Executes queued entries for one slice. Returns whether the keyspace may have changed. */
 bool stored_apply_work(struct stored_apply *apply);
+/* Deletes a slice of the keys of large leases that have ended. */
+void stored_apply_end_leases(struct stored_apply *apply, uint64_t turn_began_ns);
 /* Forgets the queue. raftd sends the entries above the applied index again. */
 void stored_apply_reset(struct stored_apply *apply);
 

@@ -7,7 +7,7 @@
  * all of them.
  *
  * The writer waits ENGINE_GATHER_US for company once it has something, so a stream of small turns
- * costs a few hundred wake-ups a second instead of one per turn. Nobody waits for it: answers left
+ * costs a hundred wake-ups a second instead of one per turn. Nobody waits for it: answers left
  * before, the log of raftd holds the entries, and the caller keeps unwritten values in memory.
  *
  * Rejected: writing on the loop thread (a level-0 stall would stop every read) and LevelDB's own
@@ -30,6 +30,7 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
@@ -52,6 +53,7 @@ struct engine_batch {
 struct engine_sync {
     struct engine_leveldb *e;
     uint64_t sequence, written_bytes; /* when it began */
+    bool is_urgent; /* So much is written that small pieces would cost throughput. */
     uint64_t took_ns;
     uint64_t disk_bytes, used_bytes, memory_bytes;
     int result;
@@ -103,6 +105,8 @@ struct engine_leveldb {
     pthread_cond_t sync_ended; /* close waits here */
     struct engine_batch *queue_head, **queue_tail;
     uint64_t queued_bytes;
+    /* One large batch does not count as filling the queue, or it would stop all entries. */
+    uint64_t large_sequence, large_bytes;
     bool writer_idle; /* it waits without a deadline: a signal is needed */
     bool stopping;
     bool failed; /* nothing is written any more */
@@ -249,6 +253,8 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
     e->written_sequence = sequence;
     e->written_bytes += bytes;
     e->queued_bytes -= bytes;
+    if (sequence >= e->large_sequence)
+        e->large_bytes = 0;
     metrics_histogram_add(&e->writes, took);
     if (level0 != UINT_MAX)
         e->level0_files = level0;
@@ -278,9 +284,21 @@ static bool has_suffix(const char *name, const char *suffix)
     return n >= m && strcmp(name + n - m, suffix) == 0;
 }
 
+enum sync_mode { SYNC_NOTHING, SYNC_AT_ONCE, SYNC_GENTLY };
+
+static int sync_log(int fd, enum sync_mode mode)
+{
+    struct stat st;
+    int r = 0;
+
+    if (mode == SYNC_GENTLY && fstat(fd, &st) == 0)
+        r = gentle_write_back(fd, 0, (uint64_t)st.st_size);
+    return r == 0 && fdatasync(fd) != 0 ? -errno : r;
+}
+
 /* Syncs every log in the directory, then the directory; adds up the sizes of all files. Runs on a
  * worker, or on the loop thread in close. A file that goes away meanwhile was synced in a table. */
-static int sync_files(const char *path, bool no_fsync, uint64_t *ret_bytes, char *what,
+static int sync_files(const char *path, enum sync_mode mode, uint64_t *ret_bytes, char *what,
                       size_t what_size)
 {
     DIR *dir = opendir(path);
@@ -297,22 +315,21 @@ static int sync_files(const char *path, bool no_fsync, uint64_t *ret_bytes, char
         if (fstatat(dirfd(dir), entry->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
             S_ISREG(st.st_mode))
             bytes += (uint64_t)st.st_blocks * 512;
-        if (no_fsync || !has_suffix(entry->d_name, ".log"))
+        if (mode == SYNC_NOTHING || !has_suffix(entry->d_name, ".log"))
             continue;
         int fd = openat(dirfd(dir), entry->d_name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
 
         if (fd < 0 && errno == ENOENT)
             continue;
-        if (fd < 0 || fdatasync(fd) != 0) {
-            r = -errno;
+        r = fd < 0 ? -errno : sync_log(fd, mode);
+        if (r < 0)
             snprintf(what, what_size, "%s/%s", path, entry->d_name);
-        }
         if (fd >= 0)
             close(fd);
     }
     if (r == 0 && errno != 0)
         r = -errno; /* readdir itself: a log may have been missed */
-    if (r == 0 && !no_fsync && fsync(dirfd(dir)) != 0)
+    if (r == 0 && mode != SYNC_NOTHING && fsync(dirfd(dir)) != 0)
         r = -errno;
     closedir(dir);
     if (r == 0)
@@ -347,7 +364,11 @@ static void sync_run(void *arg)
     struct engine_leveldb *e = s->e;
     uint64_t started = loop_clock_ns();
 
-    s->result = sync_files(e->path, e->args.no_fsync, &s->disk_bytes, s->what, sizeof(s->what));
+    s->result = sync_files(e->path,
+                           e->args.no_fsync ? SYNC_NOTHING
+                           : s->is_urgent   ? SYNC_AT_ONCE
+                                            : SYNC_GENTLY,
+                           &s->disk_bytes, s->what, sizeof(s->what));
     s->used_bytes = used_bytes(e->db);
     s->memory_bytes = memory_bytes(e->db);
     s->took_ns = loop_clock_ns() - started;
@@ -413,6 +434,7 @@ static void sync_start(struct engine_leveldb *e)
     s->e = e;
     pthread_mutex_lock(&e->lock);
     s->sequence = e->written_sequence;
+    s->is_urgent = e->written_bytes - e->synced_bytes >= e->args.sync_bytes;
     s->written_bytes = e->synced_bytes = e->written_bytes;
     e->sync_in_worker = true;
     pthread_mutex_unlock(&e->lock);
@@ -456,7 +478,7 @@ static void merge_run(void *arg)
     pthread_mutex_lock(&e->lock);
     m->written_bytes = e->written_bytes;
     pthread_mutex_unlock(&e->lock);
-    m->result = sync_files(e->path, true, &m->disk_bytes, m->what, sizeof(m->what));
+    m->result = sync_files(e->path, SYNC_NOTHING, &m->disk_bytes, m->what, sizeof(m->what));
     pthread_mutex_lock(&e->lock);
     e->merge_in_worker = false;
     pthread_cond_broadcast(&e->sync_ended);
@@ -556,6 +578,10 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
                               e->queued_bytes + b->ops.len >= GATHER_ENOUGH_BYTES);
     e->writer_idle = false;
     e->queued_bytes += b->ops.len;
+    if (e->large_bytes == 0 && b->ops.len > ENGINE_QUEUED_BYTES_MAX / 2) {
+        e->large_sequence = sequence;
+        e->large_bytes = b->ops.len;
+    }
     pthread_mutex_unlock(&e->lock);
     if (wake)
         pthread_cond_signal(&e->queue_grew);
@@ -787,7 +813,8 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     /* CURRENT and the first log are names in a directory: make them last before anything relies
      * on them */
     if (r == 0) {
-        r = sync_files(e->path, args->no_fsync, &e->disk_bytes, what, sizeof(what));
+        r = sync_files(e->path, args->no_fsync ? SYNC_NOTHING : SYNC_AT_ONCE, &e->disk_bytes, what,
+                       sizeof(what));
         if (r < 0)
             error = xasprintf("sync of %s: %s", what, strerror(-r));
     }
@@ -843,7 +870,8 @@ void engine_leveldb_close(struct engine_leveldb *e)
     if (e->writer_started)
         pthread_join(e->writer, NULL);
     if (e->db != NULL && e->writer_started && !has_failed(e)) {
-        r = sync_files(e->path, e->args.no_fsync, &bytes, what, sizeof(what));
+        r = sync_files(e->path, e->args.no_fsync ? SYNC_NOTHING : SYNC_AT_ONCE, &bytes, what,
+                       sizeof(what));
         if (r < 0) {
             CLEANUP(freep) char *text = xasprintf("sync of %s: %s", what, strerror(-r));
 
@@ -888,9 +916,19 @@ void engine_leveldb_get_stats(const struct engine_leveldb *e, struct engine_leve
 
 bool engine_leveldb_is_full(const struct engine_leveldb *e)
 {
+    pthread_mutex_t *lock = (pthread_mutex_t *)&e->lock;
+    bool full;
+
+    pthread_mutex_lock(lock);
+    full = e->queued_bytes - e->large_bytes > ENGINE_QUEUED_BYTES_MAX;
+    pthread_mutex_unlock(lock);
+    return full;
+}
+
+bool engine_leveldb_is_behind(const struct engine_leveldb *e)
+{
     struct engine_leveldb_stats stats;
 
     engine_leveldb_get_stats(e, &stats);
-    return stats.queued_bytes > ENGINE_QUEUED_BYTES_MAX ||
-           (stats.level0_files >= ENGINE_LEVEL0_MAX && stats.queued_bytes > 0);
+    return stats.queued_bytes > ENGINE_QUEUED_BYTES_MAX / 8;
 }

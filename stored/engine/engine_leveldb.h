@@ -37,11 +37,10 @@ enum {
      * kilobytes; mapped pages are the kernel's cache and go when memory is short. */
     ENGINE_OPEN_FILES_MAX = 50000,
     ENGINE_MERGE_BYTES_MAX = 512 << 10, /* of queued batches into one LevelDB write */
-    ENGINE_GATHER_US = 2000,            /* how long a small batch may wait for company */
+    ENGINE_GATHER_US = 10000,           /* how long a small batch may wait for company */
     ENGINE_SYNC_BYTES = 64 << 20,
     ENGINE_SYNC_INTERVAL_MS = 10000,
     ENGINE_QUEUED_BYTES_MAX = 4 << 20, /* above it the caller should stop applying */
-    ENGINE_LEVEL0_MAX = 7,             /* LevelDB delays writes at 8 and stops them at 12 */
 };
 
 struct engine_leveldb_args {
@@ -86,6 +85,8 @@ struct engine_leveldb_stats {
 void engine_leveldb_get_stats(const struct engine_leveldb *e, struct engine_leveldb_stats *ret);
 /* The caller should hand over no more for now; `written` comes when it is better. */
 bool engine_leveldb_is_full(const struct engine_leveldb *e);
+/* The same for writes that can wait, at an eighth of the limit. */
+bool engine_leveldb_is_behind(const struct engine_leveldb *e);
 
 /* The engine as the keyspace sees it (kv_engine.h); lives as long as the engine. */
 struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e);

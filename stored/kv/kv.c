@@ -49,7 +49,7 @@ uint64_t kv_applied_index(const struct kv *kv)
 void kv_get_stats(const struct kv *kv, struct kv_stats *ret)
 {
     *ret = (struct kv_stats){
-        .key_count = kv->index.live_count,
+        .key_count = kv->index.live_count - kv->endings.keys_left,
         .index_bytes = kv->index.memory_bytes,
         .cache_bytes = kv->cache.bytes,
         .record_bytes = kv->index.record_bytes + v2_store_bytes(&kv->v2),
@@ -114,6 +114,7 @@ void kv_free(struct kv *kv)
     if (kv == NULL)
         return;
     assert(list_empty(&kv->pins));
+    kv_ending_drop(kv);
     kv_index_fini(&kv->index);
     kv_cache_fini(&kv->cache);
     store_members_fini(&kv->members);
@@ -128,14 +129,12 @@ void kv_free(struct kv *kv)
     auth_tokens_fini(&kv->auth_tokens);
     auth_stamps_fini(&kv->auth_stamps);
     buf_fini(&kv->batch);
-    buf_fini(&kv->compact.cursor);
-    buf_fini(&kv->compact.batch);
+    kv_compact_fini(&kv->compact);
     buf_fini(&kv->trim.cursor);
     buf_fini(&kv->trim.list);
     buf_fini(&kv->scratch);
     buf_fini(&kv->scratch2);
     arena_fini(&kv->arena);
-    free(kv->compact.deletions);
     free(kv->handed);
     free(kv);
 }
@@ -144,9 +143,11 @@ void kv_free(struct kv *kv)
 
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch)
 {
-    uint64_t sequence = kv->sequence;
+    uint64_t sequence;
 
     assert(!kv->in_turn);
+    kv_ending_finish(kv); /* A batch stands for everything that was applied before it. */
+    sequence = kv->sequence;
     if (kv->handed_count == kv->handed_cap) {
         kv->handed_count -= kv->handed_first;
         if (kv->handed_first > 0)
@@ -251,11 +252,12 @@ uint64_t kv_count_live(const struct kv *kv, const struct kv_bounds *b)
 /* ---- put and delete ---- */
 
 /* etcd looks at the lease first in a put, and at the key first in a txn's put. */
-int kv_check_put_state(const struct kv *kv, const struct kv_put_request *m, bool in_txn)
+int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_txn)
 {
     bool lease_missing = m->lease != 0 && !kv_lease_exists(kv, m->lease);
     bool key_missing = false;
 
+    kv_ending_reach(kv, m->key, BYTES_EMPTY); /* for kv_write_put too, which always follows */
     if (m->ignore_value || m->ignore_lease) {
         const struct kv_entry *e = kv_index_find(&kv->index, m->key);
 
@@ -274,7 +276,7 @@ static void batch_record(struct kv *kv, const struct kv_writer *w, struct bytes 
 
     kv_record_key(key, w->main, w->sub);
     kv_batch_put(&kv->batch, bytes_of(key, sizeof(key)), record);
-    if (kv->observer != NULL)
+    if (kv->observer != NULL && !kv_is_ending(kv))
         kv_observe(kv, w->main, w->sub, record);
 }
 
@@ -292,6 +294,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
         .version = was_live ? old->version + 1 : 1,
         .lease = m->ignore_lease && was_live ? old->lease : m->lease,
     };
+    const struct kv_entry *e;
     struct kv_record old_record;
     size_t size;
     uint8_t *p;
@@ -321,19 +324,19 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     batch_record(kv, w, bytes_of(p, size));
     if (was_live)
         kv_cache_superseded(&kv->cache, old->mod_revision, old->mod_sub, old->size);
-    kv_index_put(&kv->index, &(struct kv_put_args){
-                                 .key = m->key,
-                                 .main = w->main,
-                                 .sub = w->sub,
-                                 .create_revision = record.create_revision,
-                                 .version = record.version,
-                                 .lease = record.lease,
-                                 .size = (uint32_t)size,
-                             });
+    e = kv_index_put(&kv->index, &(struct kv_put_args){
+                                     .key = m->key,
+                                     .main = w->main,
+                                     .sub = w->sub,
+                                     .create_revision = record.create_revision,
+                                     .version = record.version,
+                                     .lease = record.lease,
+                                     .size = (uint32_t)size,
+                                 });
     kv->lease_seen = kv->lease_seen || record.lease != 0;
     if (old_lease != record.lease) {
         lease_table_detach(&kv->leases, old_lease, m->key);
-        lease_table_attach(&kv->leases, record.lease, m->key);
+        lease_table_attach_borrowed(&kv->leases, record.lease, kv_entry_key(e));
     }
     w->sub++;
     return OUT_OK;
@@ -367,11 +370,13 @@ int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_r
                     const struct kv_header *header, struct buf *answer)
 {
     struct kv_bounds bounds = kv_bounds(m->key, m->range_end);
-    uint64_t count = kv_count_live(kv, &bounds), deleted = 0;
+    uint64_t count, deleted = 0;
     struct kv_index_iter it;
     struct kv_entry *e;
     int r = 0;
 
+    kv_ending_reach(kv, m->key, m->range_end);
+    count = kv_count_live(kv, &bounds);
     kv->delete_total++;
     if (answer != NULL) {
         kv_put_header(answer, header, count > 0 || w->sub > 0 ? w->main : w->main - 1);
@@ -736,7 +741,7 @@ uint64_t kv_carried_hash(uint64_t index, uint64_t term)
 void kv_begin_turn(struct kv *kv)
 {
     assert(!kv->in_turn);
-    assert(kv->batch.len == 0);
+    assert(kv->batch.len == 0 || kv_is_ending(kv));
     kv->in_turn = true;
     kv->turn_prev_index = kv->applied_index;
     kv->turn_prev_hash = kv->chain_hash;
@@ -805,6 +810,8 @@ uint64_t kv_end_turn(struct kv *kv)
     assert(kv->in_turn);
     kv->in_turn = false;
     if (kv->applied_index == kv->turn_prev_index) {
+        if (kv_is_ending(kv))
+            return 0;
         assert(kv->batch.len == 0 || SIM_BUG(APPLY_TWICE));
         buf_clear(&kv->batch);
         return 0;
@@ -827,7 +834,7 @@ uint64_t kv_end_turn(struct kv *kv)
     kv_batch_key(key, kv->revision, kv->applied_index);
     kv_trim_note(kv, kv->applied_index, kv->revision);
     kv_batch_put(&kv->batch, bytes_of(key, sizeof(key)), buf_bytes(&kv->scratch));
-    return kv_hand_over(kv, &kv->batch);
+    return kv_is_ending(kv) ? kv->sequence : kv_hand_over(kv, &kv->batch);
 }
 
 /* ---- small answers ---- */

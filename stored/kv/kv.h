@@ -52,7 +52,12 @@ struct kv_args {
     struct kv_engine *engine;   /* borrowed; outlives the kv; what it holds now is durable */
     uint64_t cache_bytes;       /* of values; 0: 32 MiB. What is not yet written is kept above it */
     uint64_t auth_token_ttl_ms; /* of simple tokens */
-    struct bytes checkpoint;    /* content of that file, or empty; needed during kv_open only */
+    struct bytes checkpoint;    /* content of that file, or empty */
+    /* Whether `checkpoint` stays valid until another one has been produced to its end. Opening is
+     * then much faster (kv_packed.h). */
+    bool keeps_checkpoint;
+    /* A lease with more keys ends in steps, and the caller must run kv_ending_step. 0: no limit. */
+    size_t lease_keys_at_once;
 };
 
 /* Loads the checkpoint, replays what is newer, cuts back at a gap in the batch chain (those
@@ -116,6 +121,17 @@ uint64_t kv_carried_hash(uint64_t index, uint64_t term);
 /* Hands the batch to the engine. Its sequence, 0 when the turn executed nothing. */
 uint64_t kv_end_turn(struct kv *kv);
 
+/* Whether the keys of a large lease are still being deleted (kv_ending.c). Entries and reads go on
+ * meanwhile, but the engine and the observer lag behind. Beginning a
+ * checkpoint, snapshot or hash finishes the work at once. */
+bool kv_is_ending(const struct kv *kv);
+/* The caller should apply no more entries until the steps are done. */
+bool kv_ending_is_full(const struct kv *kv);
+/* Events up to this revision have been observed and may be read. */
+int64_t kv_settled_revision(const struct kv *kv);
+void kv_ending_step(struct kv *kv, size_t max_keys); /* outside of a turn */
+void kv_ending_finish(struct kv *kv);
+
 void kv_on_written(struct kv *kv, uint64_t sequence);
 void kv_on_durable(struct kv *kv, uint64_t sequence);
 /* The applied index up to which everything survives a crash of the host. */
@@ -165,7 +181,7 @@ struct kv_event {
     struct bytes key;
     struct bytes record; /* of a put: the KeyValue; of a deletion: empty */
 };
-/* Called by kv_apply for every change, in revision order, before kv_end_turn. Everything in the
+/* Called for every change, in revision order, by kv_apply or an ending's step. Everything in the
  * event is borrowed for the call, and the keyspace may not be used meanwhile. fn NULL: nobody. */
 typedef void (*kv_observer)(void *user, const struct kv_event *event);
 void kv_set_observer(struct kv *kv, kv_observer fn, void *user);
@@ -192,6 +208,8 @@ int kv_event_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret);
 /* Appends the KeyValue that the event replaced or deleted; nothing when there was none or when it
  * is compacted away. */
 int kv_event_prev(struct kv *kv, struct bytes key, int64_t main, struct buf *ret);
+/* The same, but a compacted KeyValue counts while it has not been removed. */
+int kv_event_prev_kept(struct kv *kv, struct bytes key, int64_t main, struct buf *ret);
 /* Appends WatchResponse.events (field 11) with one event. prev empty: none. */
 void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf *ret);
 
@@ -249,8 +267,10 @@ struct kv_snapshot_meta {
 };
 struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_meta);
 /* False until the engine has written everything the snapshot contains; then kv_snapshot_step may
- * be called. Loop thread, all of it. */
+ * be called. */
 bool kv_snapshot_ready(struct kv_snapshot *s);
+/* Once this is false, the steps read only the engine and may run on another thread. */
+bool kv_snapshot_in_tables(const struct kv_snapshot *s);
 /* 1: more to come, 0: that was all (the last 32 bytes are the SHA-256 of everything before). */
 int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out);
 void kv_snapshot_free(struct kv_snapshot *s);

@@ -19,16 +19,16 @@
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
+#include "stored/kv/kv_packed.h"
 
 enum {
     CHECKPOINT_MAGIC = 0x4b435643, /* "CVCK" */
     CHECKPOINT_VERSION = 3,
     BLOCK_BYTES = 32 << 10,
     BLOCK_BYTES_MAX = 1 << 30,
-    WALK_SLICE = 2048,
+    WALK_SLICE = 8 * KV_PACKED_RUN_MAX,
 };
 
 enum block_kind { BLOCK_HEAD = 1, BLOCK_ENTRIES = 2, BLOCK_END = 3 };
@@ -62,6 +62,7 @@ struct kv_checkpoint *kv_checkpoint_new(struct kv *kv)
     struct kv_checkpoint *c = xcalloc(1, sizeof(*c));
 
     assert(!kv->in_turn);
+    kv_ending_finish(kv);
     c->kv = kv;
     c->index = kv->applied_index;
     c->pin.revision = kv->revision;
@@ -109,19 +110,6 @@ void kv_checkpoint_free(struct kv_checkpoint *c)
     free(c);
 }
 
-static void put_key(struct kv_checkpoint *c, struct bytes key)
-{
-    size_t shared = 0, most = MIN(key.len, c->last_key.len);
-
-    while (shared < most && key.data[shared] == c->last_key.data[shared])
-        shared++;
-    pb_put_varint(&c->block, shared);
-    pb_put_varint(&c->block, key.len - shared);
-    buf_append(&c->block, key.data + shared, key.len - shared);
-    buf_clear(&c->last_key);
-    buf_append_bytes(&c->last_key, key);
-}
-
 /* What of the entry existed at the checkpoint's revision: its newest version then, and how many
  * cells of its history were history then. False: nothing. */
 static bool entry_then(const struct kv_entry *e, int64_t revision, struct kv_entry *ret,
@@ -163,16 +151,7 @@ static int put_entry(struct kv_checkpoint *c, const struct kv_entry *e)
         r = lease_then(c->kv, &then);
     if (r < 0)
         return r;
-    put_key(c, kv_entry_key(e));
-    pb_put_varint(&c->block, (uint64_t)then.create_revision);
-    pb_put_varint(&c->block, (uint64_t)then.version);
-    pb_put_varint(&c->block, (uint64_t)then.mod_revision);
-    pb_put_varint(&c->block, then.mod_sub);
-    pb_put_varint(&c->block, then.size);
-    pb_put_varint(&c->block, (uint64_t)then.lease);
-    pb_put_varint(&c->block, cells);
-    if (cells > 0)
-        buf_append(&c->block, e->history->cells, cells * sizeof(e->history->cells[0]));
+    kv_packed_put(&c->block, &c->last_key, kv_entry_key(e), &then, cells);
     c->entry_count++;
     return 0;
 }
@@ -263,21 +242,6 @@ int kv_checkpoint_step(struct kv_checkpoint *c, size_t max_bytes, struct buf *ou
 
 /* ---- loading ---- */
 
-static uint64_t get_varint(struct wire_reader *r)
-{
-    uint64_t v = 0;
-
-    for (unsigned int shift = 0; shift < 64; shift += 7) {
-        uint8_t c = wire_get_u8(r);
-
-        v |= (uint64_t)(c & 0x7f) << shift;
-        if (c < 0x80)
-            return v;
-    }
-    r->bad = true;
-    return 0;
-}
-
 static struct bytes get_run(struct wire_reader *r, uint64_t len)
 {
     struct bytes v = {r->pos, (size_t)len};
@@ -290,76 +254,18 @@ static struct bytes get_run(struct wire_reader *r, uint64_t len)
     return v;
 }
 
-static bool get_key(struct wire_reader *r, struct buf *key)
+static int load_entries(struct kv *kv, struct bytes in, struct buf *last_key)
 {
-    uint64_t shared = get_varint(r);
-    struct bytes rest = get_run(r, get_varint(r));
+    while (in.len > 0) {
+        struct kv_packed_run run;
 
-    if (r->bad || shared > key->len || shared + rest.len == 0)
-        return false;
-    key->len = (size_t)shared;
-    buf_append_bytes(key, rest);
-    return true;
-}
-
-/* The cells are of this machine's making and CRC-checked; this keeps a bug from being followed. */
-static bool cells_are_sane(struct bytes cells, uint64_t count, int64_t newest)
-{
-    int64_t last = 0;
-
-    for (uint64_t i = 0; i < count; i++) {
-        struct kv_cell c;
-
-        memcpy(&c, cells.data + i * sizeof(c), sizeof(c));
-        if ((c.size & KV_CELL_GENERATION) == KV_CELL_GENERATION) {
-            if (i + 1 == count)
-                return false;
-            continue;
-        }
-        if (c.main < last || c.main > newest)
-            return false;
-        last = c.main;
+        buf_clear(&kv->scratch);
+        buf_append_bytes(&kv->scratch, buf_bytes(last_key));
+        if (kv_packed_scan(&in, last_key, kv->revision, &run) != 0)
+            return -EBADMSG;
+        kv_index_append(&kv->index, &run, buf_bytes(&kv->scratch));
     }
-    return true;
-}
-
-static int load_entry(struct kv *kv, struct wire_reader *r, struct buf *key)
-{
-    struct kv_entry *e;
-    struct bytes cells;
-    uint64_t count, size;
-
-    if (!get_key(r, key))
-        return -EBADMSG;
-    e = kv_entry_new(buf_bytes(key));
-    e->create_revision = (int64_t)get_varint(r);
-    e->version = (int64_t)get_varint(r);
-    e->mod_revision = (int64_t)get_varint(r);
-    e->mod_sub = (uint32_t)get_varint(r);
-    size = get_varint(r);
-    e->size = (uint32_t)size;
-    e->lease = (int64_t)get_varint(r);
-    count = get_varint(r);
-    cells = get_run(r, count > UINT32_MAX ? UINT64_MAX : count * sizeof(struct kv_cell));
-    if (r->bad || (size > KV_RECORD_BYTES_MAX && size != KV_CELL_DELETED) ||
-        e->mod_revision > kv->revision || !cells_are_sane(cells, count, e->mod_revision)) {
-        kv_entry_free(e);
-        return -EBADMSG;
-    }
-    kv_entry_set_history(e, cells.data, (uint32_t)count);
-    return kv_index_append(&kv->index, e);
-}
-
-static int load_entries(struct kv *kv, struct wire_reader *r, uint64_t *entry_count)
-{
-    CLEANUP(buf_fini) struct buf key = BUF_INIT;
-    int result = 0;
-
-    while (result == 0 && r->pos < r->end) {
-        result = load_entry(kv, r, &key);
-        (*entry_count)++;
-    }
-    return result;
+    return 0;
 }
 
 static int load_head(struct kv *kv, struct wire_reader *r)
@@ -379,7 +285,7 @@ static int load_blocks(struct kv *kv, struct bytes file, size_t *ret_offset)
 {
     struct wire_reader in = wire_reader(file);
     enum block_kind expected = BLOCK_HEAD;
-    uint64_t entry_count = 0;
+    CLEANUP(buf_fini) struct buf last_key = BUF_INIT;
 
     for (;;) {
         uint32_t len, crc;
@@ -404,10 +310,11 @@ static int load_blocks(struct kv *kv, struct bytes file, size_t *ret_offset)
             result = load_head(kv, &r);
             break;
         case BLOCK_ENTRIES:
-            result = load_entries(kv, &r, &entry_count);
+            result = load_entries(kv, bytes_of(r.pos, (size_t)(r.end - r.pos)), &last_key);
             break;
         case BLOCK_END:
-            return wire_get_u64(&r) == entry_count && wire_reader_done(&r) == 0 && in.pos == in.end
+            return wire_get_u64(&r) == kv->index.entry_count && wire_reader_done(&r) == 0 &&
+                           in.pos == in.end
                        ? 0
                        : -EBADMSG;
         default:

@@ -2,8 +2,11 @@
  * Removing history. The compact revision moves when the entry is applied; this file lets memory
  * and disk follow. See enum kv_compact_phase for the phases:
  *
- *     IDLE -> WALK -> (SWEEP, once after a restart) -> WAIT_DURABLE -> IDLE, marker "compacted"
- *              ^-------- a further compaction does not wait -----'
+ *     IDLE -> WALK -> (SWEEP, once after a restart) -> ERASE -> WAIT_DURABLE -> IDLE, "compacted"
+ *              ^------------- a further compaction does not wait ---------'
+ *
+ * The walk meets versions in the order of their keys, but they are deleted in the engine's order.
+ * Otherwise every new table of LevelDB would overlap all others, and their merges would stop writes.
  *
  * It goes no further than the oldest pin, and begins when the state it compacts is durable. The
  * marker is written only when the deletes are durable, so after any crash either the marker says
@@ -27,6 +30,34 @@
 #include "stored/kv/kv_engine.h"
 
 enum { VERSIONS_PER_KEY = 16 }; /* dropped while a slice looks at one key */
+enum { RECORDS_PER_KEY = 4 };   /* swept or erased in the time of one key */
+enum { SPAN_BITS = 6 };
+
+/* The listed versions of 2^SPAN_BITS consecutive revisions. */
+struct span {
+    struct buf versions; /* each: the low bits of main as u8, then sub as u32 */
+    size_t erased_bytes;
+};
+
+static void span_free(struct span *span)
+{
+    buf_fini(&span->versions);
+    free(span);
+}
+
+void kv_compact_fini(struct kv_compact *c)
+{
+    struct omap_iter it = omap_seek(&c->listed, 0);
+    uint64_t high;
+    void *span;
+
+    while (omap_next(&it, &high, &span))
+        span_free(span);
+    omap_fini(&c->listed);
+    buf_fini(&c->cursor);
+    buf_fini(&c->batch);
+    free(c->deletions);
+}
 
 int64_t kv_compact_limit(const struct kv *kv)
 {
@@ -56,6 +87,8 @@ bool kv_compact_pending(const struct kv *kv)
 {
     const struct kv_compact *c = &kv->compact;
 
+    if (kv_is_ending(kv))
+        return false;
     switch (c->phase) {
     case KV_COMPACT_IDLE:
         return c->deletion_count > 0 && c->oldest_deletion <= kv->placed_revision &&
@@ -65,6 +98,7 @@ bool kv_compact_pending(const struct kv *kv)
     case KV_COMPACT_WALK:
         return kv->durable_index >= c->wait_index;
     case KV_COMPACT_SWEEP:
+    case KV_COMPACT_ERASE:
         break;
     }
     return true;
@@ -72,7 +106,7 @@ bool kv_compact_pending(const struct kv *kv)
 
 bool kv_compact_unfinished(const struct kv *kv)
 {
-    return kv->compact.phase == KV_COMPACT_WALK || kv->compact.phase == KV_COMPACT_SWEEP;
+    return kv->compact.phase != KV_COMPACT_IDLE && kv->compact.phase != KV_COMPACT_WAIT_DURABLE;
 }
 
 /* Physically gone here means: the deletes were handed over. */
@@ -92,9 +126,8 @@ static void keep_deletion(struct kv_compact *c, int64_t main, uint32_t sub)
     c->deletions[c->deletion_count++] = (struct kv_revision){main, sub};
 }
 
-static void drop_record(void *user, int64_t main, uint32_t sub, bool is_delete)
+static void drop_record(struct kv_compact *c, int64_t main, uint32_t sub, bool is_delete)
 {
-    struct kv_compact *c = user;
     uint8_t key[KV_RECORD_KEY_BYTES];
 
     if (is_delete) {
@@ -104,6 +137,26 @@ static void drop_record(void *user, int64_t main, uint32_t sub, bool is_delete)
     kv_record_key(key, main, sub);
     kv_batch_delete(&c->batch, bytes_of(key, sizeof(key)));
     c->dropped++;
+}
+
+static void list_record(void *user, int64_t main, uint32_t sub, bool is_delete)
+{
+    struct kv_compact *c = user;
+    struct span *span;
+
+    if (c->needs_sweep && main <= c->sweep_max)
+        return; /* The sweep finds it. */
+    if (is_delete) {
+        keep_deletion(c, main, sub);
+        return;
+    }
+    span = omap_get(&c->listed, (uint64_t)main >> SPAN_BITS);
+    if (span == NULL) {
+        span = xcalloc(1, sizeof(*span));
+        omap_add(&c->listed, (uint64_t)main >> SPAN_BITS, span);
+    }
+    wire_put_u8(&span->versions, main & ((1 << SPAN_BITS) - 1));
+    wire_put_u32(&span->versions, sub);
 }
 
 /* Some of the records of deletions that nothing needs any more: a round over all, in slices. */
@@ -146,12 +199,34 @@ static void hand_over_deletes(struct kv *kv)
         kv->compact.last_sequence = kv_hand_over(kv, &kv->compact.batch);
 }
 
-static void finish_walks(struct kv *kv)
+static void erase(struct kv *kv, size_t max_versions)
 {
-    buf_fini(&kv->compact.cursor);
-    kv->compact.cursor = BUF_INIT;
-    kv->compact.phase = KV_COMPACT_WAIT_DURABLE;
-    kv->compact.removed = kv->compact.target;
+    struct kv_compact *c = &kv->compact;
+    struct omap_iter it = omap_seek(&c->listed, 0);
+    uint64_t high;
+    void *value;
+
+    while (max_versions > 0 && omap_next(&it, &high, &value)) {
+        struct span *span = value;
+        struct wire_reader r = wire_reader(buf_bytes(&span->versions));
+
+        for (r.pos += span->erased_bytes; r.pos < r.end && max_versions > 0; max_versions--) {
+            int64_t main = (int64_t)(high << SPAN_BITS | wire_get_u8(&r));
+
+            drop_record(c, main, wire_get_u32(&r), false);
+        }
+        span->erased_bytes = (size_t)(r.pos - span->versions.data);
+        if (r.pos == r.end)
+            span_free(omap_remove(&c->listed, high));
+        it = omap_seek(&c->listed, 0);
+    }
+    hand_over_deletes(kv);
+    if (c->listed.count > 0)
+        return;
+    buf_fini(&c->cursor);
+    c->phase = KV_COMPACT_WAIT_DURABLE;
+    c->removed = c->target;
+    kv_compact_wake(kv); /* a later one may have been asked for meanwhile */
 }
 
 static void walk(struct kv *kv, size_t max_keys)
@@ -174,7 +249,7 @@ static void walk(struct kv *kv, size_t max_keys)
         int64_t to = kv_entry_compact_part(e, c->target, versions_max);
 
         looked += 1 + versions / VERSIONS_PER_KEY;
-        if (kv_index_compact_entry(&kv->index, e, to, drop_record, c))
+        if (kv_index_compact_entry(&kv->index, e, to, list_record, c))
             gone[gone_count++] = e;
         if (to == c->target)
             kv_index_iter_next(&it);
@@ -186,13 +261,10 @@ static void walk(struct kv *kv, size_t max_keys)
         buf_clear(&c->cursor);
         c->phase = KV_COMPACT_SWEEP;
     } else {
-        finish_walks(kv);
+        c->phase = KV_COMPACT_ERASE;
     }
     for (size_t i = 0; i < gone_count; i++)
         kv_index_remove(&kv->index, gone[i]);
-    hand_over_deletes(kv);
-    if (kv->compact.phase == KV_COMPACT_WAIT_DURABLE)
-        kv_compact_wake(kv); /* a later one may have been asked for meanwhile */
 }
 
 static int sweep(struct kv *kv, size_t max_records)
@@ -235,11 +307,9 @@ static int sweep(struct kv *kv, size_t max_records)
         return r;
     if (at_end) {
         c->needs_sweep = false;
-        finish_walks(kv);
+        c->phase = KV_COMPACT_ERASE;
     }
     hand_over_deletes(kv);
-    if (c->phase == KV_COMPACT_WAIT_DURABLE)
-        kv_compact_wake(kv);
     return 0;
 }
 
@@ -267,7 +337,10 @@ int kv_compact_step(struct kv *kv, size_t max_keys)
         walk(kv, max_keys);
         break;
     case KV_COMPACT_SWEEP:
-        return sweep(kv, max_keys);
+        return sweep(kv, max_keys * RECORDS_PER_KEY);
+    case KV_COMPACT_ERASE:
+        erase(kv, max_keys * RECORDS_PER_KEY);
+        break;
     case KV_COMPACT_WAIT_DURABLE:
         write_marker(kv);
         break;

@@ -7,6 +7,13 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
+enum { MOVE_CELLS_MAX = 1024 }; /* Moving so few cells costs next to nothing. */
+
+static void *history_block(struct kv_history *h)
+{
+    return h != NULL ? (char *)h - h->dropped * sizeof(h->cells[0]) : NULL;
+}
+
 struct kv_entry *kv_entry_new(struct bytes key)
 {
     struct kv_entry *e = xmalloc(sizeof(*e) + key.len);
@@ -20,11 +27,44 @@ struct kv_entry *kv_entry_new(struct bytes key)
 void kv_entry_free(struct kv_entry *e)
 {
     if (e != NULL)
-        free(e->history);
+        free(history_block(e->history));
     free(e);
 }
 
 /* ---- history ---- */
+
+/* Moves a history back to the start of its allocation. */
+static struct kv_history *history_slide(struct kv_history *h)
+{
+    if (h->dropped == 0)
+        return h;
+    h = memmove(history_block(h), h, sizeof(*h) + h->count * sizeof(h->cells[0]));
+    h->cap += h->dropped;
+    h->dropped = 0;
+    return h;
+}
+
+/* A long history is compacted in many slices, so only its head moves until little is left. */
+static struct kv_history *history_drop(struct kv_history *h, uint32_t drop)
+{
+    if (drop == h->count) {
+        free(history_block(h));
+        return NULL;
+    }
+    h = memmove((char *)h + drop * sizeof(h->cells[0]), h, sizeof(*h));
+    h->dropped += drop;
+    h->cap -= drop;
+    h->count -= drop;
+    h->generations_end = h->generations_end > drop ? h->generations_end - drop : 0;
+    if (h->count > MOVE_CELLS_MAX && h->count > h->dropped / 8)
+        return h;
+    h = history_slide(h);
+    if (h->cap > 2 * h->count) {
+        h = xrealloc(h, sizeof(*h) + h->count * sizeof(h->cells[0]));
+        h->cap = h->count;
+    }
+    return h;
+}
 
 static void history_push(struct kv_entry *e, struct kv_cell cell)
 {
@@ -35,9 +75,9 @@ static void history_push(struct kv_entry *e, struct kv_cell cell)
 
         if (h == NULL) {
             h = xmalloc(sizeof(*h) + cap * sizeof(h->cells[0]));
-            h->count = h->generations_end = h->last_found = 0;
+            h->count = h->generations_end = h->last_found = h->dropped = 0;
         } else {
-            h = xrealloc(h, sizeof(*h) + cap * sizeof(h->cells[0]));
+            h = xrealloc(history_slide(h), sizeof(*h) + cap * sizeof(h->cells[0]));
         }
         h->cap = cap;
         e->history = h;
@@ -62,13 +102,13 @@ void kv_entry_set_history(struct kv_entry *e, const void *cells, uint32_t count)
 {
     struct kv_history *h;
 
-    free(e->history);
+    free(history_block(e->history));
     e->history = NULL;
     if (count == 0)
         return;
     h = e->history = xmalloc(sizeof(*h) + count * sizeof(h->cells[0]));
     h->count = h->cap = count;
-    h->generations_end = h->last_found = 0;
+    h->generations_end = h->last_found = h->dropped = 0;
     memcpy(h->cells, cells, count * sizeof(h->cells[0]));
     for (uint32_t i = 0; i < count; i++)
         if (h->cells[i].size == KV_CELL_DELETED)
@@ -101,6 +141,19 @@ static uint32_t cells_up_to(const struct kv_history *h, int64_t revision)
             to = mid;
     }
     return from;
+}
+
+void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t sub)
+{
+    struct kv_cell *c;
+
+    if (e->mod_revision == main) {
+        e->mod_sub = sub;
+        return;
+    }
+    c = &e->history->cells[cells_up_to(e->history, main) - 1];
+    assert(c->main == main);
+    c->sub = sub;
 }
 
 /* The cell that ends the generation of the put in cell i, which is an ended one. A generation may be
@@ -279,19 +332,8 @@ bool kv_entry_compact(struct kv_entry *e, int64_t revision, kv_entry_dropped dro
                 record_bytes += c->size;
             dropped(user, c->main, c->sub, c->size == KV_CELL_DELETED);
         }
-        if (drop > 0) {
-            h->count -= drop;
-            h->generations_end = h->generations_end > drop ? h->generations_end - drop : 0;
-            memmove(h->cells, &h->cells[drop], h->count * sizeof(h->cells[0]));
-            if (h->count == 0) {
-                free(h);
-                h = NULL;
-            } else if (h->cap > 2 * h->count) {
-                h = xrealloc(h, sizeof(*h) + h->count * sizeof(h->cells[0]));
-                h->cap = h->count;
-            }
-            e->history = h;
-        }
+        if (drop > 0)
+            e->history = history_drop(h, drop);
     }
     if (remove)
         dropped(user, e->mod_revision, e->mod_sub, true);

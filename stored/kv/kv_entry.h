@@ -33,6 +33,7 @@ struct kv_history {
     uint32_t count, cap;
     uint32_t generations_end; /* cells before it belong to ended generations */
     uint32_t last_found; /* the cell that ends the generation somebody asked for last; a hint */
+    uint32_t dropped;    /* The allocation begins so many cells before this struct. */
     struct kv_cell cells[];
 };
 
@@ -61,16 +62,21 @@ struct kv_version {
     uint32_t sub, size;
 };
 
-/* Of the entry and its history. */
-static inline size_t kv_entry_memory_bytes(const struct kv_entry *e)
+/* The memory of an entry whose history has room for so many cells. */
+static inline size_t kv_entry_bytes_for(size_t key_len, size_t cells)
 {
     enum { ALLOCATOR_BYTES = 8 };
-    size_t bytes = sizeof(*e) + e->key_len + ALLOCATOR_BYTES;
+    size_t bytes = sizeof(struct kv_entry) + key_len + ALLOCATOR_BYTES;
 
-    if (e->history != NULL)
-        bytes +=
-            sizeof(*e->history) + e->history->cap * sizeof(e->history->cells[0]) + ALLOCATOR_BYTES;
+    if (cells > 0)
+        bytes += sizeof(struct kv_history) + cells * sizeof(struct kv_cell) + ALLOCATOR_BYTES;
     return bytes;
+}
+
+static inline size_t kv_entry_memory_bytes(const struct kv_entry *e)
+{
+    return kv_entry_bytes_for(e->key_len,
+                              e->history != NULL ? e->history->dropped + e->history->cap : 0);
 }
 
 struct kv_entry *kv_entry_new(struct bytes key);
@@ -79,6 +85,8 @@ void kv_entry_free(struct kv_entry *e);
 void kv_entry_set_history(struct kv_entry *e, const void *cells, uint32_t count);
 /* The newest version becomes history; what is newer is the caller's to set. */
 void kv_entry_push_newest(struct kv_entry *e);
+/* Corrects the sub-revision of the key's one version in revision `main`. */
+void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t sub);
 
 /* The version a read at `revision` sees; false: not live then. */
 bool kv_entry_at(const struct kv_entry *e, int64_t revision, struct kv_version *ret);

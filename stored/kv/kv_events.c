@@ -122,12 +122,14 @@ int kv_event_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret)
 
 int kv_event_prev(struct kv *kv, struct bytes key, int64_t main, struct buf *ret)
 {
-    const struct kv_entry *e;
+    return main - 1 < kv->compact_revision ? 0 : kv_event_prev_kept(kv, key, main, ret);
+}
+
+int kv_event_prev_kept(struct kv *kv, struct bytes key, int64_t main, struct buf *ret)
+{
+    const struct kv_entry *e = kv_index_find(&kv->index, key);
     struct kv_version v;
 
-    if (main - 1 < kv->compact_revision)
-        return 0;
-    e = kv_index_find(&kv->index, key);
     if (e == NULL || !kv_entry_at(e, main - 1, &v))
         return 0;
     return kv_get_record(kv, v.main, v.sub, false, ret);

@@ -278,6 +278,7 @@ struct kv_export *kv_export_new(struct kv *kv)
     struct kv_export *e = xcalloc(1, sizeof(*e));
 
     assert(!kv->in_turn);
+    kv_ending_finish(kv);
     e->kv = kv;
     e->revision = kv->revision;
     e->needs_sequence = kv->sequence - 1;

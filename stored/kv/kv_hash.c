@@ -49,6 +49,7 @@ int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
         return OUT_COMPACTED;
     if (revision > kv->revision)
         return OUT_FUTURE_REVISION;
+    kv_ending_finish(kv);
     h = xcalloc(1, sizeof(*h));
     h->kv = kv;
     h->header = *header;

@@ -15,9 +15,11 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "stored/kv/kv_packed.h"
 
 enum {
-    FANOUT = 64, /* one bit of `live` each */
+    FANOUT = 64,    /* one bit of `live` each */
+    LINE_HEADS = 8, /* in a line of the processor's cache */
     LEAF_LOW = 16,
     AHEAD = 8,       /* entries whose memory a walk asks for before it comes to them */
     HEIGHT_MAX = 16, /* 32^16 keys do not exist */
@@ -26,7 +28,8 @@ enum {
 struct kv_index_node {
     uint16_t count;
     bool is_leaf;
-    uint32_t skip; /* bytes that all keys (inner: all separators but the first) share */
+    bool is_packed; /* a leaf that has `run` in place of its heads and entries */
+    uint32_t skip;  /* bytes that all keys (inner: all separators but the first) share */
     uint64_t heads[FANOUT];
 };
 
@@ -34,8 +37,12 @@ struct kv_index_leaf {
     struct kv_index_node node;
     uint64_t live; /* bit i: entries[i] is live */
     struct kv_index_leaf *prev, *next;
-    struct kv_entry *entries[FANOUT];
+    union {
+        struct kv_entry *entries[FANOUT];
+        struct kv_packed_run run;
+    };
 };
+static_assert((int)KV_PACKED_RUN_MAX <= (int)FANOUT, "a run fits a leaf");
 
 struct separator {
     uint32_t len;
@@ -67,6 +74,10 @@ static uint64_t head_of(struct bytes key, size_t skip)
     if (key.len >= skip + 8) {
         memcpy(&v, key.data + skip, 8);
         return __builtin_bswap64(v);
+    }
+    if (key.len >= 8 && key.len > skip) {
+        memcpy(&v, key.data + key.len - 8, 8);
+        return __builtin_bswap64(v) << 8 * (skip + 8 - key.len);
     }
     for (size_t i = skip; i < skip + 8; i++)
         v = v << 8 | (i < key.len ? key.data[i] : 0);
@@ -115,6 +126,15 @@ static void fix_head(struct kv_index_node *n, unsigned int i)
         n->heads[i] = head_of(slot_key(n, i), n->skip);
 }
 
+/* The first slot from `from` on whose head is not below `head`. The search has no branch, because
+ * the processor would guess half of them wrong. */
+static unsigned int find_head(const struct kv_index_node *n, unsigned int from, uint64_t head)
+{
+    for (unsigned int left = n->count - from; left > 1; left -= left / 2)
+        from += (n->heads[from + left / 2 - 1] < head) * (left / 2);
+    return from + (n->heads[from] < head);
+}
+
 /* First slot in [first, count) whose key is >= key. *ret_equal: it is the key. */
 static unsigned int lower_bound(const struct kv_index_node *n, struct bytes key, bool *ret_equal)
 {
@@ -124,6 +144,8 @@ static unsigned int lower_bound(const struct kv_index_node *n, struct bytes key,
     *ret_equal = false;
     if (from >= to)
         return from;
+    for (unsigned int i = LINE_HEADS; i < FANOUT; i += LINE_HEADS)
+        __builtin_prefetch(&n->heads[i]);
     if (n->skip > 0) {
         struct bytes some = slot_key(n, first);
         size_t len = MIN(key.len, n->skip);
@@ -135,14 +157,13 @@ static unsigned int lower_bound(const struct kv_index_node *n, struct bytes key,
             return to;
     }
     head = head_of(key, n->skip);
+    from = to = find_head(n, from, head);
+    while (to < n->count && n->heads[to] == head)
+        to++;
     while (from < to) {
         unsigned int mid = from + (to - from) / 2;
-        int r;
+        int r = bytes_cmp(slot_key(n, mid), key);
 
-        if (n->heads[mid] != head)
-            r = n->heads[mid] < head ? -1 : 1;
-        else
-            r = bytes_cmp(slot_key(n, mid), key);
         if (r == 0) {
             *ret_equal = true;
             return mid;
@@ -187,6 +208,19 @@ static void free_node(struct kv_index *ix, struct kv_index_node *n)
     free(n);
 }
 
+/* Every way to a leaf's entries leads through here. NULL stays NULL. */
+static struct kv_index_leaf *unpacked(struct kv_index_leaf *leaf)
+{
+    if (leaf != NULL && UNLIKELY(leaf->node.is_packed)) {
+        struct kv_packed_run run = leaf->run;
+
+        kv_packed_unpack(&run, leaf->entries);
+        leaf->node.is_packed = false;
+        rebuild_heads(&leaf->node);
+    }
+    return leaf;
+}
+
 /* ---- descent and sums ---- */
 
 static void locate(const struct kv_index *ix, struct bytes key, struct path *p)
@@ -203,7 +237,7 @@ static void locate(const struct kv_index *ix, struct bytes key, struct path *p)
         p->slots[p->depth++] = i;
         n = in->children[i];
     }
-    p->leaf = (struct kv_index_leaf *)n;
+    p->leaf = unpacked((struct kv_index_leaf *)n);
 }
 
 static void add_sums(struct kv_index *ix, const struct path *p, int64_t count, int64_t bytes)
@@ -219,6 +253,10 @@ static void add_sums(struct kv_index *ix, const struct path *p, int64_t count, i
 static void leaf_sums(const struct kv_index_leaf *leaf, uint64_t *ret_count, uint64_t *ret_bytes)
 {
     *ret_count = (uint64_t)__builtin_popcountll(leaf->live);
+    if (leaf->node.is_packed) {
+        *ret_bytes = leaf->run.live_bytes;
+        return;
+    }
     *ret_bytes = 0;
     for (unsigned int i = 0; i < leaf->node.count; i++)
         if (leaf->live >> i & 1)
@@ -435,34 +473,55 @@ static void make_root(struct kv_index *ix)
     ix->first = ix->last = leaf;
 }
 
-int kv_index_append(struct kv_index *ix, struct kv_entry *e)
+/* ---- loading ---- */
+
+void kv_index_append(struct kv_index *ix, const struct kv_packed_run *run, struct bytes before)
 {
-    struct path p;
-    struct kv_index_node *n;
+    struct kv_index_leaf *leaf = leaf_new(ix);
+    struct path p = {.depth = 0};
 
-    make_root(ix);
-    if (ix->last->node.count > 0 &&
-        bytes_cmp(kv_entry_key(ix->last->entries[ix->last->node.count - 1]), kv_entry_key(e)) >=
-            0) {
-        kv_entry_free(e);
-        return -EBADMSG;
+    leaf->node.is_packed = true;
+    leaf->node.count = (uint16_t)run->count;
+    leaf->live = run->live;
+    leaf->run = *run;
+    leaf->prev = ix->last;
+    ix->last = leaf;
+    ix->entry_count += run->count;
+    ix->record_bytes += run->record_bytes;
+    ix->memory_bytes += run->memory_bytes;
+    for (struct kv_index_node *n = ix->root; n != NULL && !n->is_leaf; p.depth++) {
+        p.inners[p.depth] = (struct inner *)n;
+        p.slots[p.depth] = n->count - 1u;
+        n = p.inners[p.depth]->children[n->count - 1];
     }
-    p.depth = 0;
-    for (n = ix->root; !n->is_leaf;) {
-        struct inner *in = (struct inner *)n;
+    add_sums(ix, &p, __builtin_popcountll(run->live), (int64_t)run->live_bytes);
+    if (leaf->prev == NULL) {
+        ix->root = &leaf->node;
+        ix->first = leaf;
+        return;
+    }
+    leaf->prev->next = leaf;
+    insert_child(ix, &p, p.depth, &leaf->node,
+                 separator_between(ix, before, kv_entry_key(run->first)));
+}
 
-        p.inners[p.depth] = in;
-        p.slots[p.depth++] = n->count - 1u;
-        n = in->children[n->count - 1];
+void kv_index_unpack_all(struct kv_index *ix)
+{
+    for (struct kv_index_leaf *leaf = ix->first; leaf != NULL; leaf = leaf->next)
+        unpacked(leaf);
+}
+
+void kv_index_each_leased(struct kv_index *ix, void (*visit)(void *user, const struct kv_entry *e),
+                          void *user)
+{
+    for (struct kv_index_leaf *leaf = ix->first; leaf != NULL; leaf = leaf->next) {
+        if (leaf->node.is_packed && !leaf->run.has_leases)
+            continue;
+        unpacked(leaf);
+        for (unsigned int i = 0; i < leaf->node.count; i++)
+            if (kv_entry_is_live(leaf->entries[i]) && leaf->entries[i]->lease != 0)
+                visit(user, leaf->entries[i]);
     }
-    p.leaf = (struct kv_index_leaf *)n;
-    if (e->size != KV_CELL_DELETED)
-        ix->record_bytes += e->size;
-    for (uint32_t i = 0; e->history != NULL && i < e->history->count; i++)
-        if (e->history->cells[i].size < KV_CELL_DELETED)
-            ix->record_bytes += e->history->cells[i].size;
-    insert_entry(ix, &p, n->count, e);
-    return 0;
 }
 
 /* ---- versions ---- */
@@ -630,8 +689,8 @@ static void join_leaf(struct kv_index *ix, struct path *p)
             return;
         slot--;
     }
-    left = (struct kv_index_leaf *)in->children[slot];
-    right = (struct kv_index_leaf *)in->children[slot + 1];
+    left = unpacked((struct kv_index_leaf *)in->children[slot]);
+    right = unpacked((struct kv_index_leaf *)in->children[slot + 1]);
     n = left->node.count;
     if (n + right->node.count > FANOUT * 3 / 4)
         return;
@@ -696,7 +755,7 @@ struct kv_entry *kv_index_find(const struct kv_index *ix, struct bytes key)
         return NULL;
     while (!n->is_leaf)
         n = ((struct inner *)n)->children[child_slot((struct inner *)n, key)];
-    i = lower_bound(n, key, &equal);
+    i = lower_bound(&unpacked((struct kv_index_leaf *)n)->node, key, &equal);
     return equal ? ((struct kv_index_leaf *)n)->entries[i] : NULL;
 }
 
@@ -713,12 +772,12 @@ void kv_index_seek(const struct kv_index *ix, struct bytes key, struct kv_index_
     ret->leaf = p.leaf;
     ret->pos = lower_bound(&p.leaf->node, key, &equal);
     if (ret->pos == p.leaf->node.count)
-        *ret = (struct kv_index_iter){p.leaf->next, 0};
+        *ret = (struct kv_index_iter){unpacked(p.leaf->next), 0};
 }
 
 void kv_index_first(const struct kv_index *ix, struct kv_index_iter *ret)
 {
-    *ret = (struct kv_index_iter){ix->first, 0};
+    *ret = (struct kv_index_iter){unpacked(ix->first), 0};
 }
 
 struct kv_entry *kv_index_iter_get(const struct kv_index_iter *it)
@@ -739,12 +798,28 @@ static void prefetch_entry(const struct kv_index_leaf *leaf, unsigned int pos)
 void kv_index_iter_next(struct kv_index_iter *it)
 {
     if (++it->pos == it->leaf->node.count) {
-        *it = (struct kv_index_iter){it->leaf->next, 0};
+        *it = (struct kv_index_iter){unpacked(it->leaf->next), 0};
         for (unsigned int i = 0; it->leaf != NULL && i < AHEAD; i++)
             prefetch_entry(it->leaf, i);
     }
     if (it->leaf != NULL)
         prefetch_entry(it->leaf, it->pos + AHEAD);
+}
+
+size_t kv_index_region(const struct kv_index *ix, struct bytes key, size_t count)
+{
+    const struct kv_index_node *n = ix->root;
+    uint64_t from = 0, width = (uint64_t)count << 16; /* in fractions of a region */
+
+    for (unsigned int height = ix->height; height > 1; height--) {
+        const struct inner *in = (const struct inner *)n;
+        unsigned int slot = child_slot(in, key);
+
+        width /= n->count;
+        from += slot * width;
+        n = in->children[slot];
+    }
+    return (size_t)(from >> 16);
 }
 
 uint64_t kv_index_rank(const struct kv_index *ix, struct bytes key)
@@ -764,7 +839,7 @@ uint64_t kv_index_rank(const struct kv_index *ix, struct bytes key)
             rank += in->live_count[i];
         n = in->children[slot];
     }
-    i = lower_bound(n, key, &equal);
+    i = lower_bound(&unpacked((struct kv_index_leaf *)n)->node, key, &equal);
     if (i > 0)
         rank += (uint64_t)__builtin_popcountll(((struct kv_index_leaf *)n)->live << (FANOUT - i));
     return rank;
@@ -772,7 +847,7 @@ uint64_t kv_index_rank(const struct kv_index *ix, struct bytes key)
 
 uint64_t kv_index_bytes_at(const struct kv_index *ix, uint64_t rank)
 {
-    const struct kv_index_node *n = ix->root;
+    struct kv_index_node *n = ix->root;
     const struct kv_index_leaf *leaf;
     uint64_t bytes = 0;
 
@@ -789,7 +864,7 @@ uint64_t kv_index_bytes_at(const struct kv_index *ix, uint64_t rank)
         }
         n = in->children[i];
     }
-    leaf = (const struct kv_index_leaf *)n;
+    leaf = unpacked((struct kv_index_leaf *)n);
     for (unsigned int i = 0; rank > 0; i++)
         if (leaf->live >> i & 1) {
             bytes += kv_framed_size(leaf->entries[i]->size);
@@ -807,7 +882,9 @@ void kv_index_init(struct kv_index *ix)
 
 static void free_tree(struct kv_index_node *n)
 {
-    if (n->is_leaf) {
+    if (n->is_packed) {
+        kv_entry_free(((struct kv_index_leaf *)n)->run.first);
+    } else if (n->is_leaf) {
         for (unsigned int i = 0; i < n->count; i++) {
             prefetch_entry((struct kv_index_leaf *)n, i + AHEAD);
             kv_entry_free(((struct kv_index_leaf *)n)->entries[i]);
@@ -864,7 +941,7 @@ static unsigned int check_node(const struct kv_index_node *n, const struct kv_in
     return height;
 }
 
-void kv_index_check(const struct kv_index *ix)
+void kv_index_check(struct kv_index *ix)
 {
     const struct kv_index_leaf *prev = NULL;
     uint64_t count, bytes;
@@ -874,6 +951,7 @@ void kv_index_check(const struct kv_index *ix)
         assert(ix->memory_bytes == 0 && ix->record_bytes == 0);
         return;
     }
+    kv_index_unpack_all(ix);
     assert(check_node(ix->root, &prev, 0) == ix->height);
     assert(prev == ix->last);
     node_sums(ix->root, &count, &bytes);

@@ -17,6 +17,7 @@
 
 struct kv_index_leaf;
 struct kv_index_node;
+struct kv_packed_run;
 
 struct kv_index {
     struct kv_index_node *root; /* NULL: empty */
@@ -62,8 +63,14 @@ void kv_index_delete(struct kv_index *ix, struct kv_entry *e, int64_t main, uint
  * removed what was in between. */
 void kv_index_replay_delete(struct kv_index *ix, struct bytes key, int64_t main, uint32_t sub);
 
-/* Loading: takes the entry (kv_entry_new); its key is above every other one. */
-int kv_index_append(struct kv_index *ix, struct kv_entry *e); /* -EBADMSG: not above; freed */
+/* Loading: adds a run as the last leaf, and takes its first entry. `before` is the highest key so
+ * far. The run's bytes stay borrowed until any call, even on a const index, touches the leaf. */
+void kv_index_append(struct kv_index *ix, const struct kv_packed_run *run, struct bytes before);
+/* Ends the borrowing. A walk over all entries does that too. */
+void kv_index_unpack_all(struct kv_index *ix);
+/* Visits the live entries that have a lease. Leaves without one stay packed. */
+void kv_index_each_leased(struct kv_index *ix, void (*visit)(void *user, const struct kv_entry *e),
+                          void *user);
 
 /* kv_entry_compact of one that is in the index. */
 bool kv_index_compact_entry(struct kv_index *ix, struct kv_entry *e, int64_t revision,
@@ -82,12 +89,14 @@ void kv_index_first(const struct kv_index *ix, struct kv_index_iter *ret);
 struct kv_entry *kv_index_iter_get(const struct kv_index_iter *it); /* NULL: at the end */
 void kv_index_iter_next(struct kv_index_iter *it);
 
+/* Which of `count` stretches of about equal size has the key. It reads only the tree's top. */
+size_t kv_index_region(const struct kv_index *ix, struct bytes key, size_t count);
 /* Live keys below `key`. */
 uint64_t kv_index_rank(const struct kv_index *ix, struct bytes key);
 /* Framed bytes of the first `rank` live keys; rank <= live_count. */
 uint64_t kv_index_bytes_at(const struct kv_index *ix, uint64_t rank);
 
 /* Walks everything and asserts what must hold; for tests. */
-void kv_index_check(const struct kv_index *ix);
+void kv_index_check(struct kv_index *ix);
 
 #endif

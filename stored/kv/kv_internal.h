@@ -24,6 +24,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 #include "lib/util/list.h"
+#include "lib/util/omap.h"
 #include "lib/wire/wire.h"
 #include "stored/auth/auth_stamp.h"
 #include "stored/auth/auth_store.h"
@@ -65,8 +66,9 @@ struct kv_handed {
 
 enum kv_compact_phase {
     KV_COMPACT_IDLE,
-    KV_COMPACT_WALK,         /* the index, key by key; deletes go to the engine */
+    KV_COMPACT_WALK,         /* the index, key by key; dropped versions are listed */
     KV_COMPACT_SWEEP,        /* after a restart: the engine's records, for what was lost between */
+    KV_COMPACT_ERASE,        /* deletes of the listed versions go to the engine */
     KV_COMPACT_WAIT_DURABLE, /* the deletes, before the marker that says they are done */
 };
 
@@ -84,6 +86,7 @@ struct kv_compact {
     bool needs_sweep;
     int64_t sweep_max;      /* records above were written by this process */
     struct buf cursor;      /* the next key (walk) or engine key (sweep); empty: from the start */
+    struct omap listed;     /* to be erased: struct span by the high bits of the revision */
     uint64_t last_sequence; /* of the deletes */
     struct kv_revision *deletions; /* recorded deletions whose own record has to stay for now */
     size_t deletion_count, deletion_cap;
@@ -114,6 +117,17 @@ struct kv_tables_parts {
     uint64_t index;
     uint32_t first, count;
     struct kv_tree_place tree; /* when that is not here */
+};
+
+/* Large leases whose keys are being deleted (kv_ending.c). */
+struct kv_endings {
+    size_t keys_at_once; /* that one entry or read deletes without a pause */
+    struct list queue;   /* oldest first */
+    size_t begun_count;  /* since the queue was empty */
+    int64_t settled;     /* the revision at that time */
+    uint64_t keys_left;  /* that the index still shows as live */
+    struct buf records;  /* the deletions, as a batch */
+    size_t observed;     /* the observer has heard of kv->batch up to here */
 };
 
 struct kv {
@@ -162,6 +176,7 @@ struct kv {
     struct kv_tree_place tree;   /* the newest that is whole, */
     uint64_t tree_changes;       /* and what v2.change_count was then */
     int64_t placed_revision;     /* of the one that a start would use; 0: none */
+    struct kv_endings endings;
     struct kv_trim trim;
     struct kv_compact compact;
     kv_observer observer;
@@ -315,7 +330,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
 int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_request *m,
                     const struct kv_header *header, struct buf *answer);
 void kv_write_delete_key(struct kv *kv, struct kv_writer *w, struct bytes key); /* if it lives */
-int kv_check_put_state(const struct kv *kv, const struct kv_put_request *m, bool in_txn);
+int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_txn);
 /* etcd refuses writes while an alarm is active: CORRUPT everything, NOSPACE what stores. */
 int kv_check_alarms(const struct kv *kv, uint64_t cost);
 
@@ -330,6 +345,17 @@ int kv_apply_lease_revoke(struct kv *kv, struct kv_writer *w, struct bytes body,
 int kv_apply_lease_keeper(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_clock(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, struct bytes body);
+
+/* ---- the end of a large lease (kv_ending.c) ---- */
+/* Takes the keys, and gives them the writer's revision. */
+void kv_ending_begin(struct kv *kv, struct kv_writer *w, int64_t lease, struct lease_keys *keys);
+/* Makes the index true for a range. For a long range the first finishes all endings, and the second
+ * returns false. */
+void kv_ending_reach(struct kv *kv, struct bytes key, struct bytes range_end);
+bool kv_ending_try_reach(struct kv *kv, struct bytes key, struct bytes range_end);
+/* Whether a read at this revision could meet keys that count as deleted. */
+bool kv_ending_affects(const struct kv *kv, int64_t revision);
+void kv_ending_drop(struct kv *kv);
 
 /* ---- API 2 (kv_v2.c) ---- */
 int kv_v2_apply(struct kv *kv, const struct proto_payload *payload, const struct proto_entry *entry,
@@ -357,6 +383,7 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *payload, uint64_t i
 /* ---- compaction ---- */
 int64_t kv_compact_limit(const struct kv *kv); /* how far it may go with the pins as they are */
 void kv_compact_wake(struct kv *kv);           /* the compact revision or a pin moved */
+void kv_compact_fini(struct kv_compact *c);
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: its sequence */
 
 /* A batch record was handed over or found; indexes rise. */
@@ -365,5 +392,11 @@ void kv_trim_note(struct kv *kv, uint64_t index, int64_t revision);
 void kv_trim_look_from(struct kv *kv, int64_t revision);
 
 int kv_checkpoint_load(struct kv *kv, struct bytes file, char **ret_warning);
+
+/* ---- putting the engine's versions above `after` into the index (kv_replay.c) ---- */
+struct kv_replay *kv_replay_new(struct kv *kv, int64_t after);
+void kv_replay_take(struct kv_replay *r, int64_t main, uint32_t sub, struct bytes data);
+int kv_replay_finish(struct kv_replay *r, char **ret_error); /* once kv->revision is final */
+void kv_replay_free(struct kv_replay *r);
 
 #endif

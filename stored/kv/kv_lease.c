@@ -28,17 +28,15 @@ bool kv_lease_exists(const struct kv *kv, int64_t lease)
     return lease_table_find_client(&kv->leases, lease) != NULL;
 }
 
+static void attach(void *leases, const struct kv_entry *e)
+{
+    lease_table_attach_borrowed(leases, e->lease, kv_entry_key(e));
+}
+
 void kv_lease_attach_all(struct kv *kv)
 {
-    struct kv_index_iter it;
-    const struct kv_entry *e;
-
-    if (lease_table_count(&kv->leases) == 0 || !kv->lease_seen)
-        return;
-    for (kv_index_first(&kv->index, &it); (e = kv_index_iter_get(&it)) != NULL;
-         kv_index_iter_next(&it))
-        if (kv_entry_is_live(e) && e->lease != 0)
-            lease_table_attach(&kv->leases, e->lease, kv_entry_key(e));
+    if (lease_table_count(&kv->leases) > 0 && kv->lease_seen)
+        kv_index_each_leased(&kv->index, attach, &kv->leases);
 }
 
 int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_header *header,
@@ -70,8 +68,13 @@ static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l)
 {
     struct lease_keys keys;
     struct bytes *sorted;
+    int64_t id = l->id;
 
     lease_table_remove(&kv->leases, l, &keys);
+    if (keys.count > kv->endings.keys_at_once) {
+        kv_ending_begin(kv, w, id, &keys);
+        return;
+    }
     sorted = lease_keys_sorted(&keys);
     for (size_t i = SIM_BUG(LEASE_KEY_LEFT) ? 1 : 0; i < keys.count; i++)
         kv_write_delete_key(kv, w, sorted[i]);

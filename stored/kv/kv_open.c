@@ -104,7 +104,8 @@ static int take_batch(struct kv *kv, uint64_t index, const struct kv_batch_recor
     return r;
 }
 
-static int read_chain(struct kv *kv, struct chain *c, char **ret_error)
+/* `replay` gets the versions that lie between the batch records; it may be NULL. */
+static int read_chain(struct kv *kv, struct chain *c, struct kv_replay *replay, char **ret_error)
 {
     const struct kv_engine_ops *ops = kv->engine->ops;
     struct kv_engine_iter *it = ops->iter_new(kv->engine, false);
@@ -120,7 +121,10 @@ static int read_chain(struct kv *kv, struct chain *c, char **ret_error)
         struct kv_batch_record record;
         int64_t revision;
         uint64_t index;
+        uint32_t sub;
 
+        if (replay != NULL && kv_record_key_parse(k, &revision, &sub))
+            kv_replay_take(replay, revision, sub, ops->iter_value(it));
         if (!kv_batch_key_parse(k, &revision, &index))
             continue;
         r = kv_batch_record_decode(ops->iter_value(it), &record);
@@ -161,69 +165,36 @@ static int read_chain(struct kv *kv, struct chain *c, char **ret_error)
 
 /* ---- the versions ---- */
 
-static int replay_record(struct kv *kv, int64_t main, uint32_t sub, struct bytes data)
-{
-    struct kv_record record;
-    struct kv_entry *e;
-
-    if (kv_record_decode(data, &record) != 0)
-        return -EBADMSG;
-    e = kv_index_find(&kv->index, record.key);
-    if (e != NULL && (e->mod_revision > main || (e->mod_revision == main && e->mod_sub >= sub)))
-        return -EBADMSG;
-    if (record.is_delete) {
-        kv_index_replay_delete(&kv->index, record.key, main, sub);
-        return 0;
-    }
-    if (record.mod_revision != main || data.len > KV_RECORD_BYTES_MAX)
-        return -EBADMSG;
-    kv->lease_seen = kv->lease_seen || record.lease != 0;
-    kv_index_put(&kv->index, &(struct kv_put_args){
-                                 .key = record.key,
-                                 .main = main,
-                                 .sub = sub,
-                                 .create_revision = record.create_revision,
-                                 .version = record.version,
-                                 .lease = record.lease,
-                                 .size = (uint32_t)data.len,
-                             });
-    return 0;
-}
-
-/* Every revision above the compact one has left a record: a missing one is damage. */
-static int replay(struct kv *kv, int64_t after, char **ret_error)
+static int read_all_versions(struct kv *kv, struct kv_replay *replay)
 {
     const struct kv_engine_ops *ops = kv->engine->ops;
     struct kv_engine_iter *it = ops->iter_new(kv->engine, false);
     uint8_t key[KV_RECORD_KEY_BYTES];
-    int64_t main, last = MAX(after, kv->compact_revision);
+    int64_t main;
     uint32_t sub;
-    int r = 0;
+    int r;
 
-    last = MAX(last, 1);
-    kv_record_key(key, after + 1, 0);
-    for (ops->iter_seek(it, bytes_of(key, sizeof(key))); r == 0 && ops->iter_valid(it);
-         ops->iter_next(it)) {
-        if (!kv_record_key_parse(ops->iter_key(it), &main, &sub))
-            continue;
-        if (main > kv->revision || main > last + 1)
-            break;
-        last = MAX(main, last);
-        kv->replayed++;
-        r = replay_record(kv, main, sub, ops->iter_value(it));
-        if (r < 0)
-            *ret_error =
-                xasprintf("record of revision %" PRId64 ".%" PRIu32 " is damaged", main, sub);
-    }
-    if (r == 0)
-        r = ops->iter_result(it);
+    kv_record_key(key, 1, 0);
+    for (ops->iter_seek(it, bytes_of(key, sizeof(key))); ops->iter_valid(it); ops->iter_next(it))
+        if (kv_record_key_parse(ops->iter_key(it), &main, &sub))
+            kv_replay_take(replay, main, sub, ops->iter_value(it));
+    r = ops->iter_result(it);
     iter_freep(&it, kv);
-    if (r == 0 && last < kv->revision) {
-        *ret_error =
-            xasprintf("the record of revision %" PRId64 " is missing, the newest is %" PRId64,
-                      last + 1, kv->revision);
-        r = -EBADMSG;
-    }
+    return r;
+}
+
+/* After a checkpoint one pass reads both. Without one, versions also lie before the chain. */
+static int read_chain_and_versions(struct kv *kv, struct chain *c, char **ret_error)
+{
+    bool has_checkpoint = c->started;
+    struct kv_replay *replay = kv_replay_new(kv, has_checkpoint ? kv->revision : 0);
+    int r = read_chain(kv, c, has_checkpoint ? replay : NULL, ret_error);
+
+    if (r == 0 && !has_checkpoint)
+        r = read_all_versions(kv, replay);
+    if (r == 0)
+        r = kv_replay_finish(replay, ret_error);
+    kv_replay_free(replay);
     return r;
 }
 
@@ -294,6 +265,8 @@ static struct kv *kv_new(const struct kv_args *args)
     v2_store_init(&kv->v2);
     auth_tokens_init(&kv->auth_tokens, args->auth_token_ttl_ms);
     list_init(&kv->pins);
+    list_init(&kv->endings.queue);
+    kv->endings.keys_at_once = args->lease_keys_at_once != 0 ? args->lease_keys_at_once : SIZE_MAX;
     kv->revision = 1;
     kv->compact_revision = -1;
     kv->compact.done = kv->compact.removed = -1;
@@ -322,7 +295,6 @@ static int open_content(struct kv *kv, struct bytes checkpoint, char **ret_error
 {
     struct chain chain = {0};
     uint64_t compacted, trimmed[3]; /* kv_trim.c: the mark */
-    int64_t after = 0;
     int r;
 
     r = check_format(kv, ret_error);
@@ -345,13 +317,11 @@ static int open_content(struct kv *kv, struct bytes checkpoint, char **ret_error
         } else {
             chain.started = true;
             kv_trim_look_from(kv, (int64_t)trimmed[2]);
-            after = kv->placed_revision = kv->revision;
+            kv->placed_revision = kv->revision;
             kv->loaded_index = kv->applied_index;
         }
     }
-    r = read_chain(kv, &chain, ret_error);
-    if (r == 0)
-        r = replay(kv, after, ret_error);
+    r = read_chain_and_versions(kv, &chain, ret_error);
     if (r == 0)
         r = cut_back(kv); /* also versions of a batch whose record is gone */
     if (r == 0)
@@ -385,6 +355,8 @@ int kv_open(const struct kv_args *args, struct kv **ret_kv, char **ret_error, ch
         kv_free(kv);
         return r;
     }
+    if (!args->keeps_checkpoint)
+        kv_index_unpack_all(&kv->index);
     *ret_kv = kv;
     return 0;
 }

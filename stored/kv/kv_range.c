@@ -31,6 +31,7 @@
 enum {
     WALK_SLICE = 4096,   /* keys looked at per slice: well under a millisecond */
     COLD_SLICE = 256,    /* records read from the engine per slice */
+    ENDING_SLICE = 128,  /* keys of an ended lease deleted per slice */
     MANY_COLD = 8,       /* from so many on an iterator is worth its making */
     NEAR_REVISIONS = 4,  /* it steps over so many, each with a batch record, rather than to seek */
     AHEAD = 16,          /* records whose memory is fetched while those before are copied */
@@ -64,6 +65,7 @@ struct kv_range {
     int64_t revision; /* what it sees */
     int64_t current;  /* what the header says */
     bool at_head;     /* nothing was applied since: the index's newest versions are it */
+    bool waits;       /* for the keys of a large lease to be deleted */
     bool collects;    /* items are kept: sorting or filters */
     bool sorts, descends;
     uint64_t take_max; /* in key order; UINT64_MAX: all */
@@ -754,6 +756,7 @@ int kv_range_whole(struct kv *kv, const struct kv_range_request *m, int64_t curr
     struct kv_range g;
     int r = 0;
 
+    kv_ending_reach(kv, m->key, m->range_end);
     begin(&g, kv, m, current, header);
     while (r == 0 && g.phase != DONE)
         r = step(&g, SIZE_MAX - 1, SIZE_MAX, answer);
@@ -798,6 +801,8 @@ int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct k
     assert(!kv->in_turn);
     if (r != OUT_OK)
         return r;
+    if (!kv_ending_try_reach(kv, m->key, m->range_end))
+        return -E2BIG;
     if (m->range_end.len == 0 && m->revision <= 0 && !m->keys_only && !m->count_only &&
         !has_filter(m))
         return get_now(kv, m, header, max_bytes, message);
@@ -845,8 +850,9 @@ int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct k
     plan(g);
     g->pin.revision = g->revision;
     list_push_back(&kv->pins, &g->pin.node);
+    g->waits = !kv_ending_try_reach(kv, m->key, m->range_end);
     /* at once: after the next write the index no longer tells, and a walk over the range must */
-    if (is_countable(g) && calculate(g))
+    if (!g->waits && is_countable(g) && calculate(g))
         begin_emit(g);
     kv->range_total++;
     *ret_range = g;
@@ -868,6 +874,10 @@ int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
     int r;
 
     assert(!g->kv->in_turn);
+    if (g->waits && kv_ending_affects(g->kv, g->revision)) {
+        kv_ending_step(g->kv, ENDING_SLICE);
+        return 1;
+    }
     if (g->kv->revision != g->current)
         g->at_head = false;
     r = step(g, WALK_SLICE, max_bytes, message);

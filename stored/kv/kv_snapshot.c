@@ -42,7 +42,7 @@ struct kv_snapshot {
     struct sha256 *sha;
     struct kv_tables_writer tables; /* until all of it was sent */
     struct buf frame;
-    bool head_done, tables_done, done;
+    bool head_done, tables_done, versions_begun, done;
 };
 
 struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_meta)
@@ -50,6 +50,7 @@ struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_
     struct kv_snapshot *s = xcalloc(1, sizeof(*s));
 
     assert(!kv->in_turn);
+    kv_ending_finish(kv);
     s->kv = kv;
     s->meta = (struct kv_snapshot_meta){
         .index = kv->applied_index,
@@ -94,15 +95,11 @@ void kv_snapshot_free(struct kv_snapshot *s)
 
 bool kv_snapshot_ready(struct kv_snapshot *s)
 {
-    uint8_t first[KV_RECORD_KEY_BYTES];
-
     if (s->it != NULL)
         return true;
     if (s->ops->written(s->kv->engine) < s->needs_sequence)
         return false;
     s->it = s->ops->iter_new(s->kv->engine, false);
-    kv_record_key(first, 1, 0);
-    s->ops->iter_seek(s->it, bytes_of(first, sizeof(first)));
     list_remove(&s->pin.node); /* the iterator keeps what it sees */
     kv_compact_wake(s->kv);
     return true;
@@ -136,6 +133,13 @@ static bool fill_tables(struct kv_snapshot *s)
 /* Fills a frame. False: there are no more versions. */
 static bool fill_frame(struct kv_snapshot *s)
 {
+    uint8_t first[KV_RECORD_KEY_BYTES];
+
+    if (!s->versions_begun) {
+        kv_record_key(first, 1, 0);
+        s->ops->iter_seek(s->it, bytes_of(first, sizeof(first)));
+        s->versions_begun = true;
+    }
     for (; s->frame.len < FRAME_BYTES; s->ops->iter_next(s->it)) {
         struct bytes key;
         int64_t main;
@@ -154,6 +158,11 @@ static bool fill_frame(struct kv_snapshot *s)
     return true;
 }
 
+bool kv_snapshot_in_tables(const struct kv_snapshot *s)
+{
+    return !s->tables_done;
+}
+
 int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out)
 {
     size_t at = out->len;
@@ -170,8 +179,9 @@ int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out)
     }
     while (!s->tables_done && out->len - at < max_bytes) {
         s->tables_done = !fill_tables(s);
-        if (!s->tables_done)
-            put_frame(s, out);
+        if (s->tables_done)
+            return 1;
+        put_frame(s, out);
     }
     while (more && out->len - at < max_bytes) {
         more = fill_frame(s);

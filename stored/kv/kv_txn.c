@@ -94,6 +94,7 @@ static int compare(struct kv *kv, struct bytes request, bool *ret_holds)
 
     if (r != 0)
         return r;
+    kv_ending_reach(kv, c.key, c.range_end);
     bounds = kv_bounds(c.key, c.range_end);
     if (bounds.is_single) {
         e = kv_index_find(&kv->index, c.key);
@@ -149,7 +150,7 @@ static int check_range(const struct kv *kv, const struct kv_range_request *m)
     return m->revision < kv->compact_revision ? OUT_COMPACTED : OUT_OK;
 }
 
-static int check_path(const struct kv *kv, const struct kv_txn_request *m)
+static int check_path(struct kv *kv, const struct kv_txn_request *m)
 {
     struct kv_range_request range;
     struct kv_put_request put;

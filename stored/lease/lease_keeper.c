@@ -333,3 +333,14 @@ bool lease_keeper_take_clock(struct lease_keeper *k, struct buf *deadlines)
     k->told_ms = ms;
     return true;
 }
+
+uint64_t lease_keeper_quiet_ms(struct lease_keeper *k)
+{
+    uint64_t since_told = k->clock_ms(k->user) - k->told_ms, now = lease_keeper_now(k);
+    uint64_t due = k->heap_count > 0 ? k->heap[1]->local.due_ms : UINT64_MAX;
+
+    if (k->taking_over || !list_empty(&k->unsettled) || !list_empty(&k->stated) ||
+        !list_empty(&k->ending) || since_told >= LEASE_CLOCK_MS || due <= now)
+        return 0;
+    return MIN(LEASE_CLOCK_MS - since_told, due - now);
+}

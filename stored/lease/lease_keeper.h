@@ -39,12 +39,12 @@ enum {
      */
     LEASE_SETTLE_MS = 250,
     LEASE_CLOCK_MS = 1000, /* the lease clock is told so often, even when there are no deadlines */
-    LEASE_ASK_AGAIN_MS = 1000,    /* after an entry that seems lost */
-    LEASE_EXPIRE_MAX = 1000,      /* leases per entry */
-    LEASE_EXPIRE_KEYS_MAX = 2000, /* their keys, unless one lease alone has more */
-    LEASE_ENDING_MAX = 4000,      /* under way at once */
-    LEASE_STATE_MAX = 4000,       /* deadlines per entry */
-    LEASE_TAKE_OVER_MAX = 250,    /* at once: half a millisecond when there are a million */
+    LEASE_ASK_AGAIN_MS = 1000,   /* after an entry that seems lost */
+    LEASE_EXPIRE_MAX = 100,      /* leases per entry */
+    LEASE_EXPIRE_KEYS_MAX = 200, /* their keys, unless one lease alone has more */
+    LEASE_ENDING_MAX = 4000,     /* under way at once */
+    LEASE_STATE_MAX = 4000,      /* deadlines per entry */
+    LEASE_TAKE_OVER_MAX = 250,   /* at once: half a millisecond when there are a million */
 };
 
 struct lease_keeper {
@@ -100,5 +100,7 @@ static inline bool lease_keeper_is_taking_over(const struct lease_keeper *k)
 }
 /* Appends {id, deadline} for one LEASE_CLOCK. True: propose it, even without deadlines. */
 bool lease_keeper_take_clock(struct lease_keeper *k, struct buf *deadlines);
+/* How long no entry will be due, unless a lease is granted or renewed meanwhile. */
+uint64_t lease_keeper_quiet_ms(struct lease_keeper *k);
 
 #endif

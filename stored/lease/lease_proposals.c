@@ -24,18 +24,28 @@ void lease_propose_clock(struct stored_leases *leases, struct bytes deadlines)
                              buf_bytes(&body));
 }
 
+/* Returns whether any lease was due. */
+static bool propose_expiry(struct stored_leases *leases)
+{
+    buf_clear(&leases->message);
+    wire_put_u64(&leases->message, leases->keeper_id);
+    wire_put_u64(&leases->message, kv_leases(kv_of(leases))->granted);
+    if (lease_keeper_take_due(&leases->keeper, &leases->message) == 0)
+        return false;
+    stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_LEASE_EXPIRE,
+                             buf_bytes(&leases->message));
+    return true;
+}
+
+/* Executing an entry takes about a gentle slice, so a client's write waits behind one at most. */
 void lease_propose_expiries(struct stored_leases *leases)
 {
-    for (;;) {
-        buf_clear(&leases->message);
-        wire_put_u64(&leases->message, leases->keeper_id);
-        wire_put_u64(&leases->message, kv_leases(kv_of(leases))->granted);
-        if (lease_keeper_take_due(&leases->keeper, &leases->message) == 0)
-            break;
-        stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_LEASE_EXPIRE,
-                                 buf_bytes(&leases->message));
-    }
-    if (lease_keeper_is_taking_over(&leases->keeper))
+    if (leases->expiring && stored_turn_take_slice(leases->args.turn) == 0)
+        return;
+    do
+        leases->expiring = propose_expiry(leases);
+    while (leases->expiring && !stored_turn_is_gentle(leases->args.turn));
+    if (leases->expiring || lease_keeper_is_taking_over(&leases->keeper))
         stored_turn_request(leases->args.turn);
 }
 

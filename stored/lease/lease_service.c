@@ -69,6 +69,13 @@ static bool is_busy(const struct stored_leases *leases)
             lease_table_count(kv_leases(kv_of(leases))) > 0);
 }
 
+static uint64_t quiet_ms(struct stored_leases *leases)
+{
+    return leases->call_count == 0 && lease_keeper_is_active(&leases->keeper)
+               ? lease_keeper_quiet_ms(&leases->keeper)
+               : 0;
+}
+
 static void try_keep(struct stored_leases *leases)
 {
     struct lease_table *t = kv_leases(kv_of(leases));
@@ -118,7 +125,7 @@ void stored_leases_work(struct stored_leases *leases)
         lease_calls_forward(leases);
     lease_calls_answered(leases);
     lease_list_work(leases);
-    if (is_busy(leases))
+    if (is_busy(leases) && (!leases->dozing || quiet_ms(leases) == 0))
         stored_leases_start_ticks(leases);
 }
 
@@ -131,7 +138,10 @@ static void on_tick(void *user)
     lease_calls_tick(leases);
     if (lease_keeper_is_active(&leases->keeper))
         lease_propose_deadlines(leases);
-    if (leases->call_count == 0 && !is_busy(leases))
+    leases->dozing = is_busy(leases) && quiet_ms(leases) > LEASE_TICK_MS;
+    if (leases->dozing)
+        loop_timer_start(leases->timer, quiet_ms(leases) + 1, LEASE_TICK_MS);
+    else if (leases->call_count == 0 && !is_busy(leases))
         loop_timer_stop(leases->timer);
     stored_turn_request(leases->args.turn);
 }

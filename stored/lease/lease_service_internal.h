@@ -24,6 +24,7 @@ enum { LEASE_TICK_MS = 50 };
 struct stored_leases {
     struct stored_leases_args args;
     struct loop_timer *timer;
+    bool dozing;        /* the timer skips ticks in which nothing would be due */
     struct buf message; /* for encoding */
 
     /* the role */
@@ -33,6 +34,7 @@ struct stored_leases {
     struct lease_keeper keeper;
     uint64_t keeper_id; /* changes with the role, so that older proposals do not count */
     uint64_t keeper_asked_ms, begin_asked_ms;
+    bool expiring; /* more leases may be due than the last entry ended */
 
     /* calls; lease_calls.c draws their way through these lists */
     struct list fresh, asked, parked, forwards, answered;
@@ -70,8 +72,9 @@ static inline uint64_t stored_leases_clock_ms(void *user)
 
 static inline void stored_leases_start_ticks(struct stored_leases *leases)
 {
-    if (!loop_timer_active(leases->timer))
+    if (leases->dozing || !loop_timer_active(leases->timer))
         loop_timer_start(leases->timer, LEASE_TICK_MS, LEASE_TICK_MS);
+    leases->dozing = false;
 }
 
 void lease_propose_clock(struct stored_leases *leases, struct bytes deadlines);

@@ -15,8 +15,10 @@ enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER 
 enum { KEY_SLOTS_MIN = 4 };
 
 struct lease_key {
-    uint32_t hash, len;
-    uint8_t data[];
+    const uint8_t *data; /* NULL: the slot is free */
+    uint32_t hash;
+    uint32_t len : 31;
+    uint32_t is_copy : 1;
 };
 
 /* ---- sets of keys: open addressing, at most three quarters full ---- */
@@ -35,7 +37,7 @@ static size_t key_slot(const struct lease_keys *k, uint32_t hash, struct bytes k
 {
     size_t i = hash & k->mask;
 
-    while (k->slots[i] != NULL && !is_key(k->slots[i], hash, key))
+    while (k->slots[i].data != NULL && !is_key(&k->slots[i], hash, key))
         i = (i + 1) & k->mask;
     return i;
 }
@@ -43,35 +45,40 @@ static size_t key_slot(const struct lease_keys *k, uint32_t hash, struct bytes k
 static void keys_grow(struct lease_keys *k)
 {
     size_t cap = k->slots == NULL ? KEY_SLOTS_MIN : (k->mask + 1) * 2;
-    struct lease_keys grown = {.slots = xcalloc(cap, sizeof(struct lease_key *)), .mask = cap - 1};
+    struct lease_keys grown = {.slots = xcalloc(cap, sizeof(struct lease_key)), .mask = cap - 1};
 
     for (size_t i = 0; k->slots != NULL && i <= k->mask; i++) {
-        struct lease_key *key = k->slots[i];
+        struct lease_key key = k->slots[i];
 
-        if (key != NULL)
-            grown.slots[key_slot(&grown, key->hash, bytes_of(key->data, key->len))] = key;
+        if (key.data != NULL)
+            grown.slots[key_slot(&grown, key.hash, bytes_of(key.data, key.len))] = key;
     }
     grown.count = k->count;
     free(k->slots);
     *k = grown;
 }
 
-static void keys_add(struct lease_keys *k, struct bytes key)
+static void key_clear(struct lease_key *key)
+{
+    if (key->is_copy)
+        free((void *)(uintptr_t)key->data);
+    *key = (struct lease_key){0};
+}
+
+static void keys_add(struct lease_keys *k, struct bytes key, bool copy)
 {
     uint32_t hash = hash_key(key);
-    struct lease_key *copy;
     size_t i;
 
     if (k->slots == NULL || (k->count + 1) * 4 > (k->mask + 1) * 3)
         keys_grow(k);
     i = key_slot(k, hash, key);
-    if (k->slots[i] != NULL)
+    if (k->slots[i].data != NULL)
         return;
-    copy = xmalloc(sizeof(*copy) + key.len);
-    copy->hash = hash;
-    copy->len = (uint32_t)key.len;
-    memcpy(copy->data, key.data, key.len);
-    k->slots[i] = copy;
+    k->slots[i] = (struct lease_key){.data = copy ? xmemdup(key.data, key.len) : key.data,
+                                     .hash = hash,
+                                     .len = (uint32_t)key.len,
+                                     .is_copy = copy};
     k->count++;
 }
 
@@ -82,19 +89,18 @@ static void keys_remove(struct lease_keys *k, struct bytes key)
     if (k->slots == NULL)
         return;
     i = key_slot(k, hash_key(key), key);
-    if (k->slots[i] == NULL)
+    if (k->slots[i].data == NULL)
         return;
-    free(k->slots[i]);
-    k->slots[i] = NULL;
+    key_clear(&k->slots[i]);
     k->count--;
     /* no gap may cut a later key off from the slot its search starts at */
-    for (j = (i + 1) & k->mask; k->slots[j] != NULL; j = (j + 1) & k->mask) {
-        size_t home = k->slots[j]->hash & k->mask;
+    for (j = (i + 1) & k->mask; k->slots[j].data != NULL; j = (j + 1) & k->mask) {
+        size_t home = k->slots[j].hash & k->mask;
 
         if (((j - home) & k->mask) < ((j - i) & k->mask))
             continue;
         k->slots[i] = k->slots[j];
-        k->slots[j] = NULL;
+        k->slots[j] = (struct lease_key){0};
         i = j;
     }
 }
@@ -102,7 +108,8 @@ static void keys_remove(struct lease_keys *k, struct bytes key)
 void lease_keys_fini(struct lease_keys *k)
 {
     for (size_t i = 0; k->slots != NULL && i <= k->mask; i++)
-        free(k->slots[i]);
+        if (k->slots[i].is_copy)
+            key_clear(&k->slots[i]);
     free(k->slots);
     *k = (struct lease_keys){0};
 }
@@ -112,24 +119,38 @@ static int cmp_keys(const void *a, const void *b)
     return bytes_cmp(*(const struct bytes *)a, *(const struct bytes *)b);
 }
 
+size_t lease_keys_sort_some(const struct lease_keys *k, size_t *slot, struct bytes *ret, size_t max)
+{
+    size_t n = 0, i = *slot;
+
+    for (; k->slots != NULL && i <= k->mask && n < max; i++)
+        if (k->slots[i].data != NULL)
+            ret[n++] = bytes_of(k->slots[i].data, k->slots[i].len);
+    *slot = i;
+    qsort(ret, n, sizeof(*ret), cmp_keys);
+    return n;
+}
+
 struct bytes *lease_keys_sorted(const struct lease_keys *k)
 {
     struct bytes *list = xcalloc(k->count + 1, sizeof(*list));
-    size_t n = 0;
+    size_t slot = 0;
 
-    for (size_t i = 0; k->slots != NULL && i <= k->mask; i++)
-        if (k->slots[i] != NULL)
-            list[n++] = bytes_of(k->slots[i]->data, k->slots[i]->len);
-    assert(n == k->count);
-    qsort(list, n, sizeof(*list), cmp_keys);
+    lease_keys_sort_some(k, &slot, list, k->count);
     return list;
+}
+
+bool lease_keys_has(const struct lease_keys *k, struct bytes key)
+{
+    return k->slots != NULL && k->slots[key_slot(k, hash_key(key), key)].data != NULL;
 }
 
 void lease_keys_each(const struct lease_keys *k, bool (*visit)(void *visitor, struct bytes key),
                      void *visitor)
 {
     for (size_t i = 0; k->slots != NULL && i <= k->mask; i++)
-        if (k->slots[i] != NULL && !visit(visitor, bytes_of(k->slots[i]->data, k->slots[i]->len)))
+        if (k->slots[i].data != NULL &&
+            !visit(visitor, bytes_of(k->slots[i].data, k->slots[i].len)))
             return;
 }
 
@@ -259,7 +280,15 @@ void lease_table_attach(struct lease_table *t, int64_t id, struct bytes key)
     struct lease *l = lease_table_find(t, id);
 
     if (l != NULL)
-        keys_add(&l->keys, key);
+        keys_add(&l->keys, key, true);
+}
+
+void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes key)
+{
+    struct lease *l = lease_table_find(t, id);
+
+    if (l != NULL)
+        keys_add(&l->keys, key, false);
 }
 
 void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key)

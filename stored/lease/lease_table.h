@@ -31,7 +31,7 @@
 struct lease_key;
 /* A set of keys; no order. */
 struct lease_keys {
-    struct lease_key **slots; /* NULL while empty */
+    struct lease_key *slots; /* NULL while empty */
     size_t mask, count;
 };
 
@@ -114,6 +114,9 @@ void lease_table_set_deadline(struct lease_table *t, struct lease *l, uint64_t d
 
 /* Leases that do not exist are ignored. */
 void lease_table_attach(struct lease_table *t, int64_t id, struct bytes key);
+/* The same for bytes that stay while the key is in the set. Freeing the copies of a large lease's
+ * keys would stall the allocator. */
+void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes key);
 void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key);
 
 /* Replaces the table by what a lease_view encoded: first its head, then the leases in parts.
@@ -129,6 +132,10 @@ int lease_table_replay(struct lease_table *t, struct bytes ops);
 
 /* The keys in ascending order, borrowed from the set; free() the array. */
 struct bytes *lease_keys_sorted(const struct lease_keys *k);
+/* Sorts up to `max` further keys into ret, and returns their number. *slot begins at 0. */
+size_t lease_keys_sort_some(const struct lease_keys *k, size_t *slot, struct bytes *ret,
+                            size_t max);
+bool lease_keys_has(const struct lease_keys *k, struct bytes key);
 /* Each key, in no order, until visit returns false. */
 void lease_keys_each(const struct lease_keys *k, bool (*visit)(void *visitor, struct bytes key),
                      void *visitor);

@@ -25,8 +25,8 @@
 #include "stored/v2/v2_list.h"
 
 enum {
-    SLICE_NS = 1000000,    /* per turn */
-    SLICE_CHECK_PARTS = 4, /* parts between two looks at the clock */
+    SLICE_NS = 1000000, /* per turn */
+    GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 500,
 };
 
@@ -154,11 +154,11 @@ void stored_reads_send_parts(struct stored_reads *reads)
 {
     uint64_t deadline;
     bool progress = true;
-    unsigned int parts = 0;
 
     if (list_empty(&reads->active))
         return;
-    deadline = loop_clock_ns() + SLICE_NS;
+    deadline =
+        loop_clock_ns() + (stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS);
     while (progress) {
         struct list round;
 
@@ -183,7 +183,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
                 else
                     step_hash(reads, read);
             }
-            if (++parts % SLICE_CHECK_PARTS == 0 && loop_clock_ns() >= deadline)
+            if (progress && loop_clock_ns() >= deadline)
                 break;
         }
         while (!list_empty(&round)) /* Served reads go behind those that the slice did not reach. */

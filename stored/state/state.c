@@ -24,6 +24,7 @@
 #include "stored/turn/turn.h"
 
 enum {
+    LEASE_KEYS_AT_ONCE = 2000, /* two or three milliseconds */
     LOCK_RETRY_MS = 20,
     LOCK_LOG_EVERY = 500, /* retries */
 };
@@ -34,6 +35,7 @@ struct stored_state {
     uint64_t cluster_id, member_id;
     struct engine_leveldb *engine;
     struct kv *kv;
+    struct bytes checkpoint; /* the mapped file, while kv borrows from it */
     void (*durable)(void *user);
     void *durable_user;
 };
@@ -176,10 +178,11 @@ static int map_checkpoint(const struct stored_state *state, struct bytes *ret)
     return 0;
 }
 
-static void unmap_checkpoint(struct bytes map)
+void stored_state_release_checkpoint(struct stored_state *state)
 {
-    if (map.len > 0)
-        munmap((void *)(uintptr_t)map.data, map.len);
+    if (state->checkpoint.len > 0)
+        munmap((void *)(uintptr_t)state->checkpoint.data, state->checkpoint.len);
+    state->checkpoint = BYTES_EMPTY;
 }
 
 static void on_written(void *user, uint64_t sequence)
@@ -242,7 +245,6 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *warning = NULL;
     uint64_t started = loop_clock_ns();
-    struct bytes checkpoint = BYTES_EMPTY;
     struct kv_state opened;
     struct kv_stats stats;
     int r;
@@ -258,16 +260,17 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
         &state->engine, &error);
     if (r < 0)
         return refuse_state(state, r, error);
-    r = map_checkpoint(state, &checkpoint);
+    r = map_checkpoint(state, &state->checkpoint);
     if (r < 0)
         log_warn("cannot read the checkpoint in %s: %s; reading all history instead", state->dir.db,
                  strerror(-r));
     r = kv_open(&(struct kv_args){.engine = engine_leveldb_kv(state->engine),
                                   .cache_bytes = state->args.conf->value_cache_bytes,
                                   .auth_token_ttl_ms = token_ttl_ms,
-                                  .checkpoint = checkpoint},
+                                  .lease_keys_at_once = LEASE_KEYS_AT_ONCE,
+                                  .keeps_checkpoint = true,
+                                  .checkpoint = state->checkpoint},
                 &state->kv, &error, &warning);
-    unmap_checkpoint(checkpoint);
     if (warning != NULL)
         log_warn("%s: %s", state->dir.db, warning);
     if (r < 0) {
@@ -286,8 +289,17 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
 
 void stored_state_close(struct stored_state *state)
 {
+    if (state->kv != NULL && !stored_turn_has_failed(state->args.turn))
+        kv_ending_finish(state->kv);
     kv_free(TAKE(state->kv));
+    stored_state_release_checkpoint(state);
     engine_leveldb_close(TAKE(state->engine));
+}
+
+bool stored_state_takes_upkeep(const struct stored_state *state)
+{
+    return stored_turn_is_gentle(state->args.turn) ? !engine_leveldb_is_behind(state->engine)
+                                                   : !engine_leveldb_is_full(state->engine);
 }
 
 void stored_state_on_durable(struct stored_state *state, void (*durable)(void *user), void *user)

@@ -4,6 +4,7 @@
 #ifndef CONCLAVE_STORED_STATE_STATE_H
 #define CONCLAVE_STORED_STATE_STATE_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct engine_leveldb;
@@ -32,6 +33,11 @@ void stored_state_on_durable(struct stored_state *state, void (*durable)(void *u
 /* Opening returns 0 or a logged negative errno. Close the state before freeing it, also then. */
 int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms);
 void stored_state_close(struct stored_state *state);
+/* Unmaps the checkpoint that the keyspace was opened with, once another one has been produced. */
+void stored_state_release_checkpoint(struct stored_state *state);
+/* Whether a long job may write to the engine without taking the room that entries need. If not, a
+ * turn follows when the engine has written. */
+bool stored_state_takes_upkeep(const struct stored_state *state);
 
 /* Both are NULL while the state is closed. A state from the leader replaces them, so a caller
  * must not keep the pointers. */

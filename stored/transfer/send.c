@@ -1,10 +1,14 @@
 /*
  * Sends the state to another member. A kv_snapshot is pinned when raftd asks, and is read in slices
  * while the link is writable and SNAP_ACK keeps the window open. Entries are executed meanwhile.
+ *
+ * A worker reads the versions, because one step of LevelDB's iterator passes over any number of
+ * deleted records, and after a compaction there are millions.
  */
 #include "stored/transfer/transfer_internal.h"
 
 #include <inttypes.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -25,7 +29,7 @@
 
 enum {
     CHUNK_BYTES = 128 << 10,
-    SLICE_NS = 1000000,
+    GENTLE_CHUNK_BYTES = 64 << 10,
 };
 
 struct stored_snap_out {
@@ -35,7 +39,22 @@ struct stored_snap_out {
     struct buf members; /* as of meta.index */
     bool meta_sent;
     uint64_t sent_bytes, acked_bytes;
+    struct stored_transfer *transfer;
+    bool job_running;
+
+    pthread_mutex_t mutex; /* A job holds it while it uses `snapshot` and the fields below. */
+    size_t chunk_bytes;
+    struct buf chunk;
+    int result; /* of kv_snapshot_step */
 };
+
+static void out_free(struct stored_snap_out *out)
+{
+    pthread_mutex_destroy(&out->mutex);
+    buf_fini(&out->members);
+    buf_fini(&out->chunk);
+    free(out);
+}
 
 void stored_transfer_end_sending(struct stored_transfer *transfer)
 {
@@ -44,9 +63,11 @@ void stored_transfer_end_sending(struct stored_transfer *transfer)
     if (out == NULL)
         return;
     metrics_histogram_add(&transfer->snapshots, loop_clock_ns() - out->begun_ns);
-    kv_snapshot_free(out->snapshot);
-    buf_fini(&out->members);
-    free(out);
+    pthread_mutex_lock(&out->mutex);
+    kv_snapshot_free(TAKE(out->snapshot));
+    pthread_mutex_unlock(&out->mutex);
+    if (!out->job_running)
+        out_free(out); /* Otherwise send_chunk does it. */
 }
 
 void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
@@ -56,6 +77,8 @@ void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
     stored_transfer_end_sending(transfer);
     out = xcalloc(1, sizeof(*out));
     out->id = id;
+    out->transfer = transfer;
+    pthread_mutex_init(&out->mutex, NULL);
     out->begun_ns = loop_clock_ns();
     out->snapshot = kv_snapshot_new(kv_of(transfer), &out->meta);
     store_members_encode(kv_members(kv_of(transfer)), &out->members);
@@ -65,24 +88,41 @@ void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
     stored_turn_request(transfer->args.turn);
 }
 
-static bool out_chunk(struct stored_transfer *transfer, struct stored_snap_out *out)
+static void read_chunk(void *arg)
 {
-    struct buf *b = transfer->args.scratch, *body;
-    int r;
+    struct stored_snap_out *out = arg;
 
-    buf_clear(b);
-    r = kv_snapshot_step(out->snapshot, CHUNK_BYTES, b);
+    pthread_mutex_lock(&out->mutex);
+    buf_clear(&out->chunk);
+    if (out->snapshot != NULL)
+        out->result = kv_snapshot_step(out->snapshot, out->chunk_bytes, &out->chunk);
+    pthread_mutex_unlock(&out->mutex);
+}
+
+static void send_chunk(void *arg)
+{
+    struct stored_snap_out *out = arg;
+    struct stored_transfer *transfer = out->transfer;
+    struct buf *b = &out->chunk, *body;
+    int r = out->result;
+
+    out->job_running = false;
+    if (out->snapshot == NULL) {
+        out_free(out);
+        return;
+    }
+    stored_turn_request(transfer->args.turn);
     if (r < 0) {
         CLEANUP(freep) char *text = xasprintf("snapshot: %s", strerror(-r));
 
         stored_turn_fatal(transfer->args.turn, text);
-        return false;
+        return;
     }
     if (b->len == 0 && r != 0)
-        return true;
+        return;
     body = ipc_link_begin(stored_raftd_link(transfer->args.raftd), PROTO_SNAP_CHUNK, out->id);
     if (body == NULL)
-        return false;
+        return;
     proto_snap_chunk_encode(body, &(struct proto_snap_chunk){.offset = out->sent_bytes,
                                                              .last = r == 0,
                                                              .data = buf_bytes(b)});
@@ -92,17 +132,14 @@ static bool out_chunk(struct stored_transfer *transfer, struct stored_snap_out *
         log_info("sent the state at index %" PRIu64 ": %" PRIu64 " bytes", out->meta.index,
                  out->sent_bytes);
         stored_transfer_end_sending(transfer);
-        return false;
     }
-    return true;
 }
 
 void snap_out_work(struct stored_transfer *transfer)
 {
     struct stored_snap_out *out = transfer->snap_out;
-    uint64_t deadline;
 
-    if (out == NULL || !stored_raftd_is_up(transfer->args.raftd) ||
+    if (out == NULL || out->job_running || !stored_raftd_is_up(transfer->args.raftd) ||
         !kv_snapshot_ready(out->snapshot))
         return; /* A turn follows when the engine has written. */
     if (!out->meta_sent) {
@@ -120,15 +157,21 @@ void snap_out_work(struct stored_transfer *transfer)
         ipc_link_end(stored_raftd_link(transfer->args.raftd));
         out->meta_sent = true;
     }
-    deadline = loop_clock_ns() + SLICE_NS;
-    do {
-        if (!ipc_link_writable(stored_raftd_link(transfer->args.raftd)) ||
-            out->sent_bytes - out->acked_bytes + CHUNK_BYTES > STORED_SNAP_WINDOW_BYTES)
-            return; /* A turn follows when the link has room or SNAP_ACK arrives. */
-        if (!out_chunk(transfer, out))
-            return;
-    } while (loop_clock_ns() < deadline);
-    stored_turn_request(transfer->args.turn);
+    if (!ipc_link_writable(stored_raftd_link(transfer->args.raftd)) ||
+        out->sent_bytes - out->acked_bytes + CHUNK_BYTES > STORED_SNAP_WINDOW_BYTES)
+        return; /* A turn follows when the link has room or SNAP_ACK arrives. */
+    if (stored_turn_take_slice(transfer->args.turn) == 0)
+        return;
+    out->chunk_bytes =
+        stored_turn_is_gentle(transfer->args.turn) ? GENTLE_CHUNK_BYTES : CHUNK_BYTES;
+    if (kv_snapshot_in_tables(out->snapshot)) {
+        read_chunk(out);
+        send_chunk(out);
+        return;
+    }
+    out->job_running = true;
+    loop_submit(transfer->args.loop,
+                &(struct loop_job){.run = read_chunk, .done = send_chunk, .arg = out});
 }
 
 void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes)

@@ -1,32 +1,95 @@
-/* Passes requests for a turn to the loop, and remembers a failure or a stop. */
+/* Passes requests for a turn to the loop, paces long jobs, and remembers a failure or a stop. */
 #include "stored/turn/turn.h"
 
 #include <stdlib.h>
 
 #include "lib/loop/loop.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+
+enum {
+    SLICE_NS = 500000,
+    GENTLE_SLICE_NS = 150000, /* less than a put takes anyway */
+    REST_MS = 1,
+    WINDOW_MS = 100,
+    GENTLE_WRITES_MAX = 2000, /* per window; beyond it, resting jobs could not keep up */
+};
 
 struct stored_turn {
     struct stored_turn_args args;
     bool failed, stopping;
+    struct loop_timer *rest;
+    uint64_t rested_turn;           /* the loop's turn in which the last rest ended */
+    uint64_t window;                /* the time in units of WINDOW_MS */
+    uint64_t writes, writes_before; /* in that window, and in the one before it */
 };
+
+static void on_rested(void *user)
+{
+    struct stored_turn *turn = user;
+
+    turn->rested_turn = loop_turn_count(turn->args.loop);
+    stored_turn_request(turn);
+}
 
 struct stored_turn *stored_turn_new(const struct stored_turn_args *args)
 {
     struct stored_turn *turn = xcalloc(1, sizeof(*turn));
 
     turn->args = *args;
+    turn->rest = loop_timer_new(args->loop, "rest of long jobs", on_rested, turn);
     return turn;
 }
 
 void stored_turn_free(struct stored_turn *turn)
 {
+    if (turn == NULL)
+        return;
+    loop_timer_free(turn->rest);
     free(turn);
 }
 
 void stored_turn_request(struct stored_turn *turn)
 {
     loop_hook_arm(turn->args.work_hook);
+}
+
+static void move_window(struct stored_turn *turn)
+{
+    uint64_t window = loop_now_ms(turn->args.loop) / WINDOW_MS;
+
+    if (window == turn->window)
+        return;
+    turn->writes_before = window == turn->window + 1 ? turn->writes : 0;
+    turn->writes = 0;
+    turn->window = window;
+}
+
+void stored_turn_count_writes(struct stored_turn *turn, uint64_t count)
+{
+    move_window(turn);
+    turn->writes += count;
+}
+
+bool stored_turn_is_gentle(struct stored_turn *turn)
+{
+    uint64_t writes;
+
+    move_window(turn);
+    writes = MAX(turn->writes, turn->writes_before);
+    return writes > 0 && writes <= GENTLE_WRITES_MAX;
+}
+
+uint64_t stored_turn_take_slice(struct stored_turn *turn)
+{
+    if (!stored_turn_is_gentle(turn)) {
+        stored_turn_request(turn);
+        return loop_clock_ns() + SLICE_NS;
+    }
+    if (!loop_timer_active(turn->rest))
+        loop_timer_start(turn->rest, REST_MS, 0);
+    return turn->rested_turn == loop_turn_count(turn->args.loop) ? loop_clock_ns() + GENTLE_SLICE_NS
+                                                                 : 0;
 }
 
 void stored_turn_fatal(struct stored_turn *turn, const char *text)

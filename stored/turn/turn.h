@@ -1,16 +1,19 @@
 /*
- * The two things that any object of stored may ask of the process: another turn of work, and its
- * end after a failure. stored_steps.c says what happens in a turn.
+ * The things that any object of stored may ask of the process: another turn of work, time for a long
+ * job, and its end after a failure. stored_steps.c says what happens in a turn.
  */
 #ifndef CONCLAVE_STORED_TURN_TURN_H
 #define CONCLAVE_STORED_TURN_TURN_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
+struct loop;
 struct loop_hook;
 struct stored_turn;
 
 struct stored_turn_args {
+    struct loop *loop;
     struct loop_hook *work_hook; /* borrowed */
     void (*fatal)(void *user, const char *text);
     void *user;
@@ -21,6 +24,13 @@ void stored_turn_free(struct stored_turn *turn);
 
 /* Has the loop run the work of all objects once more. Several requests make one turn. */
 void stored_turn_request(struct stored_turn *turn);
+/* Returns the time on loop_clock_ns until which a long job may work, or 0 if it has to rest. Either
+ * way another turn follows, so only a job that has work to do may ask. */
+uint64_t stored_turn_take_slice(struct stored_turn *turn);
+/* Whether long jobs rest between their slices (README.md). */
+bool stored_turn_is_gentle(struct stored_turn *turn);
+/* Counts a client's entry, by its size in plain puts. */
+void stored_turn_count_writes(struct stored_turn *turn, uint64_t count);
 /* Ends the process, from any thread. The call returns only in tests. */
 void stored_turn_fatal(struct stored_turn *turn, const char *text);
 /* After a failure no entry may be executed. */

@@ -12,7 +12,7 @@
  * The cost of a checkpoint grows with the number of keys, and the cost of a start with the changes
  * since the last checkpoint. A large store therefore waits for more changes than
  * checkpoint-entries. A clean stop writes a checkpoint in one go, unless replaying the changes is
- * faster.
+ * faster and hardly delays the next start.
  */
 #include "stored/upkeep/checkpoint.h"
 
@@ -27,6 +27,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
@@ -38,14 +39,15 @@
 #include "stored/v2/v2_store.h"
 
 enum {
-    STEP_BYTES = 64 << 10,
-    BLOCK_BYTES = 1 << 20,    /* handed to the worker at once */
+    STEP_BYTES = 4 << 10,
+    BLOCK_BYTES = 1 << 20, /* handed to the worker at once */
+    GENTLE_BLOCK_BYTES = 128 << 10,
     TABLES_PART_NS = 8000000, /* between two parts of the small tables: 8 MB/s for LevelDB */
-    SLICE_NS = 500000,
-    TRIM_RECORDS = 1000,
-    POLL_MS = 1000,            /* between checks whether a checkpoint is due */
-    KEYS_PER_CHANGE = 4,       /* a checkpoint is due after one change for every four keys */
-    KEYS_PER_CHANGE_STOP = 32, /* replaying a change costs as much as writing this many keys */
+    TRIM_RECORDS = 100,
+    POLL_MS = 1000,             /* between checks whether a checkpoint is due */
+    KEYS_PER_CHANGE = 10,       /* a checkpoint is due after one change for every ten keys */
+    KEYS_PER_CHANGE_STOP = 32,  /* replaying a change costs as much as writing this many keys */
+    CHANGES_AT_STOP_MAX = 5000, /* a start replays so many in a tenth of a second */
 };
 
 enum checkpoint_state { PRODUCING, SYNCING, WAITING, RENAMING, TRIMMING };
@@ -139,16 +141,33 @@ static int put_in_place(struct checkpoint_file *c)
     return c->no_fsync || fsync(dir) == 0 ? 0 : -errno;
 }
 
+static int write_block_gently(struct checkpoint_file *c)
+{
+    int r = write_block(c);
+
+    return r < 0 || c->no_fsync ? r
+                                : gentle_write_back(c->fd, c->bytes - c->block.len, c->block.len);
+}
+
+static int replace_gently(struct checkpoint_file *c)
+{
+    int old = open(c->path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
+    int r = put_in_place(c);
+
+    gentle_close(old);
+    return r;
+}
+
 static void job_run(void *arg)
 {
     struct checkpoint_file *c = arg;
 
     if (c->state == RENAMING)
-        c->result = put_in_place(c);
+        c->result = replace_gently(c);
     else if (c->state == SYNCING)
         c->result = sync_file(c);
     else
-        c->result = write_block(c);
+        c->result = write_block_gently(c);
 }
 
 /* ---- the loop's side ---- */
@@ -228,14 +247,16 @@ static void produce_tables(struct stored_checkpoint *cp, struct checkpoint_file 
 
 static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
 {
-    uint64_t deadline = loop_clock_ns() + SLICE_NS;
+    size_t block_bytes = stored_turn_is_gentle(cp->args.turn) ? GENTLE_BLOCK_BYTES : BLOCK_BYTES;
+    uint64_t deadline;
     int r = 1;
 
     if (kv_checkpoint_in_tables(c->source)) {
         produce_tables(cp, c);
         return;
     }
-    while (r == 1 && c->block.len < BLOCK_BYTES && loop_clock_ns() < deadline) {
+    deadline = stored_turn_take_slice(cp->args.turn);
+    while (r == 1 && c->block.len < block_bytes && loop_clock_ns() < deadline) {
         size_t before = c->block.len;
 
         r = kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
@@ -249,18 +270,30 @@ static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
     if (r == 0) {
         c->last_block = true;
         kv_checkpoint_free(TAKE(c->source));
+        stored_state_release_checkpoint(cp->args.state);
     }
-    if (r == 0 || c->block.len >= BLOCK_BYTES)
+    if (r == 0 || c->block.len >= block_bytes)
         submit(cp);
-    else
-        stored_turn_request(cp->args.turn);
+}
+
+static void trim(struct stored_checkpoint *cp)
+{
+    uint64_t deadline = stored_turn_take_slice(cp->args.turn);
+
+    while (loop_clock_ns() < deadline) {
+        if (kv_trim_batches(kv_of(cp), cp->file->index, TRIM_RECORDS) != 1) {
+            drop(cp);
+            return;
+        }
+    }
 }
 
 static void advance(struct stored_checkpoint *cp)
 {
     struct checkpoint_file *c = cp->file;
 
-    if (c == NULL || c->job_running || stored_turn_has_failed(cp->args.turn))
+    if (c == NULL || c->job_running || stored_turn_has_failed(cp->args.turn) ||
+        kv_is_ending(kv_of(cp)))
         return;
     switch (c->state) {
     case PRODUCING:
@@ -278,12 +311,8 @@ static void advance(struct stored_checkpoint *cp)
     case RENAMING:
         break;
     case TRIMMING:
-        if (engine_leveldb_is_full(stored_state_engine(cp->args.state)))
-            break; /* A turn follows when the engine has written. */
-        if (kv_trim_batches(kv_of(cp), c->index, TRIM_RECORDS) == 1)
-            stored_turn_request(cp->args.turn);
-        else
-            drop(cp);
+        if (stored_state_takes_upkeep(cp->args.state))
+            trim(cp);
         break;
     }
 }
@@ -334,7 +363,7 @@ static void on_timer(void *user)
         advance(cp);
         return;
     }
-    if (kv_applied_index(kv_of(cp)) == cp->index)
+    if (kv_applied_index(kv_of(cp)) == cp->index || kv_is_ending(kv_of(cp)))
         return;
     kv_get_stats(kv_of(cp), &stats);
     due = changes_since(cp, &stats) >=
@@ -350,7 +379,7 @@ void stored_checkpoint_start(struct stored_checkpoint *cp)
 {
     cp->begun_ns = loop_now_ns(cp->args.loop);
     cp->timer = loop_timer_new(cp->args.loop, "checkpoint", on_timer, cp);
-    loop_timer_start(cp->timer, POLL_MS, POLL_MS);
+    loop_timer_start_chore(cp->timer, POLL_MS);
 }
 
 void stored_checkpoint_stop(struct stored_checkpoint *cp)
@@ -373,7 +402,8 @@ int stored_checkpoint_final_write(struct stored_checkpoint *cp, struct checkpoin
     int step, r = 0;
 
     kv_get_stats(kv_of(cp), &stats);
-    if (changes_since(cp, &stats) < count_keys(cp, &stats) / KEYS_PER_CHANGE_STOP)
+    if (changes_since(cp, &stats) <
+        MIN(count_keys(cp, &stats) / KEYS_PER_CHANGE_STOP, (uint64_t)CHANGES_AT_STOP_MAX))
         return -EALREADY;
     c = xcalloc(1, sizeof(*c));
     paths_init(c, cp);

@@ -1,7 +1,7 @@
 /*
- * Paces the removal of history as etcd does: a slice of compaction-batch-limit keys, then a pause
- * of compaction-sleep-interval. The compact revision itself moved when the entry was executed. A
- * removal that a stop interrupts goes on after the next start.
+ * Paces the removal of history as etcd does: a batch of compaction-batch-limit keys, then a pause
+ * of compaction-sleep-interval. A batch may take several slices. The compact revision itself moved
+ * when the entry was executed. A removal that a stop interrupts goes on after the next start.
  */
 #include "stored/upkeep/compact.h"
 
@@ -23,7 +23,7 @@
 #include "stored/turn/turn.h"
 #include "stored/upkeep/space.h"
 
-enum { BATCH_LIMIT_DEFAULT = 1000, SLEEP_MS_DEFAULT = 10 };
+enum { BATCH_LIMIT_DEFAULT = 1000, SLEEP_MS_DEFAULT = 10, GENTLE_STEP_KEYS = 32 };
 
 /* The answer of a compaction that waits for the physical removal. */
 struct held_answer {
@@ -37,6 +37,7 @@ struct held_answer {
 struct stored_compact {
     struct stored_compact_args args;
     struct loop_timer *timer;
+    size_t keys_left; /* of the batch */
     struct list held; /* struct held_answer */
     struct metrics_histogram removals, removal_slices;
     uint64_t removal_begun_ns; /* 0: no removal is under way */
@@ -102,26 +103,45 @@ static void on_compact_timer(void *user)
 {
     struct stored_compact *compact = user;
     int64_t limit = compact->args.conf->compaction_batch_limit;
-    uint64_t began_ns;
+
+    compact->keys_left = limit > 0 ? (size_t)limit : BATCH_LIMIT_DEFAULT;
+    stored_turn_request(compact->args.turn);
+}
+
+static uint64_t removed_count(const struct stored_compact *compact)
+{
+    struct kv_stats stats;
+
+    kv_get_stats(kv_of(compact), &stats);
+    return stats.history_removed;
+}
+
+static void remove_slice(struct stored_compact *compact)
+{
+    uint64_t began_ns = loop_clock_ns(), deadline = stored_turn_take_slice(compact->args.turn);
+    bool gentle = stored_turn_is_gentle(compact->args.turn);
     int r;
 
-    if (kv_of(compact) == NULL || stored_turn_has_failed(compact->args.turn))
+    if (deadline == 0)
         return;
-    if (kv_compact_pending(kv_of(compact)) &&
-        !engine_leveldb_is_full(stored_state_engine(compact->args.state))) {
-        began_ns = loop_clock_ns();
-        r = kv_compact_step(kv_of(compact), limit > 0 ? (size_t)limit : BATCH_LIMIT_DEFAULT);
-        metrics_histogram_add(&compact->removal_slices, loop_clock_ns() - began_ns);
-        if (r < 0) {
-            CLEANUP(freep) char *text = xasprintf("compaction of history: %s", strerror(-r));
+    do {
+        size_t keys =
+            MIN(compact->keys_left, (size_t)(gentle ? GENTLE_STEP_KEYS : BATCH_LIMIT_DEFAULT));
+        uint64_t before = removed_count(compact);
 
-            stored_turn_fatal(compact->args.turn, text);
-            return;
-        }
-        release_held(compact);
-        stored_space_changed(compact->args.space);
+        r = kv_compact_step(kv_of(compact), keys);
+        if (gentle) /* Each delete counts, because LevelDB's merges of them delay the log's syncs. */
+            keys = MAX(keys, (size_t)(removed_count(compact) - before));
+        compact->keys_left -= MIN(keys, compact->keys_left);
+    } while (r == 0 && compact->keys_left > 0 && loop_clock_ns() < deadline);
+    metrics_histogram_add(&compact->removal_slices, loop_clock_ns() - began_ns);
+    if (r < 0) {
+        CLEANUP(freep) char *text = xasprintf("compaction of history: %s", strerror(-r));
+
+        stored_turn_fatal(compact->args.turn, text);
+        return;
     }
-    stored_compact_kick(compact);
+    stored_space_changed(compact->args.space);
 }
 
 static void measure(struct stored_compact *compact)
@@ -136,17 +156,26 @@ static void measure(struct stored_compact *compact)
     }
 }
 
-void stored_compact_kick(struct stored_compact *compact)
+void stored_compact_work(struct stored_compact *compact)
 {
+    struct kv *kv = kv_of(compact);
+
+    if (stored_turn_has_failed(compact->args.turn) || kv_is_ending(kv))
+        return;
+    if (compact->keys_left > 0 && kv_compact_pending(kv) &&
+        stored_state_takes_upkeep(compact->args.state))
+        remove_slice(compact);
     measure(compact);
-    if (!loop_timer_active(compact->timer) && kv_compact_pending(kv_of(compact)))
-        loop_timer_start(compact->timer, sleep_ms(compact), 0);
-    else if (!kv_compact_pending(kv_of(compact)))
-        release_held(compact);
-    if (kv_compact_unfinished(kv_of(compact)) && !kv_compact_pending(kv_of(compact)))
-        engine_leveldb_sync(stored_state_engine(
-            /* The rest of the removal waits until the applied entries are durable. */
-            compact->args.state));
+    release_held(compact);
+    if (kv_compact_pending(kv)) {
+        if (compact->keys_left == 0 && !loop_timer_active(compact->timer))
+            loop_timer_start(compact->timer, sleep_ms(compact), 0);
+        return;
+    }
+    compact->keys_left = 0;
+    /* The rest of the removal waits until the applied entries are durable. */
+    if (kv_compact_unfinished(kv))
+        engine_leveldb_sync(stored_state_engine(compact->args.state));
 }
 
 void stored_compact_metrics(const struct stored_compact *compact, struct buf *b,

@@ -30,8 +30,8 @@ struct stored_compact_args {
 struct stored_compact *stored_compact_new(const struct stored_compact_args *args);
 void stored_compact_free(struct stored_compact *compact);
 
-/* Schedules the next slice if there is history to remove. */
-void stored_compact_kick(struct stored_compact *compact);
+/* Removes a slice of history, if one is due. */
+void stored_compact_work(struct stored_compact *compact);
 /* Copies the message and sends it once the history below `revision` is removed. */
 void stored_compact_hold_answer(struct stored_compact *compact, const struct stored_gateway *gw,
                                 uint64_t id, int64_t revision, struct bytes message);

@@ -85,6 +85,10 @@ static struct watch_group *group_get(struct watch_hub *hub, const struct proto_w
     g->number = ++hub->last_group;
     list_init(&g->heads);
     list_init(&g->touched_node);
+    if (hub->large_matched > 0) { /* The events that were matched already may concern the group. */
+        g->hit_count = 1;
+        list_push_back(&hub->touched, &g->touched_node);
+    }
     g->next = range->groups;
     range->groups = g;
     return g;
@@ -354,6 +358,7 @@ void watch_hub_free(struct watch_hub *hub)
     hmap_fini(&hub->watchers);
     hmap_fini(&hub->streams);
     hmap_fini(&hub->heads);
+    buf_fini(&hub->progress_streams);
     buf_fini(&hub->table);
     buf_fini(&hub->ids);
     buf_fini(&hub->prev);
@@ -434,6 +439,8 @@ void watch_hub_create(struct watch_hub *hub, uint32_t id, const struct proto_wat
     }
     if (hub->watchers.count == 0) {
         hub->head = state.revision;
+        watch_hub_forget_hits(hub);
+        buf_fini(&hub->progress_streams);
         watch_log_retain(hub->args.log);
     }
     created.at_head = created.next > hub->head;
@@ -498,7 +505,7 @@ static bool stream_is_synced(const struct watch_hub *hub, const struct watch_str
     return !list_empty(&s->cohorts);
 }
 
-void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream)
+static void send_progress(struct watch_hub *hub, uint32_t id, bool whole_stream)
 {
     const struct watch_stream *s = whole_stream ? hmap_get(&hub->streams, id) : NULL;
     const struct watch_cohort *c = whole_stream ? NULL : hmap_get(&hub->watchers, id);
@@ -514,6 +521,29 @@ void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream)
     end(hub);
 }
 
+/* A client's request must cover the writes that were acknowledged before it. */
+void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream)
+{
+    if (whole_stream && hub->watchers.count > 0 && hub->head < store_revision(hub)) {
+        wire_put_u32(&hub->progress_streams, id);
+        hub->progress_revision = store_revision(hub);
+        return;
+    }
+    send_progress(hub, id, whole_stream);
+}
+
+void watch_hub_tell_progress(struct watch_hub *hub)
+{
+    struct wire_reader r;
+
+    if (hub->progress_streams.len == 0 || hub->head < hub->progress_revision)
+        return;
+    r = wire_reader(buf_bytes(&hub->progress_streams));
+    while (r.pos < r.end)
+        send_progress(hub, wire_get_u32(&r), true);
+    buf_fini(&hub->progress_streams);
+}
+
 /* ---- time ---- */
 
 int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
@@ -521,6 +551,8 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
     struct list *node;
 
     hub->now_ms = now_ms;
+    if (hub->head > kv_settled_revision(watch_log_kv(hub->args.log)))
+        return 0;
     while ((node = list_pop_front(&hub->waiting)) != NULL)
         list_push_back(&hub->runnable, node);
     while (!list_empty(&hub->runnable)) {
@@ -584,6 +616,7 @@ void watch_hub_restart(struct watch_hub *hub, uint64_t now_ms)
 
     hub->now_ms = now_ms;
     hub->compacted = 0;
+    watch_hub_forget_hits(hub);
     while (hmap_next(&hub->streams, &pos, &number, &stream))
         restart_stream(hub, stream, revision);
     hub->head = revision;

@@ -46,11 +46,19 @@ struct chunk {
     int result;
 };
 
+/* The place behind the last event that may be dispatched. */
+static uint64_t settled_end(const struct watch_log *log)
+{
+    const struct kv *kv = watch_log_kv(log);
+
+    return kv_is_ending(kv) ? watch_log_find(log, kv_settled_revision(kv) + 1) : watch_log_end(log);
+}
+
 /* As many revisions as go into a message. */
 static void measure(struct chunk *c)
 {
     const struct watch_log *log = c->hub->args.log;
-    uint64_t end = watch_log_end(log), place = c->from, complete = c->from;
+    uint64_t end = settled_end(log), place = c->from, complete = c->from;
     int64_t revision = watch_log_at(log, c->from).main;
     size_t bytes = 0;
 
@@ -113,7 +121,8 @@ static uint32_t place_of(struct chunk *c, bool prev_kv)
         return *place;
     buf_clear(&hub->prev);
     if (prev_kv) {
-        int r = kv_event_prev(watch_log_kv(hub->args.log), c->event.key, c->event.main, &hub->prev);
+        int r = kv_event_prev_kept(watch_log_kv(hub->args.log), c->event.key, c->event.main,
+                                   &hub->prev);
 
         if (r < 0)
             c->result = r;
@@ -126,7 +135,8 @@ static void hit(struct chunk *c, struct watch_group *g)
 {
     uint32_t place;
 
-    if (list_empty(&g->heads) || !watch_flags_want(g->flags, c->event.is_delete))
+    /* A cohort may come to the head between two slices of a large revision. */
+    if ((list_empty(&g->heads) && !c->only_fall) || !watch_flags_want(g->flags, c->event.is_delete))
         return;
     if (c->only_fall) { /* the first one is all that matters, and its revision is c->last */
         if (g->hit_count++ == 0)
@@ -151,7 +161,7 @@ static void on_match(void *user, struct watch_range *range)
         hit(user, g);
 }
 
-static void forget_hits(struct watch_hub *hub)
+void watch_hub_forget_hits(struct watch_hub *hub)
 {
     struct list *node;
 
@@ -168,6 +178,7 @@ static void forget_hits(struct watch_hub *hub)
     buf_clear(&hub->table);
     buf_trim(&hub->table, KEEP_BYTES);
     hub->table_count = 0;
+    hub->large_matched = 0;
 }
 
 /* False: it is too much for one message, and could be less. */
@@ -276,7 +287,7 @@ static void give_all(struct chunk *chunk)
     send_events(hub);
     buf_clear(&hub->slice);
     buf_trim(&hub->slice, KEEP_BYTES);
-    forget_hits(hub);
+    watch_hub_forget_hits(hub);
     while ((node = list_pop_front(&hub->fell)) != NULL) {
         struct watch_cohort *c = LIST_ENTRY(node, struct watch_cohort, node);
 
@@ -287,6 +298,29 @@ static void give_all(struct chunk *chunk)
 
 /* ---- one message after the other ---- */
 
+static bool is_large(const struct watch_log *log, uint64_t from)
+{
+    return watch_log_end(log) - from > MESSAGE_EVENTS_MAX &&
+           watch_log_at(log, from + MESSAGE_EVENTS_MAX).main == watch_log_at(log, from).main;
+}
+
+/* Matches a slice of a revision that is more than a message. After the last slice, the cohorts that
+ * it concerns fall behind. */
+static void dispatch_large(struct watch_hub *hub, uint64_t from)
+{
+    struct chunk c = {.hub = hub,
+                      .from = from + hub->large_matched,
+                      .last = watch_log_at(hub->args.log, from).main,
+                      .only_fall = true};
+    uint64_t end = watch_log_find(hub->args.log, c.last + 1);
+
+    c.to = MIN(c.from + MESSAGE_EVENTS_MAX, end);
+    match(&c);
+    hub->large_matched = c.to - from;
+    if (c.to == end)
+        give_all(&c);
+}
+
 static int dispatch_chunk(struct watch_hub *hub, uint64_t from, bool only_fall)
 {
     struct chunk c = {.hub = hub, .from = from};
@@ -295,16 +329,15 @@ static int dispatch_chunk(struct watch_hub *hub, uint64_t from, bool only_fall)
     measure(&c);
     if (only_fall)
         shrink(&c);
-    /* one revision that is more than a message */
-    c.only_fall = only_fall || c.to - c.from > MESSAGE_EVENTS_MAX;
+    c.only_fall = only_fall;
     while (!match(&c)) {
-        forget_hits(hub);
+        watch_hub_forget_hits(hub);
         hub->message_events /= 4;
         c.hits = 0;
         measure(&c);
     }
     if (c.too_large) {
-        forget_hits(hub);
+        watch_hub_forget_hits(hub);
         shrink(&c);
         c.too_large = false;
         c.only_fall = true;
@@ -358,17 +391,21 @@ int watch_hub_dispatch(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now
     }
     assert(watch_log_floor(log) <= hub->head + 1);
     place = hub->head < state.revision ? watch_log_find(log, hub->head + 1) : watch_log_end(log);
-    while (r == 0 && place < watch_log_end(log)) {
+    while (r == 0 && place < settled_end(log)) {
         bool writable = hub->args.sink->writable(hub->args.user);
 
         if (!writable && watch_log_bytes(log) <= LAG_BYTES_MAX)
             break;
-        r = dispatch_chunk(hub, place, !writable);
+        if (is_large(log, place))
+            dispatch_large(hub, place);
+        else
+            r = dispatch_chunk(hub, place, !writable);
         place = watch_log_find(log, hub->head + 1);
-        if (r == 0 && place < watch_log_end(log) && loop_clock_ns() >= deadline_ns)
+        if (r == 0 && place < settled_end(log) && loop_clock_ns() >= deadline_ns)
             return 1;
     }
     if (r == 0 && state.compact_revision > hub->compacted)
         cancel_compacted(hub, state.compact_revision);
+    watch_hub_tell_progress(hub);
     return r;
 }

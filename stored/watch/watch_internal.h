@@ -72,8 +72,12 @@ struct watch_hub {
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */
 
+    struct buf progress_streams; /* uint32_t: their requests wait for the head to reach */
+    int64_t progress_revision;   /* this revision */
+
     /* dispatch */
     struct list touched, fell;
+    uint64_t large_matched;  /* events of a large revision head + 1; their groups stay touched */
     uint64_t message_events; /* so many revisions' events are looked at for one message */
     struct buf table;        /* events of the message being made */
     uint32_t table_count;
@@ -113,5 +117,10 @@ static inline bool watch_flags_want(uint8_t flags, bool is_delete)
 /* One slice for a cohort that is behind, which may free it. 1: made progress; 0: it waits for the
  * engine to write; negative errno. */
 int watch_history_step(struct watch_hub *hub, struct watch_cohort *c);
+
+/* Answers the requests for progress that have waited for the head. */
+void watch_hub_tell_progress(struct watch_hub *hub);
+/* Forgets what was matched of the next message or large revision. */
+void watch_hub_forget_hits(struct watch_hub *hub);
 
 #endif

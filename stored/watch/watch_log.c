@@ -7,7 +7,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { BLOCK_BYTES = 64 << 10, ENTRIES_MIN = 256 };
+enum { BLOCK_BYTES = 64 << 10, PAGE_ENTRIES = 256 };
 
 /* Key and record of an event; the record of a put holds the key too. */
 struct entry {
@@ -31,8 +31,10 @@ struct watch_log {
     size_t budget_bytes, bytes;
     size_t retained; /* watch_log_retain calls */
     int64_t floor;
-    struct entry *entries; /* ring: place & mask */
-    uint64_t mask, first, end;
+    /* A ring of pages, so that growing moves no entry. It has the pages [first_page, end_page). */
+    struct entry **pages;
+    uint64_t page_cap, first_page, end_page;
+    uint64_t first, end;
     struct block *oldest, *newest;
 };
 
@@ -45,6 +47,17 @@ struct watch_log *watch_log_new(size_t budget_bytes)
     return log;
 }
 
+static struct entry **page_at(const struct watch_log *log, uint64_t page)
+{
+    return &log->pages[page & (log->page_cap - 1)];
+}
+
+static void drop_pages_below(struct watch_log *log, uint64_t page)
+{
+    for (; log->first_page < page; log->first_page++)
+        free(*page_at(log, log->first_page));
+}
+
 static void drop_oldest(struct watch_log *log)
 {
     struct block *b = log->oldest;
@@ -55,6 +68,7 @@ static void drop_oldest(struct watch_log *log)
     log->bytes -= sizeof(*b) + b->size;
     log->first = MAX(log->first, b->end);
     free(b);
+    drop_pages_below(log, log->first / PAGE_ENTRIES);
 }
 
 static void drop_all(struct watch_log *log)
@@ -63,9 +77,10 @@ static void drop_all(struct watch_log *log)
         drop_oldest(log);
     log->first = log->end;
     log->floor = INT64_MAX;
-    free(log->entries);
-    log->entries = NULL;
-    log->mask = 0;
+    drop_pages_below(log, log->end_page);
+    log->first_page = log->end_page = log->end / PAGE_ENTRIES;
+    free(TAKE(log->pages));
+    log->page_cap = 0;
 }
 
 void watch_log_free(struct watch_log *log)
@@ -78,19 +93,22 @@ void watch_log_free(struct watch_log *log)
 
 static struct entry *entry_at(const struct watch_log *log, uint64_t place)
 {
-    return &log->entries[place & log->mask];
+    return *page_at(log, place / PAGE_ENTRIES) + place % PAGE_ENTRIES;
 }
 
-/* cap: a power of two, enough for what is there. */
-static void resize(struct watch_log *log, uint64_t cap)
+static void add_page(struct watch_log *log)
 {
-    struct entry *entries = xreallocarray(NULL, cap, sizeof(*entries));
+    if (log->end_page - log->first_page == log->page_cap) {
+        uint64_t cap = MAX(2 * log->page_cap, (uint64_t)4);
+        struct entry **pages = xreallocarray(NULL, cap, sizeof(*pages));
 
-    for (uint64_t place = log->first; place != log->end; place++)
-        entries[place & (cap - 1)] = *entry_at(log, place);
-    free(log->entries);
-    log->entries = entries;
-    log->mask = cap - 1;
+        for (uint64_t page = log->first_page; page < log->end_page; page++)
+            pages[page & (cap - 1)] = *page_at(log, page);
+        free(log->pages);
+        log->pages = pages;
+        log->page_cap = cap;
+    }
+    *page_at(log, log->end_page++) = xmalloc(PAGE_ENTRIES * sizeof(struct entry));
 }
 
 static uint8_t *reserve(struct watch_log *log, size_t len)
@@ -123,10 +141,8 @@ static void on_event(void *user, const struct kv_event *event)
     struct entry *e;
     uint8_t *copy;
 
-    if (log->entries == NULL)
-        resize(log, ENTRIES_MIN);
-    else if (log->end - log->first > log->mask)
-        resize(log, (log->mask + 1) * 2);
+    if (log->end / PAGE_ENTRIES == log->end_page)
+        add_page(log);
     copy = reserve(log, data.len);
     memcpy(copy, data.data, data.len);
     e = entry_at(log, log->end);
@@ -194,9 +210,6 @@ void watch_log_trim(struct watch_log *log, int64_t dispatched)
         log->floor = entry_at(log, log->oldest->end - 1)->main + 1;
         drop_oldest(log);
     }
-    if (log->entries != NULL && log->mask + 1 > ENTRIES_MIN &&
-        log->end - log->first < (log->mask + 1) / 8)
-        resize(log, (log->mask + 1) / 4);
 }
 
 uint64_t watch_log_first(const struct watch_log *log)
@@ -244,5 +257,5 @@ int64_t watch_log_floor(const struct watch_log *log)
 
 size_t watch_log_bytes(const struct watch_log *log)
 {
-    return log->bytes + (log->entries != NULL ? (log->mask + 1) * sizeof(log->entries[0]) : 0);
+    return log->bytes + (log->end_page - log->first_page) * PAGE_ENTRIES * sizeof(struct entry);
 }

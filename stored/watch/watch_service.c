@@ -33,6 +33,7 @@ enum {
     TICK_MS = 500,               /* a gatewayd learns the head at least this often */
     DISPATCH_SLICE_NS = 4000000, /* per turn that executed something */
     WORK_SLICE_NS = 1000000,     /* per turn for watchers that are behind, or whose gatewayd died */
+    GENTLE_SLICE_NS = 150000,    /* replaces both while writes are few */
     DROP_STEP = 256,             /* watchers freed between two looks at the clock */
 };
 
@@ -173,10 +174,14 @@ static void failed(struct stored_watch *watch, int r)
     stored_turn_fatal(watch->args.turn, text);
 }
 
+static uint64_t end_of_slice(struct stored_watch *watch, uint64_t slice_ns)
+{
+    return loop_clock_ns() + (stored_turn_is_gentle(watch->args.turn) ? GENTLE_SLICE_NS : slice_ns);
+}
+
 void stored_watch_applied(struct stored_watch *watch)
 {
-    uint64_t deadline = loop_clock_ns() + DISPATCH_SLICE_NS;
-    int64_t needed = INT64_MAX;
+    uint64_t deadline = end_of_slice(watch, DISPATCH_SLICE_NS);
 
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
@@ -188,15 +193,23 @@ void stored_watch_applied(struct stored_watch *watch)
         }
         if (r > 0)
             stored_turn_request(watch->args.turn);
-        if (hub != NULL)
-            needed = MIN(needed, watch_hub_needs_above(hub));
     }
+}
+
+static void trim_log(struct stored_watch *watch)
+{
+    int64_t needed = INT64_MAX;
+
+    for (uint64_t i = 0; i < watch->args.gateways->count; i++)
+        if (watch->lanes[i].hub != NULL)
+            needed = MIN(needed, watch_hub_needs_above(watch->lanes[i].hub));
     watch_log_trim(watch->log, needed);
 }
 
-void stored_watch_work(struct stored_watch *watch)
+bool stored_watch_work(struct stored_watch *watch)
 {
-    uint64_t deadline = loop_clock_ns() + WORK_SLICE_NS;
+    uint64_t deadline = end_of_slice(watch, WORK_SLICE_NS);
+    bool events_left = false;
 
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
@@ -210,11 +223,14 @@ void stored_watch_work(struct stored_watch *watch)
         r = more >= 0 ? watch_hub_work(hub, deadline, loop_now_ms(watch->args.loop)) : more;
         if (r < 0) {
             failed(watch, r);
-            return;
+            return false;
         }
         if (r > 0 || more > 0)
             stored_turn_request(watch->args.turn);
+        events_left = events_left || more > 0;
     }
+    trim_log(watch);
+    return events_left;
 }
 
 static void on_tick(void *user)
@@ -278,7 +294,7 @@ struct stored_watch *stored_watch_new(const struct stored_watch_args *args)
     }
     watch->log = watch_log_new(LOG_BYTES);
     watch->timer = loop_timer_new(watch->args.loop, "watch tick", on_tick, watch);
-    loop_timer_start(watch->timer, TICK_MS, TICK_MS);
+    loop_timer_start_chore(watch->timer, TICK_MS);
     return watch;
 }
 

@@ -2,6 +2,7 @@
 #ifndef CONCLAVE_STORED_WATCH_WATCH_SERVICE_H
 #define CONCLAVE_STORED_WATCH_WATCH_SERVICE_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #include "lib/util/bytes.h"
@@ -34,8 +35,8 @@ int stored_watch_frame(struct stored_watch *watch, struct stored_gateway *gw, ui
 void stored_watch_gateway_down(struct stored_watch *watch, struct stored_gateway *gw);
 /* Sends the events of the entries that were just executed. */
 void stored_watch_applied(struct stored_watch *watch);
-/* Gives a slice of the turn to the watchers that are behind. */
-void stored_watch_work(struct stored_watch *watch);
+/* Gives a slice of the turn to the watchers that are behind. Returns whether new events are left for the next turn. */
+bool stored_watch_work(struct stored_watch *watch);
 /* Call these after a state has opened and before it closes. The watchers keep their places. */
 void stored_watch_state_open(struct stored_watch *watch);
 void stored_watch_state_close(struct stored_watch *watch);

@@ -409,3 +409,34 @@ def lease_many_at_once(target):
         cluster.stop()
         return (f"{len(held)} keys, gone after {took:.1f} s, {sum(p.count for p in putters)} puts, "
                 f"slowest {max(p.slowest for p in putters) * 1000:.0f} ms")
+
+
+@test("lease-with-many-keys", 10)
+def lease_with_many_keys(target):
+    """Writes go on, and one stored dies, while the keys of one large lease are being deleted."""
+    keys = sorted(_many_key(i) for i in range(MANY))
+    with Cluster(target, 3, PATIENT).start() as cluster:
+        leader = cluster.wait_leader()
+        victim, reader = (m for m in cluster.members if m is not leader)
+        with Client(leader) as client, Pipeline(leader) as pipe:
+            lease = stubs.LeaseStub(client.channel)
+            lease.LeaseGrant(pb.LeaseGrantRequest(ID=7, TTL=3600))
+            puts = [field(2, field(2, field(1, key) + field(3, 7))) for key in keys]
+            if not all(pipe.call("/etcdserverpb.KV/Txn", [b"".join(puts[i:i + MANY_PER_TXN])
+                                                          for i in range(0, MANY, MANY_PER_TXN)])):
+                raise Failure("a key was not attached")
+            putter = Putter(reader, "beside")
+            lease.LeaseRevoke(pb.LeaseRevokeRequest(ID=7), timeout=30)
+            client.put(keys[-1], b"again", timeout=30)
+            if not target.is_etcd:
+                victim.kill_and_recover("stored")
+            left = client.kv.Range(pb.RangeRequest(key=b"many/", range_end=b"many0"), timeout=30).kvs
+            if [(kv.key, kv.version) for kv in left] != [(keys[-1], 1)]:
+                raise Failure(f"{len(left)} keys are left: {left[:2]}")
+            putter.finish()
+        for member in victim, reader:
+            if [key for key in _deletions(member, b"many/") if key != b"many/end"] != keys:
+                raise Failure(f"{member.name} has other deletions than the lease had keys")
+        cluster.check_equal()
+        cluster.stop()
+        return f"{MANY} keys, {putter.count} puts beside"

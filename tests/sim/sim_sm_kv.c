@@ -85,6 +85,8 @@ struct sm *sm_open(struct sim *s, struct sm_store *st, raft_id member)
     struct sm *sm = xcalloc(1, sizeof(*sm));
     struct kv_args args = {.engine = engine_mem_kv(st->engine),
                            .cache_bytes = 2000,
+                           .lease_keys_at_once = member % 2, /* Both ways must agree. */
+                           .keeps_checkpoint = true,
                            .checkpoint = buf_bytes(&st->checkpoint)};
     int r;
 
@@ -437,6 +439,9 @@ static void write_and_sync(struct sm *sm, size_t count, bool sync)
 
 void sm_background(struct sm *sm, struct prng *prng, bool all)
 {
+    if (all)
+        kv_ending_finish(sm->kv);
+    kv_ending_step(sm->kv, 2);
     if (kv_compact_pending(sm->kv))
         CHECK(sm->sim, kv_compact_step(sm->kv, 1 + prng_below(prng, 5)) >= 0, "compaction step");
     checkpoint_some(sm, prng);

@@ -27,6 +27,14 @@ void harness_close(struct harness *h)
 {
     kv_free(h->kv);
     h->kv = NULL;
+    buf_fini(&h->loaded);
+}
+
+void harness_end_leases_in_steps(struct harness *h, size_t keys_at_once)
+{
+    harness_close(h);
+    h->lease_keys_at_once = keys_at_once;
+    cr_assert_eq(harness_open(h), 0);
 }
 
 void harness_fini(struct harness *h)
@@ -42,13 +50,17 @@ int harness_open(struct harness *h)
     struct kv_args args = {
         .engine = engine_mem_kv(h->engine),
         .cache_bytes = h->cache_bytes,
-        .checkpoint = buf_bytes(&h->checkpoint),
+        .keeps_checkpoint = true,
+        .lease_keys_at_once = h->lease_keys_at_once,
     };
     char *error, *warning;
     struct kv_state state;
     int r;
 
     engine_mem_sync(h->engine); /* as an engine does when it is opened */
+    buf_clear(&h->loaded);
+    buf_append_bytes(&h->loaded, buf_bytes(&h->checkpoint));
+    args.checkpoint = buf_bytes(&h->loaded);
     r = kv_open(&args, &h->kv, &error, &warning);
     if (r < 0)
         fprintf(stderr, "%s\n", error);
@@ -91,6 +103,22 @@ int harness_apply(struct harness *h, enum proto_kind kind, struct bytes body)
 }
 
 /* ---- requests ---- */
+
+struct buf grant_body(int64_t lease)
+{
+    struct buf b = BUF_INIT;
+
+    proto_lease_grant_encode(&b, &(struct proto_lease_grant){.id = lease, .ttl = 60});
+    return b;
+}
+
+struct buf revoke_body(int64_t lease)
+{
+    struct buf b = BUF_INIT;
+
+    pb_put_i64(&b, 1, lease);
+    return b;
+}
 
 struct buf put_body(const struct kv_put_request *m)
 {
@@ -347,4 +375,5 @@ void harness_checkpoint(struct harness *h)
     }
     cr_assert_eq(r, 0);
     kv_checkpoint_free(c);
+    buf_fini(&h->loaded);
 }

@@ -22,8 +22,10 @@ struct harness {
     uint64_t index;
     uint64_t term;
     uint64_t cache_bytes;
+    size_t lease_keys_at_once;
     struct buf answer, checkpoint;
-    bool in_turn; /* the test holds the turn open */
+    struct buf loaded; /* a copy of the checkpoint, which the keyspace borrows */
+    bool in_turn;      /* the test holds the turn open */
     /* of what is applied; zero: a daemon of the member itself asks, which may do anything */
     uint64_t origin_generation;
     struct bytes identity;
@@ -53,6 +55,8 @@ void harness_fini(struct harness *h);
 /* Opens a keyspace on the engine as it is; the index goes on from what is applied. 0 or errno. */
 int harness_open(struct harness *h);
 void harness_close(struct harness *h);
+/* Opens the still empty keyspace again, with this limit. */
+void harness_end_leases_in_steps(struct harness *h, size_t keys_at_once);
 
 /* One entry in its own turn (or in the open one). Outcome; the answer is in h->answer. */
 int harness_apply(struct harness *h, enum proto_kind kind, struct bytes body);
@@ -63,6 +67,8 @@ struct buf put_body(const struct kv_put_request *m);
 struct buf range_body(const struct kv_range_request *m);
 struct buf delete_body(const struct kv_delete_request *m);
 struct buf compact_body(int64_t revision, bool physical);
+struct buf grant_body(int64_t lease);
+struct buf revoke_body(int64_t lease);
 struct buf txn_body(const struct txn_parts *m);
 
 int harness_put(struct harness *h, const char *key, const char *value);

@@ -992,6 +992,32 @@ Test(kv, a_long_history_goes_in_slices)
     EXPECT_RANGE("a=2000@702/2001#1300 1", .key = KEY("a"));
 }
 
+/* Deletes in any other order would make each of LevelDB's new tables overlap all the others. */
+Test(kv, history_is_erased_oldest_first)
+{
+    enum { KEYS = 500, SPAN = 64 };
+    char key[16];
+
+    for (int i = 0; i < 2 * KEYS; i++) {
+        snprintf(key, sizeof(key), "%03d", KEYS - i % KEYS);
+        harness_put(&h, key, "v");
+    }
+    cr_assert_eq(harness_compact(&h, revision()), OUT_OK);
+    kv_on_durable(h.kv, engine_mem_sync(h.engine));
+    while (kv_compact_unfinished(h.kv)) {
+        struct kv_log_iter *it;
+        struct kv_event oldest;
+        struct kv_stats stats;
+
+        cr_assert_eq(kv_compact_step(h.kv, 10), 0);
+        kv_get_stats(h.kv, &stats);
+        it = kv_log_iter_new(h.kv, 1, 0);
+        cr_assert(kv_log_iter_next(it, &oldest));
+        cr_assert_gt(oldest.main + SPAN, (int64_t)stats.history_removed);
+        kv_log_iter_free(it);
+    }
+}
+
 /* After a crash of the host the batch that deletes a version may be there, and the one that made it
  * obsolete not: so nothing is deleted before what is applied is durable. */
 Test(kv, compaction_waits_until_its_state_is_durable)

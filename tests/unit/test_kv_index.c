@@ -1,5 +1,7 @@
 /* The index against a model that keeps every version of every key in plain arrays. */
 #include <criterion/criterion.h>
+#include <errno.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -7,6 +9,7 @@
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_index.h"
+#include "stored/kv/kv_packed.h"
 
 enum { KEYS = 600, VERSIONS = 400 };
 
@@ -346,23 +349,134 @@ Test(kv_index, memory)
     kv_index_fini(&ix);
 }
 
-Test(kv_index, loading_refuses_disorder)
+static void expect_in_order(void *next, int64_t main, uint32_t sub, bool is_delete)
+{
+    cr_assert_eq(main, (*(int64_t *)next)++);
+}
+
+Test(kv_index, a_long_history_is_not_moved_by_every_slice)
 {
     struct kv_index ix;
-    struct kv_entry *e;
+    int64_t next = 1, moves = 0;
 
     kv_index_init(&ix);
-    for (unsigned int i = 0; i < 1000; i++) {
-        char key[8];
+    for (int64_t main = 1; main <= 60000; main++) {
+        struct kv_entry *e = kv_index_put(
+            &ix,
+            &(struct kv_put_args){.key = BYTES_LIT("k"), .main = main, .version = main, .size = 5});
+        struct kv_version v;
+        uintptr_t end;
 
-        snprintf(key, sizeof(key), "%04u", i);
-        e = kv_entry_new(bytes_of(key, 4));
-        e->size = i % 3 == 0 ? KV_CELL_DELETED : 5;
-        cr_assert_eq(kv_index_append(&ix, e), 0);
+        if (main <= 20000 || main % 100 != 0)
+            continue;
+        end = (uintptr_t)(e->history->cells + e->history->count);
+        kv_index_compact_entry(&ix, e, next + 145, expect_in_order, &next);
+        moves += end != (uintptr_t)(e->history->cells + e->history->count);
+        cr_assert(kv_entry_at(e, next, &v) && v.version == next);
     }
-    kv_index_check(&ix);
-    cr_expect_eq(ix.live_count, 666);
-    cr_expect_neq(kv_index_append(&ix, kv_entry_new(BYTES_LIT("0999"))), 0);
-    cr_expect_neq(kv_index_append(&ix, kv_entry_new(BYTES_LIT("0"))), 0);
+    cr_assert_lt(moves, 10);
+    cr_assert_lt(ix.memory_bytes, 20000 * sizeof(struct kv_cell));
     kv_index_fini(&ix);
+}
+
+/* ---- packed leaves ---- */
+
+enum { PACKED_KEYS = 20000 };
+
+static struct bytes numbered(char name[16], uint64_t i)
+{
+    snprintf(name, 16, "key/%05u", (unsigned int)i);
+    return bytes_str(name);
+}
+
+/* Two keys of three are deleted. The leases have every length of a varint. */
+static void pack_keys(struct buf *out)
+{
+    CLEANUP(buf_fini) struct buf last = BUF_INIT;
+    char name[16];
+
+    for (unsigned int i = 0; i < PACKED_KEYS; i++)
+        kv_packed_put(out, &last, numbered(name, i),
+                      &(struct kv_entry){.size = i % 3 == 0 ? 5 : KV_CELL_DELETED,
+                                         .lease = INT64_MAX >> i % 64},
+                      0);
+}
+
+static int load_packed(struct kv_index *ix, struct bytes in)
+{
+    CLEANUP(buf_fini) struct buf last = BUF_INIT;
+    CLEANUP(buf_fini) struct buf before = BUF_INIT;
+    struct kv_packed_run run;
+
+    kv_index_init(ix);
+    while (in.len > 0) {
+        if (kv_packed_scan(&in, &last, 1, &run) != 0)
+            return -EBADMSG;
+        kv_index_append(ix, &run, buf_bytes(&before));
+        buf_clear(&before);
+        buf_append_bytes(&before, buf_bytes(&last));
+    }
+    return 0;
+}
+
+Test(kv_index, every_operation_can_be_the_first_on_a_packed_leaf)
+{
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
+    struct kv_index_iter it;
+    struct kv_index ix;
+    char name[16];
+
+    pack_keys(&file);
+    cr_assert_eq(load_packed(&ix, buf_bytes(&file)), 0);
+    cr_assert_eq(ix.live_count, (PACKED_KEYS + 2) / 3);
+    cr_assert_eq(kv_index_rank(&ix, numbered(name, 3000)), 1000);
+    cr_assert_eq(kv_index_bytes_at(&ix, 2000), 2000 * kv_framed_size(5));
+    kv_index_seek(&ix, BYTES_LIT("key/06399x"), &it);
+    for (unsigned int i = 6400; i < 6600; i++, kv_index_iter_next(&it)) {
+        cr_assert(bytes_eq(kv_entry_key(kv_index_iter_get(&it)), numbered(name, i)));
+        cr_assert_eq(kv_index_iter_get(&it)->lease, INT64_MAX >> i % 64);
+    }
+    kv_index_put(&ix, &(struct kv_put_args){.key = BYTES_LIT("key/09000x"), .main = 2, .size = 5});
+    for (unsigned int i = 12000; i < PACKED_KEYS; i++) {
+        struct kv_entry *e = kv_index_find(&ix, numbered(name, i));
+
+        if (kv_entry_is_live(e))
+            kv_index_delete(&ix, e, 3, i);
+        kv_index_remove(&ix, e);
+    }
+    cr_assert_lt(kv_index_region(&ix, numbered(name, 1), 9),
+                 kv_index_region(&ix, numbered(name, 11999), 9));
+    cr_assert_lt(kv_index_region(&ix, BYTES_LIT("z"), 9), 9);
+    kv_index_check(&ix);
+    cr_assert_eq(ix.live_count, 4001);
+    kv_index_fini(&ix);
+}
+
+Test(kv_index, loading_refuses_disorder)
+{
+    static const char *const late[] = {"key/19999", "key/1", "key/00000x", "a"};
+
+    for (size_t i = 0; i < 2 * ARRAY_LEN(late); i++) {
+        CLEANUP(buf_fini) struct buf file = BUF_INIT;
+        CLEANUP(buf_fini) struct buf last = BUF_INIT;
+        struct kv_index ix;
+
+        pack_keys(&file);
+        if (i % 2 == 0) /* Otherwise the key is given whole, as at the start of a block. */
+            buf_append_bytes(&last, BYTES_LIT("key/19999"));
+        kv_packed_put(&file, &last, bytes_str(late[i / 2]), &(struct kv_entry){0}, 0);
+        cr_expect_eq(load_packed(&ix, buf_bytes(&file)), -EBADMSG);
+        kv_index_fini(&ix);
+    }
+}
+
+Test(kv_index, packed_bytes_that_change_later_are_not_believed, .signal = SIGABRT)
+{
+    struct buf file = BUF_INIT;
+    struct kv_index ix;
+
+    pack_keys(&file);
+    cr_assert_eq(load_packed(&ix, buf_bytes(&file)), 0);
+    file.data[file.len - 2] ^= 1;
+    kv_index_unpack_all(&ix);
 }

@@ -592,6 +592,28 @@ Test(keeper, leases_end_in_order_and_never_early)
     kept_fini(&t);
 }
 
+Test(keeper, quiet_times_miss_no_end)
+{
+    struct kept t;
+    uint64_t begun;
+    int ticks = 0;
+
+    kept_init(&t);
+    begun = hand_ms;
+    grant(&t.h, 1, 10);
+    cr_assert_eq(lease_keeper_quiet_ms(&t.keeper), 0, "the deadline is not stated yet");
+    for (; find(&t.h, 1) != NULL; ticks++) {
+        uint64_t quiet = lease_keeper_quiet_ms(&t.keeper);
+
+        hand_ms += quiet != 0 ? quiet : 50;
+        tell(&t);
+        end_due(&t);
+    }
+    cr_assert_leq(hand_ms, begun + 10050);
+    cr_assert_lt(ticks, 20);
+    kept_fini(&t);
+}
+
 Test(keeper, many_at_once_go_in_bounded_entries)
 {
     enum { LEASES = 20000 };

@@ -71,14 +71,15 @@ struct world {
     size_t history_count;
     int64_t revision;
     unsigned int values;
-    bool live[KEYS];
+    bool has_lease; /* puts attach their keys to it */
+    bool live[KEYS], leased[KEYS];
     unsigned int value_of[KEYS];
     struct client clients[WATCHERS];
     uint64_t received[STREAMS], acked[STREAMS];
     bool stalled[STREAMS];
     uint64_t now_ms;
     bool counting; /* events are not of the model: they are counted, their order checked */
-    size_t parts;
+    size_t parts, prevs;
     size_t progressed, closed;
     int64_t progress_revision;
 };
@@ -110,6 +111,7 @@ static void happen(struct world *w, struct happened e)
     e.has_prev = w->live[e.key];
     e.prev_value = w->value_of[e.key];
     w->live[e.key] = !e.is_delete;
+    w->leased[e.key] = false;
     if (!e.is_delete)
         w->value_of[e.key] = e.value;
     w->history[w->history_count++] = e;
@@ -153,6 +155,7 @@ static void check_event(struct world *w, struct client *c, const Mvccpb__Event *
         cr_assert(e->kv->value.len == 0 && e->kv->version == 0 && e->kv->create_revision == 0);
     }
     if (e->prev_kv != NULL) {
+        w->prevs++;
         cr_assert((c->flags & PROTO_WATCH_PREV_KV) != 0 && want->has_prev);
         snprintf(text, sizeof(text), "%u", want->prev_value);
         cr_assert(e->prev_kv->value.len == strlen(text) &&
@@ -366,6 +369,7 @@ static void world_init(struct world *w, uint64_t seed, uint64_t window)
     prng_init(&w->prng, seed);
     w->history = xcalloc(EVENTS_MAX, sizeof(*w->history));
     harness_init(&w->h, true);
+    harness_end_leases_in_steps(&w->h, 2);
     w->log = watch_log_new(4096);
     watch_log_attach(w->log, w->h.kv);
     w->hub = watch_hub_new(&(struct watch_hub_args){.log = w->log,
@@ -401,14 +405,38 @@ static uint64_t below(struct world *w, uint64_t bound)
     return prng_below(&w->prng, bound);
 }
 
+static void apply(struct world *w, enum proto_kind kind, struct buf body)
+{
+    cr_assert_eq(harness_apply(&w->h, kind, buf_bytes(&body)), OUT_OK);
+    buf_fini(&body);
+}
+
+static void grant_or_revoke(struct world *w)
+{
+    int64_t main = w->revision + 1;
+
+    w->has_lease = !w->has_lease;
+    if (w->has_lease) {
+        apply(w, PROTO_KIND_LEASE_GRANT, grant_body(1));
+        return;
+    }
+    apply(w, PROTO_KIND_LEASE_REVOKE, revoke_body(1));
+    for (unsigned int key = 0; key < KEYS; key++)
+        if (w->leased[key])
+            happen(w, (struct happened){.main = w->revision = main, .key = key, .is_delete = true});
+}
+
 static void put(struct world *w, unsigned int key)
 {
     char name[8], value[16];
 
     key_name(key, name);
     snprintf(value, sizeof(value), "%u", ++w->values);
-    cr_assert_eq(harness_put(&w->h, name, value), OUT_OK);
+    apply(w, PROTO_KIND_PUT,
+          put_body(&(struct kv_put_request){
+              .key = KEY(name), .value = KEY(value), .lease = w->has_lease}));
     happen(w, (struct happened){.main = ++w->revision, .key = key, .value = w->values});
+    w->leased[key] = w->has_lease;
 }
 
 static void delete_range(struct world *w, unsigned int from, unsigned int to)
@@ -479,6 +507,9 @@ static void turn(struct world *w)
             break;
         case 1:
             delete_range(w, key, key + 1 + (unsigned int)below(w, KEYS - key));
+            break;
+        case 2:
+            grant_or_revoke(w);
             break;
         default:
             put(w, (unsigned int)below(w, KEYS));
@@ -561,6 +592,8 @@ static void compact(struct world *w)
 
 static void write_some(struct world *w, size_t count)
 {
+    for (size_t i = 0; i < count && kv_is_ending(w->h.kv); i++)
+        kv_ending_step(w->h.kv, 1);
     kv_on_written(w->h.kv, engine_mem_write(w->h.engine, count));
     if (below(w, 3) == 0)
         kv_on_durable(w->h.kv, engine_mem_sync(w->h.engine));
@@ -728,6 +761,30 @@ static void put_and_dispatch(struct world *w, unsigned int key)
 {
     put(w, key);
     cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, w->now_ms), 0);
+}
+
+Test(watch, events_and_progress_beside_an_ending_lease)
+{
+    struct world *w = small_world();
+
+    create_as(w, 0,
+              &(struct client){.key = "k00", .range_end = "k09", .flags = PROTO_WATCH_PREV_KV});
+    grant_or_revoke(w);
+    for (unsigned int key = 0; key < 5; key++)
+        put(w, key);
+    grant_or_revoke(w);
+    put_and_dispatch(w, 1);
+    cr_assert_eq(w->clients[0].got, 5, "older events do not wait");
+    create_as(w, 1, &(struct client){.key = "k11"});
+    watch_hub_progress(w->hub, 0, true);
+    cr_assert_eq(harness_compact(&w->h, w->revision), OUT_OK);
+    kv_ending_finish(w->h.kv);
+    cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0);
+    cr_assert_eq(w->clients[0].got, 11);
+    cr_assert_eq(w->prevs, 5, "the compaction came after the deletions");
+    cr_assert_eq(w->progressed, 1);
+    cr_assert_eq(w->progress_revision, w->revision);
+    end_world(w);
 }
 
 Test(watch, creation)
@@ -900,6 +957,10 @@ Test(watch, one_very_large_revision)
         create_as(w, 2 * ROWS + i, &(struct client){.key = "n", .range_end = "o", .stream = 3});
     cr_assert_eq(harness_delete(&w->h, "n", "o"), OUT_OK);
     w->revision++;
+    cr_assert_eq(watch_hub_dispatch(w->hub, 0, 0), 1, "it is matched in slices");
+    /* This watcher's only event was in the first slice. */
+    watch_hub_cancel(w->hub, 3);
+    create_as(w, 3, &(struct client){.key = "n00007", .stream = 2, .start = w->revision});
     cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0);
     for (uint32_t i = 0; i < ROWS; i++) { /* and those that ask for it later */
         struct client late = rows[i].as;
