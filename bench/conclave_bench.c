@@ -51,6 +51,7 @@ static const char usage_text[] =
     "  --streams N           concurrent requests, or streams, per connection (default 1)\n"
     "  --total N             requests (default 10000), or\n"
     "  --duration SECONDS\n"
+    "  --until-eof           unary workloads: ends earlier when its input, a pipe, is closed\n"
     "  --rate N              requests per second, open loop; latency counts from when a request "
     "was due\n"
     "  --key-space N         distinct keys (default 100000)\n"
@@ -133,6 +134,7 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
         {"streams", required_argument, NULL, 'm'},
         {"total", required_argument, NULL, 'n'},
         {"duration", required_argument, NULL, 'd'},
+        {"until-eof", no_argument, NULL, 'E'},
         {"rate", required_argument, NULL, 'r'},
         {"key-space", required_argument, NULL, 'k'},
         {"value-size", required_argument, NULL, 'v'},
@@ -198,6 +200,9 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
         case 'd':
             o->total = 0;
             o->duration_ns = (uint64_t)(parse_number(name, optarg, 0.01, 1e6) * 1e9);
+            break;
+        case 'E':
+            o->until_eof = true;
             break;
         case 'r':
             o->rate = parse_number(name, optarg, 0.01, 1e8);

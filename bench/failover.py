@@ -6,34 +6,31 @@
 One client puts without a pause. A round's figure is the longest time between two acknowledged puts.
 The client gives a put up after 250 ms and tries again, because etcd leaves a put that was forwarded
 to a dead leader unanswered for seven seconds. Only answers with an error count as errors.
+The fault "disk" delays the leader's syncs with strace.
 """
 
-import argparse
 import concurrent.futures
-import json
-import os
+import contextlib
+import random
 import signal
 import statistics
-import tempfile
+import subprocess
 import threading
 import time
 import urllib.error
-import urllib.request
-from typing import Any, cast
+from collections.abc import Iterator
 
-from servers import Cluster, Server, tree
+from comparison import options, print_head, print_row, running, servers_of
+from servers import Cluster, signal_all
 
-FAULTS = ["kill", "stop", "move", "hang"]
+FAULTS = ["kill", "stop", "move", "hang", "disk"]
+DISK_HANGS_S = 3
+SYNC_CALLS = "fsync,fdatasync,pwritev2"
 PUT_TIMEOUT_S = 0.25
 ROUND_S_MAX = 60
 
 
-def call(endpoint: str, method: str, request: dict[str, str], timeout: float = 10) -> Any:
-    with urllib.request.urlopen(f"http://{endpoint}/v3/{method}", json.dumps(request).encode(), timeout) as answer:
-        return json.load(answer)
-
-
-def write(endpoint: str, old_term: int, begun: threading.Event) -> tuple[float, int]:
+def write(cluster: Cluster, member: int, old_term: int, begun: threading.Event) -> tuple[float, int]:
     """Puts until a later term has taken ten puts. Returns the longest wait and the number of errors."""
     longest, errors, left = 0.0, 0, 10
     start = last = time.monotonic()
@@ -41,7 +38,7 @@ def write(endpoint: str, old_term: int, begun: threading.Event) -> tuple[float, 
         if time.monotonic() - start > ROUND_S_MAX:
             raise RuntimeError("no other leader took over")
         try:
-            answer = call(endpoint, "kv/put", {"key": "aw==", "value": "dg=="}, PUT_TIMEOUT_S)
+            answer = cluster.call(member, "kv/put", {"key": "aw==", "value": "dg=="}, PUT_TIMEOUT_S)
         except OSError as error:
             errors += isinstance(error, urllib.error.HTTPError)
             continue
@@ -52,64 +49,59 @@ def write(endpoint: str, old_term: int, begun: threading.Event) -> tuple[float, 
     return longest, errors
 
 
-def signal_all(pids: list[int], signum: int) -> None:
-    for pid in pids:
-        try:
-            os.kill(pid, signum)
-        except ProcessLookupError:
-            pass  # A daemon dies with its supervisor.
+@contextlib.contextmanager
+def suffering(cluster: Cluster, leader: int, fault: str) -> Iterator[None]:
+    process, pids = cluster.processes[leader], cluster.pids(leader)
+    with contextlib.ExitStack() as healing:
+        if fault == "move":
+            target = cluster.call(leader - 2, "maintenance/status", {})["header"]["member_id"]
+            cluster.call(leader, "maintenance/transfer-leadership", {"targetID": target})
+        elif fault == "stop":
+            process.terminate()
+        elif fault == "kill":
+            signal_all(pids, signal.SIGKILL)
+        elif fault == "hang":
+            signal_all(pids, signal.SIGSTOP)
+            healing.callback(signal_all, pids, signal.SIGCONT)
+        else:
+            tracer = healing.enter_context(subprocess.Popen(
+                ["strace", "-fqq", "-o", "/dev/null", f"--trace={SYNC_CALLS}",
+                 f"--inject={SYNC_CALLS}:delay_enter={DISK_HANGS_S}s", *(f"-p{pid}" for pid in pids)]))
+            healing.callback(tracer.kill)
+        yield
+    if fault in ("stop", "kill"):
+        process.wait()
+        cluster.processes[leader] = cluster.launch(leader, cluster.command_of(leader))
+    cluster.wait_healthy()
 
 
 def one_round(cluster: Cluster, fault: str) -> tuple[float, int]:
-    time.sleep(1.5)  # Connections that are younger than a second are dialled again more slowly.
-    states = [call(endpoint, "maintenance/status", {}) for endpoint in cluster.endpoints]
-    ids = [state["header"]["member_id"] for state in states]
-    leader = ids.index(states[0]["leader"])
-    process = cluster.processes[leader]
-    pids = tree([process.pid])
+    # Connections that are younger than a second are dialled again more slowly. The random part
+    # spreads the faults over the interval of the heartbeats.
+    time.sleep(1.1 + random.random() / 10)
+    leader = cluster.leader()
+    term = int(cluster.call(leader, "maintenance/status", {})["raftTerm"])
     begun = threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        writer = pool.submit(write, cluster.endpoints[leader - 1], int(states[0]["raftTerm"]), begun)
+        writer = pool.submit(write, cluster, leader - 1, term, begun)
         begun.wait(ROUND_S_MAX)
-        if fault == "move":
-            call(cluster.endpoints[leader], "maintenance/transfer-leadership", {"targetID": ids[leader - 2]})
-        elif fault == "stop":
-            process.terminate()
-        else:
-            signal_all(pids, signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
-    if fault == "hang":
-        signal_all(pids, signal.SIGCONT)
-    elif fault != "move":
-        process.wait()
-        cluster.processes[leader] = cluster.launch(leader, cast(list[str], process.args))
-    cluster.wait_healthy()
-    return writer.result()
-
-
-def measure(server: Server, faults: list[str], rounds: int) -> None:
-    cluster = Cluster(server, 3, tempfile.mkdtemp(prefix="failover-"), [])
-    try:
-        cluster.start()
-        for fault in faults:
-            results = [one_round(cluster, fault) for _ in range(rounds)]
-            waits = [1000 * wait for wait, _ in results]
-            print(f"| {server.name} | {fault} | {statistics.median(waits):.0f} | {max(waits):.0f} "
-                  f"| {sum(errors for _, errors in results)} |", flush=True)
-    finally:
-        cluster.stop()
+        with suffering(cluster, leader, fault):
+            return writer.result()
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--conclave", metavar="PREFIX", required=True)
-    parser.add_argument("--etcd", metavar="PATH")
+    parser = options(__doc__)
     parser.add_argument("--rounds", type=int, default=10, help="per fault; default: %(default)s")
     parser.add_argument("--fault", choices=FAULTS, action="append", help="may be repeated; default: all")
     args = parser.parse_args()
-    print("| server | fault | median, ms | worst, ms | errors |\n| --- | --- | --- | --- | --- |")
-    for name, path in ("conclave", f"{args.conclave}/bin/conclave"), ("etcd", args.etcd):
-        if path:
-            measure(Server(name, path), args.fault or FAULTS, args.rounds)
+    print_head(["fault", "server"], ["median, ms", "worst, ms", "errors"])
+    for server in servers_of(args):
+        with running(server, 3) as cluster:
+            for fault in args.fault or FAULTS:
+                results = [one_round(cluster, fault) for _ in range(args.rounds)]
+                waits = [1000 * wait for wait, _ in results]
+                print_row(fault, server.name, f"{statistics.median(waits):,.0f}", f"{max(waits):,.0f}",
+                          str(sum(errors for _, errors in results)))
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -261,6 +262,8 @@ static void on_stop(void *user)
     struct load *l = user;
     uint64_t now_ns = loop_clock_ns();
 
+    if (l->options->until_eof && poll(&(struct pollfd){.fd = STDIN_FILENO}, 1, 0) == 1)
+        l->end_ns = MIN(l->end_ns, now_ns);
     check_end(l, now_ns);
     if (!l->ended && !may_issue(l, now_ns) && l->options->total == 0 &&
         now_ns > l->end_ns + (uint64_t)LOAD_STUCK_MS * 1000000)
@@ -312,7 +315,7 @@ static void run(struct load *l)
     l->result->elapsed_ns = l->last_ns - l->begin_ns;
     l->result->cpu_ns = load_cpu_ns() - cpu_before_ns;
     if (o->rate > 0 && o->total == 0) {
-        due = (uint64_t)((double)o->duration_ns / 1e9 * o->rate);
+        due = (uint64_t)((double)(l->end_ns - l->begin_ns) / 1e9 * o->rate);
         l->result->late = due > l->issued ? due - l->issued : 0;
     }
 }

@@ -32,7 +32,8 @@ struct load_options {
     uint64_t watchers; /* of all streams together */
     uint64_t total;    /* requests; 0: duration_ns */
     uint64_t duration_ns;
-    double rate; /* per second; 0: closed loop */
+    bool until_eof; /* the end of standard input ends duration_ns early */
+    double rate;    /* per second; 0: closed loop */
     bool tls;
     const char *ca_file;              /* with tls: NULL: the system's authorities */
     const char *cert_file, *key_file; /* of a client certificate; or NULL */

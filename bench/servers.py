@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import json
 import os
 import re
 import shutil
@@ -11,6 +13,7 @@ import ssl
 import subprocess
 import time
 import urllib.request
+from typing import Any, cast
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -127,6 +130,26 @@ class Cluster:
         with open(f"{self.directory}/m{i}.log", "ab") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
 
+    def command_of(self, i: int) -> list[str]:
+        return cast(list[str], self.processes[i].args)
+
+    def call(self, i: int, method: str, request: dict[str, Any], timeout: float = 3600) -> Any:
+        """Calls a method of member i's JSON gateway."""
+        context = ssl.create_default_context(cafile=self.certificates.ca) if self.certificates else None
+        with urllib.request.urlopen(f"{self.scheme}://{self.http_endpoints[i]}/v3/{method}",
+                                    json.dumps(request).encode(), timeout, context=context) as answer:
+            return json.load(answer)
+
+    def wal_syncs(self, i: int) -> dict[str, float]:
+        """The histogram of the log's syncs: "sum", "count", and a count for each bound in seconds."""
+        line = r'^etcd_disk_wal_fsync_duration_seconds_(?:bucket\{le=")?([^" ]+)\S* (\S+)'
+        with urllib.request.urlopen(f"http://{self.http_endpoints[i]}/metrics", timeout=60) as answer:
+            return {name: float(value) for name, value in re.findall(line, answer.read().decode(), re.M)}
+
+    def leader(self) -> int:
+        states = [self.call(i, "maintenance/status", {}) for i in range(self.members)]
+        return [state["header"]["member_id"] for state in states].index(states[0]["leader"])
+
     def wait_healthy(self) -> None:
         end = time.monotonic() + HEALTH_S
         context = ssl.create_default_context(cafile=self.certificates.ca) if self.certificates else None
@@ -159,16 +182,12 @@ class Cluster:
             try:
                 p.wait(20)
             except subprocess.TimeoutExpired:
-                for pid in sorted(tree([p.pid]), reverse=True):
-                    try:
-                        os.kill(pid, signal.SIGKILL)
-                    except ProcessLookupError:
-                        pass
+                signal_all(tree([p.pid]), signal.SIGKILL)
                 p.wait()
         shutil.rmtree(self.directory, ignore_errors=True)
 
-    def pids(self) -> list[int]:
-        return tree([p.pid for p in self.processes])
+    def pids(self, member: int | None = None) -> list[int]:
+        return tree([p.pid for i, p in enumerate(self.processes) if member in (None, i)])
 
     def cpu_s(self) -> float:
         """User and system time so far, of living processes and of children already waited for."""
@@ -188,6 +207,21 @@ class Cluster:
                 if name in sums:
                     sums[name] += kb
         return {"pss_mb": sums["Pss"] / 1024, "anon_mb": sums["Pss_Anon"] / 1024, "rss_mb": sums["Rss"] / 1024}
+
+
+def signal_all(pids: list[int], signum: int) -> None:
+    for pid in pids:
+        try:
+            os.kill(pid, signum)
+        except ProcessLookupError:
+            pass  # A daemon dies with its supervisor.
+
+
+def cpu_ns(pids: list[int]) -> int:
+    """The processor time of living processes. /proc/PID/stat is too coarse for short runs."""
+    clock = ctypes.c_int()
+    find_clock = ctypes.CDLL(None).clock_getcpuclockid
+    return sum(time.clock_gettime_ns(clock.value) for pid in pids if find_clock(pid, ctypes.byref(clock)) == 0)
 
 
 def numbers(path: str) -> list[tuple[str, int]]:
