@@ -9,7 +9,7 @@ DOCS = pathlib.Path(__file__).resolve().parent.parent / "docs"
 Bars = list[tuple[str, str, str]]  # a label, Conclave's figure and etcd's
 
 SCRIPT = """
-set terminal svg size 860,300 font "sans,12" background "white" noenhanced
+set terminal svg size 1100,320 font "sans,12" background "white" noenhanced
 set datafile separator "|"
 set border 3
 set tics nomirror
