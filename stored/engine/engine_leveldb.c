@@ -35,6 +35,7 @@
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/engine/engine_jobs.h"
 #include "stored/kv/kv_engine.h"
 
 enum {
@@ -92,6 +93,7 @@ struct engine_leveldb {
     struct metrics_histogram syncs;
     struct engine_sync *sync; /* the one on a worker */
     struct engine_merge *merge;
+    struct engine_jobs jobs;
 
     /* writer thread */
     pthread_t writer;
@@ -696,6 +698,11 @@ static int ops_iter_result(const struct kv_engine_iter *it)
     return -EIO;
 }
 
+static void ops_submit(struct kv_engine *kv, const struct kv_engine_job *job)
+{
+    engine_jobs_submit(&engine_of(kv)->jobs, job);
+}
+
 static const struct kv_engine_ops engine_ops = {
     .write = ops_write,
     .written = ops_written,
@@ -710,6 +717,7 @@ static const struct kv_engine_ops engine_ops = {
     .iter_key = ops_iter_key,
     .iter_value = ops_iter_value,
     .iter_result = ops_iter_result,
+    .submit = ops_submit,
 };
 
 struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e)
@@ -775,6 +783,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
 
     e->kv.ops = &engine_ops;
     e->args = *args;
+    engine_jobs_init(&e->jobs, args->loop, args->job_ended, args->user);
     e->syncs.first_ns = SYNC_FIRST_NS;
     e->syncs.buckets = SYNC_BUCKETS;
     e->writes = e->syncs;
@@ -849,6 +858,11 @@ static void free_queue(struct engine_batch *b)
     }
 }
 
+void engine_leveldb_finish_jobs(struct engine_leveldb *e)
+{
+    engine_jobs_finish(&e->jobs);
+}
+
 void engine_leveldb_close(struct engine_leveldb *e)
 {
     uint64_t bytes;
@@ -857,6 +871,7 @@ void engine_leveldb_close(struct engine_leveldb *e)
 
     if (e == NULL)
         return;
+    engine_jobs_finish(&e->jobs);
     pthread_mutex_lock(&e->lock);
     e->stopping = true;
     pthread_cond_signal(&e->queue_grew);

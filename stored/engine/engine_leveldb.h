@@ -12,7 +12,7 @@
  *   runs by itself every sync_bytes or sync_interval_ms of writes.
  * - A failed write, sync or read check is final: `fatal` is called and no further write happens.
  *
- * Threads: every function is for the loop thread; `fatal` may come from any thread, the other two
+ * Threads: every function is for the loop thread; `fatal` may come from any thread, the other
  * callbacks come on the loop thread, never from inside a call.
  */
 #ifndef CONCLAVE_STORED_ENGINE_LEVELDB_H
@@ -54,6 +54,7 @@ struct engine_leveldb_args {
     /* Both with growing sequences; `durable` never tells of one that `written` has not told of. */
     void (*written)(void *user, uint64_t sequence);
     void (*durable)(void *user, uint64_t sequence);
+    void (*job_ended)(void *user); /* after the `done` of a kv_engine_job; may be NULL */
     void (*fatal)(void *user, const char *text);
     void *user;
 };
@@ -64,6 +65,8 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
 /* Writes what is queued, syncs it, closes. NULL is fine. No callback but `fatal` comes from it;
  * after it returns everything handed over before is durable (unless no_fsync). */
 void engine_leveldb_close(struct engine_leveldb *e);
+/* Waits for every kv_engine_job and calls its `done`. Closing does that too. */
+void engine_leveldb_finish_jobs(struct engine_leveldb *e);
 /* Starts a sync now (one at a time; asked for during one, another follows). */
 void engine_leveldb_sync(struct engine_leveldb *e);
 

@@ -404,6 +404,12 @@ static int mem_iter_result(const struct kv_engine_iter *it)
     return 0;
 }
 
+static void mem_submit(struct kv_engine *kv, const struct kv_engine_job *job)
+{
+    job->run(job->arg);
+    job->done(job->arg);
+}
+
 static const struct kv_engine_ops mem_ops = {
     .write = mem_write,
     .written = mem_written,
@@ -418,6 +424,7 @@ static const struct kv_engine_ops mem_ops = {
     .iter_key = mem_iter_key,
     .iter_value = mem_iter_value,
     .iter_result = mem_iter_result,
+    .submit = mem_submit,
 };
 
 struct engine_mem *engine_mem_new(bool manual)

@@ -165,11 +165,13 @@ void kv_alarm_list(struct kv *kv, struct bytes alarm_request, const struct kv_he
                    struct buf *message);
 
 /* HashKVResponse in slices, etcd's algorithm over the records up to `revision` (0: current).
- * kv_hash_step: 1: call again (the engine may have to write first), 0: message appended. */
+ * kv_hash_step: 1: call again, 0: message appended. */
 struct kv_hash;
 int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
                 struct kv_hash **ret_hash);
 int kv_hash_step(struct kv_hash *hash, size_t max_records, struct buf *message);
+/* Whether a step would do nothing until the engine has written or has ended a job. */
+bool kv_hash_waits(const struct kv_hash *hash);
 void kv_hash_free(struct kv_hash *hash);
 
 /* ---- events: what a watcher is told (kv_events.c) ---- */
@@ -229,8 +231,10 @@ int kv_log_iter_result(const struct kv_log_iter *it);
  * the background. kv_compact_pending: there is something to do now. One step looks at about
  * max_keys keys; call it outside of a turn. It resumes after a restart by itself. */
 bool kv_compact_pending(const struct kv *kv);
-/* There is something to do, now or when what is applied has become durable. */
+/* There is something to do, now or after a wait for the engine or a checkpoint. */
 bool kv_compact_unfinished(const struct kv *kv);
+/* The removal begins only when the applied entries have become durable. */
+bool kv_compact_needs_sync(const struct kv *kv);
 int kv_compact_step(struct kv *kv, size_t max_keys);
 /* Everything below this revision is physically gone (deletes handed to the engine). */
 int64_t kv_compact_finished_revision(const struct kv *kv);

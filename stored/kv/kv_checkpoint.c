@@ -29,9 +29,18 @@ enum {
     BLOCK_BYTES = 32 << 10,
     BLOCK_BYTES_MAX = 1 << 30,
     WALK_SLICE = 8 * KV_PACKED_RUN_MAX,
+    CELLS_AT_ONCE = 4096,
 };
 
 enum block_kind { BLOCK_HEAD = 1, BLOCK_ENTRIES = 2, BLOCK_END = 3 };
+
+/* A history that is too long for one step ends its block. It is read twice in slices, because the
+ * checksum stands before it. Its cells stay in place: puts only append, and compaction is held. */
+struct long_history {
+    uint32_t cells; /* 0: there is none */
+    uint32_t summed, copied;
+    uint32_t crc;
+};
 
 struct kv_checkpoint {
     struct kv *kv;
@@ -43,18 +52,69 @@ struct kv_checkpoint {
     struct buf head;                 /* the first block, then empty */
     struct buf cursor;
     struct buf block;
-    struct buf last_key; /* in this block */
+    struct buf last_key;         /* in this block */
+    struct long_history history; /* of last_key */
     uint64_t entry_count;
     bool done;
 };
 
 /* ---- writing ---- */
 
+static void put_block_start(struct buf *out, size_t len, uint32_t crc, struct bytes first)
+{
+    wire_put_u32(out, (uint32_t)len);
+    wire_put_u32(out, crc);
+    buf_append_bytes(out, first);
+}
+
 static void put_block(struct buf *out, struct bytes payload)
 {
-    wire_put_u32(out, (uint32_t)payload.len);
-    wire_put_u32(out, crc32c(0, payload.data, payload.len));
-    buf_append_bytes(out, payload);
+    put_block_start(out, payload.len, crc32c(0, payload.data, payload.len), payload);
+}
+
+static void begin_history(struct kv_checkpoint *c, uint32_t cells)
+{
+    c->history =
+        (struct long_history){.cells = cells, .crc = crc32c(0, c->block.data, c->block.len)};
+    c->kv->compact.holds++;
+    buf_clear(&c->cursor);
+    buf_append_bytes(&c->cursor, buf_bytes(&c->last_key));
+    buf_append_u8(&c->cursor, 0); /* the next possible key */
+}
+
+static void end_history(struct kv_checkpoint *c)
+{
+    if (c->history.cells > 0)
+        c->kv->compact.holds--;
+    c->history.cells = 0;
+}
+
+static struct bytes take_cells(const struct kv_checkpoint *c, uint32_t *position)
+{
+    const struct kv_entry *e = kv_index_find(&c->kv->index, buf_bytes(&c->last_key));
+    uint32_t count = MIN(c->history.cells - *position, (uint32_t)CELLS_AT_ONCE);
+
+    assert(e->history->count >= c->history.cells);
+    *position += count;
+    return kv_packed_cells(e, *position - count, count);
+}
+
+static void step_history(struct kv_checkpoint *c, struct buf *out)
+{
+    struct long_history *h = &c->history;
+
+    if (h->summed < h->cells) {
+        struct bytes cells = take_cells(c, &h->summed);
+
+        h->crc = crc32c(h->crc, cells.data, cells.len);
+        return;
+    }
+    if (h->copied == 0)
+        put_block_start(out, c->block.len + h->cells * sizeof(struct kv_cell), h->crc,
+                        buf_bytes(&c->block));
+    buf_append_bytes(out, take_cells(c, &h->copied));
+    if (h->copied == h->cells)
+        end_history(c);
 }
 
 struct kv_checkpoint *kv_checkpoint_new(struct kv *kv)
@@ -100,6 +160,7 @@ void kv_checkpoint_free(struct kv_checkpoint *c)
 {
     if (c == NULL)
         return;
+    end_history(c);
     list_remove(&c->pin.node);
     kv_compact_wake(c->kv);
     kv_tables_end(&c->tables);
@@ -152,6 +213,10 @@ static int put_entry(struct kv_checkpoint *c, const struct kv_entry *e)
     if (r < 0)
         return r;
     kv_packed_put(&c->block, &c->last_key, kv_entry_key(e), &then, cells);
+    if (cells > CELLS_AT_ONCE)
+        begin_history(c, cells);
+    else
+        buf_append_bytes(&c->block, kv_packed_cells(e, 0, cells));
     c->entry_count++;
     return 0;
 }
@@ -183,6 +248,8 @@ static int put_entries(struct kv_checkpoint *c, struct buf *out)
             break;
         }
         r = put_entry(c, e);
+        if (c->history.cells > 0)
+            return 1;
     }
     if (r == 0 && c->block.len > 1)
         put_block(out, buf_bytes(&c->block));
@@ -228,7 +295,9 @@ int kv_checkpoint_step(struct kv_checkpoint *c, size_t max_bytes, struct buf *ou
         put_block(out, buf_bytes(&c->head));
         buf_clear(&c->head);
     }
-    while (r == 1 && out->len - at < max_bytes)
+    if (c->history.cells > 0)
+        step_history(c, out);
+    while (r == 1 && c->history.cells == 0 && out->len - at < max_bytes)
         r = put_entries(c, out);
     if (r == 0) {
         buf_clear(&c->block);

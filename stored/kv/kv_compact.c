@@ -28,6 +28,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
+#include "stored/kv/kv_scan.h"
 
 enum { VERSIONS_PER_KEY = 16 }; /* dropped while a slice looks at one key */
 enum { RECORDS_PER_KEY = 4 };   /* swept or erased in the time of one key */
@@ -53,6 +54,7 @@ void kv_compact_fini(struct kv_compact *c)
 
     while (omap_next(&it, &high, &span))
         span_free(span);
+    kv_scan_free(c->scan);
     omap_fini(&c->listed);
     buf_fini(&c->cursor);
     buf_fini(&c->batch);
@@ -83,6 +85,11 @@ void kv_compact_wake(struct kv *kv)
     buf_clear(&c->cursor);
 }
 
+bool kv_compact_needs_sync(const struct kv *kv)
+{
+    return kv->compact.phase == KV_COMPACT_WALK && kv->durable_index < kv->compact.wait_index;
+}
+
 bool kv_compact_pending(const struct kv *kv)
 {
     const struct kv_compact *c = &kv->compact;
@@ -96,8 +103,9 @@ bool kv_compact_pending(const struct kv *kv)
     case KV_COMPACT_WAIT_DURABLE:
         return kv->durable_sequence >= c->last_sequence;
     case KV_COMPACT_WALK:
-        return kv->durable_index >= c->wait_index;
+        return !kv_compact_needs_sync(kv) && c->holds == 0;
     case KV_COMPACT_SWEEP:
+        return !kv_scan_waits(c->scan);
     case KV_COMPACT_ERASE:
         break;
     }
@@ -258,7 +266,7 @@ static void walk(struct kv *kv, size_t max_keys)
         buf_clear(&c->cursor);
         buf_append_bytes(&c->cursor, kv_entry_key(e));
     } else if (c->needs_sweep) {
-        buf_clear(&c->cursor);
+        c->scan = kv_scan_new(kv->engine, MIN(c->target, c->sweep_max));
         c->phase = KV_COMPACT_SWEEP;
     } else {
         c->phase = KV_COMPACT_ERASE;
@@ -269,43 +277,23 @@ static void walk(struct kv *kv, size_t max_keys)
 
 static int sweep(struct kv *kv, size_t max_records)
 {
-    const struct kv_engine_ops *ops = kv->engine->ops;
     struct kv_compact *c = &kv->compact;
-    struct kv_engine_iter *it = ops->iter_new(kv->engine, false);
-    uint8_t first[KV_RECORD_KEY_BYTES];
-    bool at_end = true;
-    size_t looked = 0;
-    int r;
+    struct kv_scanned v;
+    int r = 1;
 
-    kv_record_key(first, 1, 0);
-    ops->iter_seek(it, c->cursor.len > 0 ? buf_bytes(&c->cursor) : bytes_of(first, sizeof(first)));
-    for (; ops->iter_valid(it); ops->iter_next(it)) {
-        struct bytes key = ops->iter_key(it);
+    while (max_records-- > 0 && (r = kv_scan_next(c->scan, &v)) == 1) {
         const struct kv_entry *e = NULL;
         struct kv_record record;
-        int64_t main;
-        uint32_t sub;
 
-        if (!kv_record_key_parse(key, &main, &sub))
-            continue;
-        if (main > c->target || main > c->sweep_max)
-            break;
-        if (looked++ == max_records) {
-            buf_clear(&c->cursor);
-            buf_append_bytes(&c->cursor, key);
-            at_end = false;
-            break;
-        }
-        if (kv_record_decode(ops->iter_value(it), &record) == 0)
+        if (kv_record_decode(v.record, &record) == 0)
             e = kv_index_find(&kv->index, record.key);
-        if (e == NULL || !kv_entry_has(e, main, sub))
-            drop_record(c, main, sub, record.is_delete);
+        if (e == NULL || !kv_entry_has(e, v.main, v.sub))
+            drop_record(c, v.main, v.sub, record.is_delete);
     }
-    r = ops->iter_result(it);
-    ops->iter_free(it);
-    if (r < 0)
+    if (r < 0 && r != -EAGAIN)
         return r;
-    if (at_end) {
+    if (r == 0) {
+        kv_scan_free(TAKE(c->scan));
         c->needs_sweep = false;
         c->phase = KV_COMPACT_ERASE;
     }

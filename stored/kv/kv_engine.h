@@ -28,6 +28,12 @@
 struct kv_engine;
 struct kv_engine_iter;
 
+struct kv_engine_job {
+    void (*run)(void *arg);  /* on any thread */
+    void (*done)(void *arg); /* on the loop thread, at the latest when the engine closes */
+    void *arg;
+};
+
 struct kv_engine_ops {
     /* Takes the batch (leaves BUF_INIT behind); not empty; sequence above every earlier one. */
     void (*write)(struct kv_engine *e, uint64_t sequence, struct buf *batch);
@@ -50,12 +56,22 @@ struct kv_engine_ops {
     /* 0, or a negative errno: something was left out. An iterator that is valid may have stepped over
      * what it could not read, so ask before anything relies on what it gave. */
     int (*iter_result)(const struct kv_engine_iter *it);
+
+    /* For moves of an iterator that may take long. An engine without threads may run the whole job
+     * within this call. */
+    void (*submit)(struct kv_engine *e, const struct kv_engine_job *job);
 };
 
 /* Embedded as the first member of an engine's own struct. */
 struct kv_engine {
     const struct kv_engine_ops *ops;
 };
+
+static inline void kv_engine_submit(struct kv_engine *e, void (*run)(void *arg),
+                                    void (*done)(void *arg), void *arg)
+{
+    e->ops->submit(e, &(struct kv_engine_job){.run = run, .done = done, .arg = arg});
+}
 
 static inline void kv_batch_put(struct buf *batch, struct bytes key, struct bytes value)
 {

@@ -2,6 +2,7 @@
 #include "stored/kv/kv_internal.h"
 
 #include <assert.h>
+#include <errno.h>
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
@@ -11,6 +12,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
+#include "stored/kv/kv_scan.h"
 
 struct kv_hash {
     struct kv *kv;
@@ -18,7 +20,7 @@ struct kv_hash {
     struct kv_header header;
     int64_t revision, current, compact_revision;
     uint64_t needs_sequence;
-    struct kv_engine_iter *it; /* NULL: the engine has not written enough yet */
+    struct kv_scan *scan; /* NULL: the engine has not written enough yet */
     uint32_t crc;
     bool has_live_keys; /* at the hashed revision */
     bool done;
@@ -71,7 +73,7 @@ void kv_hash_free(struct kv_hash *h)
         return;
     list_remove(&h->pin.node);
     kv_compact_wake(h->kv);
-    h->kv->engine->ops->iter_free(h->it);
+    kv_scan_free(h->scan);
     free(h);
 }
 
@@ -106,36 +108,28 @@ static bool is_kept(const struct kv_hash *h, int64_t main, uint32_t sub, struct 
            kv_entry_keeps(e, main, sub, h->has_live_keys ? h->revision : h->compact_revision);
 }
 
+bool kv_hash_waits(const struct kv_hash *h)
+{
+    return h->scan != NULL ? kv_scan_waits(h->scan)
+                           : h->kv->engine->ops->written(h->kv->engine) < h->needs_sequence;
+}
+
 int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
 {
-    const struct kv_engine_ops *ops = h->kv->engine->ops;
-    uint8_t first[KV_RECORD_KEY_BYTES];
-    int r;
+    struct kv_scanned v;
+    int r = 1;
 
     if (h->done)
         return 0;
-    if (h->it == NULL) {
-        if (ops->written(h->kv->engine) < h->needs_sequence)
-            return 1;
-        h->it = ops->iter_new(h->kv->engine, false);
-        kv_record_key(first, 1, 0);
-        ops->iter_seek(h->it, bytes_of(first, sizeof(first)));
-    }
-    for (; ops->iter_valid(h->it); ops->iter_next(h->it)) {
-        struct bytes key = ops->iter_key(h->it);
-        int64_t main;
-        uint32_t sub;
-
-        if (!kv_record_key_parse(key, &main, &sub))
-            continue;
-        if (main > h->revision)
-            break;
-        if (max_records-- == 0)
-            return 1;
-        if (is_kept(h, main, sub, ops->iter_value(h->it)))
-            add_version(h, main, sub, ops->iter_value(h->it));
-    }
-    r = ops->iter_result(h->it);
+    if (kv_hash_waits(h))
+        return 1;
+    if (h->scan == NULL)
+        h->scan = kv_scan_new(h->kv->engine, h->revision);
+    while (max_records-- > 0 && (r = kv_scan_next(h->scan, &v)) == 1)
+        if (is_kept(h, v.main, v.sub, v.record))
+            add_version(h, v.main, v.sub, v.record);
+    if (r == 1 || r == -EAGAIN)
+        return 1;
     if (r < 0)
         return r;
     kv_put_header(message, &h->header, h->current);

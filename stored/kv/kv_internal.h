@@ -51,6 +51,7 @@ enum {
 #define KV_META_COMPACTED KV_META_KEY("compacted")
 #define KV_META_TRIMMED KV_META_KEY("trimmed")
 
+struct kv_scan;
 struct proto_payload;
 
 /* A revision that somebody still reads: compaction removes nothing it needs. */
@@ -84,10 +85,12 @@ struct kv_compact {
     int64_t removed;     /* the deletes up to here were handed over */
     int64_t done;        /* and were durable when the marker was written */
     bool needs_sweep;
-    int64_t sweep_max;      /* records above were written by this process */
-    struct buf cursor;      /* the next key (walk) or engine key (sweep); empty: from the start */
-    struct omap listed;     /* to be erased: struct span by the high bits of the revision */
-    uint64_t last_sequence; /* of the deletes */
+    int64_t sweep_max;             /* records above were written by this process */
+    struct buf cursor;             /* WALK: the next key; empty: from the start */
+    unsigned int holds;            /* WALK waits while checkpoints copy a long history */
+    struct kv_scan *scan;          /* SWEEP */
+    struct omap listed;            /* to be erased: struct span by the high bits of the revision */
+    uint64_t last_sequence;        /* of the deletes */
     struct kv_revision *deletions; /* recorded deletions whose own record has to stay for now */
     size_t deletion_count, deletion_cap;
     int64_t oldest_deletion;

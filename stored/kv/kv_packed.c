@@ -36,8 +36,12 @@ void kv_packed_put(struct buf *out, struct buf *last_key, struct bytes key,
     pb_put_varint(out, e->size);
     pb_put_varint(out, (uint64_t)e->lease);
     pb_put_varint(out, cells);
-    if (cells > 0)
-        buf_append(out, e->history->cells, cells * sizeof(e->history->cells[0]));
+}
+
+struct bytes kv_packed_cells(const struct kv_entry *e, uint32_t from, uint32_t count)
+{
+    return count > 0 ? bytes_of(e->history->cells + from, count * sizeof(struct kv_cell))
+                     : BYTES_EMPTY;
 }
 
 __attribute__((always_inline)) static inline uint64_t get_varint(struct wire_reader *r)

@@ -28,9 +28,11 @@ struct kv_packed_run {
     bool has_leases;
 };
 
-/* Appends an entry with the first `cells` of its history, and sets last_key to `key`. */
+/* Appends an entry and sets last_key to `key`. The first `cells` of its history must follow. */
 void kv_packed_put(struct buf *out, struct buf *last_key, struct bytes key,
                    const struct kv_entry *e, uint32_t cells);
+/* Some cells of the history as they are stored, borrowed until the entry changes. */
+struct bytes kv_packed_cells(const struct kv_entry *e, uint32_t from, uint32_t count);
 /* Takes a run off the front of *in, which is not empty, and moves last_key to the run's end. Keys
  * must ascend and no version may lie above `revision`; otherwise the result is -EBADMSG. */
 int kv_packed_scan(struct bytes *in, struct buf *last_key, int64_t revision,

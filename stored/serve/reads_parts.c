@@ -27,7 +27,7 @@
 enum {
     SLICE_NS = 1000000, /* per turn */
     GENTLE_SLICE_NS = 100000,
-    HASH_RECORDS_PER_STEP = 500,
+    HASH_RECORDS_PER_STEP = 100,
 };
 
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
@@ -170,7 +170,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
             /* The read moves to the next round first, because a step may free it. */
             list_remove(&read->node);
             list_push_back(&round, &read->node);
-            if (!part_allowed(read))
+            if (!part_allowed(read) || (read->hash != NULL && kv_hash_waits(read->hash)))
                 continue;
             if (read->export != NULL) {
                 progress = step_export(reads, read) || progress;
@@ -193,7 +193,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
             return;
         }
     }
-    /* No answer can go on. A turn follows when a window opens or a link has room. */
+    /* No answer can go on. A turn follows when a window, a link or the engine is ready. */
 }
 
 /* The sources of these answers are views of the keyspace, and cannot outlive it. */

@@ -193,6 +193,13 @@ static void on_written(void *user, uint64_t sequence)
     stored_turn_request(state->args.turn); /* Entries may have waited for room in the engine. */
 }
 
+static void on_job_ended(void *user)
+{
+    struct stored_state *state = user;
+
+    stored_turn_request(state->args.turn);
+}
+
 static void on_durable(void *user, uint64_t sequence)
 {
     struct stored_state *state = user;
@@ -255,6 +262,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
                                       .no_fsync = state->args.conf->unsafe_no_fsync,
                                       .written = on_written,
                                       .durable = on_durable,
+                                      .job_ended = on_job_ended,
                                       .fatal = on_engine_fatal,
                                       .user = state},
         &state->engine, &error);
@@ -291,6 +299,8 @@ void stored_state_close(struct stored_state *state)
 {
     if (state->kv != NULL && !stored_turn_has_failed(state->args.turn))
         kv_ending_finish(state->kv);
+    if (state->engine != NULL) /* A cancelled transfer keeps its view until its job ends. */
+        engine_leveldb_finish_jobs(state->engine);
     kv_free(TAKE(state->kv));
     stored_state_release_checkpoint(state);
     engine_leveldb_close(TAKE(state->engine));

@@ -2,8 +2,8 @@
  * Produces Maintenance.Snapshot on a worker, at most two pieces ahead of the link.
  *
  * One job is one slice: it measures some versions or produces a piece. The worker owns the export
- * during a slice and the loop owns it in between. The worker holds the mutex for the whole slice,
- * so freeing waits for it. A job that starts too late finds `cancelled`.
+ * during a slice and the loop owns it in between. A slice can take seconds after a compaction, so
+ * a cancelled export is freed when its job ends.
  *
  * A backup may take longer, but a put may not. While many entries are executed, the export
  * therefore keeps a fixed pace. The pace is per processor, because the client often shares our
@@ -14,7 +14,6 @@
 
 #include <assert.h>
 #include <inttypes.h>
-#include <pthread.h>
 #include <stdlib.h>
 
 #include "lib/log/log.h"
@@ -25,6 +24,7 @@
 #include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_engine.h"
 #include "stored/kv/kv_export.h"
 #include "stored/turn/turn.h"
 
@@ -56,15 +56,14 @@ struct stored_export {
     bool busy;                    /* the last interval had many entries */
     uint64_t next_ns;             /* while busy, the next slice waits until then */
     uint64_t busy_ns_per_kib;
-
-    pthread_mutex_t mutex; /* guards the fields below, and `export` while a job runs */
     bool cancelled;
     struct buf made; /* the next piece */
 };
 
-static void shell_free(struct stored_export *x)
+static void release(struct stored_export *x)
 {
-    pthread_mutex_destroy(&x->mutex);
+    x->transfer->export_count--;
+    kv_export_free(x->export);
     buf_fini(&x->taken);
     buf_fini(&x->made);
     free(x);
@@ -76,18 +75,14 @@ static void run(void *arg)
     struct stored_export *x = arg;
     int r;
 
-    pthread_mutex_lock(&x->mutex);
-    if (!x->cancelled) {
-        if (!x->measured) {
-            r = kv_export_measure(x->export, MEASURE_RECORDS);
-            x->measured = r == 0;
-        } else {
-            r = kv_export_step(x->export, PIECE_BYTES, &x->made);
-            x->ended = r == 0;
-        }
-        x->result = r < 0 ? r : 0;
+    if (!x->measured) {
+        r = kv_export_measure(x->export, MEASURE_RECORDS);
+        x->measured = r == 0;
+    } else {
+        r = kv_export_step(x->export, PIECE_BYTES, &x->made);
+        x->ended = r == 0;
     }
-    pthread_mutex_unlock(&x->mutex);
+    x->result = r < 0 ? r : 0;
 }
 
 /* ---- pace ---- */
@@ -132,7 +127,7 @@ static void done(void *arg)
 
     x->running = false;
     if (x->cancelled) {
-        shell_free(x);
+        release(x);
         return;
     }
     if (x->measured && x->total == 0) {
@@ -155,7 +150,7 @@ static void start(struct stored_export *x)
     if (x->running || x->ended || x->result < 0 || x->made.len > 0)
         return;
     x->running = true;
-    loop_submit(x->transfer->args.loop, &(struct loop_job){.run = run, .done = done, .arg = x});
+    kv_engine_submit(engine_of(x->transfer), run, done, x);
 }
 
 struct stored_export *stored_export_new(struct stored_transfer *transfer)
@@ -173,7 +168,6 @@ struct stored_export *stored_export_new(struct stored_transfer *transfer)
     x->look_ns = x->begun_ns;
     x->look_index = kv_applied_index(kv_of(x->transfer));
     x->busy_ns_per_kib = BUSY_NS_PER_KIB * 1000ULL / processors_usable();
-    pthread_mutex_init(&x->mutex, NULL);
     return x;
 }
 
@@ -181,15 +175,11 @@ void stored_export_free(struct stored_export *x)
 {
     if (x == NULL)
         return;
-    x->transfer->export_count--;
     metrics_histogram_add(&x->transfer->snapshots, loop_clock_ns() - x->begun_ns);
     loop_timer_free(TAKE(x->pace_timer));
-    pthread_mutex_lock(&x->mutex);
     x->cancelled = true;
-    kv_export_free(TAKE(x->export));
-    pthread_mutex_unlock(&x->mutex);
     if (!x->running)
-        shell_free(x); /* Otherwise done() frees the rest. */
+        release(x); /* Otherwise done() frees the rest. */
 }
 
 int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *ret_part)

@@ -8,7 +8,6 @@
 #include "stored/transfer/transfer_internal.h"
 
 #include <inttypes.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -22,6 +21,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_engine.h"
 #include "stored/kv/store_members.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
@@ -40,9 +40,9 @@ struct stored_snap_out {
     bool meta_sent;
     uint64_t sent_bytes, acked_bytes;
     struct stored_transfer *transfer;
-    bool job_running;
+    bool job_running, cancelled;
 
-    pthread_mutex_t mutex; /* A job holds it while it uses `snapshot` and the fields below. */
+    /* A running job owns `snapshot` and the fields below. */
     size_t chunk_bytes;
     struct buf chunk;
     int result; /* of kv_snapshot_step */
@@ -50,7 +50,7 @@ struct stored_snap_out {
 
 static void out_free(struct stored_snap_out *out)
 {
-    pthread_mutex_destroy(&out->mutex);
+    kv_snapshot_free(out->snapshot);
     buf_fini(&out->members);
     buf_fini(&out->chunk);
     free(out);
@@ -63,9 +63,7 @@ void stored_transfer_end_sending(struct stored_transfer *transfer)
     if (out == NULL)
         return;
     metrics_histogram_add(&transfer->snapshots, loop_clock_ns() - out->begun_ns);
-    pthread_mutex_lock(&out->mutex);
-    kv_snapshot_free(TAKE(out->snapshot));
-    pthread_mutex_unlock(&out->mutex);
+    out->cancelled = true;
     if (!out->job_running)
         out_free(out); /* Otherwise send_chunk does it. */
 }
@@ -78,7 +76,6 @@ void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
     out = xcalloc(1, sizeof(*out));
     out->id = id;
     out->transfer = transfer;
-    pthread_mutex_init(&out->mutex, NULL);
     out->begun_ns = loop_clock_ns();
     out->snapshot = kv_snapshot_new(kv_of(transfer), &out->meta);
     store_members_encode(kv_members(kv_of(transfer)), &out->members);
@@ -92,11 +89,8 @@ static void read_chunk(void *arg)
 {
     struct stored_snap_out *out = arg;
 
-    pthread_mutex_lock(&out->mutex);
     buf_clear(&out->chunk);
-    if (out->snapshot != NULL)
-        out->result = kv_snapshot_step(out->snapshot, out->chunk_bytes, &out->chunk);
-    pthread_mutex_unlock(&out->mutex);
+    out->result = kv_snapshot_step(out->snapshot, out->chunk_bytes, &out->chunk);
 }
 
 static void send_chunk(void *arg)
@@ -107,7 +101,7 @@ static void send_chunk(void *arg)
     int r = out->result;
 
     out->job_running = false;
-    if (out->snapshot == NULL) {
+    if (out->cancelled) {
         out_free(out);
         return;
     }
@@ -170,8 +164,7 @@ void snap_out_work(struct stored_transfer *transfer)
         return;
     }
     out->job_running = true;
-    loop_submit(transfer->args.loop,
-                &(struct loop_job){.run = read_chunk, .done = send_chunk, .arg = out});
+    kv_engine_submit(engine_of(transfer), read_chunk, send_chunk, out);
 }
 
 void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes)

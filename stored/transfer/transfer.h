@@ -55,7 +55,7 @@ void stored_transfer_activated(struct stored_transfer *transfer, uint64_t id);
 
 /* Begins an export of the present keyspace. Returns NULL if too many are under way. */
 struct stored_export *stored_export_new(struct stored_transfer *transfer);
-/* Waits for the worker's slice, a few milliseconds at most. Accepts NULL. */
+/* Does not wait for the worker's slice. Accepts NULL. */
 void stored_export_free(struct stored_export *x);
 /* Returns 1 with the next part, which is borrowed until the next call; 0 if no part is ready,
  * and a turn follows when one is; or a negative errno. */

@@ -6,6 +6,7 @@
 
 #include "lib/metrics/metrics.h"
 #include "lib/util/bytes.h"
+#include "stored/engine/engine_leveldb.h"
 #include "stored/state/state.h"
 #include "stored/transfer/transfer.h"
 
@@ -25,6 +26,11 @@ struct stored_transfer {
 static inline struct kv *kv_of(const struct stored_transfer *transfer)
 {
     return stored_state_kv(transfer->args.state);
+}
+
+static inline struct kv_engine *engine_of(const struct stored_transfer *transfer)
+{
+    return engine_leveldb_kv(stored_state_engine(transfer->args.state));
 }
 
 /* send.c */

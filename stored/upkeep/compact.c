@@ -130,6 +130,8 @@ static void remove_slice(struct stored_compact *compact)
         uint64_t before = removed_count(compact);
 
         r = kv_compact_step(kv_of(compact), keys);
+        if (!kv_compact_pending(kv_of(compact)))
+            break;  /* The step was cut short, so the batch goes on after the wait. */
         if (gentle) /* Each delete counts, because LevelDB's merges of them delay the log's syncs. */
             keys = MAX(keys, (size_t)(removed_count(compact) - before));
         compact->keys_left -= MIN(keys, compact->keys_left);
@@ -172,9 +174,9 @@ void stored_compact_work(struct stored_compact *compact)
             loop_timer_start(compact->timer, sleep_ms(compact), 0);
         return;
     }
-    compact->keys_left = 0;
-    /* The rest of the removal waits until the applied entries are durable. */
-    if (kv_compact_unfinished(kv))
+    if (!kv_compact_unfinished(kv))
+        compact->keys_left = 0;
+    if (kv_compact_needs_sync(kv))
         engine_leveldb_sync(stored_state_engine(compact->args.state));
 }
 

@@ -94,7 +94,7 @@ static void on_timer(void *user)
         return;
     do
         r = kv_hash_step(contents->hash, RECORDS_PER_STEP, &response);
-    while (r == 1 && loop_clock_ns() < deadline);
+    while (r == 1 && !kv_hash_waits(contents->hash) && loop_clock_ns() < deadline);
     if (r == 1)
         return;
     if (r < 0) {

@@ -552,3 +552,46 @@ Test(engine, a_failed_sync_is_final)
     cr_assert_eq(fatal_count, 1);
     cr_assert_eq(unlink(path), 0);
 }
+
+struct seeking {
+    struct kv_engine_iter *it;
+    bool found;
+    int done_count;
+};
+
+static void seek_last(void *arg)
+{
+    struct seeking *s = arg;
+
+    kve()->ops->iter_seek_last(s->it);
+    s->found = kve()->ops->iter_valid(s->it);
+}
+
+static void seek_last_done(void *arg)
+{
+    struct seeking *s = arg;
+
+    kve()->ops->iter_free(s->it);
+    s->done_count++;
+}
+
+Test(engine, closing_brings_each_job_to_its_end_once)
+{
+    struct seeking jobs[20] = {0};
+
+    write_one(1, 1, 10);
+    wait_written(1);
+    for (size_t i = 0; i < ARRAY_LEN(jobs); i++) {
+        jobs[i].it = kve()->ops->iter_new(kve(), false);
+        kv_engine_submit(kve(), seek_last, seek_last_done, &jobs[i]);
+        while (jobs[0].done_count == 0)
+            loop_run_once(loop, 1000);
+    }
+    engine_leveldb_close(engine);
+    engine = NULL;
+    cr_assert_eq(jobs[ARRAY_LEN(jobs) - 1].done_count, 1);
+    loop_free(loop);
+    loop = loop_new();
+    for (size_t i = 0; i < ARRAY_LEN(jobs); i++)
+        cr_assert(jobs[i].found && jobs[i].done_count == 1);
+}
