@@ -1,9 +1,10 @@
-"""Connections that flap cause no election, and a leader's death causes one before the timeout."""
+"""Connections that flap cause no election, but a leader's death or its hanging disk does."""
 
 import contextlib
 import re
 import signal
 import socket
+import subprocess
 import threading
 import urllib.request
 
@@ -92,3 +93,35 @@ def only_for_a_dead_leader(target):
         if early_elections(others) == 0:
             raise Failure("the followers have waited for the election timeout")
         return "8 flaps, 1 death"
+
+
+@contextlib.contextmanager
+def hanging_syncs(pid):
+    calls = "pwritev2,fdatasync,fsync"
+    with subprocess.Popen(["strace", "-f", "-o", "/dev/null", f"--trace={calls}", f"--inject={calls}:delay_enter=600s",
+                           f"-p{pid}"], stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            line = tracer.stderr.readline()
+            if "attached" not in line:
+                raise Failure(f"strace cannot delay the syncs: {line}")
+            yield
+        finally:
+            tracer.kill()
+
+
+@test("failover-for-a-hanging-disk", 10)
+def for_a_hanging_disk(target):
+    """The leader's heartbeats go on, so it has to resign by itself. A follower's client gets no error."""
+    if target.is_etcd:
+        return "etcd has no raftd"
+    with Cluster(target, 3) as cluster:
+        cluster.start()
+        leader = cluster.wait_leader()
+        others = [m for m in cluster.members if m is not leader]
+        with hanging_syncs(leader.pid("raftd")), others[0].client() as client:
+            client.put("key", "first", timeout=30)
+            until("another leader", lambda: cluster.leader(others) in others)
+            client.put("key", "second", timeout=30)
+        read_everywhere(cluster)
+        cluster.check_equal()
+        return "the leader was replaced, and caught up later"
