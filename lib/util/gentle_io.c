@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 enum { WRITE_BYTES = 128 << 10, SHRINK_BYTES = 512 << 10, SHRINK_PAUSE_US = 500 };
+enum { HURRIED_SHRINK_BYTES = 4 << 20 }; /* about two milliseconds of discarding */
 
 int gentle_write_back(int fd, uint64_t offset, uint64_t len)
 {
@@ -19,15 +20,15 @@ int gentle_write_back(int fd, uint64_t offset, uint64_t len)
     return 0;
 }
 
-void gentle_close(int fd)
+void gentle_close(int fd, bool hurried)
 {
+    off_t step = hurried ? HURRIED_SHRINK_BYTES : SHRINK_BYTES;
     struct stat st;
 
     if (fd < 0)
         return;
     if (fstat(fd, &st) == 0 && st.st_nlink == 0) {
-        for (off_t size = st.st_size - SHRINK_BYTES; size > 0 && ftruncate(fd, size) == 0;
-             size -= SHRINK_BYTES)
+        for (off_t size = st.st_size - step; size > 0 && ftruncate(fd, size) == 0; size -= step)
             usleep(SHRINK_PAUSE_US);
     }
     close(fd);

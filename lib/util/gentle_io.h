@@ -7,13 +7,15 @@
 #ifndef CONCLAVE_UTIL_GENTLE_IO_H
 #define CONCLAVE_UTIL_GENTLE_IO_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 /* Writes the dirty pages of a range to the device, which leaves little to the next fdatasync.
  * Returns 0 or a negative errno, which that fdatasync would not report again. */
 int gentle_write_back(int fd, uint64_t offset, uint64_t len);
 /* Closes a file that is open for writing; -1 is fine. If the file has no name any more, it first
- * shrinks in steps, because a file system may discard all its blocks at once. */
-void gentle_close(int fd);
+ * shrinks in steps, because a file system may discard all its blocks at once. A hurried call takes
+ * larger steps. */
+void gentle_close(int fd, bool hurried);
 
 #endif

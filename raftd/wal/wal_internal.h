@@ -203,7 +203,7 @@ int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
 int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes);
 /* Removes a segment, durably; what makes it unnecessary is durable already. Any thread. */
 int wal_writer_remove(const struct wal_writer *w, uint64_t sequence, uint64_t first_index,
-                      bool slowly);
+                      bool hurried);
 /* <wal_dir>/<name>; the result fits PATH_MAX or it is -ENAMETOOLONG. */
 int wal_path(char *ret_path, const char *dir, const char *name);
 

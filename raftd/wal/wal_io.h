@@ -17,6 +17,7 @@
 #ifndef CONCLAVE_WAL_IO_H
 #define CONCLAVE_WAL_IO_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -33,8 +34,8 @@ struct wal_io_ops {
     /* A new empty file, replacing what had the name: its number. */
     int (*create)(void *user, const char *path);
     void (*close)(void *user, int file);
-    /* Closes a file without a name, and frees its blocks slowly. May be NULL. */
-    void (*close_removed)(void *user, int file);
+    /* Closes a file without a name, and frees its blocks in steps. May be NULL. */
+    void (*close_removed)(void *user, int file, bool hurried);
     /* Extends the file to `bytes`, all new bytes zero and their blocks allocated *and written*, so
      * that later syncs of writes inside it touch no metadata; durable on return. */
     int (*preallocate)(void *user, int file, uint64_t bytes);

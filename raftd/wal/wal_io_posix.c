@@ -50,9 +50,9 @@ static void posix_close(void *user, int file)
     close(file);
 }
 
-static void posix_close_removed(void *user, int file)
+static void posix_close_removed(void *user, int file, bool hurried)
 {
-    gentle_close(file);
+    gentle_close(file, hurried);
 }
 
 static int posix_size(void *user, int file, uint64_t *ret_bytes)

@@ -102,12 +102,13 @@ static void prepare(struct wal_thread *t, unsigned int count)
 static void remove_oldest(struct wal_thread *t)
 {
     struct wal_segment oldest = t->trimmed[0];
-    bool slowly = !t->files_stop && (!t->fills_quickly ||
-                                     loop_clock_ns() / 1000000 - t->prepared_ms > QUICK_SEGMENT_MS);
+    bool hurried =
+        t->files_stop ||
+        (t->fills_quickly && loop_clock_ns() / 1000000 - t->prepared_ms <= QUICK_SEGMENT_MS);
     int r;
 
     pthread_mutex_unlock(&t->files_lock);
-    r = wal_writer_remove(&t->wal->writer, oldest.sequence, oldest.first_index, slowly);
+    r = wal_writer_remove(&t->wal->writer, oldest.sequence, oldest.first_index, hurried);
     if (r < 0)
         fail(t, r, "removal of a segment");
     pthread_mutex_lock(&t->files_lock);

@@ -160,7 +160,7 @@ int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes
 }
 
 int wal_writer_remove(const struct wal_writer *w, uint64_t sequence, uint64_t first_index,
-                      bool slowly)
+                      bool hurried)
 {
     char path[PATH_MAX], name[WAL_NAME_MAX];
     int r, file;
@@ -170,12 +170,14 @@ int wal_writer_remove(const struct wal_writer *w, uint64_t sequence, uint64_t fi
     if (r < 0)
         return r;
     /* The open file keeps its blocks until its name is durably gone. */
-    file = slowly && w->io->ops->close_removed != NULL ? w->io->ops->open(w->io->user, path) : -1;
+    file = w->io->ops->close_removed != NULL ? w->io->ops->open(w->io->user, path) : -1;
     r = w->io->ops->unlink(w->io->user, path);
     if (r == 0 || r == -ENOENT)
         r = sync_dir(w, w->wal_dir);
-    if (file >= 0)
-        (r == 0 ? w->io->ops->close_removed : w->io->ops->close)(w->io->user, file);
+    if (file >= 0 && r == 0)
+        w->io->ops->close_removed(w->io->user, file, hurried);
+    else if (file >= 0)
+        w->io->ops->close(w->io->user, file);
     return r;
 }
 
@@ -308,7 +310,7 @@ static int run_op(struct wal_writer *w, const struct wal_op *op, const char **re
             return r;
         *ret_what = "removal of a segment";
         if (w->files == NULL)
-            return wal_writer_remove(w, op->sequence, op->first_index, false);
+            return wal_writer_remove(w, op->sequence, op->first_index, true);
         w->files->remove(w->files_user, op->sequence, op->first_index);
         return 0;
     }

@@ -154,7 +154,7 @@ static int replace_gently(struct checkpoint_file *c)
     int old = open(c->path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
     int r = put_in_place(c);
 
-    gentle_close(old);
+    gentle_close(old, false);
     return r;
 }
 
