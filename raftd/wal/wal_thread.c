@@ -5,7 +5,7 @@
  *
  * A second, mostly idle thread does what takes long with whole files. It zeroes the next segment once
  * the current one is half full, so a cut costs a rename instead of 64 MiB of writing. And it removes
- * what was trimmed: on ext4 that discards blocks, 9 ms per segment were measured, and a log whose
+ * what was trimmed: on ext4 that discards blocks, which takes 9 to 40 ms per segment, and a log whose
  * entries are large loses a dozen at once.
  */
 #include "raftd/wal/wal_thread.h"

@@ -15,7 +15,8 @@ struct engine_jobs {
     struct loop *loop;
     void (*ended)(void *user); /* after each `done` that the loop brings; may be NULL */
     void *user;
-    struct list running;
+    struct list waiting, running;
+    unsigned int running_count;
 };
 
 void engine_jobs_init(struct engine_jobs *jobs, struct loop *loop, void (*ended)(void *user),

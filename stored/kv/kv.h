@@ -236,6 +236,8 @@ bool kv_compact_unfinished(const struct kv *kv);
 /* The removal begins only when the applied entries have become durable. */
 bool kv_compact_needs_sync(const struct kv *kv);
 int kv_compact_step(struct kv *kv, size_t max_keys);
+/* The part of max_keys that the last step left unused, because it had to wait for the engine. */
+size_t kv_compact_unspent_keys(const struct kv *kv);
 /* Everything below this revision is physically gone (deletes handed to the engine). */
 int64_t kv_compact_finished_revision(const struct kv *kv);
 
@@ -251,6 +253,7 @@ void kv_engine_border(const struct kv *kv, size_t part, size_t parts, struct buf
 struct kv_checkpoint;
 struct kv_checkpoint *kv_checkpoint_new(struct kv *kv);
 uint64_t kv_checkpoint_index(const struct kv_checkpoint *c);
+/* Within a long history a step may append nothing, and compaction waits for the history's end. */
 int kv_checkpoint_step(struct kv_checkpoint *c, size_t max_bytes, struct buf *out); /* 1, 0, <0 */
 /* The next step hands up to 64 KiB of the small tables to the engine, and nothing to out. */
 bool kv_checkpoint_in_tables(const struct kv_checkpoint *c);

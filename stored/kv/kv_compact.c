@@ -290,7 +290,9 @@ static int sweep(struct kv *kv, size_t max_records)
         if (e == NULL || !kv_entry_has(e, v.main, v.sub))
             drop_record(c, v.main, v.sub, record.is_delete);
     }
-    if (r < 0 && r != -EAGAIN)
+    if (r == -EAGAIN)
+        c->unspent_keys = max_records / RECORDS_PER_KEY;
+    else if (r < 0)
         return r;
     if (r == 0) {
         kv_scan_free(TAKE(c->scan));
@@ -315,9 +317,15 @@ static void write_marker(struct kv *kv)
     kv_compact_wake(kv);
 }
 
+size_t kv_compact_unspent_keys(const struct kv *kv)
+{
+    return kv->compact.unspent_keys;
+}
+
 int kv_compact_step(struct kv *kv, size_t max_keys)
 {
     assert(!kv->in_turn);
+    kv->compact.unspent_keys = 0;
     if (!kv_compact_pending(kv))
         return 0;
     switch (kv->compact.phase) {

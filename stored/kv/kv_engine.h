@@ -32,6 +32,7 @@ struct kv_engine_job {
     void (*run)(void *arg);  /* on any thread */
     void (*done)(void *arg); /* on the loop thread, at the latest when the engine closes */
     void *arg;
+    const bool *cancelled; /* If it is true before the job begins, `run` is left out. */
 };
 
 struct kv_engine_ops {
@@ -67,10 +68,9 @@ struct kv_engine {
     const struct kv_engine_ops *ops;
 };
 
-static inline void kv_engine_submit(struct kv_engine *e, void (*run)(void *arg),
-                                    void (*done)(void *arg), void *arg)
+static inline void kv_engine_submit(struct kv_engine *e, struct kv_engine_job job)
 {
-    e->ops->submit(e, &(struct kv_engine_job){.run = run, .done = done, .arg = arg});
+    e->ops->submit(e, &job);
 }
 
 static inline void kv_batch_put(struct buf *batch, struct bytes key, struct bytes value)

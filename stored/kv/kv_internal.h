@@ -89,6 +89,7 @@ struct kv_compact {
     struct buf cursor;             /* WALK: the next key; empty: from the start */
     unsigned int holds;            /* WALK waits while checkpoints copy a long history */
     struct kv_scan *scan;          /* SWEEP */
+    size_t unspent_keys;           /* of the last step */
     struct omap listed;            /* to be erased: struct span by the high bits of the revision */
     uint64_t last_sequence;        /* of the deletes */
     struct kv_revision *deletions; /* recorded deletions whose own record has to stay for now */

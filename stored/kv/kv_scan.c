@@ -1,4 +1,7 @@
-/* Two chunks take turns: the reader empties one while a job fills the other. */
+/*
+ * Two chunks take turns: the reader empties one while a job fills the other. Each job has a new
+ * iterator, because an old one keeps LevelDB from removing tables.
+ */
 #include "stored/kv/kv_scan.h"
 
 #include <errno.h>
@@ -21,7 +24,7 @@ struct kv_scan {
 
     /* A running job owns the fields below. */
     struct kv_engine_iter *it;
-    bool begun;
+    uint8_t from[KV_RECORD_KEY_BYTES];
     struct buf ahead;
     int result; /* behind `ahead`: 1 for more versions, 0 for the end, or a negative errno */
 };
@@ -38,8 +41,10 @@ static bool copy_versions(struct kv_scan *s)
             continue;
         if (main > s->revision)
             return false;
-        if (s->ahead.len >= CHUNK_BYTES)
+        if (s->ahead.len >= CHUNK_BYTES) {
+            kv_record_key(s->from, main, sub);
             return true;
+        }
         wire_put_i64(&s->ahead, main);
         wire_put_u32(&s->ahead, sub);
         wire_put_bytes(&s->ahead, ops->iter_value(s->it));
@@ -50,15 +55,10 @@ static bool copy_versions(struct kv_scan *s)
 static void read_ahead(void *arg)
 {
     struct kv_scan *s = arg;
-    uint8_t first[KV_RECORD_KEY_BYTES];
     bool more;
     int r;
 
-    if (!s->begun) {
-        kv_record_key(first, 1, 0);
-        s->engine->ops->iter_seek(s->it, bytes_of(first, sizeof(first)));
-        s->begun = true;
-    }
+    s->engine->ops->iter_seek(s->it, bytes_of(s->from, sizeof(s->from)));
     more = copy_versions(s);
     r = s->engine->ops->iter_result(s->it);
     s->result = r < 0 ? r : more;
@@ -68,6 +68,7 @@ static void read_ahead_done(void *arg)
 {
     struct kv_scan *s = arg;
 
+    s->engine->ops->iter_free(TAKE(s->it));
     s->job_running = false;
     if (s->abandoned)
         kv_scan_free(s);
@@ -75,8 +76,12 @@ static void read_ahead_done(void *arg)
 
 static void submit(struct kv_scan *s)
 {
+    s->it = s->engine->ops->iter_new(s->engine, false);
     s->job_running = true;
-    kv_engine_submit(s->engine, read_ahead, read_ahead_done, s);
+    kv_engine_submit(s->engine, (struct kv_engine_job){.run = read_ahead,
+                                                       .done = read_ahead_done,
+                                                       .arg = s,
+                                                       .cancelled = &s->abandoned});
 }
 
 struct kv_scan *kv_scan_new(struct kv_engine *engine, int64_t revision)
@@ -85,7 +90,7 @@ struct kv_scan *kv_scan_new(struct kv_engine *engine, int64_t revision)
 
     s->engine = engine;
     s->revision = revision;
-    s->it = engine->ops->iter_new(engine, false);
+    kv_record_key(s->from, 1, 0);
     submit(s);
     return s;
 }
@@ -97,7 +102,6 @@ void kv_scan_free(struct kv_scan *scan)
     scan->abandoned = true;
     if (scan->job_running)
         return;
-    scan->engine->ops->iter_free(scan->it);
     buf_fini(&scan->chunk);
     buf_fini(&scan->ahead);
     free(scan);

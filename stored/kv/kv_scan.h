@@ -20,7 +20,8 @@ struct kv_scanned {
     struct bytes record; /* borrowed until the next call */
 };
 
-/* The scan sees the versions up to `revision` that the engine has written by now. */
+/* The engine must have written the versions up to `revision`. Those that a compaction removes
+ * during the scan may be left out. */
 struct kv_scan *kv_scan_new(struct kv_engine *engine, int64_t revision);
 /* Does not wait for the job. Accepts NULL. */
 void kv_scan_free(struct kv_scan *scan);

@@ -150,7 +150,9 @@ static void start(struct stored_export *x)
     if (x->running || x->ended || x->result < 0 || x->made.len > 0)
         return;
     x->running = true;
-    kv_engine_submit(engine_of(x->transfer), run, done, x);
+    kv_engine_submit(
+        engine_of(x->transfer),
+        (struct kv_engine_job){.run = run, .done = done, .arg = x, .cancelled = &x->cancelled});
 }
 
 struct stored_export *stored_export_new(struct stored_transfer *transfer)

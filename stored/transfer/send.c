@@ -164,7 +164,10 @@ void snap_out_work(struct stored_transfer *transfer)
         return;
     }
     out->job_running = true;
-    kv_engine_submit(engine_of(transfer), read_chunk, send_chunk, out);
+    kv_engine_submit(engine_of(transfer), (struct kv_engine_job){.run = read_chunk,
+                                                                 .done = send_chunk,
+                                                                 .arg = out,
+                                                                 .cancelled = &out->cancelled});
 }
 
 void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes)

@@ -201,6 +201,7 @@ static void job_done(void *arg)
         /* No data is lost, as the logs are whole. The engine will report a full disk soon. */
         log_error("cannot write %s: %s", c->tmp_path, strerror(-c->result));
         drop(cp);
+        stored_turn_request(cp->args.turn); /* A compaction may have waited for it. */
         return;
     }
     switch (c->state) {

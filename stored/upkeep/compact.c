@@ -130,12 +130,12 @@ static void remove_slice(struct stored_compact *compact)
         uint64_t before = removed_count(compact);
 
         r = kv_compact_step(kv_of(compact), keys);
-        if (!kv_compact_pending(kv_of(compact)))
-            break;  /* The step was cut short, so the batch goes on after the wait. */
+        keys -= kv_compact_unspent_keys(kv_of(compact));
         if (gentle) /* Each delete counts, because LevelDB's merges of them delay the log's syncs. */
             keys = MAX(keys, (size_t)(removed_count(compact) - before));
         compact->keys_left -= MIN(keys, compact->keys_left);
-    } while (r == 0 && compact->keys_left > 0 && loop_clock_ns() < deadline);
+    } while (r == 0 && compact->keys_left > 0 && kv_compact_pending(kv_of(compact)) &&
+             loop_clock_ns() < deadline);
     metrics_histogram_add(&compact->removal_slices, loop_clock_ns() - began_ns);
     if (r < 0) {
         CLEANUP(freep) char *text = xasprintf("compaction of history: %s", strerror(-r));

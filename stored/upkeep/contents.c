@@ -32,7 +32,7 @@
 
 enum {
     SLICE_NS = 1000000,
-    PAUSE_MS = 4, /* The hash takes a fifth of a processor, or of our share if that is smaller. */
+    PAUSE_MS = 4, /* The hash takes about a fifth of a processor, or of our smaller share. */
     RECORDS_PER_STEP = 50,
     TREE_BYTES_PER_STEP = 16 << 10,
 };

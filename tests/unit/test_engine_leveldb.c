@@ -555,7 +555,7 @@ Test(engine, a_failed_sync_is_final)
 
 struct seeking {
     struct kv_engine_iter *it;
-    bool found;
+    bool found, cancelled;
     int done_count;
 };
 
@@ -583,15 +583,19 @@ Test(engine, closing_brings_each_job_to_its_end_once)
     wait_written(1);
     for (size_t i = 0; i < ARRAY_LEN(jobs); i++) {
         jobs[i].it = kve()->ops->iter_new(kve(), false);
-        kv_engine_submit(kve(), seek_last, seek_last_done, &jobs[i]);
+        kv_engine_submit(kve(), (struct kv_engine_job){.run = seek_last,
+                                                       .done = seek_last_done,
+                                                       .arg = &jobs[i],
+                                                       .cancelled = &jobs[i].cancelled});
         while (jobs[0].done_count == 0)
             loop_run_once(loop, 1000);
     }
+    jobs[5].cancelled = true; /* It still waits for a worker. */
     engine_leveldb_close(engine);
     engine = NULL;
     cr_assert_eq(jobs[ARRAY_LEN(jobs) - 1].done_count, 1);
     loop_free(loop);
     loop = loop_new();
     for (size_t i = 0; i < ARRAY_LEN(jobs); i++)
-        cr_assert(jobs[i].found && jobs[i].done_count == 1);
+        cr_assert(jobs[i].found != jobs[i].cancelled && jobs[i].done_count == 1);
 }

@@ -113,6 +113,23 @@ Test(kv_slices, a_hash_reads_the_engine_in_jobs)
     cr_assert_eq(hash_into(&in_jobs), -EIO);
 }
 
+Test(kv_slices, a_removal_during_a_hash_does_not_change_it)
+{
+    CLEANUP(buf_fini) struct buf alone = BUF_INIT;
+    CLEANUP(buf_fini) struct buf beside = BUF_INIT;
+    struct kv_hash *hash;
+
+    put_several_chunks();
+    cr_assert_eq(harness_compact(&h, 80), OUT_OK);
+    cr_assert_eq(hash_into(&alone), 0);
+    cr_assert_eq(kv_hash_new(h.kv, 0, &harness_header, &hash), OUT_OK);
+    cr_assert_eq(harness_compact(&h, 100), OUT_OK);
+    while (kv_hash_step(hash, 7, &beside) == 1)
+        harness_finish_compaction(&h);
+    kv_hash_free(hash);
+    cr_assert(bytes_eq(buf_bytes(&alone), buf_bytes(&beside)));
+}
+
 Test(kv_slices, a_hash_may_end_before_its_job)
 {
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
@@ -136,6 +153,9 @@ Test(kv_slices, the_sweep_after_a_start_reads_the_engine_in_jobs)
     hold_jobs();
     cr_assert_eq(harness_compact(&h, h.kv->revision - 2), OUT_OK);
     harness_finish_compaction(&h);
+    run_job();
+    cr_assert_eq(kv_compact_step(h.kv, 1000), 0);
+    cr_assert(kv_compact_unspent_keys(h.kv) > 900 && kv_compact_unspent_keys(h.kv) < 1000);
     while (kv_compact_unfinished(h.kv)) {
         cr_assert_not(kv_compact_needs_sync(h.kv));
         run_job();
