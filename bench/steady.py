@@ -43,15 +43,15 @@ class Jobs:
     def __init__(self, args: argparse.Namespace, cluster: Cluster) -> None:
         self.args = args
         self.cluster = cluster
-        self.keys = f"--key-space {self.scaled(1_000_000)} --random-values"
+        self.keys = f"--key-space {max(1, self.scaled(args.keys))} --random-values"
         self.puts = f"{self.keys} --workload put --connections 10 --streams 100 --rate {args.rate}"
 
     def scaled(self, count: int) -> int:
         return int(count * self.args.scale)
 
-    def fill(self, versions: int) -> None:
-        for _ in range(versions):
-            load(self.cluster, f"{self.keys} --fill --shuffle --total 1")
+    def fill(self, revisions: int) -> None:
+        load(self.cluster, f"{self.keys} --fill --shuffle --workload put --connections 100 --streams 10 "
+                           f"--total {max(1, self.scaled(revisions))}")
         time.sleep(self.args.settle)
 
     def usual(self) -> Figures:
@@ -98,6 +98,10 @@ class Jobs:
         revision = self.cluster.call(0, "maintenance/status", {})["header"]["revision"]
         with self.measured("compaction", self.usual()):
             self.cluster.call(0, "kv/compaction", {"revision": revision, "physical": True})
+
+    def hash(self) -> None:
+        with self.measured("hash", self.usual()):
+            self.cluster.call(0, "maintenance/hash", {})
 
     def defragment(self) -> None:
         with self.measured("defragmentation", self.usual()):
@@ -164,25 +168,29 @@ class Jobs:
 
 
 JOBS: dict[str, Callable[[Jobs], None]] = {job.__name__: job for job in (
-    Jobs.nothing, Jobs.compaction, Jobs.defragment, Jobs.snapshot, Jobs.leases, Jobs.large_lease, Jobs.checkpoint,
-    Jobs.follower)}
+    Jobs.nothing, Jobs.checkpoint, Jobs.compaction, Jobs.hash, Jobs.defragment, Jobs.snapshot, Jobs.leases,
+    Jobs.large_lease, Jobs.follower)}
 
 
 def main() -> None:
     parser = options(__doc__)
-    parser.add_argument("--only", choices=JOBS, action="append", help="may be repeated; default: all")
+    parser.add_argument("--only", choices=JOBS, action="append",
+                        help="may be repeated; default: all. Only 'compaction' brings the long history")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="that share the history; default: %(default)s")
     parser.add_argument("--scale", type=float, default=1, help="multiplies all sizes")
     parser.add_argument("--rate", type=int, default=1000, help="puts per second; default: %(default)s")
     parser.add_argument("--seconds", type=float, default=5, help="of the shortest measurement; default: %(default)s")
     parser.add_argument("--settle", type=float, default=10, help="seconds of rest after filling; default: %(default)s")
     parser.add_argument("--lease-ttl", type=int, default=70, help="must outlast the granting; default: %(default)s")
+    parser.add_argument("--wal-in", metavar="DIR", help="keeps the log away from the keyspace's disk")
     args = parser.parse_args()
     wanted = [name for name in JOBS if not args.only or name in args.only]
     print_head(["job", "server"], ["takes, s", "usual p99", "p99", "slowest", "slowest sync", "CPU, us", "errors"])
     for server in servers_of(args):
-        with running(server, 1) as cluster:
+        with tempfile.TemporaryDirectory(dir=args.wal_in) as directory, \
+                running(server, 1, flags=f"--wal-dir {directory}/wal" if args.wal_in else "") as cluster:
             jobs = Jobs(args, cluster)
-            jobs.fill(11 if "compaction" in wanted else 1)
+            jobs.fill(10_000_000 if "compaction" in wanted else 0)
             for name in wanted:
                 JOBS[name](jobs)
 

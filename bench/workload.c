@@ -48,8 +48,10 @@ bool workload_parse(const char *name, enum workload_kind *ret)
 
 static size_t fill_puts(const struct workload_options *o)
 {
-    return o->value_bytes * FILL_PUTS_MAX <= FILL_BYTES ? FILL_PUTS_MAX
-                                                        : MAX(FILL_BYTES / o->value_bytes, 1U);
+    size_t fitting = MAX(FILL_BYTES / MAX(o->value_bytes, 1U), 1U);
+    size_t distinct = MIN(o->key_space, (uint64_t)FILL_PUTS_MAX);
+
+    return MIN(fitting, distinct); /* A transaction must not put a key twice. */
 }
 
 static struct bytes zero_key(void)
