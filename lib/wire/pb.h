@@ -26,16 +26,22 @@ static inline size_t pb_varint_size(uint64_t v)
     return v == 0 ? 1 : ((size_t)(63 - __builtin_clzll(v)) / 7) + 1;
 }
 
-static inline void pb_put_varint(struct buf *b, uint64_t v)
+/* Writes at most ten bytes, and returns their end. */
+static inline uint8_t *pb_store_varint(uint8_t *p, uint64_t v)
 {
-    uint8_t *p = buf_reserve(b, 10), *start = p;
-
     while (v >= 0x80) {
         *p++ = (uint8_t)(v | 0x80);
         v >>= 7;
     }
     *p++ = (uint8_t)v;
-    b->len += (size_t)(p - start);
+    return p;
+}
+
+static inline void pb_put_varint(struct buf *b, uint64_t v)
+{
+    uint8_t *start = buf_reserve(b, 10), *end = pb_store_varint(start, v);
+
+    b->len += (size_t)(end - start);
 }
 
 static inline void pb_put_tag(struct buf *b, uint32_t field, enum pb_wire_type type)

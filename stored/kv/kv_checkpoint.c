@@ -241,7 +241,7 @@ static int put_entries(struct kv_checkpoint *c, struct buf *out)
     else
         kv_index_first(&c->kv->index, &it);
     begin_block(c);
-    for (; (e = kv_index_iter_get(&it)) != NULL && r == 0; kv_index_iter_next(&it)) {
+    for (; (e = kv_index_iter_get(&it)) != NULL && r == 0; kv_index_iter_next_with_history(&it)) {
         if (c->block.len >= BLOCK_BYTES || looked++ == WALK_SLICE) {
             buf_clear(&c->cursor);
             buf_append_bytes(&c->cursor, kv_entry_key(e));

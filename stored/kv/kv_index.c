@@ -806,6 +806,23 @@ void kv_index_iter_next(struct kv_index_iter *it)
         prefetch_entry(it->leaf, it->pos + AHEAD);
 }
 
+void kv_index_iter_next_with_history(struct kv_index_iter *it)
+{
+    const struct kv_index_leaf *leaf = it->leaf;
+    unsigned int soon = it->pos + AHEAD / 2;
+
+    if (soon < leaf->node.count && leaf->entries[soon]->history != NULL) {
+        __builtin_prefetch(leaf->entries[soon]->history);
+        __builtin_prefetch(leaf->entries[soon]->history->cells + 1);
+    }
+    if (it->pos == 0 && leaf->next != NULL) {
+        __builtin_prefetch(leaf->next);
+        for (unsigned int i = 0; i < FANOUT; i += LINE_HEADS)
+            __builtin_prefetch(&leaf->next->entries[i]);
+    }
+    kv_index_iter_next(it);
+}
+
 size_t kv_index_region(const struct kv_index *ix, struct bytes key, size_t count)
 {
     const struct kv_index_node *n = ix->root;

@@ -88,6 +88,8 @@ void kv_index_seek(const struct kv_index *ix, struct bytes key, struct kv_index_
 void kv_index_first(const struct kv_index *ix, struct kv_index_iter *ret);
 struct kv_entry *kv_index_iter_get(const struct kv_index_iter *it); /* NULL: at the end */
 void kv_index_iter_next(struct kv_index_iter *it);
+/* The same, but faster for a long walk that reads the history of each entry. */
+void kv_index_iter_next_with_history(struct kv_index_iter *it);
 
 /* Which of `count` stretches of about equal size has the key. It reads only the tree's top. */
 size_t kv_index_region(const struct kv_index *ix, struct bytes key, size_t count);

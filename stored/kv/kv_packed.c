@@ -17,25 +17,37 @@ struct fields {
     const uint8_t *cells;
 };
 
+static size_t shared_bytes(struct bytes a, struct bytes b)
+{
+    size_t shared = 0, most = MIN(a.len, b.len);
+
+    while (shared + 8 <= most && memcmp(a.data + shared, b.data + shared, 8) == 0)
+        shared += 8;
+    while (shared < most && a.data[shared] == b.data[shared])
+        shared++;
+    return shared;
+}
+
 void kv_packed_put(struct buf *out, struct buf *last_key, struct bytes key,
                    const struct kv_entry *e, uint32_t cells)
 {
-    size_t shared = 0, most = MIN(key.len, last_key->len);
+    enum { NUMBERS_BYTES_MAX = 9 * 10 };
+    size_t shared = shared_bytes(key, buf_bytes(last_key)), rest = key.len - shared;
+    uint8_t *p = buf_reserve(out, NUMBERS_BYTES_MAX + rest);
 
-    while (shared < most && key.data[shared] == last_key->data[shared])
-        shared++;
-    pb_put_varint(out, shared);
-    pb_put_varint(out, key.len - shared);
-    buf_append(out, key.data + shared, key.len - shared);
+    p = pb_store_varint(p, shared);
+    p = pb_store_varint(p, rest);
+    p = mempcpy(p, key.data + shared, rest);
+    p = pb_store_varint(p, (uint64_t)e->create_revision);
+    p = pb_store_varint(p, (uint64_t)e->version);
+    p = pb_store_varint(p, (uint64_t)e->mod_revision);
+    p = pb_store_varint(p, e->mod_sub);
+    p = pb_store_varint(p, e->size);
+    p = pb_store_varint(p, (uint64_t)e->lease);
+    p = pb_store_varint(p, cells);
+    out->len = (size_t)(p - out->data);
     buf_clear(last_key);
     buf_append_bytes(last_key, key);
-    pb_put_varint(out, (uint64_t)e->create_revision);
-    pb_put_varint(out, (uint64_t)e->version);
-    pb_put_varint(out, (uint64_t)e->mod_revision);
-    pb_put_varint(out, e->mod_sub);
-    pb_put_varint(out, e->size);
-    pb_put_varint(out, (uint64_t)e->lease);
-    pb_put_varint(out, cells);
 }
 
 struct bytes kv_packed_cells(const struct kv_entry *e, uint32_t from, uint32_t count)

@@ -33,22 +33,12 @@ size_t kv_record_size(const struct kv_record *r)
            pb_size_u64(PB_KEY_VALUE__LEASE, (uint64_t)r->lease) + r->is_delete;
 }
 
-static uint8_t *put_varint(uint8_t *p, uint64_t v)
-{
-    while (v >= 0x80) {
-        *p++ = (uint8_t)(v | 0x80);
-        v >>= 7;
-    }
-    *p++ = (uint8_t)v;
-    return p;
-}
-
 static uint8_t *put_number(uint8_t *p, unsigned int field, int64_t v)
 {
     if (v == 0)
         return p;
     *p++ = (uint8_t)(field << 3 | PB_VARINT);
-    return put_varint(p, (uint64_t)v);
+    return pb_store_varint(p, (uint64_t)v);
 }
 
 static uint8_t *put_run(uint8_t *p, unsigned int field, struct bytes v)
@@ -56,7 +46,7 @@ static uint8_t *put_run(uint8_t *p, unsigned int field, struct bytes v)
     if (v.len == 0)
         return p;
     *p++ = (uint8_t)(field << 3 | PB_LENGTH);
-    p = put_varint(p, v.len);
+    p = pb_store_varint(p, v.len);
     memcpy(p, v.data, v.len);
     return p + v.len;
 }
@@ -139,7 +129,7 @@ void kv_pb_end(struct buf *b, size_t at)
         memmove(b->data + at + extra, b->data + at, len);
         b->len += extra;
     }
-    put_varint(b->data + at - 1, len);
+    pb_store_varint(b->data + at - 1, len);
 }
 
 void kv_put_header(struct buf *b, const struct kv_header *header, int64_t revision)
