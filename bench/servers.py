@@ -150,8 +150,8 @@ class Cluster:
         states = [self.call(i, "maintenance/status", {}) for i in range(self.members)]
         return [state["header"]["member_id"] for state in states].index(states[0]["leader"])
 
-    def wait_healthy(self) -> None:
-        end = time.monotonic() + HEALTH_S
+    def wait_healthy(self, timeout_s: float = HEALTH_S) -> None:
+        end = time.monotonic() + timeout_s
         context = ssl.create_default_context(cafile=self.certificates.ca) if self.certificates else None
         for endpoint in self.http_endpoints:
             while True:
@@ -166,7 +166,7 @@ class Cluster:
                 except OSError:
                     pass
                 if time.monotonic() > end:
-                    raise RuntimeError(f"{self.server.name} is not healthy after {HEALTH_S} s: "
+                    raise RuntimeError(f"{self.server.name} is not healthy after {timeout_s} s: "
                                        + self.log_tail(0))
                 time.sleep(0.05)
 

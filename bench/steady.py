@@ -23,6 +23,7 @@ from servers import Cluster, free_ports
 # Where the kernel groups processes by session, a nice value counts only if the session has it too.
 ELSEWHERE = ["sh", "-c", 'echo 19 >/proc/self/autogroup; exec nice -n 19 "$@"', "sh"]
 TXN_PUTS = 125
+RESTART_S = 900  # etcd reads its whole history before it answers.
 
 
 def encoded(text: str) -> str:
@@ -49,9 +50,12 @@ class Jobs:
     def scaled(self, count: int) -> int:
         return int(count * self.args.scale)
 
-    def fill(self, revisions: int) -> None:
-        load(self.cluster, f"{self.keys} --fill --shuffle --workload put --connections 100 --streams 10 "
-                           f"--total {max(1, self.scaled(revisions))}")
+    def fill(self, old_versions: int) -> None:
+        rounds = 0 if self.args.single_puts else old_versions // self.args.keys
+        for _ in range(1 + rounds):
+            load(self.cluster, f"{self.keys} --fill --shuffle --total 1")
+        if self.args.single_puts and old_versions > 0:
+            load(self.cluster, f"{self.keys} --connections 100 --streams 10 --total {self.scaled(old_versions)}")
         time.sleep(self.args.settle)
 
     def usual(self) -> Figures:
@@ -77,7 +81,7 @@ class Jobs:
         self.cluster.processes[0].terminate()
         self.cluster.processes[0].wait()
         self.cluster.processes[0] = self.cluster.launch(0, command)
-        self.cluster.wait_healthy()
+        self.cluster.wait_healthy(RESTART_S)
 
     def attach(self, prefix: str, leases: list[str]) -> None:
         """Puts one key for each item of `leases`."""
@@ -177,6 +181,7 @@ def main() -> None:
     parser.add_argument("--only", choices=JOBS, action="append",
                         help="may be repeated; default: all. Only 'compaction' brings the long history")
     parser.add_argument("--keys", type=int, default=1_000_000, help="that share the history; default: %(default)s")
+    parser.add_argument("--single-puts", action="store_true", help="make the history; default: transactions of 100")
     parser.add_argument("--scale", type=float, default=1, help="multiplies all sizes")
     parser.add_argument("--rate", type=int, default=1000, help="puts per second; default: %(default)s")
     parser.add_argument("--seconds", type=float, default=5, help="of the shortest measurement; default: %(default)s")
@@ -184,6 +189,8 @@ def main() -> None:
     parser.add_argument("--lease-ttl", type=int, default=70, help="must outlast the granting; default: %(default)s")
     parser.add_argument("--wal-in", metavar="DIR", help="keeps the log away from the keyspace's disk")
     args = parser.parse_args()
+    if args.keys < 10_000 and not args.single_puts:
+        parser.error("fewer than 10,000 keys need --single-puts")
     wanted = [name for name in JOBS if not args.only or name in args.only]
     print_head(["job", "server"], ["takes, s", "usual p99", "p99", "slowest", "slowest sync", "CPU, us", "errors"])
     for server in servers_of(args):
