@@ -129,6 +129,9 @@ static void ask(void *user)
                          "information from the given URLs: none of the other members in "
                          "--initial-cluster=%s answered; one has to run and be reachable from here",
                          bi->args.self->conf->initial_cluster);
+        /* Claims about logs are made on new connections, and those so far came before our log. */
+        for (size_t i = 0; i < bi->args.first->count; i++)
+            peers_remove(bi->args.peers, bi->args.first->list[i].id);
         finish(bi);
         return;
     }

@@ -212,6 +212,20 @@ def by_dns_with_tls(target, tell):
         cluster.stop()
 
 
+def by_dns_one_after_the_other(target, tell):
+    """The second member is connected before it has a log, and its question gets no answer."""
+    with Cluster(target, 2) as cluster:
+        tell("127.0.0.1", *(f"--srv-host=_etcd-server._tcp.example.org,{m.name}.example.org,{m.peer_port}"
+                            for m in cluster.members))
+        cluster.discovery = ["--discovery-srv", "example.org"]
+        first, second = cluster.members
+        first.start()
+        until("the first member has its log", lambda: " takes part " in first.log())
+        second.start()
+        cluster.wait_healthy()
+        cluster.stop()
+
+
 def among_names():
     target = Target.from_environment()
     with name_server() as tell, Cluster(target, 3) as cluster, Cluster(target, 1) as stranger:
@@ -227,8 +241,9 @@ def among_names():
         stranger.discovery = ["--discovery-srv", "other.org"]
         ends(stranger.members[0], "error querying DNS SRV records for _etcd-server lookup")
         cluster.stop()
+        by_dns_one_after_the_other(target, tell)
         by_dns_with_tls(target, tell)
-    print("3 members, 2 more with TLS, 3 refusals", flush=True)
+    print("3 members, 2 in turn, 2 more with TLS, 3 refusals", flush=True)
     os._exit(0)  # not waiting for gRPC's threads
 
 
