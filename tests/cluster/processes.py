@@ -10,6 +10,16 @@ from harness import DAEMONS, HEAL_S, Cluster, Failure, reap, until
 from tests import test
 
 
+def is_free(port):
+    with socket.socket() as s:
+        s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            s.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
 @test("killed-as-one-process", 3)
 def killed_as_one(target):
     """kill -9 of conclave ends the daemons too, whatever they are doing: here they are stopped."""
@@ -20,10 +30,8 @@ def killed_as_one(target):
         m.signal("supervisor", signal.SIGKILL)
         m.proc.wait()
         until(lambda: f"left: {m.processes()}", lambda: reap() or not m.processes(), 10)
-        for port in (m.client_port, m.peer_port):
-            with socket.socket() as s:
-                s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                s.bind(("127.0.0.1", port))
+        # A dying process loses its environment, by which it is found, before it closes its sockets.
+        until("the ports are free", lambda: is_free(m.client_port) and is_free(m.peer_port), 10)
         shutil.rmtree(m.data_dir)
         m.start()
         m.wait_healthy()
