@@ -135,7 +135,6 @@ static void make_transfer(struct stored *s)
     s->transfer = stored_transfer_new(&(struct stored_transfer_args){
         .loop = s->args.loop,
         .conf = s->args.conf,
-        .scratch = &s->scratch,
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
@@ -222,7 +221,6 @@ int stored_start(struct stored *s)
         return r;
     stored_checkpoint_start(s->checkpoint);
     stored_turn_request(s->turn); /* A stop may have interrupted a compaction. */
-    ;
     return stored_ipc_start(s);
 }
 

@@ -16,6 +16,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 #include "lib/util/bytes.h"
 
 struct kv_cell {
@@ -46,6 +47,18 @@ struct kv_entry {
     uint32_t key_len;
     uint8_t key[];
 };
+
+/* The number of bytes with which both keys begin. */
+static inline size_t kv_common_prefix(struct bytes a, struct bytes b)
+{
+    size_t shared = 0, most = a.len < b.len ? a.len : b.len;
+
+    while (shared + 8 <= most && memcmp(a.data + shared, b.data + shared, 8) == 0)
+        shared += 8;
+    while (shared < most && a.data[shared] == b.data[shared])
+        shared++;
+    return shared;
+}
 
 static inline struct bytes kv_entry_key(const struct kv_entry *e)
 {

@@ -84,15 +84,6 @@ static uint64_t head_of(struct bytes key, size_t skip)
     return v;
 }
 
-static size_t common_prefix(struct bytes a, struct bytes b)
-{
-    size_t n = MIN(a.len, b.len), i = 0;
-
-    while (i < n && a.data[i] == b.data[i])
-        i++;
-    return i;
-}
-
 static struct bytes slot_key(const struct kv_index_node *n, unsigned int i)
 {
     if (n->is_leaf)
@@ -108,7 +99,7 @@ static void rebuild_heads(struct kv_index_node *n)
     n->skip = 0;
     if (n->count <= first)
         return;
-    n->skip = (uint32_t)common_prefix(slot_key(n, first), slot_key(n, n->count - 1u));
+    n->skip = (uint32_t)kv_common_prefix(slot_key(n, first), slot_key(n, n->count - 1u));
     for (unsigned int i = first; i < n->count; i++)
         n->heads[i] = head_of(slot_key(n, i), n->skip);
 }
@@ -120,7 +111,7 @@ static void fix_head(struct kv_index_node *n, unsigned int i)
 
     if (n->count == first + 1u ||
         ((i == first || i == n->count - 1u) &&
-         common_prefix(slot_key(n, first), slot_key(n, n->count - 1u)) < n->skip))
+         kv_common_prefix(slot_key(n, first), slot_key(n, n->count - 1u)) < n->skip))
         rebuild_heads(n);
     else
         n->heads[i] = head_of(slot_key(n, i), n->skip);
@@ -288,7 +279,7 @@ static void set_sums(struct inner *in, unsigned int i)
 static struct separator *separator_between(struct kv_index *ix, struct bytes left,
                                            struct bytes right)
 {
-    size_t len = common_prefix(left, right) + 1;
+    size_t len = kv_common_prefix(left, right) + 1;
     struct separator *s;
 
     assert(len <= right.len); /* right is greater, so it has a byte there */

@@ -17,22 +17,11 @@ struct fields {
     const uint8_t *cells;
 };
 
-static size_t shared_bytes(struct bytes a, struct bytes b)
-{
-    size_t shared = 0, most = MIN(a.len, b.len);
-
-    while (shared + 8 <= most && memcmp(a.data + shared, b.data + shared, 8) == 0)
-        shared += 8;
-    while (shared < most && a.data[shared] == b.data[shared])
-        shared++;
-    return shared;
-}
-
 void kv_packed_put(struct buf *out, struct buf *last_key, struct bytes key,
                    const struct kv_entry *e, uint32_t cells)
 {
     enum { NUMBERS_BYTES_MAX = 9 * 10 };
-    size_t shared = shared_bytes(key, buf_bytes(last_key)), rest = key.len - shared;
+    size_t shared = kv_common_prefix(key, buf_bytes(last_key)), rest = key.len - shared;
     uint8_t *p = buf_reserve(out, NUMBERS_BYTES_MAX + rest);
 
     p = pb_store_varint(p, shared);

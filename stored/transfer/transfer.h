@@ -28,7 +28,6 @@ enum { STORED_SNAP_WINDOW_BYTES = 4 << 20 };
 struct stored_transfer_args {
     struct loop *loop;
     const struct stored_conf *conf;
-    struct buf *scratch; /* shared; its content lasts for one call */
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
