@@ -118,6 +118,12 @@ struct engine_leveldb {
     unsigned int level0_files;
 };
 
+/* Recognises LevelDB's errors that no restart fixes. "Invalid argument" means a truncated table. */
+static bool is_corruption(const char *text)
+{
+    return strstr(text, "Corruption") != NULL || strstr(text, ".ldb: Invalid argument") != NULL;
+}
+
 static void fail(struct engine_leveldb *e, const char *text)
 {
     bool first;
@@ -126,7 +132,9 @@ static void fail(struct engine_leveldb *e, const char *text)
     first = !e->failed;
     e->failed = true;
     pthread_mutex_unlock(&e->lock);
-    if (first)
+    if (first && e->args.corrupt != NULL && is_corruption(text))
+        e->args.corrupt(e->args.user, text);
+    else if (first)
         e->args.fatal(e->args.user, text);
 }
 
@@ -840,7 +848,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     if (r < 0) {
         engine_leveldb_close(e);
         *ret_error = error;
-        return r;
+        return is_corruption(error) ? -EBADMSG : r;
     }
     free(error);
     *ret_engine = e;

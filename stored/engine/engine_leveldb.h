@@ -56,10 +56,13 @@ struct engine_leveldb_args {
     void (*durable)(void *user, uint64_t sequence);
     void (*job_ended)(void *user); /* after the `done` of a kv_engine_job; may be NULL */
     void (*fatal)(void *user, const char *text);
+    /* Called instead of `fatal` when the files are corrupt. NULL: `fatal` is called then too. */
+    void (*corrupt)(void *user, const char *text);
     void *user;
 };
 
-/* 0 or negative errno; *ret_error is then a text to log (free()). */
+/* 0, -EBADMSG for corruption, or another negative errno; *ret_error is then a text to log
+ * (free()). */
 int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_leveldb **ret_engine,
                         char **ret_error);
 /* Writes what is queued, syncs it, closes. NULL is fine. No callback but `fatal` comes from it;

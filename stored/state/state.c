@@ -12,7 +12,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -210,36 +209,25 @@ static void on_durable(void *user, uint64_t sequence)
     stored_turn_request(state->args.turn);
 }
 
-/* Recognises LevelDB's errors that no restart mends. "Invalid argument" means a truncated table. */
-static bool tells_damage(const char *text)
-{
-    return strstr(text, "Corruption") != NULL || strstr(text, ".ldb: Invalid argument") != NULL;
-}
-
-static void fatal_damage(struct stored_state *state, const char *text)
-{
-    CLEANUP(freep)
-    char *advised =
-        xasprintf("the keyspace is damaged on the disk (%s); " DAEMON_DAMAGE_ADVICE, text);
-
-    stored_turn_fatal(state->args.turn, advised);
-}
-
 static void on_engine_fatal(void *user, const char *text)
 {
     struct stored_state *state = user;
 
-    if (tells_damage(text))
-        fatal_damage(state, text);
-    else
-        stored_turn_fatal(state->args.turn, text);
+    stored_turn_fatal(state->args.turn, text);
+}
+
+static void on_engine_corrupt(void *user, const char *text)
+{
+    struct stored_state *state = user;
+
+    stored_turn_corrupt(state->args.turn, text);
 }
 
 /* Damage and an unknown format are fatal. Other errors are only logged, as a restart may help. */
 static int refuse_state(struct stored_state *state, int r, const char *text)
 {
-    if (r == -EBADMSG || tells_damage(text))
-        fatal_damage(state, text);
+    if (r == -EBADMSG)
+        stored_turn_corrupt(state->args.turn, text);
     else if (r == -EPROTO)
         stored_turn_fatal(state->args.turn, text);
     else
@@ -264,6 +252,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
                                       .durable = on_durable,
                                       .job_ended = on_job_ended,
                                       .fatal = on_engine_fatal,
+                                      .corrupt = on_engine_corrupt,
                                       .user = state},
         &state->engine, &error);
     if (r < 0)

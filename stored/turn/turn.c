@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -96,6 +97,15 @@ void stored_turn_fatal(struct stored_turn *turn, const char *text)
 {
     turn->failed = true;
     turn->args.fatal(turn->args.user, text);
+}
+
+void stored_turn_corrupt(struct stored_turn *turn, const char *text)
+{
+    CLEANUP(freep)
+    char *advised =
+        xasprintf("the keyspace is damaged on the disk (%s); " DAEMON_DAMAGE_ADVICE, text);
+
+    stored_turn_fatal(turn, advised);
 }
 
 bool stored_turn_has_failed(const struct stored_turn *turn)

@@ -33,6 +33,9 @@ bool stored_turn_is_gentle(struct stored_turn *turn);
 void stored_turn_count_writes(struct stored_turn *turn, uint64_t count);
 /* Ends the process, from any thread. The call returns only in tests. */
 void stored_turn_fatal(struct stored_turn *turn, const char *text);
+/* Like stored_turn_fatal, for corruption of the keyspace's files, which no restart fixes. `text`
+ * says what is corrupt and where. */
+void stored_turn_corrupt(struct stored_turn *turn, const char *text);
 /* After a failure no entry may be executed. */
 bool stored_turn_has_failed(const struct stored_turn *turn);
 /* Once the process stops, objects begin no new work. */
