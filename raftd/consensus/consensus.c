@@ -79,8 +79,7 @@ static int storage_entries(void *user, raft_id peer, raft_index lo, raft_index h
     e = wal_read_entries(disk_wal(c->args.disk), lo, hi, MIN(max_bytes, (size_t)1 << 20), &chunk);
     if (e != 0) {
         if (e == -EBADMSG)
-            daemon_fatal(c->args.self->daemon, "the log is damaged: %s; " DAEMON_DAMAGE_ADVICE,
-                         wal_read_error(disk_wal(c->args.disk)));
+            disk_report_corruption(c->args.disk, wal_read_error(disk_wal(c->args.disk)));
         wal_entries_fini(&chunk);
         c->fetch_retry = e != -ENOENT; /* the next tick asks again */
         return e == -ENOENT ? -ENODATA : -EAGAIN;

@@ -109,6 +109,11 @@ static int take_lock(struct disk *d)
     return 0;
 }
 
+void disk_report_corruption(struct disk *d, const char *text)
+{
+    daemon_fatal(d->args.self->daemon, "the log is damaged: %s; " DAEMON_DAMAGE_ADVICE, text);
+}
+
 static int open_existing(struct disk *d)
 {
     struct wal_error err = {.text = ""};
@@ -116,8 +121,7 @@ static int open_existing(struct disk *d)
     int e = wal_open(&d->wal_options, NULL, &d->wal, &err);
 
     if (e == -EBADMSG)
-        daemon_fatal(d->args.self->daemon, "the log is damaged: %s; " DAEMON_DAMAGE_ADVICE,
-                     err.text);
+        disk_report_corruption(d, err.text);
     if (e != 0) {
         log_error("cannot read the log: %s: %s", strerror(-e), err.text);
         return e;

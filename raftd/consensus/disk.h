@@ -5,6 +5,8 @@
 #ifndef CONCLAVE_RAFTD_CONSENSUS_DISK_H
 #define CONCLAVE_RAFTD_CONSENSUS_DISK_H
 
+#include "lib/util/macros.h"
+
 struct disk;
 struct raftd_self;
 struct wal;
@@ -20,6 +22,8 @@ void disk_free(struct disk *d);
 int disk_open(struct disk *d);
 /* Creates the log with its first entries (NULL: none), or ends the process. */
 void disk_create_log(struct disk *d, const struct wal_batch *batch);
+/* Ends the process because the WAL is corrupt, from any thread. `text` says what and where. */
+NORETURN void disk_report_corruption(struct disk *d, const char *text);
 /* Returns NULL while the member has no log. */
 struct wal *disk_wal(const struct disk *d);
 const char *disk_member_dir(const struct disk *d);
