@@ -116,6 +116,9 @@ checkpoint-interval: 5m0s
 # A reload applies a change.
 checkpoint-entries: 500000
 
+# Interval at which all data on disk is read and verified in the background; 0 disables the scrub.
+scrub-interval: 24h0m0s
+
 # Longest time that a daemon stays awake for the next request, while requests follow each other
 # that closely and a processor is free; 0: it always sleeps.
 busy-poll: 100us

@@ -49,6 +49,7 @@ const struct conf_field raftd_conf_fields[] = {
     {FIELD("standby", CONF_BOOL, standby)},
     {FIELD("experimental-initial-corrupt-check", CONF_BOOL, initial_corrupt_check)},
     {FIELD("corrupt-check-time", CONF_DURATION, corrupt_check_ns)},
+    {FIELD("scrub-interval", CONF_DURATION, scrub_interval_ns)},
     CONF_END,
 };
 

@@ -26,7 +26,8 @@ struct raftd_conf {
     uint64_t replace_after_ns; /* 0: never */
     bool standby;
     bool initial_corrupt_check;
-    uint64_t corrupt_check_ns; /* 0: never */
+    uint64_t corrupt_check_ns;  /* 0: never */
+    uint64_t scrub_interval_ns; /* 0: never */
 };
 
 extern const struct conf_field raftd_conf_fields[];

@@ -20,6 +20,7 @@ const struct conf_field stored_conf_fields[] = {
     {FIELD("unsafe-no-fsync", CONF_BOOL, unsafe_no_fsync)},
     {FIELD("checkpoint-interval", CONF_DURATION, checkpoint_interval_ns), .reloadable = true},
     {FIELD("checkpoint-entries", CONF_U64, checkpoint_entries), .min = 1, .reloadable = true},
+    {FIELD("scrub-interval", CONF_DURATION, scrub_interval_ns)},
     {FIELD("watch-stall-timeout", CONF_DURATION, watch_stall_ns)},
     {FIELD("warning-apply-duration", CONF_DURATION, slow_apply_ns)},
     {FIELD("auth-token", CONF_STRING, auth_token)},

@@ -19,7 +19,8 @@ struct stored_conf {
     bool unsafe_no_fsync;
     uint64_t checkpoint_interval_ns;
     uint64_t checkpoint_entries;
-    uint64_t watch_stall_ns; /* 0: never */
+    uint64_t scrub_interval_ns; /* 0: never */
+    uint64_t watch_stall_ns;    /* 0: never */
     char *auto_compaction_mode, *auto_compaction_retention;
     char *auth_token; /* "simple" or "jwt,..." */
     uint64_t auth_token_ttl_s;

@@ -584,6 +584,10 @@ const struct setting_def setting_defs[] = {
      .reloadable = true, .series = "", .group = "Conclave",
      .help = "Entries, or versions they made, after which a checkpoint is due earlier; at least a "
              "tenth of the number of keys.", .in_sample = true},
+    {.name = "scrub-interval", .type = SETTING_DURATION, .def = "24h0m0s",
+     .daemons = FOR_RAFTD | FOR_STORED, .series = "", .group = "Conclave",
+     .help = "Interval at which all data on disk is read and verified in the background; "
+             "0 disables the scrub.", .in_sample = true},
     {.name = "busy-poll", .type = SETTING_DURATION, .def = "100us", .daemons = FOR_ALL,
      .series = "", .group = "Conclave",
      .help = "Longest time that a daemon stays awake for the next request, while requests follow "

@@ -31,6 +31,9 @@
 enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
 /* A follower that never catches up must not fill the disk. */
 static const uint64_t HELD_BYTES_MAX = 2ULL << 30;
+/* The settings count entries, and 15,000 entries of 1 MB would fill 15 GB. The log is therefore
+ * also compacted when it exceeds this much per entry that the settings allow, or the minimum. */
+enum { LOG_BYTES_PER_ENTRY = 16 << 10, LOG_BYTES_MIN = 256 << 20 };
 
 struct slot {
     struct raft_ready rd;
@@ -231,6 +234,13 @@ static void drop_entries(struct readies *q)
     wal_thread_trim(q->wal_thread, index);
 }
 
+static uint64_t log_bytes_max(uint64_t every, uint64_t keep)
+{
+    uint64_t entries = MIN(every, (uint64_t)UINT32_MAX) + MIN(keep, (uint64_t)UINT32_MAX);
+
+    return MAX(entries * LOG_BYTES_PER_ENTRY, (uint64_t)LOG_BYTES_MIN);
+}
+
 void readies_shorten_log(struct readies *q)
 {
     const struct raftd_self *self = q->args.self;
@@ -240,6 +250,10 @@ void readies_shorten_log(struct readies *q)
                                                               : CATCHUP_DEFAULT;
     uint64_t index =
         MIN(feed_durable_index(q->args.feed), consensus_status(q->args.consensus)->stored_index);
+    uint64_t excess_index =
+        MIN(wal_index_of_tail(disk_wal(q->args.disk), log_bytes_max(every, keep)), index);
+    bool due = index >= q->marker_index + every ||
+               (index >= q->marker_index && excess_index > q->drop_index);
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;
     struct wal_snapshot marker = {.index = index};
     struct wal_batch batch = {.snapshot = &marker};
@@ -248,17 +262,17 @@ void readies_shorten_log(struct readies *q)
         drop_entries(q);
     /* The marker gets the current member table, so no change may lie above its index. It must
      * also not overtake a ready that waits for its snapshot. Writes under way do not matter. */
-    if (index < q->marker_index + every || roster_index(q->args.roster) > index || write_waits(q) ||
+    if (!due || roster_index(q->args.roster) > index || write_waits(q) ||
         wal_entry_term(disk_wal(q->args.disk), index, &marker.term) != 0)
         return;
     raftd_members_encode(roster_members(q->args.roster), &conf);
     marker.conf = buf_bytes(&conf);
     q->wal_submitted = wal_thread_submit(q->wal_thread, &batch, false);
     q->marker_index = index;
-    if (index > keep) {
-        q->drop_index = index - keep;
-        drop_entries(q);
-    }
+    q->drop_index = MAX(q->drop_index, excess_index);
+    if (index > keep)
+        q->drop_index = MAX(q->drop_index, index - keep);
+    drop_entries(q);
     log_info("the log begins at %" PRIu64 ", marker at %" PRIu64,
              MAX(q->dropped_index, (uint64_t)1), index);
 }

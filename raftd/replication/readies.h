@@ -45,7 +45,8 @@ void readies_submit(struct readies *q);
 /* Tells the core which readies are durable, and sends the messages that waited for them. */
 void readies_finish(struct readies *q);
 /* Writes a marker every snapshot-count entries that stored has made durable, and drops older
- * entries but for snapshot-catchup-entries and those that a snapshot's follower needs. */
+ * entries but for snapshot-catchup-entries and those that a snapshot's follower needs. Large
+ * entries are dropped earlier, so that the log is also bounded in bytes. */
 void readies_shorten_log(struct readies *q);
 
 #endif

@@ -305,6 +305,13 @@ void wal_encode(struct wal *w, const struct wal_batch *batch, struct wal_queue *
     q->end_offset = w->offset;
 }
 
+uint64_t wal_index_of_tail(const struct wal *w, uint64_t bytes)
+{
+    uint64_t count = MAX(bytes / w->options.segment_bytes, (uint64_t)1);
+
+    return w->segment_count > count ? w->segments[w->segment_count - count].first_index : 0;
+}
+
 void wal_encode_trim(struct wal *w, uint64_t index, struct wal_queue *q)
 {
     uint64_t keep = w->segments[w->segment_count - 1].sequence;

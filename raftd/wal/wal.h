@@ -139,6 +139,9 @@ const char *wal_read_error(const struct wal *w);
 /* The term of an entry, or of the marker's index. 0, or -ENOENT when unknown here. In memory. */
 int wal_entry_term(const struct wal *w, uint64_t index, uint64_t *ret_term);
 
+/* The index at which the newest segments of `bytes` in total begin; 0 if there are no older ones. */
+uint64_t wal_index_of_tail(const struct wal *w, uint64_t bytes);
+
 /* Removes the segments that hold only entries below `index`. Never removes what a restart needs:
  * an index above the newest marker's + 1 counts as that. */
 int wal_trim(struct wal *w, uint64_t index);

@@ -199,8 +199,10 @@ void wal_writer_fini(struct wal_writer *w);
 /* All ops of the queue in order; then a sync when `sync` and something is unsynced. */
 int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
                    const char **ret_what);
-/* Creates and zeroes a file for a later segment: its number. */
-int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes);
+/* Creates a file for a later segment: its number. `sync_bytes` is the expected size of a sync,
+ * which decides whether the file is pre-zeroed or only allocated. */
+int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes,
+                       uint64_t sync_bytes);
 /* Removes a segment, durably; what makes it unnecessary is durable already. Any thread. */
 int wal_writer_remove(const struct wal_writer *w, uint64_t sequence, uint64_t first_index,
                       bool hurried);

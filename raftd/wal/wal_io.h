@@ -36,9 +36,9 @@ struct wal_io_ops {
     void (*close)(void *user, int file);
     /* Closes a file without a name, and frees its blocks in steps. May be NULL. */
     void (*close_removed)(void *user, int file, bool hurried);
-    /* Extends the file to `bytes`, all new bytes zero and their blocks allocated *and written*, so
-     * that later syncs of writes inside it touch no metadata; durable on return. */
-    int (*preallocate)(void *user, int file, uint64_t bytes);
+    /* Extends the file to `bytes`, all new bytes zero and their blocks allocated; durable on return.
+     * With `prezero` the blocks are also written, so that later syncs touch no metadata. */
+    int (*preallocate)(void *user, int file, uint64_t bytes, bool prezero);
     int (*size)(void *user, int file, uint64_t *ret_bytes);
     /* All of it or an error. */
     int (*pwrite)(void *user, int file, const void *data, size_t len, uint64_t offset);

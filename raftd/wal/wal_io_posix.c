@@ -1,7 +1,7 @@
 /*
  * The real file system.
  *
- * Preallocation writes zeros. Blocks that are merely allocated (fallocate) are "unwritten" to the
+ * Blocks that are allocated (fallocate) but not pre-zeroed are "unwritten" to the
  * file system: the first write into each makes its next sync commit metadata too. Measured on ext4,
  * one 4 KiB record and fdatasync: 56 us into written zeros, 91 us into unwritten blocks.
  *
@@ -152,7 +152,7 @@ static int posix_write_sync(void *user, int file, const void *data, size_t len, 
     return -EOPNOTSUPP;
 }
 
-static int posix_preallocate(void *user, int file, uint64_t bytes)
+static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
 {
     CLEANUP(freep) char *zeros = NULL;
     struct stat st;
@@ -167,6 +167,8 @@ static int posix_preallocate(void *user, int file, uint64_t bytes)
     r = posix_fallocate(file, (off_t)offset, (off_t)(bytes - offset)); /* no space: known at once */
     if (r != 0 && r != EOPNOTSUPP && r != EINVAL)
         return -r;
+    if (r == 0 && !prezero)
+        return posix_fdatasync(user, file);
     zeros = xcalloc(1, ZERO_CHUNK_BYTES);
     for (uint64_t unsynced = 0; offset < bytes;) {
         size_t n = (size_t)MIN(bytes - offset, (uint64_t)ZERO_CHUNK_BYTES);

@@ -3,8 +3,8 @@
  * the thread takes all of `incoming` at once. Two queues change places, so buffers are reused and
  * nothing is allocated in the steady state.
  *
- * A second, mostly idle thread does what takes long with whole files. It zeroes the next segment once
- * the current one is half full, so a cut costs a rename instead of 64 MiB of writing. And it removes
+ * A second, mostly idle thread does what takes long with whole files. It prepares the next segment once
+ * the current one is half full, so a cut costs a rename instead of up to 64 MiB of writing. And it removes
  * what was trimmed: on ext4 that discards blocks, which takes 9 to 40 ms per segment, and a log whose
  * entries are large loses a dozen at once.
  */
@@ -40,7 +40,8 @@ struct wal_thread {
     /* loop thread only */
     struct wal_queue staging;
     uint64_t submitted, reported;
-    uint64_t prepared_for; /* newest segment asked for, 0: none */
+    uint64_t prepared_for;                         /* newest segment asked for, 0: none */
+    uint64_t prepared_at_bytes, prepared_at_syncs; /* the stats when it was asked for */
 
     /* log thread only */
     struct wal_queue working;
@@ -59,6 +60,7 @@ struct wal_thread {
     bool files_stop;
     enum prepare_state prepare;
     uint64_t prepared_ms; /* when the last preparation began */
+    uint64_t sync_bytes;  /* mean size of a sync since the preparation before */
     bool fills_quickly;   /* A slow removal would make the next segment late. */
     int prepared_file;
     char prepared_path[PATH_MAX];
@@ -81,7 +83,7 @@ static void prepare(struct wal_thread *t, unsigned int count)
 {
     const struct wal *w = t->wal;
     char name[WAL_NAME_MAX];
-    uint64_t now_ms = loop_clock_ns() / 1000000;
+    uint64_t now_ms = loop_clock_ns() / 1000000, sync_bytes = t->sync_bytes;
     int file;
 
     t->fills_quickly = now_ms - t->prepared_ms < QUICK_SEGMENT_MS;
@@ -91,7 +93,8 @@ static void prepare(struct wal_thread *t, unsigned int count)
     snprintf(name, sizeof(name), "prepared-%u.tmp", count % 2);
     file = wal_path(t->prepared_path, w->options.wal_dir, name);
     if (file == 0)
-        file = wal_writer_prepare(w->options.io, t->prepared_path, w->options.segment_bytes);
+        file = wal_writer_prepare(w->options.io, t->prepared_path, w->options.segment_bytes,
+                                  sync_bytes);
     pthread_mutex_lock(&t->files_lock);
     t->prepared_file = file;
     /* no space, say: the cut tries again, and reports it if it still fails */
@@ -183,10 +186,19 @@ static const struct wal_files_ops files_ops = {
 
 static void want_prepared(struct wal_thread *t, uint64_t sequence)
 {
+    struct wal_thread_stats stats;
+    uint64_t bytes, syncs;
+
     if (t->prepared_for == sequence)
         return;
+    wal_thread_get_stats(t, &stats);
+    bytes = stats.bytes_written - t->prepared_at_bytes;
+    syncs = stats.syncs.count - t->prepared_at_syncs;
     t->prepared_for = sequence;
+    t->prepared_at_bytes = stats.bytes_written;
+    t->prepared_at_syncs = stats.syncs.count;
     pthread_mutex_lock(&t->files_lock);
+    t->sync_bytes = syncs != 0 ? bytes / syncs : stats.queued_bytes;
     if (t->prepare == PREPARE_NONE) {
         t->prepare = PREPARE_WANTED;
         pthread_cond_broadcast(&t->files_changed);

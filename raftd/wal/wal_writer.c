@@ -15,6 +15,9 @@
 #include "lib/util/xmalloc.h"
 
 enum { QUEUE_KEEP_BYTES = 1 << 20 }; /* buffers larger than this are not kept for reuse */
+/* Pre-zeroing writes every byte twice and saves a journal commit, three blocks or more, per sync.
+ * It pays only for syncs that are smaller than that. */
+enum { PREZERO_SYNC_BYTES = 3 * WAL_IO_BLOCK_BYTES };
 
 /* ---- the queue ---- */
 
@@ -143,14 +146,15 @@ static int sync_dir(const struct wal_writer *w, const char *dir)
     return w->no_fsync ? 0 : w->io->ops->sync_dir(w->io->user, dir);
 }
 
-int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes)
+int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes,
+                       uint64_t sync_bytes)
 {
     int file = io->ops->create(io->user, path);
     int r;
 
     if (file < 0)
         return file;
-    r = io->ops->preallocate(io->user, file, bytes);
+    r = io->ops->preallocate(io->user, file, bytes, sync_bytes < PREZERO_SYNC_BYTES);
     if (r < 0) {
         io->ops->close(io->user, file);
         io->ops->unlink(io->user, path);
@@ -203,10 +207,10 @@ static int write_new_segment(struct wal_writer *w, const struct wal_op *op, cons
         r = wal_path(path, w->wal_dir, "next.tmp");
         if (r < 0)
             return r;
-        r = wal_writer_prepare(w->io, path, op->segment_bytes);
+        r = wal_writer_prepare(w->io, path, op->segment_bytes, op->data.len);
         if (r == -ENOSPC && w->files != NULL) { /* there may be room soon */
             w->files->wait_removed(w->files_user);
-            r = wal_writer_prepare(w->io, path, op->segment_bytes);
+            r = wal_writer_prepare(w->io, path, op->segment_bytes, op->data.len);
         }
     }
     if (r < 0)

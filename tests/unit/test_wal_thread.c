@@ -486,3 +486,45 @@ Test(wal_thread, without_fsync)
     expect(&f, 1, 20);
     teardown(&f);
 }
+
+static bool prezeroed; /* the newest segment; read after the cut, which waits for its preparation */
+
+static int note_preallocate(void *user, int file, uint64_t bytes, bool prezero)
+{
+    prezeroed = prezero;
+    return wal_io_posix.ops->preallocate(NULL, file, bytes, prezero);
+}
+
+/* Syncs one entry of `bytes` at a time until two more segments have begun. */
+static void fill_two_segments(struct fixture *f, size_t bytes)
+{
+    CLEANUP(freep) uint8_t *data = xcalloc(1, bytes);
+    unsigned int goal = wal_info(f->wal)->segment_count + 2;
+
+    while (wal_info(f->wal)->segment_count < goal) {
+        struct wal_entry e = {wal_info(f->wal)->last_index + 1, 1, 0, bytes_of(data, bytes)};
+        struct wal_batch b = {.entries = &e, .entry_count = 1};
+
+        wait_done(f, wal_thread_submit(f->thread, &b, true));
+    }
+}
+
+Test(wal_thread, segments_are_prezeroed_only_for_small_syncs)
+{
+    struct fixture f;
+    uint64_t last;
+
+    setup(&f, 256 << 10);
+    f.gate.ops.preallocate = note_preallocate;
+    fill_two_segments(&f, 2000);
+    cr_assert(prezeroed);
+    fill_two_segments(&f, 30000);
+    cr_assert_not(prezeroed);
+    fill_two_segments(&f, 2000);
+    cr_assert(prezeroed);
+    last = wal_info(f.wal)->last_index;
+    reopen(&f);
+    cr_assert_eq(wal_info(f.wal)->last_index, last);
+    cr_assert_eq(wal_info(f.wal)->repaired_bytes, 0);
+    teardown(&f);
+}

@@ -100,7 +100,7 @@ static void settle(struct mem_file *f)
     f->durable_len = f->len;
 }
 
-static int mem_preallocate(void *user, int file, uint64_t bytes)
+static int mem_preallocate(void *user, int file, uint64_t bytes, bool prezero)
 {
     struct wal_disk *d = user;
     struct mem_file *f = &d->files[file];
