@@ -25,9 +25,8 @@ enum {
 };
 
 static const char *const names[WORKLOAD_KINDS] = {
-    "put",          "put-one",    "get",   "get-serializable", "range",
-    "count",        "txn",        "mixed", "lease-grant",      "lease-keepalive",
-    "watch-fanout", "watch-idle", "fill",
+    "put",    "put-one", "get",         "get-serializable", "range",        "count",      "txn",
+    "update", "mixed",   "lease-grant", "lease-keepalive",  "watch-fanout", "watch-idle", "fill",
 };
 
 const char *workload_name(enum workload_kind kind)
@@ -108,6 +107,26 @@ static void put_range(struct buf *b, const struct workload_options *o, enum work
     pb_put_bool(b, PB_RANGE_REQUEST__COUNT_ONLY, kind == WORKLOAD_COUNT);
 }
 
+/* Kubernetes compares mod_revision with the one it has read. Responses are not decoded here, so the
+ * comparison is "greater than 0", which costs the same and holds for every key after --fill. */
+static void put_update(struct buf *b, const struct workload_options *o)
+{
+    CLEANUP(buf_fini) struct buf compare = BUF_INIT;
+    CLEANUP(buf_fini) struct buf get = BUF_INIT;
+    CLEANUP(buf_fini) struct buf op = BUF_INIT;
+
+    pb_put_u64(&compare, PB_COMPARE__RESULT, 1); /* GREATER */
+    pb_put_u64(&compare, PB_COMPARE__TARGET, 2); /* MOD */
+    pb_put_bytes(&compare, PB_COMPARE__KEY, zero_key());
+    pb_put_tag(&compare, PB_COMPARE__MOD_REVISION, PB_VARINT);
+    pb_put_varint(&compare, 0);
+    pb_put_message(b, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
+    put_put_op(b, PB_TXN_REQUEST__SUCCESS, o->value_bytes);
+    put_range(&get, o, WORKLOAD_GET);
+    pb_put_message(&op, PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get));
+    pb_put_message(b, PB_TXN_REQUEST__FAILURE, buf_bytes(&op));
+}
+
 static void find_keys(struct workload_message *m)
 {
     static const char key[] = KEY_PREFIX "000000000000";
@@ -130,7 +149,7 @@ static void find_values(struct workload_message *m, size_t value_bytes)
     for (size_t i = 0; i < m->key_count; i++) {
         size_t at = m->key_at[i] + KEY_DIGITS;
 
-        if (m->bytes.data[at] == VALUE_TAG)
+        if (at < m->bytes.len && m->bytes.data[at] == VALUE_TAG)
             m->value_at[m->value_count++] =
                 at + pb_size_bytes(PB_PUT_REQUEST__VALUE, value_bytes) - value_bytes;
     }
@@ -153,6 +172,10 @@ static void message_init(struct workload_message *m, const struct workload_optio
     case WORKLOAD_TXN:
         m->path = PATH_TXN;
         put_txn(b, o->value_bytes);
+        break;
+    case WORKLOAD_UPDATE:
+        m->path = PATH_TXN;
+        put_update(b, o);
         break;
     case WORKLOAD_FILL:
         m->path = PATH_TXN;
@@ -195,11 +218,25 @@ static void make_noise(struct workload *w)
     w->noise.len = len;
 }
 
+/* Pieces of the noise overlap. A fresh mask for each keeps a compressor from finding that. */
+static void set_value(struct workload *w, uint8_t *restrict to)
+{
+    const uint8_t *restrict from = w->noise.data + prng_below(&w->prng, NOISE_BYTES);
+    uint64_t mask = prng_next(&w->prng), word;
+    size_t len = w->options.value_bytes, at = 0;
+
+    for (; at + sizeof(word) <= len; at += sizeof(word)) {
+        memcpy(&word, from + at, sizeof(word));
+        word ^= mask;
+        memcpy(to + at, &word, sizeof(word));
+    }
+    memcpy(to + at, from + at, len - at);
+}
+
 static void set_values(struct workload *w, struct workload_message *m)
 {
     for (size_t i = 0; i < m->value_count; i++)
-        memcpy(m->bytes.data + m->value_at[i], w->noise.data + prng_below(&w->prng, NOISE_BYTES),
-               w->options.value_bytes);
+        set_value(w, m->bytes.data + m->value_at[i]);
 }
 
 /* The i-th key to fill in. Shuffled: each step is one-to-one on numbers of `bits`, and what falls

@@ -18,6 +18,7 @@ enum workload_kind {
     WORKLOAD_RANGE,           /* range_limit keys from a random one */
     WORKLOAD_COUNT,           /* count of the whole prefix */
     WORKLOAD_TXN,             /* if the key exists then put it, else put it too */
+    WORKLOAD_UPDATE,          /* as Kubernetes: if mod_revision fits then put, else get */
     WORKLOAD_MIXED,           /* gets and puts by read_percent */
     WORKLOAD_LEASE_GRANT,     /* the server chooses the id */
     WORKLOAD_LEASE_KEEPALIVE, /* on streams: keepalive.h; no message here */
@@ -56,7 +57,7 @@ struct workload {
     struct workload_options options;
     struct workload_message messages[2]; /* the second for WORKLOAD_MIXED's puts */
     struct prng prng;
-    struct buf noise; /* random_values are pieces of it */
+    struct buf noise; /* random_values are masked pieces of it */
     uint64_t next;    /* WORKLOAD_FILL */
 };
 
