@@ -193,6 +193,7 @@ class Member:
         self.own_url = None  # where it serves, while clients use a proxy's client_url
         self.peer_url = f"{scheme}://127.0.0.1:{self.peer_port}"
         self.mark = f"CLUSTER_TEST_MEMBER={os.path.basename(cluster.dir)}-{name}"
+        self.environment = {}  # more variables for its next start
         self.proc = None
         self.state = "new"
 
@@ -210,6 +211,7 @@ class Member:
         env = {k: v for k, v in os.environ.items() if not k.startswith(("ETCD_", "CONCLAVE_"))}
         key, value = self.mark.split("=")
         env[key] = value
+        env.update(self.environment)
         with open(self.log_path, "ab") as log:
             log.write(f"==== start {time.time():.3f}\n".encode())
             log.flush()

@@ -1,0 +1,207 @@
+"""What a seed stands for, and the course of each kind of case."""
+
+import errno
+import os
+import random
+import re
+import time
+
+import damage
+import io_fault
+from fixture import SCRUB_S, SNAPSHOT_COUNT, Exited, Stuck
+from oracle import Refused, Wrong
+
+SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
+# About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.
+IO_CALLS = {("raftd", "write"): 60, ("raftd", "sync"): 60, ("raftd", "rename"): 6,
+            ("stored", "write"): 120, ("stored", "sync"): 30, ("stored", "rename"): 8}
+WAY_OUT = re.compile(r"\brestore\b")
+READY = "ready to serve client requests"
+
+
+class Case:
+    """name: a seed, or DAEMON:CALL:N for an I/O error at that call."""
+
+    def __init__(self, name, only_file=""):
+        self.name, self.only_file = name, only_file
+        self.rng = rng = random.Random(name)
+        self.io = None
+        if name.isdigit():
+            self.shape = [shape for shape, share in SHAPES.items() for _ in range(share)][int(name) * 7 % 20]
+        else:
+            daemon, call, n = name.split(":")
+            self.shape, self.io = "io", (daemon, call, int(n))
+        self.variant = rng.choices(("plain", "secure", "rolled"), (15, 4, 1))[0]
+        self.size = 1 if self.shape == "single" or (self.shape == "io" and not self.io and rng.random() < 0.25) else 3
+        self.role = rng.choice(("leader", "follower"))
+        self.moment = rng.choice(("stopped", "killed", "running", "running"))
+        self.notes = [self.shape, self.variant]
+        self.kinds = []
+        self.calls_seen = 0
+
+    def run(self, fixture, library):
+        """Returns the outcome of a case that passed."""
+        fixture.restore(self.name)
+        if self.shape == "io":
+            return self.run_io(fixture, library)
+        fixture.start(*fixture.members)
+        fixture.write(self.rng.randint(1, 15))
+        return self.run_single(fixture) if self.shape == "single" else self.run_cluster(fixture)
+
+    def older_copies(self, fixture, member):
+        return fixture.copies[member] + [damage.read_tree(member.data_dir)]
+
+    def take_down(self, fixture, members):
+        if self.moment != "running":
+            (fixture.stop if self.moment == "stopped" else fixture.kill)(*members)
+
+    def hit(self, member, older):
+        seed = f"{self.name} {len(self.kinds)}"
+        while True:
+            name = damage.choose_file(seed, member.data_dir, "" if self.kinds else self.only_file,
+                                      other_than=self.kinds[0] if self.kinds else None)
+            rng = random.Random(seed)
+            try:
+                done = damage.corrupt(rng, member.data_dir, name, rng.choice(damage.METHODS), older)
+            except FileNotFoundError:
+                continue  # The running member has just removed it.
+            self.kinds.append(damage.kind_of(name))
+            self.notes.append(f"{member.name} {name} {done}")
+            return name
+
+    def run_cluster(self, fixture):
+        rng, leader = self.rng, fixture.leader()
+        order = [member for member in fixture.members if member is not leader]
+        order.insert(0 if self.role == "leader" else 2, leader)
+        victims, others = (order[:2], order[2:]) if self.shape == "two" else (order[:1], order[1:])
+        self.notes.append(f"{self.moment} {self.role}")
+        older = {member: self.older_copies(fixture, member) for member in victims}
+        # A follower that needs a snapshot gives the corruption a way to spread.
+        lagging = others[0] if self.shape == "one" and rng.random() < 0.3 else None
+        if lagging:
+            self.notes.append(f"{lagging.name} lags")
+            fixture.kill(lagging)
+        fixture.write(SNAPSHOT_COUNT + 10 if lagging else rng.randint(1, 15))
+        if rng.random() < 0.3:
+            fixture.compact(25)
+        fixture.retry("a reference hash", fixture.probes(others[-1]).hash)
+
+        self.take_down(fixture, victims)
+        for member in victims:
+            self.hit(member, older[member])
+        fixture.start(*(member for member in fixture.members if member not in fixture.connections))
+        if sum(kind.startswith("member/wal/") for kind in self.kinds) == 2:
+            return self.without_quorum(fixture)
+        self.exercise(fixture, victims)
+        repaired = any(fixture.repaired(member) for member in victims)
+        if self.moment == "running":  # Some files are read only at a start.
+            self.notes.append("restarted")
+            for member in victims:
+                rng.choice((fixture.stop, fixture.kill))(member)
+                fixture.start(member)
+                fixture.converge(member)
+                repaired |= fixture.repaired(member)
+            fixture.write(2)
+        fixture.converge()
+        self.notes.append(f"without {others[0].name}")
+        fixture.kill(others[0])  # The victims must count for the quorum again.
+        fixture.write(1)
+        return "repaired" if repaired else "served"
+
+    def exercise(self, fixture, victims):
+        """Reads, writes or the scrub meet the corruption first."""
+        first = self.rng.choice(("reads", "reads", "writes", "scrub"))
+        if first == "scrub":
+            time.sleep(2 * SCRUB_S)
+        elif first == "reads":
+            fixture.converge(*victims)
+        fixture.write(self.rng.randint(3, 12))
+        if self.size > 1 and self.rng.random() < 0.3:
+            fixture.compact(20)
+        fixture.converge(*victims)
+
+    def without_quorum(self, fixture):
+        """Two members may have forgotten their votes, so the cluster may wait. It must not be wrong."""
+        fixture.oracle.issue_random(fixture.rng)
+        for _ in range(3):
+            for connection in fixture.connections.values():
+                try:
+                    fixture.oracle.flush(connection)
+                except Refused:
+                    pass
+            fixture.probe(*fixture.members)
+        return "no quorum"
+
+    def run_single(self, fixture):
+        member, = fixture.members
+        self.notes.append(self.moment)
+        older = self.older_copies(fixture, member)
+        fixture.write(self.rng.randint(1, 15))
+        # The hash waits until LevelDB has every write. Before that, the WAL's end has no witness.
+        fixture.retry("a reference hash", fixture.probes(member).hash)
+        self.take_down(fixture, [member])
+        name = self.hit(member, older)
+        before, log_start = damage.read_tree(member.data_dir), len(member.log())
+        starting = self.moment != "running"
+        try:
+            if not starting:
+                self.exercise(fixture, [member])
+                fixture.stop(member)
+                self.notes.append("restarted")
+                before, log_start, starting = damage.read_tree(member.data_dir), len(member.log()), True
+            fixture.start(member)
+            self.exercise(fixture, [member])
+            return "served"
+        except Exited:
+            fixture.kill(member)
+        log, after = member.log()[log_start:], damage.read_tree(member.data_dir)
+        if member.proc.returncode <= 0 or not WAY_OUT.search(log):
+            raise Stuck(f"exit status {member.proc.returncode} without the way out: {log[-300:]!r}")
+        if starting and READY not in log:
+            # Lock files hold no data, and a start needs them before it may read anything.
+            changed = [n for n in sorted(before.keys() | after.keys())
+                       if before.get(n, 0) != after.get(n, 0) and not n.lower().endswith("lock")]
+            if changed:
+                raise Wrong(f"the start that found the corruption changed {changed}")
+            return "refused to start"
+        for suffix in (".ldb", ".wal"):  # LevelDB may have merged tables while the member served.
+            intact, left = (sum(len(content[0]) for n, content in tree.items() if n.endswith(suffix) and n != name)
+                            for tree in (before, after))
+            if left < intact / 2:
+                raise Wrong(f"{left} of {intact} bytes of intact {suffix} files are left")
+        return "exited"
+
+    def run_io(self, fixture, library):
+        """The victim starts, receives a snapshot, applies writes, compacts, stops and starts again."""
+        rng = self.rng
+        daemon, call = rng.choice(sorted(IO_CALLS))
+        daemon, call, n = self.io or (daemon, call, rng.randint(1, IO_CALLS[daemon, call]))
+        error, count = rng.choice((errno.EIO, errno.ENOSPC)), rng.choice((1, 1, 3))
+        self.notes.append(f"{self.size} members, {count} x {errno.errorcode[error]} from {call} {n} of {daemon}")
+        victim, *others = fixture.members
+        plan = io_fault.Plan(library, victim, daemon, call, n, count, error, partial=rng.random() < 0.5)
+        restarts = iter(range(count))
+        # An error during the start may end the member. The service manager then starts it again.
+        fixture.may_restart = lambda m: m is victim and plan.failed_path() and next(restarts, None) is not None
+        try:
+            if others:
+                fixture.start(*others)
+                fixture.write(SNAPSHOT_COUNT + 10)
+            fixture.start(victim)
+            fixture.converge(victim)
+            if others and self.role == "leader":
+                self.notes.append("as leader")
+                fixture.make_leader(victim)
+            fixture.write(SNAPSHOT_COUNT)
+            fixture.compact(20)
+            fixture.converge(victim)
+            fixture.stop(victim)
+            fixture.start(victim)
+            fixture.write(2)
+            fixture.converge()
+        finally:
+            self.calls_seen = plan.calls_seen()
+            if plan.failed_path():
+                self.notes.append(f"on {plan.failed_path()}")
+                self.kinds.append(f"{call} {damage.kind_of(os.path.basename(plan.failed_path()))}")
+        return "recovered" if plan.failed_path() else "call not reached"
