@@ -52,6 +52,8 @@
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/reach.h"
+#include "raftd/upkeep/stall.h"
+#include "raftd/upkeep/succession.h"
 
 enum { REQUEST_TIMEOUT_BASE_MS = 5000 }; /* etcd: 5 s + 2 election timeouts */
 
@@ -349,11 +351,25 @@ static void make_upkeep(struct raftd *r)
         .feed = r->feed,
         .proposer = r->proposer,
     });
+    r->stall = stall_new(&(struct stall_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .stored = r->stored,
+        .feed = r->feed,
+        .role = r->role,
+    });
+    r->succession = succession_new(&(struct succession_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .peers = r->peers,
+        .feed = r->feed,
+        .hashes = r->hashes,
+        .stall = r->stall,
+    });
     r->leadership = leadership_new(&(struct leadership_args){
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .stored = r->stored,
         .readies = r->readies,
     });
     r->corruption = corruption_new(&(struct corruption_args){
@@ -431,6 +447,8 @@ static void free_objects(struct raftd *r)
     reach_free(r->reach);
     corruption_free(r->corruption);
     leadership_free(r->leadership);
+    succession_free(r->succession);
+    stall_free(r->stall);
     publisher_free(r->publisher);
     readies_free(r->readies);
     messenger_free(r->messenger);

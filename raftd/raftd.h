@@ -62,6 +62,8 @@ struct raftd {
 
     /* upkeep/ */
     struct publisher *publisher;
+    struct stall *stall;
+    struct succession *succession;
     struct leadership *leadership;
     struct corruption *corruption;
     struct reach *reach;

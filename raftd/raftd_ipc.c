@@ -38,7 +38,6 @@
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
 #include "raftd/upkeep/corruption.h"
-#include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
 
 /* ---- stored comes and goes ---- */
@@ -108,7 +107,6 @@ static void stored_on_down(void *user)
     struct raftd *r = user;
 
     log_debug("stored is down");
-    leadership_on_stored_down(r->leadership);
     corruption_on_contents(r->corruption, &(struct proto_contents){0});
     raft_deliver_pause(consensus_raft(r->consensus));
     reads_clear(r->reads);

@@ -27,6 +27,8 @@
 #include "raftd/replication/readies.h"
 #include "raftd/requests/reads.h"
 #include "raftd/upkeep/leadership.h"
+#include "raftd/upkeep/stall.h"
+#include "raftd/upkeep/succession.h"
 #include "raftd/wal/wal_thread.h"
 
 static struct metrics_histogram histogram_of(const struct wal_timing *t)
@@ -217,6 +219,12 @@ void raftd_metrics(struct raftd *r, struct buf *b)
                 "The total number of leader heartbeat send failures (likely overloaded from slow "
                 "disk).",
                 leadership_late_count(r->leadership));
+    metrics_u64(b, "conclave_raftd_stored_stalled", "gauge",
+                "Whether this member's stored is missing or makes no progress.",
+                stall_is_fault(r->stall));
+    metrics_u64(b, "conclave_raftd_stall_handovers_total", "counter",
+                "Leadership transfers begun because stored was missing or made no progress.",
+                succession_handover_count(r->succession));
     metrics_u64(b, "etcd_server_slow_read_indexes_total", "counter",
                 "The total number of pending read indexes not in sync with leader's or timed out "
                 "read index requests.",

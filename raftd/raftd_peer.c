@@ -25,6 +25,7 @@
 #include "raftd/requests/questions.h"
 #include "raftd/self.h"
 #include "raftd/upkeep/reach.h"
+#include "raftd/upkeep/succession.h"
 
 static bool takes_part(const struct raftd *r)
 {
@@ -37,8 +38,10 @@ static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
 
     if (peer_hash_decode(body, &m) != 0)
         return -EBADMSG;
-    if (takes_part(r))
-        hashes_on_peer(r->hashes, from, &m);
+    if (!takes_part(r))
+        return 0;
+    hashes_on_peer(r->hashes, from, &m);
+    succession_on_peer_applied(r->succession, from, m.index);
     return 0;
 }
 

@@ -33,6 +33,8 @@
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/reach.h"
+#include "raftd/upkeep/stall.h"
+#include "raftd/upkeep/succession.h"
 
 void raftd_flush_proposals(struct raftd *r)
 {
@@ -50,6 +52,7 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)
         snap_sender_add(r->snap_sender, rd->snapshot_peers[i]);
     feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);
+    succession_on_committed(r->succession, rd->committed, rd->committed_count);
     for (size_t i = 0; i < rd->aborted_count; i++)
         proposals_on_aborted(r->proposals, rd->aborted[i]);
     for (size_t i = 0; i < rd->read_state_count; i++)
@@ -101,6 +104,8 @@ void raftd_turn(void *user)
 
     if (raft == NULL || r->self.stopping)
         return;
+    stall_update_core(r->stall);
+    succession_answer_probe(r->succession);
     reads_flush(r->reads);
     readies_finish(r->readies);
     campaign_if_alone(r, raft);
@@ -145,6 +150,8 @@ void raftd_tick(void *user)
     reach_tick(r->reach);
     publisher_run(r->publisher);
     readies_shorten_log(r->readies);
+    stall_tick(r->stall);
+    succession_tick(r->succession);
     leadership_tick(r->leadership);
     moves_settle(r->moves);
     hashes_tick(r->hashes);

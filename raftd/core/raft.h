@@ -253,6 +253,8 @@ int raft_transfer_leader(struct raft *r, raft_id to);
 /* A leader gives up (stuck disk): tells the most advanced voter to take over. No effect on others.
  */
 void raft_step_down(struct raft *r);
+/* While set, this member votes but neither campaigns nor accepts a transfer of leadership. */
+void raft_hold_back(struct raft *r, bool hold_back);
 /* Campaign now (tests, first start of a single member). No effect on a leader or a non-voter. */
 void raft_campaign(struct raft *r);
 

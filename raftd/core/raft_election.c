@@ -43,7 +43,7 @@ bool raft_promotable(const struct raft *r)
 
     if (!raft_conf_has_voter(&r->conf, r->id) || r->snapshot_pending != 0)
         return false;
-    if (l->applied < r->campaign_block)
+    if (l->applied < r->campaign_block || r->held_back)
         return false;
     return l->conf_count == 0 || l->confs[0] > l->commit;
 }
@@ -201,6 +201,11 @@ void raft_hup(struct raft *r, bool transfer)
         become_candidate(r, transfer);
     else
         become_pre_candidate(r);
+}
+
+void raft_hold_back(struct raft *r, bool hold_back)
+{
+    r->held_back = hold_back;
 }
 
 void raft_campaign(struct raft *r)

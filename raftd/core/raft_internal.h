@@ -140,6 +140,7 @@ struct raft {
 
     uint32_t election_elapsed, heartbeat_elapsed, election_timeout;
     bool transfer_campaign; /* this candidacy was asked for by the leader */
+    bool held_back;         /* by raft_hold_back */
     bool leader_gone;       /* so reported, and the leader has not been heard since */
     struct vote votes[RAFT_MEMBERS_MAX];
     size_t vote_count;

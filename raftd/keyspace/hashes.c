@@ -173,6 +173,11 @@ void hashes_note_contents(struct hashes *h, const struct proto_contents *m)
     tell_hashes(h);
 }
 
+void hashes_announce(struct hashes *h)
+{
+    tell_hashes(h);
+}
+
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
 {
     size_t i = 0;

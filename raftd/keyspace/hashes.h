@@ -32,6 +32,8 @@ void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash);
 /* Takes stored's contents hash, and tells the other members at once. */
 void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
+/* Sends the applied index and its hash to all members ahead of the next interval. */
+void hashes_announce(struct hashes *h);
 void hashes_tick(struct hashes *h);
 
 /* Whether this member's chain differs from most others. It then answers no reads. */

@@ -141,6 +141,19 @@ int role_on_ack(struct role *ro, uint64_t seq)
     return 0;
 }
 
+void role_ping(struct role *ro)
+{
+    struct proto_raft_status now;
+
+    role_get_status(ro, &now);
+    send_role(ro, &now);
+}
+
+bool role_awaits_ack(const struct role *ro)
+{
+    return ro->acked != ro->seq;
+}
+
 bool role_withdraw_grant(struct role *ro)
 {
     if (!stored_link_is_up(ro->args.stored))

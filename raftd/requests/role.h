@@ -43,6 +43,9 @@ bool role_push(struct role *ro, bool grant);
 void role_reset(struct role *ro);
 /* Takes stored's ROLE_ACK. Returns 0 or -EBADMSG. */
 int role_on_ack(struct role *ro, uint64_t seq);
+/* Repeats the ROLE, so that stored has to respond. */
+void role_ping(struct role *ro);
+bool role_awaits_ack(const struct role *ro);
 /* Takes a grant back. Returns true once stored is known to ask for read barriers again. */
 bool role_withdraw_grant(struct role *ro);
 

@@ -10,26 +10,20 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
-#include "raftd/links/stored_link.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/readies.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal_thread.h"
 
-enum {
-    DISK_RESIGN_PAUSE = 4, /* election timeouts between two resignations */
-    STORED_OFFERS_MAX = 6, /* at most 2^6 election timeouts pass between two offers */
-};
+enum { DISK_RESIGN_PAUSE = 4 }; /* election timeouts between two resignations */
 
 struct leadership {
     struct leadership_args args;
     bool handing_over;
     uint64_t handover_until_ms;
+    uint64_t offered_ms; /* when the current successor was chosen */
     uint64_t disk_resigned_ms, disk_resignations;
-    uint64_t stored_missed_ms;  /* when stored went down, or leadership was last offered for that */
-    unsigned int stored_offers; /* since stored went down */
-    uint64_t stored_offered;    /* the receiver of the last offer; at first this member */
-    uint64_t ticked_ms;         /* 0: there was no tick yet */
+    uint64_t ticked_ms; /* 0: there was no tick yet */
     uint64_t heartbeats_late;
 };
 
@@ -71,6 +65,45 @@ static uint64_t best_successor(const struct leadership *l)
     return best;
 }
 
+/* Returns the next voter in the order of ids, wrapping around. */
+static uint64_t next_successor(const struct leadership *l, uint64_t after)
+{
+    const struct raft_conf *conf = raft_get_conf(consensus_raft(l->args.consensus));
+    uint64_t next = 0;
+
+    for (uint32_t i = 0; i < conf->voter_count; i++) {
+        uint64_t id = conf->voters[i];
+        struct raft_progress p;
+
+        if (may_succeed(l, id, &p) && (next == 0 || id - after - 1 < next - after - 1))
+            next = id;
+    }
+    return next;
+}
+
+static bool offer(struct leadership *l, uint64_t to)
+{
+    if (to == 0 || raft_transfer_leader(consensus_raft(l->args.consensus), to) != 0)
+        return false;
+    l->offered_ms = self_now_ms(l->args.self);
+    log_info("handing leadership to member %016" PRIx64, to);
+    consensus_arm(l->args.consensus);
+    return true;
+}
+
+/* A member whose stored is stalled ignores the offer, so the next one is tried. */
+static void offer_to_next(struct leadership *l)
+{
+    uint64_t current = raft_transferee(consensus_raft(l->args.consensus)), next;
+
+    if (current == 0 ||
+        self_now_ms(l->args.self) - l->offered_ms < l->args.self->conf->election_ms / 2)
+        return;
+    next = next_successor(l, current);
+    if (next != current)
+        offer(l, next);
+}
+
 static void handed_over(struct leadership *l)
 {
     l->handing_over = false;
@@ -79,19 +112,12 @@ static void handed_over(struct leadership *l)
 
 void leadership_hand_over(struct leadership *l)
 {
-    uint64_t to;
-
     if (l->handing_over)
         return;
     l->handing_over = true;
     l->handover_until_ms = self_now_ms(l->args.self) + 2 * l->args.self->conf->election_ms;
-    to = consensus_is_leader(l->args.consensus) ? best_successor(l) : 0;
-    if (to == 0 || raft_transfer_leader(consensus_raft(l->args.consensus), to) != 0) {
+    if (!consensus_is_leader(l->args.consensus) || !offer(l, best_successor(l)))
         handed_over(l);
-        return;
-    }
-    log_info("handing leadership to member %016" PRIx64, to);
-    consensus_arm(l->args.consensus);
 }
 
 static void check_handover(struct leadership *l)
@@ -105,6 +131,8 @@ static void check_handover(struct leadership *l)
         handed_over(l);
     else if (self_now_ms(l->args.self) >= l->handover_until_ms)
         handed_over(l);
+    else
+        offer_to_next(l);
 }
 
 /* ---- a disk that hangs ---- */
@@ -130,58 +158,11 @@ static void check_disk(struct leadership *l)
     consensus_arm(l->args.consensus);
 }
 
-/* ---- a missing stored ---- */
-
-void leadership_on_stored_down(struct leadership *l)
-{
-    l->stored_missed_ms = self_now_ms(l->args.self);
-    l->stored_offers = 0;
-    l->stored_offered = l->args.self->member_id;
-}
-
-/* Returns the next voter in the order of ids, wrapping around. */
-static uint64_t next_successor(const struct leadership *l, uint64_t after)
-{
-    const struct raft_conf *conf = raft_get_conf(consensus_raft(l->args.consensus));
-    uint64_t next = 0;
-
-    for (uint32_t i = 0; i < conf->voter_count; i++) {
-        uint64_t id = conf->voters[i];
-        struct raft_progress p;
-
-        if (may_succeed(l, id, &p) && (next == 0 || id - after - 1 < next - after - 1))
-            next = id;
-    }
-    return next;
-}
-
-/* A leader without stored still commits entries, but leases do not expire and no follower gets a
- * snapshot. The leader does not know whose stored is up, so leadership goes around. If all
- * members miss their stored, that would never end, so each member waits twice as long every
- * time. */
-static void check_stored(struct leadership *l)
-{
-    uint64_t now = self_now_ms(l->args.self);
-
-    if (stored_link_is_up(l->args.stored) || !consensus_is_leader(l->args.consensus) ||
-        now - l->stored_missed_ms < l->args.self->conf->election_ms << l->stored_offers)
-        return;
-    l->stored_missed_ms = now;
-    l->stored_offers = MIN(l->stored_offers + 1, (unsigned int)STORED_OFFERS_MAX);
-    l->stored_offered = next_successor(l, l->stored_offered);
-    if (l->stored_offered == 0 ||
-        raft_transfer_leader(consensus_raft(l->args.consensus), l->stored_offered) != 0)
-        return;
-    log_warn("stored is missing, handing leadership to member %016" PRIx64, l->stored_offered);
-    consensus_arm(l->args.consensus);
-}
-
 /* ---- the tick ---- */
 
 void leadership_tick(struct leadership *l)
 {
     check_disk(l);
-    check_stored(l);
     check_handover(l);
 }
 

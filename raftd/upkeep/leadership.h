@@ -1,6 +1,6 @@
 /*
- * Gives leadership away when this member should not keep it: the member is being stopped, its disk
- * hangs, or its stored is missing.
+ * Gives leadership away when this member should not keep it: the member is being stopped, or its
+ * disk hangs. succession.h covers a stalled stored.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_LEADERSHIP_H
 #define CONCLAVE_RAFTD_UPKEEP_LEADERSHIP_H
@@ -12,13 +12,11 @@ struct leadership;
 struct peers;
 struct raftd_self;
 struct readies;
-struct stored_link;
 
 struct leadership_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct peers *peers;
-    struct stored_link *stored;
     struct readies *readies;
 };
 
@@ -26,7 +24,6 @@ struct leadership *leadership_new(const struct leadership_args *args);
 void leadership_free(struct leadership *l);
 /* Takes the supervisor's HANDOVER, and answers when another member leads or the attempt is over. */
 void leadership_hand_over(struct leadership *l);
-void leadership_on_stored_down(struct leadership *l);
 void leadership_tick(struct leadership *l);
 /* Counts a leader's tick that comes a whole interval late, as etcd counts failed heartbeats. */
 void leadership_time_tick(struct leadership *l);

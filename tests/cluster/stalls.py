@@ -1,0 +1,159 @@
+"""A member whose stored makes no progress does not lead, and stalls that all share cause no election."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import time
+
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
+
+from harness import Cluster, Failure, until
+from tests import test
+
+# The supervisor must not end a stall by restarting stored.
+FLAGS = ["--child-watchdog-timeout", "10m"]
+
+
+@contextlib.contextmanager
+def paused(*members):
+    pids = [member.signal("stored", signal.SIGSTOP) for member in members]
+    try:
+        yield
+    finally:
+        members[0].resume(pids)
+
+
+def split(cluster):
+    leader = cluster.wait_leader()
+    return leader, *(m for m in cluster.members if m is not leader)
+
+
+def keep_alive(client, lease):
+    """The TTL of one keep-alive, or None if there was no response."""
+    try:
+        request = iter([pb.LeaseKeepAliveRequest(ID=lease)])
+        return next(stubs.LeaseStub(client.channel).LeaseKeepAlive(request, timeout=1)).TTL
+    except grpc.RpcError:
+        return None
+
+
+def wait_until_leads(member):
+    until(f"{member.name} leads", lambda: member.cluster.leader([member]) is member)
+
+
+@test("stall-of-an-idle-leader", 8)
+def idle_leader(target):
+    """Only one of the three has a stored that runs, so it has to become the leader and stay it."""
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, stalled, healthy = split(cluster)
+        term = leader.status().raftTerm
+        with paused(stalled, leader):
+            wait_until_leads(healthy)
+            with healthy.client() as client:
+                client.put("key", "value", timeout=30)
+                if client.status().raftTerm != term + 1:
+                    raise Failure("leadership did not go straight to the healthy member")
+        cluster.check_equal()
+        return "one election"
+
+
+@test("stall-keeps-leases", 10)
+def keeps_leases(target):
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, follower, _ = split(cluster)
+        with follower.client() as client:
+            leases = stubs.LeaseStub(client.channel)
+            kept, dropped = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=ttl), timeout=30).ID for ttl in (4, 5))
+            client.kv.Put(pb.PutRequest(key=b"dropped", lease=dropped), timeout=30)
+
+            def other_has_expired():
+                if keep_alive(client, kept) == 0:
+                    raise Failure("the lease that was kept alive has expired")
+                return client.get("dropped", serializable=True)[0] is None
+
+            with paused(leader):
+                until("the other lease expires", other_has_expired, pause_s=0.3)
+            cluster.check_equal()
+            until("the lease is still alive after the old leader has resumed", lambda: keep_alive(client, kept))
+        return "the lease outlived its TTL"
+
+
+@contextlib.contextmanager
+def hanging_leveldb(member):
+    """Blocks the file writes of every thread of stored but its loop."""
+    pid = member.pid("stored")
+    threads = [f"-p{tid}" for tid in os.listdir(f"/proc/{pid}/task") if int(tid) != pid]
+    calls = "write,fdatasync,fsync"
+    with subprocess.Popen(["strace", "-o", "/dev/null", f"--trace={calls}", f"--inject={calls}:delay_enter=600s",
+                           *threads], stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            for _ in threads:
+                if "attached" not in (line := tracer.stderr.readline()):
+                    raise Failure(f"strace cannot delay the writes: {line}")
+            yield
+        finally:
+            tracer.kill()
+
+
+@test("stall-of-leveldb", 8)
+def hung_leveldb(target):
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, follower, _ = split(cluster)
+        with hanging_leveldb(leader), follower.client() as client:
+            def handed_over():
+                client.put("key", b"x" * (1 << 20), timeout=30)
+                return "stored applies no entries, handing leadership" in leader.log()
+
+            until("the leader notices that its engine's queue is full", handed_over)
+            until("another leader", lambda: follower.status().leader not in (0, leader.status().header.member_id))
+        cluster.check_equal()
+        return "the leader was replaced, and caught up later"
+
+
+@test("stall-of-all-members", 12)
+def all_members(target):
+    """Stands for an entry that takes long everywhere, and a little longer on the leader."""
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, *followers = split(cluster)
+        term = leader.status().raftTerm
+        with paused(leader):
+            with paused(*followers):
+                time.sleep(3)
+            followers[0].wait_healthy()
+        cluster.wait_healthy()
+        if leader.status().raftTerm != term or "handing leadership" in leader.log():
+            raise Failure("a stall of all members has caused an election")
+        return "no election"
+
+
+@test("stall-of-a-follower", 14)
+def stalled_follower(target):
+    """It is passed over when the leader is stopped, and when the leader dies."""
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, stalled, healthy = split(cluster)
+        with paused(stalled):
+            until("raftd notices the stall", lambda: "stored makes no progress" in stalled.log())
+            for signum in signal.SIGTERM, signal.SIGKILL:
+                leader.signal("supervisor", signum)
+                leader.proc.wait()
+                wait_until_leads(healthy)
+                leader.start()
+                leader.wait_healthy()
+                leader, healthy = healthy, leader
+            if "handing leadership" in stalled.log():
+                raise Failure("the stalled member has been the leader")
+        cluster.check_equal()
+        return "it never led"
