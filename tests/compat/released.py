@@ -3,15 +3,15 @@
 
 released/COMMIT.tar.xz has two directories of one member, `killed` (SIGKILL) and `clean` (stopped),
 and in killed.json and killed.lease what both hold: 303 keys with histories, one compaction, a lease
-with a key, users and roles with auth enabled.
+with a key, users and roles with auth enabled. Releases with the v2 API add its tree, in killed.v2.
 
-CONCLAVE_PREFIX is where the build to be tried is installed. With CONCLAVE_RELEASED, the prefix of an
-earlier one (build_earlier.sh), a cluster of three is also upgraded from that one, member by member.
+CONCLAVE_PREFIX is where the build to be tried is installed. CONCLAVE_RELEASED is a directory with one
+prefix per release, named by its commit (build_earlier.sh). A cluster of three is upgraded from each
+of them, member by member.
 The last line is "N passed, M failed", and the status is 1 if any failed.
 """
 
 import base64
-import glob
 import json
 import os
 import sys
@@ -30,7 +30,9 @@ from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
 from harness import Failure, until  # noqa: E402
 
 COMPACTED, REVISION = 150, 308
-HASH = 1440614467  # HashKV as etcd computes it, of revision 308
+# HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
+HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416}
+WITHOUT_V2 = {"c14bcbf"}
 
 
 def expect(what, got, wanted):
@@ -81,7 +83,7 @@ def number(b64):
     return base64.b64decode(b64 or "")
 
 
-def check_contents(member, wanted, lease):
+def check_contents(member, commit, wanted, lease):
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0")
     with User(member, "root", "rootpw") as root:
         kv = root.client.kv
@@ -92,7 +94,7 @@ def check_contents(member, wanted, lease):
                [(number(k["key"]), number(k.get("value")), k["create_revision"],
                  k["mod_revision"], k["version"], k.get("lease", 0)) for k in wanted["kvs"]])
         r = root.call(root.client.maintenance.HashKV, pb.HashKVRequest(revision=REVISION))
-        expect("HashKV", (r.hash, r.compact_revision), (HASH, COMPACTED))
+        expect("HashKV", (r.hash, r.compact_revision), (HASHES[commit], COMPACTED))
 
         # history: dir/kN was put as revision N + 1, then k1 twice, and k2 deleted
         for revision in range(COMPACTED, 302, 25):
@@ -117,13 +119,22 @@ def check_contents(member, wanted, lease):
                .kvs[0].value, b"third")
         expect("what joe may not", joe.refused(joe.client.kv.Put, pb.PutRequest(key=b"nope")),
                "etcdserver: permission denied")
+    if commit not in WITHOUT_V2:
+        with open(os.path.join(member.dir, "killed.v2"), "rb") as f:
+            expect("v2 tree", v2_tree(member), f.read())
 
 
-def open_directory(target, archive, name):
+def v2_tree(member):
+    with urllib.request.urlopen(f"http://{member.address}/v2/keys/?recursive=true&sorted=true",
+                                timeout=10) as response:
+        return response.read()
+
+
+def open_directory(target, commit, name):
     """With everything, twice: what the new build makes of it has to open too; then it is written to."""
     with harness.Cluster(target, 1) as cluster:
         member = cluster.members[0]
-        with tarfile.open(archive) as tar:
+        with tarfile.open(os.path.join(HERE, f"released/{commit}.tar.xz")) as tar:
             tar.extractall(member.dir)
         with open(os.path.join(member.dir, "killed.json"), encoding="utf-8") as f:
             wanted = json.load(f)
@@ -133,7 +144,7 @@ def open_directory(target, archive, name):
         for _ in range(2):
             member.start()
             until("it serves", lambda: serves(member), harness.START_S)
-            check_contents(member, wanted, lease)
+            check_contents(member, commit, wanted, lease)
             member.stop()
         member.start()
         until("it serves", lambda: serves(member), harness.START_S)
@@ -148,11 +159,18 @@ def open_directory(target, archive, name):
 class Mixed:
     """A cluster of three whose members run an earlier build, each until it is upgraded."""
 
-    def __init__(self, cluster, released):
+    def __init__(self, cluster, released, has_v2):
         self.cluster = cluster
+        self.released = released
+        self.has_v2 = has_v2
         self.count = 0
+        self.compacted = 0
         for m in cluster.members:
-            m.args = lambda new=m.args: [os.path.join(released, "bin/conclave")] + new()[1:]
+            self.downgrade(m)
+
+    def downgrade(self, member):
+        program = os.path.join(self.released, "bin/conclave")
+        member.args = lambda new=member.args: [program] + new()[1:]
 
     def lead(self, member):
         """Makes a member the leader."""
@@ -185,6 +203,34 @@ class Mixed:
                 pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(
                     key=b"k%d" % (self.count // 2)))]), timeout=10)
             self.count += 1
+        if self.has_v2:
+            expect("a v2 write", v2_put(member, f"n{self.count}")[0], 201)
+
+    def view(self, member):
+        """The keys now and at the compact revision, the hash of the history, and the v2 tree."""
+        try:
+            now = member.contents()
+            with member.client() as c:
+                r = c.maintenance.HashKV(pb.HashKVRequest(revision=now[1]), timeout=10)
+            return (now, member.contents(self.compacted), r.hash, r.compact_revision,
+                    self.has_v2 and v2_tree(member))
+        except grpc.RpcError as e:
+            return member.name, e.details()
+
+    def wait_equal(self):
+        until("all have the same", lambda: len({self.view(m) for m in self.cluster.members}) == 1)
+
+    def churn(self, member):
+        """Leaves deletions on both sides of a compaction, some of keys that every member has."""
+        with member.client() as c:
+            for step in range(2):
+                for i in range(20):
+                    c.put(f"churn/{self.count}/{i}", f"{step}" * 1000)
+                for key in (b"churn/%d/1" % self.count, b"k%d" % (self.count - 1 - step)):
+                    r = c.kv.DeleteRange(pb.DeleteRangeRequest(key=key, range_end=key + b"~"), timeout=10)
+                if step == 0:
+                    self.compacted = r.header.revision - 1
+                    c.kv.Compact(pb.CompactionRequest(revision=self.compacted, physical=True), timeout=30)
 
     def check(self):
         """Every member leads and is used; all have the same, and none accuses another."""
@@ -192,32 +238,37 @@ class Mixed:
             self.lead(m)
             for n in self.cluster.members:
                 self.use(n)
-        until("all have the same",
-              lambda: len({m.contents() for m in self.cluster.members}) == 1)
+        self.wait_equal()
         with m.client() as c:
             expect("alarms", list(c.maintenance.Alarm(pb.AlarmRequest(), timeout=10).alarms), [])
 
     def send_state(self, leader, member, change=lambda: None):
         """The member misses so much that the leader has to send all of its state."""
         self.lead(leader)
+        self.churn(leader)
         member.stop()
         known = len(leader.log())
         with leader.client() as c:
             for i in range(100):
                 c.put(f"large{i % 3}", "v" * 1000000)
+        self.use(leader)
+        self.churn(leader)
         until("the log is shorter", lambda: "the log begins at" in leader.log()[known:])
         change()
         member.start()
         self.cluster.wait_healthy()
-        until("all have the same",
-              lambda: len({m.contents() for m in self.cluster.members}) == 1)
+        self.wait_equal()
         if "sending the state at index" not in leader.log()[known:]:
             raise Failure("the state was not sent")
+        member.stop()  # What it received has to open again.
+        member.start()
+        self.cluster.wait_healthy()
+        self.wait_equal()
 
 
-def v2_put(member):
+def v2_put(member, key="k"):
     """The status and the text of the answer to a write of API 2."""
-    request = urllib.request.Request(f"http://{member.address}/v2/keys/k", b"value=v",
+    request = urllib.request.Request(f"http://{member.address}/v2/keys/{key}", b"value=v",
                                      {"Content-Type": "application/x-www-form-urlencoded"}, method="PUT")
     try:
         with urllib.request.urlopen(request, timeout=10) as answer:
@@ -226,12 +277,13 @@ def v2_put(member):
         return e.code, e.read().decode()
 
 
-def upgrade(target, released):
+def upgrade(target, commit):
     """Old and new members serve one cluster, whoever leads, and agree about all of it."""
     flags = ["--experimental-corrupt-check-time", "1s", "--snapshot-count", "50",
              "--experimental-snapshot-catchup-entries", "10"]
     with harness.Cluster(target, 3, flags) as cluster:
-        mixed = Mixed(cluster, released)
+        mixed = Mixed(cluster, os.path.join(os.environ["CONCLAVE_RELEASED"], commit),
+                      commit not in WITHOUT_V2)
         cluster.start()
         one, two, three = cluster.members
         mixed.check()
@@ -239,9 +291,11 @@ def upgrade(target, released):
         mixed.check()
         mixed.send_state(one, two)  # from new to old
         mixed.check()
-        status, text = v2_put(one)  # the others would pass over it
-        if status < 500 or "a release without API 2" not in text:
-            raise Failure(f"a write of API 2 beside old members: {status} {text}")
+        mixed.send_state(two, one)  # the same state back, to a member that is already new
+        if not mixed.has_v2:
+            status, text = v2_put(one)  # the others would pass over it
+            if status < 500 or "a release without API 2" not in text:
+                raise Failure(f"a write of API 2 beside old members: {status} {text}")
         mixed.check()
         for m in (two, three):
             m.stop()
@@ -251,6 +305,12 @@ def upgrade(target, released):
             mixed.check()
         expect("a write of API 2", v2_put(one)[0], 201)
         mixed.check()
+        if mixed.has_v2:  # The data format is the same, so the packages allow going back.
+            one.stop()
+            mixed.downgrade(one)
+            one.start()
+            cluster.wait_healthy()
+            mixed.check()
         for m in cluster.members:
             m.stop()
 
@@ -258,12 +318,11 @@ def upgrade(target, released):
 def main():
     target = harness.Target.from_environment()
     tests = {}
-    for archive in sorted(glob.glob(os.path.join(HERE, "released/*.tar.xz"))):
-        commit = os.path.basename(archive).split(".")[0]
+    for commit in HASHES:
         for name in ("killed", "clean"):
-            tests[f"{commit}, {name}"] = lambda a=archive, n=name: open_directory(target, a, n)
-    if os.environ.get("CONCLAVE_RELEASED"):
-        tests["upgrade of a cluster"] = lambda: upgrade(target, os.environ["CONCLAVE_RELEASED"])
+            tests[f"{commit}, {name}"] = lambda c=commit, n=name: open_directory(target, c, n)
+        if os.environ.get("CONCLAVE_RELEASED"):
+            tests[f"upgrade of a cluster from {commit}"] = lambda c=commit: upgrade(target, c)
     failed = 0
     for name, test in tests.items():
         try:
