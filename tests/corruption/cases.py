@@ -13,8 +13,8 @@ from oracle import Refused, Wrong
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 # About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.
-IO_CALLS = {("raftd", "write"): 60, ("raftd", "sync"): 60, ("raftd", "rename"): 6,
-            ("stored", "write"): 120, ("stored", "sync"): 30, ("stored", "rename"): 8}
+IO_CALLS = {("raftd", "write"): 47, ("raftd", "sync"): 55, ("raftd", "rename"): 5,
+            ("stored", "write"): 67, ("stored", "sync"): 42, ("stored", "rename"): 6}
 WAY_OUT = re.compile(r"\brestore\b")
 READY = "ready to serve client requests"
 

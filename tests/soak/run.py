@@ -1,0 +1,188 @@
+#!/usr/bin/python3
+"""Soaks three members and a proxy, and checks that what they use stays flat.
+
+Runs shorter than ten minutes check only the sizes on disk. CONCLAVE_PREFIX is where Conclave is
+installed. The last line is "N passed, M failed".
+"""
+
+import argparse
+import csv
+import itertools
+import os
+import random
+import re
+import statistics
+import sys
+import tempfile
+import time
+import urllib.request
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
+os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")
+
+import harness  # noqa: E402 (it configures gRPC, so it comes first)
+import grpc  # noqa: E402
+import usage  # noqa: E402
+from clients import WRITERS, Clients  # noqa: E402
+from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
+from harness import Failure  # noqa: E402
+
+TURNOVERS = 200
+LONG_MINUTES = 10
+STALL_S = 60
+# How much the mean of the last quarter may exceed that of the third: (share, amount).
+# A WAL grows and shrinks by segments of 64 MiB.
+LONG_GROWTH = {"keyspace_mb": (0.1, 8), "wal_mb": (0.1, 34), "memory_mb": (0.05, 2), "descriptors": (0.05, 3),
+               "cpu_us": (0.2, 0)}
+SHORT_GROWTH = {"keyspace_mb": (0.1, 64), "wal_mb": (0.1, 135)}
+
+
+class Soak:
+    """The first member and the proxy are never restarted, because a restart would hide their leaks."""
+
+    def __init__(self, args, cluster, proxy):
+        self.args, self.members, self.proxy = args, cluster.members, proxy
+        self.seconds = args.minutes * 60
+        self.keys = max(WRITERS, min(args.keys, int(args.rate * self.seconds / (2 * TURNOVERS))))
+        self.steady_pids = self.pids()
+        self.clients = Clients(self.members, proxy, self.keys, args.rate, args.seed)
+        self.rng, self.start = random.Random(args.seed), time.monotonic()
+        self.samples, self.restarts = [], 0
+
+    def pids(self):
+        return {process["pid"] for member in (self.members[0], self.proxy) for process in member.processes()}
+
+    def sample(self):
+        row = {"seconds": time.monotonic() - self.start, "puts": sum(self.clients.puts),
+               "cpu_s": sum(os.times()[2:4])}  # of members that were restarted
+        for member in [*self.members, self.proxy]:
+            figures = usage.process_usage(member)
+            row["cpu_s"] += figures.pop("cpu_s")
+            if member is not self.proxy:
+                with member.client() as client:
+                    figures |= {"keyspace_mb": usage.keyspace_mb(member), "in_use_mb": usage.in_use_mb(client),
+                                "wal_mb": usage.wal_mb(member)}
+            row |= {f"{member.name} {name}": value for name, value in figures.items()}
+        return row
+
+    def restart(self):
+        """Some stops last long enough that the member needs a snapshot."""
+        member, how = self.rng.choice(self.members[1:]), self.rng.choice(("stop", "stop", "supervisor", *harness.DAEMONS))
+        if how == "stop":
+            member.stop()
+            time.sleep(self.rng.uniform(0, min(20, self.seconds / 12)))
+            member.start()
+        else:
+            member.kill(how)
+        member.wait_healthy(STALL_S)
+        self.restarts += 1
+
+    def run(self, file):
+        sample_s, restart_s = min(5, self.seconds / 60), min(60, self.seconds / 6)
+        writer, progress = None, (0, self.start)
+        while time.monotonic() < self.start + self.seconds or progress[0] < TURNOVERS * self.keys:
+            time.sleep(sample_s)
+            self.clients.check()
+            if sum(self.clients.puts) > progress[0]:
+                progress = sum(self.clients.puts), time.monotonic()
+            elif time.monotonic() > progress[1] + STALL_S:
+                raise Failure(f"no put was acknowledged for {STALL_S} s")
+            self.samples.append(self.sample())
+            if writer is None:
+                writer = csv.DictWriter(file, self.samples[0])
+                writer.writeheader()
+            writer.writerow({name: round(value, 2) for name, value in self.samples[-1].items()})
+            if time.monotonic() > self.start + (self.restarts + 1) * restart_s:
+                self.restart()
+
+    def finish(self):
+        clients = self.clients
+        revision = clients.finish()
+        hashes = set()
+        for member in self.members:
+            harness.until(f"{member.name} catches up", lambda member=member: member.contents()[1] >= revision)
+            with member.client() as client:
+                hashes.add(client.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=30).hash)
+                alarms = client.maintenance.Alarm(pb.AlarmRequest(), timeout=10).alarms
+            with urllib.request.urlopen(member.client_url + "/metrics", timeout=10) as response:
+                repairs = re.findall(rb"^conclave_repair\w*_total\S* [1-9].*", response.read(), re.M)
+            if alarms or repairs:
+                raise Failure(f"{member.name}, on a healthy disk: {list(alarms)} {repairs}")
+        if len(hashes) != 1:
+            raise Failure(f"the members' hashes differ: {hashes}")
+        if self.pids() != self.steady_pids:
+            raise Failure(f"a daemon of {self.members[0].name} or of the proxy died")
+        return (f"{sum(clients.puts)} puts turned {self.keys} keys over {sum(clients.puts) // self.keys} times, "
+                f"{sum(clients.errors)} failed; {self.restarts} restarts, {sum(clients.reconnections)} watches")
+
+    def verdicts(self):
+        """(passed, text) for each curve."""
+        end = self.samples[-1]["seconds"]
+        quarters = [[row for row in self.samples if end * at / 4 < row["seconds"] <= end * (at + 1) / 4]
+                    for at in (2, 3)]
+        curves = {name: [statistics.mean(row[name] for row in rows) for rows in quarters] for name in self.samples[0]}
+        # The median leaves out the intervals with a restart.
+        curves["all cpu_us"] = [statistics.median((b["cpu_s"] - a["cpu_s"]) * 1e6 / max(1, b["puts"] - a["puts"])
+                                                  for a, b in itertools.pairwise(rows)) if len(rows) > 1 else 0
+                                for rows in quarters]
+        growth = LONG_GROWTH if self.args.minutes >= LONG_MINUTES else SHORT_GROWTH
+        for name, (third, fourth) in curves.items():
+            if limit := growth.get(name.split()[-1]):
+                yield (fourth <= third * (1 + limit[0]) + limit[1],
+                       f"{name}: {third:.1f} in the third quarter, {fourth:.1f} in the fourth")
+        for member in self.members:
+            margin, files = min((self.allowed_mb(member, row["seconds"]) - row[f"{member.name} keyspace_mb"],
+                                 row[f"{member.name} keyspace_mb"]) for row in self.samples)
+            yield margin >= 0, f"{member.name}: closest to its bound with {files:.0f} of {files + margin:.0f} MB"
+
+    def allowed_mb(self, member, seconds):
+        return usage.allowed_mb(max(row[f"{member.name} in_use_mb"] for row in self.samples
+                                    if seconds - usage.RECLAIM_S <= row["seconds"] <= seconds))
+
+
+def soak(args, file):
+    target = harness.Target.from_environment()
+    with harness.Cluster(target, 3, ["--snapshot-count=2000", "--snapshot-catchup-entries=1000"]) as cluster, \
+            harness.Cluster(target, 0) as proxies:
+        cluster.start()
+        proxy = harness.Member(proxies, "proxy")
+        proxy.own_way = ["--proxy", "on", *cluster.way()]
+        proxies.members.append(proxy)
+        proxy.start()
+        proxy.wait_healthy()
+        run = Soak(args, cluster, proxy)
+        run.run(file)
+        return [(True, run.finish()), *run.verdicts()]
+
+
+def positive(text):
+    if float(text) <= 0:
+        raise argparse.ArgumentTypeError(f"{text} is not positive")
+    return float(text)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--minutes", type=positive, default=1,
+                        help=f"continues until the data has turned over {TURNOVERS} times; default: %(default)s")
+    parser.add_argument("--rate", type=positive, help="puts per second; default: 1000, or 300 in a long run")
+    parser.add_argument("--keys", type=int, default=2000, help="fewer in a short run; default: %(default)s")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--samples", default=os.path.join(tempfile.gettempdir(), "conclave-soak.csv"),
+                        help="default: %(default)s")
+    args = parser.parse_args()
+    args.rate = args.rate or (300 if args.minutes >= LONG_MINUTES else 1000)
+    with open(args.samples, "w", buffering=1, encoding="ascii", newline="") as file:
+        try:
+            verdicts = soak(args, file)
+        except (Failure, grpc.RpcError) as e:
+            verdicts = [(False, str(e))]
+    for passed, text in verdicts:
+        print("ok  " if passed else "FAIL", text)
+    failed = sum(not passed for passed, _ in verdicts)
+    print(f"the samples are in {args.samples}\n{len(verdicts) - failed} passed, {failed} failed", flush=True)
+    os._exit(1 if failed else 0)  # After a failure, clients may still be inside gRPC.
+
+
+if __name__ == "__main__":
+    main()
