@@ -52,6 +52,7 @@
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/reach.h"
+#include "raftd/upkeep/scrub.h"
 #include "raftd/upkeep/stall.h"
 #include "raftd/upkeep/succession.h"
 
@@ -386,6 +387,10 @@ static void make_upkeep(struct raftd *r)
         .peers = r->peers,
         .members = roster_members(r->roster),
     });
+    r->scrub = scrub_new(&(struct scrub_args){
+        .self = &r->self,
+        .disk = r->disk,
+    });
     r->healer = healer_new(&(struct healer_args){
         .members = roster_members(r->roster),
         .replace_after_ms = r->self.conf->replace_after_ns / 1000000,
@@ -444,6 +449,7 @@ static void raftd_stop(void *state)
 static void free_objects(struct raftd *r)
 {
     healer_free(r->healer);
+    scrub_free(r->scrub);
     reach_free(r->reach);
     corruption_free(r->corruption);
     leadership_free(r->leadership);

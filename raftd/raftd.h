@@ -67,6 +67,7 @@ struct raftd {
     struct leadership *leadership;
     struct corruption *corruption;
     struct reach *reach;
+    struct scrub *scrub;
 };
 
 #endif

@@ -27,6 +27,7 @@
 #include "raftd/replication/readies.h"
 #include "raftd/requests/reads.h"
 #include "raftd/upkeep/leadership.h"
+#include "raftd/upkeep/scrub.h"
 #include "raftd/upkeep/stall.h"
 #include "raftd/upkeep/succession.h"
 #include "raftd/wal/wal_thread.h"
@@ -74,6 +75,7 @@ static void put_wal(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_disk_resignations_total", "counter",
                 "Times this leader resigned because its disk was stuck.",
                 leadership_disk_resignations(r->leadership));
+    scrub_metrics(r->scrub, b);
 }
 
 struct per_peer {

@@ -1,6 +1,7 @@
 /* Ties stored, the replicated state machine (stored/README.md), to the skeleton of all daemons. */
 #include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
+#include "stored/state/anchor.h"
 #include "stored/stored.h"
 
 struct stored_process {
@@ -26,7 +27,15 @@ static void on_fatal(void *user, const char *text)
 {
     struct stored_process *p = user;
 
+    stored_anchor_check(p->stored.anchor); /* A deleted directory may be the cause. */
     daemon_fatal(p->daemon, "%s", text);
+}
+
+static void on_displaced(void *user, const char *path)
+{
+    struct stored_process *p = user;
+
+    daemon_displaced(p->daemon, path);
 }
 
 static int process_init(void *state, struct daemon *d)
@@ -42,6 +51,7 @@ static int process_init(void *state, struct daemon *d)
                                        .ready = on_ready,
                                        .stopped = on_stopped,
                                        .fatal = on_fatal,
+                                       .displaced = on_displaced,
                                        .user = p,
                                    });
 }

@@ -17,6 +17,7 @@
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads.h"
 #include "stored/serve/status.h"
+#include "stored/state/anchor.h"
 #include "stored/state/state.h"
 #include "stored/stored_conf.h"
 #include "stored/stored_ipc.h"
@@ -40,6 +41,11 @@ static void make_base(struct stored *s)
         .loop = s->args.loop,
         .work_hook = s->work_hook,
         .fatal = s->args.fatal,
+        .user = s->args.user,
+    });
+    s->anchor = stored_anchor_new(&(struct stored_anchor_args){
+        .loop = s->args.loop,
+        .displaced = s->args.displaced,
         .user = s->args.user,
     });
     s->state = stored_state_new(&(struct stored_state_args){
@@ -243,6 +249,7 @@ void stored_stop(struct stored *s)
 
     if (stored_turn_is_stopping(s->turn))
         return;
+    stored_anchor_check(s->anchor);
     stored_turn_stop(s->turn);
     end_requests(s);
     if (stored_state_kv(s->state) != NULL && !stored_turn_has_failed(s->turn)) {
@@ -285,6 +292,7 @@ void stored_close(struct stored *s)
     stored_gateways_free(s->gateways);
     stored_raftd_free(s->raftd);
     stored_state_free(s->state);
+    stored_anchor_free(s->anchor);
     stored_turn_free(s->turn);
     loop_hook_free(s->work_hook);
     buf_fini(&s->scratch);

@@ -16,6 +16,7 @@
 
 struct loop;
 struct loop_hook;
+struct stored_anchor;
 struct stored_apply;
 struct stored_auth;
 struct stored_auto_compact;
@@ -46,6 +47,7 @@ struct stored_args {
     void (*ready)(void *user); /* stored has caught up with raftd's first ROLE */
     void (*stopped)(void *user);
     void (*fatal)(void *user, const char *text); /* any thread; does not return, except in tests */
+    void (*displaced)(void *user, const char *path); /* stored/state/anchor.h */
     void *user;
 };
 
@@ -60,6 +62,7 @@ struct stored {
 
     /* Each object uses only objects above it. */
     struct stored_turn *turn;
+    struct stored_anchor *anchor;
     struct stored_state *state;
     struct stored_raftd *raftd;
     struct stored_gateways *gateways;

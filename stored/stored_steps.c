@@ -14,6 +14,7 @@
 #include "stored/lease/lease_service.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads.h"
+#include "stored/state/anchor.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"
 #include "stored/stored.h"
@@ -70,6 +71,8 @@ int stored_steps_open_state(struct stored *s)
 {
     int r = stored_state_open(s->state, stored_auth_token_ttl_ms(s->auth));
 
+    if (r == 0)
+        r = stored_anchor_set(s->anchor, stored_state_dir(s->state)->db);
     if (r < 0)
         return r;
     stored_watch_state_open(s->watch);
@@ -92,6 +95,7 @@ void stored_steps_close_state(struct stored *s)
     }
     stored_watch_state_close(s->watch);
     stored_state_close(s->state);
+    stored_anchor_clear(s->anchor);
     stored_defragment_state_closed(s->defragment);
 }
 

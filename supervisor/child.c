@@ -22,6 +22,7 @@
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -389,6 +390,10 @@ static bool gives_up(struct child *c)
     }
     if (c->fatal == NULL)
         return false;
+    if (WIFEXITED(c->wait_status) && WEXITSTATUS(c->wait_status) == DAEMON_EXIT_DISPLACED) {
+        c->args.ops->on_displaced(c->args.user, c, c->fatal);
+        return true;
+    }
     if (strstr(c->fatal, "removed from the cluster") != NULL) {
         c->args.ops->on_removed(c->args.user, c, c->fatal);
         return true;

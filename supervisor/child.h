@@ -41,6 +41,8 @@ struct child_ops {
     void (*on_fatal)(void *user, struct child *c, const char *text);
     /* This member was removed from the cluster: no use either, and no failure. */
     void (*on_removed)(void *user, struct child *c, const char *text);
+    /* It ended by daemon_displaced. */
+    void (*on_displaced)(void *user, struct child *c, const char *text);
 };
 
 struct child_args {

@@ -22,6 +22,7 @@
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
+#include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/takeover.h"
 
@@ -218,6 +219,9 @@ static int open_lock(struct datadir *d, char **ret_why)
     d->lock_fd = open(lock, O_RDONLY | O_CLOEXEC);
     if (d->lock_fd < 0)
         return explain(ret_why, -errno, "cannot access data directory", lock);
+    d->dir_fd = open(d->path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    if (d->dir_fd < 0)
+        return explain(ret_why, -errno, "cannot access data directory", d->path);
     return 0;
 }
 
@@ -245,6 +249,7 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
     *d = (struct datadir){.path = xstrdup(path),
                           .lock_fd = -1,
                           .file_fd = -1,
+                          .dir_fd = -1,
                           .wal_path = xstrdup(wal),
                           .wal_fd = -1};
     if (access(mark, F_OK) == 0) {
@@ -347,6 +352,13 @@ int datadir_lock_wal(struct datadir *d, char **ret_why)
     return -EBUSY;
 }
 
+const char *datadir_displaced(const struct datadir *d)
+{
+    if (file_is_displaced(d->dir_fd, d->path))
+        return d->path;
+    return d->wal_fd >= 0 && file_is_displaced(d->wal_fd, d->wal_path) ? d->wal_path : NULL;
+}
+
 int datadir_note(struct datadir *d)
 {
     CLEANUP(freep) char *before = note_value(d, "generation");
@@ -395,9 +407,11 @@ void datadir_close(struct datadir *d)
         close(d->lock_fd);
     if (d->file_fd >= 0)
         close(d->file_fd);
+    if (d->dir_fd >= 0)
+        close(d->dir_fd);
     if (d->wal_fd >= 0)
         close(d->wal_fd);
     free(d->path);
     free(d->wal_path);
-    *d = (struct datadir){.lock_fd = -1, .file_fd = -1, .wal_fd = -1};
+    *d = (struct datadir){.lock_fd = -1, .file_fd = -1, .dir_fd = -1, .wal_fd = -1};
 }

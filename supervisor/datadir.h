@@ -29,6 +29,7 @@ struct datadir {
     char *path;
     int lock_fd; /* read-only, inherited by children; -1: not locked */
     int file_fd; /* same file, for writing; -1 likewise */
+    int dir_fd;  /* of path; -1 likewise */
     char *wal_path;
     int wal_fd;          /* of that directory, locked; -1 likewise */
     uint64_t generation; /* last one handed out */
@@ -53,6 +54,8 @@ int datadir_try_lock(struct datadir *d, pid_t *ret_holder);
 /* A WAL elsewhere is another member's when this data directory is a copy of its. Negative errno with
  * *ret_why (free()): it runs. */
 int datadir_lock_wal(struct datadir *d, char **ret_why);
+/* Returns the path of the data or WAL directory if it is no longer the locked one, else NULL. */
+const char *datadir_displaced(const struct datadir *d);
 /* Notes who we are, and reserves generations durably. */
 int datadir_note(struct datadir *d);
 uint64_t datadir_next_generation(struct datadir *d);

@@ -264,6 +264,32 @@ static void on_sigint(void *user)
     on_stop_signal(user, SIGINT);
 }
 
+/* An orderly stop would write to whatever is at the paths now, so the daemons are killed. */
+static void end_displaced(struct supervisor *sv)
+{
+    if (sv->phase == PHASE_RUNNING)
+        sv->end.exit_status = DAEMON_EXIT_DISPLACED;
+    for (size_t i = 0; i < sv->child_count; i++)
+        child_kill(sv->children[i]);
+    stop_now(sv);
+    for (size_t i = 0; i < sv->child_count; i++)
+        child_stop(sv->children[i]);
+}
+
+/* raftd and stored check their own files, but a restarted daemon would create new ones. */
+static void check_directories(struct supervisor *sv)
+{
+    const char *path;
+
+    if (sv->phase != PHASE_RUNNING || sv->role == ROLE_PROXY || sv->role != sv->next_role)
+        return;
+    path = datadir_displaced(sv->args.datadir);
+    if (path == NULL)
+        return;
+    log_error("%s " DAEMON_DISPLACED_TEXT, path);
+    end_displaced(sv);
+}
+
 /* ---- children ---- */
 
 static void write_conf(struct supervisor *sv, struct child *c, uint64_t generation, struct buf *out)
@@ -293,6 +319,7 @@ static void on_change(void *user, struct child *c)
 {
     struct supervisor *sv = user;
 
+    check_directories(sv);
     if (!sv->told_ready && sv->phase == PHASE_RUNNING && all_are_ready(sv))
         announce_ready(sv);
     tell_status(sv);
@@ -391,6 +418,12 @@ static void on_removed(void *user, struct child *c, const char *text)
     stop_now(sv);
 }
 
+static void on_displaced(void *user, struct child *c, const char *text)
+{
+    log_error("%s: %s", child_name(c), text);
+    end_displaced(user);
+}
+
 static const struct child_ops child_ops = {
     .fill_conf = fill_conf,
     .on_change = on_change,
@@ -399,6 +432,7 @@ static const struct child_ops child_ops = {
     .on_role = on_role,
     .on_fatal = on_fatal,
     .on_removed = on_removed,
+    .on_displaced = on_displaced,
 };
 
 static void on_sigchld(void *user)
@@ -416,6 +450,7 @@ static void on_watch(void *user)
     log_tell_trouble();
     notify_again();
     rundir_keep(sv->args.rundir);
+    check_directories(sv);
     for (size_t i = 0; i < sv->child_count; i++)
         child_watch(sv->children[i]);
 }

@@ -779,17 +779,30 @@ void daemon_stopped(struct daemon *d)
     loop_stop(d->loop);
 }
 
-void daemon_fatal(struct daemon *d, const char *fmt, ...)
+static NORETURN void exit_with_reason(struct daemon *d, int status, const char *reason)
 {
-    char text[1024] = "FATAL ", *reason = text + 6;
-    va_list ap;
+    char text[1024];
 
-    va_start(ap, fmt);
-    vsnprintf(reason, sizeof(text) - 6, fmt, ap);
-    va_end(ap);
+    snprintf(text, sizeof(text), "FATAL %.1000s", reason);
     /* The supervisor logs it with what follows. Past the queue, which is the loop thread's. */
     if (d->control_fd < 0 || control_try_send(d, text, strlen(text)) != 0)
         log_write(LOG_LEVEL_PANIC, "%s", reason);
     log_finish();
-    _exit(EXIT_FAILURE);
+    _exit(status);
+}
+
+void daemon_fatal(struct daemon *d, const char *fmt, ...)
+{
+    char reason[1024];
+    va_list ap;
+
+    va_start(ap, fmt);
+    vsnprintf(reason, sizeof(reason), fmt, ap);
+    va_end(ap);
+    exit_with_reason(d, EXIT_FAILURE, reason);
+}
+
+void daemon_displaced(struct daemon *d, const char *path)
+{
+    exit_with_reason(d, DAEMON_EXIT_DISPLACED, xasprintf("%s " DAEMON_DISPLACED_TEXT, path));
 }

@@ -14,7 +14,7 @@
  *
  * Command line, given by the supervisor: --conf-fd=N --control-fd=N [--listen-fd=N:url ...].
  * Exit status: 0 after STOP or the end of the control channel; 1 for a failure an operator must see
- * (already logged); 2 for a wrong command line.
+ * (already logged); 2 for a wrong command line; 3 after daemon_displaced.
  */
 #ifndef CONCLAVE_DAEMON_DAEMON_H
 #define CONCLAVE_DAEMON_DAEMON_H
@@ -87,6 +87,13 @@ void daemon_stopped(struct daemon *d); /* drained: the loop may end */
 /* Tells the supervisor, which logs it, and ends the process with status 1 without running fini. For
  * disk errors after which no further write may happen. Any thread. */
 NORETURN void daemon_fatal(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
+/* As daemon_fatal, for a file or directory that was deleted or replaced while it was in use. The
+ * whole member exits with this status, because a restart might bootstrap a new cluster. */
+NORETURN void daemon_displaced(struct daemon *d, const char *path);
+enum { DAEMON_EXIT_DISPLACED = 3 };
+#define DAEMON_DISPLACED_TEXT                                                                      \
+    "was deleted, moved or replaced while the member was running; stopping. Put the original "     \
+    "data directory back before the next start, or " DAEMON_DAMAGE_ADVICE
 /* Ends the text when what is on the disk cannot be read: no restart mends that. */
 #define DAEMON_DAMAGE_ADVICE                                                                        \
     "remove this member from the cluster, empty its data directory and add it again, or restore a " \

@@ -89,6 +89,13 @@ static void on_wal_fatal(void *user, int err, const char *what)
                  strerror(err < 0 ? -err : err));
 }
 
+static void on_wal_displaced(void *user, const char *path)
+{
+    struct readies *q = user;
+
+    daemon_displaced(q->args.self->daemon, path);
+}
+
 void readies_start(struct readies *q)
 {
     q->wal_thread = wal_thread_new(&(struct wal_thread_args){
@@ -96,6 +103,7 @@ void readies_start(struct readies *q)
         .wal = disk_wal(q->args.disk),
         .done = on_wal_done,
         .fatal = on_wal_fatal,
+        .displaced = on_wal_displaced,
         .user = q,
     });
     q->marker_index = wal_info(disk_wal(q->args.disk))->snapshot.index;

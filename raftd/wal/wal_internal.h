@@ -174,7 +174,8 @@ struct wal_writer {
     uint64_t segment_bytes;
     unsigned int snap_keep;
     bool no_fsync;
-    int file; /* the segment written to, -1: none */
+    int file;   /* the segment written to, -1: none */
+    char *path; /* of that segment; NULL: not known, and not checked */
     bool dirty;
     bool no_write_sync; /* not to be had here */
     /* for write_sync: the block that the next write begins in, as far as it is written */
@@ -199,6 +200,8 @@ void wal_writer_fini(struct wal_writer *w);
 /* All ops of the queue in order; then a sync when `sync` and something is unsynced. */
 int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
                    const char **ret_what);
+/* Whether the open segment is no longer at its path. wal_writer_run then fails with -ESTALE. */
+bool wal_writer_is_displaced(const struct wal_writer *w);
 /* Creates a file for a later segment: its number. `sync_bytes` is the expected size of a sync,
  * which decides whether the file is pre-zeroed or only allocated. */
 int wal_writer_prepare(const struct wal_io *io, const char *path, uint64_t bytes,

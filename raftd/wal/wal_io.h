@@ -51,6 +51,8 @@ struct wal_io_ops {
     /* Optional (NULL): both at once, past the page cache. data, len and offset are multiples of
      * WAL_IO_BLOCK_BYTES. -EOPNOTSUPP: this file cannot; nothing was written. */
     int (*write_sync)(void *user, int file, const void *data, size_t len, uint64_t offset);
+    /* Optional (NULL): whether `path` no longer names the open file. */
+    bool (*is_displaced)(void *user, int file, const char *path);
     int (*rename)(void *user, const char *from, const char *to);
     int (*unlink)(void *user, const char *path);
     int (*mkdir)(void *user, const char *path); /* 0 also when it is there */
@@ -61,5 +63,7 @@ struct wal_io_ops {
 
 /* The real one. */
 extern const struct wal_io wal_io_posix;
+/* Only opens, sizes, reads and closes, past the page cache where the file system allows it. */
+extern const struct wal_io wal_io_posix_uncached;
 
 #endif

@@ -23,6 +23,7 @@
 #include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
+#include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -188,6 +189,11 @@ static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
     return 0;
 }
 
+static bool posix_is_displaced(void *user, int file, const char *path)
+{
+    return file_is_displaced(file, path);
+}
+
 static int posix_rename(void *user, const char *from, const char *to)
 {
     return rename(from, to) < 0 ? -errno : 0;
@@ -241,6 +247,7 @@ static const struct wal_io_ops posix_ops = {
     .fdatasync = posix_fdatasync,
     .drop_cache = posix_drop_cache,
     .write_sync = posix_write_sync,
+    .is_displaced = posix_is_displaced,
     .rename = posix_rename,
     .unlink = posix_unlink,
     .mkdir = posix_mkdir,
@@ -249,3 +256,45 @@ static const struct wal_io_ops posix_ops = {
 };
 
 const struct wal_io wal_io_posix = {&posix_ops, NULL};
+
+/* ---- reading past the page cache ---- */
+
+static int uncached_open(void *user, const char *path)
+{
+    int fd = open(path, O_RDONLY | O_DIRECT | O_CLOEXEC);
+
+    if (fd < 0 && errno == EINVAL)
+        fd = open(path, O_RDONLY | O_CLOEXEC);
+    return fd >= 0 ? fd : -errno;
+}
+
+/* O_DIRECT needs whole, aligned blocks, so the range is read into a buffer of its own. */
+static int uncached_pread(void *user, int file, void *data, size_t len, uint64_t offset,
+                          size_t *ret_len)
+{
+    enum { BLOCK = WAL_IO_BLOCK_BYTES };
+    size_t before = (size_t)(offset % BLOCK), size = (before + len + BLOCK - 1) / BLOCK * BLOCK;
+    CLEANUP(freep) uint8_t *blocks = aligned_alloc(BLOCK, MAX(size, (size_t)BLOCK));
+    ssize_t n;
+
+    if (blocks == NULL)
+        return -ENOMEM;
+    do
+        n = pread(file, blocks, size, (off_t)(offset - before));
+    while (n < 0 && (errno == EINTR || (errno == EINVAL && stop_direct(file))));
+    if (n < 0)
+        return -errno;
+    *ret_len = (size_t)n > before ? MIN(len, (size_t)n - before) : 0;
+    if (*ret_len != 0)
+        memcpy(data, blocks + before, *ret_len);
+    return 0;
+}
+
+static const struct wal_io_ops uncached_ops = {
+    .open = uncached_open,
+    .close = posix_close,
+    .size = posix_size,
+    .pread = uncached_pread,
+};
+
+const struct wal_io wal_io_posix_uncached = {&uncached_ops, NULL};

@@ -17,12 +17,14 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <time.h>
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/wal/wal_internal.h"
 
 enum { LAZY_BYTES_MAX = 256 << 10 }; /* unsynced batches wait for company up to this much */
 enum { QUICK_SEGMENT_MS = 3000 };
+enum { IDLE_CHECK_S = 1 }; /* between checks that the open segment is still in place */
 
 enum prepare_state {
     PREPARE_NONE,
@@ -231,6 +233,31 @@ static bool has_marker(const struct wal_queue *q)
     return false;
 }
 
+static void end_if_displaced(struct wal_thread *t)
+{
+    const struct wal_writer *writer = &t->wal->writer;
+
+    if (!wal_writer_is_displaced(writer))
+        return;
+    if (t->args.displaced != NULL)
+        t->args.displaced(t->args.user, writer->path);
+    fail(t, -ESTALE, writer->path);
+}
+
+/* Called, and returns, with the lock held. */
+static void wait_for_work(struct wal_thread *t)
+{
+    struct timespec deadline;
+
+    clock_gettime(CLOCK_MONOTONIC, &deadline);
+    deadline.tv_sec += IDLE_CHECK_S;
+    if (pthread_cond_clockwait(&t->work, &t->lock, CLOCK_MONOTONIC, &deadline) != ETIMEDOUT)
+        return;
+    pthread_mutex_unlock(&t->lock);
+    end_if_displaced(t);
+    pthread_mutex_lock(&t->lock);
+}
+
 static void run_group(struct wal_thread *t)
 {
     struct wal_writer *writer = &t->wal->writer;
@@ -241,8 +268,10 @@ static void run_group(struct wal_thread *t)
 
     atomic_store(&t->busy_since_ns, begin);
     r = wal_writer_run(writer, &t->working, true, &what);
-    if (r < 0)
+    if (r < 0) {
+        end_if_displaced(t);
         fail(t, r, what);
+    }
     end = loop_clock_ns();
     atomic_store(&t->busy_since_ns, 0);
 
@@ -270,7 +299,7 @@ static void *log_main(void *arg)
         uint64_t sequence;
 
         while (!t->incoming_due && !t->stop)
-            pthread_cond_wait(&t->work, &t->lock);
+            wait_for_work(t);
         if (t->incoming.count == 0 && !t->incoming_due)
             break;
         swap = t->working;
@@ -324,6 +353,17 @@ static void start_thread(pthread_t *ret, void *(*run)(void *), void *arg, const 
     pthread_setname_np(*ret, name);
 }
 
+/* A writer knows the path only of a segment that it has begun itself. */
+static void name_open_segment(struct wal *w)
+{
+    const struct wal_segment *s = &w->segments[w->segment_count - 1];
+    char name[WAL_NAME_MAX];
+
+    wal_segment_name(name, s->sequence, s->first_index);
+    free(w->writer.path);
+    w->writer.path = xasprintf("%s/%s", w->options.wal_dir, name);
+}
+
 struct wal_thread *wal_thread_new(const struct wal_thread_args *args)
 {
     struct wal_thread *t = xcalloc(1, sizeof(*t));
@@ -340,6 +380,7 @@ struct wal_thread *wal_thread_new(const struct wal_thread_args *args)
     pthread_cond_init(&t->work, NULL);
     pthread_mutex_init(&t->files_lock, NULL);
     pthread_cond_init(&t->files_changed, NULL);
+    name_open_segment(t->wal);
     t->wal->threaded = true;
     t->wal->writer.files = &files_ops;
     t->wal->writer.files_user = t;

@@ -30,6 +30,9 @@ struct wal_thread_args {
     void (*done)(void *user, uint64_t sequence);
     /* On a thread of the log's; must not return. */
     void (*fatal)(void *user, int err, const char *what);
+    /* Likewise: the open segment at `path` was deleted or replaced. It is checked after each sync,
+     * and every second while there is none. NULL: `fatal` is called with ESTALE. */
+    void (*displaced)(void *user, const char *path);
     void *user;
 };
 

@@ -118,6 +118,7 @@ void wal_writer_fini(struct wal_writer *w)
         w->io->ops->close(w->io->user, w->file);
     w->file = -1;
     free(w->block);
+    free(w->path);
     free(w->wal_dir);
     free(w->snap_dir);
 }
@@ -127,6 +128,18 @@ int wal_path(char *ret_path, const char *dir, const char *name)
     int n = snprintf(ret_path, PATH_MAX, "%s/%s", dir, name);
 
     return n < 0 || n >= PATH_MAX ? -ENAMETOOLONG : 0;
+}
+
+bool wal_writer_is_displaced(const struct wal_writer *w)
+{
+    return w->path != NULL && w->io->ops->is_displaced != NULL &&
+           w->io->ops->is_displaced(w->io->user, w->file, w->path);
+}
+
+/* A sync succeeds on a deleted file too, but no start would find what it wrote. */
+static int check_in_place(const struct wal_writer *w)
+{
+    return wal_writer_is_displaced(w) ? -ESTALE : 0;
 }
 
 static int sync_file(struct wal_writer *w)
@@ -193,8 +206,11 @@ static int write_new_segment(struct wal_writer *w, const struct wal_op *op, cons
 
     *ret_what = "sync of the full segment";
     r = sync_file(w);
+    if (r == 0)
+        r = check_in_place(w);
     if (r < 0)
         return r;
+    free(TAKE(w->path));
     if (w->file >= 0)
         ops->close(w->io->user, w->file);
     w->file = -1;
@@ -233,6 +249,7 @@ static int write_new_segment(struct wal_writer *w, const struct wal_op *op, cons
     r = sync_dir(w, w->wal_dir);
     if (r < 0)
         return r;
+    w->path = xstrdup(final);
     w->segments_cut++;
     return 0;
 }
@@ -310,6 +327,8 @@ static int run_op(struct wal_writer *w, const struct wal_op *op, const char **re
          * crash leaves a run without holes */
         *ret_what = "sync";
         r = sync_file(w);
+        if (r == 0)
+            r = check_in_place(w);
         if (r < 0)
             return r;
         *ret_what = "removal of a segment";
@@ -321,8 +340,8 @@ static int run_op(struct wal_writer *w, const struct wal_op *op, const char **re
     PANIC("wal op %d", (int)op->kind);
 }
 
-int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
-                   const char **ret_what)
+static int run_queue(struct wal_writer *w, const struct wal_queue *q, bool sync,
+                     const char **ret_what)
 {
     if (can_write_blocks(w, q, sync)) {
         int r = write_blocks(w, &q->ops[0]);
@@ -342,4 +361,12 @@ int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
     }
     *ret_what = "sync";
     return sync ? sync_file(w) : 0;
+}
+
+int wal_writer_run(struct wal_writer *w, const struct wal_queue *q, bool sync,
+                   const char **ret_what)
+{
+    int r = run_queue(w, q, sync, ret_what);
+
+    return r < 0 ? r : check_in_place(w);
 }

@@ -1,10 +1,12 @@
-"""The WAL's files stay bounded in size."""
+"""The WAL's files stay bounded in size, and the scrub verifies them."""
 
 import glob
 import os
+import re
 
 from harness import Cluster, Failure, until
 from tests import test
+from tests_watch import metric
 
 
 def segments(member):
@@ -13,17 +15,44 @@ def segments(member):
 
 @test("wal-bounded-in-bytes", 8)
 def bounded_in_bytes(target):
-    """400 entries are far fewer than snapshot-count, but more than the limit of four segments."""
+    """400 entries are far fewer than snapshot-count, but more than the limit of four segments. The scrub
+    runs meanwhile, and must not take a trimmed segment for a missing one."""
     if target.is_etcd:
         return "etcd only counts entries"
-    with Cluster(target, 1).start() as cluster:
+    with Cluster(target, 1, ["--scrub-interval", "100ms"]).start() as cluster:
         member = cluster.members[0]
+        raftd = member.pid("raftd")
         with member.client() as client:
             for i in range(400):
                 client.put(f"key{i % 4}", bytes([i % 256]) * (1 << 20), timeout=30)
         until(lambda: f"at most four segments: {segments(member)}", lambda: len(segments(member)) <= 4)
+        if member.pid("raftd") != raftd:
+            raise Failure(f"raftd has exited: {member.log()[-600:]}")
         before = member.contents()
         member.kill_and_recover("supervisor")
         if member.contents() != before:
             raise Failure("the keys differ after a restart")
         return f"{len(segments(member))} segments after 400 MB"
+
+
+@test("wal-scrub", 6)
+def scrub(target):
+    if target.is_etcd:
+        return "etcd has no scrub"
+    with Cluster(target, 1, ["--scrub-interval", "200ms"]).start() as cluster:
+        member = cluster.members[0]
+        with member.client() as client:
+            for i in range(10):
+                client.put(f"key{i}", b"x" * (1 << 20), timeout=30)
+        passes = metric(member, "conclave_raftd_scrub_passes_total")
+        until("a whole pass", lambda: metric(member, "conclave_raftd_scrub_passes_total") >= passes + 2)
+        if (metric(member, "conclave_raftd_scrub_bytes_total") < 10 << 20 or
+                metric(member, "conclave_raftd_scrub_last_completed_timestamp_seconds") == 0):
+            raise Failure("the metrics do not show the pass")
+        oldest = segments(member)[0]
+        with open(oldest, "r+b") as f:
+            f.seek(3 << 20)
+            f.write(b"y")
+        finding = re.compile(re.escape(oldest) + r": offset \d+: checksum mismatch")
+        until("the scrub reports the changed byte", lambda: finding.search(member.log()))
+        return "a changed byte was found"

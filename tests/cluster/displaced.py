@@ -1,0 +1,127 @@
+"""A member exits when its directories or its open WAL segment are deleted or replaced."""
+
+import os
+import shutil
+import signal
+
+import grpc
+
+from harness import Cluster, Failure, reap, until
+from tests import test
+from wal_files import segments
+
+STATUS = 3
+MESSAGE = "was deleted, moved or replaced while the member was running"
+
+
+def remove(path):
+    """The daemons may create files meanwhile."""
+    if os.path.isfile(path):
+        os.unlink(path)
+    until(f"{path} is gone", lambda: shutil.rmtree(path, ignore_errors=True) or not os.path.lexists(path))
+
+
+def rename(path):
+    os.rename(path, path + ".moved")
+
+
+def swap(path):
+    (shutil.copy if os.path.isfile(path) else shutil.copytree)(path, path + ".copy")
+    rename(path)
+    os.rename(path + ".copy", path)
+
+
+def expect_exit(member, what):
+    until(f"the member exits after {what}", lambda: member.proc.poll() is not None)
+    until("its daemons are gone", lambda: reap() or not member.processes())
+    if member.proc.returncode != STATUS or MESSAGE not in member.log():
+        raise Failure(f"after {what}: status {member.proc.returncode}, log: {member.log()[-600:]}")
+
+
+def expect_refusal(client, what):
+    try:
+        client.put("late", "value")
+    except grpc.RpcError:
+        return
+    raise Failure(f"a put was acknowledged after {what}")
+
+
+@test("displaced-wal-acknowledges-nothing", 8)
+def wal(target):
+    if target.is_etcd:
+        return "etcd notices only when it purges files"
+    cases = [(action, part) for action in (remove, rename, swap) for part in ("", "/member", "/member/wal", None)]
+    for action, part in cases:
+        with Cluster(target, 1).start() as cluster, cluster.members[0].client() as client:
+            member = cluster.members[0]
+            client.put("key", "value")
+            path = segments(member)[-1] if part is None else member.data_dir + part
+            action(path)
+            expect_refusal(client, f"{action.__name__} of {path}")
+            expect_exit(member, f"{action.__name__} of {path}")
+    return f"{len(cases)} cases"
+
+
+@test("displaced-while-idle", 10)
+def idle(target):
+    """With a WAL of its own, which is reached through a symbolic link."""
+    if target.is_etcd:
+        return "etcd notices only when it purges files"
+
+    def relink(path):
+        shutil.copytree(path, path + ".copy")
+        os.symlink(path + ".copy", path + ".link")
+        os.rename(path + ".link", path)
+
+    def remove_segments(path):
+        for name in os.listdir(path):
+            os.unlink(os.path.join(path, name))
+
+    cases = [(remove, "data/member/db"), (swap, "data/member/db"), (rename, "data/member"), (relink, "wal"),
+             (remove_segments, "wal")]
+    for action, part in cases:
+        with Cluster(target, 1, ["--wal-dir", "wal"]) as cluster:
+            member = cluster.members[0]
+            os.mkdir(os.path.join(member.dir, "disk"))
+            os.symlink("disk", os.path.join(member.dir, "wal"))
+            cluster.start()
+            action(os.path.join(member.dir, part))
+            expect_exit(member, f"{action.__name__} of {part}")
+    return f"{len(cases)} cases"
+
+
+@test("displaced-is-not-bootstrapped-again", 4)
+def no_bootstrap(target):
+    """The daemons die before they can notice, so the supervisor has to."""
+    if target.is_etcd:
+        return "etcd has no daemons"
+    with Cluster(target, 1).start() as cluster:
+        member = cluster.members[0]
+        pids = member.pause(("supervisor", "raftd", "stored"))
+        remove(member.data_dir)
+        for pid in pids[1:]:
+            os.kill(pid, signal.SIGKILL)
+        member.resume(pids[:1])
+        expect_exit(member, "the removal")
+        if os.path.exists(member.data_dir):
+            raise Failure("a new data directory was created")
+        return "nothing was created"
+
+
+@test("displaced-leader-is-replaced", 6)
+def leader_of_three(target):
+    if target.is_etcd:
+        return "etcd notices only when it purges files"
+    with Cluster(target, 3).start() as cluster:
+        leader = cluster.wait_leader()
+        others = [m for m in cluster.members if m is not leader]
+        rename(leader.data_dir)
+        expect_exit(leader, "the move")
+        cluster.wait_leader(others)
+        with others[0].client() as client:
+            client.put("key", "value", timeout=30)
+        os.rename(leader.data_dir + ".moved", leader.data_dir)
+        leader.start()
+        leader.wait_healthy()
+        cluster.check_equal()
+        return "it returned with its directory"
