@@ -123,6 +123,10 @@ scrub-interval: 24h0m0s
 # that closely and a processor is free; 0: it always sleeps.
 busy-poll: 100us
 
+# Compact the oldest history when the quota nears, regardless of the retention, and clear the
+# NOSPACE alarm once there is room.
+quota-auto-compaction: false
+
 # Watchers of a stream whose client takes nothing for so long while there is something to take are
 # canceled; 0: never.
 watch-stall-timeout: 5m0s

@@ -272,7 +272,9 @@ static void wire_end(struct grpc_call *call, enum grpc_code code, const char *te
         return;
     }
     if (code != GRPC_OK && call->method->type == GRPC_UNARY) {
-        http_req_reset(call->req, HTTP_RESET_INTERNAL_ERROR); /* a cut message has no status */
+        /* A cut message has no status. Clients map REFUSED_STREAM to Unavailable, and retry. */
+        http_req_reset(call->req,
+                       call->is_retryable ? HTTP_RESET_REFUSED_STREAM : HTTP_RESET_INTERNAL_ERROR);
         return;
     }
     grpc_message_encode(&message, bytes_str(text));
@@ -315,6 +317,7 @@ void grpc_fail_outcome(struct grpc_call *call, int outcome)
 
     if (outcome == OUT_TIMEOUT && is_late(call))
         status = (struct grpc_status){GRPC_DEADLINE_EXCEEDED, "context deadline exceeded"};
+    call->is_retryable = outcome == OUT_READ_TOO_SLOW;
     grpc_fail(call, status.code, status.text);
 }
 

@@ -100,6 +100,7 @@ struct grpc_call {
     uint64_t started_ns;
     uint64_t deadline_ns; /* the client's grpc-timeout on the loop clock; 0: none */
     bool streaming;       /* the answer began, more parts come */
+    bool is_retryable;    /* it failed in a way that a retry can fix, and changed nothing */
     bool ended;           /* status decided and counted */
     bool requires_leader;
     /* grpc_auth.c */

@@ -109,6 +109,8 @@ static const struct grpc_status table[OUT_COUNT] = {
 
     [OUT_WATCH_TOO_SLOW] = {GRPC_RESOURCE_EXHAUSTED,
                             "etcdserver: watch canceled: its client is too slow"},
+    [OUT_READ_TOO_SLOW] = {GRPC_UNAVAILABLE,
+                           "etcdserver: read canceled: it was too slow and held old data; retry"},
     /* as etcd's raft says it, which its server passes on */
     [OUT_NOT_PROPOSED] = {GRPC_DEADLINE_EXCEEDED, "context deadline exceeded"},
 };

@@ -328,6 +328,8 @@ static bool take_loss(struct forward *f)
 {
     if (f->position.is_complete)
         end_answer(f);
+    else if (f->begun && f->kind.grpc && http_call_reset_code(f->call) == HTTP_RESET_REFUSED_STREAM)
+        http_req_reset(f->req, HTTP_RESET_REFUSED_STREAM); /* the member canceled a slow read */
     else if (f->begun && !f->waits)
         fail(f, 502, "httpproxy: the member was lost");
     else if (!f->kind.reads && http_call_reset_code(f->call) != HTTP_RESET_REFUSED_STREAM)

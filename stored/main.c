@@ -16,6 +16,13 @@ static void on_ready(void *user)
     daemon_ready(p->daemon);
 }
 
+static void on_status(void *user, const char *text)
+{
+    struct stored_process *p = user;
+
+    daemon_status(p->daemon, "%s", text);
+}
+
 static void on_stopped(void *user)
 {
     struct stored_process *p = user;
@@ -49,6 +56,7 @@ static int process_init(void *state, struct daemon *d)
                                        .run_dir = daemon_common(d)->run_dir,
                                        .generation = daemon_common(d)->generation,
                                        .ready = on_ready,
+                                       .status = on_status,
                                        .stopped = on_stopped,
                                        .fatal = on_fatal,
                                        .displaced = on_displaced,

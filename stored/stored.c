@@ -29,6 +29,7 @@
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/quota_compact.h"
 #include "stored/upkeep/space.h"
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
@@ -97,9 +98,20 @@ static void make_upkeep(struct stored *s)
     s->space = stored_space_new(&(struct stored_space_args){
         .loop = s->args.loop,
         .conf = s->args.conf,
+        .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
         .gateways = s->gateways,
+        .status = s->args.status,
+        .user = s->args.user,
+    });
+    s->quota_compact = stored_quota_compact_new(&(struct stored_quota_compact_args){
+        .loop = s->args.loop,
+        .conf = s->args.conf,
+        .turn = s->turn,
+        .state = s->state,
+        .raftd = s->raftd,
+        .space = s->space,
     });
     s->compact = stored_compact_new(&(struct stored_compact_args){
         .loop = s->args.loop,
@@ -184,6 +196,7 @@ static void make_read_path(struct stored *s)
     });
     s->reads = stored_reads_new(&(struct stored_reads_args){
         .loop = s->args.loop,
+        .conf = s->args.conf,
         .scratch = &s->scratch,
         .turn = s->turn,
         .state = s->state,
@@ -225,6 +238,7 @@ int stored_start(struct stored *s)
 
     if (r < 0)
         return r;
+    stored_space_report(s->space);
     stored_checkpoint_start(s->checkpoint);
     stored_turn_request(s->turn); /* A stop may have interrupted a compaction. */
     return stored_ipc_start(s);
@@ -284,6 +298,7 @@ void stored_close(struct stored *s)
     stored_defragment_free(s->defragment);
     stored_auto_compact_free(s->auto_compact);
     stored_compact_free(s->compact);
+    stored_quota_compact_free(s->quota_compact);
     stored_space_free(s->space);
     stored_v2_free(s->v2);
     stored_watch_free(s->watch);

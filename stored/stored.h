@@ -28,6 +28,7 @@ struct stored_defragment;
 struct stored_gateways;
 struct stored_leases;
 struct stored_port;
+struct stored_quota_compact;
 struct stored_raftd;
 struct stored_reads;
 struct stored_report;
@@ -45,6 +46,7 @@ struct stored_args {
     const char *run_dir;            /* copied */
     uint64_t generation;
     void (*ready)(void *user); /* stored has caught up with raftd's first ROLE */
+    void (*status)(void *user, const char *text); /* for the status line; may be NULL */
     void (*stopped)(void *user);
     void (*fatal)(void *user, const char *text); /* any thread; does not return, except in tests */
     void (*displaced)(void *user, const char *path); /* stored/state/anchor.h */
@@ -71,6 +73,7 @@ struct stored {
     struct stored_watch *watch;
     struct stored_v2 *v2;
     struct stored_space *space;
+    struct stored_quota_compact *quota_compact;
     struct stored_compact *compact;
     struct stored_auto_compact *auto_compact;
     struct stored_defragment *defragment;

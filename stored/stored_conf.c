@@ -9,6 +9,8 @@
 const struct conf_field stored_conf_fields[] = {
     {FIELD("data-dir", CONF_STRING, data_dir)},
     {FIELD("quota-backend-bytes", CONF_I64, quota_backend_bytes)},
+    {FIELD("quota-auto-compaction", CONF_BOOL, quota_auto_compaction), .reloadable = true},
+    {FIELD("read-stall-timeout", CONF_DURATION, read_stall_ns), .reloadable = true},
     {FIELD("compaction-batch-limit", CONF_I64, compaction_batch_limit), .reloadable = true},
     {FIELD("experimental-compaction-batch-limit", CONF_I64, compaction_batch_limit),
      .reloadable = true},

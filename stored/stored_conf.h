@@ -12,6 +12,8 @@ enum { STORED_GATEWAYS_MAX = 64 };
 struct stored_conf {
     char *data_dir;
     int64_t quota_backend_bytes;
+    bool quota_auto_compaction;
+    uint64_t read_stall_ns; /* 0: never */
     int64_t compaction_batch_limit;
     uint64_t compaction_sleep_ns;
     uint64_t value_cache_bytes;

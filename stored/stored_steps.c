@@ -24,6 +24,7 @@
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/quota_compact.h"
 #include "stored/upkeep/space.h"
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
@@ -65,6 +66,7 @@ void stored_steps_turn(void *user)
     stored_checkpoint_work(s->checkpoint);
     if (!events_left) /* The events may need previous values. */
         stored_compact_work(s->compact);
+    stored_quota_compact_work(s->quota_compact);
 }
 
 int stored_steps_open_state(struct stored *s)

@@ -170,7 +170,7 @@ static void put_line(struct buf *b, const char *indent, const char *key, const c
     buf_append_u8(b, '\n');
 }
 
-static char *make_text(const struct setup *s)
+static char *make_text(const struct setup *s, bool with_compaction)
 {
     struct buf b = BUF_INIT;
 
@@ -187,6 +187,9 @@ static char *make_text(const struct setup *s)
     if (s->join)
         put_line(&b, "", "initial-cluster-state", "existing");
     buf_appendf(&b, "# Web pages of other origins may not use the store.\ncors: []\n");
+    if (with_compaction)
+        buf_appendf(&b, "# Keep a day of history, or less when the quota nears.\n"
+                        "auto-compaction-retention: 24h\nquota-auto-compaction: true\n");
     buf_append_u8(&b, '\0');
     return (char *)b.data;
 }
@@ -199,6 +202,18 @@ static bool would_change(const char *path, const char *text)
     if (fd < 0)
         return errno != ENOENT;
     return read(fd, old, strlen(text) + 1) < 0 || strcmp(old, text) != 0;
+}
+
+/* The same line may have been run by a release that wrote no compaction settings. That file stays
+ * as it is, because its cluster may rely on its history. */
+static char *choose_text(const struct setup *s)
+{
+    CLEANUP(freep) char *plain = make_text(s, false);
+
+    if (s->force || access(s->output, F_OK) != 0 || would_change(s->output, plain))
+        return make_text(s, true);
+    printf("Note: %s keeps all history; --force adds automatic compaction.\n", s->output);
+    return TAKE(plain);
 }
 
 static int write_file(const char *path, const char *text, mode_t mode)
@@ -259,7 +274,7 @@ static void tell_next(const struct setup *s, const struct settings *settings)
 
 static int install(const struct setup *s)
 {
-    CLEANUP(freep) char *text = make_text(s);
+    CLEANUP(freep) char *text = choose_text(s);
     CLEANUP(freep) char *draft = xasprintf("%s.new", s->output);
     CLEANUP(settings_fini) struct settings settings = {0};
     int status = write_file(draft, text, 0640);

@@ -67,7 +67,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} uses over 80% of its quota"
-      description: Set auto-compaction-retention, or raise quota-backend-bytes.
+      description: Compact, set quota-auto-compaction, or raise quota-backend-bytes.
   - alert: ConclaveDiskNearlyFull
     expr: conclave_raftd_disk_free_bytes{job=~"conclave.*"} < 2^30
     for: 5m

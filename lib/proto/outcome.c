@@ -74,6 +74,7 @@ static const char *const names[OUT_COUNT] = {
     [OUT_PASSWORD_TOO_LONG] = "PASSWORD_TOO_LONG",
     [OUT_WATCH_TOO_SLOW] = "WATCH_TOO_SLOW",
     [OUT_NOT_PROPOSED] = "NOT_PROPOSED",
+    [OUT_READ_TOO_SLOW] = "READ_TOO_SLOW",
 };
 
 const char *outcome_name(int outcome)

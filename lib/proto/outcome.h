@@ -88,6 +88,7 @@ enum outcome {
     /* watch */
     OUT_WATCH_TOO_SLOW = 69, /* its client took nothing for too long */
     OUT_NOT_PROPOSED = 70,   /* there was no leader for it in all its time: nothing happened */
+    OUT_READ_TOO_SLOW = 71,  /* a read in parts held old data for too long; it may be retried */
     OUT_COUNT
 };
 

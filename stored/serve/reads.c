@@ -351,6 +351,8 @@ struct stored_reads *stored_reads_new(const struct stored_reads_args *args)
     list_init(&reads->active);
     reads->barrier_timer =
         loop_timer_new(reads->args.loop, "barrier retry", on_barrier_retry, reads);
+    reads->stall_timer =
+        loop_timer_new(reads->args.loop, "slow reads", stored_reads_on_stall_timer, reads);
     return reads;
 }
 
@@ -366,5 +368,6 @@ void stored_reads_free(struct stored_reads *reads)
     while (!list_empty(&reads->barriers))
         barrier_free(LIST_ENTRY(reads->barriers.next, struct stored_barrier, node));
     loop_timer_free(reads->barrier_timer);
+    loop_timer_free(reads->stall_timer);
     free(reads);
 }

@@ -10,6 +10,7 @@ struct buf;
 struct loop;
 struct proto_barrier_index;
 struct stored_auth;
+struct stored_conf;
 struct stored_defragment;
 struct stored_gateway;
 struct stored_gateways;
@@ -26,6 +27,7 @@ struct stored_v2;
 /* Everything here is borrowed and outlives the object. */
 struct stored_reads_args {
     struct loop *loop;
+    const struct stored_conf *conf;
     struct buf *scratch; /* shared; its content lasts for one call */
     struct stored_turn *turn;
     struct stored_state *state;

@@ -7,6 +7,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/log/log.h"
+#include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
@@ -65,6 +66,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     struct stored_export *export;
     struct stored_read *read;
     struct v2_list *list;
+    struct kv_state state;
     int64_t revision;
     int r;
 
@@ -86,7 +88,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         r = kv_range_new(kv_of(reads), &range_request, &header, &range);
         if (r != 0)
             return r;
-        stored_read_start_parts(lane, id, range, NULL, NULL);
+        read = stored_read_start_parts(lane, id, range, NULL, NULL);
+        kv_get_state(kv_of(reads), &state);
+        read->held_revision = range_request.revision > 0 ? range_request.revision : state.revision;
         return -EINPROGRESS;
     case PROTO_READ_TXN:
         return kv_txn_read(kv_of(reads), body, &header, out);
@@ -118,6 +122,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return 0;
     case PROTO_READ_METRICS:
         stored_status_metrics(reads->args.status, count_active(reads), out);
+        metrics_u64(out, "conclave_stored_slow_reads_canceled_total", "counter",
+                    "Reads that were canceled because they held old data for too long.",
+                    reads->stalled_total);
         return 0;
     case PROTO_READ_DEFRAGMENT:
         return stored_defragment_request(reads->args.defragment, lane->gw, id);

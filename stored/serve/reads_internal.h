@@ -5,6 +5,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "lib/log/log_pace.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
@@ -41,6 +42,8 @@ struct stored_read {
     struct stored_export *export;
     struct v2_list *list;
     uint64_t sent_bytes, acked_bytes;
+    int64_t held_revision;                     /* a compaction above it has to wait for this read */
+    uint64_t debt_ms, paid_bytes, blocking_ms; /* reads_stall.c */
     /* A waiting read keeps its request. */
     enum proto_read_kind kind;
     size_t stamp_len, body_len;
@@ -53,6 +56,9 @@ struct stored_reads {
     struct list barriers;             /* oldest first */
     struct loop_timer *barrier_timer; /* runs while the next barrier waits for a leader */
     struct list active;               /* answers in parts, served round robin */
+    struct loop_timer *stall_timer;   /* runs while there are active reads */
+    struct log_pace stall_log_pace;
+    uint64_t stalled_total;
 };
 
 static inline struct kv *kv_of(const struct stored_reads *reads)
@@ -68,6 +74,12 @@ struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id
                                             struct stored_export *export);
 
 void stored_reads_send_parts(struct stored_reads *reads);
+
+/* Whether the link and the client's window have room for another part. */
+bool stored_read_may_send(const struct stored_read *read);
+/* From now on the active read is ended if its client is too slow. */
+void stored_read_watch_pace(struct stored_read *read);
+void stored_reads_on_stall_timer(void *user);
 
 void stored_read_forget_secret(const struct proto_read *m);
 void stored_read_free(struct stored_read *read);

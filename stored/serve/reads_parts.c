@@ -44,14 +44,9 @@ struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id
     assert(hmap_get(&lane->by_id, id) == NULL);
     hmap_put(&lane->by_id, id, read);
     list_push_back(&lane->reads->active, &read->node);
+    stored_read_watch_pace(read);
     stored_turn_request(lane->reads->args.turn);
     return read;
-}
-
-static bool part_allowed(const struct stored_read *read)
-{
-    return ipc_link_writable(read->lane->gw->link) &&
-           read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
 }
 
 static void end_active(struct stored_read *read, int outcome)
@@ -170,7 +165,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
             /* The read moves to the next round first, because a step may free it. */
             list_remove(&read->node);
             list_push_back(&round, &read->node);
-            if (!part_allowed(read) || (read->hash != NULL && kv_hash_waits(read->hash)))
+            if (!stored_read_may_send(read) || (read->hash != NULL && kv_hash_waits(read->hash)))
                 continue;
             if (read->export != NULL) {
                 progress = step_export(reads, read) || progress;

@@ -50,6 +50,8 @@ static void put_engine(struct stored_status *status, struct buf *b)
                             "Always empty: LevelDB does not spill.", &none);
     metrics_whole_histogram(b, "etcd_debugging_disk_backend_commit_write_duration_seconds",
                             "The latency distributions of writes to the backend.", &engine.writes);
+    metrics_u64(b, "conclave_stored_disk_bytes", "gauge",
+                "Size of the keyspace's files, which the quota does not count.", engine.disk_bytes);
     metrics_u64(b, "conclave_stored_engine_level0_files", "gauge",
                 "LevelDB files that wait to be sorted in.", engine.level0_files);
     metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge", "Memory LevelDB says it uses.",
@@ -61,6 +63,7 @@ static void put_engine(struct stored_status *status, struct buf *b)
 void stored_status_metrics(struct stored_status *status, uint64_t open_reads, struct buf *b)
 {
     struct stored_defragment_stats defragment = stored_defragment_stats(status->args.defragment);
+    struct quota_usage usage = stored_space_usage(status->args.space);
     struct kv_stats kv;
 
     kv_get_stats(kv_of(status), &kv);
@@ -87,6 +90,9 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
     metrics_u64(b, "etcd_mvcc_db_open_read_transactions", "gauge",
                 "The number of reads that are answered in parts.",
                 open_reads + stored_transfer_is_sending(status->args.transfer));
+    metrics_u64(b, "conclave_stored_history_bytes", "gauge",
+                "The part of the bytes in use that a compaction can free.",
+                usage.used - usage.live);
     metrics_u64(b, "conclave_stored_cache_hits_total", "counter",
                 "Values found in the value cache.", kv.cache_hits);
     metrics_u64(b, "conclave_stored_cache_misses_total", "counter", "Values read from the engine.",
@@ -103,6 +109,7 @@ void stored_status_encode(struct stored_status *status, struct buf *out)
 {
     CLEANUP(buf_fini) struct buf alarms = BUF_INIT;
     struct engine_leveldb_stats engine;
+    struct quota_usage usage = stored_space_usage(status->args.space);
     struct kv_state state;
     struct kv_stats stats;
 
@@ -111,29 +118,29 @@ void stored_status_encode(struct stored_status *status, struct buf *out)
     kv_get_stats(kv_of(status), &stats);
     store_alarms_encode(kv_alarms(kv_of(status)), &alarms);
     proto_store_status_encode(
-        out,
-        &(struct proto_store_status){
-            .revision = state.revision,
-            .compact_revision = state.compact_revision,
-            .applied_index = state.applied_index,
-            .durable_index = kv_durable_index(kv_of(status)),
-            .db_bytes = engine.disk_bytes,
-            .db_bytes_in_use = MIN(stored_space_used_bytes(status->args.space), engine.disk_bytes),
-            .quota_bytes = stored_space_quota_bytes(status->args.space),
-            .key_count = stats.key_count,
-            .chain_hash = state.chain_hash,
-            .put_total = stats.put_total,
-            .delete_total = stats.delete_total,
-            .txn_total = stats.txn_total,
-            .range_total = stats.range_total,
-            .write_batch_count = engine.writes.count,
-            .write_batch_ns_sum = engine.writes.sum_ns,
-            .cache_bytes = stats.cache_bytes + stats.unwritten_bytes,
-            .index_bytes = stats.index_bytes,
-            .cluster_version = kv_cluster_version(kv_of(status)),
-            .downgrade = kv_downgrade(kv_of(status)),
-            .alarms = buf_bytes(&alarms),
-        });
+        out, &(struct proto_store_status){
+                 .revision = state.revision,
+                 .compact_revision = state.compact_revision,
+                 .applied_index = state.applied_index,
+                 .durable_index = kv_durable_index(kv_of(status)),
+                 /* LevelDB compresses, but etcd's clients rely on dbSize >= dbSizeInUse. */
+                 .db_bytes = MAX(engine.disk_bytes, usage.used),
+                 .db_bytes_in_use = usage.used,
+                 .quota_bytes = usage.quota,
+                 .key_count = stats.key_count,
+                 .chain_hash = state.chain_hash,
+                 .put_total = stats.put_total,
+                 .delete_total = stats.delete_total,
+                 .txn_total = stats.txn_total,
+                 .range_total = stats.range_total,
+                 .write_batch_count = engine.writes.count,
+                 .write_batch_ns_sum = engine.writes.sum_ns,
+                 .cache_bytes = stats.cache_bytes + stats.unwritten_bytes,
+                 .index_bytes = stats.index_bytes,
+                 .cluster_version = kv_cluster_version(kv_of(status)),
+                 .downgrade = kv_downgrade(kv_of(status)),
+                 .alarms = buf_bytes(&alarms),
+             });
 }
 
 struct stored_status *stored_status_new(const struct stored_status_args *args)

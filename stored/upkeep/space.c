@@ -1,8 +1,9 @@
 /*
  * Tells the gatewayds how full the keyspace is. A gatewayd asks (ADMIT) before it proposes a write
- * that may not fit. A write that does not fit raises the alarm, by an ordinary entry, and is
- * refused once the alarm is active. From then on all members refuse writes that need space, until
- * an operator disarms the alarm. stored/README.md, "Quota", gives the reasons.
+ * that may not fit. A write that does not fit waits while a compaction is about to make room.
+ * Otherwise it raises the alarm, by an ordinary entry, and is refused once the alarm is active.
+ * From then on all members refuse writes that need space, until the alarm is disarmed.
+ * stored/README.md, "Quota", gives the reasons.
  */
 #include "stored/upkeep/space.h"
 
@@ -23,34 +24,41 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_forecast.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/stored_conf.h"
+#include "stored/turn/turn.h"
+#include "stored/upkeep/quota_notice.h"
 
 enum {
     /* SPACE is sent again when the usage moved by an eighth of the free space. */
     TOLD_AGAIN_SHARE = 8,
-    RAISE_AGAIN_MS = 500, /* the entry may have been lost */
+    RAISE_AGAIN_MS = 500,  /* the entry may have been lost */
+    RELIEF_MS_MAX = 30000, /* for a compaction to make room; then the alarm is raised anyway */
     WAITING_MAX = 65536,
 };
 
 static const uint64_t QUOTA_BYTES_DEFAULT = 2ULL << 30;
 
-/* A refused write that waits for the alarm. */
-struct refused {
+/* A write that waits for room or for the alarm. */
+struct waiting_write {
     struct list node;
-    uint64_t gateway_generation, id;
+    uint64_t gateway_generation, id, cost;
 };
 
 struct stored_space {
     struct stored_space_args args;
     uint64_t quota_bytes; /* 0: no limit */
     uint64_t told_bytes;  /* the usage in the last SPACE message */
-    struct list refused;
-    size_t refused_count;
-    struct loop_timer *timer; /* runs after the alarm was proposed */
+    struct list waiting;  /* oldest first */
+    size_t waiting_count;
+    uint64_t short_since_ms;  /* since when no write was admitted for lack of room; 0: not so */
+    uint64_t raise_after_ms;  /* the alarm was proposed shortly before */
+    struct loop_timer *timer; /* runs while room is short */
+    struct quota_notice notice;
 };
 
 static struct kv *kv_of(const struct stored_space *space)
@@ -58,12 +66,19 @@ static struct kv *kv_of(const struct stored_space *space)
     return stored_state_kv(space->args.state);
 }
 
-uint64_t stored_space_used_bytes(const struct stored_space *space)
+static uint64_t used_bytes(const struct stored_space *space)
 {
     struct kv_stats stats;
 
     kv_get_stats(kv_of(space), &stats);
     return stats.record_bytes;
+}
+
+struct quota_usage stored_space_usage(const struct stored_space *space)
+{
+    return (struct quota_usage){.quota = space->quota_bytes,
+                                .used = used_bytes(space),
+                                .live = kv_live_bytes(kv_of(space))};
 }
 
 static uint64_t left_bytes(const struct stored_space *space, uint64_t used)
@@ -99,10 +114,20 @@ void stored_space_gateway_up(struct stored_space *space)
 {
     if (kv_of(space) == NULL)
         return;
-    space->told_bytes = stored_space_used_bytes(space);
+    space->told_bytes = used_bytes(space);
     for (uint64_t i = 0; i < space->args.gateways->count; i++)
         if (space->args.gateways->items[i].generation != 0)
             tell(space, &space->args.gateways->items[i]);
+}
+
+void stored_space_report(struct stored_space *space)
+{
+    struct quota_usage usage = stored_space_usage(space);
+    const char *status = quota_notice_alarms(&space->notice, kv_alarms(kv_of(space)));
+
+    quota_notice_usage(&space->notice, &usage, loop_now_ms(space->args.loop));
+    if (status != NULL && space->args.status != NULL)
+        space->args.status(space->args.user, status);
 }
 
 /* ---- the alarm ---- */
@@ -111,49 +136,121 @@ static void raise_alarm(struct stored_space *space)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT; /* an AlarmRequest */
 
-    if (loop_timer_active(space->timer))
+    if (loop_now_ms(space->args.loop) < space->raise_after_ms)
         return;
-    loop_timer_start(space->timer, RAISE_AGAIN_MS, 0);
+    space->raise_after_ms = loop_now_ms(space->args.loop) + RAISE_AGAIN_MS;
     log_warn("the keyspace needs %" PRIu64 " of %" PRIu64 " bytes: raising the NOSPACE alarm",
-             stored_space_used_bytes(space), space->quota_bytes);
+             used_bytes(space), space->quota_bytes);
     pb_put_u64(&body, PB_ALARM_REQUEST__ACTION, 1); /* ACTIVATE */
     pb_put_u64(&body, PB_ALARM_REQUEST__MEMBER_ID, stored_state_member_id(space->args.state));
     pb_put_u64(&body, PB_ALARM_REQUEST__ALARM, STORE_ALARM_NOSPACE);
     stored_raftd_propose_own(space->args.raftd, 0, PROTO_KIND_ALARM, buf_bytes(&body));
 }
 
+/* ---- writes that do not fit ---- */
+
+static struct waiting_write *first_waiting(const struct stored_space *space)
+{
+    return list_empty(&space->waiting)
+               ? NULL
+               : LIST_ENTRY(space->waiting.next, struct waiting_write, node);
+}
+
+static void answer_first(struct stored_space *space, int outcome)
+{
+    struct waiting_write *w = first_waiting(space);
+    struct stored_gateway *gw = stored_gateways_find(space->args.gateways, w->gateway_generation);
+
+    if (gw != NULL)
+        stored_gateway_send_result(gw, w->id, outcome, BYTES_EMPTY);
+    list_remove(&w->node);
+    space->waiting_count--;
+    free(w);
+}
+
+uint64_t stored_space_awaited_bytes(const struct stored_space *space)
+{
+    const struct waiting_write *w = first_waiting(space);
+
+    if (w != NULL)
+        return w->cost + 1;
+    return space->quota_bytes != 0 && used_bytes(space) >= space->quota_bytes;
+}
+
+/* Whether history is being removed, or is about to be compacted, so that `bytes` may become free. */
+static bool expects_room(const struct stored_space *space, const struct quota_usage *usage,
+                         uint64_t bytes)
+{
+    struct kv_state state;
+
+    kv_get_state(kv_of(space), &state);
+    if (bytes > left_bytes(space, usage->live) ||
+        loop_now_ms(space->args.loop) - space->short_since_ms >= RELIEF_MS_MAX)
+        return false;
+    return kv_compact_finished_revision(kv_of(space)) < state.compact_revision ||
+           (space->args.conf->quota_auto_compaction && quota_compaction_helps(usage, bytes));
+}
+
+/* Admits the waiting writes that fit by now. Returns whether there were any. */
+static bool admit_waiting(struct stored_space *space, uint64_t used)
+{
+    uint64_t admitted = 0;
+    size_t before = space->waiting_count;
+    const struct waiting_write *w;
+
+    while ((w = first_waiting(space)) != NULL && w->cost < left_bytes(space, used + admitted)) {
+        admitted += w->cost;
+        answer_first(space, OUT_OK);
+    }
+    return space->waiting_count < before;
+}
+
+static void settle_waiting(struct stored_space *space)
+{
+    struct quota_usage usage = stored_space_usage(space);
+    uint64_t awaited;
+
+    while (is_active(space) && !list_empty(&space->waiting))
+        answer_first(space, OUT_NO_SPACE);
+    if (admit_waiting(space, usage.used))
+        space->short_since_ms = 0;
+    awaited = stored_space_awaited_bytes(space);
+    if (awaited == 0 || is_active(space)) {
+        space->short_since_ms = 0;
+        return;
+    }
+    if (space->short_since_ms == 0)
+        space->short_since_ms = loop_now_ms(space->args.loop);
+    if (!loop_timer_active(space->timer))
+        loop_timer_start(space->timer, RAISE_AGAIN_MS, 0);
+    /* The first condition holds until the writes that were just admitted have been applied. */
+    if (awaited <= left_bytes(space, usage.used) || expects_room(space, &usage, awaited))
+        return;
+    if (space->args.conf->quota_auto_compaction && quota_has_room(&usage))
+        answer_first(space, OUT_NO_SPACE); /* An alarm would be cleared again at once. */
+    else
+        raise_alarm(space);
+}
+
 static void on_space_timer(void *user)
 {
     struct stored_space *space = user;
 
-    if (kv_of(space) != NULL && !list_empty(&space->refused))
-        raise_alarm(space);
+    if (kv_of(space) != NULL)
+        settle_waiting(space);
 }
 
-static void answer_refused(struct stored_space *space)
-{
-    struct list *node;
-
-    while ((node = list_pop_front(&space->refused)) != NULL) {
-        struct refused *w = LIST_ENTRY(node, struct refused, node);
-
-        for (uint64_t i = 0; i < space->args.gateways->count; i++)
-            if (space->args.gateways->items[i].generation == w->gateway_generation)
-                stored_gateway_send_result(&space->args.gateways->items[i], w->id, OUT_NO_SPACE,
-                                           BYTES_EMPTY);
-        space->refused_count--;
-        free(w);
-    }
-}
-
-/* Sends the usage if it has moved enough, and raises the alarm or answers the refused writes. */
+/* Sends the usage if it has moved enough, and decides about the writes that wait. */
 void stored_space_changed(struct stored_space *space)
 {
     uint64_t used, moved;
 
-    if (space->quota_bytes == 0 || kv_of(space) == NULL)
+    if (kv_of(space) == NULL)
         return;
-    used = stored_space_used_bytes(space);
+    stored_space_report(space);
+    if (space->quota_bytes == 0)
+        return;
+    used = used_bytes(space);
     moved = used > space->told_bytes ? used - space->told_bytes : space->told_bytes - used;
     if (moved > 0 && moved >= left_bytes(space, space->told_bytes) / TOLD_AGAIN_SHARE) {
         space->told_bytes = used;
@@ -161,40 +258,40 @@ void stored_space_changed(struct stored_space *space)
             if (space->args.gateways->items[i].generation != 0)
                 tell(space, &space->args.gateways->items[i]);
     }
-    if (list_empty(&space->refused) && used < space->quota_bytes)
-        return;
-    if (is_active(space))
-        answer_refused(space);
-    else
-        raise_alarm(space);
+    settle_waiting(space);
 }
 
 int stored_space_admit(struct stored_space *space, struct stored_gateway *gw, uint64_t id,
                        struct bytes body)
 {
     struct proto_u64 cost;
-    struct refused *w;
+    struct waiting_write *w;
 
     if (proto_u64_decode(body, &cost) != 0)
         return OUT_MALFORMED;
-    if (space->quota_bytes == 0 || cost.value < left_bytes(space, stored_space_used_bytes(space)))
+    if (space->quota_bytes == 0 ||
+        (list_empty(&space->waiting) && cost.value < left_bytes(space, used_bytes(space))))
         return OUT_OK;
     if (is_active(space))
         return OUT_NO_SPACE;
-    if (space->refused_count >= WAITING_MAX)
+    if (space->args.conf->quota_auto_compaction) {
+        struct quota_usage usage = stored_space_usage(space);
+
+        /* A write that is too large for any compaction must not hold up the others. */
+        if (quota_has_room(&usage) && cost.value >= left_bytes(space, usage.live))
+            return OUT_NO_SPACE;
+    }
+    if (space->waiting_count >= WAITING_MAX)
         return OUT_TOO_MANY_REQUESTS;
     w = xcalloc(1, sizeof(*w));
     w->gateway_generation = gw->generation;
     w->id = id;
-    list_push_back(&space->refused, &w->node);
-    space->refused_count++;
-    raise_alarm(space);
+    w->cost = MIN(cost.value, space->quota_bytes);
+    list_push_back(&space->waiting, &w->node);
+    space->waiting_count++;
+    settle_waiting(space);
+    stored_turn_request(space->args.turn); /* quota_compact.c may have to make room */
     return -EINPROGRESS;
-}
-
-uint64_t stored_space_quota_bytes(const struct stored_space *space)
-{
-    return space->quota_bytes;
 }
 
 struct stored_space *stored_space_new(const struct stored_space_args *args)
@@ -205,7 +302,7 @@ struct stored_space *stored_space_new(const struct stored_space_args *args)
     space->quota_bytes = space->args.conf->quota_backend_bytes == 0
                              ? QUOTA_BYTES_DEFAULT
                              : (uint64_t)MAX(space->args.conf->quota_backend_bytes, 0);
-    list_init(&space->refused);
+    list_init(&space->waiting);
     space->timer = loop_timer_new(space->args.loop, "space", on_space_timer, space);
     return space;
 }
@@ -214,8 +311,8 @@ void stored_space_free(struct stored_space *space)
 {
     if (space == NULL)
         return;
-    while (!list_empty(&space->refused))
-        free(LIST_ENTRY(list_pop_front(&space->refused), struct refused, node));
+    while (!list_empty(&space->waiting))
+        free(LIST_ENTRY(list_pop_front(&space->waiting), struct waiting_write, node));
     loop_timer_free(space->timer);
     free(space);
 }

@@ -200,6 +200,12 @@ def setup_and_check(target):
         must(0, "member n2, with the peer URL http://", *setup, answers="127.0.0.2, 127.0.0.1 127.0.0.3\r\nno\r\n")
         must(0, "member n2", *setup, "--encrypt=false", "127.0.0.2", "127.0.0.1", "127.0.0.3")
         must(0, "is valid", config, "--check-config")
+        with open("c.yml", "r+") as f:  # as a release without automatic compaction wrote it
+            text = f.read()
+            if not text.endswith("auto-compaction-retention: 24h\nquota-auto-compaction: true\n"):
+                raise Failure(f"setup does not bound the history: {text}")
+            f.truncate(text.index("# Keep a day"))
+        must(0, "keeps all history", *setup, "--encrypt=false", "127.0.0.2", "127.0.0.1", "127.0.0.3")
         must(0, "", config, "--is-member")
         must(1, "", config, "--has-local-proxy")  # the member has that address
         must(1, "--force", *setup, "127.0.0.2")

@@ -369,6 +369,7 @@ static const char *const outcomes[] = {
     "PASSWORD_TOO_LONG",
     "WATCH_TOO_SLOW",
     "NOT_PROPOSED",
+    "READ_TOO_SLOW",
 };
 
 Test(numbers, of_outcomes_stay)
