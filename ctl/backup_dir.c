@@ -12,7 +12,7 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
-#include "lib/bbolt/snapshot_file.h"
+#include "ctl/backup_file.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -80,22 +80,6 @@ char *backup_dir_next_path(const struct backup_dir *d)
     return xasprintf("%s/conclave-%06" PRIu64 "-%s.db", d->path, last + 1, stamp);
 }
 
-int backup_verify(const char *path, int64_t *ret_revision, char **ret_why)
-{
-    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
-    struct snapshot_status status;
-    int r = snapshot_file_map(path, &file, ret_why);
-
-    if (r < 0)
-        return r;
-    if (snapshot_file_verify_hash(&file, ret_why) != 0 ||
-        snapshot_file_find_db(&file, ret_why) != 0 ||
-        snapshot_file_status(&file, &status, ret_why) != 0)
-        return -EBADMSG;
-    *ret_revision = status.revision;
-    return 0;
-}
-
 struct retention {
     uint64_t wanted;      /* good backups that are still to be found */
     int64_t revision_max; /* of the good backups so far */
@@ -104,12 +88,13 @@ struct retention {
 static bool retain(struct retention *state, const char *path)
 {
     CLEANUP(freep) char *why = NULL;
-    int64_t revision = 0;
-    int r = backup_verify(path, &revision, &why);
+    CLEANUP(backup_file_close) struct backup_file file = {0};
+    int r = backup_file_open(&file, path, &why);
+    int64_t revision = file.revision;
 
     if (r < 0) {
-        fprintf(stderr, "Warning: %s does not count: %s\n", path,
-                r == -EBADMSG ? "it is damaged" : why);
+        fprintf(stderr, "Warning: %s does not count: %s%s\n", path,
+                r == -EBADMSG ? "it is damaged: " : "", why);
         return r != -EBADMSG || state->wanted > 0;
     }
     if (state->wanted > 0) {

@@ -23,10 +23,6 @@ int backup_dir_open(struct backup_dir *d, const char *path);
 void backup_dir_close(struct backup_dir *d);
 char *backup_dir_next_path(const struct backup_dir *d); /* free() */
 
-/* Checks the hash and the structure. Returns 0, -EBADMSG for a damaged file, or another negative
- * errno for an unreadable one; failures set *ret_why (free()). */
-int backup_verify(const char *path, int64_t *ret_revision, char **ret_why);
-
 /* Removes what a new, durable backup of `revision` makes surplus, and prints what it does. `keep`
  * includes the new one. Returns 0, or the negative errno of a removal that failed. */
 int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision);

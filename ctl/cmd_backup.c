@@ -8,16 +8,21 @@
 #include <signal.h>
 #include <string.h>
 #include <unistd.h>
+#include "ctl/backup_compare.h"
 #include "ctl/backup_dir.h"
+#include "ctl/backup_file.h"
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
+enum { FETCHES_MAX = 3, CATCH_UP_US = 100000 };
+
 /* A member that is cut off would deliver the same old state for ever, so it has to answer a
  * linearizable read first. */
-static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, char **ret_why)
+static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, int64_t *ret_revision,
+                                            char **ret_why)
 {
     Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
@@ -27,6 +32,10 @@ static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, char 
     request.key = ctl_data("health");
     if (channel != NULL && grpc_channel_unary(channel, &etcd_method_range, &request.base,
                                               c->command_ns, &answer, &error) == 0) {
+        const Etcdserverpb__ResponseHeader *header =
+            ((Etcdserverpb__RangeResponse *)answer)->header;
+
+        *ret_revision = header != NULL ? header->revision : 0;
         ctl_answer_free(answer);
         return channel;
     }
@@ -37,27 +46,55 @@ static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, char 
 }
 
 /* Returns NULL, or the reason for the failure (free()). */
-static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, int64_t *ret_revision)
+static char *fetch_file(struct ctl *c, struct grpc_channel *channel, int fd, const char *part,
+                        struct backup_file *file)
 {
-    CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    struct snapshot_target target = {.fd = fd,
+                                     .path = part,
+                                     .free_bytes_min =
+                                         (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
     CLEANUP(freep) char *version = NULL;
-    struct snapshot_target target = {.fd = fd, .path = part};
-    struct grpc_channel *channel;
-    char *why = NULL;
+    char *why;
 
-    if (fd < 0)
-        return xasprintf("open %s: %s", part, strerror(errno));
-    channel = connect_current(c, endpoint, &why);
-    if (channel == NULL)
-        return why;
-    target.free_bytes_min = (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20;
+    backup_file_close(file);
+    if (ftruncate(fd, 0) != 0 || lseek(fd, 0, SEEK_SET) != 0)
+        return xasprintf("truncate %s: %s", part, strerror(errno));
     why = snapshot_fetch(c, channel, &target, &version);
-    grpc_channel_free(channel);
     if (why != NULL)
         return why;
     /* The verification should read the disk and not the page cache. */
     (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
-    return backup_verify(part, ret_revision, &why) == 0 ? NULL : why;
+    return backup_file_open(file, part, &why) == 0 ? NULL : why;
+}
+
+/* Returns NULL, or the reason for the failure (free()). */
+static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, int64_t *ret_revision)
+{
+    CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    CLEANUP(backup_file_close) struct backup_file file = {0};
+    struct grpc_channel *channel;
+    int64_t current = 0;
+    char *why = NULL;
+
+    if (fd < 0)
+        return xasprintf("open %s: %s", part, strerror(errno));
+    channel = connect_current(c, endpoint, &current, &why);
+    if (channel == NULL)
+        return why;
+    /* A proxy may take the snapshot from another member, which has yet to apply that revision. */
+    for (int i = 0; i < FETCHES_MAX && why == NULL && (i == 0 || file.revision < current); i++) {
+        usleep(CATCH_UP_US);
+        why = fetch_file(c, channel, fd, part, &file);
+    }
+    if (why == NULL && file.revision < current)
+        why = xasprintf("the snapshot ends at revision %" PRId64
+                        ", but the cluster had reached %" PRId64,
+                        file.revision, current);
+    if (why == NULL)
+        why = backup_compare(c, channel, &file);
+    grpc_channel_free(channel);
+    *ret_revision = file.revision;
+    return why;
 }
 
 /* Returns the revision of the snapshot. */

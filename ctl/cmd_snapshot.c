@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+#include "ctl/backup_file.h"
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/ctl_text.h"
@@ -132,8 +133,7 @@ static void status_print(const struct ctl *c, const struct snapshot_status *s)
 
 static int run_status(struct ctl *c, struct ctl_args *a)
 {
-    struct snapshot_file file = {0};
-    struct snapshot_status status;
+    CLEANUP(backup_file_close) struct backup_file f = {0};
     struct stat st;
     char *why = NULL;
 
@@ -144,11 +144,9 @@ static int run_status(struct ctl *c, struct ctl_args *a)
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "stat %s: %s", a->argv[0], why);
     }
-    if (snapshot_file_open(a->argv[0], &file, &why) != 0 ||
-        snapshot_file_status(&file, &status, &why) != 0)
+    if (snapshot_file_open(a->argv[0], &f.file, &why) != 0 || backup_file_check(&f, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
-    status_print(c, &status);
-    snapshot_file_close(&file);
+    status_print(c, &f.status);
     return CTL_EXIT_SUCCESS;
 }
 

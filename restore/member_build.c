@@ -70,6 +70,7 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .members = a->members,
                                   .bump_revision = a->bump_revision,
                                   .without_v3 = a->without_v3,
+                                  .accepts_inconsistency = a->accepts_inconsistency,
                                   .chain_hash = a->chain_hash,
                                   .fill_v2 = a->fill_v2,
                                   .user = a->user};
@@ -84,8 +85,7 @@ static int import(struct build *b, struct engine_leveldb *engine)
     }
     if (e == 0)
         e = kv_import_finish(m, b->error);
-    if (e == 0)
-        kv_import_get_result(m, &b->result->imported);
+    kv_import_get_result(m, &b->result->imported);
     kv_import_free(m);
     return e;
 }
@@ -94,29 +94,14 @@ static int import(struct build *b, struct engine_leveldb *engine)
 static int try_state(struct build *b, const char *path)
 {
     struct engine_leveldb *engine;
-    CLEANUP(freep) char *why = NULL;
-    CLEANUP(freep) char *warning = NULL;
-    struct kv_state state;
-    struct kv_stats stats;
-    struct kv *kv;
+    struct kv *kv = NULL;
     int e = open_engine(b, path, &engine);
 
     if (e != 0)
         return e;
-    e = kv_open(&(struct kv_args){.engine = engine_leveldb_kv(engine)}, &kv, &why, &warning);
-    if (e != 0) {
-        *b->error = xasprintf("the restored keyspace does not open: %s", why);
-    } else {
-        kv_get_state(kv, &state);
-        kv_get_stats(kv, &stats);
-        b->result->key_count = stats.key_count;
-        if (state.applied_index != b->args->index ||
-            state.revision != b->result->imported.revision) {
-            *b->error = xstrdup("the restored keyspace is not what was written");
-            e = -EBADMSG;
-        }
-        kv_free(kv);
-    }
+    e = kv_import_open(engine_leveldb_kv(engine), b->args->index, &b->result->imported, &kv,
+                       b->error);
+    kv_free(kv);
     engine_leveldb_close(engine);
     return e;
 }

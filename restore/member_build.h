@@ -25,6 +25,7 @@ struct member_build_args {
     struct bytes members; /* proto_member list */
     uint64_t bump_revision;
     bool without_v3;
+    bool accepts_inconsistency; /* as in kv_import_args */
     uint64_t chain_hash; /* as in kv_import_args */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,
                    char **ret_error); /* likewise, with `user` */
@@ -35,7 +36,6 @@ struct member_build_args {
 
 struct member_build_result {
     struct kv_import_result imported;
-    uint64_t key_count;
 };
 
 /* 0, or negative with *ret_error (free()) and nothing left behind. */

@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/bbolt/snapshot_file.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
@@ -171,10 +172,26 @@ static void on_fatal(void *user, const char *text)
     _exit(1);
 }
 
+/* The checkpoint's index is the one witness of the keys that does not come from LevelDB. */
+static int open_keyspace(struct job *j, char **ret_error)
+{
+    CLEANUP(snapshot_file_close) struct snapshot_file checkpoint = {0};
+    CLEANUP(freep) char *path = xasprintf("%s/checkpoint", j->db);
+    CLEANUP(freep) char *warning = NULL;
+    int e = access(path, F_OK) == 0 ? snapshot_file_map(path, &checkpoint, ret_error) : 0;
+
+    if (e == 0)
+        e = kv_open(
+            &(struct kv_args){.engine = engine_leveldb_kv(j->engine), .checkpoint = checkpoint.map},
+            &j->kv, ret_error, &warning);
+    if (warning != NULL)
+        fprintf(stderr, "Warning: %s: %s\n", j->args->data_dir, warning);
+    return e;
+}
+
 static int open_state(struct job *j)
 {
     CLEANUP(freep) char *why = NULL;
-    CLEANUP(freep) char *warning = NULL;
     struct wal_error wal_why = {.text = ""};
     int e = engine_leveldb_open(&(struct engine_leveldb_args){.loop = j->args->loop,
                                                               .path = j->db,
@@ -186,8 +203,7 @@ static int open_state(struct job *j)
                                 &j->engine, &why);
 
     if (e == 0)
-        e = kv_open(&(struct kv_args){.engine = engine_leveldb_kv(j->engine)}, &j->kv, &why,
-                    &warning);
+        e = open_keyspace(j, &why);
     if (e != 0) {
         *j->error = xasprintf("%s: %s", j->args->data_dir, why != NULL ? why : strerror(-e));
         return e;
@@ -310,7 +326,7 @@ static int export(struct job *j)
     return r != 0 ? fail(j, r, j->args->path) : 0;
 }
 
-int member_export(const struct member_export_args *args, char **ret_error)
+int member_export(const struct member_export_args *args, uint64_t *ret_key_count, char **ret_error)
 {
     struct job j = {.args = args,
                     .error = ret_error,
@@ -327,6 +343,12 @@ int member_export(const struct member_export_args *args, char **ret_error)
         e = replay(&j);
     if (e == 0)
         e = export(&j);
+    if (e == 0) {
+        struct kv_stats stats;
+
+        kv_get_stats(j.kv, &stats);
+        *ret_key_count = stats.key_count;
+    }
     wal_close(j.wal);
     kv_free(j.kv);
     engine_leveldb_close(j.engine);

@@ -5,6 +5,8 @@
 #ifndef CONCLAVE_RESTORE_MEMBER_EXPORT_H
 #define CONCLAVE_RESTORE_MEMBER_EXPORT_H
 
+#include <stdint.h>
+
 struct loop;
 
 struct member_export_args {
@@ -15,7 +17,8 @@ struct member_export_args {
     const char *path;    /* the file to write */
 };
 
-/* 0, or negative with *ret_error (free()). -EWOULDBLOCK: a member runs there. */
-int member_export(const struct member_export_args *args, char **ret_error);
+/* 0, or negative with *ret_error (free()). -EWOULDBLOCK: a member runs there. The key count is
+ * that of the member's index. */
+int member_export(const struct member_export_args *args, uint64_t *ret_key_count, char **ret_error);
 
 #endif

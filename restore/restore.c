@@ -32,6 +32,7 @@ struct restore {
     bool inside;    /* that is in the data directory, which exists: it may be a mount point */
     char *wal_dir;  /* "": none given */
     struct loop *loop;
+    uint64_t member_key_count; /* of the member that is copied */
     struct member_build_result built;
 };
 
@@ -122,7 +123,7 @@ static int open_member(struct restore *r)
                                                    .wal_dir = r->args->member_wal_dir,
                                                    .scratch = r->building,
                                                    .path = path},
-                      r->error);
+                      &r->member_key_count, r->error);
     if (e == 0 && snapshot_file_map(path, &r->file, &why) != 0) {
         *r->error = xasprintf("open %s: %s", path, why);
         e = -EIO;
@@ -183,12 +184,28 @@ static int build(struct restore *r)
                                     .hard_state = {.term = FIRST_TERM, .commit = r->cluster.count},
                                     .members = buf_bytes(&r->members),
                                     .bump_revision = r->args->bump_revision,
-                                    .without_v3 = r->args->without_v3},
+                                    .without_v3 = r->args->without_v3,
+                                    .accepts_inconsistency = r->args->skip_hash_check},
         &r->built, r->error);
 
+    if (e != 0 && r->built.imported.inconsistent_count > 0 && r->args->member_dir == NULL &&
+        !r->args->skip_hash_check) {
+        CLEANUP(freep) char *cause = *r->error;
+
+        *r->error = xasprintf(
+            "%s; use another backup, or --skip-hash-check to restore what is left", cause);
+    }
     if (e != 0)
         return e;
-    e = put_in_place(r);
+    if (r->args->member_dir != NULL && !r->args->without_v3 &&
+        r->built.imported.key_count != r->member_key_count) {
+        *r->error =
+            xasprintf("the copy has %" PRIu64 " keys, but the index of %s has %" PRIu64,
+                      r->built.imported.key_count, r->args->member_dir, r->member_key_count);
+        e = -EBADMSG;
+    }
+    if (e == 0)
+        e = put_in_place(r);
     if (e != 0)
         tree_remove(r->building);
     return e;
@@ -202,18 +219,20 @@ static char *describe(const struct restore *r)
     static const char older[] =
         "\nWarning: the keys of API 2 in it are left out: an etcd has gone on from this database, and they are "
         "from before that";
+    static const char incomplete[] =
+        "\nWarning: the history is incomplete, so keys may be missing or outdated";
     const struct kv_import_result *i = &r->built.imported;
     CLEANUP(freep) char *v2 =
         i->v2_count > 0 ? xasprintf(", %" PRIu64 " keys of API 2", i->v2_count) : xstrdup("");
 
     return xasprintf("restored %s into %s: member %" PRIx64 " of cluster %" PRIx64
                      ", revision %" PRId64 ", %" PRIu64 " keys in %" PRIu64 " versions, %" PRIu64
-                     " leases, %" PRIu64 " alarms, %" PRIu64 " users, %" PRIu64 " roles%s%s%s",
+                     " leases, %" PRIu64 " alarms, %" PRIu64 " users, %" PRIu64 " roles%s%s%s%s",
                      r->args->member_dir != NULL ? r->args->member_dir : r->args->snapshot,
-                     r->args->data_dir, r->member_id, r->cluster_id, i->revision,
-                     r->built.key_count, i->version_count, i->lease_count, i->alarm_count,
-                     i->user_count, i->role_count, v2, i->v2_is_older ? older : "",
-                     i->locked_out ? locked_out : "");
+                     r->args->data_dir, r->member_id, r->cluster_id, i->revision, i->key_count,
+                     i->version_count, i->lease_count, i->alarm_count, i->user_count, i->role_count,
+                     v2, i->v2_is_older ? older : "", i->locked_out ? locked_out : "",
+                     i->inconsistent_count > 0 ? incomplete : "");
 }
 
 static void trim_slashes(char *path)

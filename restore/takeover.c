@@ -284,7 +284,7 @@ static char *describe(const struct takeover *t)
                      " keys of API 2, and %" PRIu64 " entries of its log to execute\n"
                      "etcd's files are in %s%s%s, unchanged",
                      t->place.data_dir, t->log.member_id, t->log.cluster_id, i->revision,
-                     t->built.key_count, i->version_count, i->lease_count, i->user_count,
+                     t->built.imported.key_count, i->version_count, i->lease_count, i->user_count,
                      i->role_count, i->v2_count, t->carried_count, t->place.kept,
                      *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal);
 }

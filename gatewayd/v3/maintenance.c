@@ -170,6 +170,8 @@ static void alarm_request(struct grpc_call *call)
 /* The hash of this member itself: local, so that members can be compared. */
 static void hash_kv(struct grpc_call *call)
 {
+    call->backend.patient =
+        call->deadline_ns != 0; /* a large store needs more than a request's time */
     grpc_forward_read(call, PROTO_READ_HASH_KV, false);
 }
 

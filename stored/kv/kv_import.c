@@ -15,6 +15,7 @@
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv_engine.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_lineage.h"
 #include "stored/v2/v2_backup.h"
 
 enum { LEASES_MAX = 16 << 20, NAMES_MAX = 1 << 20, ALARMS_MAX = 1000 };
@@ -32,6 +33,7 @@ struct kv_import {
     struct v2_backup_reader v2_reader;
     int64_t compacted, last_main;
     uint32_t last_sub;
+    struct kv_lineage lineage;
     struct buf batch, value;
     uint64_t sequence;
     struct kv_import_result result;
@@ -333,6 +335,7 @@ int kv_import_new(const struct kv_import_args *args, struct kv_import **ret, cha
     r = find_buckets(m, ret_error);
     if (r == 0)
         r = read_tables(m, ret_error);
+    kv_lineage_init(&m->lineage, m->compacted);
     if (r != 0) {
         kv_import_free(m);
         return r;
@@ -351,6 +354,7 @@ void kv_import_free(struct kv_import *m)
     auth_store_fini(&m->auth);
     v2_backup_reader_fini(&m->v2_reader);
     v2_store_fini(&m->v2);
+    kv_lineage_fini(&m->lineage);
     buf_fini(&m->batch);
     buf_fini(&m->value);
     free(m);
@@ -373,6 +377,32 @@ static int check_order(struct kv_import *m, int64_t main, uint64_t sub, char **r
     if (main > m->last_main + 1 && main > m->compacted + 1)
         return refuse_version(ret_error, "nothing before", main);
     return 0;
+}
+
+static int check_lineage(struct kv_import *m, const struct kv_record *record, char **ret_error)
+{
+    CLEANUP(freep) char *problem = kv_lineage_take(&m->lineage, m->last_main, m->last_sub, record);
+
+    m->result.inconsistent_count += problem != NULL;
+    if (problem == NULL || m->args.accepts_inconsistency)
+        return 0;
+    *ret_error = xasprintf("snapshot: the history is incomplete: %s", problem);
+    return -EBADMSG;
+}
+
+/* `message` is the KeyValue of a put, which has been decoded before. */
+static void put_without_value(struct buf *b, struct bytes message)
+{
+    struct pb_reader r = pb_reader(message);
+    struct pb_field f;
+
+    buf_clear(b);
+    while (pb_next(&r, &f)) {
+        if (f.number == PB_KEY_VALUE__KEY)
+            pb_put_bytes(b, f.number, f.bytes);
+        else if (f.number != PB_KEY_VALUE__VALUE)
+            pb_put_u64(b, f.number, f.value);
+    }
 }
 
 static int take_version(struct kv_import *m, const struct bbolt_item *item, char **ret_error)
@@ -405,6 +435,11 @@ static int take_version(struct kv_import *m, const struct bbolt_item *item, char
     if (m->value.len > KV_RECORD_BYTES_MAX || item->value.data[0] == 0 ||
         kv_record_decode(buf_bytes(&m->value), &record) != 0 || !kv_record_is_sane(&record, main))
         return refuse_version(ret_error, "damaged:", main);
+    r = check_lineage(m, &record, ret_error);
+    if (r != 0)
+        return r;
+    if (m->args.without_values && !is_delete)
+        put_without_value(&m->value, item->value);
     kv_record_key(key, main, (uint32_t)sub);
     kv_batch_put(&m->batch, bytes_of(key, sizeof(key)), buf_bytes(&m->value));
     m->result.version_count++;
@@ -520,6 +555,7 @@ int kv_import_finish(struct kv_import *m, char **ret_error)
     kv_batch_key(key, revision, m->args.index);
     kv_batch_put(&m->batch, bytes_of(key, sizeof(key)), buf_bytes(&base));
     hand_over(m);
+    m->result.key_count = m->lineage.keys.live_count;
     m->result.revision = revision;
     m->result.compact_revision = compact_revision;
     m->result.lease_count = lease_table_count(&m->leases) - m->v2.root->children.timed;
@@ -533,4 +569,26 @@ int kv_import_finish(struct kv_import *m, char **ret_error)
 void kv_import_get_result(const struct kv_import *m, struct kv_import_result *ret)
 {
     *ret = m->result;
+}
+
+int kv_import_open(struct kv_engine *engine, uint64_t index, const struct kv_import_result *result,
+                   struct kv **ret_kv, char **ret_error)
+{
+    CLEANUP(freep) char *why = NULL;
+    CLEANUP(freep) char *warning = NULL;
+    struct kv *kv;
+    int r = kv_open(&(struct kv_args){.engine = engine}, &kv, &why, &warning);
+
+    if (r != 0) {
+        *ret_error = xasprintf("the restored keyspace does not open: %s", why);
+        return r;
+    }
+    if (kv->applied_index != index || kv->revision != result->revision ||
+        kv->index.live_count != result->key_count) {
+        kv_free(kv);
+        *ret_error = xstrdup("the restored keyspace is not what was written");
+        return -EBADMSG;
+    }
+    *ret_kv = kv;
+    return 0;
 }

@@ -16,6 +16,7 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct kv;
 struct kv_engine;
 struct kv_import;
 struct lease_table;
@@ -31,6 +32,8 @@ struct kv_import_args {
      * that clients that cache by revision notice. 0: as it is. */
     uint64_t bump_revision;
     bool without_v3; /* an empty store but for the keys of API 2 */
+    bool without_values;        /* for kv_rehearsal.h */
+    bool accepts_inconsistency; /* what kv_lineage.h finds is counted instead of refused */
     /* The chain hash of the state; 0: made from the file, so that only equal files give equal ones. */
     uint64_t chain_hash;
     /* Where the keys of API 2 come from when the file is an etcd's; NULL: only from the file. 0, or -EBADMSG with
@@ -51,6 +54,8 @@ int kv_import_finish(struct kv_import *m, char **ret_error);
 
 struct kv_import_result {
     int64_t revision, compact_revision;
+    uint64_t key_count;          /* live */
+    uint64_t inconsistent_count; /* records; see accepts_inconsistency */
     uint64_t version_count, lease_count, alarm_count, user_count, role_count;
     uint64_t v2_count; /* keys and directories of API 2 */
     /* There are some, but an etcd has written into the file since: they are of a state that is gone, and
@@ -61,5 +66,10 @@ struct kv_import_result {
     bool locked_out;
 };
 void kv_import_get_result(const struct kv_import *m, struct kv_import_result *ret);
+
+/* Opens the imported state as a first start does, on the reopened engine, and compares it with the
+ * result. Returns 0, or a negative errno with *ret_error (free()). */
+int kv_import_open(struct kv_engine *engine, uint64_t index, const struct kv_import_result *result,
+                   struct kv **ret_kv, char **ret_error);
 
 #endif

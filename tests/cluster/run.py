@@ -19,7 +19,7 @@ TEST_TIMEOUT_S = 240
 
 
 MODULES = """handover failover auth backups doctor monitoring compression corruption discovery_proxy disks errors grpc_requests health json_gateway
-    quota
+    quota backup_checks
     births json_websocket leases logs membership passwords processes proxy snapshots takeover terminal tls v2 v2_auth
     sandbox v2_backup v2_import standby appliance gateway grpc_proxy proxy_access proxy_choices proxy_streams
     displaced stalls wal_files""".split()

@@ -12,6 +12,7 @@
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv_import.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_rehearsal.h"
 #include "tests/unit/kv_backup.h"
 #include "tests/unit/kv_harness.h"
 
@@ -322,6 +323,83 @@ Test(kv_import, refused)
             cr_assert_eq(harness_put(&to, "a", "new"), OUT_OK, "%s", rows[i].what);
         harness_fini(&to);
     }
+}
+
+/* Both verdicts, which have to agree. */
+static bool is_accepted(const struct item *items, size_t count)
+{
+    CLEANUP(buf_fini) struct buf content = make_file(items, count);
+    CLEANUP(freep) char *error = NULL;
+    CLEANUP(freep) char *why = NULL;
+    struct kv_rehearsal *rehearsal = NULL;
+    struct snapshot_file file;
+    struct harness to;
+    int r = import_with(buf_bytes(&content), 0, &to, &error);
+
+    cr_assert_eq(snapshot_file_of(buf_bytes(&content), &file, &why), 0);
+    cr_assert_eq(kv_rehearsal_new(&file, &rehearsal, &why), r, "%s; %s", why, error);
+    kv_rehearsal_free(rehearsal);
+    harness_fini(&to);
+    return r == 0;
+}
+
+static struct bytes key_of(const struct item *item)
+{
+    struct kv_record record;
+
+    cr_assert_eq(kv_record_decode(item->value, &record), 0);
+    return record.key;
+}
+
+/* Only the last change of a revision can vanish unnoticed, if nothing depends on it. */
+Test(kv_import, a_missing_record_is_noticed)
+{
+    CLEANUP(freep) char *error = NULL;
+    static struct item all[2000], rest[2000];
+    struct bbolt_bucket root, bucket;
+    struct snapshot_file file;
+    struct bbolt_cursor cursor;
+    struct bbolt_item item;
+    struct harness from;
+    size_t count = 0, by_lineage = 0;
+
+    history(&from);
+    CLEANUP(buf_fini) struct buf content = backup_export(&from);
+    cr_assert_eq(snapshot_file_of(buf_bytes(&content), &file, &error), 0);
+    root = bbolt_root(&file.db);
+    cr_assert_eq(bbolt_bucket_find(&root, KEY("key"), &bucket), 0);
+    for (bbolt_cursor_init(&cursor, &bucket); bbolt_cursor_next(&cursor, &item) == 1;)
+        all[count++] = (struct item){ETCD_KEY, item.key, item.value};
+    cr_assert(is_accepted(all, count));
+    for (size_t gone = 0; gone + 1 < count; gone++) {
+        bool is_first = gone == 0 || memcmp(all[gone - 1].key.data, all[gone].key.data, 8) != 0;
+        bool is_last = memcmp(all[gone + 1].key.data, all[gone].key.data, 8) != 0;
+        bool has_successor = false;
+
+        for (size_t i = gone + 1; i < count; i++)
+            has_successor = has_successor || bytes_eq(key_of(&all[i]), key_of(&all[gone]));
+        memcpy(rest, all, gone * sizeof(all[0]));
+        memcpy(rest + gone, all + gone + 1, (count - gone - 1) * sizeof(all[0]));
+        cr_assert_eq(is_accepted(rest, count - 1), !is_first && is_last && !has_successor,
+                     "record %zu", gone);
+        by_lineage += !is_first || !is_last;
+    }
+    cr_assert_gt(by_lineage, 20);
+    harness_fini(&from);
+}
+
+Test(kv_import, versions_follow_each_other_across_the_compact_revision)
+{
+    const struct item mark = {ETCD_META, KEY("finishedCompactRev"), REV("\3")};
+    const struct item second = {ETCD_KEY, REV("\3"),
+                                BYTES_LIT("\x0a\001a\x10\x02\x18\x03\x20\x02")};
+    const struct item third = {ETCD_KEY, REV("\4"), BYTES_LIT("\x0a\001a\x10\x02\x18\x04\x20\x03")};
+    const struct item first = {ETCD_KEY, REV("\2"), BYTES_LIT("\x0a\001a\x10\x02\x18\x02\x20\x01")};
+
+    cr_assert(is_accepted((struct item[]){mark, second, third}, 3));
+    cr_assert(is_accepted((struct item[]){mark, first, second, third}, 4));
+    cr_assert_not(is_accepted((struct item[]){mark, third}, 2));
+    cr_assert_not(is_accepted((struct item[]){mark, first, third}, 3));
 }
 
 Test(kv_import, not_etcds)
