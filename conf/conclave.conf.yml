@@ -125,6 +125,7 @@ busy-poll: 100us
 
 # Compact the oldest history when the quota nears, regardless of the retention, and clear the
 # NOSPACE alarm once there is room.
+# A reload applies a change.
 quota-auto-compaction: false
 
 # Watchers of a stream whose client takes nothing for so long while there is something to take are

@@ -594,11 +594,11 @@ const struct setting_def setting_defs[] = {
              "each other that closely and a processor is free; 0: it always sleeps.",
      .in_sample = true},
     {.name = "quota-auto-compaction", .type = SETTING_BOOL, .def = "false",
-     .daemons = FOR_STORED, .series = "", .group = "Conclave",
+     .daemons = FOR_STORED, .reloadable = true, .series = "", .group = "Conclave",
      .help = "Compact the oldest history when the quota nears, regardless of the retention, and "
              "clear the NOSPACE alarm once there is room.", .in_sample = true},
     {.name = "read-stall-timeout", .type = SETTING_DURATION, .def = "30s",
-     .daemons = FOR_STORED, .series = "", .group = "Conclave",
+     .daemons = FOR_STORED, .reloadable = true, .series = "", .group = "Conclave",
      .help = "Cancel a large read or snapshot download that holds compacted data if its client "
              "reads less than 2 MiB in this time; 0: only when the quota is used up."},
     {.name = "watch-stall-timeout", .type = SETTING_DURATION, .def = "5m0s",
