@@ -37,7 +37,7 @@ static void step_down(struct stored_leases *leases)
     lease_keeper_stop(&leases->keeper);
     lease_calls_step_down(leases);
     leases->keeper_id++;
-    leases->keeper_asked_ms = leases->begin_asked_ms = 0;
+    leases->keeper_asked_ms = leases->begin_asked_ms = leases->grace_until_ms = 0;
 }
 
 void stored_leases_role(struct stored_leases *leases)
@@ -105,6 +105,18 @@ static void try_keep(struct stored_leases *leases)
                              buf_bytes(&leases->message));
 }
 
+/* A tick that is late shows a stall of this process, during which keep-alives have queued up. They
+ * get time to arrive. A further stall does not extend that time, or leases might never expire. */
+static void note_stall(struct stored_leases *leases)
+{
+    uint64_t now = stored_leases_clock_ms(NULL);
+    uint64_t election_ms = stored_raftd_election_ms(leases->args.raftd);
+
+    if (leases->grace_until_ms == 0 && loop_timer_active(leases->timer) &&
+        now > leases->tick_due_ms + election_ms / 2)
+        leases->grace_until_ms = now + election_ms;
+}
+
 static void keep(struct stored_leases *leases)
 {
     if (!lease_keeper_is_active(&leases->keeper))
@@ -112,6 +124,10 @@ static void keep(struct stored_leases *leases)
     if (!lease_keeper_is_active(&leases->keeper))
         return;
     lease_calls_keep(leases);
+    note_stall(leases);
+    if (stored_leases_clock_ms(NULL) < leases->grace_until_ms)
+        return;
+    leases->grace_until_ms = 0;
     lease_propose_expiries(leases);
 }
 
@@ -132,15 +148,20 @@ void stored_leases_work(struct stored_leases *leases)
 static void on_tick(void *user)
 {
     struct stored_leases *leases = user;
+    uint64_t next_ms;
 
     if (kv_of(leases) == NULL || stored_turn_has_failed(leases->args.turn))
         return;
     lease_calls_tick(leases);
-    if (lease_keeper_is_active(&leases->keeper))
+    if (lease_keeper_is_active(&leases->keeper)) {
+        note_stall(leases);
         lease_propose_deadlines(leases);
+    }
     leases->dozing = is_busy(leases) && quiet_ms(leases) > LEASE_TICK_MS;
+    next_ms = leases->dozing ? quiet_ms(leases) + 1 : LEASE_TICK_MS;
+    leases->tick_due_ms = stored_leases_clock_ms(NULL) + next_ms;
     if (leases->dozing)
-        loop_timer_start(leases->timer, quiet_ms(leases) + 1, LEASE_TICK_MS);
+        loop_timer_start(leases->timer, next_ms, LEASE_TICK_MS);
     else if (leases->call_count == 0 && !is_busy(leases))
         loop_timer_stop(leases->timer);
     stored_turn_request(leases->args.turn);

@@ -24,8 +24,9 @@ enum { LEASE_TICK_MS = 50 };
 struct stored_leases {
     struct stored_leases_args args;
     struct loop_timer *timer;
-    bool dozing;        /* the timer skips ticks in which nothing would be due */
-    struct buf message; /* for encoding */
+    bool dozing;          /* the timer skips ticks in which nothing would be due */
+    uint64_t tick_due_ms; /* when the timer should fire next */
+    struct buf message;   /* for encoding */
 
     /* the role */
     bool leads;
@@ -34,7 +35,8 @@ struct stored_leases {
     struct lease_keeper keeper;
     uint64_t keeper_id; /* changes with the role, so that older proposals do not count */
     uint64_t keeper_asked_ms, begin_asked_ms;
-    bool expiring; /* more leases may be due than the last entry ended */
+    bool expiring;           /* more leases may be due than the last entry ended */
+    uint64_t grace_until_ms; /* no lease expires before; 0: no stall since the last expiries */
 
     /* calls; lease_calls.c draws their way through these lists */
     struct list fresh, asked, parked, forwards, answered;
@@ -72,8 +74,10 @@ static inline uint64_t stored_leases_clock_ms(void *user)
 
 static inline void stored_leases_start_ticks(struct stored_leases *leases)
 {
-    if (leases->dozing || !loop_timer_active(leases->timer))
+    if (leases->dozing || !loop_timer_active(leases->timer)) {
         loop_timer_start(leases->timer, LEASE_TICK_MS, LEASE_TICK_MS);
+        leases->tick_due_ms = stored_leases_clock_ms(NULL) + LEASE_TICK_MS;
+    }
     leases->dozing = false;
 }
 

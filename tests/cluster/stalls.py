@@ -19,9 +19,12 @@ FLAGS = ["--child-watchdog-timeout", "10m"]
 
 @contextlib.contextmanager
 def paused(*members):
-    pids = [member.signal("stored", signal.SIGSTOP) for member in members]
+    """All at once: a leader that is paused a moment before the others hands over."""
+    pids = [until(f"{member.name} has a stored", lambda member=member: member.pid("stored")) for member in members]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
     try:
-        yield
+        yield pids
     finally:
         members[0].resume(pids)
 
@@ -60,6 +63,22 @@ def idle_leader(target):
                     raise Failure("leadership did not go straight to the healthy member")
         cluster.check_equal()
         return "one election"
+
+
+@test("stall-of-a-missing-stored", 4)
+def missing_stored(target):
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, *followers = split(cluster)
+        supervisor = leader.pause(("supervisor",))
+        leader.signal("stored", signal.SIGKILL)
+        cluster.wait_leader(followers)
+        leader.resume(supervisor)
+        cluster.wait_healthy()
+        if "stored is missing, handing leadership" not in leader.log():
+            raise Failure("the leader has not logged the handover")
+        return "a follower leads"
 
 
 @test("stall-keeps-leases", 10)
@@ -108,13 +127,14 @@ def hung_leveldb(target):
         return "etcd has no stored"
     with Cluster(target, 3, FLAGS).start() as cluster:
         leader, follower, _ = split(cluster)
+        leader_id = leader.status().leader
         with hanging_leveldb(leader), follower.client() as client:
             def handed_over():
                 client.put("key", b"x" * (1 << 20), timeout=30)
                 return "stored applies no entries, handing leadership" in leader.log()
 
             until("the leader notices that its engine's queue is full", handed_over)
-            until("another leader", lambda: follower.status().leader not in (0, leader.status().header.member_id))
+            until("another leader", lambda: client.status(timeout=30).leader not in (0, leader_id))
         cluster.check_equal()
         return "the leader was replaced, and caught up later"
 
@@ -127,14 +147,34 @@ def all_members(target):
     with Cluster(target, 3, FLAGS).start() as cluster:
         leader, *followers = split(cluster)
         term = leader.status().raftTerm
-        with paused(leader):
-            with paused(*followers):
-                time.sleep(3)
+        with paused(*followers, leader) as pids:
+            time.sleep(3)
+            leader.resume(pids[:2])
             followers[0].wait_healthy()
         cluster.wait_healthy()
         if leader.status().raftTerm != term or "handing leadership" in leader.log():
             raise Failure("a stall of all members has caused an election")
         return "no election"
+
+
+@test("stall-without-a-successor-keeps-leases", 8)
+def leases_without_successor(target):
+    """A keep-alive that waited for stored counts, although the TTL has passed meanwhile."""
+    if target.is_etcd:
+        return "etcd has no stored"
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        leader, *followers = split(cluster)
+        with leader.client() as client:
+            leases = stubs.LeaseStub(client.channel)
+            kept, dropped = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=3), timeout=30).ID for _ in range(2))
+            client.kv.Put(pb.PutRequest(key=b"dropped", lease=dropped), timeout=30)
+            with paused(*followers, leader):
+                responses = leases.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=kept)]), timeout=30)
+                time.sleep(3.5)
+            if next(responses).TTL == 0:
+                raise Failure("the lease has expired while its keep-alive waited")
+            until("the other lease expires", lambda: client.get("dropped")[0] is None)
+        return "only the abandoned lease expired"
 
 
 @test("stall-of-a-follower", 14)
