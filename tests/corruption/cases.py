@@ -8,13 +8,13 @@ import time
 
 import damage
 import io_fault
-from fixture import SCRUB_S, SNAPSHOT_COUNT, Exited, Stuck
+from fixture import SCRUB_S, Exited, Stuck
 from oracle import Refused, Wrong
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 # About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.
-IO_CALLS = {("raftd", "write"): 47, ("raftd", "sync"): 55, ("raftd", "rename"): 5,
-            ("stored", "write"): 67, ("stored", "sync"): 42, ("stored", "rename"): 6}
+IO_CALLS = {("raftd", "write"): 66, ("raftd", "sync"): 76, ("raftd", "rename"): 5,
+            ("stored", "write"): 95, ("stored", "sync"): 67, ("stored", "rename"): 14}
 WAY_OUT = re.compile(r"\brestore\b")
 READY = "ready to serve client requests"
 
@@ -81,7 +81,10 @@ class Case:
         if lagging:
             self.notes.append(f"{lagging.name} lags")
             fixture.kill(lagging)
-        fixture.write(SNAPSHOT_COUNT + 10 if lagging else rng.randint(1, 15))
+        # Without the wait in outrun(), the Raft log and the checkpoint are those of the last start.
+        if lagging or rng.random() < 0.3:
+            fixture.outrun()
+        fixture.write(rng.randint(1, 15))
         if rng.random() < 0.3:
             fixture.compact(25)
         fixture.retry("a reference hash", fixture.probes(others[-1]).hash)
@@ -136,6 +139,8 @@ class Case:
         member, = fixture.members
         self.notes.append(self.moment)
         older = self.older_copies(fixture, member)
+        if self.rng.random() < 0.5:
+            fixture.outrun()
         fixture.write(self.rng.randint(1, 15))
         # The hash waits until LevelDB has every write. Before that, the WAL's end has no witness.
         fixture.retry("a reference hash", fixture.probes(member).hash)
@@ -172,7 +177,7 @@ class Case:
         return "exited"
 
     def run_io(self, fixture, library):
-        """The victim starts, receives a snapshot, applies writes, compacts, stops and starts again."""
+        """The victim starts, receives a snapshot, applies writes, checkpoints, compacts, stops and starts again."""
         rng = self.rng
         daemon, call = rng.choice(sorted(IO_CALLS))
         daemon, call, n = self.io or (daemon, call, rng.randint(1, IO_CALLS[daemon, call]))
@@ -186,13 +191,13 @@ class Case:
         try:
             if others:
                 fixture.start(*others)
-                fixture.write(SNAPSHOT_COUNT + 10)
+                fixture.outrun()
             fixture.start(victim)
             fixture.converge(victim)
             if others and self.role == "leader":
                 self.notes.append("as leader")
                 fixture.make_leader(victim)
-            fixture.write(SNAPSHOT_COUNT)
+            fixture.outrun()
             fixture.compact(20)
             fixture.converge(victim)
             fixture.stop(victim)

@@ -20,7 +20,7 @@ from tls import Certs
 SNAPSHOT_COUNT = 30
 SCRUB_S = 0.5
 FLAGS = ["--heartbeat-interval=25", "--election-timeout=250", f"--snapshot-count={SNAPSHOT_COUNT}",
-         "--snapshot-catchup-entries=5", "--checkpoint-entries=50", "--value-cache-bytes=4096", "--busy-poll=0",
+         "--snapshot-catchup-entries=5", "--checkpoint-entries=10", "--value-cache-bytes=4096", "--busy-poll=0",
          "--bcrypt-cost=4"]
 
 
@@ -184,6 +184,24 @@ class Fixture:
     def write(self, count):
         for _ in range(count):
             self.commit(lambda: self.oracle.issue_random(self.rng))
+
+    def outrun(self):
+        """Writes and waits until the Raft logs are compacted, so that a member which is down needs a snapshot.
+
+        That follows a checkpoint, which is due within a second. The wait is limited, because a
+        leader may keep entries for a follower.
+        """
+        def ask():
+            return max(c.call(c.maintenance.Status, pb.StatusRequest()).raftIndex for c in self.connections.values())
+
+        def first_index(member):
+            return max(map(int, re.findall(r"the log begins at (\d+)", member.log())), default=0)
+
+        index = self.retry("the last index", ask)
+        self.write(SNAPSHOT_COUNT + 20)
+        deadline = time.monotonic() + 2.5
+        while min(map(first_index, self.connections)) <= index + 1 and time.monotonic() < deadline:
+            time.sleep(0.05)
 
     def compact(self, keep):
         if self.oracle.last.revision - keep > self.oracle.last.compacted:

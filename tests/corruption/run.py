@@ -88,8 +88,8 @@ def case_names(text):
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", type=case_names, help="default: 1..100")
-    parser.add_argument("-j", type=int, default=3 * len(os.sched_getaffinity(0)), dest="jobs",
-                        help="cases at a time; default: three per core")
+    parser.add_argument("-j", type=int, default=4 * len(os.sched_getaffinity(0)), dest="jobs",
+                        help="cases at a time; default: four per core")
     parser.add_argument("--shape", choices=SHAPES, action="append", help="skip the seeds of other shapes")
     parser.add_argument("--file", default="", help="hit only a kind of file that contains this text, such as .ldb")
     parser.add_argument("--sweep", action="store_true", help="instead of seeds, fail every write, sync and rename")

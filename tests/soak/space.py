@@ -136,9 +136,14 @@ def one_compaction(target):
 
 
 def hot_among_cold(target):
-    """Cold keys are written between the hot ones, so nearly every table has live values."""
+    """Cold keys are written between the hot ones, so every table has live values."""
     with running(target) as store:
-        store.rewrite(200, 6000, 350, lambda i: store.send(store.prepare(b"cold%d" % i, 15, 6000)))
+        hot = store.prepare(b"hot", 2000, 6000)
+        for i in range(35):
+            for j, transaction in enumerate(hot):
+                store.send([transaction, *store.prepare(b"cold/%d/%d" % (i, j), 3, 6000)])
+            store.check_under_load()
+            store.compact()
         return store.settle()
 
 
