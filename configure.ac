@@ -36,6 +36,8 @@ conclave_save_LIBS=$LIBS
 AC_CHECK_LIB([nng], [nng_stream_dialer_alloc], [NNG_LIBS=-lnng], [AC_MSG_ERROR([nng not found (libnng-dev)])])
 AC_CHECK_LIB([crypt], [crypt_gensalt_rn], [CRYPT_LIBS=-lcrypt], [AC_MSG_ERROR([libxcrypt not found (libcrypt-dev)])])
 AC_CHECK_LIB([leveldb], [leveldb_open], [LEVELDB_LIBS=-lleveldb], [AC_MSG_ERROR([LevelDB not found (libleveldb-dev)])])
+AC_CHECK_LIB([snappy], [snappy_uncompress], [LEVELDB_LIBS="$LEVELDB_LIBS -lsnappy"],
+    [AC_MSG_ERROR([Snappy not found (libsnappy-dev)])])
 LIBS=$conclave_save_LIBS
 AC_SUBST([NNG_LIBS])
 AC_SUBST([LEVELDB_LIBS])

@@ -30,6 +30,8 @@
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
 #include "stored/upkeep/quota_compact.h"
+#include "stored/upkeep/reclaim.h"
+#include "stored/upkeep/scrub.h"
 #include "stored/upkeep/space.h"
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
@@ -128,17 +130,31 @@ static void make_upkeep(struct stored *s)
         .state = s->state,
         .raftd = s->raftd,
     });
-    s->defragment = stored_defragment_new(&(struct stored_defragment_args){
-        .loop = s->args.loop,
-        .turn = s->turn,
-        .state = s->state,
-        .gateways = s->gateways,
-    });
     s->checkpoint = stored_checkpoint_new(&(struct stored_checkpoint_args){
         .loop = s->args.loop,
         .conf = s->args.conf,
         .turn = s->turn,
         .state = s->state,
+    });
+    s->reclaim = stored_reclaim_new(&(struct stored_reclaim_args){
+        .loop = s->args.loop,
+        .turn = s->turn,
+        .state = s->state,
+        .checkpoint = s->checkpoint,
+    });
+    s->scrub = stored_scrub_new(&(struct stored_scrub_args){
+        .loop = s->args.loop,
+        .conf = s->args.conf,
+        .turn = s->turn,
+        .state = s->state,
+        .checkpoint = s->checkpoint,
+    });
+    s->defragment = stored_defragment_new(&(struct stored_defragment_args){
+        .loop = s->args.loop,
+        .turn = s->turn,
+        .state = s->state,
+        .gateways = s->gateways,
+        .reclaim = s->reclaim,
     });
     s->contents = stored_contents_new(&(struct stored_contents_args){
         .loop = s->args.loop,
@@ -190,6 +206,8 @@ static void make_read_path(struct stored *s)
         .v2 = s->v2,
         .space = s->space,
         .compact = s->compact,
+        .reclaim = s->reclaim,
+        .scrub = s->scrub,
         .defragment = s->defragment,
         .transfer = s->transfer,
         .apply = s->apply,
@@ -294,8 +312,10 @@ void stored_close(struct stored *s)
     stored_report_free(s->report);
     stored_transfer_free(s->transfer);
     stored_contents_free(s->contents);
-    stored_checkpoint_free(s->checkpoint);
     stored_defragment_free(s->defragment);
+    stored_scrub_free(s->scrub);
+    stored_reclaim_free(s->reclaim);
+    stored_checkpoint_free(s->checkpoint);
     stored_auto_compact_free(s->auto_compact);
     stored_compact_free(s->compact);
     stored_quota_compact_free(s->quota_compact);

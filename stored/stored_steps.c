@@ -25,6 +25,8 @@
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
 #include "stored/upkeep/quota_compact.h"
+#include "stored/upkeep/reclaim.h"
+#include "stored/upkeep/scrub.h"
 #include "stored/upkeep/space.h"
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
@@ -67,6 +69,8 @@ void stored_steps_turn(void *user)
     if (!events_left) /* The events may need previous values. */
         stored_compact_work(s->compact);
     stored_quota_compact_work(s->quota_compact);
+    stored_reclaim_work(s->reclaim);
+    stored_scrub_work(s->scrub);
 }
 
 int stored_steps_open_state(struct stored *s)
@@ -80,6 +84,7 @@ int stored_steps_open_state(struct stored *s)
     stored_watch_state_open(s->watch);
     stored_v2_state_open(s->v2);
     stored_checkpoint_state_open(s->checkpoint);
+    stored_scrub_state_open(s->scrub);
     return 0;
 }
 
@@ -90,6 +95,8 @@ void stored_steps_close_state(struct stored *s)
         stored_reads_end_active(s->reads);
         stored_leases_state_gone(s->leases);
         stored_transfer_end_sending(s->transfer);
+        stored_scrub_abandon(s->scrub);
+        stored_reclaim_abandon(s->reclaim);
         stored_checkpoint_abandon(s->checkpoint);
         stored_contents_give_up(s->contents);
         stored_compact_drop_held(s->compact);

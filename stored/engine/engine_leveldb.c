@@ -16,26 +16,22 @@
 #include "stored/engine/engine_leveldb.h"
 
 #include <assert.h>
-#include <dirent.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <leveldb/c.h>
 #include <limits.h>
 #include <pthread.h>
-#include <stdio.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_jobs.h"
+#include "stored/engine/engine_sync.h"
+#include "stored/engine/engine_verify.h"
 #include "stored/kv/kv_engine.h"
 
 enum {
@@ -43,6 +39,9 @@ enum {
     SYNC_BUCKETS = 14,
     LEVEL0_POLL_BYTES = 1 << 20, /* written between two looks at the number of level-0 files */
     GATHER_ENOUGH_BYTES = 256 << 10,
+    TABLE_BYTES = 1 << 20,        /* LevelDB's minimum; a merge may rewrite ten beyond its range */
+    MERGE_STEP_BYTES = 128 << 20, /* closing waits for one step */
+    MERGE_KEY_BYTES = 32,         /* of the keys at which a large range is split */
 };
 
 struct engine_batch {
@@ -56,18 +55,17 @@ struct engine_sync {
     uint64_t sequence, written_bytes; /* when it began */
     bool is_urgent; /* So much is written that small pieces would cost throughput. */
     uint64_t took_ns;
-    uint64_t disk_bytes, used_bytes, memory_bytes;
+    struct engine_dir_sizes sizes;
+    uint64_t used_bytes, memory_bytes;
     int result;
-    char what[PATH_MAX + 32];
 };
 
 struct engine_merge {
     struct engine_leveldb *e; /* NULL: closed meanwhile */
-    struct buf *keys;         /* borders */
-    size_t key_count;
-    uint64_t disk_bytes, written_bytes; /* the latter when the files were measured */
+    struct buf ranges;
+    struct engine_dir_sizes sizes;
+    uint64_t written_bytes; /* when the files were measured */
     int result;
-    char what[PATH_MAX + 32];
     void (*done)(void *user);
     void *user;
 };
@@ -76,7 +74,10 @@ struct engine_leveldb {
     struct kv_engine kv; /* first: kv_engine.h */
     struct engine_leveldb_args args;
     char *path;
+    /* Replaced by the loop thread, under db_lock and while no worker or iterator uses it. */
     leveldb_t *db;
+    uint64_t manifest_number;
+    pthread_mutex_t db_lock; /* the writer holds it while it writes */
     leveldb_cache_t *cache;
     leveldb_options_t *options;
     leveldb_readoptions_t *read_options;
@@ -89,6 +90,9 @@ struct engine_leveldb {
     uint64_t synced_bytes;   /* written_bytes when the last sync began */
     uint64_t measured_bytes; /* written_bytes when disk_bytes was looked at */
     bool sync_again;
+    size_t iter_count;
+    uint64_t opened_manifest_bytes;
+    bool is_reopen_due;
     uint64_t disk_bytes, used_bytes, memory_bytes;
     struct metrics_histogram syncs;
     struct engine_sync *sync; /* the one on a worker */
@@ -121,10 +125,11 @@ struct engine_leveldb {
 /* Recognises LevelDB's errors that no restart fixes. "Invalid argument" means a truncated table. */
 static bool is_corruption(const char *text)
 {
-    return strstr(text, "Corruption") != NULL || strstr(text, ".ldb: Invalid argument") != NULL;
+    return strstr(text, "Corruption") != NULL || strstr(text, ".ldb: Invalid argument") != NULL ||
+           strstr(text, ".ldb: No such file") != NULL;
 }
 
-static void fail(struct engine_leveldb *e, const char *text)
+static void fail(struct engine_leveldb *e, bool is_corrupt, const char *text)
 {
     bool first;
 
@@ -132,7 +137,7 @@ static void fail(struct engine_leveldb *e, const char *text)
     first = !e->failed;
     e->failed = true;
     pthread_mutex_unlock(&e->lock);
-    if (first && e->args.corrupt != NULL && is_corruption(text))
+    if (first && e->args.corrupt != NULL && is_corrupt)
         e->args.corrupt(e->args.user, text);
     else if (first)
         e->args.fatal(e->args.user, text);
@@ -152,9 +157,10 @@ static bool has_failed(struct engine_leveldb *e)
 static void fail_with(struct engine_leveldb *e, const char *doing, char *leveldb_text)
 {
     CLEANUP(freep) char *text = xasprintf("%s in %s: %s", doing, e->path, leveldb_text);
+    bool is_corrupt = is_corruption(leveldb_text);
 
     leveldb_free(leveldb_text);
-    fail(e, text);
+    fail(e, is_corrupt, text);
 }
 
 /* ---- the writer thread ---- */
@@ -241,7 +247,8 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
         assert(b->sequence > sequence);
         sequence = b->sequence;
     }
-    leveldb_write(e->db, e->write_options, e->write_batch, &error);
+    if (e->db != NULL) /* Otherwise reopening has failed. */
+        leveldb_write(e->db, e->write_options, e->write_batch, &error);
     took = loop_clock_ns() - started;
     while (head != NULL) {
         struct engine_batch *next = head->next;
@@ -250,10 +257,10 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
         free(head);
         head = next;
     }
-    if (error != NULL) {
+    if (error != NULL)
         fail_with(e, "write", error);
+    if (error != NULL || e->db == NULL)
         return;
-    }
     if (e->written_bytes + bytes - e->level0_polled_at >= LEVEL0_POLL_BYTES ||
         e->level0_files > 0) {
         e->level0_polled_at = e->written_bytes + bytes;
@@ -278,7 +285,9 @@ static void *writer_main(void *arg)
     struct engine_batch *head;
 
     while ((head = take_batches(e)) != NULL) {
+        pthread_mutex_lock(&e->db_lock);
         write_batches(e, head);
+        pthread_mutex_unlock(&e->db_lock);
         if (has_failed(e))
             break; /* what is queued stays unwritten; close frees it */
     }
@@ -287,76 +296,30 @@ static void *writer_main(void *arg)
 
 /* ---- syncing ---- */
 
-static bool has_suffix(const char *name, const char *suffix)
+/* `sequence` has been written. Any thread. */
+static int sync_dir(struct engine_leveldb *e, enum engine_sync_mode mode, uint64_t sequence,
+                    struct engine_dir_sizes *ret_sizes, char **ret_error)
 {
-    size_t n = strlen(name), m = strlen(suffix);
-
-    return n >= m && strcmp(name + n - m, suffix) == 0;
+    return engine_sync_dir(
+        &(struct engine_sync_args){.dir = e->path,
+                                   .mode = e->args.no_fsync ? ENGINE_SYNC_NOTHING : mode,
+                                   .manifest_number = e->manifest_number,
+                                   .writes_synced = !e->kv.is_foreign || sequence > 0},
+        ret_sizes, ret_error);
 }
 
-enum sync_mode { SYNC_NOTHING, SYNC_AT_ONCE, SYNC_GENTLY };
-
-static int sync_log(int fd, enum sync_mode mode)
+static uint64_t range_bytes(leveldb_t *db, struct bytes from, struct bytes to)
 {
-    struct stat st;
-    int r = 0;
+    const char *from_data = (const char *)from.data, *to_data = (const char *)to.data;
+    uint64_t size = 0;
 
-    if (mode == SYNC_GENTLY && fstat(fd, &st) == 0)
-        r = gentle_write_back(fd, 0, (uint64_t)st.st_size);
-    return r == 0 && fdatasync(fd) != 0 ? -errno : r;
-}
-
-/* Syncs every log in the directory, then the directory; adds up the sizes of all files. Runs on a
- * worker, or on the loop thread in close. A file that goes away meanwhile was synced in a table. */
-static int sync_files(const char *path, enum sync_mode mode, uint64_t *ret_bytes, char *what,
-                      size_t what_size)
-{
-    DIR *dir = opendir(path);
-    const struct dirent *entry;
-    uint64_t bytes = 0;
-    int r = 0;
-
-    snprintf(what, what_size, "%s", path);
-    if (dir == NULL)
-        return -errno;
-    while (r == 0 && (errno = 0, entry = readdir(dir)) != NULL) {
-        struct stat st;
-
-        if (fstatat(dirfd(dir), entry->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
-            S_ISREG(st.st_mode))
-            bytes += (uint64_t)st.st_blocks * 512;
-        if (mode == SYNC_NOTHING || !has_suffix(entry->d_name, ".log"))
-            continue;
-        int fd = openat(dirfd(dir), entry->d_name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
-
-        if (fd < 0 && errno == ENOENT)
-            continue;
-        r = fd < 0 ? -errno : sync_log(fd, mode);
-        if (r < 0)
-            snprintf(what, what_size, "%s/%s", path, entry->d_name);
-        if (fd >= 0)
-            close(fd);
-    }
-    if (r == 0 && errno != 0)
-        r = -errno; /* readdir itself: a log may have been missed */
-    if (r == 0 && mode != SYNC_NOTHING && fsync(dirfd(dir)) != 0)
-        r = -errno;
-    closedir(dir);
-    if (r == 0)
-        *ret_bytes = bytes;
-    return r;
+    leveldb_approximate_sizes(db, 1, &from_data, &from.len, &to_data, &to.len, &size);
+    return size;
 }
 
 static uint64_t used_bytes(leveldb_t *db)
 {
-    static const char first[1] = {0};
-    static const char last[16] = {-1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1, -1};
-    const char *from = first, *to = last;
-    const size_t from_len = 0, to_len = sizeof(last);
-    uint64_t size = 0;
-
-    leveldb_approximate_sizes(db, 1, &from, &from_len, &to, &to_len, &size);
-    return size;
+    return range_bytes(db, BYTES_LIT(""), BYTES_LIT("\xff\xff\xff\xff\xff\xff\xff\xff\xff"));
 }
 
 static uint64_t memory_bytes(leveldb_t *db)
@@ -373,20 +336,15 @@ static void sync_run(void *arg)
     struct engine_sync *s = arg;
     struct engine_leveldb *e = s->e;
     uint64_t started = loop_clock_ns();
+    CLEANUP(freep) char *error = NULL;
 
-    s->result = sync_files(e->path,
-                           e->args.no_fsync ? SYNC_NOTHING
-                           : s->is_urgent   ? SYNC_AT_ONCE
-                                            : SYNC_GENTLY,
-                           &s->disk_bytes, s->what, sizeof(s->what));
+    s->result = sync_dir(e, s->is_urgent ? ENGINE_SYNC_AT_ONCE : ENGINE_SYNC_GENTLY, s->sequence,
+                         &s->sizes, &error);
     s->used_bytes = used_bytes(e->db);
     s->memory_bytes = memory_bytes(e->db);
     s->took_ns = loop_clock_ns() - started;
-    if (s->result != 0) {
-        CLEANUP(freep) char *text = xasprintf("sync of %s: %s", s->what, strerror(-s->result));
-
-        fail(e, text);
-    }
+    if (s->result != 0)
+        fail(e, false, error);
     pthread_mutex_lock(&e->lock);
     e->sync_in_worker = false;
     pthread_cond_broadcast(&e->sync_ended);
@@ -403,6 +361,7 @@ static void report_written(struct engine_leveldb *e, uint64_t sequence)
 }
 
 static void sync_start(struct engine_leveldb *e);
+static void reopen_if_due(struct engine_leveldb *e);
 
 static void sync_done(void *arg)
 {
@@ -415,7 +374,9 @@ static void sync_done(void *arg)
         free(s);
         return;
     }
-    e->disk_bytes = s->disk_bytes;
+    e->disk_bytes = s->sizes.disk_bytes;
+    e->is_reopen_due =
+        s->sizes.manifest_bytes > 2 * e->opened_manifest_bytes + e->args.manifest_bytes;
     e->measured_bytes = s->written_bytes;
     e->used_bytes = s->used_bytes;
     e->memory_bytes = s->memory_bytes;
@@ -460,6 +421,12 @@ void engine_leveldb_sync(struct engine_leveldb *e)
         sync_start(e);
 }
 
+void engine_leveldb_sync_written(struct engine_leveldb *e)
+{
+    if (e->reported_sequence > (e->sync != NULL ? e->sync->sequence : e->durable_sequence))
+        engine_leveldb_sync(e);
+}
+
 /* ---- merging ---- */
 
 static bool is_stopping(struct engine_leveldb *e)
@@ -472,23 +439,98 @@ static bool is_stopping(struct engine_leveldb *e)
     return stopping;
 }
 
+void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
+                              uint64_t min_bytes)
+{
+    wire_put_bytes(ranges, from);
+    wire_put_bytes(ranges, to);
+    wire_put_u64(ranges, min_bytes);
+}
+
+/* The highest key below `to` such that [from, key] has at most MERGE_STEP_BYTES, found bit by bit. */
+static void find_step_end(leveldb_t *db, struct bytes from, struct bytes to,
+                          uint8_t ret[MERGE_KEY_BYTES])
+{
+    struct bytes key = bytes_of(ret, MERGE_KEY_BYTES);
+
+    memset(ret, 0, MERGE_KEY_BYTES);
+    for (size_t bit = 0; bit < 8 * MERGE_KEY_BYTES; bit++) {
+        ret[bit / 8] ^= 0x80 >> bit % 8;
+        if (bytes_cmp(key, to) >= 0 || range_bytes(db, from, key) > MERGE_STEP_BYTES)
+            ret[bit / 8] ^= 0x80 >> bit % 8;
+    }
+}
+
+static void merge_range(struct engine_leveldb *e, struct bytes from, struct bytes to)
+{
+    uint8_t ends[2][MERGE_KEY_BYTES];
+
+    for (size_t step = 0; !is_stopping(e); step++) {
+        struct bytes end = to;
+
+        if (range_bytes(e->db, from, to) > MERGE_STEP_BYTES) {
+            find_step_end(e->db, from, to, ends[step % 2]);
+            if (bytes_cmp(bytes_of(ends[step % 2], MERGE_KEY_BYTES), from) > 0)
+                end = bytes_of(ends[step % 2], MERGE_KEY_BYTES);
+        }
+        leveldb_compact_range(e->db, (const char *)from.data, from.len, (const char *)end.data,
+                              end.len);
+        if (end.data == to.data)
+            return;
+        from = end;
+    }
+}
+
+/* Ranges with little between them are merged as one, because each merge flushes the write buffer
+ * and rewrites the tables at both ends. */
+static void merge_ranges(struct engine_leveldb *e, struct bytes ranges)
+{
+    struct bytes from = BYTES_EMPTY, to = BYTES_EMPTY;
+    struct wire_reader r = wire_reader(ranges);
+
+    while (r.pos < r.end && !is_stopping(e)) {
+        struct bytes next_from = wire_get_bytes(&r), next_to = wire_get_bytes(&r);
+        uint64_t min_bytes = wire_get_u64(&r);
+
+        if (min_bytes > 0 && range_bytes(e->db, next_from, next_to) < min_bytes)
+            continue;
+        if (to.len > 0 && range_bytes(e->db, to, next_from) > 2 * TABLE_BYTES) {
+            merge_range(e, from, to);
+            to = BYTES_EMPTY;
+        }
+        if (to.len == 0)
+            from = next_from;
+        to = next_to;
+    }
+    if (to.len > 0)
+        merge_range(e, from, to);
+}
+
+/* A merge returns no result, but LevelDB fails every write after an error in the background. */
+static void check_merge(struct engine_leveldb *e)
+{
+    leveldb_writebatch_t *nothing = leveldb_writebatch_create();
+    char *error = NULL;
+
+    leveldb_write(e->db, e->write_options, nothing, &error);
+    leveldb_writebatch_destroy(nothing);
+    if (error != NULL)
+        fail_with(e, "merge", error);
+}
+
 static void merge_run(void *arg)
 {
     struct engine_merge *m = arg;
     struct engine_leveldb *e = m->e;
+    CLEANUP(freep) char *error = NULL;
 
-    for (size_t i = 0; i <= m->key_count && !is_stopping(e); i++) {
-        const struct buf *from = i > 0 ? &m->keys[i - 1] : NULL;
-        const struct buf *to = i < m->key_count ? &m->keys[i] : NULL;
-
-        leveldb_compact_range(e->db, from != NULL ? (const char *)from->data : NULL,
-                              from != NULL ? from->len : 0,
-                              to != NULL ? (const char *)to->data : NULL, to != NULL ? to->len : 0);
-    }
+    merge_ranges(e, buf_bytes(&m->ranges));
+    if (!has_failed(e))
+        check_merge(e);
     pthread_mutex_lock(&e->lock);
     m->written_bytes = e->written_bytes;
     pthread_mutex_unlock(&e->lock);
-    m->result = sync_files(e->path, SYNC_NOTHING, &m->disk_bytes, m->what, sizeof(m->what));
+    m->result = engine_sync_dir(&(struct engine_sync_args){.dir = e->path}, &m->sizes, &error);
     pthread_mutex_lock(&e->lock);
     e->merge_in_worker = false;
     pthread_cond_broadcast(&e->sync_ended);
@@ -500,38 +542,31 @@ static void merge_done(void *arg)
     struct engine_merge *m = arg;
     struct engine_leveldb *e = m->e;
 
-    for (size_t i = 0; i < m->key_count; i++)
-        buf_fini(&m->keys[i]);
-    free(m->keys);
+    buf_fini(&m->ranges);
     if (e != NULL) {
         e->merge = NULL;
         if (m->result == 0) {
-            e->disk_bytes = m->disk_bytes;
+            e->disk_bytes = m->sizes.disk_bytes;
             e->measured_bytes = m->written_bytes;
         }
-        m->done(m->user);
+        if (!has_failed(e))
+            m->done(m->user);
     }
     free(m);
 }
 
-bool engine_leveldb_merge(struct engine_leveldb *e, struct buf *keys, size_t key_count,
-                          void (*done)(void *user), void *user)
+void engine_leveldb_merge(struct engine_leveldb *e, struct buf *ranges, void (*done)(void *user),
+                          void *user)
 {
-    if (e->merge != NULL || has_failed(e)) {
-        for (size_t i = 0; i < key_count; i++)
-            buf_fini(&keys[i]);
-        free(keys);
-        return false;
-    }
+    assert(e->merge == NULL);
     e->merge = xcalloc(1, sizeof(*e->merge));
-    *e->merge = (struct engine_merge){
-        .e = e, .keys = keys, .key_count = key_count, .done = done, .user = user};
+    *e->merge = (struct engine_merge){.e = e, .ranges = *ranges, .done = done, .user = user};
+    *ranges = BUF_INIT;
     pthread_mutex_lock(&e->lock);
     e->merge_in_worker = true;
     pthread_mutex_unlock(&e->lock);
     loop_submit(e->args.loop,
                 &(struct loop_job){.run = merge_run, .done = merge_done, .arg = e->merge});
-    return true;
 }
 
 static void on_sync_timer(void *user)
@@ -545,6 +580,9 @@ static void on_written(void *user)
     struct engine_leveldb *e = user;
     uint64_t sequence, bytes;
 
+    reopen_if_due(e);
+    if (e->db == NULL)
+        return;
     pthread_mutex_lock(&e->lock);
     sequence = e->written_sequence;
     bytes = e->written_bytes;
@@ -637,6 +675,7 @@ static struct kv_engine_iter *ops_iter_new(struct kv_engine *kv, bool fill_cache
     struct kv_engine_iter *it = xmalloc(sizeof(*it));
 
     it->e = engine_of(kv);
+    it->e->iter_count++;
     it->options = leveldb_readoptions_create();
     leveldb_readoptions_set_verify_checksums(it->options, 1);
     leveldb_readoptions_set_fill_cache(it->options, fill_cache);
@@ -649,6 +688,7 @@ static void ops_iter_free(struct kv_engine_iter *it)
 {
     if (it == NULL)
         return;
+    it->e->iter_count--;
     leveldb_iter_destroy(it->it);
     leveldb_readoptions_destroy(it->options);
     free(it);
@@ -711,6 +751,14 @@ static void ops_submit(struct kv_engine *kv, const struct kv_engine_job *job)
     engine_jobs_submit(&engine_of(kv)->jobs, job);
 }
 
+static void ops_corrupt(struct kv_engine *kv, const char *text)
+{
+    struct engine_leveldb *e = engine_of(kv);
+    CLEANUP(freep) char *located = xasprintf("%s: %s", e->path, text);
+
+    fail(e, true, located);
+}
+
 static const struct kv_engine_ops engine_ops = {
     .write = ops_write,
     .written = ops_written,
@@ -726,6 +774,7 @@ static const struct kv_engine_ops engine_ops = {
     .iter_value = ops_iter_value,
     .iter_result = ops_iter_result,
     .submit = ops_submit,
+    .corrupt = ops_corrupt,
 };
 
 struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e)
@@ -735,57 +784,72 @@ struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e)
 
 /* ---- life ---- */
 
-static leveldb_t *open_db(struct engine_leveldb *e, bool paranoid, char **ret_error)
-{
-    char *error = NULL;
-    leveldb_t *db;
-
-    leveldb_options_set_paranoid_checks(e->options, paranoid);
-    db = leveldb_open(e->options, e->path, &error);
-    if (error != NULL) {
-        free(*ret_error);
-        *ret_error = xasprintf("cannot open %s: %s", e->path, error);
-        leveldb_free(error);
-        return NULL;
-    }
-    return db;
-}
-
-/*
- * A host crash can leave garbage at the end of the last log; paranoid checks then refuse to open.
- * Opening once without them drops what does not verify (everything after it in that log too, or
- * not: the keyspace checks its own chain and cuts at the first gap), turns the rest into a table
- * and starts a new log; then it opens with the checks again.
- */
-static int open_or_recover(struct engine_leveldb *e, char **ret_error)
-{
-    leveldb_t *db;
-
-    e->db = open_db(e, true, ret_error);
-    if (e->db != NULL)
-        return 0;
-    if (strstr(*ret_error, "Corruption") == NULL)
-        return -EIO;
-    db = open_db(e, false, ret_error);
-    if (db == NULL)
-        return -EIO;
-    leveldb_close(db);
-    e->db = open_db(e, true, ret_error);
-    return e->db != NULL ? 0 : -EIO;
-}
-
 /* Its tables and checkpoints are named only once they are synced; these are read as they are. */
 static bool is_recovered_from(const char *name)
 {
-    return has_suffix(name, ".log") || strncmp(name, "MANIFEST", 8) == 0 ||
-           strcmp(name, "CURRENT") == 0;
+    return engine_file_number(name, "", ".log") != 0 ||
+           engine_file_number(name, "MANIFEST-", "") != 0 || strcmp(name, "CURRENT") == 0;
+}
+
+/* `sequence`: what was written before, by this process. */
+static int open_db(struct engine_leveldb *e, uint64_t sequence, char **ret_error)
+{
+    struct engine_dir_sizes sizes;
+    enum engine_origin origin;
+    char *error = NULL;
+    int r;
+
+    if (!e->args.no_fsync)
+        page_cache_drop_files(e->path, is_recovered_from);
+    r = engine_verify_closed(e->path, &origin, ret_error);
+    if (r < 0)
+        return r;
+    if (sequence == 0)
+        e->kv.is_foreign = origin == ENGINE_ORIGIN_FOREIGN;
+    leveldb_options_set_create_if_missing(e->options, origin == ENGINE_ORIGIN_NEW);
+    e->db = leveldb_open(e->options, e->path, &error);
+    if (error != NULL) {
+        r = is_corruption(error) ? -EBADMSG : -EIO;
+        *ret_error = xasprintf("cannot open %s: %s", e->path, error);
+        leveldb_free(error);
+        return r;
+    }
+    r = engine_read_current(e->path, &e->manifest_number, ret_error);
+    /* CURRENT and the first log are names in a directory: make them last before anything relies
+     * on them */
+    if (r == 0)
+        r = sync_dir(e, ENGINE_SYNC_AT_ONCE, sequence, &sizes, ret_error);
+    if (r < 0)
+        return r;
+    e->disk_bytes = sizes.disk_bytes;
+    e->opened_manifest_bytes = sizes.manifest_bytes;
+    return 0;
+}
+
+/* LevelDB appends to its MANIFEST with every table, and starts a new one only when it opens. */
+static void reopen_if_due(struct engine_leveldb *e)
+{
+    CLEANUP(freep) char *error = NULL;
+    int r;
+
+    if (!e->is_reopen_due || e->iter_count > 0 || e->sync != NULL || e->merge != NULL ||
+        e->jobs.running_count > 0 || has_failed(e))
+        return;
+    e->is_reopen_due = false;
+    pthread_mutex_lock(&e->db_lock);
+    leveldb_close(TAKE(e->db));
+    r = open_db(e, e->written_sequence, &error);
+    e->measured_bytes = e->written_bytes;
+    pthread_mutex_unlock(&e->db_lock);
+    if (r < 0)
+        fail(e, r == -EBADMSG, error);
 }
 
 int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_leveldb **ret_engine,
                         char **ret_error)
 {
     struct engine_leveldb *e = xcalloc(1, sizeof(*e));
-    char *error = NULL, what[PATH_MAX + 32];
+    char *error = NULL;
     pthread_condattr_t attr;
     int r;
 
@@ -804,7 +868,10 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
         e->args.gather_us = ENGINE_GATHER_US;
     if (e->args.write_buffer_bytes == 0)
         e->args.write_buffer_bytes = ENGINE_WRITE_BUFFER_BYTES;
+    if (e->args.manifest_bytes == 0)
+        e->args.manifest_bytes = ENGINE_MANIFEST_BYTES;
     e->queue_tail = &e->queue_head;
+    pthread_mutex_init(&e->db_lock, NULL);
     pthread_mutex_init(&e->lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
@@ -814,7 +881,8 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
 
     e->cache = leveldb_cache_create_lru(ENGINE_BLOCK_CACHE_BYTES);
     e->options = leveldb_options_create();
-    leveldb_options_set_create_if_missing(e->options, 1);
+    leveldb_options_set_paranoid_checks(e->options, 1);
+    leveldb_options_set_max_file_size(e->options, TABLE_BYTES);
     leveldb_options_set_write_buffer_size(e->options, e->args.write_buffer_bytes);
     leveldb_options_set_max_open_files(e->options, ENGINE_OPEN_FILES_MAX);
     leveldb_options_set_cache(e->options, e->cache);
@@ -824,17 +892,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     e->write_options = leveldb_writeoptions_create();
     e->write_batch = leveldb_writebatch_create();
 
-    if (!args->no_fsync)
-        page_cache_drop_files(e->path, is_recovered_from);
-    r = open_or_recover(e, &error);
-    /* CURRENT and the first log are names in a directory: make them last before anything relies
-     * on them */
-    if (r == 0) {
-        r = sync_files(e->path, args->no_fsync ? SYNC_NOTHING : SYNC_AT_ONCE, &e->disk_bytes, what,
-                       sizeof(what));
-        if (r < 0)
-            error = xasprintf("sync of %s: %s", what, strerror(-r));
-    }
+    r = open_db(e, 0, &error);
     if (r == 0) {
         e->used_bytes = used_bytes(e->db);
         e->level0_files = level0_files(e->db);
@@ -848,7 +906,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     if (r < 0) {
         engine_leveldb_close(e);
         *ret_error = error;
-        return is_corruption(error) ? -EBADMSG : r;
+        return r;
     }
     free(error);
     *ret_engine = e;
@@ -873,9 +931,8 @@ void engine_leveldb_finish_jobs(struct engine_leveldb *e)
 
 void engine_leveldb_close(struct engine_leveldb *e)
 {
-    uint64_t bytes;
-    char what[PATH_MAX + 32];
-    int r;
+    CLEANUP(freep) char *error = NULL;
+    struct engine_dir_sizes sizes;
 
     if (e == NULL)
         return;
@@ -892,15 +949,9 @@ void engine_leveldb_close(struct engine_leveldb *e)
         e->merge->e = NULL;
     if (e->writer_started)
         pthread_join(e->writer, NULL);
-    if (e->db != NULL && e->writer_started && !has_failed(e)) {
-        r = sync_files(e->path, e->args.no_fsync ? SYNC_NOTHING : SYNC_AT_ONCE, &bytes, what,
-                       sizeof(what));
-        if (r < 0) {
-            CLEANUP(freep) char *text = xasprintf("sync of %s: %s", what, strerror(-r));
-
-            fail(e, text);
-        }
-    }
+    if (e->db != NULL && e->writer_started && !has_failed(e) &&
+        sync_dir(e, ENGINE_SYNC_AT_ONCE, e->written_sequence, &sizes, &error) < 0)
+        fail(e, false, error);
     free_queue(e->queue_head);
     if (e->db != NULL)
         leveldb_close(e->db);
@@ -914,6 +965,7 @@ void engine_leveldb_close(struct engine_leveldb *e)
     pthread_cond_destroy(&e->queue_grew);
     pthread_cond_destroy(&e->sync_ended);
     pthread_mutex_destroy(&e->lock);
+    pthread_mutex_destroy(&e->db_lock);
     free(e->path);
     free(e);
 }

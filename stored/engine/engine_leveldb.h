@@ -40,6 +40,7 @@ enum {
     ENGINE_GATHER_US = 10000,           /* how long a small batch may wait for company */
     ENGINE_SYNC_BYTES = 64 << 20,
     ENGINE_SYNC_INTERVAL_MS = 10000,
+    ENGINE_MANIFEST_BYTES = 4 << 20,   /* grows by so much with about 20 GB of writes */
     ENGINE_QUEUED_BYTES_MAX = 4 << 20, /* above it the caller should stop applying */
 };
 
@@ -51,6 +52,7 @@ struct engine_leveldb_args {
     uint64_t sync_interval_ms; /* 0: ENGINE_SYNC_INTERVAL_MS */
     uint64_t gather_us;        /* UINT64_MAX: do not wait; 0: ENGINE_GATHER_US */
     size_t write_buffer_bytes; /* makes a table when it is full; 0: ENGINE_WRITE_BUFFER_BYTES */
+    uint64_t manifest_bytes;   /* growth at which it is rewritten; 0: ENGINE_MANIFEST_BYTES */
     /* Both with growing sequences; `durable` never tells of one that `written` has not told of. */
     void (*written)(void *user, uint64_t sequence);
     void (*durable)(void *user, uint64_t sequence);
@@ -61,7 +63,7 @@ struct engine_leveldb_args {
     void *user;
 };
 
-/* 0, -EBADMSG for corruption, or another negative errno; *ret_error is then a text to log
+/* 0, -EBADMSG for corruption (engine_verify.h; nothing was changed then), or another negative errno; *ret_error is then a text to log
  * (free()). */
 int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_leveldb **ret_engine,
                         char **ret_error);
@@ -73,11 +75,18 @@ void engine_leveldb_finish_jobs(struct engine_leveldb *e);
 /* Starts a sync now (one at a time; asked for during one, another follows). */
 void engine_leveldb_sync(struct engine_leveldb *e);
 
-/* LevelDB merges all its tables on a worker, range by range, so that nothing deleted takes room any
- * more; writes and reads go on. `done` comes on the loop thread, not when the engine is closed
- * before. False: one is under way already. `keys`: borders of the ranges, ascending; taken over. */
-bool engine_leveldb_merge(struct engine_leveldb *e, struct buf *keys, size_t key_count,
-                          void (*done)(void *user), void *user);
+/* The same, unless a sync that is running or done covers all that is written. */
+void engine_leveldb_sync_written(struct engine_leveldb *e);
+
+/* Adds the keys from `from` to `to`, inclusive, to a list of ascending ranges. The range is skipped
+ * if its tables take less than `min_bytes`. */
+void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
+                              uint64_t min_bytes);
+/* LevelDB merges the tables of these ranges on a worker, so that what was deleted there takes no
+ * room any more; writes and reads continue. Takes the list. One merge runs at a time. `done` comes
+ * on the loop thread, unless the engine is closed or has failed. */
+void engine_leveldb_merge(struct engine_leveldb *e, struct buf *ranges, void (*done)(void *user),
+                          void *user);
 
 struct engine_leveldb_stats {
     uint64_t queued_bytes; /* handed over, not yet written */

@@ -45,6 +45,7 @@ struct engine_mem {
     struct batches queued;   /* not written */
     struct batches unsynced; /* written since the last sync */
     uint64_t handed, written;
+    size_t corruption_count;
 };
 
 struct kv_engine_iter {
@@ -410,6 +411,22 @@ static void mem_submit(struct kv_engine *kv, const struct kv_engine_job *job)
     job->done(job->arg);
 }
 
+static void mem_corrupt(struct kv_engine *kv, const char *text)
+{
+    CONTAINER_OF(kv, struct engine_mem, kv)->corruption_count++;
+}
+
+size_t engine_mem_corruption_count(const struct engine_mem *e)
+{
+    return e->corruption_count;
+}
+
+void engine_mem_tamper(struct engine_mem *e, struct bytes ops)
+{
+    execute(&e->now, ops);
+    execute(&e->synced, ops);
+}
+
 static const struct kv_engine_ops mem_ops = {
     .write = mem_write,
     .written = mem_written,
@@ -425,6 +442,7 @@ static const struct kv_engine_ops mem_ops = {
     .iter_value = mem_iter_value,
     .iter_result = mem_iter_result,
     .submit = mem_submit,
+    .corrupt = mem_corrupt,
 };
 
 struct engine_mem *engine_mem_new(bool manual)

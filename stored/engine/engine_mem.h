@@ -14,6 +14,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "lib/util/bytes.h"
 
 struct engine_mem;
 struct kv_engine;
@@ -34,6 +35,11 @@ size_t engine_mem_unsynced(const struct engine_mem *e);
 void engine_mem_kill(struct engine_mem *e);
 /* survives: engine_mem_unsynced() answers, oldest first. */
 void engine_mem_crash(struct engine_mem *e, const bool *survives);
+
+/* Applies a batch without the keyspace's knowledge, as corruption would. */
+void engine_mem_tamper(struct engine_mem *e, struct bytes ops);
+/* How often the keyspace has reported corruption. */
+size_t engine_mem_corruption_count(const struct engine_mem *e);
 
 /* Records whose key has this length. */
 size_t engine_mem_record_count(const struct engine_mem *e, size_t key_len);

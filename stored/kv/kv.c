@@ -68,7 +68,7 @@ void kv_get_stats(const struct kv *kv, struct kv_stats *ret)
         .lease_revoked_total = kv->lease_revoked_total,
         .lease_expired_total = kv->lease_expired_total,
         .lease_ttls = &kv->lease_ttls,
-        .kv_compacting = kv->compact.phase != KV_COMPACT_IDLE,
+        .kv_compacting = kv->compact.is_walking,
     };
 }
 
@@ -129,9 +129,12 @@ void kv_free(struct kv *kv)
     auth_tokens_fini(&kv->auth_tokens);
     auth_stamps_fini(&kv->auth_stamps);
     buf_fini(&kv->batch);
-    kv_compact_fini(&kv->compact);
-    buf_fini(&kv->trim.cursor);
-    buf_fini(&kv->trim.list);
+    buf_fini(&kv->compact.cursor);
+    kv_reclaim_cancel(kv);
+    buf_fini(&kv->reclaim.erased);
+    buf_fini(&kv->reclaim.tables_from);
+    buf_fini(&kv->reclaim.tables_to);
+    kv_extents_fini(&kv->extents);
     buf_fini(&kv->scratch);
     buf_fini(&kv->scratch2);
     arena_fini(&kv->arena);
@@ -194,15 +197,6 @@ uint64_t kv_durable_index(const struct kv *kv)
     return kv->durable_index;
 }
 
-void kv_engine_border(const struct kv *kv, size_t part, size_t parts, struct buf *ret)
-{
-    uint8_t key[KV_RECORD_KEY_BYTES];
-
-    assert(parts > 0);
-    kv_record_key(key, kv->revision / (int64_t)parts * (int64_t)part, 0);
-    buf_append(ret, key, sizeof(key));
-}
-
 /* ---- values ---- */
 
 int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret)
@@ -218,8 +212,8 @@ int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct b
     }
     kv_record_key(key, main, sub);
     r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), ret);
-    if (r == -ENOENT)
-        r = -EIO; /* the index says it is there: the engine lost it */
+    r = kv_check_stored(kv->engine, r, main, sub,
+                        ret->len > at ? bytes_of(ret->data + at, ret->len - at) : BYTES_EMPTY);
     if (r == 0 && keep && ret->len - at <= kv->cache.segment_bytes)
         memcpy(kv_cache_add(&kv->cache, main, sub, ret->len - at, 0), ret->data + at,
                ret->len - at);
@@ -276,6 +270,7 @@ static void batch_record(struct kv *kv, const struct kv_writer *w, struct bytes 
 
     kv_record_key(key, w->main, w->sub);
     kv_batch_put(&kv->batch, bytes_of(key, sizeof(key)), record);
+    kv_extents_add_version(&kv->extents, w->main, w->sub, record);
     if (kv->observer != NULL && !kv_is_ending(kv))
         kv_observe(kv, w->main, w->sub, record);
 }
@@ -832,7 +827,9 @@ uint64_t kv_end_turn(struct kv *kv)
     buf_clear(&kv->v2.ops);
     buf_clear(&kv->auth_ops);
     kv_batch_key(key, kv->revision, kv->applied_index);
-    kv_trim_note(kv, kv->applied_index, kv->revision);
+    kv_extents_add_batch(&kv->extents, kv->scratch.len);
+    if (!kv_is_ending(kv)) /* Its deletions belong before this record. */
+        kv_extents_seal_if_full(&kv->extents, kv_position_now(kv));
     kv_batch_put(&kv->batch, bytes_of(key, sizeof(key)), buf_bytes(&kv->scratch));
     return kv_is_ending(kv) ? kv->sequence : kv_hand_over(kv, &kv->batch);
 }

@@ -58,11 +58,13 @@ struct kv_args {
     bool keeps_checkpoint;
     /* A lease with more keys ends in steps, and the caller must run kv_ending_step. 0: no limit. */
     size_t lease_keys_at_once;
+    /* For tests; 0: the default. The size of an extent, and the garbage that any store may keep. */
+    uint64_t extent_bytes, slack_bytes;
 };
 
 /* Loads the checkpoint, replays what is newer, cuts back at a gap in the batch chain (those
  * entries come again from the log). A checkpoint that does not verify is ignored with
- * *ret_warning (free()) set. -EBADMSG: the engine's content makes no sense; -EPROTO: it is of
+ * *ret_warning (free()) set. -EBADMSG: the engine's content is corrupt, and nothing was written; -EPROTO: it is of
  * another format. *ret_error (free()) says more. */
 int kv_open(const struct kv_args *args, struct kv **ret_kv, char **ret_error, char **ret_warning);
 void kv_free(struct kv *kv);
@@ -85,7 +87,7 @@ struct kv_stats {
     uint64_t lease_count;
     uint64_t lease_granted_total, lease_revoked_total, lease_expired_total; /* of this process */
     uint64_t cache_hits, cache_misses;
-    uint64_t loaded_index; /* of the checkpoint it was opened with; 0: none */
+    uint64_t loaded_index; /* of the checkpoint it was opened with; 0: it needs a new one */
     uint64_t change_count; /* versions made since then: what a start would have to replay */
     const struct metrics_histogram *lease_ttls; /* granted, in seconds; the keyspace's */
     bool kv_compacting;
@@ -227,29 +229,23 @@ int kv_log_iter_result(const struct kv_log_iter *it);
 
 /* ---- compaction of history ---- */
 
-/* Entries of kind COMPACT move the compact revision at once; memory and disk follow in slices, in
- * the background. kv_compact_pending: there is something to do now. One step looks at about
- * max_keys keys; call it outside of a turn. It resumes after a restart by itself. */
+/* Entries of kind COMPACT move the compact revision at once. The index follows in slices, and the
+ * disk later (kv_reclaim.h). kv_compact_pending: there is something to do now. One step looks at
+ * about max_keys keys; call it outside of a turn. It resumes after a restart by itself. */
 bool kv_compact_pending(const struct kv *kv);
 /* There is something to do, now or after a wait for the engine or a checkpoint. */
 bool kv_compact_unfinished(const struct kv *kv);
 /* The removal begins only when the applied entries have become durable. */
 bool kv_compact_needs_sync(const struct kv *kv);
-int kv_compact_step(struct kv *kv, size_t max_keys);
-/* The part of max_keys that the last step left unused, because it had to wait for the engine. */
-size_t kv_compact_unspent_keys(const struct kv *kv);
-/* Everything below this revision is physically gone (deletes handed to the engine). */
+void kv_compact_step(struct kv *kv, size_t max_keys);
+/* The history below this revision has left the index, and does not count as in use. */
 int64_t kv_compact_finished_revision(const struct kv *kv);
-
-/* A key of the engine such that about part/parts of all versions lie below it. */
-void kv_engine_border(const struct kv *kv, size_t part, size_t parts, struct buf *ret);
 
 /* ---- checkpoint: the index as a file, so that opening does not scan history ---- */
 
 /* The state exactly as of kv_checkpoint_new, produced in slices while entries are applied; some of
  * it is handed to the engine. The caller writes the bytes to a new file, syncs it, and renames it
- * into place only when kv_checkpoint_is_durable(); then kv_trim_batches may drop older batch
- * records. */
+ * into place only when kv_checkpoint_is_durable(); then it calls kv_checkpoint_placed. */
 struct kv_checkpoint;
 struct kv_checkpoint *kv_checkpoint_new(struct kv *kv);
 uint64_t kv_checkpoint_index(const struct kv_checkpoint *c);
@@ -260,10 +256,18 @@ bool kv_checkpoint_in_tables(const struct kv_checkpoint *c);
 void kv_checkpoint_free(struct kv_checkpoint *c);
 /* The engine has durably what the latest one, which ended with 0, goes with. */
 bool kv_checkpoint_is_durable(const struct kv *kv);
-/* Tells that the checkpoint of this index is in place, and removes batch records below it, about
- * max_records per call, outside of a turn. 1: more to do. Compaction counts on it: records of
- * deletions go only when a checkpoint that is in place knows of them. */
-int kv_trim_batches(struct kv *kv, uint64_t index, size_t max_records);
+/* Tells that the checkpoint of this index is in place, outside of a turn. The tables of older ones
+ * are deleted, and the garbage before it may be erased. */
+void kv_checkpoint_placed(struct kv *kv, uint64_t index);
+
+/* Verifies the checksums of a file, piece by piece, on any thread. Begin with zeros. */
+struct kv_checkpoint_check {
+    uint8_t start[9]; /* of the block: its header and kind */
+    size_t at;        /* in the block */
+    uint32_t crc;
+    bool is_complete; /* the last block has ended */
+};
+bool kv_checkpoint_check(struct kv_checkpoint_check *c, struct bytes piece); /* false: corrupt */
 
 /* ---- the whole state as a stream, for a follower that fell behind ---- */
 
@@ -273,6 +277,8 @@ struct kv_snapshot_meta {
     int64_t revision, compact_revision;
 };
 struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_meta);
+/* Does a slice of what kv_snapshot_ready would do in one go. True: that was all. */
+bool kv_snapshot_prepare(struct kv_snapshot *s, size_t max_versions);
 /* False until the engine has written everything the snapshot contains; then kv_snapshot_step may
  * be called. */
 bool kv_snapshot_ready(struct kv_snapshot *s);

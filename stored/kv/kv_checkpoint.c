@@ -46,6 +46,8 @@ struct kv_checkpoint {
     struct kv *kv;
     struct kv_pin pin;
     uint64_t index;
+    int64_t compacted; /* the index had dropped everything up to here when it began */
+    uint64_t bytes;
     struct kv_tables_writer tables; /* while in_tables */
     bool in_tables;
     struct kv_tree_place older_tree; /* that they name */
@@ -126,8 +128,9 @@ struct kv_checkpoint *kv_checkpoint_new(struct kv *kv)
     c->kv = kv;
     c->index = kv->applied_index;
     c->pin.revision = kv->revision;
-    kv->checkpoint_index = c->index;
-    kv->checkpoint_revision = kv->revision;
+    c->compacted = kv->compact.removed;
+    kv->checkpoint = kv_position_now(kv);
+    kv_extents_seal(&kv->extents, kv->checkpoint);
     list_push_back(&kv->pins, &c->pin.node);
 
     wire_put_u8(&c->head, BLOCK_HEAD);
@@ -269,9 +272,26 @@ static void write_tables_part(struct kv_checkpoint *c)
         c->kv->tree_changes = c->tables.v2_changes;
         return;
     }
-    kv_tables_note(c->kv, c->index, c->tables.next_part - 1, c->older_tree);
+    kv_tables_note(c->kv, c->index, c->tables.next_part - 1, value.len, c->older_tree);
     kv_batch_put(&batch, key, value);
     c->kv->checkpoint_sequence = kv_hand_over(c->kv, &batch);
+}
+
+/* This comes last, because the garbage must include all that the file lacks. */
+static void write_extents(struct kv_checkpoint *c)
+{
+    CLEANUP(buf_fini) struct buf batch = BUF_INIT;
+    struct kv *kv = c->kv;
+
+    for (size_t i = 0; kv->extents.list[i].end.index <= c->index; i++)
+        if (!kv->extents.list[i].is_stored)
+            kv_extents_put(&kv->extents, i, &batch);
+    /* An earlier file of this index may stay in place, and it may have dropped less. */
+    if (kv->garbage_head.index != c->index)
+        kv->garbage_head = (struct kv_garbage_head){c->index, c->compacted};
+    kv_extents_put_garbage(&kv->extents, kv->garbage_head, &batch);
+    kv->checkpoint_sequence = kv_hand_over(kv, &batch);
+    kv->reclaim.checkpoint_bytes = c->bytes;
 }
 
 bool kv_checkpoint_is_durable(const struct kv *kv)
@@ -306,7 +326,64 @@ int kv_checkpoint_step(struct kv_checkpoint *c, size_t max_bytes, struct buf *ou
         put_block(out, buf_bytes(&c->block));
         c->done = true;
     }
+    c->bytes += out->len - at;
+    if (c->done)
+        write_extents(c);
     return r;
+}
+
+void kv_checkpoint_put_mark(const struct kv *kv, struct buf *batch)
+{
+    CLEANUP(buf_fini) struct buf mark = BUF_INIT;
+
+    wire_put_u64(&mark, kv->placed.index);
+    wire_put_i64(&mark, kv->placed.revision);
+    wire_put_i64(&mark, 0); /* where earlier releases begin to look for old batch records */
+    kv_batch_put(batch, KV_META_TRIMMED, buf_bytes(&mark));
+}
+
+void kv_checkpoint_placed(struct kv *kv, uint64_t index)
+{
+    CLEANUP(buf_fini) struct buf batch = BUF_INIT;
+
+    assert(!kv->in_turn);
+    assert(index <= kv->durable_index);
+    if (index != kv->checkpoint.index)
+        return; /* a newer one is begun, and stands for both */
+    if (index != kv->placed.index)
+        kv->reclaim.placed_batch_bytes = 0;
+    kv->placed = kv->checkpoint;
+    kv_tables_delete_below(kv, index, &batch);
+    if (batch.len == 0)
+        return;
+    kv_checkpoint_put_mark(kv, &batch);
+    kv->reclaim.tables_sequence = kv_hand_over(kv, &batch);
+}
+
+/* ---- checking ---- */
+
+bool kv_checkpoint_check(struct kv_checkpoint_check *c, struct bytes piece)
+{
+    while (piece.len > 0 && !c->is_complete) {
+        uint32_t header[2]; /* length and CRC */
+        size_t n = 1;
+
+        memcpy(header, c->start, sizeof(header));
+        if (c->at < sizeof(c->start))
+            c->start[c->at] = piece.data[0];
+        else
+            n = MIN(piece.len, sizeof(header) + header[0] - c->at);
+        if (c->at >= sizeof(header))
+            c->crc = crc32c(c->crc, piece.data, n);
+        c->at += n;
+        piece = bytes_of(piece.data + n, piece.len - n);
+        if (c->at < sizeof(c->start) || c->at < sizeof(header) + header[0])
+            continue;
+        if (c->crc != header[1] || header[0] == 0)
+            return false;
+        *c = (struct kv_checkpoint_check){.is_complete = c->start[sizeof(header)] == BLOCK_END};
+    }
+    return piece.len == 0;
 }
 
 /* ---- loading ---- */

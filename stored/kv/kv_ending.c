@@ -187,6 +187,7 @@ static void delete_key(struct kv *kv, struct ending *ending, struct bytes key, s
     kv_record_key(place, w->main, w->sub);
     kv_batch_put(&kv->endings.records, bytes_of(place, sizeof(place)),
                  bytes_of(scratch->data, size));
+    kv_extents_add_version(&kv->extents, w->main, w->sub, bytes_of(scratch->data, size));
     if (kv->observer != NULL)
         kv_observe(kv, w->main, w->sub, bytes_of(scratch->data, size));
     w->sub++;

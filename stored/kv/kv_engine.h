@@ -61,11 +61,16 @@ struct kv_engine_ops {
     /* For moves of an iterator that may take long. An engine without threads may run the whole job
      * within this call. */
     void (*submit)(struct kv_engine *e, const struct kv_engine_job *job);
+    /* Reports that the content is not what was written, like a failed read check. Any thread. */
+    void (*corrupt)(struct kv_engine *e, const char *text);
 };
 
 /* Embedded as the first member of an engine's own struct. */
 struct kv_engine {
     const struct kv_engine_ops *ops;
+    /* An earlier release or another program may have written last. It stays so for later opens until
+     * a batch has become durable. */
+    bool is_foreign;
 };
 
 static inline void kv_engine_submit(struct kv_engine *e, struct kv_engine_job job)

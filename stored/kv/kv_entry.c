@@ -330,13 +330,13 @@ bool kv_entry_compact(struct kv_entry *e, int64_t revision, kv_entry_dropped dro
                 continue;
             if (c->size != KV_CELL_DELETED)
                 record_bytes += c->size;
-            dropped(user, c->main, c->sub, c->size == KV_CELL_DELETED);
+            dropped(user, *c);
         }
         if (drop > 0)
             e->history = history_drop(h, drop);
     }
     if (remove)
-        dropped(user, e->mod_revision, e->mod_sub, true);
+        dropped(user, (struct kv_cell){e->mod_revision, e->mod_sub, KV_CELL_DELETED});
     *ret_record_bytes = record_bytes;
     return remove;
 }

@@ -122,7 +122,7 @@ int64_t kv_entry_compact_part(const struct kv_entry *e, int64_t revision, uint32
 /* Drops what compaction at `revision` removes and calls `dropped` for each version of it, the
  * deletions included; their records took *ret_record_bytes. True: nothing is left, remove the
  * entry. */
-typedef void (*kv_entry_dropped)(void *user, int64_t main, uint32_t sub, bool is_delete);
+typedef void (*kv_entry_dropped)(void *user, struct kv_cell version);
 bool kv_entry_compact(struct kv_entry *e, int64_t revision, kv_entry_dropped dropped, void *user,
                       uint64_t *ret_record_bytes);
 

@@ -5,7 +5,7 @@
 #include "stored/kv/kv_internal.h"
 
 #include <assert.h>
-#include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
@@ -163,8 +163,11 @@ void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf
 /* ---- the log ---- */
 
 struct kv_log_iter {
+    struct kv_engine *engine;
     const struct kv_engine_ops *ops;
     struct kv_engine_iter *it;
+    int64_t compact_revision, written_revision; /* no revision between them is missing */
+    struct kv_revision expected;
     bool started;
     int result;
 };
@@ -179,7 +182,11 @@ struct kv_log_iter *kv_log_iter_new(struct kv *kv, int64_t main, uint32_t sub)
     struct kv_log_iter *it = xcalloc(1, sizeof(*it));
     uint8_t key[KV_RECORD_KEY_BYTES];
 
+    it->engine = kv->engine;
     it->ops = kv->engine->ops;
+    it->compact_revision = MAX(kv->compact_revision, 1);
+    it->written_revision = kv->written_revision;
+    it->expected = (struct kv_revision){main, sub};
     it->it = it->ops->iter_new(kv->engine, false);
     kv_record_key(key, main, sub);
     it->ops->iter_seek(it->it, bytes_of(key, sizeof(key)));
@@ -194,6 +201,26 @@ void kv_log_iter_free(struct kv_log_iter *it)
     free(it);
 }
 
+/* Whether (main, sub) may come next. The end of the log counts as the revision after the newest. */
+static bool follows(const struct kv_log_iter *it, int64_t main, uint32_t sub)
+{
+    struct kv_revision e = it->expected;
+
+    if (main <= it->compact_revision || (main == e.main && sub == e.sub))
+        return true;
+    return sub == 0 && main <= MAX(e.main + (e.sub > 0), it->compact_revision + 1);
+}
+
+static bool end_with_gap(struct kv_log_iter *it)
+{
+    it->result = it->ops->iter_result(it->it);
+    if (it->result == 0)
+        it->result = kv_report_corruption(
+            it->engine, "a record of revision %" PRId64 " or the next is missing or invalid",
+            it->expected.main);
+    return false;
+}
+
 bool kv_log_iter_next(struct kv_log_iter *it, struct kv_event *ret)
 {
     int64_t main;
@@ -206,11 +233,12 @@ bool kv_log_iter_next(struct kv_log_iter *it, struct kv_event *ret)
         if (!kv_record_key_parse(it->ops->iter_key(it->it), &main, &sub))
             continue;
         *ret = event_of(main, sub, it->ops->iter_value(it->it));
-        if (ret->key.len == 0)
-            it->result = -EBADMSG;
-        return it->result == 0;
+        if (ret->key.len == 0 || !follows(it, main, sub))
+            return end_with_gap(it);
+        it->expected = (struct kv_revision){main, sub + 1};
+        return true;
     }
-    return false;
+    return !follows(it, it->written_revision + 1, 0) && end_with_gap(it);
 }
 
 int kv_log_iter_result(const struct kv_log_iter *it)

@@ -1,7 +1,8 @@
 /*
  * The small buckets are copied when the export begins, leases in slices from then on
- * (lease_view.h); the large one, of revisions, comes from an iterator of the engine, which sees the
- * state of that moment as long as it lives, as a reference to the tree of API 2 does.
+ * (lease_view.h); the large one, of revisions, comes from a kv_view, which sees the state of that
+ * moment as long as it lives, as a reference to the tree of API 2 does. Both walks verify the view,
+ * the first one before any byte is sent.
  *
  * The cluster version is that of the release whose format the file has, as an etcd of that release
  * would have written: members of 3.6 and later refuse to start below what they find there.
@@ -22,8 +23,8 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_engine.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_view.h"
 #include "stored/v2/v2_backup.h"
 
 #define FORMAT_VERSION "3.5.0" /* meta as 3.5 keeps it: no storageVersion */
@@ -34,10 +35,8 @@ struct small_item {
 };
 
 struct kv_export {
-    struct kv *kv;
-    struct kv_pin pin; /* until the iterator exists */
+    struct kv_view *versions;
     int64_t revision;
-    uint64_t needs_sequence;
     struct lease_view view;      /* what is not in `leases` yet */
     struct lease_record *leases; /* by id, unsigned; those that end nodes of API 2 too */
     size_t lease_count;
@@ -49,8 +48,6 @@ struct kv_export {
     size_t item_count, item_cap;
 
     /* the walk, once or twice; on whatever thread */
-    const struct kv_engine_ops *ops;
-    struct kv_engine_iter *it;
     struct bbolt_writer *writer; /* NULL: between walks */
     struct buf message;          /* of one lease */
     unsigned int bucket;
@@ -257,8 +254,7 @@ static void add_meta(struct kv_export *e, const struct kv *kv)
     if (kv->compact_revision <= 0)
         return;
     add_revision(e, "scheduledCompactRev", kv->compact_revision);
-    /* Finished, even if records below are still there: they are no harm, etcd drops them with the
-     * next compaction, and it takes the revision from this when all above was deleted. */
+    /* etcd takes the revision from this when all above was deleted. */
     add_revision(e, "finishedCompactRev", kv->compact_revision);
 }
 
@@ -278,13 +274,8 @@ struct kv_export *kv_export_new(struct kv *kv)
     struct kv_export *e = xcalloc(1, sizeof(*e));
 
     assert(!kv->in_turn);
-    kv_ending_finish(kv);
-    e->kv = kv;
+    e->versions = kv_view_new(kv);
     e->revision = kv->revision;
-    e->needs_sequence = kv->sequence - 1;
-    e->pin.revision = kv->compact_revision; /* nothing more may go */
-    list_push_back(&kv->pins, &e->pin.node);
-    e->ops = kv->engine->ops;
     add_alarms(e, &kv->alarms);
     for (size_t i = 0; i < kv->members.count; i++)
         add_member(e, &kv->members.list[i]);
@@ -304,9 +295,7 @@ void kv_export_free(struct kv_export *e)
 {
     if (e == NULL)
         return;
-    list_remove(&e->pin.node);
-    kv_compact_wake(e->kv);
-    e->ops->iter_free(e->it);
+    kv_view_free(e->versions);
     bbolt_writer_free(e->writer);
     sha256_free(e->sha);
     arena_fini(&e->arena);
@@ -328,16 +317,14 @@ bool kv_export_take_leases(struct kv_export *e, size_t max)
     return true;
 }
 
+bool kv_export_prepare(struct kv_export *e, size_t max_versions)
+{
+    return kv_view_prepare(e->versions, max_versions);
+}
+
 bool kv_export_ready(struct kv_export *e)
 {
-    if (e->it != NULL)
-        return true;
-    if (e->ops->written(e->kv->engine) < e->needs_sequence)
-        return false;
-    e->it = e->ops->iter_new(e->kv->engine, false);
-    list_remove(&e->pin.node); /* the iterator keeps what it sees */
-    kv_compact_wake(e->kv);
-    return true;
+    return kv_view_ready(e->versions);
 }
 
 /* ---- the walk ---- */
@@ -351,29 +338,22 @@ static void walk_begin(struct kv_export *e, struct bbolt_writer *writer)
     v2_backup_rewind(&e->v2);
 }
 
-/* Gives what is at the iterator, if it is a version. False: there are no more. */
-static bool give_version(struct kv_export *e)
+/* Returns 1 if there was one more, 0 at the end, or a negative errno. */
+static int give_version(struct kv_export *e)
 {
     uint8_t out[ETCD_TOMBSTONE_BYTES];
-    struct bytes value;
-    int64_t main;
-    uint32_t sub;
+    struct kv_viewed v;
     bool is_delete;
+    int r = kv_view_next(e->versions, &v);
 
-    if (!e->ops->iter_valid(e->it))
-        return false;
-    if (kv_record_key_parse(e->ops->iter_key(e->it), &main, &sub)) {
-        if (main > e->revision)
-            return false;
-        value = e->ops->iter_value(e->it);
-        is_delete = value.len > 0 && value.data[0] == 0;
-        etcd_revision_key(out, main, sub);
-        bbolt_writer_add(e->writer,
-                         bytes_of(out, is_delete ? ETCD_TOMBSTONE_BYTES : ETCD_REVISION_BYTES),
-                         bytes_of(value.data + is_delete, value.len - is_delete));
-    }
-    e->ops->iter_next(e->it);
-    return true;
+    if (r != 1)
+        return r;
+    is_delete = v.record.len > 0 && v.record.data[0] == 0;
+    etcd_revision_key(out, v.main, v.sub);
+    bbolt_writer_add(e->writer,
+                     bytes_of(out, is_delete ? ETCD_TOMBSTONE_BYTES : ETCD_REVISION_BYTES),
+                     bytes_of(v.record.data + is_delete, v.record.len - is_delete));
+    return 1;
 }
 
 static bool give_item(struct kv_export *e)
@@ -441,15 +421,7 @@ static bool give_lease(struct kv_export *e)
     return true;
 }
 
-static void seek_versions(struct kv_export *e)
-{
-    uint8_t first[KV_RECORD_KEY_BYTES];
-
-    kv_record_key(first, 1, 0);
-    e->ops->iter_seek(e->it, bytes_of(first, sizeof(first)));
-}
-
-static bool give_one(struct kv_export *e)
+static int give_one(struct kv_export *e)
 {
     switch ((enum etcd_bucket)e->bucket) {
     case ETCD_KEY:
@@ -466,6 +438,8 @@ static bool give_one(struct kv_export *e)
 /* One item, or the beginning or end of a bucket. 1: go on; 0: that was all; negative errno. */
 static int walk_on(struct kv_export *e)
 {
+    int r;
+
     if (e->bucket == ETCD_BUCKET_COUNT)
         return 0;
     if (e->bucket == ETCD_CONCLAVE_V2 && v2_state_is_unused(&e->v2.state)) {
@@ -475,15 +449,14 @@ static int walk_on(struct kv_export *e)
     if (!e->in_bucket) {
         bbolt_writer_begin(e->writer, bytes_str(etcd_bucket_names[e->bucket]));
         if (e->bucket == ETCD_KEY)
-            seek_versions(e);
+            kv_view_rewind(e->versions);
         e->in_bucket = true;
         e->next_lease = 0;
         return 1;
     }
-    if (give_one(e))
-        return 1;
-    if (e->bucket == ETCD_KEY && e->ops->iter_result(e->it) < 0)
-        return e->ops->iter_result(e->it);
+    r = give_one(e);
+    if (r != 0)
+        return r;
     bbolt_writer_end(e->writer);
     e->in_bucket = false;
     e->bucket++;
@@ -494,7 +467,7 @@ int kv_export_measure(struct kv_export *e, size_t max_records)
 {
     int r = 1;
 
-    assert(e->it != NULL && e->view.left == 0);
+    assert(e->view.left == 0);
     if (e->measured)
         return 0;
     if (e->writer == NULL)

@@ -19,7 +19,7 @@ struct kv_hash {
     struct kv_pin pin;
     struct kv_header header;
     int64_t revision, current, compact_revision;
-    uint64_t needs_sequence;
+    uint64_t needs_sequence, digest;
     struct kv_scan *scan; /* NULL: the engine has not written enough yet */
     uint32_t crc;
     bool has_live_keys; /* at the hashed revision */
@@ -59,6 +59,7 @@ int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
     h->current = kv->revision;
     h->compact_revision = kv->compact_revision;
     h->needs_sequence = kv->sequence - 1;
+    h->digest = kv->extents.added;
     h->crc = crc32c(0, "key", 3); /* the name of etcd's bucket */
     h->has_live_keys = has_live_keys(kv, h->revision);
     h->pin.revision = kv->compact_revision;
@@ -110,8 +111,7 @@ static bool is_kept(const struct kv_hash *h, int64_t main, uint32_t sub, struct 
 
 bool kv_hash_waits(const struct kv_hash *h)
 {
-    return h->scan != NULL ? kv_scan_waits(h->scan)
-                           : h->kv->engine->ops->written(h->kv->engine) < h->needs_sequence;
+    return h->scan != NULL ? kv_scan_waits(h->scan) : !kv_has_written(h->kv, h->needs_sequence);
 }
 
 int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
@@ -123,11 +123,13 @@ int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
         return 0;
     if (kv_hash_waits(h))
         return 1;
-    if (h->scan == NULL)
-        h->scan = kv_scan_new(h->kv->engine, h->revision);
+    if (h->scan == NULL) /* It reads to the end, because the digest is known for the whole. */
+        h->scan = kv_scan_new(&(struct kv_scan_args){.engine = h->kv->engine,
+                                                     .last = {h->current, 0},
+                                                     .digest = h->digest - h->kv->extents.erased});
     while (max_records-- > 0 && (r = kv_scan_next(h->scan, &v)) == 1)
-        if (is_kept(h, v.main, v.sub, v.record))
-            add_version(h, v.main, v.sub, v.record);
+        if (v.main <= h->revision && is_kept(h, v.main, v.sub, v.data))
+            add_version(h, v.main, v.sub, v.data);
     if (r == 1 || r == -EAGAIN)
         return 1;
     if (r < 0)

@@ -2,8 +2,10 @@
  * Shared by the keyspace's files.
  *
  * Keys in the engine. Each begins with the byte KV_FORMAT, which changes with the layout:
- *   zero BE64, name          what only this member cares about: "compacted", "trimmed", and
- *                            "tables", index BE64, part BE32: see kv_tables.c
+ *   zero BE64, name          what only this member cares about: "extent", revision BE64, index
+ *                            BE64 and "garbage" (kv_extent.h); "tables", index BE64, part BE32
+ *                            (kv_tables.c); "trimmed" (kv_checkpoint.c); "compacted", which only
+ *                            earlier releases use
  *   main BE64 sub BE32       a version: mvccpb.KeyValue bytes as etcd encodes them; a deletion is
  *                            a zero byte (no message begins with one) and a KeyValue with the key
  *   revision BE64 ~0 BE32    a batch record, see struct kv_batch_record. It sorts right behind the
@@ -32,7 +34,10 @@
 #include "lib/metrics/metrics.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_cache.h"
+#include "stored/kv/kv_engine.h"
+#include "stored/kv/kv_extent.h"
 #include "stored/kv/kv_index.h"
+#include "stored/kv/kv_reclaim.h"
 #include "stored/lease/lease_table.h"
 #include "stored/lease/lease_view.h"
 #include "stored/kv/store_alarms.h"
@@ -42,16 +47,16 @@
 
 enum {
     KV_CACHE_BYTES_DEFAULT = 32 << 20,
+    KV_SLACK_BYTES_DEFAULT = 40 << 20,
     KV_FORMAT = 3, /* 2: whole tables in batch records; 1: two families of keys, 'r' and 'i' */
     KV_RECORD_KEY_BYTES = 13,
     KV_BATCH_KEY_BYTES = 21,
     KV_TABLES_KEY_BYTES = 27,
 };
 #define KV_META_KEY(name) BYTES_LIT("\x03\0\0\0\0\0\0\0\0" name)
-#define KV_META_COMPACTED KV_META_KEY("compacted")
 #define KV_META_TRIMMED KV_META_KEY("trimmed")
 
-struct kv_scan;
+struct kv_reclaim_run;
 struct proto_payload;
 
 /* A revision that somebody still reads: compaction removes nothing it needs. */
@@ -65,50 +70,35 @@ struct kv_handed {
     int64_t revision;
 };
 
-enum kv_compact_phase {
-    KV_COMPACT_IDLE,
-    KV_COMPACT_WALK,         /* the index, key by key; dropped versions are listed */
-    KV_COMPACT_SWEEP,        /* after a restart: the engine's records, for what was lost between */
-    KV_COMPACT_ERASE,        /* deletes of the listed versions go to the engine */
-    KV_COMPACT_WAIT_DURABLE, /* the deletes, before the marker that says they are done */
-};
-
 struct kv_revision {
     int64_t main;
     uint32_t sub;
 };
 
 struct kv_compact {
-    enum kv_compact_phase phase;
+    bool is_walking;
     int64_t target;
-    uint64_t wait_index; /* WALK: deletes nothing before this is durable */
-    int64_t removed;     /* the deletes up to here were handed over */
-    int64_t done;        /* and were durable when the marker was written */
-    bool needs_sweep;
-    int64_t sweep_max;             /* records above were written by this process */
-    struct buf cursor;             /* WALK: the next key; empty: from the start */
-    unsigned int holds;            /* WALK waits while checkpoints copy a long history */
-    struct kv_scan *scan;          /* SWEEP */
-    size_t unspent_keys;           /* of the last step */
-    struct omap listed;            /* to be erased: struct span by the high bits of the revision */
-    uint64_t last_sequence;        /* of the deletes */
-    struct kv_revision *deletions; /* recorded deletions whose own record has to stay for now */
-    size_t deletion_count, deletion_cap;
-    int64_t oldest_deletion;
-    size_t deletion_at;  /* those before it were looked at in this round, */
-    int64_t oldest_kept; /* and the oldest of them that stays */
-    struct buf batch;
-    uint64_t dropped; /* versions, by this process */
+    uint64_t wait_index; /* the walk drops nothing before this is durable */
+    int64_t removed;     /* the target of the last complete walk */
+    struct buf cursor;   /* the next key; empty: from the start */
+    unsigned int holds;  /* the walk waits while checkpoints copy a long history */
+    uint64_t dropped;    /* puts, by this process */
 };
 
-/* Batch records that go when the next checkpoint is in place. */
-struct kv_trim {
-    struct buf cursor;   /* engine key to look from for those of an earlier process, or empty */
-    uint64_t cursor_end; /* they have indexes up to this one */
-    struct buf list;     /* those since then: varints, index and revision minus the one's before */
-    size_t list_pos;
-    uint64_t taken_index, listed_index; /* of the batches before list_pos and at the list's end */
-    int64_t taken_revision, listed_revision;
+struct kv_reclaim {
+    uint64_t slack_bytes;
+    bool in_round, is_planned;
+    enum kv_reclaim_goal goal;
+    uint64_t needs_index; /* of a checkpoint in place, before the round is planned */
+    struct kv_reclaim_run *run;
+    uint64_t checkpoint_bytes;   /* of the latest file */
+    uint64_t placed_batch_bytes; /* the checkpoint's own batch record, once a scan has met it */
+
+    /* deletes that the engine has not been told to merge */
+    struct buf erased;                 /* ranges of the log */
+    struct buf tables_from, tables_to; /* keys; empty: none */
+    uint64_t tables_sequence;
+    uint64_t unmerged_bytes, reclaimed_bytes;
 };
 
 /* Where the engine has the nodes of API 2: from this part on, of the tables as of this index. */
@@ -120,6 +110,7 @@ struct kv_tree_place {
 struct kv_tables_parts {
     uint64_t index;
     uint32_t first, count;
+    uint64_t bytes;            /* of those parts, about */
     struct kv_tree_place tree; /* when that is not here */
 };
 
@@ -171,17 +162,18 @@ struct kv {
     int64_t written_revision;
 
     struct list pins;
-    uint64_t checkpoint_index; /* of the latest one begun, and its revision */
-    int64_t checkpoint_revision;
-    uint64_t checkpoint_sequence;       /* of what it has written to the engine so far */
-    struct kv_tables_parts *table_sets; /* in the engine */
+    struct kv_position checkpoint;       /* the latest one begun */
+    struct kv_garbage_head garbage_head; /* as in the engine */
+    uint64_t checkpoint_sequence;        /* of what it has written to the engine so far */
+    struct kv_tables_parts *table_sets;  /* in the engine */
     size_t table_set_count;
     uint64_t whole_tables_index; /* the engine has all parts as of it; 0: of none */
     struct kv_tree_place tree;   /* the newest that is whole, */
     uint64_t tree_changes;       /* and what v2.change_count was then */
-    int64_t placed_revision;     /* of the one that a start would use; 0: none */
+    struct kv_position placed;   /* the checkpoint that a start would use; zero: none */
     struct kv_endings endings;
-    struct kv_trim trim;
+    struct kv_extents extents;
+    struct kv_reclaim reclaim;
     struct kv_compact compact;
     kv_observer observer;
     void *observer_user;
@@ -192,6 +184,20 @@ struct kv {
     uint64_t put_total, delete_total, txn_total, range_total, put_bytes;
     uint64_t loaded_index, replayed; /* when it was opened: see struct kv_stats */
 };
+
+static inline struct kv_position kv_position_now(const struct kv *kv)
+{
+    return (struct kv_position){kv->revision, kv->applied_index};
+}
+
+/* Whether a new iterator would see this batch, and exactly the versions that the extents count. */
+static inline bool kv_has_written(const struct kv *kv, uint64_t sequence)
+{
+    return kv->engine->ops->written(kv->engine) >= MAX(sequence, kv->extents.erased_sequence);
+}
+
+/* Tells the engine, and returns -EIO. Any thread. */
+int kv_report_corruption(struct kv_engine *engine, const char *fmt, ...) PRINTF_LIKE(2, 3);
 
 /* ---- encoding ---- */
 
@@ -295,14 +301,21 @@ bool kv_tables_key_parse(struct bytes key, uint64_t *ret_index, uint32_t *ret_pa
 int kv_tables_load(struct kv *kv, uint64_t index); /* -EBADMSG: not there, or damaged */
 
 /* Parts that are in the engine, so that they can be removed. tree: with part 0, v2_at of its record. */
-void kv_tables_note(struct kv *kv, uint64_t index, uint32_t part, struct kv_tree_place tree);
+void kv_tables_note(struct kv *kv, uint64_t index, uint32_t part, size_t bytes,
+                    struct kv_tree_place tree);
 int kv_tables_note_all(struct kv *kv); /* when a store is opened */
 void kv_tables_delete_below(struct kv *kv, uint64_t index, struct buf *batch);
+uint64_t kv_tables_bytes(const struct kv *kv);
 
 /* ---- values ---- */
 
 /* Appends the record of a version; from the cache or the engine. Negative errno: it is gone. */
 int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret);
+
+/* Checks what the engine has returned for a version that the index lists; a failure is reported.
+ * `result` is that of the lookup. Returns 0 or a negative errno. */
+int kv_check_stored(struct kv_engine *engine, int result, int64_t main, uint32_t sub,
+                    struct bytes record);
 
 /* A change of the entry being executed, as it goes to the engine. */
 void kv_observe(struct kv *kv, int64_t main, uint32_t sub, struct bytes record);
@@ -387,14 +400,19 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *payload, uint64_t i
 /* ---- compaction ---- */
 int64_t kv_compact_limit(const struct kv *kv); /* how far it may go with the pins as they are */
 void kv_compact_wake(struct kv *kv);           /* the compact revision or a pin moved */
-void kv_compact_fini(struct kv_compact *c);
+void kv_compact_finish(struct kv *kv);         /* at a start */
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: its sequence */
 
-/* A batch record was handed over or found; indexes rise. */
-void kv_trim_note(struct kv *kv, uint64_t index, int64_t revision);
-/* At open: those from before the checkpoint just loaded may be there from this revision on. */
-void kv_trim_look_from(struct kv *kv, int64_t revision);
+/* ---- reclaiming (kv_reclaim_plan.c) ---- */
+/* *ret_needs_index: of the checkpoint that must be in place first. */
+bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t *ret_needs_index);
+void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal);
+/* Dead deletions of lower revisions hide no put in the extents before this one. */
+int64_t kv_reclaim_deletions_below(const struct kv *kv, size_t extent);
 
+/* ---- checkpoints ---- */
+/* Adds the mark that tells a start without a checkpoint where the chain of batch records begins. */
+void kv_checkpoint_put_mark(const struct kv *kv, struct buf *batch);
 int kv_checkpoint_load(struct kv *kv, struct bytes file, char **ret_warning);
 
 /* ---- putting the engine's versions above `after` into the index (kv_replay.c) ---- */
@@ -402,5 +420,10 @@ struct kv_replay *kv_replay_new(struct kv *kv, int64_t after);
 void kv_replay_take(struct kv_replay *r, int64_t main, uint32_t sub, struct bytes data);
 int kv_replay_finish(struct kv_replay *r, char **ret_error); /* once kv->revision is final */
 void kv_replay_free(struct kv_replay *r);
+
+/* Makes the extents from the whole log, up to the present state (kv_rebuild.c). `replay` gets the
+ * versions; NULL: the index is complete and compacted. `stale` gets deletes for the engine. */
+int kv_rebuild_extents(struct kv *kv, struct kv_replay *replay, struct buf *stale,
+                       char **ret_error);
 
 #endif

@@ -9,6 +9,8 @@
  * Without a usable checkpoint the chain begins at the first record ever, at a restored state's
  * base record, or where trimming ended ("trimmed"). At the latter two the tables are as kv_tables.c
  * has them, and from there on as the records say.
+ *
+ * Nothing is written before all that a start reads has been verified.
  */
 #include "stored/kv/kv_internal.h"
 
@@ -21,6 +23,8 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
+
+enum { VERIFY_BYTES = 32 << 20 }; /* of the newest extents, about 30 ms; the scrub reads the rest */
 
 static void iter_freep(struct kv_engine_iter **it, const struct kv *kv)
 {
@@ -75,6 +79,10 @@ struct chain {
     bool started;
     uint64_t trimmed; /* where trimming ended; 0: nowhere */
     int64_t trimmed_revision;
+    uint64_t checkpoint_index; /* of a valid file, even if it does not fit the engine */
+    bool has_checkpoint;
+    bool has_extents; /* up to the checkpoint */
+    struct buf deletes;
 };
 
 static bool continues(const struct kv *kv, const struct chain *c, uint64_t index,
@@ -109,6 +117,7 @@ static int read_chain(struct kv *kv, struct chain *c, struct kv_replay *replay, 
 {
     const struct kv_engine_ops *ops = kv->engine->ops;
     struct kv_engine_iter *it = ops->iter_new(kv->engine, false);
+    struct kv_extent open = *kv_extents_open(&kv->extents); /* as of the last good batch */
     uint8_t key[KV_BATCH_KEY_BYTES];
     int r = 0;
 
@@ -123,8 +132,10 @@ static int read_chain(struct kv *kv, struct chain *c, struct kv_replay *replay, 
         uint64_t index;
         uint32_t sub;
 
-        if (replay != NULL && kv_record_key_parse(k, &revision, &sub))
+        if (replay != NULL && kv_record_key_parse(k, &revision, &sub)) {
             kv_replay_take(replay, revision, sub, ops->iter_value(it));
+            kv_extents_add_version(&kv->extents, revision, sub, ops->iter_value(it));
+        }
         if (!kv_batch_key_parse(k, &revision, &index))
             continue;
         r = kv_batch_record_decode(ops->iter_value(it), &record);
@@ -155,8 +166,12 @@ static int read_chain(struct kv *kv, struct chain *c, struct kv_replay *replay, 
             *ret_error = xasprintf("the tables as of index %" PRIu64 " do not decode", index);
             break;
         }
-        kv_trim_note(kv, index, record.revision);
+        kv_extents_add_batch(&kv->extents, ops->iter_value(it).len);
+        kv_extents_seal_if_full(&kv->extents, kv_position_now(kv));
+        open = *kv_extents_open(&kv->extents);
     }
+    kv->extents.added -= kv_extents_open(&kv->extents)->digest - open.digest;
+    *kv_extents_open(&kv->extents) = open;
     if (r == 0)
         r = ops->iter_result(it);
     iter_freep(&it, kv);
@@ -165,37 +180,63 @@ static int read_chain(struct kv *kv, struct chain *c, struct kv_replay *replay, 
 
 /* ---- the versions ---- */
 
-static int read_all_versions(struct kv *kv, struct kv_replay *replay)
+static int verify_newest_extents(struct kv *kv, char **ret_error)
 {
     const struct kv_engine_ops *ops = kv->engine->ops;
     struct kv_engine_iter *it = ops->iter_new(kv->engine, false);
-    uint8_t key[KV_RECORD_KEY_BYTES];
-    int64_t main;
+    const struct kv_extents *x = &kv->extents;
+    uint8_t key[KV_BATCH_KEY_BYTES];
+    uint64_t bytes = 0, digest = 0;
+    size_t first = x->count - 1;
+    int64_t after, main;
     uint32_t sub;
     int r;
 
-    kv_record_key(key, 1, 0);
-    for (ops->iter_seek(it, bytes_of(key, sizeof(key))); ops->iter_valid(it); ops->iter_next(it))
-        if (kv_record_key_parse(ops->iter_key(it), &main, &sub))
-            kv_replay_take(replay, main, sub, ops->iter_value(it));
+    for (; first > 0 && bytes < VERIFY_BYTES; first--) {
+        bytes += x->list[first - 1].version_bytes + x->list[first - 1].batch_bytes;
+        digest += x->list[first - 1].digest;
+    }
+    after = kv_extents_start(x, first).revision;
+    kv_batch_key(key, after, UINT64_MAX);
+    for (ops->iter_seek(it, bytes_of(key, sizeof(key))); ops->iter_valid(it); ops->iter_next(it)) {
+        if (!kv_record_key_parse(ops->iter_key(it), &main, &sub))
+            continue;
+        if (main > kv->revision)
+            break;
+        digest -= kv_version_hash(main, sub, ops->iter_value(it));
+    }
     r = ops->iter_result(it);
     iter_freep(&it, kv);
-    return r;
+    if (r < 0 || digest == 0)
+        return r;
+    *ret_error =
+        xasprintf("a record of the revisions %" PRId64 " to %" PRId64 " is missing or changed",
+                  after + 1, kv->revision);
+    return -EBADMSG;
 }
 
 /* After a checkpoint one pass reads both. Without one, versions also lie before the chain. */
 static int read_chain_and_versions(struct kv *kv, struct chain *c, char **ret_error)
 {
-    bool has_checkpoint = c->started;
-    struct kv_replay *replay = kv_replay_new(kv, has_checkpoint ? kv->revision : 0);
-    int r = read_chain(kv, c, has_checkpoint ? replay : NULL, ret_error);
+    struct kv_replay *replay = kv_replay_new(kv, c->has_checkpoint ? kv->revision : 0);
+    int r = read_chain(kv, c, c->has_checkpoint ? replay : NULL, ret_error);
 
-    if (r == 0 && !has_checkpoint)
-        r = read_all_versions(kv, replay);
+    if (r == 0 && kv->applied_index < c->trimmed) {
+        *ret_error = xasprintf("the batch record of index %" PRIu64 " is missing", c->trimmed);
+        r = -EBADMSG;
+    }
+    if (r == 0 && !c->has_checkpoint)
+        r = kv_rebuild_extents(kv, replay, &c->deletes, ret_error);
     if (r == 0)
         r = kv_replay_finish(replay, ret_error);
     kv_replay_free(replay);
-    return r;
+    if (r < 0)
+        return r;
+    kv->durable_index = kv->applied_index;
+    if (c->has_extents)
+        return 0;
+    kv_compact_finish(kv); /* Otherwise garbage would count as in use. */
+    return c->has_checkpoint ? kv_rebuild_extents(kv, NULL, &c->deletes, ret_error) : 0;
 }
 
 /* ---- cutting back ---- */
@@ -220,17 +261,21 @@ static int delete_from(struct kv *kv, struct bytes from, struct buf *batch)
  * anew. As one batch it may even get lost: what it deletes and what comes again are the same
  * bytes, because execution is deterministic.
  */
-static int cut_back(struct kv *kv)
+static int cut_back(struct kv *kv, struct chain *c, char **ret_error)
 {
     uint8_t key[KV_BATCH_KEY_BYTES];
-    CLEANUP(buf_fini) struct buf batch = BUF_INIT;
+    size_t before = c->deletes.len;
     int r;
 
     /* versions of later revisions and all later batches are above */
     kv_batch_key(key, kv->revision, kv->applied_index + 1);
-    r = delete_from(kv, bytes_of(key, sizeof(key)), &batch);
-    if (r == 0 && batch.len > 0)
-        kv_hand_over(kv, &batch);
+    r = delete_from(kv, bytes_of(key, sizeof(key)), &c->deletes);
+    if (r == 0 && c->deletes.len > before && c->checkpoint_index > kv->applied_index) {
+        *ret_error = xasprintf("there is a gap after index %" PRIu64 ", although index %" PRIu64
+                               " was durable",
+                               kv->applied_index, c->checkpoint_index);
+        return -EBADMSG;
+    }
     return r;
 }
 
@@ -269,8 +314,9 @@ static struct kv *kv_new(const struct kv_args *args)
     kv->endings.keys_at_once = args->lease_keys_at_once != 0 ? args->lease_keys_at_once : SIZE_MAX;
     kv->revision = 1;
     kv->compact_revision = -1;
-    kv->compact.done = kv->compact.removed = -1;
-    kv->compact.target = -1;
+    kv->compact.removed = -1;
+    kv_extents_init(&kv->extents, args->extent_bytes != 0 ? args->extent_bytes : KV_EXTENT_BYTES);
+    kv->reclaim.slack_bytes = args->slack_bytes != 0 ? args->slack_bytes : KV_SLACK_BYTES_DEFAULT;
     kv->sequence = 1;
     return kv;
 }
@@ -290,54 +336,88 @@ static void forget(struct kv *kv)
     kv->compact_revision = -1;
 }
 
+static void load_checkpoint(struct kv *kv, struct chain *c, struct bytes file, char **ret_warning)
+{
+    if (kv_checkpoint_load(kv, file, ret_warning) != 0) {
+        forget(kv);
+        return;
+    }
+    c->checkpoint_index = kv->applied_index;
+    if (kv->applied_index < c->trimmed || !belongs(kv) ||
+        kv_tables_load(kv, kv->applied_index) != 0) {
+        *ret_warning = xasprintf(
+            "the checkpoint of index %" PRIu64 " is not of this store: ignored", kv->applied_index);
+        forget(kv);
+        return;
+    }
+    c->started = c->has_checkpoint = true;
+    kv->reclaim.checkpoint_bytes = file.len;
+}
+
+/* The extents up to the checkpoint just loaded. Those of an earlier release's directory are missing
+ * or out of date; then has_extents stays false. */
+static int load_extents(struct kv *kv, struct chain *c, char **ret_error)
+{
+    struct kv_extents *x = &kv->extents;
+    int r = kv_extents_load(x, kv->engine, kv_position_now(kv), &c->deletes);
+
+    if (r == 0)
+        r = kv_extents_load_garbage(x, kv->engine, &kv->garbage_head);
+    if (r < 0 && r != -ENOENT)
+        return r;
+    c->has_extents = r == 0 && !kv->engine->is_foreign &&
+                     kv->garbage_head.index >= kv->applied_index &&
+                     kv_position_cmp(kv_extents_start(x, x->count - 1), kv_position_now(kv)) == 0;
+    if (!c->has_extents) {
+        buf_clear(&c->deletes);
+        return 0;
+    }
+    kv->checkpoint = kv_position_now(kv);
+    kv->loaded_index = kv->applied_index;
+    if (kv->garbage_head.index == kv->applied_index)
+        kv->compact.removed = kv->garbage_head.compacted;
+    return verify_newest_extents(kv, ret_error);
+}
+
+static int read_content(struct kv *kv, struct chain *c, struct bytes checkpoint, char **ret_error,
+                        char **ret_warning)
+{
+    uint64_t trimmed[3] = {0}; /* kv_checkpoint_put_mark */
+    int r = check_format(kv, ret_error);
+
+    if (r == 0)
+        r = read_meta(kv, KV_META_TRIMMED, trimmed, ARRAY_LEN(trimmed));
+    if (r < 0)
+        return r;
+    c->trimmed = trimmed[0];
+    c->trimmed_revision = (int64_t)trimmed[1];
+    if (checkpoint.len > 0)
+        load_checkpoint(kv, c, checkpoint, ret_warning);
+    if (c->has_checkpoint)
+        r = load_extents(kv, c, ret_error);
+    if (r == 0)
+        r = read_chain_and_versions(kv, c, ret_error);
+    if (r == 0)
+        r = cut_back(kv, c, ret_error); /* also versions of a batch whose record is gone */
+    return r == 0 ? kv_tables_note_all(kv) : r;
+}
+
 static int open_content(struct kv *kv, struct bytes checkpoint, char **ret_error,
                         char **ret_warning)
 {
     struct chain chain = {0};
-    uint64_t compacted, trimmed[3]; /* kv_trim.c: the mark */
-    int r;
+    int r = read_content(kv, &chain, checkpoint, ret_error, ret_warning);
 
-    r = check_format(kv, ret_error);
-    if (r == 0)
-        r = read_meta(kv, KV_META_TRIMMED, trimmed, ARRAY_LEN(trimmed));
-    if (r == 0)
-        r = read_meta(kv, KV_META_COMPACTED, &compacted, 1);
+    if (r == 0 && chain.deletes.len > 0)
+        kv_hand_over(kv, &chain.deletes);
+    buf_fini(&chain.deletes);
     if (r < 0)
         return r;
-    chain.trimmed = trimmed[0];
-    chain.trimmed_revision = (int64_t)trimmed[1];
-    if (checkpoint.len > 0) {
-        if (kv_checkpoint_load(kv, checkpoint, ret_warning) != 0) {
-            forget(kv);
-        } else if (!belongs(kv) || kv_tables_load(kv, kv->applied_index) != 0) {
-            *ret_warning =
-                xasprintf("the checkpoint of index %" PRIu64 " is not of this store: ignored",
-                          kv->applied_index);
-            forget(kv);
-        } else {
-            chain.started = true;
-            kv_trim_look_from(kv, (int64_t)trimmed[2]);
-            kv->placed_revision = kv->revision;
-            kv->loaded_index = kv->applied_index;
-        }
-    }
-    r = read_chain_and_versions(kv, &chain, ret_error);
-    if (r == 0)
-        r = cut_back(kv); /* also versions of a batch whose record is gone */
-    if (r == 0)
-        r = kv_tables_note_all(kv);
-    if (r == 0)
-        kv_lease_attach_all(kv);
-    if (r < 0)
-        return r;
+    kv_lease_attach_all(kv);
     v2_store_attach_leases(&kv->v2, &kv->leases);
-    kv->durable_index = kv->applied_index;
     kv->written_revision = kv->revision;
-    /* what a compaction had not finished is redone, with a look at the engine's records: deletes
-     * that were handed over may be lost while the checkpoint no longer knows the versions */
-    kv->compact.done = kv->compact.removed = compacted == 0 ? -1 : (int64_t)compacted;
-    kv->compact.needs_sweep = kv->revision > 1; /* the first put of all makes revision 2 */
-    kv->compact.sweep_max = kv->revision;
+    if (chain.has_extents)
+        kv_checkpoint_placed(kv, kv->loaded_index);
     kv_compact_wake(kv);
     return 0;
 }

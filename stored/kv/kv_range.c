@@ -441,7 +441,7 @@ static int fill_hole(struct kv_range *g, const struct cold *c, struct bytes reco
     bool keep = g->answered * (c->size + 16u) <= cache->budget_bytes / 4;
 
     if (record.len != c->size)
-        return -EIO; /* index and log disagree */
+        return kv_check_stored(g->kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
     memcpy(out->data + c->offset, record.data, c->size);
     if (keep && c->size <= cache->segment_bytes)
         memcpy(kv_cache_add(cache, c->main, c->sub, c->size, 0), record.data, c->size);
@@ -482,8 +482,10 @@ static int fill_many(struct kv_range *g, struct buf *out)
         if (find_cold(engine->ops, it, bytes_of(key, sizeof(key)),
                       c->main - last <= NEAR_REVISIONS))
             r = fill_hole(g, c, engine->ops->iter_value(it), out);
-        else
+        else if (engine->ops->iter_result(it) < 0)
             r = -EIO;
+        else
+            r = kv_check_stored(engine, -ENOENT, c->main, c->sub, BYTES_EMPTY);
         last = c->main;
     }
     if (engine->ops->iter_result(it) < 0)
@@ -504,10 +506,11 @@ static int fill_few(struct kv_range *g, struct buf *out)
         buf_clear(&kv->scratch);
         kv_record_key(key, c->main, c->sub);
         r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), &kv->scratch);
+        r = kv_check_stored(kv->engine, r, c->main, c->sub, buf_bytes(&kv->scratch));
         if (r == 0)
             r = fill_hole(g, c, buf_bytes(&kv->scratch), out);
     }
-    return r == -ENOENT ? -EIO : r;
+    return r;
 }
 
 static int fill_cold(struct kv_range *g, struct buf *out)

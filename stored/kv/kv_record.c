@@ -3,6 +3,9 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
 
 #include "lib/etcd/fields.h"
 #include "lib/wire/pb.h"
@@ -111,6 +114,30 @@ bool kv_record_is_sane(const struct kv_record *r, int64_t main)
         return true; /* it says the key alone */
     return r->mod_revision == main && r->create_revision >= 1 && r->create_revision <= main &&
            r->version >= 1 && r->version <= main;
+}
+
+int kv_report_corruption(struct kv_engine *engine, const char *fmt, ...)
+{
+    char text[200];
+    va_list args;
+
+    va_start(args, fmt);
+    vsnprintf(text, sizeof(text), fmt, args);
+    va_end(args);
+    engine->ops->corrupt(engine, text);
+    return -EIO;
+}
+
+int kv_check_stored(struct kv_engine *engine, int result, int64_t main, uint32_t sub,
+                    struct bytes record)
+{
+    struct kv_record r;
+
+    if (result == 0 ? kv_record_decode(record, &r) == 0 && r.mod_revision == main
+                    : result != -ENOENT)
+        return result;
+    return kv_report_corruption(engine, "the record of revision %" PRId64 ".%" PRIu32 " is %s",
+                                main, sub, result == 0 ? "invalid" : "missing");
 }
 
 size_t kv_pb_begin(struct buf *b, uint32_t field)

@@ -1,10 +1,8 @@
-/*
- * Two chunks take turns: the reader empties one while a job fills the other. Each job has a new
- * iterator, because an old one keeps LevelDB from removing tables.
- */
+/* Two chunks take turns: the reader empties one while a job fills the other. */
 #include "stored/kv/kv_scan.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 
 #include "lib/util/macros.h"
@@ -13,41 +11,66 @@
 #include "stored/kv/kv_engine.h"
 #include "stored/kv/kv_internal.h"
 
-enum { CHUNK_BYTES = 256 << 10 }; /* A worker needs about half a millisecond for it. */
+enum {
+    CHUNK_BYTES = 256 << 10, /* A worker needs about half a millisecond for it. */
+    READ_BYTES = 2 << 20,    /* per job, if most of what it reads is not copied */
+};
 
 struct kv_scan {
-    struct kv_engine *engine;
-    int64_t revision;
+    struct kv_scan_args args;
     struct buf chunk;
     struct wire_reader unread; /* of the chunk */
     bool job_running, abandoned;
 
     /* A running job owns the fields below. */
     struct kv_engine_iter *it;
-    uint8_t from[KV_RECORD_KEY_BYTES];
-    struct buf ahead;
-    int result; /* behind `ahead`: 1 for more versions, 0 for the end, or a negative errno */
+    bool is_positioned;
+    uint64_t digest;
+    struct buf ahead; /* each a struct kv_scanned and its data */
+    int result;       /* behind `ahead`: 1 for more records, 0 for the end, or a negative errno */
 };
 
-/* Returns whether the chunk got full. */
-static bool copy_versions(struct kv_scan *s)
+static void copy_record(struct kv_scan *s, struct bytes key, struct bytes value)
 {
-    const struct kv_engine_ops *ops = s->engine->ops;
-    int64_t main;
-    uint32_t sub;
+    struct kv_scanned v = {.size = (uint32_t)value.len};
+    struct kv_record record;
 
-    for (; ops->iter_valid(s->it); ops->iter_next(s->it)) {
-        if (!kv_record_key_parse(ops->iter_key(s->it), &main, &sub))
-            continue;
-        if (main > s->revision)
-            return false;
-        if (s->ahead.len >= CHUNK_BYTES) {
-            kv_record_key(s->from, main, sub);
-            return true;
+    if (kv_record_key_parse(key, &v.main, &v.sub)) {
+        v.hash = kv_version_hash(v.main, v.sub, value);
+        v.data = value;
+        s->digest += v.hash;
+        if (s->args.detail == KV_SCAN_KEYS && kv_record_decode(value, &record) == 0) {
+            v.data = record.key;
+            v.is_delete = record.is_delete;
         }
-        wire_put_i64(&s->ahead, main);
-        wire_put_u32(&s->ahead, sub);
-        wire_put_bytes(&s->ahead, ops->iter_value(s->it));
+    } else if (s->args.detail == KV_SCAN_KEYS && kv_batch_key_parse(key, &v.main, &v.index)) {
+        v.is_batch = true;
+    } else {
+        return;
+    }
+    if (s->args.detail == KV_SCAN_NOTHING)
+        return;
+    buf_append(&s->ahead, &v, sizeof(v));
+    buf_append_bytes(&s->ahead, v.data);
+}
+
+/* Returns whether there are more records. */
+static bool copy_records(struct kv_scan *s)
+{
+    const struct kv_engine_ops *ops = s->args.engine->ops;
+    uint8_t last[KV_BATCH_KEY_BYTES];
+    size_t read_bytes = 0;
+
+    kv_batch_key(last, s->args.last.revision, s->args.last.index);
+    for (; ops->iter_valid(s->it); ops->iter_next(s->it)) {
+        struct bytes key = ops->iter_key(s->it), value = ops->iter_value(s->it);
+
+        if (bytes_cmp(key, bytes_of(last, sizeof(last))) > 0)
+            return false;
+        if (s->ahead.len >= CHUNK_BYTES || read_bytes >= READ_BYTES)
+            return true;
+        copy_record(s, key, value);
+        read_bytes += key.len + value.len;
     }
     return false;
 }
@@ -55,12 +78,22 @@ static bool copy_versions(struct kv_scan *s)
 static void read_ahead(void *arg)
 {
     struct kv_scan *s = arg;
+    uint8_t first[KV_BATCH_KEY_BYTES];
     bool more;
     int r;
 
-    s->engine->ops->iter_seek(s->it, bytes_of(s->from, sizeof(s->from)));
-    more = copy_versions(s);
-    r = s->engine->ops->iter_result(s->it);
+    if (!s->is_positioned) {
+        kv_batch_key(first, s->args.after.revision, s->args.after.index + 1);
+        s->args.engine->ops->iter_seek(s->it, bytes_of(first, sizeof(first)));
+        s->is_positioned = true;
+    }
+    more = copy_records(s);
+    r = s->args.engine->ops->iter_result(s->it);
+    if (r == 0 && !more && s->digest != s->args.digest)
+        r = kv_report_corruption(s->args.engine,
+                                 "a record of the revisions %" PRId64 " to %" PRId64
+                                 " is missing or changed",
+                                 s->args.after.revision + 1, s->args.last.revision);
     s->result = r < 0 ? r : more;
 }
 
@@ -68,7 +101,6 @@ static void read_ahead_done(void *arg)
 {
     struct kv_scan *s = arg;
 
-    s->engine->ops->iter_free(TAKE(s->it));
     s->job_running = false;
     if (s->abandoned)
         kv_scan_free(s);
@@ -76,21 +108,19 @@ static void read_ahead_done(void *arg)
 
 static void submit(struct kv_scan *s)
 {
-    s->it = s->engine->ops->iter_new(s->engine, false);
     s->job_running = true;
-    kv_engine_submit(s->engine, (struct kv_engine_job){.run = read_ahead,
-                                                       .done = read_ahead_done,
-                                                       .arg = s,
-                                                       .cancelled = &s->abandoned});
+    kv_engine_submit(s->args.engine, (struct kv_engine_job){.run = read_ahead,
+                                                            .done = read_ahead_done,
+                                                            .arg = s,
+                                                            .cancelled = &s->abandoned});
 }
 
-struct kv_scan *kv_scan_new(struct kv_engine *engine, int64_t revision)
+struct kv_scan *kv_scan_new(const struct kv_scan_args *args)
 {
     struct kv_scan *s = xcalloc(1, sizeof(*s));
 
-    s->engine = engine;
-    s->revision = revision;
-    kv_record_key(s->from, 1, 0);
+    s->args = *args;
+    s->it = args->engine->ops->iter_new(args->engine, false);
     submit(s);
     return s;
 }
@@ -102,6 +132,7 @@ void kv_scan_free(struct kv_scan *scan)
     scan->abandoned = true;
     if (scan->job_running)
         return;
+    scan->args.engine->ops->iter_free(scan->it);
     buf_fini(&scan->chunk);
     buf_fini(&scan->ahead);
     free(scan);
@@ -126,15 +157,15 @@ static void swap_chunks(struct kv_scan *s)
 
 int kv_scan_next(struct kv_scan *scan, struct kv_scanned *ret)
 {
-    if (scan->unread.pos == scan->unread.end) {
+    while (scan->unread.pos == scan->unread.end) {
         if (scan->job_running)
             return -EAGAIN;
-        if (scan->result < 0 || scan->ahead.len == 0)
+        if (scan->result < 0 || (scan->result == 0 && scan->ahead.len == 0))
             return scan->result;
         swap_chunks(scan);
     }
-    ret->main = wire_get_i64(&scan->unread);
-    ret->sub = wire_get_u32(&scan->unread);
-    ret->record = wire_get_bytes(&scan->unread);
+    wire_take(&scan->unread, ret, sizeof(*ret));
+    ret->data.data = scan->unread.pos;
+    scan->unread.pos += ret->data.len;
     return 1;
 }

@@ -3,8 +3,11 @@
  *
  * Frames of {u32 length, payload}: first the head (a base batch record), then records of the engine
  * as {bytes key, bytes value}: the small tables (kv_tables.c), and versions in revision order. At
- * the end a frame of length 0 and the SHA-256 of everything before it. Versions that compaction has
- * not removed yet are sent as well: the receiver compacts for itself.
+ * the end a frame of length 0 and the SHA-256 of everything before it.
+ *
+ * The SHA-256 only shows that the bytes arrived as they were read. So the sender verifies what it reads
+ * (kv_view.h), and the head's prev_hash has a digest of the sender's index, with which the receiver
+ * compares the versions. Earlier releases send 0 there, and ignore it.
  *
  * The receiver writes the base record last and only when the hash is right. Without it an opened
  * store is empty, so half a transfer can never pass for a state. It also refuses whatever kv_open
@@ -21,6 +24,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
+#include "stored/kv/kv_view.h"
 
 enum {
     SNAPSHOT_MAGIC = 0x53535643, /* "CVSS" */
@@ -32,13 +36,8 @@ enum {
 /* ---- sending ---- */
 
 struct kv_snapshot {
-    struct kv *kv;
-    struct kv_pin pin; /* until the iterator exists */
     struct kv_snapshot_meta meta;
-    uint64_t needs_sequence;
-
-    const struct kv_engine_ops *ops;
-    struct kv_engine_iter *it;
+    struct kv_view *view;
     struct sha256 *sha;
     struct kv_tables_writer tables; /* until all of it was sent */
     struct buf frame;
@@ -50,8 +49,7 @@ struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_
     struct kv_snapshot *s = xcalloc(1, sizeof(*s));
 
     assert(!kv->in_turn);
-    kv_ending_finish(kv);
-    s->kv = kv;
+    s->view = kv_view_new(kv);
     s->meta = (struct kv_snapshot_meta){
         .index = kv->applied_index,
         .term = kv->applied_term,
@@ -59,23 +57,8 @@ struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_
         .revision = kv->revision,
         .compact_revision = kv->compact_revision,
     };
-    s->pin.revision = kv->compact_revision; /* nothing more may go */
-    list_push_back(&kv->pins, &s->pin.node);
-    s->needs_sequence = kv->sequence - 1;
-    s->ops = kv->engine->ops;
     s->sha = sha256_new();
-
     kv_tables_begin_now(&s->tables, kv, false);
-    wire_put_u32(&s->frame, SNAPSHOT_MAGIC);
-    wire_put_u32(&s->frame, SNAPSHOT_VERSION);
-    wire_put_u64(&s->frame, kv->applied_index);
-    kv_batch_record_encode(&s->frame, &(struct kv_batch_record){
-                                          .is_base = true,
-                                          .hash = kv->chain_hash,
-                                          .term = kv->applied_term,
-                                          .revision = kv->revision,
-                                          .compact_revision = kv->compact_revision,
-                                      });
     *ret_meta = s->meta;
     return s;
 }
@@ -84,25 +67,42 @@ void kv_snapshot_free(struct kv_snapshot *s)
 {
     if (s == NULL)
         return;
-    list_remove(&s->pin.node);
-    kv_compact_wake(s->kv);
-    s->ops->iter_free(s->it);
+    kv_view_free(s->view);
     sha256_free(s->sha);
     kv_tables_end(&s->tables);
     buf_fini(&s->frame);
     free(s);
 }
 
+bool kv_snapshot_prepare(struct kv_snapshot *s, size_t max_versions)
+{
+    return kv_view_prepare(s->view, max_versions);
+}
+
 bool kv_snapshot_ready(struct kv_snapshot *s)
 {
-    if (s->it != NULL)
-        return true;
-    if (s->ops->written(s->kv->engine) < s->needs_sequence)
-        return false;
-    s->it = s->ops->iter_new(s->kv->engine, false);
-    list_remove(&s->pin.node); /* the iterator keeps what it sees */
-    kv_compact_wake(s->kv);
-    return true;
+    return kv_view_ready(s->view);
+}
+
+/* Never 0, which stands for none. */
+static uint64_t announced(uint64_t list_digest)
+{
+    return list_digest | 1;
+}
+
+static void fill_head(struct kv_snapshot *s)
+{
+    wire_put_u32(&s->frame, SNAPSHOT_MAGIC);
+    wire_put_u32(&s->frame, SNAPSHOT_VERSION);
+    wire_put_u64(&s->frame, s->meta.index);
+    kv_batch_record_encode(&s->frame, &(struct kv_batch_record){
+                                          .is_base = true,
+                                          .prev_hash = announced(kv_view_list_digest(s->view)),
+                                          .hash = s->meta.chain_hash,
+                                          .term = s->meta.term,
+                                          .revision = s->meta.revision,
+                                          .compact_revision = s->meta.compact_revision,
+                                      });
 }
 
 static void put_frame(struct kv_snapshot *s, struct buf *out)
@@ -130,32 +130,22 @@ static bool fill_tables(struct kv_snapshot *s)
     return true;
 }
 
-/* Fills a frame. False: there are no more versions. */
-static bool fill_frame(struct kv_snapshot *s)
+/* Fills a frame. Returns 1 if there may be more versions, 0 at the end, or a negative errno. */
+static int fill_frame(struct kv_snapshot *s)
 {
-    uint8_t first[KV_RECORD_KEY_BYTES];
+    uint8_t key[KV_RECORD_KEY_BYTES];
+    struct kv_viewed v;
+    int r = 1;
 
-    if (!s->versions_begun) {
-        kv_record_key(first, 1, 0);
-        s->ops->iter_seek(s->it, bytes_of(first, sizeof(first)));
-        s->versions_begun = true;
+    if (!s->versions_begun)
+        kv_view_rewind(s->view);
+    s->versions_begun = true;
+    while (s->frame.len < FRAME_BYTES && (r = kv_view_next(s->view, &v)) == 1) {
+        kv_record_key(key, v.main, v.sub);
+        wire_put_bytes(&s->frame, bytes_of(key, sizeof(key)));
+        wire_put_bytes(&s->frame, v.record);
     }
-    for (; s->frame.len < FRAME_BYTES; s->ops->iter_next(s->it)) {
-        struct bytes key;
-        int64_t main;
-        uint32_t sub;
-
-        if (!s->ops->iter_valid(s->it))
-            return false;
-        key = s->ops->iter_key(s->it);
-        if (!kv_record_key_parse(key, &main, &sub))
-            continue;
-        if (main > s->meta.revision)
-            return false;
-        wire_put_bytes(&s->frame, key);
-        wire_put_bytes(&s->frame, s->ops->iter_value(s->it));
-    }
-    return true;
+    return r;
 }
 
 bool kv_snapshot_in_tables(const struct kv_snapshot *s)
@@ -167,13 +157,12 @@ int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out)
 {
     size_t at = out->len;
     uint8_t digest[SHA256_BYTES];
-    bool more = true;
-    int r;
+    int r = 1;
 
-    assert(s->it != NULL);
     if (s->done)
         return 0;
     if (!s->head_done) {
+        fill_head(s);
         put_frame(s, out);
         s->head_done = true;
     }
@@ -183,15 +172,12 @@ int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out)
             return 1;
         put_frame(s, out);
     }
-    while (more && out->len - at < max_bytes) {
-        more = fill_frame(s);
+    while (r == 1 && out->len - at < max_bytes) {
+        r = fill_frame(s);
         if (s->frame.len > 0)
             put_frame(s, out);
     }
-    if (more)
-        return 1;
-    r = s->ops->iter_result(s->it);
-    if (r < 0)
+    if (r != 0)
         return r;
     put_frame(s, out); /* the empty one */
     sha256_end(s->sha, digest);
@@ -219,6 +205,7 @@ struct kv_restore {
     struct v2_loader *v2_loader; /* NULL: nothing of API 2 was announced */
     int64_t last_main;
     uint32_t last_sub;
+    uint64_t announced_digest, list_digest;
     bool head_done, ended, complete;
     int result;
     const char *problem;
@@ -290,6 +277,7 @@ static int take_head(struct kv_restore *r, struct bytes payload)
         return refuse(r, "its head cannot be read");
     if (!kv_batch_record_is_sane(&base) || base.revision > KV_REVISION_MAX)
         return refuse(r, "its head names an impossible revision");
+    r->announced_digest = base.prev_hash;
     r->meta.term = base.term;
     r->meta.chain_hash = base.hash;
     r->meta.revision = base.revision;
@@ -339,6 +327,7 @@ static int check_version(struct kv_restore *r, int64_t main, uint32_t sub, struc
     if (value.len > KV_RECORD_BYTES_MAX || kv_record_decode(value, &record) != 0 ||
         !kv_record_is_sane(&record, main))
         return refuse(r, "a version in it is damaged");
+    r->list_digest += kv_view_list_hash(main, sub, value);
     r->last_main = main;
     r->last_sub = sub;
     return 0;
@@ -441,6 +430,8 @@ int kv_restore_finish(struct kv_restore *r, struct kv_snapshot_meta *ret_meta)
         return refuse(r, "its tables are not whole");
     if (MAX(MAX(r->last_main, r->meta.compact_revision), 1) < r->meta.revision)
         return refuse(r, "its newest revision is missing");
+    if (r->announced_digest != 0 && r->announced_digest != announced(r->list_digest))
+        return refuse(r, "its versions are not those that the sender's index lists");
     kv_batch_key(key, r->meta.revision, r->meta.index);
     kv_batch_put(&r->batch, bytes_of(key, sizeof(key)), buf_bytes(&r->base));
     hand_over(r);

@@ -171,7 +171,8 @@ int kv_tables_load(struct kv *kv, uint64_t index)
 
 /* ---- removing ---- */
 
-void kv_tables_note(struct kv *kv, uint64_t index, uint32_t part, struct kv_tree_place tree)
+void kv_tables_note(struct kv *kv, uint64_t index, uint32_t part, size_t bytes,
+                    struct kv_tree_place tree)
 {
     size_t count = kv->table_set_count;
     struct kv_tables_parts *last;
@@ -182,8 +183,10 @@ void kv_tables_note(struct kv *kv, uint64_t index, uint32_t part, struct kv_tree
         kv->table_set_count = count;
     }
     last = &kv->table_sets[count - 1];
-    if (part >= last->count)
+    if (part >= last->count) {
         last->count = part + 1;
+        last->bytes += bytes;
+    }
     if (tree.part != 0)
         last->tree = tree;
 }
@@ -204,7 +207,7 @@ int kv_tables_note_all(struct kv *kv)
         if (part == 0)
             (void)kv_batch_record_decode(ops->iter_value(it),
                                          &record); /* else nothing goes on from it */
-        kv_tables_note(kv, index, part, record.v2_at);
+        kv_tables_note(kv, index, part, ops->iter_value(it).len, record.v2_at);
     }
     r = ops->iter_result(it);
     ops->iter_free(it);
@@ -221,6 +224,37 @@ static uint32_t needed_from(const struct kv *kv, const struct kv_tables_parts *o
     return old->count;
 }
 
+uint64_t kv_tables_bytes(const struct kv *kv)
+{
+    uint64_t bytes = 0;
+
+    for (size_t i = 0; i < kv->table_set_count; i++)
+        bytes += kv->table_sets[i].bytes;
+    return bytes;
+}
+
+static void delete_part(struct kv *kv, struct kv_tables_parts *set, struct buf *batch)
+{
+    uint64_t bytes = set->bytes / (set->count - set->first);
+    struct kv_reclaim *r = &kv->reclaim;
+    uint8_t name[KV_TABLES_KEY_BYTES];
+    struct bytes key = bytes_of(name, sizeof(name));
+
+    part_key(name, set->index, set->first++);
+    kv_batch_delete(batch, key);
+    set->bytes -= bytes;
+    r->unmerged_bytes += bytes;
+    r->reclaimed_bytes += bytes;
+    if (r->tables_from.len == 0 || bytes_cmp(key, buf_bytes(&r->tables_from)) < 0) {
+        buf_clear(&r->tables_from);
+        buf_append_bytes(&r->tables_from, key);
+    }
+    if (bytes_cmp(key, buf_bytes(&r->tables_to)) > 0) {
+        buf_clear(&r->tables_to);
+        buf_append_bytes(&r->tables_to, key);
+    }
+}
+
 void kv_tables_delete_below(struct kv *kv, uint64_t index, struct buf *batch)
 {
     size_t kept = 0;
@@ -228,12 +262,9 @@ void kv_tables_delete_below(struct kv *kv, uint64_t index, struct buf *batch)
     for (size_t i = 0; i < kv->table_set_count; i++) {
         struct kv_tables_parts *set = &kv->table_sets[i];
         uint32_t end = set->index >= index ? set->first : needed_from(kv, set, index);
-        uint8_t key[KV_TABLES_KEY_BYTES];
 
-        for (; set->first < end; set->first++) {
-            part_key(key, set->index, set->first);
-            kv_batch_delete(batch, bytes_of(key, sizeof(key)));
-        }
+        while (set->first < end)
+            delete_part(kv, set, batch);
     }
     for (size_t i = 0; i < kv->table_set_count; i++)
         if (kv->table_sets[i].first < kv->table_sets[i].count)

@@ -21,6 +21,8 @@
 #include "stored/transfer/transfer.h"
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/reclaim.h"
+#include "stored/upkeep/scrub.h"
 #include "stored/upkeep/space.h"
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
@@ -79,6 +81,8 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
                 defragment.has_callers);
     stored_apply_metrics(status->args.apply, b);
     stored_compact_metrics(status->args.compact, b, &kv);
+    stored_reclaim_metrics(status->args.reclaim, b);
+    stored_scrub_metrics(status->args.scrub, b);
     stored_transfer_metrics(status->args.transfer, b);
     stored_leases_metrics(status->args.leases, b, &kv);
     stored_watch_metrics(status->args.watch, b);

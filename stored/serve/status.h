@@ -9,6 +9,8 @@ struct stored_apply;
 struct stored_compact;
 struct stored_defragment;
 struct stored_leases;
+struct stored_reclaim;
+struct stored_scrub;
 struct stored_space;
 struct stored_state;
 struct stored_status;
@@ -24,6 +26,8 @@ struct stored_status_args {
     struct stored_v2 *v2;
     struct stored_space *space;
     struct stored_compact *compact;
+    struct stored_reclaim *reclaim;
+    struct stored_scrub *scrub;
     struct stored_defragment *defragment;
     struct stored_transfer *transfer;
     struct stored_apply *apply;

@@ -34,7 +34,7 @@ struct stored_state {
     uint64_t cluster_id, member_id;
     struct engine_leveldb *engine;
     struct kv *kv;
-    struct bytes checkpoint; /* the mapped file, while kv borrows from it */
+    struct bytes checkpoint; /* the file's content, while kv borrows from it */
     void (*durable)(void *user);
     void *durable_user;
 };
@@ -155,8 +155,9 @@ int stored_state_check_identity(struct stored_state *state, uint64_t cluster_id,
 
 /* ---- engine and keyspace ---- */
 
-/* Maps the checkpoint file; empty when there is none. */
-static int map_checkpoint(const struct stored_state *state, struct bytes *ret)
+/* Reads the checkpoint file; empty when there is none. It is verified once and unpacked later, so a
+ * mapping of the file would let later corruption of the disk into the index. */
+static int read_checkpoint(const struct stored_state *state, struct bytes *ret)
 {
     CLEANUP(freep) char *path = xasprintf("%s/checkpoint", state->dir.db);
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -170,9 +171,20 @@ static int map_checkpoint(const struct stored_state *state, struct bytes *ret)
         return -errno;
     if (st.st_size == 0)
         return 0;
-    p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
+    p = mmap(NULL, (size_t)st.st_size, PROT_READ | PROT_WRITE,
+             MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
     if (p == MAP_FAILED)
         return -errno;
+    for (off_t done = 0; done < st.st_size;) {
+        ssize_t n = read(fd, (char *)p + done, (size_t)(st.st_size - done));
+        int r = n < 0 ? -errno : -EIO;
+
+        if (n <= 0) {
+            munmap(p, (size_t)st.st_size);
+            return r;
+        }
+        done += n;
+    }
     *ret = bytes_of(p, (size_t)st.st_size);
     return 0;
 }
@@ -257,7 +269,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
         &state->engine, &error);
     if (r < 0)
         return refuse_state(state, r, error);
-    r = map_checkpoint(state, &state->checkpoint);
+    r = read_checkpoint(state, &state->checkpoint);
     if (r < 0)
         log_warn("cannot read the checkpoint in %s: %s; reading all history instead", state->dir.db,
                  strerror(-r));

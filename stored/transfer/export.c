@@ -184,6 +184,19 @@ void stored_export_free(struct stored_export *x)
         release(x); /* Otherwise done() frees the rest. */
 }
 
+static bool prepare(struct stored_export *x)
+{
+    uint64_t deadline;
+
+    if (kv_export_prepare(x->export, 0))
+        return true;
+    deadline = stored_turn_take_slice(x->transfer->args.turn);
+    while (loop_clock_ns() < deadline)
+        if (kv_export_prepare(x->export, PREPARE_VERSIONS))
+            return true;
+    return false;
+}
+
 int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *ret_part)
 {
     struct buf spare;
@@ -196,7 +209,7 @@ int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *
         if (x->made.len == 0) {
             if (!kv_export_take_leases(x->export, TAKE_LEASES))
                 stored_turn_request(x->transfer->args.turn);
-            else if (kv_export_ready(x->export) && has_room(x))
+            else if (prepare(x) && kv_export_ready(x->export) && has_room(x))
                 start(x);
             return 0; /* A turn also follows when the engine has written. */
         }

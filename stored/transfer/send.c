@@ -129,12 +129,25 @@ static void send_chunk(void *arg)
     }
 }
 
+static bool prepare(struct stored_snap_out *out)
+{
+    uint64_t deadline;
+
+    if (kv_snapshot_prepare(out->snapshot, 0))
+        return true;
+    deadline = stored_turn_take_slice(out->transfer->args.turn);
+    while (loop_clock_ns() < deadline)
+        if (kv_snapshot_prepare(out->snapshot, PREPARE_VERSIONS))
+            return true;
+    return false;
+}
+
 void snap_out_work(struct stored_transfer *transfer)
 {
     struct stored_snap_out *out = transfer->snap_out;
 
     if (out == NULL || out->job_running || !stored_raftd_is_up(transfer->args.raftd) ||
-        !kv_snapshot_ready(out->snapshot))
+        !prepare(out) || !kv_snapshot_ready(out->snapshot))
         return; /* A turn follows when the engine has written. */
     if (!out->meta_sent) {
         struct buf *b =

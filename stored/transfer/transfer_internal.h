@@ -14,6 +14,8 @@ struct kv;
 struct stored_snap_in;
 struct stored_snap_out;
 
+enum { PREPARE_VERSIONS = 512 }; /* read from the index between two looks at the clock */
+
 struct stored_transfer {
     struct stored_transfer_args args;
     struct stored_snap_out *snap_out; /* NULL: not sending */

@@ -3,7 +3,7 @@
  *
  *     idle --timer or entries--> PRODUCING (slices on the loop, file writes on a worker)
  *          --> SYNCING (worker) --> WAITING for the engine --> RENAMING (worker)
- *          --> TRIMMING (the batch records that the checkpoint replaces) --> idle
+ *          --> PLACED (the keyspace is told) --> idle
  *
  * A checkpoint gets its name only when the engine is durable up to its index; otherwise it could be
  * ahead of the engine after a crash of the host. The file lives in the engine's directory, so that
@@ -42,15 +42,15 @@ enum {
     STEP_BYTES = 4 << 10,
     BLOCK_BYTES = 1 << 20, /* handed to the worker at once */
     GENTLE_BLOCK_BYTES = 128 << 10,
-    TABLES_PART_NS = 8000000, /* between two parts of the small tables: 8 MB/s for LevelDB */
-    TRIM_RECORDS = 100,
+    TABLES_PART_NS = 8000000,   /* between two parts of the small tables: 8 MB/s for LevelDB */
+    RETRY_NS = 2000000000,      /* after a failed write */
     POLL_MS = 1000,             /* between checks whether a checkpoint is due */
     KEYS_PER_CHANGE = 10,       /* a checkpoint is due after one change for every ten keys */
     KEYS_PER_CHANGE_STOP = 32,  /* replaying a change costs as much as writing this many keys */
     CHANGES_AT_STOP_MAX = 5000, /* a start replays so many in a tenth of a second */
 };
 
-enum checkpoint_state { PRODUCING, SYNCING, WAITING, RENAMING, TRIMMING };
+enum checkpoint_state { PRODUCING, SYNCING, WAITING, RENAMING, PLACED };
 
 /* A checkpoint being written. While job_running, the worker owns fd, block, the paths and
  * result. */
@@ -65,6 +65,7 @@ struct checkpoint_file {
     struct buf block;
     uint64_t bytes;
     bool last_block, no_fsync, job_running;
+    bool is_hurried; /* disk space waits for it */
     int result;
 };
 
@@ -75,6 +76,8 @@ struct stored_checkpoint {
     uint64_t index;               /* of the checkpoint in place */
     uint64_t changes;             /* kv_stats.change_count as of that index */
     uint64_t begun_ns;
+    uint64_t failed_ns; /* 0: the last one did not fail */
+    bool is_wanted;     /* there is no usable file in place */
 };
 
 static struct kv *kv_of(const struct stored_checkpoint *cp)
@@ -200,6 +203,7 @@ static void job_done(void *arg)
     if (c->result < 0) {
         /* No data is lost, as the logs are whole. The engine will report a full disk soon. */
         log_error("cannot write %s: %s", c->tmp_path, strerror(-c->result));
+        cp->failed_ns = loop_now_ns(cp->args.loop);
         drop(cp);
         stored_turn_request(cp->args.turn); /* A compaction may have waited for it. */
         return;
@@ -212,16 +216,17 @@ static void job_done(void *arg)
         break;
     case SYNCING:
         c->state = WAITING;
-        engine_leveldb_sync(stored_state_engine(cp->args.state));
         break;
     case RENAMING:
         cp->index = c->index;
         cp->changes = c->changes;
+        cp->is_wanted = false;
+        cp->failed_ns = 0;
         log_debug("checkpoint at index %" PRIu64 ": %" PRIu64 " bytes", c->index, c->bytes);
-        c->state = TRIMMING;
+        c->state = PLACED;
         break;
     case WAITING:
-    case TRIMMING:
+    case PLACED:
         PANIC("checkpoint job ended in state %d", (int)c->state);
     }
     advance(cp);
@@ -239,6 +244,14 @@ static void produce_tables(struct stored_checkpoint *cp, struct checkpoint_file 
 {
     uint64_t now = loop_clock_ns();
 
+    if (c->is_hurried) {
+        uint64_t deadline =
+            stored_state_takes_upkeep(cp->args.state) ? stored_turn_take_slice(cp->args.turn) : 0;
+
+        while (kv_checkpoint_in_tables(c->source) && loop_clock_ns() < deadline)
+            kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
+        return;
+    }
     if (now < c->next_part_ns)
         return;
     kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
@@ -277,18 +290,6 @@ static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
         submit(cp);
 }
 
-static void trim(struct stored_checkpoint *cp)
-{
-    uint64_t deadline = stored_turn_take_slice(cp->args.turn);
-
-    while (loop_clock_ns() < deadline) {
-        if (kv_trim_batches(kv_of(cp), cp->file->index, TRIM_RECORDS) != 1) {
-            drop(cp);
-            return;
-        }
-    }
-}
-
 static void advance(struct stored_checkpoint *cp)
 {
     struct checkpoint_file *c = cp->file;
@@ -303,17 +304,20 @@ static void advance(struct stored_checkpoint *cp)
     case SYNCING:
         submit(cp);
         break;
-    case WAITING: /* Each sync of the engine requests a turn. */
-        if (!kv_checkpoint_is_durable(kv_of(cp)))
+    case WAITING: /* Each write and sync of the engine requests a turn. */
+        if (!kv_checkpoint_is_durable(kv_of(cp))) {
+            engine_leveldb_sync_written(stored_state_engine(cp->args.state));
             break;
+        }
         c->state = RENAMING;
         submit(cp);
         break;
     case RENAMING:
         break;
-    case TRIMMING:
-        if (stored_state_takes_upkeep(cp->args.state))
-            trim(cp);
+    case PLACED:
+        kv_checkpoint_placed(kv_of(cp), c->index);
+        drop(cp);
+        stored_turn_request(cp->args.turn);
         break;
     }
 }
@@ -351,6 +355,27 @@ static void begin(struct stored_checkpoint *cp)
     advance(cp);
 }
 
+static bool may_begin(const struct stored_checkpoint *cp)
+{
+    return !kv_is_ending(kv_of(cp)) &&
+           (cp->failed_ns == 0 || loop_now_ns(cp->args.loop) - cp->failed_ns >= RETRY_NS);
+}
+
+void stored_checkpoint_hurry(struct stored_checkpoint *cp)
+{
+    if (cp->file == NULL && may_begin(cp))
+        begin(cp);
+    if (cp->file != NULL && !cp->file->is_hurried) {
+        cp->file->is_hurried = true;
+        stored_turn_request(cp->args.turn);
+    }
+}
+
+void stored_checkpoint_rewrite(struct stored_checkpoint *cp)
+{
+    cp->is_wanted = true;
+}
+
 static void on_timer(void *user)
 {
     struct stored_checkpoint *cp = user;
@@ -364,11 +389,12 @@ static void on_timer(void *user)
         advance(cp);
         return;
     }
-    if (kv_applied_index(kv_of(cp)) == cp->index || kv_is_ending(kv_of(cp)))
+    if ((kv_applied_index(kv_of(cp)) == cp->index && !cp->is_wanted) || !may_begin(cp))
         return;
     kv_get_stats(kv_of(cp), &stats);
-    due = changes_since(cp, &stats) >=
-          MAX(cp->args.conf->checkpoint_entries, count_keys(cp, &stats) / KEYS_PER_CHANGE);
+    due = cp->is_wanted ||
+          changes_since(cp, &stats) >=
+              MAX(cp->args.conf->checkpoint_entries, count_keys(cp, &stats) / KEYS_PER_CHANGE);
     if (cp->args.conf->checkpoint_interval_ns != 0)
         due = due ||
               loop_now_ns(cp->args.loop) - cp->begun_ns >= cp->args.conf->checkpoint_interval_ns;
@@ -403,14 +429,15 @@ int stored_checkpoint_final_write(struct stored_checkpoint *cp, struct checkpoin
     int step, r = 0;
 
     kv_get_stats(kv_of(cp), &stats);
-    if (changes_since(cp, &stats) <
-        MIN(count_keys(cp, &stats) / KEYS_PER_CHANGE_STOP, (uint64_t)CHANGES_AT_STOP_MAX))
+    if (!cp->is_wanted &&
+        changes_since(cp, &stats) <
+            MIN(count_keys(cp, &stats) / KEYS_PER_CHANGE_STOP, (uint64_t)CHANGES_AT_STOP_MAX))
         return -EALREADY;
     c = xcalloc(1, sizeof(*c));
     paths_init(c, cp);
     c->source = kv_checkpoint_new(kv_of(cp));
     c->index = kv_checkpoint_index(c->source);
-    if (c->index == cp->index) {
+    if (c->index == cp->index && !cp->is_wanted) {
         kv_checkpoint_free(TAKE(c->source));
         checkpoint_free(c);
         return -EALREADY;
@@ -449,6 +476,8 @@ void stored_checkpoint_state_open(struct stored_checkpoint *cp)
     kv_get_stats(kv_of(cp), &stats);
     cp->index = stats.loaded_index;
     cp->changes = 0;
+    /* The checkpoint stores the digests, without which the next start verifies less. */
+    cp->is_wanted = cp->index == 0 && kv_applied_index(kv_of(cp)) > 0;
 }
 
 uint64_t stored_checkpoint_index(const struct stored_checkpoint *cp)

@@ -26,6 +26,10 @@ void stored_checkpoint_free(struct stored_checkpoint *cp);
 void stored_checkpoint_start(struct stored_checkpoint *cp);
 void stored_checkpoint_stop(struct stored_checkpoint *cp);
 void stored_checkpoint_work(struct stored_checkpoint *cp);
+/* Begins a checkpoint unless one is being written, and lets it write its tables without pauses. */
+void stored_checkpoint_hurry(struct stored_checkpoint *cp);
+/* The file in place is unusable; another is written soon. */
+void stored_checkpoint_rewrite(struct stored_checkpoint *cp);
 /* Call this after a state has opened. */
 void stored_checkpoint_state_open(struct stored_checkpoint *cp);
 /* Gives up the checkpoint that is being written, because the state closes. */

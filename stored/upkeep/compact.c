@@ -108,41 +108,22 @@ static void on_compact_timer(void *user)
     stored_turn_request(compact->args.turn);
 }
 
-static uint64_t removed_count(const struct stored_compact *compact)
-{
-    struct kv_stats stats;
-
-    kv_get_stats(kv_of(compact), &stats);
-    return stats.history_removed;
-}
-
 static void remove_slice(struct stored_compact *compact)
 {
     uint64_t began_ns = loop_clock_ns(), deadline = stored_turn_take_slice(compact->args.turn);
     bool gentle = stored_turn_is_gentle(compact->args.turn);
-    int r;
 
     if (deadline == 0)
         return;
     do {
         size_t keys =
             MIN(compact->keys_left, (size_t)(gentle ? GENTLE_STEP_KEYS : BATCH_LIMIT_DEFAULT));
-        uint64_t before = removed_count(compact);
 
-        r = kv_compact_step(kv_of(compact), keys);
-        keys -= kv_compact_unspent_keys(kv_of(compact));
-        if (gentle) /* Each delete counts, because LevelDB's merges of them delay the log's syncs. */
-            keys = MAX(keys, (size_t)(removed_count(compact) - before));
-        compact->keys_left -= MIN(keys, compact->keys_left);
-    } while (r == 0 && compact->keys_left > 0 && kv_compact_pending(kv_of(compact)) &&
+        kv_compact_step(kv_of(compact), keys);
+        compact->keys_left -= keys;
+    } while (compact->keys_left > 0 && kv_compact_pending(kv_of(compact)) &&
              loop_clock_ns() < deadline);
     metrics_histogram_add(&compact->removal_slices, loop_clock_ns() - began_ns);
-    if (r < 0) {
-        CLEANUP(freep) char *text = xasprintf("compaction of history: %s", strerror(-r));
-
-        stored_turn_fatal(compact->args.turn, text);
-        return;
-    }
     stored_space_changed(compact->args.space);
 }
 
@@ -164,8 +145,7 @@ void stored_compact_work(struct stored_compact *compact)
 
     if (stored_turn_has_failed(compact->args.turn) || kv_is_ending(kv))
         return;
-    if (compact->keys_left > 0 && kv_compact_pending(kv) &&
-        stored_state_takes_upkeep(compact->args.state))
+    if (compact->keys_left > 0 && kv_compact_pending(kv))
         remove_slice(compact);
     measure(compact);
     release_held(compact);
@@ -177,7 +157,7 @@ void stored_compact_work(struct stored_compact *compact)
     if (!kv_compact_unfinished(kv))
         compact->keys_left = 0;
     if (kv_compact_needs_sync(kv))
-        engine_leveldb_sync(stored_state_engine(compact->args.state));
+        engine_leveldb_sync_written(stored_state_engine(compact->args.state));
 }
 
 void stored_compact_metrics(const struct stored_compact *compact, struct buf *b,

@@ -1,6 +1,6 @@
 /*
  * A round of defragmentation waits for the removal of history that is under way, and then has
- * LevelDB merge its tables on a worker. Writes and reads go on meanwhile. Callers that arrive
+ * all garbage erased and all tables merged. Writes and reads go on meanwhile. Callers that arrive
  * during a round share the next one.
  */
 #include "stored/upkeep/defragment.h"
@@ -20,8 +20,9 @@
 #include "stored/links/gateways.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
+#include "stored/upkeep/reclaim.h"
 
-enum { RANGES = 64, WAITING_MAX = 1024, LOOK_AGAIN_MS = 20 };
+enum { WAITING_MAX = 1024, LOOK_AGAIN_MS = 20 };
 
 struct waiting {
     struct list node;
@@ -54,8 +55,6 @@ static void on_merged(void *user);
 
 static void start_round(struct stored_defragment *defrag)
 {
-    struct buf *keys;
-
     if (stored_state_kv(defrag->args.state) == NULL || stored_turn_has_failed(defrag->args.turn) ||
         list_empty(&defrag->callers) || defrag->merging)
         return;
@@ -63,14 +62,11 @@ static void start_round(struct stored_defragment *defrag)
         loop_timer_start(defrag->timer, LOOK_AGAIN_MS, 0);
         return;
     }
-    keys = xcalloc(RANGES, sizeof(*keys));
-    for (size_t i = 0; i < RANGES; i++)
-        kv_engine_border(stored_state_kv(defrag->args.state), i + 1, RANGES + 1, &keys[i]);
     defrag->merging_since_ns = loop_clock_ns();
-    defrag->merging = engine_leveldb_merge(stored_state_engine(defrag->args.state), keys, RANGES,
-                                           on_merged, defrag);
+    defrag->merging = true;
+    stored_reclaim_all(defrag->args.reclaim, on_merged, defrag);
     LIST_FOREACH(it, &defrag->callers)
-        LIST_ENTRY(it, struct waiting, node)->in_round = defrag->merging;
+        LIST_ENTRY(it, struct waiting, node)->in_round = true;
 }
 
 static void on_merged(void *user)

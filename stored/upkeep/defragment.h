@@ -10,6 +10,7 @@ struct metrics_histogram;
 struct stored_defragment;
 struct stored_gateway;
 struct stored_gateways;
+struct stored_reclaim;
 struct stored_state;
 struct stored_turn;
 
@@ -24,6 +25,7 @@ struct stored_defragment_args {
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_gateways *gateways;
+    struct stored_reclaim *reclaim;
 };
 
 struct stored_defragment *stored_defragment_new(const struct stored_defragment_args *args);

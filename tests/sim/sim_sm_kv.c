@@ -18,6 +18,7 @@
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_reclaim.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_engine.h"
 #include "stored/kv/store_members.h"
@@ -38,7 +39,7 @@ struct sm {
     struct kv_checkpoint *making;
     struct buf made;
     bool made_whole;
-    uint64_t made_index, trim_index;
+    uint64_t made_index;
 };
 
 struct sm_store *sm_store_new(void)
@@ -85,6 +86,8 @@ struct sm *sm_open(struct sim *s, struct sm_store *st, raft_id member)
     struct sm *sm = xcalloc(1, sizeof(*sm));
     struct kv_args args = {.engine = engine_mem_kv(st->engine),
                            .cache_bytes = 2000,
+                           .extent_bytes = 1000,
+                           .slack_bytes = 1000,
                            .lease_keys_at_once = member % 2, /* Both ways must agree. */
                            .keeps_checkpoint = true,
                            .checkpoint = buf_bytes(&st->checkpoint)};
@@ -424,10 +427,15 @@ static void checkpoint_some(struct sm *sm, struct prng *prng)
         sm->store->checkpoint = sm->made;
         sm->made = BUF_INIT;
         sm->made_whole = false;
-        sm->trim_index = sm->made_index;
+        kv_checkpoint_placed(sm->kv, sm->made_index);
     }
-    if (sm->trim_index != 0 && kv_trim_batches(sm->kv, sm->trim_index, 20) == 0)
-        sm->trim_index = 0;
+}
+
+static void reclaim_some(struct sm *sm, struct prng *prng)
+{
+    if (kv_reclaim_need(sm->kv) == KV_RECLAIM_DONE)
+        kv_reclaim_begin(sm->kv, KV_RECLAIM_BUDGET);
+    CHECK(sm->sim, kv_reclaim_step(sm->kv, 1 + prng_below(prng, 40)) == 0, "reclaiming");
 }
 
 static void write_and_sync(struct sm *sm, size_t count, bool sync)
@@ -443,8 +451,9 @@ void sm_background(struct sm *sm, struct prng *prng, bool all)
         kv_ending_finish(sm->kv);
     kv_ending_step(sm->kv, 2);
     if (kv_compact_pending(sm->kv))
-        CHECK(sm->sim, kv_compact_step(sm->kv, 1 + prng_below(prng, 5)) >= 0, "compaction step");
+        kv_compact_step(sm->kv, 1 + prng_below(prng, 5));
     checkpoint_some(sm, prng);
+    reclaim_some(sm, prng);
     write_and_sync(sm, all ? SIZE_MAX : prng_below(prng, 8), all || prng_below(prng, 4) == 0);
 }
 

@@ -10,6 +10,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"
+#include "stored/kv/kv_scrub.h"
 
 const struct kv_header harness_header = {
     .cluster_id = 0xcdf818194e3a8c32,
@@ -19,7 +20,8 @@ const struct kv_header harness_header = {
 
 void harness_init(struct harness *h, bool manual)
 {
-    *h = (struct harness){.term = 2, .engine = engine_mem_new(manual)};
+    *h = (struct harness){
+        .term = 2, .engine = engine_mem_new(manual), .extent_bytes = 400, .slack_bytes = 400};
     cr_assert_eq(harness_open(h), 0);
 }
 
@@ -50,6 +52,8 @@ int harness_open(struct harness *h)
     struct kv_args args = {
         .engine = engine_mem_kv(h->engine),
         .cache_bytes = h->cache_bytes,
+        .extent_bytes = h->extent_bytes,
+        .slack_bytes = h->slack_bytes,
         .keeps_checkpoint = true,
         .lease_keys_at_once = h->lease_keys_at_once,
     };
@@ -337,7 +341,7 @@ void harness_finish_compaction(struct harness *h)
 {
     for (;;) {
         while (kv_compact_pending(h->kv))
-            cr_assert_eq(kv_compact_step(h->kv, 7), 0);
+            kv_compact_step(h->kv, 7);
         kv_on_written(h->kv, engine_mem_write(h->engine, SIZE_MAX));
         kv_on_durable(h->kv, engine_mem_sync(h->engine));
         if (!kv_compact_pending(h->kv))
@@ -376,4 +380,52 @@ void harness_checkpoint(struct harness *h)
     cr_assert_eq(r, 0);
     kv_checkpoint_free(c);
     buf_fini(&h->loaded);
+}
+
+static void write_and_sync(struct harness *h)
+{
+    kv_on_written(h->kv, engine_mem_write(h->engine, SIZE_MAX));
+    kv_on_durable(h->kv, engine_mem_sync(h->engine));
+}
+
+void harness_place_checkpoint(struct harness *h)
+{
+    harness_checkpoint(h);
+    write_and_sync(h);
+    kv_checkpoint_placed(h->kv, kv_applied_index(h->kv));
+}
+
+static void complete_round(struct harness *h)
+{
+    enum kv_reclaim_need need;
+
+    while ((need = kv_reclaim_need(h->kv)) != KV_RECLAIM_DONE) {
+        if (need == KV_RECLAIM_CHECKPOINT)
+            harness_place_checkpoint(h);
+        else if (need == KV_RECLAIM_STEP)
+            cr_assert_eq(kv_reclaim_step(h->kv, 7), 0);
+        else
+            write_and_sync(h);
+    }
+}
+
+bool harness_reclaim(struct harness *h, enum kv_reclaim_goal goal)
+{
+    complete_round(h);
+    if (!kv_reclaim_begin(h->kv, goal))
+        return false;
+    complete_round(h);
+    return true;
+}
+
+int harness_scrub(struct harness *h)
+{
+    struct kv_scrub *scrub = kv_scrub_new(h->kv);
+    uint64_t bytes;
+    int r;
+
+    while ((r = kv_scrub_step(scrub, &bytes)) == 1 || r == -EAGAIN)
+        kv_on_written(h->kv, engine_mem_write(h->engine, 1));
+    kv_scrub_free(scrub);
+    return r;
 }

@@ -13,6 +13,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_reclaim.h"
 
 struct engine_mem;
 
@@ -21,7 +22,7 @@ struct harness {
     struct kv *kv;
     uint64_t index;
     uint64_t term;
-    uint64_t cache_bytes;
+    uint64_t cache_bytes, extent_bytes, slack_bytes;
     size_t lease_keys_at_once;
     struct buf answer, checkpoint;
     struct buf loaded; /* a copy of the checkpoint, which the keyspace borrows */
@@ -88,6 +89,11 @@ void harness_finish_compaction(struct harness *h);
 uint32_t harness_hash(struct harness *h, int64_t revision);
 /* Checkpoint of now, into h->checkpoint. */
 void harness_checkpoint(struct harness *h);
+/* The same, then made durable and put in place. */
+void harness_place_checkpoint(struct harness *h);
+/* Completes a round that is running, then runs one for this goal. False: none was due. */
+bool harness_reclaim(struct harness *h, enum kv_reclaim_goal goal);
+int harness_scrub(struct harness *h); /* 0 or a negative errno */
 
 #define KEY(s) bytes_str(s)
 

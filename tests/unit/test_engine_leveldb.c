@@ -5,6 +5,7 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <glob.h>
 #include <limits.h>
 #include <sched.h>
 #include <signal.h>
@@ -17,10 +18,13 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
+#include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/engine_verify.h"
 #include "stored/kv/kv_engine.h"
 
 static char dir[64];
@@ -310,7 +314,7 @@ Test(engine, disk_bytes_count_what_came_while_a_merge_ended, .init = one_worker)
 {
     struct engine_leveldb_stats stats;
 
-    cr_assert(engine_leveldb_merge(engine, NULL, 0, on_measured, NULL));
+    engine_leveldb_merge(engine, &BUF_INIT, on_measured, NULL);
     submit_hold();
     wait_held();
     write_one(1, 1, 1 << 20);
@@ -473,9 +477,9 @@ Test(engine, a_torn_log_end_opens)
     cr_assert_eq(count_all(), 99);
 }
 
-/* What a host crash leaves when an early page of the log never reached the disk: LevelDB opens and
- * silently goes on behind the hole. The keyspace finds it by its chain; here it is only shown. */
-Test(engine, a_zeroed_hole_opens_with_a_gap)
+/* What a host crash leaves when an early page of the log never reached the disk. LevelDB alone would
+ * silently continue after the hole. */
+Test(engine, a_zeroed_hole_ends_a_log_that_was_not_synced)
 {
     char path[400], zero[32768] = {0};
     uint64_t n;
@@ -488,8 +492,9 @@ Test(engine, a_zeroed_hole_opens_with_a_gap)
     close(fd);
     open_engine();
     n = count_all();
-    cr_assert_lt(n, 100);
-    cr_assert_gt(n, 60); /* the batches after the hole are there */
+    cr_assert_eq(n, 31);
+    snprintf(path, sizeof(path), "%s/TORN", dir);
+    cr_assert_eq(access(path, F_OK), 0);
     cr_assert_eq(fatal_count, 0);
 }
 
@@ -510,6 +515,238 @@ Test(engine, garbage_in_the_log_opens_with_a_gap)
     write_one(1000, 1, 8);
     wait_written(1000);
     cr_assert_eq(fatal_count, 0);
+}
+
+/* ---- space ---- */
+
+static void write_random(uint64_t sequence, size_t value_len)
+{
+    static struct prng prng;
+    struct buf batch = BUF_INIT;
+    CLEANUP(freep) uint64_t *value = xmalloc(value_len + 8);
+    uint8_t key[8];
+
+    prng_init(&prng, sequence);
+    for (size_t i = 0; i <= value_len / 8; i++)
+        value[i] = prng_next(&prng);
+    kv_batch_put(&batch, key_of(key, sequence), bytes_of(value, value_len));
+    kve()->ops->write(kve(), sequence, &batch);
+    wait_written(sequence);
+}
+
+static void on_merged(void *is_done)
+{
+    *(bool *)is_done = true;
+}
+
+static uint64_t merge(uint64_t from, uint64_t to, uint64_t min_bytes)
+{
+    struct engine_leveldb_stats stats;
+    struct buf ranges = BUF_INIT;
+    uint8_t first[8], last[8];
+    bool is_done = false;
+
+    engine_leveldb_add_range(&ranges, key_of(first, from), key_of(last, to), min_bytes);
+    engine_leveldb_merge(engine, &ranges, on_merged, &is_done);
+    while (!is_done)
+        loop_run_once(loop, 1000);
+    engine_leveldb_get_stats(engine, &stats);
+    return stats.disk_bytes;
+}
+
+Test(engine, a_merge_of_several_steps_frees_its_range)
+{
+    enum { VALUES = 200, KEPT = 10 };
+    struct buf batch = BUF_INIT;
+    uint8_t key[8];
+
+    for (uint64_t s = 1; s <= VALUES; s++)
+        write_random(s, 1 << 20);
+    for (uint64_t s = 1; s <= VALUES - KEPT; s++)
+        kv_batch_delete(&batch, key_of(key, s));
+    kve()->ops->write(kve(), VALUES + 1, &batch);
+    wait_written(VALUES + 1);
+    cr_assert_gt(merge(0, VALUES, UINT64_MAX), (uint64_t)VALUES << 20, "the range is skipped");
+    cr_assert_lt(merge(0, VALUES, 1), (KEPT + 2) << 20);
+    cr_assert_eq(count_all(), KEPT);
+}
+
+static uint64_t manifest_number(void)
+{
+    char *error = NULL;
+    uint64_t number;
+
+    cr_assert_eq(engine_read_current(dir, &number, &error), 0, "%s", error);
+    return number;
+}
+
+Test(engine, a_long_manifest_is_replaced_once_no_iterator_is_open)
+{
+    struct engine_leveldb_args args = args_for(dir);
+    struct kv_engine_iter *it;
+    char *error = NULL;
+    uint64_t first, s = 0;
+
+    engine_leveldb_close(engine);
+    args.write_buffer_bytes = 64 << 10;
+    args.manifest_bytes = 500;
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
+    first = manifest_number();
+    it = kve()->ops->iter_new(kve(), false);
+    while (manifest_number() == first) {
+        write_random(++s, 70 << 10);
+        engine_leveldb_sync(engine);
+        while (durable < s)
+            loop_run_once(loop, 1000);
+        if (s == 40)
+            kve()->ops->iter_free(it);
+        cr_assert_lt(s, 50);
+    }
+    cr_assert_gt(s, 40);
+    write_random(++s, 10);
+    cr_assert_eq(count_all(), s);
+    cr_assert_eq(fatal_count, 0);
+}
+
+/* ---- corruption of a closed directory ---- */
+
+static struct buf read_whole(const char *path)
+{
+    CLEANUP(closep) int fd = open(path, O_RDONLY);
+    struct buf content = BUF_INIT;
+    ssize_t n;
+
+    while ((n = read(fd, buf_reserve(&content, 1 << 16), 1 << 16)) > 0)
+        content.len += (size_t)n;
+    return content;
+}
+
+static void write_whole(const char *path, struct bytes content)
+{
+    CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC, 0600);
+
+    cr_assert_eq(write(fd, content.data, content.len), (ssize_t)content.len);
+}
+
+static glob_t files_like(const char *pattern)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, pattern);
+    glob_t files;
+
+    cr_assert_eq(glob(path, 0, NULL, &files), 0, "%s", path);
+    return files;
+}
+
+static uint32_t directory_crc(void)
+{
+    glob_t files = files_like("*");
+    uint32_t crc = 0;
+
+    for (size_t i = 0; i < files.gl_pathc; i++) {
+        CLEANUP(buf_fini) struct buf content = read_whole(files.gl_pathv[i]);
+
+        crc = crc32c(crc, files.gl_pathv[i], strlen(files.gl_pathv[i]));
+        crc = crc32c(crc, content.data, content.len);
+    }
+    globfree(&files);
+    return crc;
+}
+
+static void expect_refused(const char *path, const char *how, size_t at)
+{
+    struct engine_leveldb_args args = args_for(dir);
+    CLEANUP(freep) char *error = NULL;
+    uint32_t before = directory_crc();
+
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), -EBADMSG, "%s %s at %zu", path, how,
+                 at);
+    cr_assert_eq(directory_crc(), before, "%s %s at %zu: %s", path, how, at, error);
+}
+
+enum { SMALL_STORE_RECORDS = 18 };
+
+/* Tables, and a log of more than one block. */
+static void make_small_store(void)
+{
+    struct engine_leveldb_args args = args_for(dir);
+    char *error = NULL;
+
+    engine_leveldb_close(engine);
+    args.write_buffer_bytes = 64 << 10;
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
+    for (uint64_t s = 1; s <= SMALL_STORE_RECORDS; s++) {
+        write_random(s, 10000);
+        if (s % 7 == 0)
+            merge(UINT64_MAX, UINT64_MAX, 0); /* which waits for the table */
+    }
+    engine_leveldb_close(TAKE(engine));
+}
+
+Test(engine, corruption_of_any_file_is_refused_and_nothing_is_changed)
+{
+    static const char *const patterns[] = {"CURRENT", "MANIFEST-*", "*.log", "*.ldb"};
+    enum { FOOTER_BYTES = 48, TRIES = 40 };
+    struct prng prng;
+
+    prng_init(&prng, 1);
+    make_small_store();
+    for (size_t i = 0; i < ARRAY_LEN(patterns); i++) {
+        glob_t files = files_like(patterns[i]);
+        const char *path = files.gl_pathv[0];
+        CLEANUP(buf_fini) struct buf good = read_whole(path);
+        /* A table's footer has padding that nobody reads. */
+        size_t used = good.len - (strstr(path, ".ldb") != NULL ? FOOTER_BYTES : 0);
+
+        cr_assert_eq(unlink(path), 0);
+        expect_refused(path, "removed", 0);
+        for (int n = 0; n < TRIES; n++) {
+            CLEANUP(buf_fini) struct buf bad = BUF_INIT;
+            size_t at = prng_below(&prng, used), sector = at - at % 512;
+
+            write_whole(path, bytes_of(good.data, at));
+            expect_refused(path, "truncated", at);
+            buf_append_bytes(&bad, buf_bytes(&good));
+            bad.data[at] ^= 1 << prng_below(&prng, 8);
+            write_whole(path, buf_bytes(&bad));
+            expect_refused(path, "flipped", at);
+            memset(bad.data + sector, 0, MIN(bad.len - sector, (size_t)512));
+            write_whole(path, buf_bytes(&bad));
+            expect_refused(path, "zeroed", sector);
+        }
+        write_whole(path, buf_bytes(&good));
+        globfree(&files);
+    }
+    open_engine();
+    cr_assert_not(kve()->is_foreign);
+    cr_assert_eq(count_all(), SMALL_STORE_RECORDS);
+}
+
+Test(engine, a_short_manifest_of_an_earlier_release_is_refused)
+{
+    CLEANUP(freep) char *synced = xasprintf("%s/SYNCED", dir);
+    CLEANUP(buf_fini) struct buf good = BUF_INIT;
+    glob_t files;
+
+    make_small_store();
+    cr_assert_eq(unlink(synced), 0);
+    files = files_like("MANIFEST-*");
+    good = read_whole(files.gl_pathv[0]);
+    for (size_t len = 0; len < good.len; len++) {
+        write_whole(files.gl_pathv[0], bytes_of(good.data, len));
+        expect_refused(files.gl_pathv[0], "truncated", len);
+    }
+    write_whole(files.gl_pathv[0], buf_bytes(&good));
+    globfree(&files);
+    for (int i = 0; i < 2; i++) {
+        open_engine();
+        cr_assert(kve()->is_foreign, "until a batch is durable");
+        if (i == 1)
+            write_one(100, 1, 8);
+        engine_leveldb_close(engine);
+    }
+    open_engine();
+    cr_assert_not(kve()->is_foreign);
+    cr_assert_eq(count_all(), SMALL_STORE_RECORDS + 1);
 }
 
 Test(engine, a_directory_that_cannot_be_made_is_an_error)

@@ -275,6 +275,7 @@ Test(kv, compaction_edges)
     cr_expect_eq(harness_compact(&h, 6), OUT_OK, "at the current revision");
     harness_finish_compaction(&h);
     EXPECT_RANGE("a=v@2/6#5 1", .key = KEY("a"));
+    harness_reclaim(&h, KV_RECLAIM_ALL);
     cr_expect_eq(engine_mem_record_count(h.engine, KV_RECORD_KEY_BYTES), 1);
     cr_expect_eq(revision(), 6);
 }
@@ -333,24 +334,21 @@ static size_t batch_records(void)
     return engine_mem_record_count(h.engine, KV_BATCH_KEY_BYTES);
 }
 
-static void trim_slices(uint64_t index, size_t max)
+static void reclaim_and_put(const char *key, const char *value)
 {
-    kv_on_durable(h.kv, engine_mem_sync(h.engine));
-    while (kv_trim_batches(h.kv, index, max) == 1) {
-    }
+    harness_reclaim(&h, KV_RECLAIM_ALL);
+    harness_put(&h, key, value);
 }
 
-Test(kv, trimming_keeps_the_checkpoints_batch_and_later_ones)
+Test(kv, reclaiming_keeps_the_checkpoints_batch_and_later_ones)
 {
     for (int i = 0; i < 30; i++)
         i % 4 == 0 ? harness_delete(&h, "nothing", "") : harness_put(&h, "a", "v");
-    harness_checkpoint(&h);
-    harness_put(&h, "b", "v");
-    trim_slices(30, 3);
+    reclaim_and_put("b", "v");
     cr_expect_eq(batch_records(), 2);
     cr_expect_eq(engine_mem_record_count(h.engine, KV_TABLES_KEY_BYTES), 1);
 
-    /* before the next trimming the process ends */
+    /* the process ends right after the next checkpoint */
     for (int i = 0; i < 10; i++)
         harness_put(&h, "a", "w");
     harness_checkpoint(&h);
@@ -360,11 +358,7 @@ Test(kv, trimming_keeps_the_checkpoints_batch_and_later_ones)
     cr_expect_eq(h.index, 41);
     cr_expect_eq(batch_records(), 12, "left by the former process");
     harness_put(&h, "a", "x");
-    harness_checkpoint(&h);
-    harness_put(&h, "a", "y");
-    kv_on_durable(h.kv, engine_mem_sync(h.engine));
-    cr_expect_eq(kv_trim_batches(h.kv, 42, 1), 1, "in slices");
-    trim_slices(42, 1);
+    reclaim_and_put("a", "y");
     cr_expect_eq(batch_records(), 2);
     cr_expect_eq(engine_mem_record_count(h.engine, KV_TABLES_KEY_BYTES), 1, "of the one in place");
     harness_close(&h);
@@ -373,8 +367,7 @@ Test(kv, trimming_keeps_the_checkpoints_batch_and_later_ones)
     cr_assert_eq(harness_open(&h), 0, "from the log alone");
     cr_expect_eq(h.index, 43);
     harness_put(&h, "a", "z");
-    harness_checkpoint(&h);
-    trim_slices(44, 1);
+    harness_reclaim(&h, KV_RECLAIM_ALL);
     cr_expect_eq(batch_records(), 1);
     EXPECT_RANGE("a=z@2/37#35 1", .key = KEY("a"));
 }
@@ -982,7 +975,7 @@ Test(kv, a_long_history_goes_in_slices)
     kv_on_durable(h.kv, engine_mem_sync(h.engine));
     while (kv_compact_unfinished(h.kv)) {
         cr_assert(kv_compact_pending(h.kv));
-        cr_assert_eq(kv_compact_step(h.kv, KEYS_PER_STEP), 0);
+        kv_compact_step(h.kv, KEYS_PER_STEP);
         kv_get_stats(h.kv, &stats);
         cr_expect_leq(stats.history_removed - removed, DROPS_MAX);
         removed = stats.history_removed;
@@ -990,32 +983,6 @@ Test(kv, a_long_history_goes_in_slices)
     }
     cr_expect_eq(removed, VERSIONS - 3); /* one was the deletion, whose record goes later */
     EXPECT_RANGE("a=2000@702/2001#1300 1", .key = KEY("a"));
-}
-
-/* Deletes in any other order would make each of LevelDB's new tables overlap all the others. */
-Test(kv, history_is_erased_oldest_first)
-{
-    enum { KEYS = 500, SPAN = 64 };
-    char key[16];
-
-    for (int i = 0; i < 2 * KEYS; i++) {
-        snprintf(key, sizeof(key), "%03d", KEYS - i % KEYS);
-        harness_put(&h, key, "v");
-    }
-    cr_assert_eq(harness_compact(&h, revision()), OUT_OK);
-    kv_on_durable(h.kv, engine_mem_sync(h.engine));
-    while (kv_compact_unfinished(h.kv)) {
-        struct kv_log_iter *it;
-        struct kv_event oldest;
-        struct kv_stats stats;
-
-        cr_assert_eq(kv_compact_step(h.kv, 10), 0);
-        kv_get_stats(h.kv, &stats);
-        it = kv_log_iter_new(h.kv, 1, 0);
-        cr_assert(kv_log_iter_next(it, &oldest));
-        cr_assert_gt(oldest.main + SPAN, (int64_t)stats.history_removed);
-        kv_log_iter_free(it);
-    }
 }
 
 /* After a crash of the host the batch that deletes a version may be there, and the one that made it

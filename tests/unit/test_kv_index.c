@@ -129,7 +129,7 @@ static void delete_key(struct world *w, struct model_key *k, uint32_t sub)
     kv_index_delete(&w->ix, kv_index_find(&w->ix, name_of(k)), w->revision, sub);
 }
 
-static void on_dropped(void *user, int64_t main, uint32_t sub, bool is_delete)
+static void on_dropped(void *user, struct kv_cell version)
 {
     ((struct world *)user)->dropped++;
 }
@@ -349,9 +349,9 @@ Test(kv_index, memory)
     kv_index_fini(&ix);
 }
 
-static void expect_in_order(void *next, int64_t main, uint32_t sub, bool is_delete)
+static void expect_in_order(void *next, struct kv_cell version)
 {
-    cr_assert_eq(main, (*(int64_t *)next)++);
+    cr_assert_eq(version.main, (*(int64_t *)next)++);
 }
 
 Test(kv_index, a_long_history_is_not_moved_by_every_slice)

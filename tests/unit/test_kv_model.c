@@ -333,6 +333,16 @@ static void crash(struct world *w, struct harness *h)
     cr_assert(h->index >= durable, "what was told durable is there");
 }
 
+/* Leaves a round at any point, so that entries, compactions and crashes fall into it. */
+static void reclaim_some(struct world *w, struct harness *h)
+{
+    if (kv_reclaim_need(h->kv) == KV_RECLAIM_DONE)
+        kv_reclaim_begin(h->kv, prng_below(&w->prng, 8) == 0 ? KV_RECLAIM_ALL : KV_RECLAIM_CHEAP);
+    for (uint64_t steps = prng_below(&w->prng, 6); steps > 0; steps--)
+        cr_assert_eq(kv_reclaim_step(h->kv, 1 + prng_below(&w->prng, 30)), 0, "seed %lu",
+                     (unsigned long)w->seed);
+}
+
 static void move_by_snapshot(struct world *w, struct harness *h)
 {
     CLEANUP(buf_fini) struct buf stream = BUF_INIT;
@@ -342,6 +352,10 @@ static void move_by_snapshot(struct world *w, struct harness *h)
     struct kv_snapshot *s = kv_snapshot_new(h->kv, &sent);
     int r;
 
+    while (!kv_snapshot_prepare(s, 5)) {
+        kv_compact_step(h->kv, 3);
+        reclaim_some(w, h);
+    }
     while (!kv_snapshot_ready(s))
         kv_on_written(h->kv, engine_mem_write(h->engine, 1));
     while ((r = kv_snapshot_step(s, 50, &stream)) == 1) {
@@ -384,6 +398,7 @@ static void take_checkpoint(struct world *w, struct harness *h)
         feed(w, h);
         if (kv_compact_pending(h->kv))
             kv_compact_step(h->kv, 3);
+        reclaim_some(w, h);
         write_some(w, h);
     }
     cr_assert_eq(r, 0);
@@ -395,13 +410,23 @@ static void take_checkpoint(struct world *w, struct harness *h)
     h->checkpoint = file;
     file = BUF_INIT;
     if (prng_below(&w->prng, 4) > 0)
-        while (kv_trim_batches(h->kv, index, 5) == 1) {
-        }
+        kv_checkpoint_placed(h->kv, index);
 }
 
 static void misfortune(struct world *w, struct harness *h)
 {
-    switch (prng_below(&w->prng, 12)) {
+    if (prng_below(&w->prng, 4) == 0)
+        harness_finish_compaction(h);
+    reclaim_some(w, h);
+    switch (prng_below(&w->prng, 20)) {
+    case 8:
+        cr_assert_eq(harness_scrub(h), 0, "seed %lu", (unsigned long)w->seed);
+        break;
+    case 9: /* the extents are made anew */
+        engine_mem_kv(h->engine)->is_foreign = true;
+        crash(w, h);
+        engine_mem_kv(h->engine)->is_foreign = false;
+        break;
     case 0:
         harness_close(h);
         engine_mem_kill(h->engine);
@@ -412,6 +437,7 @@ static void misfortune(struct world *w, struct harness *h)
         crash(w, h);
         break;
     case 3:
+    case 10:
         take_checkpoint(w, h);
         break;
     case 4:
@@ -420,7 +446,7 @@ static void misfortune(struct world *w, struct harness *h)
     case 5:
     case 6:
         if (kv_compact_pending(h->kv))
-            cr_assert_eq(kv_compact_step(h->kv, 1 + prng_below(&w->prng, 9)), 0);
+            kv_compact_step(h->kv, 1 + prng_below(&w->prng, 9));
         break;
     case 7: /* the checkpoint is damaged: the logs must do */
         if (h->checkpoint.len > 0) {
@@ -439,10 +465,7 @@ static void misfortune(struct world *w, struct harness *h)
 static void settle(struct world *w, struct harness *h)
 {
     harness_finish_compaction(h);
-    harness_checkpoint(h);
-    while (kv_trim_batches(h->kv, h->index, 5) == 1) {
-    }
-    harness_finish_compaction(h);
+    harness_reclaim(h, KV_RECLAIM_ALL);
 }
 
 static void same_state(struct world *w)

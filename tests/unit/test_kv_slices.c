@@ -144,23 +144,25 @@ Test(kv_slices, a_hash_may_end_before_its_job)
     cr_assert(job.run == NULL);
 }
 
-Test(kv_slices, the_sweep_after_a_start_reads_the_engine_in_jobs)
+Test(kv_slices, reclaiming_reads_the_engine_in_jobs)
 {
+    size_t job_count = 0;
+
     put_several_chunks();
-    harness_close(&h);
-    engine_mem_kill(h.engine);
-    cr_assert_eq(harness_open(&h), 0);
-    hold_jobs();
     cr_assert_eq(harness_compact(&h, h.kv->revision - 2), OUT_OK);
     harness_finish_compaction(&h);
-    run_job();
-    cr_assert_eq(kv_compact_step(h.kv, 1000), 0);
-    cr_assert(kv_compact_unspent_keys(h.kv) > 900 && kv_compact_unspent_keys(h.kv) < 1000);
-    while (kv_compact_unfinished(h.kv)) {
-        cr_assert_not(kv_compact_needs_sync(h.kv));
-        run_job();
-        harness_finish_compaction(&h);
+    harness_place_checkpoint(&h);
+    hold_jobs();
+    cr_assert(kv_reclaim_begin(h.kv, KV_RECLAIM_ALL));
+    while (kv_reclaim_need(h.kv) != KV_RECLAIM_DONE) {
+        if (kv_reclaim_need(h.kv) == KV_RECLAIM_WAIT) {
+            run_job();
+            job_count++;
+        }
+        cr_assert_eq(kv_reclaim_step(h.kv, 1000), 0);
+        kv_on_durable(h.kv, engine_mem_sync(h.engine));
     }
+    cr_assert_gt(job_count, 0);
     cr_assert_eq(engine_mem_record_count(h.engine, KV_RECORD_KEY_BYTES), 3);
 }
 
@@ -209,7 +211,7 @@ Test(kv_slices, a_checkpoint_copies_long_histories_beside_puts_and_a_compaction)
         cr_assert_lt(h.checkpoint.len - at, STEP_BYTES_MAX);
         for (int i = 0; i < 1000; i++)
             harness_put(&h, "hot", "later");
-        cr_assert_eq(kv_compact_step(h.kv, 7), 0);
+        kv_compact_step(h.kv, 7);
     } while (r == 1);
     cr_assert_eq(r, 0);
     kv_checkpoint_free(c);

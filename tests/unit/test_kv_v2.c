@@ -125,8 +125,7 @@ static uint64_t checkpoint_and_trim(struct harness *h)
 {
     harness_checkpoint(h);
     kv_on_durable(h->kv, engine_mem_sync(h->engine));
-    while (kv_trim_batches(h->kv, kv_applied_index(h->kv), 1000) == 1) {
-    }
+    kv_checkpoint_placed(h->kv, kv_applied_index(h->kv));
     return engine_mem_bytes(h->engine);
 }
 

@@ -360,8 +360,7 @@ Test(lease, every_way_of_opening_finds_them)
     cr_assert_eq(index, h.index);
     grant(&h, 6000, 60);
     put(&h, "late", 6000, false);
-    while (kv_trim_batches(h.kv, index, 3) == 1)
-        ;
+    kv_checkpoint_placed(h.kv, index);
     reopen(&h);
     cr_expect_str_eq(keys_of(&h, 6000), "late");
     revoke(&h, 6000);
@@ -391,8 +390,7 @@ Test(lease, a_second_checkpoint_of_an_index_may_be_cut_off)
         grant(&h, id * 2, 10);
     harness_checkpoint(&h);
     kv_on_durable(h.kv, engine_mem_sync(h.engine));
-    while (kv_trim_batches(h.kv, h.index, 1000) == 1)
-        ;
+    kv_checkpoint_placed(h.kv, h.index);
     reopen(&h);
     c = kv_checkpoint_new(h.kv);
     for (int64_t id = 1; id <= COUNT; id++) {

@@ -598,7 +598,7 @@ static void write_some(struct world *w, size_t count)
     if (below(w, 3) == 0)
         kv_on_durable(w->h.kv, engine_mem_sync(w->h.engine));
     while (kv_compact_pending(w->h.kv) && below(w, 3) != 0)
-        cr_assert_eq(kv_compact_step(w->h.kv, 3), 0);
+        kv_compact_step(w->h.kv, 3);
 }
 
 /* As when a received snapshot takes the keyspace's place: `ahead` revisions nobody heard of. */

@@ -1,0 +1,173 @@
+/* Erasing garbage: how much may stay, what it costs, and that no deleted key returns. */
+#include <criterion/criterion.h>
+
+#include <stdio.h>
+
+#include "lib/util/prng.h"
+#include "stored/engine/engine_mem.h"
+#include "stored/kv/kv_internal.h"
+#include "tests/unit/kv_harness.h"
+
+enum { VALUE_BYTES = 1000, EXTENT_BYTES = 16000, SLACK_BYTES = 64000 };
+
+static struct harness h;
+static const struct kv_engine_ops *plain_ops;
+static struct kv_engine_ops counting_ops;
+static uint64_t read_count;
+
+static void counted_next(struct kv_engine_iter *it)
+{
+    read_count++;
+    plain_ops->iter_next(it);
+}
+
+static void setup(void)
+{
+    h = (struct harness){.term = 2,
+                         .engine = engine_mem_new(false),
+                         .extent_bytes = EXTENT_BYTES,
+                         .slack_bytes = SLACK_BYTES};
+    plain_ops = engine_mem_kv(h.engine)->ops;
+    counting_ops = *plain_ops;
+    counting_ops.iter_next = counted_next;
+    engine_mem_kv(h.engine)->ops = &counting_ops;
+    cr_assert_eq(harness_open(&h), 0);
+}
+
+static void teardown(void)
+{
+    harness_fini(&h);
+}
+
+TestSuite(kv_reclaim, .init = setup, .fini = teardown);
+
+static const char *key_of(const char *prefix, uint64_t n)
+{
+    static char key[32];
+
+    snprintf(key, sizeof(key), "%s%lu", prefix, (unsigned long)n);
+    return key;
+}
+
+static void put(const char *prefix, uint64_t n)
+{
+    static char value[VALUE_BYTES + 1];
+
+    memset(value, 'v', VALUE_BYTES);
+    cr_assert_eq(harness_put(&h, key_of(prefix, n), value), OUT_OK);
+}
+
+static struct kv_stats stats(void)
+{
+    struct kv_stats s;
+
+    kv_get_stats(h.kv, &s);
+    return s;
+}
+
+static void compact_and_reclaim(void)
+{
+    cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
+    harness_finish_compaction(&h);
+    while (harness_reclaim(&h, KV_RECLAIM_BUDGET)) {
+    }
+    cr_assert_leq(engine_mem_bytes(h.engine) + h.checkpoint.len,
+                  2 * stats().record_bytes + 2 * SLACK_BYTES);
+}
+
+static void reopen_without_checkpoint(void)
+{
+    harness_close(&h);
+    engine_mem_kill(h.engine);
+    buf_clear(&h.checkpoint);
+    cr_assert_eq(harness_open(&h), 0);
+}
+
+Test(kv_reclaim, uniform_updates_stay_within_the_budget)
+{
+    enum { KEYS = 500, PUTS = 20000 };
+    struct prng prng;
+
+    prng_init(&prng, 1);
+    for (int i = 1; i <= PUTS; i++) {
+        put("k", prng_below(&prng, KEYS));
+        if (i % 100 == 0)
+            compact_and_reclaim();
+    }
+    /* A version and a batch record per put; the rest was read only to be kept. */
+    cr_expect_lt(read_count, 2 * 2 * PUTS);
+}
+
+Test(kv_reclaim, hot_keys_do_not_make_the_cold_ones_be_read)
+{
+    enum { COLD = 3000, PUTS = 12000 };
+
+    for (int i = 0; i < COLD; i++)
+        put("cold", i);
+    for (int i = 1; i <= PUTS; i++) {
+        put("hot", i % 10);
+        if (i % 500 == 0)
+            put("cold", i / 5); /* Most cold extents have a little garbage. */
+        if (i % 100 == 0)
+            compact_and_reclaim();
+    }
+    cr_expect_gt(kv_reclaim_stats(h.kv).reclaimed_bytes, (PUTS - COLD) * VALUE_BYTES);
+    cr_expect_lt(read_count, 2 * PUTS + COLD);
+}
+
+Test(kv_reclaim, a_deletion_outlives_a_put_in_an_extent_that_is_not_worth_erasing)
+{
+    for (int i = 0; i < 100; i++)
+        put("cold", i);
+    for (int i = 1; i <= 2000; i++) {
+        put("hot", 0);
+        if (i == 200)
+            harness_delete(&h, "cold50", "");
+        if (i % 100 == 0)
+            compact_and_reclaim();
+    }
+    cr_assert_eq(stats().key_count, 100);
+    reopen_without_checkpoint();
+    cr_expect_eq(stats().key_count, 100);
+    cr_expect_lt(stats().record_bytes, 101 * (VALUE_BYTES + 30), "garbage is not in use");
+}
+
+Test(kv_reclaim, deletions_that_wait_for_cold_garbage_do_not_pile_up)
+{
+    for (int i = 0; i < 100; i++)
+        put("cold", i);
+    put("cold", 0);
+    for (int i = 1; i <= 20000; i++) {
+        cr_assert_eq(harness_put(&h, key_of("a-short-lived-key/", i), "v"), OUT_OK);
+        harness_delete(&h, key_of("a-short-lived-key/", i), "");
+        if (i % 200 == 0)
+            compact_and_reclaim();
+    }
+    reopen_without_checkpoint();
+    cr_expect_eq(stats().key_count, 100);
+}
+
+Test(kv_reclaim, garbage_is_remembered_across_a_start)
+{
+    for (int i = 0; i < 60; i++)
+        put("k", 0);
+    cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
+    harness_finish_compaction(&h);
+    harness_checkpoint(&h);
+    harness_close(&h);
+    engine_mem_kill(h.engine);
+    cr_assert_eq(harness_open(&h), 0);
+    cr_expect_not(kv_compact_unfinished(h.kv), "the checkpoint is compacted already");
+    cr_expect(harness_reclaim(&h, KV_RECLAIM_CHEAP));
+    cr_expect_eq(engine_mem_record_count(h.engine, KV_RECORD_KEY_BYTES), 1);
+}
+
+Test(kv_reclaim, the_extents_of_many_checkpoints_are_joined)
+{
+    for (int i = 0; i < 2000; i++) {
+        cr_assert_eq(harness_put(&h, key_of("k", i), "v"), OUT_OK);
+        harness_place_checkpoint(&h);
+        harness_reclaim(&h, KV_RECLAIM_BUDGET);
+        cr_assert_lt(h.kv->extents.count, 300);
+    }
+}
