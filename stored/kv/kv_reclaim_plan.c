@@ -110,10 +110,10 @@ static uint64_t budget_bytes(const struct kv *kv, const struct survey *s)
 {
     uint64_t in_use = kv->index.record_bytes + v2_store_bytes(&kv->v2);
     uint64_t checkpoint = kv->reclaim.checkpoint_bytes + kv_tables_bytes(kv);
-    uint64_t allowed = in_use * 7 / 4, taken = s->needed_bytes + 2 * checkpoint;
+    uint64_t slack = kv->reclaim.slack_bytes;
+    uint64_t allowed = slack + in_use * 7 / 4, taken = s->needed_bytes + 2 * checkpoint;
 
-    return kv->reclaim.slack_bytes +
-           MAX(allowed - MIN(taken, allowed), (s->needed_bytes + checkpoint) / 8);
+    return MAX(allowed - MIN(taken, allowed), slack / 2 + (s->needed_bytes + checkpoint) / 8);
 }
 
 bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t *ret_needs_index)

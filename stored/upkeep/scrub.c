@@ -132,7 +132,6 @@ static void check_checkpoint(struct pass *p)
         return;
     /* A file that is replaced meanwhile shrinks in steps, and has no name any more. */
     p->is_checkpoint_corrupt = (n != 0 || !p->checkpoint.is_complete) && has_name(p->checkpoint_fd);
-    closep(&p->checkpoint_fd);
     p->stage = RECORDS;
 }
 
