@@ -181,6 +181,13 @@ static void expires_in(struct backend *b, struct backend_call *call, uint64_t ns
         call->expires_ns = call->deadline_ns;
 }
 
+/* A member under repair responds as one without a leader, so that clients go elsewhere at once. */
+static bool is_refused_for_repair(const struct backend *b, const struct backend_call *call)
+{
+    return b->status.repair[0] != '\0' && !call->sent &&
+           (call->type == BACKEND_READ || call->type == BACKEND_PROPOSE);
+}
+
 static void begin(struct backend *b, struct backend_call *call, enum backend_call_type type,
                   uint8_t kind)
 {
@@ -194,6 +201,10 @@ static void begin(struct backend *b, struct backend_call *call, enum backend_cal
     list_init(&call->node);
     if (b->inflight_bytes + call->body.len > b->args.inflight_bytes_max) {
         call->done(call, OUT_TOO_MANY_REQUESTS, BYTES_EMPTY, 0);
+        return;
+    }
+    if (is_refused_for_repair(b, call)) {
+        call->done(call, OUT_NO_LEADER, BYTES_EMPTY, 0);
         return;
     }
     expires_in(b, call, request_timeout_ns(b, call->type));
@@ -295,7 +306,7 @@ static void on_expire_tick(void *user)
         LIST_FOREACH(it, &b->calls) {
             struct backend_call *call = LIST_ENTRY(it, struct backend_call, node);
 
-            if (call->expires_ns <= now) {
+            if (call->expires_ns <= now || is_refused_for_repair(b, call)) {
                 late = call;
                 break;
             }
@@ -304,7 +315,7 @@ static void on_expire_tick(void *user)
             return;
         if (late->type == BACKEND_READ && late->sent)
             ipc_link_send(b->stored, PROTO_CANCEL, late->id, BYTES_EMPTY);
-        finish(b, late, OUT_TIMEOUT);
+        finish(b, late, is_refused_for_repair(b, late) ? OUT_NO_LEADER : OUT_TIMEOUT);
     }
 }
 
@@ -356,6 +367,8 @@ static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
     if (proto_raft_status_decode(frame->body, &status) != 0)
         return;
     b->status = status;
+    if (status.repair[0] != '\0')
+        b->status.leader_id = 0;
     send_waiting(b);
     if (b->args.on_change != NULL)
         b->args.on_change(b->args.user);

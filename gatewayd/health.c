@@ -119,6 +119,12 @@ static void respond_checks(struct health_probe *p)
 /* Takes the error text; NULL: passed. /health stops at the first failure, as etcd does. */
 static void check_done(struct health_probe *p, char *error)
 {
+    const char *repair = backend_status(p->base.gw->backend)->repair;
+
+    if (error != NULL && *repair != '\0') {
+        free(error);
+        error = xasprintf("REPAIR: %s", repair);
+    }
     p->errors[p->next++] = error;
     p->failed = p->failed || error != NULL;
     if (p->next < p->check_count && !(p->health && p->failed))

@@ -6,6 +6,7 @@
  */
 #include "raftd/raftd.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
@@ -37,6 +38,10 @@
 #include "raftd/raftd_ipc.h"
 #include "raftd/raftd_peer.h"
 #include "raftd/raftd_turn.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/divergence.h"
+#include "raftd/repair/refetch.h"
+#include "raftd/repair/rejoin.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/changes.h"
@@ -55,6 +60,7 @@
 #include "raftd/upkeep/scrub.h"
 #include "raftd/upkeep/stall.h"
 #include "raftd/upkeep/succession.h"
+#include "raftd/wal/wal.h"
 
 enum { REQUEST_TIMEOUT_BASE_MS = 5000 }; /* etcd: 5 s + 2 election timeouts */
 
@@ -71,6 +77,7 @@ static int parse_urls(const char *key, const char *text, struct url_list *ret)
 static int raftd_init(void *state, struct daemon *d)
 {
     struct raftd *r = state;
+    struct wal_metadata owner;
     int e;
 
     r->self.daemon = d;
@@ -90,9 +97,16 @@ static int raftd_init(void *state, struct daemon *d)
         return e;
     r->disk = disk_new(&(struct disk_args){.self = &r->self});
     e = disk_open(r->disk);
-    if (e == 0)
+    if (e != 0)
+        return e;
+    repair_history_init(&r->history, disk_member_dir(r->disk));
+    if (disk_loss(r->disk, &owner) != NULL) {
+        r->self.cluster_id = owner.cluster_id;
+        r->self.member_id = owner.member_id;
+    } else {
         birth_identify(&r->self, disk_wal(r->disk), &r->first);
-    return e;
+    }
+    return 0;
 }
 
 /* ---- the peer port ---- */
@@ -162,7 +176,8 @@ static void on_born(void *user)
 {
     struct raftd *r = user;
 
-    peer_logs_start(r->logs);
+    if (disk_wal(r->disk) != NULL)
+        peer_logs_start(r->logs);
     peers_set_identity(r->peers, r->self.cluster_id, r->self.member_id);
     contacts_sync(r->contacts);
     stored_link_start(r->stored);
@@ -177,6 +192,7 @@ static void count_requests(void *user, struct proto_raft_status *status)
     status->proposals_pending = proposals_pending_count(r->proposals);
     status->proposals_failed = proposals_failed_count(r->proposals);
     status->read_indexes_failed = reads_failed_count(r->reads);
+    snprintf(status->repair, sizeof(status->repair), "%s", condition_repair_text(r->condition));
 }
 
 static void make_links(struct raftd *r)
@@ -343,6 +359,70 @@ static void make_replication(struct raftd *r)
     });
 }
 
+static bool is_under_repair(void *user, uint64_t id)
+{
+    const struct raftd *r = user;
+
+    return condition_of(r->condition, id) == CONDITION_REPAIRING;
+}
+
+static void on_repair_changed(void *user)
+{
+    struct raftd *r = user;
+
+    reach_repeat_status(r->reach);
+    raftd_push_status(r);
+}
+
+static void make_repair(struct raftd *r)
+{
+    r->condition = condition_new(&(struct condition_args){
+        .self = &r->self,
+        .peers = r->peers,
+        .members = roster_members(r->roster),
+        .stored = r->stored,
+        .hashes = r->hashes,
+        .history = &r->history,
+        .on_change = on_repair_changed,
+        .user = r,
+    });
+    r->refetch = refetch_new(&(struct refetch_args){
+        .self = &r->self,
+        .disk = r->disk,
+        .consensus = r->consensus,
+        .peers = r->peers,
+        .members = roster_members(r->roster),
+        .stored = r->stored,
+        .feed = r->feed,
+        .hashes = r->hashes,
+        .snap_sender = r->snap_sender,
+        .snap_receiver = r->snap_receiver,
+        .history = &r->history,
+        .condition = r->condition,
+    });
+    r->rejoin = rejoin_new(&(struct rejoin_args){
+        .self = &r->self,
+        .disk = r->disk,
+        .consensus = r->consensus,
+        .peers = r->peers,
+        .roster = r->roster,
+        .contacts = r->contacts,
+        .logs = r->logs,
+        .history = &r->history,
+        .condition = r->condition,
+    });
+    r->divergence = divergence_new(&(struct divergence_args){
+        .self = &r->self,
+        .members = roster_members(r->roster),
+        .stored = r->stored,
+        .hashes = r->hashes,
+        .proposer = r->proposer,
+        .history = &r->history,
+        .condition = r->condition,
+        .refetch = r->refetch,
+    });
+}
+
 static void make_upkeep(struct raftd *r)
 {
     r->publisher = publisher_new(&(struct publisher_args){
@@ -399,6 +479,8 @@ static void make_upkeep(struct raftd *r)
         .is_there = changes_member_is_there,
         .propose = changes_append_own,
         .user = r->changes,
+        .is_under_repair = is_under_repair,
+        .repair_user = r,
     });
 }
 
@@ -421,7 +503,13 @@ static int raftd_start(void *state, struct daemon *d)
     make_requests(r);
     make_replication(r);
     make_upkeep(r);
-    birth_start(r->birth);
+    make_repair(r);
+    if (disk_loss(r->disk, NULL) != NULL) {
+        on_born(r);
+        rejoin_start(r->rejoin);
+    } else {
+        birth_start(r->birth);
+    }
     return 0;
 }
 
@@ -448,6 +536,11 @@ static void raftd_stop(void *state)
 
 static void free_objects(struct raftd *r)
 {
+    divergence_free(r->divergence);
+    rejoin_free(r->rejoin);
+    refetch_free(r->refetch);
+    condition_free(r->condition);
+    repair_history_fini(&r->history);
     healer_free(r->healer);
     scrub_free(r->scrub);
     reach_free(r->reach);

@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/repair/history.h"
 #include "raftd/self.h"
 
 extern const struct daemon_info raftd_info;
@@ -68,6 +69,13 @@ struct raftd {
     struct corruption *corruption;
     struct reach *reach;
     struct scrub *scrub;
+
+    /* repair/ */
+    struct repair_history history;
+    struct condition *condition;
+    struct refetch *refetch;
+    struct rejoin *rejoin;
+    struct divergence *divergence;
 };
 
 #endif

@@ -30,6 +30,9 @@
 #include "raftd/raftd.h"
 #include "raftd/raftd_metrics.h"
 #include "raftd/raftd_turn.h"
+#include "raftd/repair/logged_state.h"
+#include "raftd/repair/refetch.h"
+#include "raftd/repair/rejoin.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/moves.h"
 #include "raftd/requests/proposals.h"
@@ -45,7 +48,9 @@
 /* stored's first HELLO starts the core. Returns false if this member must not take part. */
 static bool start_core(struct raftd *r, const struct proto_hello *hello)
 {
+    CLEANUP(buf_fini) struct buf members = BUF_INIT;
     bool log_is_new = r->first.count != 0;
+    struct proto_hello logged;
     struct raft_conf conf;
 
     if (log_is_new && hello->applied_index != 0)
@@ -53,8 +58,16 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
                      "the keyspace has executed %" PRIu64
                      " entries but its log is gone; " DAEMON_DAMAGE_ADVICE,
                      hello->applied_index);
+    if (hello->corruption.len != 0) {
+        logged_state_read(r->disk, &members, &logged);
+        logged.corruption = hello->corruption;
+        hello = &logged;
+    }
     if (roster_load(r->roster, hello->conf_state, hello->applied_index) != 0)
         return false;
+    if (hello->corruption.len != 0)
+        refetch_check_possible(r->refetch, hello);
+    rejoin_check_log_end(r->rejoin, hello);
     if (roster_is_removed(r->roster))
         roster_end_removed(r->roster, roster_members(r->roster));
     peer_logs_on_members(r->logs);
@@ -75,6 +88,15 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
     return true;
 }
 
+static void begin_repair(struct raftd *r, const struct proto_hello *hello)
+{
+    refetch_check_possible(r->refetch, hello);
+    refetch_begin(r->refetch, hello);
+    contacts_sync(r->contacts);
+    readies_submit(r->readies);
+    consensus_arm(r->consensus);
+}
+
 static void stored_on_hello(void *user, const struct proto_hello *hello)
 {
     struct raftd *r = user;
@@ -84,17 +106,26 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
         return;
     log_debug("stored is up, generation %" PRIu64 ", executed %" PRIu64, hello->generation,
               hello->applied_index);
+    if (disk_loss(r->disk, NULL) != NULL) {
+        rejoin_on_hello(r->rejoin, hello);
+        return;
+    }
+    if (hello->corruption.len == 0 && !refetch_check_keyspace(r->refetch, hello))
+        return;
     if (consensus_raft(r->consensus) == NULL && !start_core(r, hello))
         return;
+    if (hello->corruption.len != 0) {
+        begin_repair(r, hello);
+        return;
+    }
     e = feed_resume(r->feed, hello);
-    if (e == -ENODATA)
-        daemon_fatal(r->self.daemon,
-                     "the keyspace has executed only %" PRIu64
-                     " entries, and the log begins later; " DAEMON_DAMAGE_ADVICE,
-                     hello->applied_index);
+    if (e == -ENODATA) /* The WAL has the entries that the core has let go of. */
+        daemon_exit(r->self.daemon, DAEMON_EXIT_RESTART,
+                    "the keyspace has applied only %" PRIu64 " entries", hello->applied_index);
     if (e != 0)
         daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
     stored_link_accept(r->stored);
+    refetch_end(r->refetch, hello);
     role_reset(r->role);
     contacts_sync(r->contacts);
     /* A write may wait for a snapshot that stored activated before the link broke. */
@@ -263,6 +294,12 @@ static void reply(struct raftd *r, const struct gateway_call *call, uint16_t typ
 static void gateway_on_up(void *user, uint32_t gateway)
 {
     reply(user, &(struct gateway_call){.gateway = gateway}, PROTO_RAFT_STATUS, put_status);
+}
+
+void raftd_push_status(struct raftd *r)
+{
+    for (uint32_t i = 0; i < r->self.conf->gateway_count; i++)
+        gateway_on_up(r, i);
 }
 
 static void gateway_on_down(void *user, uint32_t gateway)

@@ -22,6 +22,8 @@
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
 #include "raftd/raftd_conf.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/refetch.h"
 #include "raftd/replication/appends.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
@@ -195,6 +197,8 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     put_refusals(r, b);
     put_host(r, b);
     transfers_metrics(&r->transfers, b);
+    condition_metrics(r->condition, b);
+    refetch_metrics(r->refetch, b);
     metrics_u64(b, "conclave_raftd_early_elections_total", "counter",
                 "Elections that this member began early because the leader's process was gone.",
                 consensus_status(r->consensus)->early_campaigns);

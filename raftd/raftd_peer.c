@@ -7,6 +7,7 @@
 #include <errno.h>
 #include "raftd/birth/birth.h"
 #include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
@@ -19,6 +20,9 @@
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
 #include "raftd/raftd_turn.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/refetch.h"
+#include "raftd/repair/rejoin.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/requests/forwarded.h"
 #include "raftd/requests/proposals.h"
@@ -30,6 +34,16 @@
 static bool takes_part(const struct raftd *r)
 {
     return consensus_raft(r->consensus) != NULL && !r->self.stopping;
+}
+
+static int on_hello(struct raftd *r, const struct peer_header *h, struct bytes body)
+{
+    bool has_lost_log = disk_loss(r->disk, NULL) != NULL;
+    int e = takes_part(r) || has_lost_log ? contacts_on_hello(r->contacts, h, body) : 0;
+
+    if (has_lost_log)
+        rejoin_on_caller(r->rejoin, h->from);
+    return e;
 }
 
 static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
@@ -71,7 +85,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_RAFT:
         return messenger_on_frame(r->messenger, h, f);
     case PEER_HELLO:
-        return takes_part(r) ? contacts_on_hello(r->contacts, h, f->body) : 0;
+        return on_hello(r, h, f->body);
     case PEER_PROPOSE:
     case PEER_PROPOSE_IN_TERM:
         return forwarded_on_frame(r->forwarded, h->from, f);
@@ -98,6 +112,14 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return peer_logs_on_logs(r->logs, h, f);
     case PEER_DURABLE:
         return peer_logs_on_durable(r->logs, h, f);
+    case PEER_CONDITION:
+        return condition_on_peer(r->condition, h->from, f->body);
+    case PEER_FETCH:
+        return takes_part(r) ? refetch_on_fetch(r->refetch, h->from, f->body) : 0;
+    case PEER_REJOIN:
+        return rejoin_on_request(r->rejoin, h->from, f);
+    case PEER_REJOIN_GRANT:
+        return rejoin_on_grant(r->rejoin, h->from, f->body);
     case PEER_PING: /* The transport handles these itself. */
     case PEER_PONG:
         break;
@@ -109,7 +131,8 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
 static bool is_introduction(enum peer_type type)
 {
     return type == PEER_HELLO || type == PEER_MEMBERS_QUERY || type == PEER_MEMBERS ||
-           type == PEER_LOGS || type == PEER_DURABLE;
+           type == PEER_LOGS || type == PEER_DURABLE || type == PEER_REJOIN ||
+           type == PEER_REJOIN_GRANT;
 }
 
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
@@ -143,6 +166,7 @@ static void on_down(void *user, uint64_t id)
         return;
     raft_report_unreachable(consensus_raft(r->consensus), id);
     snap_sender_on_peer_down(r->snap_sender, id);
+    snap_receiver_on_peer_down(r->snap_receiver, id);
     consensus_arm(r->consensus);
 }
 

@@ -10,6 +10,7 @@
 #include "raftd/raftd_turn.h"
 
 #include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
@@ -21,6 +22,10 @@
 #include "raftd/members/healer.h"
 #include "raftd/members/roster.h"
 #include "raftd/raftd.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/divergence.h"
+#include "raftd/repair/refetch.h"
+#include "raftd/repair/rejoin.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/forwarded.h"
@@ -42,6 +47,15 @@ void raftd_flush_proposals(struct raftd *r)
     proposals_flush(r->proposals);
 }
 
+/* A copy of a diverged keyspace could make a majority for it. */
+static void send_snapshot(struct raftd *r, uint64_t peer_id)
+{
+    if (hashes_diverged(r->hashes))
+        raft_report_snapshot(consensus_raft(r->consensus), peer_id, 0);
+    else
+        snap_sender_add(r->snap_sender, peer_id);
+}
+
 /* Carries out the parts of a ready that need not wait for its write. */
 static void act_on(struct raftd *r, const struct raft_ready *rd)
 {
@@ -50,9 +64,10 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
     for (size_t i = 0; i < rd->message_now_count; i++)
         messenger_send(r->messenger, &rd->messages_now[i]);
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)
-        snap_sender_add(r->snap_sender, rd->snapshot_peers[i]);
+        send_snapshot(r, rd->snapshot_peers[i]);
     feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);
     succession_on_committed(r->succession, rd->committed, rd->committed_count);
+    divergence_on_committed(r->divergence, rd->committed, rd->committed_count);
     for (size_t i = 0; i < rd->aborted_count; i++)
         proposals_on_aborted(r->proposals, rd->aborted[i]);
     for (size_t i = 0; i < rd->read_state_count; i++)
@@ -138,6 +153,10 @@ void raftd_tick(void *user)
     contacts_tick(r->contacts);
     if (r->self.stopping)
         return;
+    if (disk_loss(r->disk, NULL) != NULL) {
+        rejoin_tick(r->rejoin);
+        return;
+    }
     peer_logs_tick(r->logs);
     if (raft == NULL)
         return;
@@ -147,8 +166,10 @@ void raftd_tick(void *user)
     reads_retry(r->reads, false);
     snap_sender_tick(r->snap_sender);
     snap_receiver_tick(r->snap_receiver);
-    reach_tick(r->reach);
-    publisher_run(r->publisher);
+    if (condition_of(r->condition, r->self.member_id) != CONDITION_REPAIRING) {
+        reach_tick(r->reach);
+        publisher_run(r->publisher);
+    }
     readies_shorten_log(r->readies);
     stall_tick(r->stall);
     succession_tick(r->succession);
@@ -156,6 +177,9 @@ void raftd_tick(void *user)
     moves_settle(r->moves);
     hashes_tick(r->hashes);
     corruption_tick(r->corruption);
+    divergence_tick(r->divergence);
+    refetch_tick(r->refetch);
+    condition_tick(r->condition);
     healer_tick(r->healer, raft, self_now_ms(&r->self));
     roster_tick(r->roster);
     consensus_arm(r->consensus);

@@ -1,7 +1,10 @@
 /* Ties stored, the replicated state machine (stored/README.md), to the skeleton of all daemons. */
+#include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
 #include "stored/state/anchor.h"
+#include "lib/util/member_files.h"
+#include "stored/state/state.h"
 #include "stored/stored.h"
 
 struct stored_process {
@@ -45,6 +48,26 @@ static void on_displaced(void *user, const char *path)
     daemon_displaced(p->daemon, path);
 }
 
+static void on_corrupt(void *user, const char *text)
+{
+    struct stored_process *p = user;
+    int r = finding_write(daemon_common(p->daemon)->run_dir, FINDING_KEYSPACE, text, false);
+
+    if (r < 0)
+        daemon_fatal(p->daemon,
+                     "the keyspace is damaged on the disk (%s), and no repair can begin: "
+                     "cannot write to %s: %s",
+                     text, daemon_common(p->daemon)->run_dir, strerror(-r));
+    daemon_exit(p->daemon, DAEMON_EXIT_RESTART, "the keyspace is damaged on the disk (%s)", text);
+}
+
+static void on_repaired(void *user)
+{
+    struct stored_process *p = user;
+
+    daemon_exit(p->daemon, DAEMON_EXIT_RESTART, "the corrupt keyspace has been replaced");
+}
+
 static int process_init(void *state, struct daemon *d)
 {
     struct stored_process *p = state;
@@ -60,6 +83,9 @@ static int process_init(void *state, struct daemon *d)
                                        .stopped = on_stopped,
                                        .fatal = on_fatal,
                                        .displaced = on_displaced,
+                                       .corrupt = on_corrupt,
+                                       .repaired = on_repaired,
+                                       .holds_gateways = true,
                                        .user = p,
                                    });
 }
@@ -68,6 +94,8 @@ static int process_start(void *state, struct daemon *d)
 {
     struct stored_process *p = state;
 
+    if (stored_state_corruption(p->stored.state) != NULL)
+        daemon_listening(d); /* The service manager must not wait for the other members. */
     return stored_start(&p->stored);
 }
 

@@ -21,6 +21,7 @@
 #include "stored/state/state.h"
 #include "stored/stored_conf.h"
 #include "stored/stored_ipc.h"
+#include "stored/stored_repair.h"
 #include "stored/stored_steps.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
@@ -36,14 +37,26 @@
 #include "stored/v2/v2_service.h"
 #include "stored/watch/watch_service.h"
 
+static void work(void *user)
+{
+    struct stored *s = user;
+
+    if (stored_state_corruption(s->state) != NULL) {
+        stored_repair_turn(s);
+        return;
+    }
+    stored_steps_turn(s);
+    stored_ipc_admit_gateways(s);
+}
+
 static void make_base(struct stored *s)
 {
-    s->work_hook =
-        loop_hook_new(s->args.loop, "stored work", LOOP_PHASE_WORK, stored_steps_turn, s);
+    s->work_hook = loop_hook_new(s->args.loop, "stored work", LOOP_PHASE_WORK, work, s);
     s->turn = stored_turn_new(&(struct stored_turn_args){
         .loop = s->args.loop,
         .work_hook = s->work_hook,
         .fatal = s->args.fatal,
+        .corrupt = s->args.corrupt,
         .user = s->args.user,
     });
     s->anchor = stored_anchor_new(&(struct stored_anchor_args){
@@ -52,6 +65,7 @@ static void make_base(struct stored *s)
         .user = s->args.user,
     });
     s->state = stored_state_new(&(struct stored_state_args){
+        .run_dir = s->run_dir,
         .loop = s->args.loop,
         .conf = s->args.conf,
         .turn = s->turn,
@@ -247,13 +261,18 @@ int stored_open(struct stored *s, const struct stored_args *args)
     if (r < 0)
         return r;
     r = stored_state_claim_dir(s->state);
-    return r < 0 ? r : stored_steps_open_state(s);
+    if (r < 0 || stored_state_corruption(s->state) != NULL)
+        return r;
+    return stored_steps_open_state(s);
 }
 
 int stored_start(struct stored *s)
 {
-    int r = stored_auto_compact_start(s->auto_compact);
+    int r;
 
+    if (stored_state_corruption(s->state) != NULL)
+        return stored_repair_start(s);
+    r = stored_auto_compact_start(s->auto_compact);
     if (r < 0)
         return r;
     stored_space_report(s->space);

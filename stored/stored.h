@@ -47,11 +47,15 @@ struct stored_args {
     const struct stored_conf *conf; /* borrowed for the life of stored */
     const char *run_dir;            /* copied */
     uint64_t generation;
-    void (*ready)(void *user); /* stored has caught up with raftd's first ROLE */
+    void (*ready)(void *user);                    /* stored has caught up with raftd's first ROLE */
     void (*status)(void *user, const char *text); /* for the status line; may be NULL */
     void (*stopped)(void *user);
     void (*fatal)(void *user, const char *text); /* any thread; does not return, except in tests */
     void (*displaced)(void *user, const char *path); /* stored/state/anchor.h */
+    void (*corrupt)(void *user, const char *text);   /* likewise; NULL: `fatal` is called instead */
+    void (*repaired)(void *user); /* The keyspace was replaced, and a new process has to open it. */
+    /* No gatewayd is served before `ready`, as the keyspace may be empty or an older copy. */
+    bool holds_gateways;
     void *user;
 };
 

@@ -169,21 +169,24 @@ static int on_activate(struct stored *s, const struct ipc_frame *f)
     return 0;
 }
 
+static int on_discard(struct stored *s, const struct ipc_frame *f)
+{
+    CLEANUP(freep) char *text = xasprintf("%.*s", (int)f->body.len, (const char *)f->body.data);
+
+    stored_turn_corrupt(s->turn, text);
+    return 0;
+}
+
 static const struct {
     uint16_t type;
     int (*handle)(struct stored *s, const struct ipc_frame *f);
 } raftd_table[] = {
-    {PROTO_COMMITTED, on_committed},
-    {PROTO_ROLE, on_role},
-    {PROTO_BARRIER_INDEX, on_barrier_index},
-    {PROTO_SNAP_SEND, on_snapshot},
-    {PROTO_SNAP_RECEIVE, on_snapshot},
-    {PROTO_SNAP_CHUNK, on_snapshot},
-    {PROTO_SNAP_ACTIVATE, on_activate},
-    {PROTO_SNAP_CANCEL, on_snapshot},
-    {PROTO_SNAP_ACK, on_snapshot},
-    {PROTO_FORWARDED, on_forwarded},
-    {PROTO_FORWARD_RESULT, on_forward_result},
+    {PROTO_COMMITTED, on_committed},         {PROTO_ROLE, on_role},
+    {PROTO_BARRIER_INDEX, on_barrier_index}, {PROTO_SNAP_SEND, on_snapshot},
+    {PROTO_SNAP_RECEIVE, on_snapshot},       {PROTO_SNAP_CHUNK, on_snapshot},
+    {PROTO_SNAP_ACTIVATE, on_activate},      {PROTO_SNAP_CANCEL, on_snapshot},
+    {PROTO_SNAP_ACK, on_snapshot},           {PROTO_DISCARD, on_discard},
+    {PROTO_FORWARDED, on_forwarded},         {PROTO_FORWARD_RESULT, on_forward_result},
 };
 
 static void raftd_on_frame(void *user, const struct ipc_frame *f)
@@ -351,16 +354,28 @@ static int dial_raftd(struct stored *s)
     return r;
 }
 
+static int listen_for_gateways(struct stored *s)
+{
+    int r = 0;
+
+    s->ports = xcalloc(s->gateways->count, sizeof(*s->ports));
+    for (uint64_t i = 0; r == 0 && i < s->gateways->count; i++)
+        r = listen_for_gateway(s, &s->gateways->items[i]);
+    return r;
+}
+
 int stored_ipc_start(struct stored *s)
 {
-    s->ports = xcalloc(s->gateways->count, sizeof(*s->ports));
-    for (uint64_t i = 0; i < s->gateways->count; i++) {
-        int r = listen_for_gateway(s, &s->gateways->items[i]);
+    int r = s->args.holds_gateways ? 0 : listen_for_gateways(s);
 
-        if (r < 0)
-            return r;
-    }
-    return dial_raftd(s);
+    return r < 0 ? r : dial_raftd(s);
+}
+
+void stored_ipc_admit_gateways(struct stored *s)
+{
+    if (s->ports == NULL && s->ready && !stored_turn_is_stopping(s->turn) &&
+        listen_for_gateways(s) < 0)
+        stored_turn_fatal(s->turn, "cannot listen for gatewayd");
 }
 
 void stored_ipc_stop(struct stored *s)

@@ -36,6 +36,7 @@
 enum {
     BACKOFF_MS_MIN = 100,
     BACKOFF_MS_MAX = 5000,
+    REPAIR_MS_MAX = 500,
     FORGIVE_MS = 10000,
     LOST_CONTROL_MS = 1000, /* a process that closed its channel is on its way out, or useless */
     MESSAGE_BYTES_MAX = 4096,
@@ -322,6 +323,12 @@ static int spawn(struct child *c)
 
 /* ---- the state machine ---- */
 
+static bool exited_with(const struct child *c, enum daemon_exit status)
+{
+    return WIFEXITED(c->wait_status) && WEXITSTATUS(c->wait_status) == (int)status &&
+           c->fatal != NULL;
+}
+
 static uint64_t next_delay_ms(struct child *c)
 {
     uint64_t delay;
@@ -332,7 +339,8 @@ static uint64_t next_delay_ms(struct child *c)
     }
     c->failures = MAX(c->failures, 1U);
     delay = (uint64_t)BACKOFF_MS_MIN << MIN(c->failures - 1, 10U);
-    delay = MIN(delay, BACKOFF_MS_MAX);
+    /* A repair takes several restarts, and has its own back-off. */
+    delay = MIN(delay, exited_with(c, DAEMON_EXIT_RESTART) ? REPAIR_MS_MAX : BACKOFF_MS_MAX);
     c->failures++;
     return delay - delay / 5 + prng_below(c->args.prng, delay / 5 * 2 + 1);
 }
@@ -363,7 +371,9 @@ static void tell_end(struct child *c, pid_t pid)
 {
     CLEANUP(freep) char *how = NULL;
 
-    if (c->state == CHILD_BACKOFF) {
+    if (c->state == CHILD_BACKOFF && exited_with(c, DAEMON_EXIT_RESTART)) {
+        log_warn("%s restarts: %s", c->name, c->fatal);
+    } else if (c->state == CHILD_BACKOFF) {
         deaths_add(&c->deaths, &(struct death){.name = c->name,
                                                .pid = pid,
                                                .wait_status = c->wait_status,
@@ -392,6 +402,12 @@ static bool gives_up(struct child *c)
         return false;
     if (WIFEXITED(c->wait_status) && WEXITSTATUS(c->wait_status) == DAEMON_EXIT_DISPLACED) {
         c->args.ops->on_displaced(c->args.user, c, c->fatal);
+        return true;
+    }
+    if (exited_with(c, DAEMON_EXIT_RESTART))
+        return false;
+    if (exited_with(c, DAEMON_EXIT_CORRUPT)) {
+        c->args.ops->on_corrupt(c->args.user, c, c->fatal);
         return true;
     }
     if (strstr(c->fatal, "removed from the cluster") != NULL) {

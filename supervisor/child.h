@@ -39,6 +39,8 @@ struct child_ops {
     void (*on_role)(void *user, struct child *c, const char *role, const char *cluster);
     /* It ended with a message for the operator before it was ever up: no use to try again. */
     void (*on_fatal)(void *user, struct child *c, const char *text);
+    /* It found corruption that no other member can repair. */
+    void (*on_corrupt)(void *user, struct child *c, const char *text);
     /* This member was removed from the cluster: no use either, and no failure. */
     void (*on_removed)(void *user, struct child *c, const char *text);
     /* It ended by daemon_displaced. */

@@ -23,6 +23,7 @@
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/util/same_file.h"
+#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/takeover.h"
 
@@ -102,7 +103,8 @@ static bool is_of_takeover(const char *name)
 
 static bool is_set_aside(const char *name)
 {
-    return strcmp(name, DATADIR_REPLACED) == 0 || strcmp(name, DATADIR_FORMER_LEARNER) == 0;
+    return strcmp(name, DATADIR_REPLACED) == 0 || strcmp(name, DATADIR_FORMER_LEARNER) == 0 ||
+           strcmp(name, WAL_SET_ASIDE) == 0;
 }
 
 /* Warns about what is not ours and finds out which kind of directory it is. */
@@ -244,6 +246,7 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
     CLEANUP(freep) char *wal = *wal_dir != '\0' ? xstrdup(wal_dir) : xasprintf("%s/wal", member);
     CLEANUP(freep) char *mark = xasprintf("%s/" DATADIR_RESTORE_MARK, path);
     bool is_member, is_proxy;
+    struct db_id id;
     int r;
 
     *d = (struct datadir){.path = xstrdup(path),
@@ -264,8 +267,8 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
         return r;
     if (read_format(path) > DATADIR_FORMAT) {
         *ret_why = xasprintf(
-            "%s has format %lu and this release reads formats up to %d: install the newer release again",
-            path, read_format(path), DATADIR_FORMAT);
+            "%s has format %lu and this release reads formats up to %d: install the newer release again. If no newer release has run here, %s/format is corrupt: delete it",
+            path, read_format(path), DATADIR_FORMAT, path);
         return -EPROTO;
     }
     if (is_member && is_proxy && use != DATADIR_BOTH) {
@@ -290,7 +293,8 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
     }
     if (r < 0)
         return r;
-    d->is_born = has_files(wal);
+    /* A keyspace without its WAL belongs to a member that needs a repair, not a bootstrap. */
+    d->is_born = has_files(wal) || db_id_read(member, &id) == 0;
     return open_lock(d, ret_why);
 }
 

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "lib/util/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/datadir.h"
@@ -62,7 +63,7 @@ int restore_swap(const char *data_dir, const char *wal_dir)
     if (r == 0)
         r = swap_in(data_dir, "@(member|proxy|format|taken-over)");
     if (r == 0 && *wal_dir != '\0')
-        r = swap_in(wal_dir, "*.wal");
+        r = swap_in(wal_dir, "@(*.wal|" WAL_SET_ASIDE "*)");
     if (r == 0)
         r = rmdir(mark) == 0 ? tree_sync(data_dir) : -errno;
     return r;

@@ -23,6 +23,7 @@
 #include "lib/log/log.h"
 #include "lib/log/log_relay.h"
 #include "lib/loop/loop.h"
+#include "lib/util/member_files.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/child.h"
@@ -405,6 +406,17 @@ static void on_fatal(void *user, struct child *c, const char *text)
     stop_now(sv);
 }
 
+/* A member that has served would start again, serve, and rewrite the corrupt files. The unit's
+ * RestartPreventExitStatus keeps it down. */
+static void on_corrupt(void *user, struct child *c, const char *text)
+{
+    struct supervisor *sv = user;
+
+    on_fatal(sv, c, text);
+    if (sv->end.exit_status != 0 && sv->told_ready)
+        sv->end.exit_status = DAEMON_EXIT_CORRUPT;
+}
+
 static void on_removed(void *user, struct child *c, const char *text)
 {
     struct supervisor *sv = user;
@@ -431,6 +443,7 @@ static const struct child_ops child_ops = {
     .on_handed_over = on_handed_over,
     .on_role = on_role,
     .on_fatal = on_fatal,
+    .on_corrupt = on_corrupt,
     .on_removed = on_removed,
     .on_displaced = on_displaced,
 };
@@ -643,6 +656,10 @@ static void on_role_timer(void *user)
         start_role(sv, ROLE_MEMBER); /* gatewayd takes new clients while proxyd drains */
     if (!dismiss_others(sv))
         return;
+    if (sv->next_role != ROLE_MEMBER) { /* The findings are about files that are set aside now. */
+        finding_remove(sv->args.rundir->path, FINDING_KEYSPACE);
+        finding_remove(sv->args.rundir->path, FINDING_WAL);
+    }
     if (standby_enter(sv->args.settings, sv->args.datadir, sv->next_role, sv->next_cluster) == 0) {
         sv->role = sv->next_role;
     } else if (sv->role == ROLE_MEMBER) {

@@ -156,6 +156,7 @@ void doctor_check_members(struct doctor *d)
         const struct patient *m = &d->members[i];
 
         check_alarms(d, m);
+        doctor_check_repairs(d, m);
         check_sync(d, m);
         for (size_t k = 0; k < d->member_count; k++)
             check_link(d, m, &d->members[k]);

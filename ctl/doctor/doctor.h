@@ -32,6 +32,8 @@ struct doctor {
 void doctor_survey(struct doctor *d);
 /* checks.c: judges what the members told. */
 void doctor_check_members(struct doctor *d);
+/* repairs.c: one of those checks. */
+void doctor_check_repairs(struct doctor *d, const struct patient *m);
 /* prefixes.c: watches the writes for a while. */
 void doctor_check_prefixes(struct doctor *d, uint64_t sample_ns, double hot_rate);
 /* machine.c: judges this host, with `dir` as the place of the data. */

@@ -16,6 +16,7 @@ static const struct {
                       "Give --user and the TLS flags; /metrics must be at the client URL."},
     [CHECK_ALARMS] = {"alarms",
                       "NOSPACE: compact. CORRUPT: replace the member. Then `alarm disarm`."},
+    [CHECK_REPAIRS] = {"repairs", "That member found corruption. Check its log and its disk."},
     [CHECK_SYNC] = {"disk-sync", "Writes wait for this. Put wal-dir on an SSD of its own."},
     [CHECK_ROUND_TRIP] =
         {"round-trip", "Raise heartbeat-interval to this, and election-timeout to ten times it."},

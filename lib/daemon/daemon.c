@@ -802,6 +802,17 @@ void daemon_fatal(struct daemon *d, const char *fmt, ...)
     exit_with_reason(d, EXIT_FAILURE, reason);
 }
 
+void daemon_exit(struct daemon *d, enum daemon_exit status, const char *fmt, ...)
+{
+    char reason[1024];
+    va_list ap;
+
+    va_start(ap, fmt);
+    vsnprintf(reason, sizeof(reason), fmt, ap);
+    va_end(ap);
+    exit_with_reason(d, (int)status, reason);
+}
+
 void daemon_displaced(struct daemon *d, const char *path)
 {
     exit_with_reason(d, DAEMON_EXIT_DISPLACED, xasprintf("%s " DAEMON_DISPLACED_TEXT, path));

@@ -14,7 +14,7 @@
  *
  * Command line, given by the supervisor: --conf-fd=N --control-fd=N [--listen-fd=N:url ...].
  * Exit status: 0 after STOP or the end of the control channel; 1 for a failure an operator must see
- * (already logged); 2 for a wrong command line; 3 after daemon_displaced.
+ * (already logged); 2 for a wrong command line; 3 after daemon_displaced; enum daemon_exit.
  */
 #ifndef CONCLAVE_DAEMON_DAEMON_H
 #define CONCLAVE_DAEMON_DAEMON_H
@@ -94,6 +94,13 @@ enum { DAEMON_EXIT_DISPLACED = 3 };
 #define DAEMON_DISPLACED_TEXT                                                                      \
     "was deleted, moved or replaced while the member was running; stopping. Put the original "     \
     "data directory back before the next start, or " DAEMON_DAMAGE_ADVICE
+enum daemon_exit {
+    DAEMON_EXIT_CORRUPT = 65, /* EX_DATAERR: no repair is possible, so the whole member exits */
+    DAEMON_EXIT_RESTART = 75, /* EX_TEMPFAIL: the next process continues a repair */
+};
+/* Like daemon_fatal, with a status that tells the supervisor what to do. */
+NORETURN void daemon_exit(struct daemon *d, enum daemon_exit status, const char *fmt, ...)
+    PRINTF_LIKE(3, 4);
 /* Ends the text when what is on the disk cannot be read: no restart mends that. */
 #define DAEMON_DAMAGE_ADVICE                                                                        \
     "remove this member from the cluster, empty its data directory and add it again, or restore a " \

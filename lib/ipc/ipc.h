@@ -68,7 +68,8 @@ struct ipc_link_stats {
     uint64_t connects, malformed;
 };
 
-/* 0, or negative errno: -EADDRINUSE, -ENAMETOOLONG, -EACCES... */
+/* For sending, a NULL link counts as one that is down.
+ * 0, or negative errno: -EADDRINUSE, -ENAMETOOLONG, -EACCES... */
 int ipc_link_start(const struct ipc_link_args *args, struct ipc_link **ret_link);
 /* Flushes what is queued if the peer takes it within drain_ms, closes, frees. NULL is fine.
  * No callback runs after it returns. Not to be called from a callback of this link. */

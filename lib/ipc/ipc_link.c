@@ -333,7 +333,7 @@ static void queue_hello(struct ipc_link *l)
 struct buf *ipc_link_begin(struct ipc_link *l, uint16_t type, uint64_t id)
 {
     assert(type >= IPC_TYPE_RESERVED);
-    if (l->state != UP)
+    if (!ipc_link_is_up(l))
         return NULL;
     return begin_frame(l, type, id);
 }
@@ -371,12 +371,12 @@ void ipc_link_flush(struct ipc_link *l)
 
 bool ipc_link_is_up(const struct ipc_link *l)
 {
-    return l->state == UP;
+    return l != NULL && l->state == UP;
 }
 
 bool ipc_link_writable(const struct ipc_link *l)
 {
-    return l->state == UP && !l->full;
+    return ipc_link_is_up(l) && !l->full;
 }
 
 void ipc_link_get_stats(const struct ipc_link *l, struct ipc_link_stats *ret)

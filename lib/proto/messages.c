@@ -1,6 +1,8 @@
 /* Encodes and decodes the bodies that several links share. */
 #include "lib/proto/messages.h"
 
+#include <errno.h>
+#include <string.h>
 #include "lib/proto/proto_internal.h"
 
 void proto_hello_encode(struct buf *b, const struct proto_hello *m)
@@ -16,6 +18,7 @@ void proto_hello_encode(struct buf *b, const struct proto_hello *m)
     wire_put_u64(b, m->durable_index);
     wire_put_u64(b, m->chain_hash);
     wire_put_bytes(b, m->conf_state);
+    wire_put_bytes(b, m->corruption);
 }
 
 int proto_hello_decode(struct bytes body, struct proto_hello *ret)
@@ -35,6 +38,7 @@ int proto_hello_decode(struct bytes body, struct proto_hello *ret)
     ret->durable_index = wire_get_u64(&r);
     ret->chain_hash = wire_get_u64(&r);
     ret->conf_state = wire_get_bytes(&r);
+    ret->corruption = wire_get_bytes(&r);
     return wire_reader_done(&r);
 }
 
@@ -55,11 +59,13 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u64(b, m->proposals_failed);
     wire_put_u64(b, m->read_indexes_failed);
     wire_put_u64(b, m->election_timeout_ms);
+    wire_put_str(b, m->repair);
 }
 
 int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
 {
     struct wire_reader r = wire_reader(body);
+    struct bytes repair;
 
     ret->cluster_id = wire_get_u64(&r);
     ret->member_id = wire_get_u64(&r);
@@ -76,6 +82,12 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->proposals_failed = wire_get_u64(&r);
     ret->read_indexes_failed = wire_get_u64(&r);
     ret->election_timeout_ms = wire_get_u64(&r);
+    repair = wire_get_bytes(&r);
+    if (repair.len >= sizeof(ret->repair))
+        return -EBADMSG;
+    memset(ret->repair, 0, sizeof(ret->repair));
+    if (repair.len != 0 && memccpy(ret->repair, repair.data, '\0', repair.len) != NULL)
+        return -EBADMSG;
     return wire_reader_done(&r);
 }
 

@@ -87,6 +87,7 @@ enum proto_type {
     PROTO_SNAP_ACTIVATE = 53, /* id: transfer id: the received state is yours; then SNAP_DONE */
     PROTO_SNAP_CANCEL = 54,   /* id: transfer id, either direction of transfer */
     PROTO_SNAP_ACK = 55,  /* id: transfer id; body: proto_u64: bytes consumed (both directions) */
+    PROTO_DISCARD = 170,  /* id: 0; body: text that says why the keyspace must be replaced */
     PROTO_FORWARDED = 83, /* id: the asker's call id; body: proto_forwarded */
     PROTO_FORWARD_RESULT = 84, /* id: call id of a FORWARD; body: proto_forward_result. May never
                                   come (a connection broke): the asker asks again */
@@ -118,6 +119,7 @@ struct proto_hello {
     /* stored only: what it has executed */
     uint64_t applied_index, applied_term, durable_index, chain_hash;
     struct bytes conf_state; /* stored only: proto_member list as of applied_index */
+    struct bytes corruption; /* stored only: if not empty, why it has no keyspace to offer */
 };
 void proto_hello_encode(struct buf *b, const struct proto_hello *m);
 int proto_hello_decode(struct bytes body, struct proto_hello *ret); /* -EPROTO: other version */
@@ -143,6 +145,7 @@ struct proto_raft_status {
     uint64_t proposals_failed; /* since start, as the next */
     uint64_t read_indexes_failed;
     uint64_t election_timeout_ms;
+    char repair[160]; /* what a member under repair is doing or waiting for; otherwise empty */
 };
 void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m);
 int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret);

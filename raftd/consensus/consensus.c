@@ -78,7 +78,9 @@ static int storage_entries(void *user, raft_id peer, raft_index lo, raft_index h
     hi = MIN(hi, lo + max_count - 1);
     e = wal_read_entries(disk_wal(c->args.disk), lo, hi, MIN(max_bytes, (size_t)1 << 20), &chunk);
     if (e != 0) {
-        if (e == -EBADMSG)
+        /* -ENOENT for an entry that the log still has means that its segment was removed. */
+        if (e == -EBADMSG || e == -EIO ||
+            (e == -ENOENT && lo >= wal_info(disk_wal(c->args.disk))->first_index))
             disk_report_corruption(c->args.disk, wal_read_error(disk_wal(c->args.disk)));
         wal_entries_fini(&chunk);
         c->fetch_retry = e != -ENOENT; /* the next tick asks again */
@@ -187,11 +189,7 @@ static int restore_core(struct consensus *c, const struct proto_hello *hello,
             return e;
         restore.first_index++;
     }
-    if (hello->applied_index + 1 < restore.first_index)
-        daemon_fatal(c->args.self->daemon,
-                     "the keyspace has executed %" PRIu64 " entries but the log begins at %" PRIu64
-                     ": restore the data directory, or remove this member and add it again",
-                     hello->applied_index, restore.first_index);
+    assert(hello->applied_index + 1 >= restore.first_index);
     e = read_tail(c, MAX(MIN(info->hard_state.commit, info->last_index) + 1, restore.first_index),
                   &tail, &count);
     if (e == 0) {

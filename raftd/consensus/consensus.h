@@ -31,7 +31,7 @@ void consensus_free(struct consensus *c);
 /* Lets the core ask again for older entries that could not be read. To be called once per tick. */
 void consensus_fetch_again(struct consensus *c);
 /* Starts the core from the log, or ends the process. `conf` is as of the applied index in
- * `hello`. */
+ * `hello`, which is at least disk_oldest_usable_index. */
 void consensus_start(struct consensus *c, const struct proto_hello *hello,
                      const struct raft_conf *conf);
 

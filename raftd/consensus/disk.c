@@ -1,9 +1,12 @@
 /* Makes the folders, takes the lock, and opens or creates the log. */
 #include "raftd/consensus/disk.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
@@ -13,6 +16,8 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
+#include "lib/util/member_files.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
@@ -25,6 +30,9 @@ struct disk {
     int lock_fd;
     struct wal_options wal_options;
     struct wal *wal;
+    char *aside_dir, *moving_dir; /* The second exists only while segments move to the first. */
+    char *loss;
+    struct db_id owner; /* of the lost log */
 };
 
 struct disk *disk_new(const struct disk_args *args)
@@ -37,6 +45,8 @@ struct disk *disk_new(const struct disk_args *args)
     d->snap_dir = xasprintf("%s/snap", d->member_dir);
     d->wal_dir = *args->self->conf->wal_dir != '\0' ? xstrdup(args->self->conf->wal_dir)
                                                     : xasprintf("%s/wal", d->member_dir);
+    d->aside_dir = xasprintf("%s/" WAL_SET_ASIDE, d->wal_dir);
+    d->moving_dir = xasprintf("%s.new", d->aside_dir);
     return d;
 }
 
@@ -48,6 +58,9 @@ void disk_free(struct disk *d)
     free(d->member_dir);
     free(d->wal_dir);
     free(d->snap_dir);
+    free(d->aside_dir);
+    free(d->moving_dir);
+    free(d->loss);
     if (d->lock_fd >= 0)
         close(d->lock_fd);
     free(d);
@@ -109,9 +122,30 @@ static int take_lock(struct disk *d)
     return 0;
 }
 
+static const char *run_dir(const struct disk *d)
+{
+    return daemon_common(d->args.self->daemon)->run_dir;
+}
+
 void disk_report_corruption(struct disk *d, const char *text)
 {
-    daemon_fatal(d->args.self->daemon, "the log is damaged: %s; " DAEMON_DAMAGE_ADVICE, text);
+    int e = finding_write(run_dir(d), FINDING_WAL, text, false);
+
+    if (e != 0)
+        daemon_fatal(d->args.self->daemon,
+                     "the log is damaged: %s; no repair can begin: cannot write to %s: %s", text,
+                     run_dir(d), strerror(-e));
+    daemon_exit(d->args.self->daemon, DAEMON_EXIT_RESTART, "the log is damaged: %s", text);
+}
+
+static void note_loss(struct disk *d, const char *text)
+{
+    if (db_id_read(d->member_dir, &d->owner) != 0)
+        daemon_exit(
+            d->args.self->daemon, DAEMON_EXIT_CORRUPT,
+            "the log is damaged: %s; no repair is possible without %s/db.id: " DAEMON_DAMAGE_ADVICE,
+            text, d->member_dir);
+    d->loss = xasprintf("the log is damaged: %s", text);
 }
 
 static int open_existing(struct disk *d)
@@ -120,8 +154,10 @@ static int open_existing(struct disk *d)
     const struct wal_info *info;
     int e = wal_open(&d->wal_options, NULL, &d->wal, &err);
 
-    if (e == -EBADMSG)
-        disk_report_corruption(d, err.text);
+    if (e == -EBADMSG) {
+        note_loss(d, err.text);
+        return 0;
+    }
     if (e != 0) {
         log_error("cannot read the log: %s: %s", strerror(-e), err.text);
         return e;
@@ -134,6 +170,24 @@ static int open_existing(struct disk *d)
              ", log %" PRIu64 "..%" PRIu64 ", term %" PRIu64,
              info->metadata.member_id, info->metadata.cluster_id, info->hard_state.commit,
              info->first_index, info->last_index, info->hard_state.term);
+    return 0;
+}
+
+/* stored writes db.id only after the log was created, so that file proves that there was one. */
+static int open_if_intact(struct disk *d, bool has_segments)
+{
+    CLEANUP(freep) char *finding = finding_read(run_dir(d), FINDING_WAL);
+
+    if (finding != NULL)
+        note_loss(d, finding);
+    else if (access(d->moving_dir, F_OK) == 0)
+        note_loss(d, "its repair was interrupted");
+    else if (has_segments)
+        return open_existing(d);
+    else if (db_id_read(d->member_dir, &d->owner) == 0)
+        d->loss = xasprintf("the keyspace is there but its log is gone: %s has no segment (check "
+                            "that wal-dir is right and mounted)",
+                            d->wal_dir);
     return 0;
 }
 
@@ -157,7 +211,7 @@ int disk_open(struct disk *d)
         log_error("cannot write to WAL directory: %s: %s", d->wal_dir, strerror(-e));
         return e;
     }
-    return e == 1 ? open_existing(d) : 0;
+    return open_if_intact(d, e == 1);
 }
 
 void disk_create_log(struct disk *d, const struct wal_batch *batch)
@@ -171,6 +225,65 @@ void disk_create_log(struct disk *d, const struct wal_batch *batch)
         daemon_fatal(self->daemon, "cannot write to WAL directory: %s: %s", strerror(-e), err.text);
     log_info("starting member %016" PRIx64 " in cluster %016" PRIx64, self->member_id,
              self->cluster_id);
+}
+
+const char *disk_loss(const struct disk *d, struct wal_metadata *ret_owner)
+{
+    if (ret_owner != NULL)
+        *ret_owner = (struct wal_metadata){d->owner.cluster_id, d->owner.member_id};
+    return d->loss;
+}
+
+/* wal-dir may be a mount point, so the segments move one by one. */
+static int move_segments(const struct disk *d)
+{
+    DIR *dir;
+    const struct dirent *entry;
+    int e = mkdir(d->moving_dir, 0700) == 0 || errno == EEXIST ? tree_sync(d->wal_dir) : -errno;
+
+    if (e != 0)
+        return e;
+    dir = opendir(d->wal_dir);
+    if (dir == NULL)
+        return -errno;
+    while (e == 0 && (entry = readdir(dir)) != NULL) {
+        CLEANUP(freep) char *to = xasprintf("%s/%s", d->moving_dir, entry->d_name);
+
+        if (fnmatch("*.wal", entry->d_name, 0) == 0 &&
+            renameat(dirfd(dir), entry->d_name, AT_FDCWD, to) != 0)
+            e = -errno;
+    }
+    closedir(dir);
+    return e == 0 ? tree_sync(d->moving_dir) : e;
+}
+
+/* After a crash at any step the next start finds moving_dir or no segment, and repairs again. */
+struct wal_options disk_set_log_aside(struct disk *d)
+{
+    int e = 0;
+
+    if (wal_exists(&d->wal_options) != 0 || access(d->moving_dir, F_OK) == 0) {
+        e = move_segments(d);
+        if (e == 0) {
+            tree_remove(d->aside_dir);
+            e = rename(d->moving_dir, d->aside_dir) == 0 ? tree_sync(d->wal_dir) : -errno;
+        }
+        if (e == 0)
+            log_info("the corrupt WAL is kept in %s", d->aside_dir);
+    }
+    if (e != 0)
+        daemon_fatal(d->args.self->daemon, "cannot move the corrupt WAL to %s: %s", d->aside_dir,
+                     strerror(-e));
+    finding_remove(run_dir(d), FINDING_WAL);
+    return d->wal_options;
+}
+
+/* The core needs the term before its first entry, and skips one entry if no marker has it. */
+uint64_t disk_oldest_usable_index(const struct disk *d)
+{
+    uint64_t first = wal_info(d->wal)->first_index, term;
+
+    return first == 1 || wal_entry_term(d->wal, first - 1, &term) == 0 ? first - 1 : first;
 }
 
 struct wal *disk_wal(const struct disk *d)

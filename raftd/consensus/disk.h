@@ -5,12 +5,15 @@
 #ifndef CONCLAVE_RAFTD_CONSENSUS_DISK_H
 #define CONCLAVE_RAFTD_CONSENSUS_DISK_H
 
+#include <stdint.h>
 #include "lib/util/macros.h"
 
 struct disk;
 struct raftd_self;
 struct wal;
 struct wal_batch;
+struct wal_metadata;
+struct wal_options;
 
 struct disk_args {
     const struct raftd_self *self;
@@ -22,8 +25,16 @@ void disk_free(struct disk *d);
 int disk_open(struct disk *d);
 /* Creates the log with its first entries (NULL: none), or ends the process. */
 void disk_create_log(struct disk *d, const struct wal_batch *batch);
-/* Ends the process because the WAL is corrupt, from any thread. `text` says what and where. */
+/* Ends the process because the WAL is corrupt, from any thread. `text` says what and where. The
+ * next process does not open the WAL, and repairs it if it can. */
 NORETURN void disk_report_corruption(struct disk *d, const char *text);
+/* Returns why disk_open did not open the log that this member had, and its ids; otherwise NULL. */
+const char *disk_loss(const struct disk *d, struct wal_metadata *ret_owner);
+/* Moves the lost log's segments aside, in place of earlier ones, and returns the options for its
+ * successor. A failure ends the process. */
+struct wal_options disk_set_log_aside(struct disk *d);
+/* The lowest applied index from which the log can bring a keyspace up to date. */
+uint64_t disk_oldest_usable_index(const struct disk *d);
 /* Returns NULL while the member has no log. */
 struct wal *disk_wal(const struct disk *d);
 const char *disk_member_dir(const struct disk *d);

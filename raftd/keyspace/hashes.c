@@ -29,6 +29,8 @@ struct hashes {
     struct {
         uint64_t id, index, hash;
         bool pending, differs;
+        /* The newest index with equal hashes, or if `differs` the first with different ones. */
+        uint64_t compared_index;
         struct proto_contents contents;
     } peer_hashes[RAFT_MEMBERS_MAX];
     size_t peer_hash_count;
@@ -116,6 +118,8 @@ static void compare_hashes(struct hashes *h)
             continue;
         differs = hash != h->peer_hashes[i].hash;
         h->hash_agreed = h->hash_agreed || !differs;
+        if (!differs || !h->peer_hashes[i].differs)
+            h->peer_hashes[i].compared_index = h->peer_hashes[i].index;
         if (differs == h->peer_hashes[i].differs)
             continue;
         h->peer_hashes[i].differs = differs;
@@ -192,6 +196,7 @@ void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
         h->peer_hash_count++;
         h->peer_hashes[i].id = from;
         h->peer_hashes[i].differs = false;
+        h->peer_hashes[i].compared_index = 0;
     }
     h->peer_hashes[i].index = m->index;
     h->peer_hashes[i].hash = m->chain_hash;
@@ -209,7 +214,60 @@ void hashes_tick(struct hashes *h)
     tell_hashes(h);
 }
 
+void hashes_forget(struct hashes *h, uint64_t id)
+{
+    for (size_t i = 0; i < h->peer_hash_count; i++) {
+        if (h->peer_hashes[i].id == id) {
+            h->peer_hashes[i] = h->peer_hashes[--h->peer_hash_count];
+            return;
+        }
+    }
+}
+
+void hashes_reset(struct hashes *h)
+{
+    h->applied_index = h->hash_count = 0;
+    h->peer_hash_count = 0;
+    h->contents = (struct proto_contents){0};
+    h->diverged = false;
+}
+
 /* ---- results ---- */
+
+static size_t count_agreeing(const struct hashes *h, uint64_t index)
+{
+    size_t count = 1;
+
+    for (size_t i = 0; i < h->peer_hash_count; i++) {
+        const struct raftd_member *m = raftd_members_find(h->args.members, h->peer_hashes[i].id);
+
+        count += m != NULL && !m->removed && !h->peer_hashes[i].differs &&
+                 h->peer_hashes[i].compared_index >= index;
+    }
+    return count;
+}
+
+uint64_t hashes_confirmed_index(const struct hashes *h)
+{
+    size_t members = raftd_members_count_others(h->args.members, h->args.self->member_id) + 1;
+    uint64_t best = 0;
+
+    for (size_t i = 0; i < h->peer_hash_count; i++) {
+        uint64_t index = h->peer_hashes[i].compared_index;
+
+        if (index > best && count_agreeing(h, index) * 2 > members)
+            best = index;
+    }
+    return best;
+}
+
+uint64_t hashes_differs_since(const struct hashes *h, uint64_t id)
+{
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (h->peer_hashes[i].id == id && is_different(h, i))
+            return h->peer_hashes[i].compared_index;
+    return 0;
+}
 
 bool hashes_diverged(const struct hashes *h)
 {

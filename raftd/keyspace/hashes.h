@@ -35,7 +35,15 @@ void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
 /* Sends the applied index and its hash to all members ahead of the next interval. */
 void hashes_announce(struct hashes *h);
 void hashes_tick(struct hashes *h);
+/* Forgets another member's hashes, or all, because that keyspace or this one is being replaced. */
+void hashes_forget(struct hashes *h, uint64_t id);
+void hashes_reset(struct hashes *h);
 
+/* The index up to which more than half of the members, this one included, are known to have its
+ * chain; 0: none. */
+uint64_t hashes_confirmed_index(const struct hashes *h);
+/* The first index at which a member's chain was seen to differ; 0: it does not differ. */
+uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. It then answers no reads. */
 bool hashes_diverged(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */

@@ -7,9 +7,13 @@
  * has caught up by log meanwhile, the staged keyspace is dropped. Otherwise stored activates it
  * first, and the log's marker is written second. A crash in between leaves stored ahead of the log,
  * which the next start mends. The other order would leave a log that stored cannot execute.
+ *
+ * A member under repair needs the keyspace even if the core does not, and goes from STAGED to HELD.
+ * Its stored restarts to activate one and sends no SNAP_DONE, so the sender is released at STAGED.
  */
 #include "raftd/keyspace/snap_receiver.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -33,8 +37,14 @@
 
 struct snap_receiver {
     struct snap_receiver_args args;
-    enum { SNAP_IN_NONE, SNAP_IN_RECEIVING, SNAP_IN_STAGED, SNAP_IN_ACTIVATING } state;
-    uint64_t from, term;
+    enum {
+        SNAP_IN_NONE,
+        SNAP_IN_RECEIVING,
+        SNAP_IN_STAGED,
+        SNAP_IN_HELD,
+        SNAP_IN_ACTIVATING
+    } state;
+    uint64_t from, term, index;   /* term 0: this member has asked for the keyspace */
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
     struct buf meta; /* proto_snap_meta */
@@ -108,6 +118,17 @@ static bool meta_valid(const struct snap_receiver *in, struct bytes body,
     return valid;
 }
 
+static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t index)
+{
+    bool repairing = stored_link_is_repairing(in->args.stored);
+
+    if (term == 0)
+        return repairing && in->state == SNAP_IN_NONE;
+    return (repairing || stored_link_is_up(in->args.stored)) && in->state != SNAP_IN_STAGED &&
+           in->state != SNAP_IN_ACTIVATING &&
+           index > consensus_status(in->args.consensus)->commit_index;
+}
+
 int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body)
 {
     struct proto_snap_meta meta;
@@ -116,19 +137,18 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
 
     if (peer_snap_meta_decode(body, &m) != 0 || !meta_valid(in, m.meta, &meta))
         return -EBADMSG;
-    if (in->state == SNAP_IN_STAGED || in->state == SNAP_IN_ACTIVATING ||
-        !stored_link_is_up(in->args.stored) ||
-        meta.index <= consensus_status(in->args.consensus)->commit_index) {
+    if (!is_wanted(in, m.term, meta.index)) {
         tell_end(in, from, m.transfer_id, 0, OUT_TOO_MANY_REQUESTS);
         return 0;
     }
-    if (in->state == SNAP_IN_RECEIVING)
+    if (in->state != SNAP_IN_NONE)
         in_fail(in, OUT_CANCELED, "another one begins");
     in->state = SNAP_IN_RECEIVING;
     in->from = from;
     in->remote_id = m.transfer_id;
     in->local_id = transfers_new_id(in->args.transfers);
     in->term = m.term;
+    in->index = meta.index;
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
@@ -225,6 +245,10 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
     raftd_members_conf(&members, &snapshot.conf);
     raftd_members_fini(&members);
     consensus_arm(in->args.consensus);
+    if (stored_link_is_repairing(in->args.stored))
+        tell_end(in, in->from, in->remote_id, in->index, OUT_OK);
+    if (in->term == 0)
+        return 0;
     return raft_step(consensus_raft(in->args.consensus), &msg) != 0 ? -EBADMSG : 0;
 }
 
@@ -247,33 +271,65 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     return true;
 }
 
-void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)
+static void activate(struct snap_receiver *in)
 {
-    struct proto_snap_meta meta;
-
-    if (!stored_link_is_up(in->args.stored) || in->state == SNAP_IN_ACTIVATING)
-        return;
-    if (in->state != SNAP_IN_STAGED || proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||
-        meta.index != s->index)
-        /* The log has no trace of this snapshot, so a restart makes the core forget it. */
-        daemon_fatal(in->args.self->daemon, "the received keyspace at index %" PRIu64 " is gone",
-                     s->index);
     in->state = SNAP_IN_ACTIVATING;
     stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id, BYTES_EMPTY);
 }
 
+void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)
+{
+    if ((!stored_link_is_up(in->args.stored) && !stored_link_is_repairing(in->args.stored)) ||
+        in->state == SNAP_IN_ACTIVATING)
+        return;
+    if (in->state != SNAP_IN_STAGED || in->index != s->index)
+        /* The log has no trace of this snapshot, so a restart makes the core forget it. */
+        daemon_exit(in->args.self->daemon, DAEMON_EXIT_RESTART,
+                    "the received keyspace at index %" PRIu64 " is gone", s->index);
+    activate(in);
+}
+
 void snap_receiver_settle(struct snap_receiver *in)
 {
-    if (in->state == SNAP_IN_STAGED)
+    if (in->state != SNAP_IN_STAGED)
+        return;
+    if (stored_link_is_repairing(in->args.stored))
+        in->state = SNAP_IN_HELD;
+    else
         in_fail(in, OUT_CANCELED, "the log has caught up, or the leader changed");
+}
+
+uint64_t snap_receiver_source(const struct snap_receiver *in)
+{
+    return in->state != SNAP_IN_NONE ? in->from : 0;
+}
+
+uint64_t snap_receiver_held_index(const struct snap_receiver *in)
+{
+    return in->state == SNAP_IN_HELD ? in->index : 0;
+}
+
+void snap_receiver_release(struct snap_receiver *in, bool use)
+{
+    assert(in->state == SNAP_IN_HELD);
+    if (use)
+        activate(in);
+    else
+        in_fail(in, OUT_CANCELED, "it is older than this member's log");
+}
+
+void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id)
+{
+    if (in->state == SNAP_IN_RECEIVING && in->from == peer_id && in->term == 0)
+        in_fail(in, OUT_CANCELED, "the connection broke");
 }
 
 void snap_receiver_on_stored_down(struct snap_receiver *in)
 {
     if (in->state == SNAP_IN_RECEIVING)
         in_fail(in, OUT_INTERNAL, "stored went away");
-    else
-        in_clear(in, false); /* stored's next HELLO shows whether it activated the snapshot. */
+    else /* stored's next HELLO shows whether it activated the snapshot. */
+        in_clear(in, in->state == SNAP_IN_ACTIVATING);
 }
 
 void snap_receiver_tick(struct snap_receiver *in)

@@ -50,6 +50,13 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f);
 void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s);
 /* Drops a staged snapshot that the core did not accept. All readies must have been taken. */
 void snap_receiver_settle(struct snap_receiver *in);
+/* The sender of the keyspace that is on its way or staged; 0: none. */
+uint64_t snap_receiver_source(const struct snap_receiver *in);
+/* A member under repair holds such a snapshot instead. Returns its index, or 0. */
+uint64_t snap_receiver_held_index(const struct snap_receiver *in);
+/* Activates or drops the held snapshot. */
+void snap_receiver_release(struct snap_receiver *in, bool use);
+void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id);
 void snap_receiver_on_stored_down(struct snap_receiver *in);
 void snap_receiver_tick(struct snap_receiver *in);
 

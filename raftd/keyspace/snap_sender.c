@@ -28,6 +28,7 @@ struct outgoing {
     struct list node;
     uint64_t peer_id, transfer_id, term, index, started_ms, acked_ms;
     bool started;
+    bool fetched; /* The receiver asked for it, not the core. */
 };
 
 struct snap_sender {
@@ -86,7 +87,7 @@ static void out_start(struct snap_sender *s)
     out->started = true;
     out->started_ms = self_now_ms(s->args.self);
     transfers_begin(s->args.transfers, out->peer_id, TRANSFER_SEND);
-    out->term = raft_get_term(consensus_raft(s->args.consensus));
+    out->term = out->fetched ? 0 : raft_get_term(consensus_raft(s->args.consensus));
     out->acked_ms = self_now_ms(s->args.self);
     log_info("sending the keyspace to member %016" PRIx64, out->peer_id);
 }
@@ -106,11 +107,12 @@ static void out_end(struct snap_sender *s, struct outgoing *out, uint64_t index,
         log_warn("sending the keyspace to member %016" PRIx64 " failed: %s", peer_id, why);
     }
     list_remove(&out->node);
-    if (index != 0)
+    if (!out->fetched)
+        raft_report_snapshot(consensus_raft(s->args.consensus), peer_id, index);
+    if (index != 0 && !out->fetched)
         list_push_back(&s->received, &out->node);
     else
         free(out);
-    raft_report_snapshot(consensus_raft(s->args.consensus), peer_id, index);
     out_start(s);
     consensus_arm(s->args.consensus);
 }
@@ -135,14 +137,29 @@ static void out_abort(struct snap_sender *s, struct outgoing *out, const char *w
     out_end(s, out, 0, why);
 }
 
-void snap_sender_add(struct snap_sender *s, uint64_t peer_id)
+static void enqueue(struct snap_sender *s, uint64_t peer_id, bool fetched)
 {
     struct outgoing *out = xcalloc(1, sizeof(*out));
 
     out->peer_id = peer_id;
+    out->fetched = fetched;
     out->acked_ms = self_now_ms(s->args.self);
     list_push_back(&s->queue, &out->node);
     out_start(s);
+}
+
+void snap_sender_add(struct snap_sender *s, uint64_t peer_id)
+{
+    enqueue(s, peer_id, false);
+}
+
+void snap_sender_add_fetched(struct snap_sender *s, uint64_t peer_id)
+{
+    LIST_FOREACH(it, &s->queue) {
+        if (LIST_ENTRY(it, struct outgoing, node)->peer_id == peer_id)
+            return;
+    }
+    enqueue(s, peer_id, true);
 }
 
 uint64_t snap_sender_sent_count(const struct snap_sender *s)
@@ -270,10 +287,8 @@ void snap_sender_on_peer_down(struct snap_sender *s, uint64_t peer_id)
     LIST_FOREACH_SAFE(it, tmp, &s->queue) {
         struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
 
-        if (out->peer_id == peer_id) {
+        if (out->peer_id == peer_id)
             out_abort(s, out, "the connection broke");
-            return;
-        }
     }
 }
 
@@ -287,8 +302,12 @@ void snap_sender_on_stored_down(struct snap_sender *s)
 
 void snap_sender_on_role_changed(struct snap_sender *s)
 {
-    while (!consensus_is_leader(s->args.consensus) && !list_empty(&s->queue))
-        out_abort(s, out_first(s), "no longer leader");
+    LIST_FOREACH_SAFE(it, tmp, &s->queue) {
+        struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
+
+        if (!out->fetched && !consensus_is_leader(s->args.consensus))
+            out_abort(s, out, "no longer leader");
+    }
 }
 
 void snap_sender_tick(struct snap_sender *s)

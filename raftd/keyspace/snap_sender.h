@@ -30,6 +30,8 @@ struct snap_sender *snap_sender_new(const struct snap_sender_args *args);
 void snap_sender_free(struct snap_sender *s);
 /* Queues a transfer. The core is told of its end, whatever the outcome. */
 void snap_sender_add(struct snap_sender *s, uint64_t peer_id);
+/* Queues a transfer to a member under repair, unless it has one. This member need not lead. */
+void snap_sender_add_fetched(struct snap_sender *s, uint64_t peer_id);
 uint64_t snap_sender_sent_count(const struct snap_sender *s);
 /* Lowers the index up to which the log is dropped, so that a snapshot's follower finds the entries
  * after it. Otherwise a busy leader would send one snapshot after the other. */

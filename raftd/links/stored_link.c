@@ -16,8 +16,8 @@ struct stored_link {
     struct stored_link_args args;
     struct ipc_link *link;
     struct proto_hello hello; /* the newest one; its conf_state points into hello_conf */
-    struct buf hello_conf;
-    bool up;
+    struct buf hello_conf, hello_corruption;
+    bool up, repairing;
 };
 
 struct stored_link *stored_link_new(const struct stored_link_args *args)
@@ -34,6 +34,7 @@ void stored_link_free(struct stored_link *l)
         return;
     ipc_link_stop(l->link, LINK_DRAIN_MS);
     buf_fini(&l->hello_conf);
+    buf_fini(&l->hello_corruption);
     free(l);
 }
 
@@ -63,7 +64,10 @@ static int on_hello(void *user, struct bytes body)
     }
     buf_clear(&l->hello_conf);
     buf_append_bytes(&l->hello_conf, h.conf_state);
+    buf_clear(&l->hello_corruption);
+    buf_append_bytes(&l->hello_corruption, h.corruption);
     l->hello = h;
+    l->hello.corruption = buf_bytes(&l->hello_corruption);
     l->hello.conf_state = buf_bytes(&l->hello_conf);
     return 0;
 }
@@ -79,9 +83,9 @@ static void on_down(void *user)
 {
     struct stored_link *l = user;
 
-    if (!l->up)
+    if (!l->up && !l->repairing)
         return;
-    l->up = false;
+    l->up = l->repairing = false;
     l->args.ops->on_down(l->args.user);
 }
 
@@ -89,7 +93,7 @@ static void on_frame(void *user, const struct ipc_frame *f)
 {
     struct stored_link *l = user;
 
-    if (l->up)
+    if (l->up || l->repairing)
         l->args.ops->on_frame(l->args.user, f);
 }
 
@@ -119,6 +123,16 @@ void stored_link_start(struct stored_link *l)
 void stored_link_accept(struct stored_link *l)
 {
     l->up = true;
+}
+
+void stored_link_accept_repair(struct stored_link *l)
+{
+    l->repairing = true;
+}
+
+bool stored_link_is_repairing(const struct stored_link *l)
+{
+    return l->repairing;
 }
 
 bool stored_link_is_up(const struct stored_link *l)

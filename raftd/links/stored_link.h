@@ -34,6 +34,9 @@ void stored_link_free(struct stored_link *l);
 /* Begins to listen. The member's ids must be known. */
 void stored_link_start(struct stored_link *l);
 void stored_link_accept(struct stored_link *l);
+/* Accepts a stored without a keyspace. It only receives one, and does not count as up. */
+void stored_link_accept_repair(struct stored_link *l);
+bool stored_link_is_repairing(const struct stored_link *l);
 bool stored_link_is_up(const struct stored_link *l);
 
 /* These four behave as their namesakes in lib/ipc/ipc.h. */

@@ -13,12 +13,12 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/log_notes.h"
+#include "raftd/logs/repair_rules.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
@@ -39,16 +39,6 @@ struct own_log {
     bool learner_logged;
 };
 
-static uint64_t number_of(uint64_t salt)
-{
-    uint8_t digest[SHA256_BYTES];
-    uint64_t number;
-
-    sha256_of(bytes_of(&salt, sizeof(salt)), digest);
-    memcpy(&number, digest, sizeof(number));
-    return number != 0 ? number : 1;
-}
-
 /* Judges the log by this member's own notes, which remember an earlier refusal. */
 static void judge_at_start(struct own_log *o)
 {
@@ -56,7 +46,7 @@ static void judge_at_start(struct own_log *o)
     uint64_t durable = wal_durable_batch(disk_wal(o->args.disk));
 
     o->claim = (struct log_claim){.member = self->member_id,
-                                  .log = number_of(wal_salt(disk_wal(o->args.disk))),
+                                  .log = log_number(disk_wal(o->args.disk)),
                                   .process = self->process,
                                   .from = self->conf->unsafe_no_fsync ? 0 : durable,
                                   .to = durable};
@@ -175,10 +165,25 @@ void own_log_on_members(struct own_log *o)
 
 /* ---- ending ---- */
 
+/* An older copy has lost promises just as a corrupt log has, and is repaired in the same way. The
+ * directory of a sole voter may hold writes that no other member has. */
+static bool is_repairable(const struct own_log *o)
+{
+    const struct log_claim *note = known_logs_find(log_notes_known(o->args.notes), o->claim.member);
+
+    return o->verdict == LOG_IS_OLDER && note != NULL && rejoin_can_succeed(note) &&
+           !raftd_members_is_sole_voter(o->args.members, o->claim.member);
+}
+
 void own_log_tick(struct own_log *o)
 {
-    if (log_is_refused(o->verdict) && o->has_members && !log_notes_is_saving(o->args.notes) &&
-        self_now_ms(o->args.self) >= o->end_at_ms)
+    if (!log_is_refused(o->verdict) || !o->has_members || log_notes_is_saving(o->args.notes))
+        return;
+    if (is_repairable(o))
+        disk_report_corruption(o->args.disk,
+                               "it is an older copy or has lost its end, as other members know "
+                               "of writes that it lacks");
+    if (self_now_ms(o->args.self) >= o->end_at_ms)
         own_log_end_member(o->args.self, o->args.members,
                            o->verdict == LOG_IS_OTHER ? "has lost its log"
                                                       : "has an older copy of its log");

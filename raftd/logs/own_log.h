@@ -1,7 +1,8 @@
 /*
  * Judges this member's own log by the notes of other members. If they know of more than the log
  * holds, the disk was lost or replaced with an older copy. The member then takes no part, notes the
- * fact for its next start, and ends with a message that names the commands to repair it.
+ * fact for its next start, and ends: for a repair, or with a message that names the commands to
+ * replace it.
  */
 #ifndef CONCLAVE_RAFTD_LOGS_OWN_LOG_H
 #define CONCLAVE_RAFTD_LOGS_OWN_LOG_H

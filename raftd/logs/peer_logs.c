@@ -45,8 +45,8 @@ struct peer_logs {
     struct other others[PEERS_MAX];
     size_t count;
     uint64_t tell_at_ms;
-    bool met; /* some peer has been connected since the log was opened */
-    bool had_log;
+    bool met;                /* some peer has been connected since the log was opened */
+    struct log_claim former; /* the best note on this member heard before its log was opened */
 };
 
 struct peer_logs *peer_logs_new(const struct peer_logs_args *args)
@@ -191,11 +191,12 @@ static void log_refusal(const struct peer_logs *l, struct other *o)
                   o->id, name, l->args.self->member_id);
         return;
     }
-    log_error(
-        "member %016" PRIx64 " (%s) came back with %s: it does not vote, and its "
-        "acknowledgements do not count. Remove it and add it again (member remove %" PRIx64 ")",
-        o->id, name,
-        o->verdict == LOG_IS_OTHER ? "another log than it had" : "an older copy of its log", o->id);
+    log_error("member %016" PRIx64 " (%s) came back with %s: it does not vote, and its "
+              "acknowledgements do not count. Unless it repairs itself, remove it and add it again "
+              "(member remove %" PRIx64 ")",
+              o->id, name,
+              o->verdict == LOG_IS_OTHER ? "another log than it had" : "an older copy of its log",
+              o->id);
 }
 
 /* Whether another process than the claiming one answers at the member's URLs. */
@@ -251,8 +252,8 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
             continue;
         if (l->own != NULL)
             own_log_hear(l->own, &claims[i], h->from);
-        else
-            l->had_log = true; /* birth/birth.c ends the member when it has the member list. */
+        else if (claims[i].to >= l->former.to)
+            l->former = claims[i]; /* birth/birth.c ends the member when it has the member list. */
     }
     if (l->own == NULL || !take_claim(l, f, &claims[0]))
         return 0;
@@ -292,7 +293,23 @@ bool peer_logs_is_out(const struct peer_logs *l)
 
 bool peer_logs_had_log(const struct peer_logs *l)
 {
-    return l->had_log;
+    return l->former.log != 0;
+}
+
+const struct log_claim *peer_logs_former(const struct peer_logs *l)
+{
+    return &l->former;
+}
+
+bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint64_t connection)
+{
+    struct other *o = l->own != NULL ? get_other(l, id) : NULL;
+
+    if (o == NULL || connection < o->connection || peers_process(l->args.peers, id) != process)
+        return false;
+    o->verdict = LOG_IS_OLDER; /* until its next claim */
+    tell_all(l, o);
+    return true;
 }
 
 bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,

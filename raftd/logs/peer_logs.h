@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 struct disk;
+struct log_claim;
 struct peer_frame;
 struct peer_header;
 struct peer_logs;
@@ -43,6 +44,11 @@ int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
 bool peer_logs_is_out(const struct peer_logs *l);
 /* Whether another member knew of a log of this member before peer_logs_start. */
 bool peer_logs_had_log(const struct peer_logs *l);
+/* The best of those notes; all zero if there is none. */
+const struct log_claim *peer_logs_former(const struct peer_logs *l);
+/* A process says that it has lost the member's log. Returns false unless it is the one at the
+ * member's URLs. The member is then refused until its next claim, and is sent the notes. */
+bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint64_t connection);
 /* Whether a frame on this connection counts. */
 bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
                       const struct peer_frame *f);

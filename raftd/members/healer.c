@@ -87,6 +87,11 @@ static uint64_t away_ms(const struct healer *h, uint64_t id)
     return 0;
 }
 
+static bool is_under_repair(const struct healer *h, uint64_t id)
+{
+    return h->args.is_under_repair != NULL && h->args.is_under_repair(h->args.repair_user, id);
+}
+
 static void count_absences(struct healer *h)
 {
     struct absences now = {0};
@@ -94,7 +99,7 @@ static void count_absences(struct healer *h)
     for (size_t i = 0; i < h->args.members->count; i++) {
         const struct raftd_member *m = &h->args.members->list[i];
 
-        if (m->removed || h->args.is_there(h->args.user, m->id))
+        if (m->removed || (h->args.is_there(h->args.user, m->id) && !is_under_repair(h, m->id)))
             continue;
         now.list[now.count].id = m->id;
         now.list[now.count++].away_ms = away_ms(h, m->id) + h->args.heartbeat_ms;

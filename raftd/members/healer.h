@@ -23,6 +23,9 @@ struct healer_args {
     /* True: the change has entered the log. */
     bool (*propose)(void *user, const struct proto_conf_change *change);
     void *user;
+    /* Such a member is connected but counts as away. May be NULL. */
+    bool (*is_under_repair)(void *repair_user, uint64_t id);
+    void *repair_user;
 };
 
 struct healer *healer_new(const struct healer_args *args);

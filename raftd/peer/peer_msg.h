@@ -48,7 +48,12 @@ enum peer_type {
      * before the body of their namesake. The proposal enters the log in that term or never. */
     PEER_PROPOSE_IN_TERM = 19,
     PEER_PROPOSE_FAILED_IN_TERM = 20,
-    PEER_TYPE_MAX = PEER_PROPOSE_FAILED_IN_TERM,
+    /* Only to a member that answered with PEER_HEADER_KNOWS_REPAIR (raftd/repair): */
+    PEER_CONDITION = 21,    /* u8 enum condition_state, u64 repairs, u64 confirmed index */
+    PEER_FETCH = 22,        /* u64: send your keyspace if it has applied this index */
+    PEER_REJOIN = 23,       /* u64: the sender's process number; it has lost its log */
+    PEER_REJOIN_GRANT = 24, /* struct rejoin_grant, from the leader */
+    PEER_TYPE_MAX = PEER_REJOIN_GRANT,
 };
 
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
@@ -56,6 +61,7 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_LOGS 0x80000000u
 #define PEER_HEADER_KNOWS_V2 0x40000000u    /* it can execute entries of API 2 */
 #define PEER_HEADER_KNOWS_TERMS 0x20000000u /* it takes PEER_PROPOSE_IN_TERM */
+#define PEER_HEADER_KNOWS_REPAIR 0x10000000u
 
 struct peer_header {
     uint32_t lane;                             /* which connection of the sender's this is */
@@ -102,7 +108,7 @@ void peer_members_encode(struct buf *b, const struct peer_members *m);
 int peer_members_decode(struct bytes body, struct peer_members *ret);
 
 struct peer_snap_meta {
-    uint64_t transfer_id, term; /* the leader's term */
+    uint64_t transfer_id, term; /* the leader's term; 0: the response to a PEER_FETCH */
     struct bytes meta;          /* proto_snap_meta */
 };
 void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m);

@@ -145,6 +145,13 @@ bool peers_knows_v2(const struct peers *p, uint64_t id)
     return peer != NULL && peer->stats.up && peer->knows_v2;
 }
 
+bool peers_knows_repair(const struct peers *p, uint64_t id)
+{
+    const struct peer *peer = peers_find(p, id);
+
+    return peer != NULL && peer->stats.up && peer->knows_repair;
+}
+
 bool peers_knows_terms(const struct peers *p, uint64_t id)
 {
     const struct peer *peer = peers_find(p, id);

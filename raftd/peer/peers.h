@@ -81,6 +81,7 @@ bool peers_is_up(const struct peers *p, uint64_t id);
 bool peers_knows_logs(const struct peers *p, uint64_t id);  /* up, and takes PEER_LOGS */
 bool peers_knows_v2(const struct peers *p, uint64_t id);    /* up, and executes entries of API 2 */
 bool peers_knows_terms(const struct peers *p, uint64_t id); /* up, and takes PEER_PROPOSE_IN_TERM */
+bool peers_knows_repair(const struct peers *p, uint64_t id); /* up, and takes part in repairs */
 /* Of all that are up: none is of a release that cannot execute entries of API 2. */
 bool peers_all_know_v2(const struct peers *p);
 /* From here on such members are not talked to: they would go on with another state than ours. */

@@ -103,8 +103,8 @@ static int answer(struct caller *c)
     ssize_t n;
 
     h.to = c->header.from;
-    h.lane =
-        c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 | PEER_HEADER_KNOWS_TERMS;
+    h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
+             PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR;
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     iov = (struct iovec){.iov_base = b.data, .iov_len = b.len};

@@ -187,7 +187,7 @@ struct peer {
     uint64_t down_since_ms;
     char why[128]; /* it could not be reached the last time */
     bool silence_logged, refusal_logged;
-    bool knows_logs, knows_v2, knows_terms; /* as it answered last; */
+    bool knows_logs, knows_v2, knows_terms, knows_repair; /* as it answered last; */
     uint64_t process;
     size_t answered_url_at;
 };

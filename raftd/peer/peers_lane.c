@@ -180,6 +180,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_logs = (h.lane & PEER_HEADER_KNOWS_LOGS) != 0;
         l->peer->knows_v2 = (h.lane & PEER_HEADER_KNOWS_V2) != 0;
         l->peer->knows_terms = (h.lane & PEER_HEADER_KNOWS_TERMS) != 0;
+        l->peer->knows_repair = (h.lane & PEER_HEADER_KNOWS_REPAIR) != 0;
         if (l->peer->process != h.generation)
             tell_gone(l);
         l->peer->process = h.generation;

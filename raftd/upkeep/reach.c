@@ -154,6 +154,11 @@ static void tell_status(struct reach *re)
     re->status_crc = crc;
 }
 
+void reach_repeat_status(struct reach *re)
+{
+    re->status_crc = 0;
+}
+
 void reach_tick(struct reach *re)
 {
     uint64_t now = self_now_ms(re->args.self);

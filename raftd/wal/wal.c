@@ -419,6 +419,7 @@ int wal_create(const struct wal_options *o, const struct wal_metadata *m,
         r = make_synced_dir(w, w->options.wal_dir);
     if (r == 0 && w->options.snap_dir != NULL)
         r = make_synced_dir(w, w->options.snap_dir);
+    w->batch = w->durable = w->options.batches_before;
     w->salt = w->options.salt;
     while (r == 0 && w->salt == 0)
         if (getrandom(&w->salt, sizeof(w->salt), 0) < 0)

@@ -75,6 +75,7 @@ struct wal_options {
     unsigned int snap_keep;  /* 0: default. How many .snap files stay */
     bool unsafe_no_fsync;
     uint64_t salt; /* of a new log's checksums; 0: random. For runs that must repeat exactly */
+    uint64_t batches_before; /* a new log numbers its batches from here on */
 };
 
 /* Why opening failed, for the log: file, offset, expected, found. */

@@ -476,21 +476,25 @@ static int read_segment(struct replay *rp, const struct wal_segment *s, bool new
 struct listing {
     struct wal_segment *items;
     size_t count, cap;
-    struct wal *w; /* remove leftovers of cuts and preparations; NULL: do not */
 };
+
+/* Removes the leftovers of cuts and preparations. */
+static void remove_temporary(void *arg, const char *name)
+{
+    const struct wal *w = arg;
+    size_t len = strlen(name);
+    char path[PATH_MAX];
+
+    if (len > 4 && strcmp(name + len - 4, ".tmp") == 0 &&
+        wal_path(path, w->options.wal_dir, name) == 0)
+        w->options.io->ops->unlink(w->options.io->user, path);
+}
 
 static void collect(void *arg, const char *name)
 {
     struct listing *l = arg;
-    size_t len = strlen(name);
     uint64_t sequence, first_index;
-    char path[PATH_MAX];
 
-    if (len > 4 && strcmp(name + len - 4, ".tmp") == 0 && l->w != NULL) {
-        if (wal_path(path, l->w->options.wal_dir, name) == 0)
-            l->w->options.io->ops->unlink(l->w->options.io->user, path);
-        return;
-    }
     if (!wal_name_parse(name, ".wal", &sequence, &first_index))
         return;
     if (l->count == l->cap) {
@@ -521,7 +525,16 @@ static int check_whole(struct replay *rp)
     return 0;
 }
 
-/* A marker file that is not there is made again: the marker in the log is what counts. */
+static bool file_holds(const struct wal_io *io, int file, struct bytes expected)
+{
+    CLEANUP(freep) uint8_t *found = xmalloc(expected.len + 1);
+    size_t len;
+
+    return io->ops->pread(io->user, file, found, expected.len + 1, 0, &len) == 0 &&
+           bytes_eq(bytes_of(found, len), expected);
+}
+
+/* A marker file that is missing or corrupt is made again: the marker in the log is what counts. */
 static int restore_snap_file(struct wal *w)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
@@ -538,14 +551,17 @@ static int restore_snap_file(struct wal *w)
     r = wal_path(path, w->options.snap_dir, name);
     if (r < 0)
         return r;
+    wal_snap_encode(&body, &w->info.metadata, &w->info.snapshot);
     file = io->ops->open(io->user, path);
     if (file >= 0) {
+        bool intact = file_holds(io, file, buf_bytes(&body));
+
         io->ops->close(io->user, file);
-        return 0;
-    }
-    if (file != -ENOENT)
+        if (intact)
+            return 0;
+    } else if (file != -ENOENT) {
         return file;
-    wal_snap_encode(&body, &w->info.metadata, &w->info.snapshot);
+    }
     return wal_snap_write(&w->writer, w->info.snapshot.term, w->info.snapshot.index,
                           buf_bytes(&body));
 }
@@ -574,6 +590,8 @@ static int replay_all(struct replay *rp, struct listing *l)
     r = check_whole(rp);
     if (r < 0)
         return r;
+    /* Only now, because a corrupt log stays as it was found. */
+    (void)w->options.io->ops->list(w->options.io->user, w->options.wal_dir, remove_temporary, w);
     r = restore_snap_file(w);
     if (r < 0)
         wal_error_set(rp->err, "%s: %s", w->options.snap_dir, strerror(-r));
@@ -583,7 +601,7 @@ static int replay_all(struct replay *rp, struct listing *l)
 int wal_recover(struct wal *w, const struct wal_metadata *expect, struct wal_error *err)
 {
     struct replay rp = {.w = w, .expect = expect, .err = err, .oldest = true};
-    struct listing l = {.w = w};
+    struct listing l = {0};
     int r;
 
     rp.cursor.file = -1;
@@ -618,7 +636,7 @@ int wal_open(const struct wal_options *o, const struct wal_metadata *expect, str
 int wal_exists(const struct wal_options *o)
 {
     const struct wal_io *io = o->io != NULL ? o->io : &wal_io_posix;
-    struct listing l = {NULL, 0, 0, NULL};
+    struct listing l = {0};
     int r = io->ops->list(io->user, o->wal_dir, collect, &l);
 
     free(l.items);

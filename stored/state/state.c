@@ -15,6 +15,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
+#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
@@ -28,10 +29,14 @@ enum {
     LOCK_LOG_EVERY = 500, /* retries */
 };
 
+#define CORRUPT_MARK "CORRUPT"
+
 struct stored_state {
     struct stored_state_args args;
     struct stored_dir dir;
     uint64_t cluster_id, member_id;
+    bool identity_is_saved; /* with its checksum */
+    char *corruption;
     struct engine_leveldb *engine;
     struct kv *kv;
     struct bytes checkpoint; /* the file's content, while kv borrows from it */
@@ -43,45 +48,24 @@ struct stored_state {
 
 static int identity_load(struct stored_state *state)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/db.id", state->dir.path);
-    char text[128];
-    uint64_t cluster_id, member_id;
-    ssize_t n;
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
-    char end;
+    struct db_id id;
+    int r = db_id_read(state->dir.path, &id);
 
-    if (fd < 0)
-        return errno == ENOENT ? 0 : -errno;
-    n = read(fd, text, sizeof(text) - 1);
-    if (n < 0)
-        return -errno;
-    text[n] = '\0';
-    if (sscanf(text, "cluster=%" SCNx64 " member=%" SCNx64 "%c", &cluster_id, &member_id, &end) !=
-            3 ||
-        end != '\n' || cluster_id == 0 || member_id == 0)
-        return -EBADMSG;
-    state->cluster_id = cluster_id;
-    state->member_id = member_id;
+    if (r < 0)
+        return r == -ENOENT ? 0 : r;
+    state->cluster_id = id.cluster_id;
+    state->member_id = id.member_id;
+    state->identity_is_saved = id.has_checksum;
     return 0;
 }
 
-static int identity_save(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)
+static int identity_save(struct stored_state *state)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/db.id", state->dir.path);
-    CLEANUP(freep) char *tmp = xasprintf("%s/db.id.tmp", state->dir.path);
-    CLEANUP(closep) int fd = open(tmp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    bool no_fsync = state->args.conf->unsafe_no_fsync;
+    const struct db_id id = {.cluster_id = state->cluster_id, .member_id = state->member_id};
+    int r = db_id_write(state->dir.path, &id, !state->args.conf->unsafe_no_fsync);
 
-    if (fd < 0 ||
-        dprintf(fd, "cluster=%" PRIx64 " member=%" PRIx64 "\n", cluster_id, member_id) < 0)
-        return -errno;
-    if ((!no_fsync && fsync(fd) != 0) || rename(tmp, path) != 0)
-        return -errno;
-    if (!no_fsync && fsync(state->dir.fd) != 0)
-        return -errno;
-    state->cluster_id = cluster_id;
-    state->member_id = member_id;
-    return 0;
+    state->identity_is_saved = r == 0;
+    return r;
 }
 
 /* Waits for an earlier stored that still holds the directory, because that process may write. */
@@ -101,6 +85,7 @@ static int lock(struct stored_state *state)
 
 int stored_state_claim_dir(struct stored_state *state)
 {
+    bool had_db;
     int r;
 
     r = stored_dir_open(&state->dir, state->args.conf->data_dir);
@@ -113,38 +98,81 @@ int stored_state_claim_dir(struct stored_state *state)
         log_error("cannot lock %s/db.lock: %s", state->dir.path, strerror(-r));
         return r;
     }
+    had_db = access(state->dir.db, F_OK) == 0 || access(state->dir.staged, F_OK) == 0;
     r = stored_dir_recover(&state->dir);
     if (r < 0) {
         log_error("cannot prepare %s: %s", state->dir.path, strerror(-r));
         return r;
     }
+    state->corruption = finding_read(state->dir.db, CORRUPT_MARK);
+    if (state->corruption == NULL)
+        state->corruption = finding_read(state->args.run_dir, FINDING_KEYSPACE);
     r = identity_load(state);
-    if (r == -EBADMSG) {
-        CLEANUP(freep)
-        char *text = xasprintf("%s/db.id is damaged: delete it, it is made anew", state->dir.path);
-
-        stored_turn_fatal(state->args.turn, text);
-    } else if (r < 0) {
+    if (r < 0 && r != -EBADMSG) {
         log_error("cannot read %s/db.id: %s", state->dir.path, strerror(-r));
+        return r;
     }
+    if (r == -EBADMSG && state->corruption == NULL)
+        state->corruption = xasprintf("%s/db.id is damaged; if the keyspace is known to be this "
+                                      "member's, it is enough to delete it",
+                                      state->dir.path);
+    if (!had_db && state->cluster_id != 0)
+        log_warn("%s was missing: the keyspace has to be rebuilt", state->dir.db);
+    return 0;
+}
+
+const char *stored_state_corruption(const struct stored_state *state)
+{
+    return state->corruption;
+}
+
+void stored_state_mark_corrupt(struct stored_state *state)
+{
+    int r = finding_write(state->dir.db, CORRUPT_MARK, state->corruption,
+                          !state->args.conf->unsafe_no_fsync);
+
+    if (r < 0)
+        log_warn("cannot write %s/" CORRUPT_MARK ": %s; after a restart of the member the "
+                 "corruption has to be found again",
+                 state->dir.db, strerror(-r));
+}
+
+/* The mark leaves with the directory, so one rename ends the repair. */
+int stored_state_replace_corrupt(struct stored_state *state)
+{
+    int r = state->identity_is_saved ? 0 : identity_save(state);
+
+    if (r < 0)
+        return r;
+    finding_remove(state->args.run_dir, FINDING_KEYSPACE);
+    return stored_dir_replace_corrupt(&state->dir);
+}
+
+static int adopt_identity(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)
+{
+    CLEANUP(freep) char *text = NULL;
+    bool is_first = state->cluster_id == 0;
+    int r;
+
+    state->cluster_id = cluster_id;
+    state->member_id = member_id;
+    if (state->identity_is_saved || state->corruption != NULL)
+        return 0;
+    r = identity_save(state);
+    if (r == 0 || !is_first)
+        return 0; /* A full disk only delays the checksum for the file of an older release. */
+    text = xasprintf("cannot write the identity to %s: %s", state->dir.path, strerror(-r));
+    stored_turn_fatal(state->args.turn, text);
     return r;
 }
 
 int stored_state_check_identity(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)
 {
     CLEANUP(freep) char *text = NULL;
-    int r;
 
-    if (state->cluster_id == 0) {
-        r = identity_save(state, cluster_id, member_id);
-        if (r < 0) {
-            text = xasprintf("cannot write the identity to %s: %s", state->dir.path, strerror(-r));
-            stored_turn_fatal(state->args.turn, text);
-        }
-        return r;
-    }
-    if (cluster_id == state->cluster_id && member_id == state->member_id)
-        return 0;
+    if (state->cluster_id == 0 ||
+        (cluster_id == state->cluster_id && member_id == state->member_id))
+        return adopt_identity(state, cluster_id, member_id);
     text = xasprintf("the keyspace in %s belongs to member %" PRIx64 " of cluster %" PRIx64
                      ", the log to member %" PRIx64 " of cluster %" PRIx64
                      ": data-dir and wal-dir have to be of one member",
@@ -358,5 +386,6 @@ void stored_state_free(struct stored_state *state)
     if (state == NULL)
         return;
     stored_dir_close(&state->dir);
+    free(state->corruption);
     free(state);
 }

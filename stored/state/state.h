@@ -20,6 +20,7 @@ struct stored_state_args {
     struct loop *loop;
     const struct stored_conf *conf;
     struct stored_turn *turn;
+    const char *run_dir;
 };
 
 struct stored_state *stored_state_new(const struct stored_state_args *args);
@@ -44,6 +45,13 @@ bool stored_state_takes_upkeep(const struct stored_state *state);
 struct kv *stored_state_kv(const struct stored_state *state);
 struct engine_leveldb *stored_state_engine(const struct stored_state *state);
 struct stored_dir *stored_state_dir(struct stored_state *state);
+
+/* Returns why the keyspace must not be opened, or NULL. It is settled by stored_state_claim_dir. */
+const char *stored_state_corruption(const struct stored_state *state);
+/* Makes the finding durable, in the file db/CORRUPT. A failure is logged. */
+void stored_state_mark_corrupt(struct stored_state *state);
+/* Sets the corrupt keyspace aside and activates the staged one. Returns 0 or a negative errno. */
+int stored_state_replace_corrupt(struct stored_state *state);
 
 /* Compares raftd's ids with the file db.id, or writes that file the first time. A mismatch or a
  * failed write is fatal and returns a negative errno. */

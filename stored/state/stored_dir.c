@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "lib/util/macros.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
 /* Syncs the parent too, because a file is only as durable as its directory's name. */
@@ -174,4 +175,16 @@ int stored_dir_activate_steps(struct stored_dir *d, int steps)
 int stored_dir_activate(struct stored_dir *d)
 {
     return stored_dir_activate_steps(d, 3);
+}
+
+int stored_dir_replace_corrupt(struct stored_dir *d)
+{
+    CLEANUP(freep) char *aside = xasprintf("%s/db.corrupt", d->path);
+    int r = 0;
+
+    if (exists(d->db)) {
+        tree_remove(aside);
+        r = rename_synced(d, d->db, aside);
+    }
+    return r < 0 ? r : rename_synced(d, d->staged, d->db);
 }

@@ -6,6 +6,7 @@
  *   <data-dir>/member/db.recv    a state being received; worthless until it is staged
  *   <data-dir>/member/db.staged  received, verified and synced; the member's after activation
  *   <data-dir>/member/db.old     the former state, on its way out
+ *   <data-dir>/member/db.corrupt the state that the last repair replaced; never read
  *
  * Activation is two renames, db -> db.old and db.staged -> db, each durable before the next step.
  * stored_dir_recover treats the remains of a crash like this:
@@ -51,6 +52,8 @@ int stored_dir_recv_stage(struct stored_dir *d);
 int stored_dir_recv_drop(struct stored_dir *d);
 /* db.staged becomes db; the state in db must be closed. */
 int stored_dir_activate(struct stored_dir *d);
+/* Likewise, but db becomes db.corrupt, in place of an earlier one. */
+int stored_dir_replace_corrupt(struct stored_dir *d);
 /* For tests: does only the first `steps` steps of an activation, like a process that crashes. */
 int stored_dir_activate_steps(struct stored_dir *d, int steps);
 

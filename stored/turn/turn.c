@@ -3,7 +3,6 @@
 
 #include <stdlib.h>
 
-#include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -101,11 +100,8 @@ void stored_turn_fatal(struct stored_turn *turn, const char *text)
 
 void stored_turn_corrupt(struct stored_turn *turn, const char *text)
 {
-    CLEANUP(freep)
-    char *advised =
-        xasprintf("the keyspace is damaged on the disk (%s); " DAEMON_DAMAGE_ADVICE, text);
-
-    stored_turn_fatal(turn, advised);
+    turn->failed = true;
+    (turn->args.corrupt != NULL ? turn->args.corrupt : turn->args.fatal)(turn->args.user, text);
 }
 
 bool stored_turn_has_failed(const struct stored_turn *turn)

@@ -16,6 +16,7 @@ struct stored_turn_args {
     struct loop *loop;
     struct loop_hook *work_hook; /* borrowed */
     void (*fatal)(void *user, const char *text);
+    void (*corrupt)(void *user, const char *text); /* NULL: `fatal` is called instead */
     void *user;
 };
 
@@ -33,7 +34,7 @@ bool stored_turn_is_gentle(struct stored_turn *turn);
 void stored_turn_count_writes(struct stored_turn *turn, uint64_t count);
 /* Ends the process, from any thread. The call returns only in tests. */
 void stored_turn_fatal(struct stored_turn *turn, const char *text);
-/* Like stored_turn_fatal, for corruption of the keyspace's files, which no restart fixes. `text`
+/* Like stored_turn_fatal, for corruption of the keyspace's files, which starts a repair. `text`
  * says what is corrupt and where. */
 void stored_turn_corrupt(struct stored_turn *turn, const char *text);
 /* After a failure no entry may be executed. */

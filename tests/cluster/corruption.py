@@ -70,27 +70,26 @@ def wait_comparisons(cluster, n, of):
           lambda: comparisons(cluster).count((of, 0)) >= goal)
 
 
-def changed_value_is_found(target, write, read):
+def changed_value_is_found(target, write, read, finding):
     """One value is another one on the disk of one member."""
     if target.is_etcd:
         return "about LevelDB"
     with Cluster(target, 3, FLAGS).start() as cluster:
         victim = cluster.pick("follower")
-        member_id = int(ids(victim)[victim.name], 16)
         write(victim)
         wait_comparisons(cluster, 1, 3)
         victim.stop()
         change_on_disk(victim, b"the right value", b"the wrong value")
         victim.start()
-        until("the alarm", lambda: ctl(victim, "alarm", "list"))
-        for _ in range(3):
-            before = len(comparisons(cluster))
-            until("another comparison", lambda: len(comparisons(cluster)) > before)
-        said = ctl(victim, "alarm", "list")
-        if said != f"memberID:{member_id} alarm:CORRUPT":
-            raise Failure(f"it is {member_id}: {said}")
-        if read(victim) != "the wrong value":
-            raise Failure("the test changed nothing")
+        until("the repair", lambda: "repair 1 of this member is complete" in victim.log())
+        if finding not in victim.log():
+            raise Failure(victim.log()[-1500:])
+        victim.wait_healthy()
+        wait_comparisons(cluster, 1, 3)
+        until("no alarm is left", lambda: not ctl(victim, "alarm", "list"))
+        if read(victim) != "the right value":
+            raise Failure("the wrong value is still served")
+        write(victim)
         cluster.stop()
         return f"{len(comparisons(cluster))} comparisons"
 
@@ -102,7 +101,26 @@ def found(target):
             c.put("key", "the right value")
             c.put("other", "value")
 
-    return changed_value_is_found(target, write, lambda m: m.contents()[0][0][1].decode())
+    return changed_value_is_found(target, write, lambda m: m.contents()[0][0][1].decode(), DAMAGED)
+
+
+@test("corruption-undecided", 10)
+def undecided(target):
+    """Of two members that differ, neither can be shown to be wrong: both keep their data."""
+    if target.is_etcd:
+        return "about LevelDB"
+    with Cluster(target, 2, FLAGS).start() as cluster:
+        victim, other = cluster.members
+        Keys(victim).do("PUT", "/key", {"value": "the right value"})
+        victim.stop()
+        change_on_disk(victim, b"the right value", b"the wrong value")
+        victim.start()
+        until("three comparisons", lambda: comparisons(cluster).count((2, 2)) >= 3)
+        said = ctl(other, "alarm", "list")
+        if said.count("alarm:CORRUPT") != 2 or "repair" in victim.log() + other.log():
+            raise Failure(f"{said}\n{victim.log()[-1500:]}")
+        cluster.stop()
+        return "two alarms and no repair"
 
 
 @test("corruption-found-v2", 15)
@@ -112,7 +130,8 @@ def found_v2(target):
         Keys(member).do("PUT", "/other", {"value": "value"})
 
     return changed_value_is_found(
-        target, write, lambda m: Keys(m).do("GET", "/dir/key")[1]["node"]["value"])
+        target, write, lambda m: Keys(m).do("GET", "/dir/key")[1]["node"]["value"],
+        "its contents differ from those of the majority")
 
 
 def change_tree(member, n):
@@ -166,7 +185,7 @@ def none(target):
 # ---- a table of LevelDB that fails its checksum ----
 
 VALUE_BYTES, KEYS = 50000, 150  # several tables
-DAMAGED = "the keyspace is damaged on the disk (read in {}/member/db: Corruption: "
+DAMAGED = "the keyspace is damaged on the disk"
 
 
 def put_keys(member):
@@ -189,11 +208,11 @@ def damage(member):
 
 
 def wait_told(member):
-    """Why it does not work is in one line, and what was told before that is little."""
-    until("the reason is told", lambda: "stored does not stay up" in member.log())
-    line = next(x for x in member.log().splitlines() if "stored does not stay up" in x)
-    if DAMAGED.format(member.data_dir) not in line or "remove this member" not in line:
-        raise Failure(line)
+    """A single member exits with a status that keeps systemd from restarting it."""
+    until("the member exits", lambda: member.proc.poll() is not None)
+    said = member.log()
+    if member.proc.returncode != 65 or DAMAGED not in said or "conclave restore" not in said:
+        raise Failure(f"status {member.proc.returncode}: {said[-1500:]}")
 
 
 def cut(path):
@@ -215,19 +234,20 @@ def other_id(path):
     with open(path, "r+", encoding="ascii") as f:
         text = f.read().replace("member=", "member=1", 1)
         f.seek(0)
-        f.write(re.sub("member=(.{16}).*", r"member=\1", text))
+        f.write(re.sub("member=(.{16}).*", r"member=\1", text).splitlines(True)[0])
+        f.truncate()  # as an older release wrote it, without the checksum
 
 
 AT_START = [
-    ("db/CURRENT", cut, "the keyspace is damaged on the disk", "remove this member"),
-    ("db/MANIFEST-*", flip, "the keyspace is damaged on the disk", "remove this member"),
-    ("db/MANIFEST-*", os.remove, "the keyspace is damaged on the disk", "remove this member"),
-    ("db/*.ldb", cut, "the keyspace is damaged on the disk", "remove this member"),
-    ("db/*.ldb", os.remove, "the keyspace is damaged on the disk", "remove this member"),
+    ("db/CURRENT", cut, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/MANIFEST-*", flip, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/MANIFEST-*", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/*.ldb", cut, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/*.ldb", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
     ("db.id", cut, "db.id is damaged", "delete it"),
     ("db.id", other_id, "the keyspace in ", "have to be of one member"),
-    ("wal/*.wal", flip, "the log is damaged", "remove this member"),
-    ("wal/*.wal", os.remove, "its log is gone", "remove this member"),
+    ("wal/*.wal", flip, "the log is damaged", "conclave restore"),
+    ("wal/*.wal", os.remove, "its log is gone", "--force-new-cluster"),
 ]
 
 
@@ -274,9 +294,9 @@ def damaged_watch(target):
         member = cluster.members[0]
         put_keys(member)
         member.stop()
-        damage(member)
-        member.start()
+        member.start()  # The values leave the cache.
         member.wait_healthy()
+        damage(member)
         seen, over = [], threading.Event()
 
         def requests():
@@ -295,8 +315,7 @@ def damaged_watch(target):
             answers = stubs.WatchStub(c.channel).Watch(requests())
             reader = threading.Thread(target=read, args=(answers,))
             reader.start()
-            until("the damage is met, or passed", lambda: KEYS + 1 in seen or
-                  "stored does not stay up" in member.log())
+            until("the damage is met, or passed", lambda: KEYS + 1 in seen or DAMAGED in member.log())
             answers.cancel()
             over.set()
             reader.join()
@@ -308,28 +327,20 @@ def damaged_watch(target):
 
 @test("damaged-table", 25)
 def damaged(target):
-    """The leader's disk rots while it runs: another one leads, and the member is replaced."""
+    """The leader's disk rots while it runs: another one leads, and the member is repaired."""
     if target.is_etcd:
         return "about LevelDB"
     with Cluster(target, 3, FLAGS).start() as cluster:
         victim = cluster.pick("leader")
-        others = [m for m in cluster.members if m is not victim]
         put_keys(victim)
         damage(victim)
-        wait_told(victim)
-        leader = cluster.wait_leader(others)
-        if leader is victim:
-            raise Failure("who cannot read its keyspace still leads")
+        until("the repair", lambda: "repair 1 of this member is complete" in victim.log())
+        leader = cluster.wait_leader()
         with leader.client() as c:  # leases need the leader's stored
             lease = stubs.LeaseStub(c.channel)
             lease.LeaseGrant(pb.LeaseGrantRequest(TTL=1, ID=7), timeout=5)
             c.kv.Put(pb.PutRequest(key=b"leased", value=b"x", lease=7), timeout=5)
             until("the lease ends", lambda: c.get("leased")[0] is None)
-        victim.stop()  # it cannot execute its removal
-        ctl(leader, "member", "remove", ids(leader)[victim.name])
-        shutil.rmtree(victim.data_dir)
-        cluster.members.remove(victim)
-        add_member(cluster, leader, "new").start()
         cluster.wait_healthy()
         cluster.check_equal()
         cluster.stop()

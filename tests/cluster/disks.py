@@ -1,10 +1,10 @@
-"""Members that come back without what they had promised: they must not vote again under their old id."""
+"""Members that come back without what they had promised: they must not vote with such a log."""
 
 import os
 import shutil
 
 from harness import Cluster, Failure, Member, until
-from membership import add_member, ctl, etcdctl, ids
+from membership import add_member, ctl, ids
 from tests import test
 
 
@@ -106,35 +106,31 @@ def older_disk(target):
             c.put("key", "value")
         until("it has the write", lambda: m.contents()[1] > 1)
         m.stop()
-        newest = m.data_dir + ".newest"
-        os.rename(m.data_dir, newest)
+        shutil.rmtree(m.data_dir)
         shutil.copytree(copy, m.data_dir)
-        for _ in range(2):
-            m.start()
-            refused(m, "has an older copy of its log", f"member add {m.name}",
-                    "--endpoints=http://127.0.0.1")  # it knows whom to ask
+        member_id = ids(other)[m.name]
+        m.start()
+        until("the repair", lambda: "repair 1 of this member is complete" in m.log())
         if "came back with an older copy of its log" not in other.log():
             raise Failure(other.log()[-1500:])
-        shutil.rmtree(m.data_dir)
-        os.rename(newest, m.data_dir)  # the right disk is found again
-        m.start()
         m.wait_healthy()
+        cluster.check_equal()
+        if ids(other)[m.name] != member_id:
+            raise Failure("it has another id")
+        third = next(o for o in cluster.members if o not in (m, other))
         m.stop()
+        third.stop()
         shutil.rmtree(m.data_dir)
-        os.rename(copy, m.data_dir)
-        known = other.log().count("came back with an older copy")
+        os.rename(copy, m.data_dir)  # The repaired log has not made the older one valid.
         m.start()
-        until("it is refused", lambda: other.log().count("came back with an older copy") > known)
-        paused = m.pause(["raftd"])  # one that a service manager starts again is often there
-        code, said = etcdctl(other, "member", "remove", ids(other)[m.name])
-        if code != 0:
-            raise Failure(f"it cannot be removed while it is connected: {said}")
-        m.resume(paused)
-        m.destroy()
-        m.proc = None
-        replace(cluster, m, other)
+        until("it waits", lambda: "waiting for a quorum of the other voters" in m.log().split("==== start")[-1])
+        if other.healthy():
+            raise Failure("it counts for the quorum")
+        third.start()
+        cluster.wait_healthy()
+        cluster.check_equal()
         cluster.stop()
-        return "refused, the right one taken, and replaced"
+        return "refused, and repaired twice"
 
 
 @test("copy-beside-the-original", 15)

@@ -22,7 +22,7 @@ MODULES = """handover failover auth backups doctor monitoring compression corrup
     quota backup_checks
     births json_websocket leases logs membership passwords processes proxy snapshots takeover terminal tls v2 v2_auth
     sandbox v2_backup v2_import standby appliance gateway grpc_proxy proxy_access proxy_choices proxy_streams
-    displaced stalls wal_files""".split()
+    displaced repair stalls wal_files""".split()
 
 
 def load():

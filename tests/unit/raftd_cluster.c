@@ -362,6 +362,9 @@ static void stored_on_frame(void *user, const struct ipc_frame *f)
             out_pump(n);
         }
         break;
+    case PROTO_DISCARD:
+        n->discards++;
+        break;
     default:
         cr_assert_fail("stored got type %d", f->type);
     }

@@ -49,6 +49,7 @@ struct node {
     struct proto_barrier_index barrier;
     uint64_t applied_told;
     uint64_t contents; /* what it holds, as a number; all begin with the same */
+    uint64_t discards; /* requests to give up the keyspace */
 
     /* snapshots */
     uint64_t out_id, out_offset, out_acked;

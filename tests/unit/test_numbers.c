@@ -180,6 +180,7 @@ static const struct {
     N(PROTO_FORWARD_REPLY, 82),
     N(PROTO_CONTENTS, 85),
     N(PROTO_V2_BEGUN, 156),
+    N(PROTO_DISCARD, 170),
     N(PROTO_SNAP_CHUNK, 63),
     N(PROTO_RAFT_FOLLOWER, 0),
     N(PROTO_RAFT_PRE_CANDIDATE, 1),
@@ -253,7 +254,11 @@ static const struct {
     N(PEER_DURABLE, 18),
     N(PEER_PROPOSE_IN_TERM, 19),
     N(PEER_PROPOSE_FAILED_IN_TERM, 20),
-    N(PEER_TYPE_MAX, 20), /* all of them stand here */
+    N(PEER_CONDITION, 21),
+    N(PEER_FETCH, 22),
+    N(PEER_REJOIN, 23),
+    N(PEER_REJOIN_GRANT, 24),
+    N(PEER_TYPE_MAX, 24), /* all of them stand here */
     N((int)PEER_HEADER_KNOWS_LOGS, INT32_MIN),
     N(PEER_HEADER_KNOWS_TERMS, 0x20000000),
     N(RAFT_MSG_APPEND, 1),

@@ -684,6 +684,37 @@ Test(raftd, contents_that_differ_behind_equal_chains_raise_the_alarm)
     cluster_free(c);
 }
 
+Test(raftd, only_the_member_that_a_majority_contradicts_discards_its_keyspace)
+{
+    struct cluster *c = cluster_new(3, "");
+    struct node *odd = &c->nodes[1];
+
+    start_all(c);
+    put_many(&c->nodes[0], 10);
+    odd->state.hash ^= 1;
+    put_many(&c->nodes[0], 1);
+    WAIT(c, odd->discards > 0);
+    cr_expect_eq(c->nodes[0].discards + c->nodes[2].discards, 0);
+    cluster_free(c);
+}
+
+Test(raftd, three_different_keyspaces_are_all_kept)
+{
+    struct cluster *c = cluster_new(3, "corrupt-check-time=300ms\n");
+
+    for (int i = 0; i < 3; i++)
+        c->nodes[i].contents = (uint64_t)i;
+    start_all(c);
+    put_many(&c->nodes[0], 10);
+    for (int i = 0; i < 3; i++)
+        c->nodes[i].state.hash ^= (uint64_t)i;
+    put_many(&c->nodes[0], 1);
+    WAIT(c, c->alarm_count > 40); /* a few per check, so many exchanges of hashes */
+    for (int i = 0; i < 3; i++)
+        cr_expect_eq(c->nodes[i].discards, 0);
+    cluster_free(c);
+}
+
 Test(raftd, a_single_member_compares_nothing)
 {
     struct cluster *c = cluster_new(1, "corrupt-check-time=1ms\n");

@@ -1,0 +1,125 @@
+/*
+ * A member judges only itself, and gives up its keyspace only if more than half of all members
+ * agree on another. Without such a majority nobody can tell which is right, and nothing is replaced.
+ */
+#include "raftd/repair/divergence.h"
+
+#include <stdlib.h>
+#include "lib/proto/entry.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/members/table.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/history.h"
+#include "raftd/repair/refetch.h"
+#include "raftd/requests/proposer.h"
+#include "raftd/self.h"
+
+struct divergence {
+    struct divergence_args args;
+    struct buf disarm;     /* etcdserverpb.AlarmRequest, once it has been proposed */
+    uint64_t disarm_at_ms; /* of the next attempt */
+};
+
+struct divergence *divergence_new(const struct divergence_args *args)
+{
+    struct divergence *d = xcalloc(1, sizeof(*d));
+
+    d->args = *args;
+    return d;
+}
+
+void divergence_free(struct divergence *d)
+{
+    if (d != NULL)
+        buf_fini(&d->disarm);
+    free(d);
+}
+
+static bool is_majority(const struct divergence *d, size_t count)
+{
+    return count * 2 > raftd_members_count_others(d->args.members, d->args.self->member_id) + 1;
+}
+
+/* Chains that differ once differ for ever, so an agreement from before that index proves nothing. */
+static bool chain_is_outvoted(const struct divergence *d)
+{
+    uint64_t ids[RAFT_MEMBERS_MAX];
+    size_t count = hashes_list_different(d->args.hashes, ids), confirmed = 0;
+
+    for (size_t i = 0; i < count; i++)
+        confirmed += condition_of(d->args.condition, ids[i]) == CONDITION_HEALTHY &&
+                     condition_confirmed_index(d->args.condition, ids[i]) >=
+                         hashes_differs_since(d->args.hashes, ids[i]);
+    return is_majority(d, confirmed);
+}
+
+static size_t count_contents(const struct divergence *d, struct proto_contents wanted)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < d->args.members->count; i++) {
+        const struct raftd_member *m = &d->args.members->list[i];
+        struct proto_contents told = hashes_contents_of(d->args.hashes, m->id);
+
+        count += !m->removed && told.index == wanted.index && told.hash == wanted.hash;
+    }
+    return count;
+}
+
+static bool contents_are_outvoted(const struct divergence *d)
+{
+    struct proto_contents own = hashes_contents_of(d->args.hashes, d->args.self->member_id);
+
+    for (size_t i = 0; own.hash != 0 && i < d->args.members->count; i++) {
+        struct proto_contents told =
+            hashes_contents_of(d->args.hashes, d->args.members->list[i].id);
+
+        if (told.index == own.index && told.hash != 0 && told.hash != own.hash &&
+            is_majority(d, count_contents(d, told)))
+            return true;
+    }
+    return false;
+}
+
+/* A proposal can be lost, so it is repeated until it is committed. */
+static void propose_disarm(struct divergence *d)
+{
+    uint64_t now = self_now_ms(d->args.self);
+
+    if (now < d->disarm_at_ms)
+        return;
+    buf_clear(&d->disarm);
+    pb_put_u64(&d->disarm, 1, 2); /* DEACTIVATE */
+    pb_put_u64(&d->disarm, 2, d->args.self->member_id);
+    pb_put_u64(&d->disarm, 3, 2); /* CORRUPT */
+    if (proposer_propose_own(d->args.proposer, PROTO_KIND_ALARM, buf_bytes(&d->disarm)) == 0)
+        d->disarm_at_ms = now + d->args.self->conf->election_ms;
+}
+
+void divergence_on_committed(struct divergence *d, struct raft_entry *const *entries, size_t count)
+{
+    for (size_t i = 0; d->disarm.len != 0 && i < count; i++) {
+        struct proto_payload p;
+
+        if (proto_payload_decode(raft_entry_bytes(entries[i]), &p) != 0 ||
+            p.kind != PROTO_KIND_ALARM || !bytes_eq(p.body, buf_bytes(&d->disarm)))
+            continue;
+        buf_clear(&d->disarm);
+        repair_history_disarmed(d->args.history);
+    }
+}
+
+void divergence_tick(struct divergence *d)
+{
+    if (!stored_link_is_up(d->args.stored))
+        return;
+    if (chain_is_outvoted(d))
+        refetch_discard(d->args.refetch, "its chain hash differs from that of the majority");
+    else if (contents_are_outvoted(d))
+        refetch_discard(d->args.refetch, "its contents differ from those of the majority");
+    else if (d->args.history->must_disarm && hashes_confirmed_index(d->args.hashes) != 0)
+        propose_disarm(d);
+}

@@ -1,0 +1,138 @@
+/* Reads and writes member/repairs: a version, the fields in order, and a CRC-32C. */
+#include "raftd/repair/history.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/log/log.h"
+#include "lib/metrics/metrics.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/macros.h"
+#include "lib/util/small_file.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+
+enum {
+    FILE_VERSION = 1,
+    STREAK_S = 3600,
+    STREAK_FREE = 3, /* so many repairs in a row begin at once */
+    DELAY_S_MIN = 5,
+    DELAY_DOUBLINGS_MAX = 7, /* about ten minutes */
+};
+
+static int decode(struct bytes in, struct repair_history *h)
+{
+    struct wire_reader r = wire_reader(in);
+    struct repair_history found = *h;
+    uint32_t version = wire_get_u32(&r), crc;
+
+    found.repairs = wire_get_u64(&r);
+    found.wal_repairs = wire_get_u64(&r);
+    found.streak = wire_get_u64(&r);
+    found.last_s = wire_get_u64(&r);
+    found.is_open = wire_get_u8(&r) != 0;
+    found.is_wal = wire_get_u8(&r) != 0;
+    found.must_disarm = wire_get_u8(&r) != 0;
+    crc = wire_get_u32(&r);
+    if (wire_reader_done(&r) != 0 || version != FILE_VERSION ||
+        crc != crc32c(0, in.data, in.len - sizeof(crc)))
+        return -EBADMSG;
+    *h = found;
+    return 0;
+}
+
+static void save(const struct repair_history *h, bool sync)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    int e;
+
+    wire_put_u32(&b, FILE_VERSION);
+    wire_put_u64(&b, h->repairs);
+    wire_put_u64(&b, h->wal_repairs);
+    wire_put_u64(&b, h->streak);
+    wire_put_u64(&b, h->last_s);
+    wire_put_u8(&b, h->is_open);
+    wire_put_u8(&b, h->is_wal);
+    wire_put_u8(&b, h->must_disarm);
+    wire_put_u32(&b, crc32c(0, b.data, b.len));
+    e = small_file_write(h->path, buf_bytes(&b), sync);
+    if (e != 0)
+        log_warn("cannot write %s: %s", h->path, strerror(-e));
+}
+
+void repair_history_init(struct repair_history *h, const char *member_dir)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    int e;
+
+    *h = (struct repair_history){.path = xasprintf("%s/repairs", member_dir)};
+    e = small_file_read(h->path, &b);
+    if (e == 0)
+        e = decode(buf_bytes(&b), h);
+    if (e != 0 && e != -ENOENT)
+        log_warn("repairs are counted from zero, because %s cannot be read: %s", h->path,
+                 e == -EBADMSG ? "it is corrupt" : strerror(-e));
+}
+
+void repair_history_fini(struct repair_history *h)
+{
+    free(TAKE(h->path));
+}
+
+void repair_history_begin(struct repair_history *h, bool is_wal)
+{
+    if (h->is_open && (h->is_wal || !is_wal))
+        return;
+    h->is_open = true;
+    h->is_wal = is_wal;
+    save(h, true);
+}
+
+/* A clock that was set back ends the streak, so that it cannot prolong a delay. */
+static bool is_recent(const struct repair_history *h, uint64_t now_s)
+{
+    return now_s >= h->last_s && now_s - h->last_s < STREAK_S;
+}
+
+void repair_history_complete(struct repair_history *h, uint64_t now_s)
+{
+    h->repairs++;
+    h->wal_repairs += h->is_wal;
+    h->streak = is_recent(h, now_s) ? h->streak + 1 : 1;
+    h->last_s = now_s;
+    h->is_open = h->is_wal = false;
+    h->must_disarm = true;
+    save(h, true);
+}
+
+void repair_history_disarmed(struct repair_history *h)
+{
+    h->must_disarm = false;
+    save(h, false); /* The member serves again, and a repeated disarm is harmless. */
+}
+
+uint64_t repair_history_delay_s(const struct repair_history *h, uint64_t now_s)
+{
+    uint64_t due_s;
+
+    if (h->streak < STREAK_FREE || !is_recent(h, now_s))
+        return 0;
+    due_s = h->last_s +
+            ((uint64_t)DELAY_S_MIN << MIN(h->streak - STREAK_FREE, (uint64_t)DELAY_DOUBLINGS_MAX));
+    return due_s > now_s ? due_s - now_s : 0;
+}
+
+void repair_history_metrics(const struct repair_history *h, struct buf *b)
+{
+    static const char name[] = "conclave_repairs_total";
+
+    metrics_family(b, name, "counter",
+                   "Repairs of this member's data directory, by what was corrupt.");
+    metrics_sample(b, name, "cause=\"keyspace\"", h->repairs - h->wal_repairs);
+    metrics_sample(b, name, "cause=\"wal\"", h->wal_repairs);
+    metrics_u64(b, "conclave_repair_last_timestamp_seconds", "gauge",
+                "Unix time at which the last repair was completed, or 0.", h->last_s);
+    metrics_u64(b, "conclave_repair_streak", "gauge",
+                "Repairs up to the last one that each followed the one before within an hour.",
+                h->streak);
+}

@@ -1,0 +1,224 @@
+/*
+ * Asks one healthy member at a time for its keyspace, and decides when stored may activate it. The
+ * core runs meanwhile with delivery paused, so the member still votes and acknowledges.
+ */
+#include "raftd/repair/refetch.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <time.h>
+#include "lib/daemon/daemon.h"
+#include "lib/log/log.h"
+#include "lib/metrics/metrics.h"
+#include "lib/proto/messages.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/keyspace/snap_sender.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/logs/repair_rules.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
+#include "raftd/repair/condition.h"
+#include "raftd/repair/history.h"
+#include "raftd/self.h"
+
+enum { RETRY_MS = 500, RETRY_DOUBLINGS_MAX = 7 };
+
+struct refetch {
+    struct refetch_args args;
+    uint64_t attempts; /* of this repair */
+    uint64_t retry_at_ms;
+    uint64_t retries;
+};
+
+struct refetch *refetch_new(const struct refetch_args *args)
+{
+    struct refetch *f = xcalloc(1, sizeof(*f));
+
+    f->args = *args;
+    return f;
+}
+
+void refetch_free(struct refetch *f)
+{
+    free(f);
+}
+
+/* ---- stored's HELLO ---- */
+
+void refetch_discard(struct refetch *f, const char *why)
+{
+    stored_link_send(f->args.stored, PROTO_DISCARD, 0, bytes_str(why));
+}
+
+bool refetch_check_keyspace(struct refetch *f, const struct proto_hello *hello)
+{
+    const struct wal *wal = disk_wal(f->args.disk);
+    uint64_t index = hello->applied_index, oldest = disk_oldest_usable_index(f->args.disk), term;
+    CLEANUP(freep) char *why = NULL;
+
+    if (index < oldest)
+        why = xasprintf("it has applied %" PRIu64 " entries, but the log begins at %" PRIu64, index,
+                        oldest + 1);
+    else if (index <= wal_info(wal)->hard_state.commit && wal_entry_term(wal, index, &term) == 0 &&
+             term != hello->applied_term)
+        why = xasprintf("it has applied entry %" PRIu64 " of term %" PRIu64
+                        ", which the log has in term %" PRIu64,
+                        index, hello->applied_term, term);
+    if (why != NULL)
+        refetch_discard(f, why);
+    return why == NULL;
+}
+
+void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
+{
+    const struct raftd_self *self = f->args.self;
+    const char *dir = disk_member_dir(f->args.disk);
+    CLEANUP(freep) char *rebuild = NULL;
+
+    if (!self->conf->force_new_cluster &&
+        !raftd_members_is_sole_voter(f->args.members, self->member_id))
+        return;
+    if (disk_oldest_usable_index(f->args.disk) == 0)
+        rebuild =
+            xasprintf("The log is complete, so nothing is lost: `mv %s/db %s/db.corrupt.%lld` "
+                      "and start again to rebuild the keyspace. Or restore",
+                      dir, dir, (long long)time(NULL));
+    daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,
+                "the keyspace is damaged on the disk (%.*s). No other voter has a copy, and "
+                "nothing was changed. %s a backup with `conclave restore FILE`, which keeps the "
+                "old files",
+                (int)hello->corruption.len, (const char *)hello->corruption.data,
+                rebuild != NULL ? rebuild : "Restore");
+}
+
+void refetch_begin(struct refetch *f, const struct proto_hello *hello)
+{
+    log_error("repairing the keyspace: %.*s", (int)hello->corruption.len,
+              (const char *)hello->corruption.data);
+    raft_deliver_pause(consensus_raft(f->args.consensus));
+    stored_link_accept_repair(f->args.stored);
+    refetch_discard(f, "");
+    hashes_reset(f->args.hashes);
+    repair_history_begin(f->args.history, false);
+    condition_set_repair(f->args.condition, "the keyspace is corrupt");
+}
+
+void refetch_end(struct refetch *f, const struct proto_hello *hello)
+{
+    f->attempts = f->retry_at_ms = 0;
+    condition_clear_repair(f->args.condition);
+    if (!f->args.history->is_open)
+        return;
+    repair_history_complete(f->args.history, (uint64_t)time(NULL));
+    log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
+             "; the former keyspace is kept in %s/db.corrupt",
+             f->args.history->repairs, hello->applied_index, disk_member_dir(f->args.disk));
+}
+
+/* ---- fetching ---- */
+
+/* Returns 0 after saying why there is none. Attempts go to the healthy members in turn. */
+static uint64_t choose_source(struct refetch *f)
+{
+    uint64_t healthy[RAFT_MEMBERS_MAX];
+    size_t count = 0, outdated = 0;
+
+    for (size_t i = 0; i < f->args.members->count; i++) {
+        const struct raftd_member *m = &f->args.members->list[i];
+
+        if (m->removed)
+            continue;
+        if (condition_of(f->args.condition, m->id) == CONDITION_HEALTHY)
+            healthy[count++] = m->id;
+        outdated += peers_is_up(f->args.peers, m->id) && !peers_knows_repair(f->args.peers, m->id);
+    }
+    if (count != 0)
+        return healthy[f->attempts % count];
+    condition_set_repair(f->args.condition, "the keyspace is corrupt; waiting for %s",
+                         outdated != 0 ? "a healthy member of a release that supports repair"
+                                       : "a member with a healthy keyspace");
+    return 0;
+}
+
+static void ask(struct refetch *f, const struct raft *raft)
+{
+    uint64_t source = choose_source(f), now = self_now_ms(f->args.self);
+    struct buf *b;
+
+    if (source == 0)
+        return;
+    if (now < f->retry_at_ms) {
+        if (f->attempts > 1)
+            condition_set_repair(f->args.condition,
+                                 "the keyspace is corrupt; waiting for transfer attempt %" PRIu64
+                                 " to begin, or for the next one",
+                                 f->attempts);
+        return;
+    }
+    b = peers_begin(f->args.peers, source, PEER_LANE_MAIN, PEER_FETCH);
+    if (b == NULL)
+        return;
+    wire_put_u64(b, repair_state_index_min(raft));
+    peers_end(f->args.peers);
+    f->retry_at_ms = now + ((uint64_t)RETRY_MS << MIN(f->attempts, (uint64_t)RETRY_DOUBLINGS_MAX));
+    f->retries += f->attempts++ != 0;
+}
+
+static void use_if_fit(struct refetch *f, const struct raft *raft, uint64_t index)
+{
+    enum repair_verdict verdict = repair_judge_state(raft, index);
+
+    if (verdict == REPAIR_STATE_AHEAD)
+        condition_set_repair(f->args.condition,
+                             "a keyspace was received; waiting for the log to catch up with it");
+    else
+        snap_receiver_release(f->args.snap_receiver, verdict == REPAIR_STATE_FITS);
+}
+
+void refetch_tick(struct refetch *f)
+{
+    const struct raft *raft = consensus_raft(f->args.consensus);
+    uint64_t held = snap_receiver_held_index(f->args.snap_receiver);
+    uint64_t source = snap_receiver_source(f->args.snap_receiver);
+
+    if (!stored_link_is_repairing(f->args.stored))
+        return;
+    if (held != 0)
+        use_if_fit(f, raft, held);
+    else if (source != 0)
+        condition_set_repair(f->args.condition, "receiving the keyspace of member %016" PRIx64,
+                             source);
+    else if (raft_leader(raft) == 0)
+        condition_set_repair(f->args.condition,
+                             "the keyspace is corrupt; waiting for a quorum to elect a leader");
+    else if (!condition_backs_off(f->args.condition))
+        ask(f, raft);
+}
+
+/* A request that cannot be served gets no response, and is repeated. */
+int refetch_on_fetch(struct refetch *f, uint64_t from, struct bytes body)
+{
+    const struct raftd_member *m = raftd_members_find(f->args.members, from);
+    struct wire_reader r = wire_reader(body);
+    uint64_t index_min = wire_get_u64(&r);
+
+    if (wire_reader_done(&r) != 0)
+        return -EBADMSG;
+    if (m != NULL && !m->removed && feed_applied_index(f->args.feed) >= index_min &&
+        condition_of(f->args.condition, f->args.self->member_id) == CONDITION_HEALTHY)
+        snap_sender_add_fetched(f->args.snap_sender, from);
+    return 0;
+}
+
+void refetch_metrics(const struct refetch *f, struct buf *b)
+{
+    metrics_u64(b, "conclave_repair_retries_total", "counter",
+                "Requests for a healthy keyspace that this process had to repeat.", f->retries);
+}

@@ -1,0 +1,365 @@
+"""Members that repair their keyspace or WAL from the others, and those that must wait or exit."""
+
+import glob
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import urllib.error
+import urllib.request
+
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+
+from corruption import flip
+from harness import Cluster, Failure, until
+from load import Load
+from membership import add_member, ids
+from standby import HEALING, make_spare, wait_spare, wait_voters
+from tests import finish, test
+from tls import Certs
+
+SHORT_LOG = ["--snapshot-count", "10", "--experimental-snapshot-catchup-entries", "5"]
+NOT_ETCD = "about files of ours"
+
+
+def path(member, *parts):
+    return os.path.join(member.data_dir, "member", *parts)
+
+
+def fill(member, count=30):
+    with member.client() as c:
+        for i in range(count):
+            c.put(f"key{i}", os.urandom(200))
+
+
+def break_keyspace(member):
+    with open(path(member, "db", "CURRENT"), "w", encoding="ascii") as f:
+        f.write("rubbish")
+
+
+def break_wal(member, wal_dir=None):
+    flip(sorted(glob.glob(os.path.join(wal_dir or path(member, "wal"), "*.wal")))[0])
+
+
+def restart_with(member, harm):
+    member.stop()
+    harm(member)
+    member.start()
+
+
+def page(member, name):
+    try:
+        with urllib.request.urlopen(member.client_url + name, timeout=3) as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as e:
+        return e.read().decode()
+    except OSError:
+        return ""
+
+
+def wait_reason(member, text):
+    until(lambda: f"/health of {member.name} says '{text}': {page(member, '/health')}",
+          lambda: text in page(member, "/health"))
+    if json.loads(page(member, "/health?serializable=true"))["health"] != "false" or text not in member.log():
+        raise Failure(member.log()[-1500:])
+
+
+def wait_repaired(member, count=1):
+    until(lambda: f"repair {count} of {member.name}:\n{member.log()[-1500:]}",
+          lambda: f"repair {count} of this member is complete" in member.log())
+
+
+def check_hashes(cluster):
+    cluster.check_equal()
+    revision, hashes = cluster.members[0].contents()[1], set()
+    for m in cluster.members:
+        with m.client() as c:
+            hashes.add(c.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=5).hash)
+    if len(hashes) != 1:
+        raise Failure(f"the hashes differ: {hashes}")
+
+
+def digests(directory):
+    found = {}
+    for name in glob.glob(directory + "/*"):
+        if os.path.isfile(name) and os.path.basename(name) not in ("CORRUPT", "LOG", "LOG.old"):
+            with open(name, "rb") as f:
+                found[os.path.basename(name)] = hashlib.sha256(f.read()).hexdigest()
+    return found
+
+
+def serves_nothing(member):
+    try:
+        member.contents()
+    except grpc.RpcError as e:
+        if e.code() == grpc.StatusCode.UNAVAILABLE:
+            return
+        raise
+    raise Failure(f"{member.name} serves a serializable read")
+
+
+def doctor(member):
+    program = os.path.join(os.path.dirname(member.cluster.target.program), "conclavectl")
+    said = subprocess.run([program, "--endpoints", member.client_url, "doctor", "--sample=0"],
+                          capture_output=True, text=True, check=False).stdout
+    return next((line for line in said.splitlines() if " repairs " in line), said)
+
+
+@test("repair-under-load", 12)
+def under_load(target):
+    """One member loses its files again and again while clients write; the third repair in a row is not delayed."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3, SHORT_LOG).start() as cluster:
+        before = ids(cluster.members[0])
+        fill(cluster.members[0])
+        victim = cluster.pick("leader")
+        with Load(cluster.members) as load:
+            for count, harm in enumerate((break_keyspace, break_wal, break_keyspace), 1):
+                restart_with(victim, harm)
+                wait_repaired(victim, count)
+                victim.wait_healthy()
+            metrics = page(victim, "/metrics")
+            for line in ('conclave_repairs_total{cause="keyspace"} 2', 'conclave_repairs_total{cause="wal"} 1',
+                         "conclave_repair_in_progress 0", "conclave_repair_streak 3"):
+                if line + "\n" not in metrics:
+                    raise Failure(f"{line} is not in {re.findall('conclave_repair.*', metrics)}")
+            kept = glob.glob(path(victim, "db.c*")) + glob.glob(path(victim, "wal", "c*"))
+            if kept != [path(victim, "db.corrupt"), path(victim, "wal", "corrupt")]:
+                raise Failure(f"set aside: {kept}")
+            said = doctor(victim)
+            if "warning" not in said or f"{victim.name} has repaired itself: 3 in total" not in said:
+                raise Failure(said)
+            if ids(victim) != before:
+                raise Failure("the ids have changed")
+            return finish(cluster, load)
+
+
+@test("repair-backs-off", 12)
+def backs_off(target):
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        victim = cluster.pick("follower")
+        for count in range(1, 10):
+            restart_with(victim, break_keyspace)
+            wait_repaired(victim, count)
+            if "backing off" in victim.log():  # A slow machine outlasts the first delays.
+                break
+        if count < 4 or f"after {count - 1} repairs in a row" not in victim.log():
+            raise Failure(victim.log()[-1500:])
+        cluster.stop()
+        return f"repair {count} was delayed"
+
+
+@test("repair-waits-for-a-quorum", 12)
+def waits(target):
+    """Alone, neither kind of repair touches the corrupt files or serves anything."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        first, second, healthy = cluster.members
+        fill(first)
+        cluster.stop()
+        break_keyspace(first)
+        break_wal(second)
+        evidence = digests(path(first, "db")), digests(path(second, "wal"))
+        for m in first, second:
+            m.start()
+        wait_reason(first, "the keyspace is corrupt; waiting for a quorum")
+        wait_reason(second, "the WAL is corrupt; waiting for a quorum")
+        for m in first, second:
+            serves_nothing(m)
+        if "is under repair" not in doctor(first):
+            raise Failure(doctor(first))
+        if not os.path.exists(path(first, "db", "CORRUPT")):
+            raise Failure("the finding is not durable")
+        first.kill("supervisor")
+        wait_reason(first, "the keyspace is corrupt; waiting for a quorum")
+        if evidence != (digests(path(first, "db")), digests(path(second, "wal"))):
+            raise Failure("the corrupt files were changed")
+        healthy.start()  # The member with the corrupt keyspace has to vote.
+        cluster.wait_healthy()
+        check_hashes(cluster)
+        if evidence != (digests(path(first, "db.corrupt")), digests(path(second, "wal", "corrupt"))):
+            raise Failure("the set-aside copies are not the corrupt files")
+        cluster.stop()
+        return "two members waited, and were repaired"
+
+
+@test("repair-does-not-outvote", 12)
+def does_not_outvote(target):
+    """A write is on two members. One is down and the other's WAL is corrupt: the third must not lead."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        first, victim, behind = cluster.members
+        behind.stop()
+        cluster.wait_leader([first, victim])
+        with first.client() as c:
+            c.put("key", "acknowledged")
+        first.stop()
+        restart_with(victim, lambda m: shutil.rmtree(path(m, "wal")))
+        behind.start()
+        wait_reason(victim, "waiting for a quorum of the other voters")
+        until("an election has failed", lambda: "no leader" in behind.log().split("==== start")[-1])
+        if behind.healthy():
+            raise Failure("a member without the write serves")
+        first.start()
+        cluster.wait_healthy()
+        with victim.client() as c:
+            if c.get("key")[0].value != b"acknowledged":
+                raise Failure("the write is lost")
+        cluster.stop()
+        return "nothing was lost"
+
+
+@test("repair-from-a-lagging-member", 12)
+def lagging_source(target):
+    """The only healthy keyspace is behind, so a corrupt member has to lead first."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        *victims, healthy = cluster.members
+        healthy.stop()
+        cluster.wait_leader(victims)
+        fill(victims[0])
+        cluster.stop()
+        for m in victims:
+            break_keyspace(m)
+        for m in cluster.members:
+            m.start()
+        cluster.wait_healthy()
+        check_hashes(cluster)
+        if len(healthy.contents()[0]) != 30:
+            raise Failure("writes are lost")
+        cluster.stop()
+        return "both were repaired"
+
+
+@test("repair-learner-with-wal-dir", 10)
+def learner(target):
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 1, SHORT_LOG).start() as cluster:
+        voter = cluster.members[0]
+        victim = add_member(cluster, voter, "learner", "--learner")
+        wal_dir = os.path.join(victim.dir, "wal")
+        victim.own_way = cluster.way() + ["--wal-dir", wal_dir]
+        victim.start()
+        until("the learner is published", lambda: ids(voter).get("learner"))
+        fill(voter)
+        harms = (lambda m: break_wal(m, wal_dir), lambda m: shutil.rmtree(path(m, "db")),
+                 lambda m: flip(path(m, "db.id")))
+        for count, harm in enumerate(harms, 1):
+            restart_with(victim, harm)
+            wait_repaired(victim, count)
+            until("the learner serves", lambda: '"true"' in page(victim, "/health?serializable=true"))
+            cluster.check_equal()
+        cluster.stop()
+        return f"{len(harms)} repairs"
+
+
+@test("repair-tls", 8)
+def with_tls(target):
+    """The member is so far behind that the leader sends a snapshot of its own accord."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Certs() as certs, Cluster(target, 3, certs.flags + SHORT_LOG, tls=certs).start() as cluster:
+        victim, leader = cluster.pick("follower"), cluster.pick("leader")
+        for count, harm in enumerate((break_keyspace, break_wal), 1):
+            victim.stop()
+            harm(victim)
+            seen = len(leader.log())
+            until("the leader compacts its log", lambda seen=seen: fill(leader) or "marker at" in leader.log()[seen:])
+            victim.start()
+            wait_repaired(victim, count)
+            victim.wait_healthy()
+            check_hashes(cluster)
+        cluster.stop()
+        return "2 repairs"
+
+
+@test("repair-stuck-is-replaced", 15)
+def stuck(target):
+    """A member that cannot store the keyspace it receives counts as lost."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3, HEALING).start() as cluster:
+        victim = cluster.pick("follower")
+        others = [m for m in cluster.members if m is not victim]
+        spare = make_spare(cluster)
+        spare.start()
+        spare.wait_healthy()
+        for m in others + [victim]:
+            m.stop()
+        break_keyspace(victim)
+        victim.start()
+        wait_reason(victim, "waiting for a quorum")
+        os.makedirs(path(victim, "db.recv", "in", "the way"))
+        for m in others:
+            m.start()
+        wait_voters(others + [spare])
+        wait_spare(victim)
+        cluster.stop()
+        return "replaced"
+
+
+def exits(member, *words):
+    seen = len(member.log())
+    member.start()
+    until(f"{member.name} exits", lambda: member.proc.poll() is not None)
+    said = member.log()[seen:]
+    if member.proc.returncode != 1 or not all(word in said for word in words):
+        raise Failure(f"status {member.proc.returncode}: {said}")
+    return said
+
+
+@test("repair-sole-voter", 8)
+def sole_voter(target):
+    """The ways out that a single member names work, and keep the corrupt files."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 1).start() as cluster:
+        m = cluster.members[0]
+
+        def comes_back():
+            m.start()
+            m.wait_healthy()
+            if m.contents()[0] != contents:
+                raise Failure("writes are lost")
+            m.stop()
+
+        fill(m)
+        contents = m.contents()[0]
+        m.stop()
+        break_keyspace(m)
+        evidence = digests(path(m, "db")), digests(path(m, "wal")), sorted(os.listdir(path(m)))
+        said = exits(m, "The log is complete", "conclave restore")
+        if evidence != (digests(path(m, "db")), digests(path(m, "wal")), sorted(os.listdir(path(m)))):
+            raise Failure("the start changed files")
+        os.rename(*re.search(r"`mv (\S+) (\S+)`", said).groups())
+        shutil.copytree(path(m, "wal"), m.data_dir + ".wal")
+        comes_back()
+        fill(cluster.start().members[0])
+        contents = m.contents()[0]
+        m.stop()
+        shutil.copytree(path(m, "db"), m.data_dir + ".db")
+        for harm in (lambda: shutil.copytree(m.data_dir + ".wal", path(m, "wal"), dirs_exist_ok=True),
+                     lambda: break_wal(m)):
+            harm()
+            exits(m, "the log is damaged", "--force-new-cluster", "conclave restore")
+            cluster.flags = ["--force-new-cluster"]
+            comes_back()
+            cluster.flags = []
+            comes_back()
+        if not glob.glob(path(m, "wal", "corrupt", "*.wal")):
+            raise Failure("the corrupt WAL is gone")
+        shutil.rmtree(path(m, "db"))
+        os.rename(m.data_dir + ".db", path(m, "db"))
+        if "The log is complete" in exits(m, "but the log begins at", "conclave restore"):
+            raise Failure("it names a way out that cannot work")
+        return "4 findings"
