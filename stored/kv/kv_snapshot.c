@@ -38,6 +38,7 @@ enum {
 struct kv_snapshot {
     struct kv_snapshot_meta meta;
     struct kv_view *view;
+    int64_t last_main; /* of the last version in a frame */
     struct sha256 *sha;
     struct kv_tables_writer tables; /* until all of it was sent */
     struct buf frame;
@@ -130,6 +131,19 @@ static bool fill_tables(struct kv_snapshot *s)
     return true;
 }
 
+/* The receiver would refuse the gap and cancel the transfer before the view is verified at its end,
+ * and this member would never learn that it is corrupt. */
+static int report_gap(struct kv_snapshot *s)
+{
+    struct kv_viewed v;
+    int r;
+
+    do
+        r = kv_view_next(s->view, &v);
+    while (r == 1);
+    return r < 0 ? r : -EBADMSG;
+}
+
 /* Fills a frame. Returns 1 if there may be more versions, 0 at the end, or a negative errno. */
 static int fill_frame(struct kv_snapshot *s)
 {
@@ -141,6 +155,9 @@ static int fill_frame(struct kv_snapshot *s)
         kv_view_rewind(s->view);
     s->versions_begun = true;
     while (s->frame.len < FRAME_BYTES && (r = kv_view_next(s->view, &v)) == 1) {
+        if (v.main > MAX(MAX(s->last_main, s->meta.compact_revision), 1) + 1)
+            return report_gap(s);
+        s->last_main = v.main;
         kv_record_key(key, v.main, v.sub);
         wire_put_bytes(&s->frame, bytes_of(key, sizeof(key)));
         wire_put_bytes(&s->frame, v.record);
