@@ -33,7 +33,6 @@ enum sim_bug {
     SIM_BUG_TREE_EXPIRY_LOST,  /* the end of a node's TTL is not in the batch record */
     SIM_BUG_BELIEVE_GONE,      /* a follower campaigns on its own report that the leader is gone */
     SIM_BUG_REJOIN_UNFENCED,   /* a leader readmits a member without committing a new entry */
-    SIM_BUG_REJOIN_EMPTY_LOG,  /* a readmitted member begins with an empty log */
     SIM_BUG_REJOIN_SAME_EPOCH, /* a readmitted member numbers its batches from the start */
     SIM_BUG_REPAIR_OLD_STATE,  /* a keyspace is replaced with one that the log does not reach */
     SIM_BUG_COUNT

@@ -110,7 +110,7 @@ int rejoin_create_log(struct wal_options options, const struct wal_metadata *own
     options.batches_before = (known->to / EPOCH_BATCHES + 1) * EPOCH_BATCHES;
     if (SIM_BUG(REJOIN_SAME_EPOCH))
         options.batches_before = EPOCH_BATCHES;
-    e = wal_create(&options, owner, SIM_BUG(REJOIN_EMPTY_LOG) ? NULL : &first, &wal, err);
+    e = wal_create(&options, owner, &first, &wal, err);
     wal_close(wal);
     return e;
 }

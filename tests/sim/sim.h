@@ -7,6 +7,7 @@
  *   sim_node.c    one member: what raftd and stored do around the cores, with crashes between any
  *                 two steps
  *   sim_disk.c    disks that are lost or come back as an older copy, and what tells them
+ *   sim_repair.c  corrupt keyspaces and logs, and their repair
  *   sim_client.c  clients and their operations
  *   sim_lease.c   what stored does about leases around its keeper; sim_tenant.c: clients that hold
  *                 leases; sim_lease_check.c: when leases may end, and must
@@ -29,6 +30,7 @@
 #include "lib/util/prng.h"
 #include "raftd/core/raft.h"
 #include "raftd/logs/known_logs.h"
+#include "raftd/logs/repair_rules.h"
 #include "stored/lease/lease_clock.h"
 #include "stored/lease/lease_keeper.h"
 
@@ -290,6 +292,12 @@ struct sim_node {
     struct buf copy_state;
     uint64_t copy_to; /* and the log's newest batch */
 
+    bool lacks_state, lacks_log; /* corrupt, and not yet repaired */
+    struct sm_store *held;       /* a state that was fetched for the repair */
+    raft_index held_index;
+    uint64_t first_batch; /* of the log that the last repair created */
+    struct rejoin_fences fences;
+
     /* checker's memory */
     raft_term led_term;
     raft_index led_last;
@@ -317,6 +325,7 @@ enum event_type {
     EV_GONE,    /* a member is told that the process of member `from` has ended */
     EV_OWN,     /* an entry that stored proposes arrives at raftd */
     EV_REPLACE, /* an operator looks for members that are gone */
+    EV_REPAIR,  /* sim_repair.c */
     EV_SWAP,    /* a tenant revokes and grants at the moment its lease is due */
 };
 
@@ -338,6 +347,7 @@ struct committed {
     int64_t revision;    /* of the model after it */
     uint64_t chain_hash; /* of the state after it; 0: nobody said */
     bool has_chain;
+    uint64_t conf_op;   /* the operation, if it is a membership change */
     uint64_t tree_hash; /* likewise; 0: nobody looked */
 };
 
@@ -350,6 +360,7 @@ enum sim_kind {
     SIM_AUTH,
     SIM_DISKS,
     SIM_TREE,
+    SIM_REPAIR,
     SIM_KIND_COUNT
 };
 
@@ -392,6 +403,7 @@ struct sim {
     bool auth;       /* there are users, and an administrator */
     bool tree;       /* clients use API 2 as well */
     bool disks;      /* some are lost, or replaced by an older copy */
+    bool repairs;    /* keyspaces and logs become corrupt */
     bool tree_begun; /* somebody was told so */
     size_t admin_step;
     struct {
@@ -425,7 +437,7 @@ struct sim {
     struct hmap entries; /* (term, index) -> struct known_entry */
     struct hmap leaders; /* term -> id */
     struct hmap votes;   /* (term, voter) -> candidate */
-    uint64_t snapshots_installed, crashes, elections;
+    uint64_t snapshots_installed, crashes, elections, repair_count;
 };
 
 _Noreturn void sim_fail(struct sim *s, const char *fmt, ...) PRINTF_LIKE(2, 3);
@@ -455,6 +467,7 @@ raft_id sim_leader(const struct sim *s); /* newest term, up */
 
 /* sim_node.c */
 void node_create(struct sim *s, raft_id id, size_t bootstrap_count); /* 0: joins */
+struct wal_options node_wal_options(struct sim_node *n);
 void node_start(struct sim *s, struct sim_node *n);
 /* host: what was not synced may be lost; else only the process dies */
 void gone_announce(struct sim *s, raft_id id); /* sim_gone.c */
@@ -481,7 +494,17 @@ void disk_background(struct sim *s, struct sim_node *n);
 void disk_forget_copy(struct sim_node *n);
 void disk_lose(struct sim *s, struct sim_node *n);
 bool disk_is_missed(const struct sim *s); /* a voter without its own */
+bool disk_is_removing(struct sim *s);
 void disk_replace(struct sim *s);
+
+/* sim_repair.c */
+void repair_start(struct sim *s);
+void repair_event(struct sim *s, const struct event *e);
+void repair_background(struct sim *s, struct sim_node *n);
+void repair_ask_to_rejoin(struct sim *s, struct sim_node *n); /* until it is granted */
+size_t repair_count_voters(const struct sim *s);              /* that are under repair */
+/* The configuration as of a committed index, which raftd reads from its log. */
+void repair_conf_at(struct sim *s, raft_index index, struct raft_conf *ret);
 
 /* sim_client.c */
 struct sim_op *op_new(struct sim *s, enum op_kind kind);

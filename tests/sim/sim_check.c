@@ -65,15 +65,17 @@ void check_entries(struct sim *s, struct sim_node *n, struct raft_entry **entrie
 
 void check_message(struct sim *s, const struct raft_msg *m)
 {
+    /* A repaired log may vote again in a term in which its former vote can no longer win. */
+    uint64_t key = m->term << 24 | (uint64_t)s->nodes[m->from].disks << 8 | m->from;
     raft_id *had;
 
     if (m->type != RAFT_MSG_VOTE_RESP || m->reject || s->nodes[m->from].lost)
         return; /* one that lost its log does not know how it voted, and is not to be counted */
-    had = hmap_get(&s->votes, m->term << 8 | m->from);
+    had = hmap_get(&s->votes, key);
     if (had == NULL) {
         had = xmalloc(sizeof(*had));
         *had = m->to;
-        hmap_put(&s->votes, m->term << 8 | m->from, had);
+        hmap_put(&s->votes, key, had);
     }
     CHECK(s, *had == m->to,
           "node %" PRIu64 " votes for %" PRIu64 " and for %" PRIu64 " in term %" PRIu64, m->from,
@@ -124,6 +126,7 @@ static void agree_on(struct sim *s, struct sim_node *n, raft_index index, raft_t
           op->committed, index);
     CHECK(s, op->state != OP_REFUSED, "operation %" PRIu64 " was refused and is committed", op->id);
     op->committed = index;
+    s->log[index].conf_op = op->kind == OP_CONF ? op->id : 0;
     model_apply(&s->model, op, &op->expected);
     s->log[index].revision = s->model.revision;
     TRACE(s, "agreed %" PRIu64 " term %" PRIu64 " op %" PRIu64 " %s key %u -> revision %" PRId64,

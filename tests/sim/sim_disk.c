@@ -21,7 +21,7 @@ void disk_opened(struct sim_node *n)
     uint64_t durable = wal_durable_batch(n->wal);
 
     n->claim = (struct log_claim){.member = n->id,
-                                  .log = wal_salt(n->wal),
+                                  .log = log_number(n->wal),
                                   .process = n->id << 32 | n->life,
                                   .from = durable,
                                   .to = durable};
@@ -127,7 +127,7 @@ bool disk_is_missed(const struct sim *s)
 }
 
 /* A removal that may still be agreed on would leave too few. */
-static bool is_removing(struct sim *s)
+bool disk_is_removing(struct sim *s)
 {
     const struct sim_op *op = s->removal != 0 ? op_get(s, s->removal) : NULL;
 
@@ -137,7 +137,7 @@ static bool is_removing(struct sim *s)
 
 static bool may_lose_one(struct sim *s)
 {
-    return s->model.conf.voter_count >= 3 && !disk_is_missed(s) && !is_removing(s);
+    return s->model.conf.voter_count >= 3 && !disk_is_missed(s) && !disk_is_removing(s);
 }
 
 void disk_lose(struct sim *s, struct sim_node *n)

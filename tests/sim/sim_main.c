@@ -43,10 +43,13 @@ static const char *const bug_names[SIM_BUG_COUNT] = {
     [SIM_BUG_TREE_BLIND_SWAP] = "tree-blind-swap",
     [SIM_BUG_TREE_EXPIRY_LOST] = "tree-expiry-lost",
     [SIM_BUG_BELIEVE_GONE] = "believe-gone",
+    [SIM_BUG_REJOIN_UNFENCED] = "rejoin-unfenced",
+    [SIM_BUG_REJOIN_SAME_EPOCH] = "rejoin-same-epoch",
+    [SIM_BUG_REPAIR_OLD_STATE] = "repair-old-state",
 };
 
-static const char *const kind_names[SIM_KIND_COUNT] = {"any",    "mixed", "churn", "members",
-                                                       "leases", "auth",  "disks", "tree"};
+static const char *const kind_names[SIM_KIND_COUNT] = {
+    "any", "mixed", "churn", "members", "leases", "auth", "disks", "tree", "repair"};
 
 /* The kind of run in which a mistake shows soonest. */
 static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
@@ -67,6 +70,9 @@ static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
     [SIM_BUG_AUTH_KEPT_RANGES] = SIM_AUTH,
     [SIM_BUG_TREE_BLIND_SWAP] = SIM_TREE,
     [SIM_BUG_TREE_EXPIRY_LOST] = SIM_TREE,
+    [SIM_BUG_REJOIN_UNFENCED] = SIM_REPAIR,
+    [SIM_BUG_REJOIN_SAME_EPOCH] = SIM_REPAIR,
+    [SIM_BUG_REPAIR_OLD_STATE] = SIM_REPAIR,
     /* clang-format on */
 };
 
@@ -80,9 +86,11 @@ static int one(uint64_t seed, const struct sim_options *o)
     else if (!o->quiet)
         printf("seed %" PRIu64 ": ok, %" PRIu64 " steps, %" PRIu64 " agreed, %" PRIu64
                " done (%" PRIu64 " reads), %" PRIu64 " refused, %" PRIu64 " unknown, %" PRIu64
-               " terms led, %" PRIu64 " crashes, %" PRIu64 " snapshots, %" PRIu64 " changes\n",
+               " terms led, %" PRIu64 " crashes, %" PRIu64 " snapshots, %" PRIu64
+               " changes, %" PRIu64 " repairs\n",
                seed, s->steps, s->log_last, s->done_count, s->read_count, s->refused_count,
-               s->unknown_count, s->elections, s->crashes, s->snapshots_installed, s->conf_count);
+               s->unknown_count, s->elections, s->crashes, s->snapshots_installed, s->conf_count,
+               s->repair_count);
     sim_free(s);
     return r;
 }
@@ -125,7 +133,7 @@ static int usage(void)
 {
     fprintf(
         stderr,
-        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree] [--quiet]\n"
+        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree|repair] [--quiet]\n"
         "           (--seed N [--trace] [--until MS] | --seeds A..B | "
         "--self-test [SEEDS])\nbugs:");
     for (int i = 1; i < SIM_BUG_COUNT; i++)

@@ -26,7 +26,7 @@
         &(vec)[(count)++];                                                                         \
     }))
 
-static struct wal_options wal_options_of(struct sim_node *n)
+struct wal_options node_wal_options(struct sim_node *n)
 {
     return (struct wal_options){.io = wal_disk_io(n->disk),
                                 .wal_dir = "wal",
@@ -134,7 +134,7 @@ void node_create(struct sim *s, raft_id id, size_t bootstrap_count)
         entries[i] = (struct wal_entry){
             .index = i + 1, .term = 1, .type = RAFT_ENTRY_CONF, .data = buf_bytes(&data[i])};
     }
-    o = wal_options_of(n);
+    o = node_wal_options(n);
     r = wal_create(&o, &meta, bootstrap_count != 0 ? &first : NULL, &n->wal, &err);
     CHECK(s, r == 0, "wal_create: %s", err.text);
     wal_close(n->wal);
@@ -169,6 +169,22 @@ static void load_tail(struct sim *s, struct sim_node *n, struct raft_restore *a,
     *ret = tail;
 }
 
+/* Without a keyspace the core starts as if all committed entries were applied. */
+static void get_state(struct sim *s, struct sim_node *n, struct sm_state *ret,
+                      struct raft_conf *ret_conf)
+{
+    const struct wal_info *info = wal_info(n->wal);
+
+    if (n->sm != NULL) {
+        sm_get_state(n->sm, ret);
+        sm_get_conf(n->sm, ret_conf);
+        return;
+    }
+    *ret = (struct sm_state){.applied = MAX(info->hard_state.commit, info->snapshot.index)};
+    ret->term = s->log[ret->applied].term;
+    repair_conf_at(s, ret->applied, ret_conf);
+}
+
 static void start_raft(struct sim *s, struct sim_node *n)
 {
     const struct wal_info *info = wal_info(n->wal);
@@ -188,8 +204,7 @@ static void start_raft(struct sim *s, struct sim_node *n)
     struct sm_state st;
     int r;
 
-    sm_get_state(n->sm, &st);
-    sm_get_conf(n->sm, &a.conf);
+    get_state(s, n, &st, &a.conf);
     a.first_index = log_first(n, &a.before_term);
     load_tail(s, n, &a, &tail);
     CHECK(s, st.applied + 1 >= a.first_index,
@@ -206,6 +221,8 @@ static void start_raft(struct sim *s, struct sim_node *n)
           a.hard_state.commit, a.applied_index);
     if (st.applied > a.applied_index)
         raft_jump(n->raft, st.applied, st.term, &a.conf);
+    if (n->sm == NULL)
+        raft_deliver_pause(n->raft);
     for (size_t i = 0; i < a.tail_count; i++)
         raft_entry_unref(tail[i]);
     free(tail);
@@ -236,24 +253,31 @@ static void check_disk(struct sim *s, struct sim_node *n)
 
 void node_start(struct sim *s, struct sim_node *n)
 {
-    struct wal_options o = wal_options_of(n);
+    struct wal_options o = node_wal_options(n);
     struct wal_metadata meta = {.cluster_id = SIM_CLUSTER, .member_id = n->id};
     struct wal_error err;
-    struct sm_state st;
+    struct sm_state st = {0};
     int r;
 
     assert(n->state == NODE_DOWN);
     n->life++;
     n->sm_life++;
     r = wal_open(&o, &meta, &n->wal, &err);
+    if (n->lacks_log) {
+        CHECK(s, r == -EBADMSG, "node %" PRIu64 ": its corrupt WAL is not noticed", n->id);
+        repair_ask_to_rejoin(s, n);
+        return;
+    }
     CHECK(s, r == 0, "node %" PRIu64 ": wal_open: %s", n->id, err.text);
     disk_opened(n);
-    n->sm = sm_open(s, n->store, n->id);
-    lease_opened(s, n);
     n->state = NODE_UP;
     n->paused_until = 0;
-    sm_get_state(n->sm, &st);
-    check_chain(s, n, st.applied, st.chain_hash);
+    if (!n->lacks_state) {
+        n->sm = sm_open(s, n->store, n->id);
+        lease_opened(s, n);
+        sm_get_state(n->sm, &st);
+        check_chain(s, n, st.applied, st.chain_hash);
+    }
     start_raft(s, n);
     TRACE(s,
           "node %" PRIu64 " starts: log %" PRIu64 "..%" PRIu64 " term %" PRIu64 " commit %" PRIu64
@@ -301,6 +325,8 @@ static void drop_memory(struct sim_node *n)
     drop_apply_queue(n);
     sm_store_free(n->staged);
     n->staged = NULL;
+    sm_store_free(TAKE(n->held));
+    n->fences = (struct rejoin_fences){0};
     n->transfer_count = 0;
     n->read_count = 0;
 }
@@ -494,6 +520,8 @@ static void activate(struct sim *s, struct sim_node *n, struct write_item *w)
     if (w->staged == NULL)
         return; /* a jump: the state is there */
     w->activated = true;
+    n->lacks_state = false;
+    sm_store_free(TAKE(n->held));
     lease_gone(n);
     sm_close(n->sm);
     sm_store_free(n->store);
@@ -696,6 +724,7 @@ static void background(struct sim *s, struct sim_node *n)
 
     sim_post(s, sim_between(s, 20 * MS, 150 * MS), EV_BACKGROUND, n->id);
     disk_background(s, n);
+    repair_background(s, n);
     if (n->sm == NULL || n->activating)
         return;
     sm_background(n->sm, &s->prng, s->calm);
@@ -1012,7 +1041,7 @@ void node_event(struct sim *s, struct sim_node *n, const struct event *e)
         node_submit(s, n, op_get(s, e->a));
         return;
     case EV_SM_RESTART:
-        if (e->a == n->sm_life && n->sm == NULL)
+        if (e->a == n->sm_life && n->sm == NULL && !n->lacks_state)
             sm_restart(s, n);
         break;
     case EV_SNAP_DATA:

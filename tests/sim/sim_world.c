@@ -278,7 +278,7 @@ static void change_members(struct sim *s, struct sim_node *leader)
         what = PROTO_CONF_PROMOTE;
         id = c->learners[prng_below(&s->prng, c->learner_count)];
     } else if (c->voter_count >= 3 && (draw < 7 || c->voter_count >= 5)) {
-        if (disk_is_missed(s))
+        if (disk_is_missed(s) || repair_count_voters(s) != 0)
             return; /* as strict-reconfig-check has it: the others are needed */
         what = PROTO_CONF_REMOVE;
         id = sim_chance(s, 400) ? leader->id : c->voters[prng_below(&s->prng, c->voter_count)];
@@ -512,6 +512,8 @@ static void draw_character(struct sim *s)
         s->weights[N_HEAL] = 20;
         s->nemesis_ms = (uint32_t)sim_between(s, 200, 1500);
     }
+    s->repairs = s->options.kind == SIM_REPAIR ||
+                 (s->options.kind == SIM_ANY && !s->disks && s->seed % 4 == 1);
     if (s->members) {
         for (int i = 0; i < N_COUNT; i++)
             s->weights[i] = usual[i] / 2;
@@ -542,6 +544,7 @@ static void bootstrap(struct sim *s)
     static const size_t sizes[] = {1, 2, 3, 3, 3, 3, 5, 5};
     size_t count = s->churn                 ? (sim_chance(s, 600) ? 3 : 5)
                    : s->members || s->disks ? 3
+                   : s->repairs             ? (sim_chance(s, 700) ? 3 : 5)
                                             : sizes[prng_below(&s->prng, ARRAY_LEN(sizes))];
 
     for (raft_id id = 1; id <= count; id++) {
@@ -595,6 +598,9 @@ static void dispatch(struct sim *s, struct event *e)
     case EV_REPLACE:
         disk_replace(s);
         break;
+    case EV_REPAIR:
+        repair_event(s, e);
+        break;
     case EV_SPLIT:
         n = &s->nodes[e->a];
         if (!s->calm && e->b == 0)
@@ -630,6 +636,8 @@ static void run(struct sim *s)
         admin_start(s);
     if (s->disks)
         sim_post(s, SECOND, EV_REPLACE, 0);
+    if (s->repairs)
+        repair_start(s);
     sim_post(s, 2 * SECOND, EV_NEMESIS, 0);
     while (s->heap_count > 0) {
         struct event *e = heap_pop(s);
