@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import urllib.error
 import urllib.request
@@ -13,7 +14,7 @@ import urllib.request
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from corruption import flip
+from corruption import damage, flip, put_keys
 from harness import Cluster, Failure, until
 from load import Load
 from membership import add_member, ids
@@ -238,6 +239,84 @@ def lagging_source(target):
             raise Failure("writes are lost")
         cluster.stop()
         return "both were repaired"
+
+
+@test("repair-from-a-corrupt-member", 12)
+def corrupt_source(target):
+    """The sender finds that it is corrupt too, and both wait for the third member."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3, ["--scrub-interval", "0"]).start() as cluster:
+        victim, sender, healthy = cluster.members
+        put_keys(sender)
+        cluster.check_equal()
+        cluster.stop()
+        sender.start()
+        until("the sender has opened its keyspace", lambda: "stored is ready" in sender.log().split("==== start")[-1])
+        damage(sender)
+        break_keyspace(victim)
+        victim.start()
+        wait_reason(sender, "waiting for a member with a healthy keyspace")
+        if "sending the keyspace" not in sender.log() or os.path.exists(path(victim, "db.corrupt")):
+            raise Failure(sender.log()[-1500:])
+        healthy.start()
+        cluster.wait_healthy()
+        check_hashes(cluster)
+        cluster.stop()
+        return "both were repaired"
+
+
+@test("repair-interrupted", 12)
+def interrupted(target):
+    """The member is killed as each step is logged, and in the middle of moving its segments."""
+    if target.is_etcd:
+        return NOT_ETCD
+    steps = ("repair: the WAL is corrupt", "the corrupt WAL is kept", "repairing the keyspace",
+             "receiving the state", "received the state", "has been replaced")
+    with Cluster(target, 3).start() as cluster:
+        victim = cluster.pick("follower")
+        fill(victim)
+        restart_with(victim, break_wal)
+        for step in steps:
+            until(f"'{step}' is logged", lambda step=step: step in victim.log(), pause_s=0.001)
+            victim.kill("supervisor")
+        wait_repaired(victim)
+        victim.stop()
+        os.mkdir(path(victim, "wal", "corrupt.new"))
+        victim.start()
+        wait_repaired(victim, 2)
+        victim.wait_healthy()
+        check_hashes(cluster)
+        if os.path.exists(path(victim, "wal", "corrupt.new")):
+            raise Failure("corrupt.new is left")
+        cluster.stop()
+        return f"{len(steps)} kills"
+
+
+@test("repair-missing-keyspace-is-not-empty", 8)
+def not_empty(target):
+    """Until the WAL has been replayed, a new keyspace has no keys and no users."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 1).start() as cluster:
+        m = cluster.members[0]
+        fill(m)
+        contents = m.contents()[0]
+        raftd, supervisor = m.pause(["raftd", "supervisor"])
+        m.signal("stored", signal.SIGKILL)
+        until("stored has exited", lambda: not m.pid("stored"))
+        shutil.rmtree(path(m, "db"))
+        m.resume([supervisor])
+        until("stored has an empty keyspace", lambda: m.log().count("index 0, revision 1") == 2)
+        with m.client() as c:
+            try:
+                raise Failure(f"it serves {c.get('key0', serializable=True, timeout=1)}")
+            except grpc.RpcError:
+                m.resume([raftd])
+        if m.contents()[0] != contents:
+            raise Failure("writes are lost")
+        cluster.stop()
+        return "it waited for the WAL"
 
 
 @test("repair-learner-with-wal-dir", 10)
