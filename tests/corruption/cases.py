@@ -9,7 +9,7 @@ import time
 import damage
 import io_fault
 from fixture import SCRUB_S, Exited, Stuck
-from oracle import Refused, Wrong
+from oracle import Refused
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 # About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.
@@ -17,6 +17,10 @@ IO_CALLS = {("raftd", "write"): 66, ("raftd", "sync"): 76, ("raftd", "rename"): 
             ("stored", "write"): 95, ("stored", "sync"): 67, ("stored", "rename"): 14}
 WAY_OUT = re.compile(r"\brestore\b")
 READY = "ready to serve client requests"
+
+
+class Changed(Exception):
+    """A single member that found corruption has changed or removed files."""
 
 
 class Case:
@@ -57,9 +61,11 @@ class Case:
 
     def hit(self, member, older):
         seed = f"{self.name} {len(self.kinds)}"
+        only = self.only_file
+        if self.kinds:  # The second victim is often hit in the same kind of file, at another place.
+            only = self.kinds[0] if random.Random(f"{seed} same").random() < 0.25 else ""
         while True:
-            name = damage.choose_file(seed, member.data_dir, "" if self.kinds else self.only_file,
-                                      other_than=self.kinds[0] if self.kinds else None)
+            name = damage.choose_file(seed, member.data_dir, only)
             rng = random.Random(seed)
             try:
                 done = damage.corrupt(rng, member.data_dir, name, rng.choice(damage.METHODS), older)
@@ -167,13 +173,13 @@ class Case:
             changed = [n for n in sorted(before.keys() | after.keys())
                        if before.get(n, 0) != after.get(n, 0) and not n.lower().endswith("lock")]
             if changed:
-                raise Wrong(f"the start that found the corruption changed {changed}")
+                raise Changed(f"the start that found the corruption changed {changed}")
             return "refused to start"
         for suffix in (".ldb", ".wal"):  # LevelDB may have merged tables while the member served.
             intact, left = (sum(len(content[0]) for n, content in tree.items() if n.endswith(suffix) and n != name)
                             for tree in (before, after))
             if left < intact / 2:
-                raise Wrong(f"{left} of {intact} bytes of intact {suffix} files are left")
+                raise Changed(f"{left} of {intact} bytes of intact {suffix} files are left")
         return "exited"
 
     def run_io(self, fixture, library):

@@ -62,12 +62,12 @@ def kind_of(name):
     return re.sub(r"[0-9a-f]{16}|\d+", "N", name)
 
 
-def choose_file(seed, directory, only="", other_than=None):
+def choose_file(seed, directory, only=""):
     """Each kind draws its own lot, so a kind that comes or goes changes the choice of few seeds."""
     kinds = {}
     for name in names(directory):
         # Losing member/ is losing the directory, which is refused by design.
-        if name != "member/" and only in kind_of(name) and kind_of(name) != other_than:
+        if name != "member/" and only in kind_of(name):
             kinds.setdefault(kind_of(name), []).append(name)
 
     def lot(kind):

@@ -21,7 +21,7 @@ sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../clu
 
 import harness  # noqa: E402, I001 (it configures gRPC, so it comes first)
 import io_fault  # noqa: E402
-from cases import IO_CALLS, SHAPES, Case  # noqa: E402
+from cases import IO_CALLS, SHAPES, Case, Changed  # noqa: E402
 from fixture import Fixture, Stuck, scrub_flags  # noqa: E402
 from oracle import Wrong  # noqa: E402
 
@@ -50,8 +50,8 @@ def run_case(job):
         if not fixture.prepared:
             fixture.prepare()
         outcome, passed = case.run(fixture, library), True
-    except Wrong as e:
-        outcome, detail = "WRONG", f"\n     {e}"
+    except (Wrong, Changed) as e:
+        outcome, detail = type(e).__name__.upper(), f"\n     {e}"
     except Stuck as e:
         outcome, detail = "STUCK", f"\n     {e}"
     except Exception:
@@ -107,6 +107,13 @@ def has_room(directory):
     return os.access(directory, os.W_OK) and shutil.disk_usage(directory).free > 4 << 30
 
 
+def grouped(names):
+    """Each hundred by fixture, so that few workers have to prepare the rare ones."""
+    return [name for at in range(0, len(names), 100)
+            for name in sorted(names[at:at + 100], key=lambda n: (Case(n).size, Case(n).variant == "plain",
+                                                                  Case(n).variant))]
+
+
 def print_summary(results):
     by_kind = collections.defaultdict(collections.Counter)
     for result in results:
@@ -133,7 +140,8 @@ def main():
         library = io_fault.build(build)
         with multiprocessing.get_context("spawn").Pool(args.jobs, start_worker) as pool:
             def run(names):
-                for result in pool.imap_unordered(run_case, [(args, library, name) for name in names]):
+                jobs = [(args, library, name) for name in grouped(list(names))]
+                for result in pool.imap_unordered(run_case, jobs, max(1, min(4, len(jobs) // args.jobs // 3))):
                     print(f"{'ok  ' if result.passed else 'FAIL'} {result.name} {result.text}", flush=True)
                     results.append(result)
 
