@@ -32,3 +32,10 @@ const struct conf_field stored_conf_fields[] = {
     {FIELD("auto-compaction-retention", CONF_STRING, auto_compaction_retention)},
     CONF_END,
 };
+
+uint64_t stored_conf_quota_bytes(const struct stored_conf *conf)
+{
+    if (conf->quota_backend_bytes < 0)
+        return 0;
+    return conf->quota_backend_bytes > 0 ? (uint64_t)conf->quota_backend_bytes : 2ULL << 30;
+}

@@ -30,6 +30,9 @@ struct stored_conf {
     uint64_t slow_apply_ns; /* 0: no warning */
 };
 
+/* 0: no limit. */
+uint64_t stored_conf_quota_bytes(const struct stored_conf *conf);
+
 extern const struct conf_field stored_conf_fields[];
 
 #endif

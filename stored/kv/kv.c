@@ -52,7 +52,7 @@ void kv_get_stats(const struct kv *kv, struct kv_stats *ret)
         .key_count = kv->index.live_count - kv->endings.keys_left,
         .index_bytes = kv->index.memory_bytes,
         .cache_bytes = kv->cache.bytes,
-        .record_bytes = kv->index.record_bytes + v2_store_bytes(&kv->v2),
+        .record_bytes = kv->index.record_bytes + kv_v2_used_bytes(kv),
         .put_total = kv->put_total,
         .delete_total = kv->delete_total,
         .txn_total = kv->txn_total,

@@ -58,6 +58,9 @@ struct kv_args {
     bool keeps_checkpoint;
     /* A lease with more keys ends in steps, and the caller must run kv_ending_step. 0: no limit. */
     size_t lease_keys_at_once;
+    /* The values of the v2 API's last events count as in use, but only up to this size: no request
+     * can free them, so they must not be able to fill the quota. */
+    uint64_t v2_history_bytes_max;
     /* For tests; 0: the default. The size of an extent, and the garbage that any store may keep. */
     uint64_t extent_bytes, slack_bytes;
 };

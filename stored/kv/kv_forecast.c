@@ -20,7 +20,7 @@ uint64_t kv_live_bytes(const struct kv *kv)
 {
     uint64_t live = kv->index.live_bytes - FRAME_BYTES_MIN * kv->index.live_count;
 
-    return MIN(live, kv->index.record_bytes) + v2_store_bytes(&kv->v2);
+    return MIN(live, kv->index.record_bytes) + kv_v2_used_bytes(kv);
 }
 
 struct kv_forecast *kv_forecast_new(const struct kv *kv)

@@ -138,6 +138,7 @@ struct kv {
     struct metrics_histogram lease_ttls;
     struct auth_store auth;
     struct v2_store v2;
+    uint64_t v2_history_bytes_max;
     struct v2_loader *v2_loader; /* while it is read from the engine */
     uint64_t tables_generation;
     uint64_t auth_generation;
@@ -188,6 +189,12 @@ struct kv {
 static inline struct kv_position kv_position_now(const struct kv *kv)
 {
     return (struct kv_position){kv->revision, kv->applied_index};
+}
+
+/* What the v2 API adds to the bytes in use. */
+static inline uint64_t kv_v2_used_bytes(const struct kv *kv)
+{
+    return v2_store_bytes(&kv->v2) + MIN(kv->v2.history.value_bytes, kv->v2_history_bytes_max);
 }
 
 /* Whether a new iterator would see this batch, and exactly the versions that the extents count. */

@@ -302,6 +302,7 @@ static struct kv *kv_new(const struct kv_args *args)
     struct kv *kv = xcalloc(1, sizeof(*kv));
 
     kv->engine = args->engine;
+    kv->v2_history_bytes_max = args->v2_history_bytes_max;
     kv_index_init(&kv->index);
     lease_table_init(&kv->leases);
     kv->lease_ttls = (struct metrics_histogram){.first_ns = 1, .per_unit = 1, .buckets = 24};

@@ -108,7 +108,7 @@ static struct survey survey(const struct kv *kv)
  * but the budget never falls below an eighth, which bounds the cost of a round. */
 static uint64_t budget_bytes(const struct kv *kv, const struct survey *s)
 {
-    uint64_t in_use = kv->index.record_bytes + v2_store_bytes(&kv->v2);
+    uint64_t in_use = kv->index.record_bytes + kv_v2_used_bytes(kv);
     uint64_t checkpoint = kv->reclaim.checkpoint_bytes + kv_tables_bytes(kv);
     uint64_t slack = kv->reclaim.slack_bytes;
     uint64_t allowed = slack + in_use * 7 / 4, taken = s->needed_bytes + 2 * checkpoint;

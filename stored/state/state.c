@@ -25,6 +25,7 @@
 
 enum {
     LEASE_KEYS_AT_ONCE = 2000, /* two or three milliseconds */
+    V2_HISTORY_QUOTA_PART = 8,
     LOCK_RETRY_MS = 20,
     LOCK_LOG_EVERY = 500, /* retries */
 };
@@ -279,7 +280,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
 {
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *warning = NULL;
-    uint64_t started = loop_clock_ns();
+    uint64_t started = loop_clock_ns(), quota = stored_conf_quota_bytes(state->args.conf);
     struct kv_state opened;
     struct kv_stats stats;
     int r;
@@ -306,6 +307,8 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
                                   .auth_token_ttl_ms = token_ttl_ms,
                                   .lease_keys_at_once = LEASE_KEYS_AT_ONCE,
                                   .keeps_checkpoint = true,
+                                  .v2_history_bytes_max =
+                                      quota != 0 ? quota / V2_HISTORY_QUOTA_PART : UINT64_MAX,
                                   .checkpoint = state->checkpoint},
                 &state->kv, &error, &warning);
     if (warning != NULL)

@@ -41,8 +41,6 @@ enum {
     WAITING_MAX = 65536,
 };
 
-static const uint64_t QUOTA_BYTES_DEFAULT = 2ULL << 30;
-
 /* A write that waits for room or for the alarm. */
 struct waiting_write {
     struct list node;
@@ -299,9 +297,7 @@ struct stored_space *stored_space_new(const struct stored_space_args *args)
     struct stored_space *space = xcalloc(1, sizeof(*space));
 
     space->args = *args;
-    space->quota_bytes = space->args.conf->quota_backend_bytes == 0
-                             ? QUOTA_BYTES_DEFAULT
-                             : (uint64_t)MAX(space->args.conf->quota_backend_bytes, 0);
+    space->quota_bytes = stored_conf_quota_bytes(args->conf);
     list_init(&space->waiting);
     space->timer = loop_timer_new(space->args.loop, "space", on_space_timer, space);
     return space;

@@ -37,15 +37,22 @@ void v2_history_fini(struct v2_history *h, struct v2_garbage *g)
     *h = (struct v2_history){0};
 }
 
+static uint64_t value_bytes(const struct v2_event *e)
+{
+    return v2_node_value(e->node).len + (e->prev != NULL ? v2_node_value(e->prev).len : 0);
+}
+
 void v2_history_add(struct v2_history *h, struct v2_event *e, struct v2_garbage *g)
 {
     if (h->events == NULL)
         h->events = xcalloc(V2_HISTORY_EVENTS, sizeof(h->events[0]));
     if (h->count == V2_HISTORY_EVENTS) {
+        h->value_bytes -= value_bytes(&h->events[h->first]);
         v2_event_fini(&h->events[h->first], g);
         h->first = (h->first + 1) % V2_HISTORY_EVENTS;
         h->count--;
     }
+    h->value_bytes += value_bytes(e);
     h->events[(h->first + h->count++) % V2_HISTORY_EVENTS] = *e;
 }
 

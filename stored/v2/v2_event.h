@@ -52,6 +52,7 @@ enum { V2_HISTORY_EVENTS = 1000 /* etcd: v2store's eventHistory */ };
 struct v2_history {
     struct v2_event *events; /* a ring; NULL while it is empty */
     size_t first, count;
+    uint64_t value_bytes; /* of all events, new and previous ones */
 };
 void v2_history_fini(struct v2_history *h, struct v2_garbage *g);
 void v2_history_add(struct v2_history *h, struct v2_event *e, struct v2_garbage *g); /* takes it */
