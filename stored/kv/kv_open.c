@@ -281,7 +281,7 @@ static int cut_back(struct kv *kv, struct chain *c, char **ret_error)
 
 /* ---- opening ---- */
 
-/* The batch record a checkpoint ends with is there, trimming keeps it: else the two are not of one
+/* The batch record a checkpoint ends with is there, reclaiming keeps it: else the two are not of one
  * store. */
 static bool belongs(struct kv *kv)
 {
