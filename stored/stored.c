@@ -49,6 +49,14 @@ static void work(void *user)
     stored_ipc_admit_gateways(s);
 }
 
+static void on_displaced(void *user, const char *path)
+{
+    struct stored *s = user;
+
+    if (!stored_repair_displaced(s, path))
+        s->args.displaced(s->args.user, path);
+}
+
 static void make_base(struct stored *s)
 {
     s->work_hook = loop_hook_new(s->args.loop, "stored work", LOOP_PHASE_WORK, work, s);
@@ -61,8 +69,8 @@ static void make_base(struct stored *s)
     });
     s->anchor = stored_anchor_new(&(struct stored_anchor_args){
         .loop = s->args.loop,
-        .displaced = s->args.displaced,
-        .user = s->args.user,
+        .displaced = s->args.displaced != NULL ? on_displaced : NULL,
+        .user = s,
     });
     s->state = stored_state_new(&(struct stored_state_args){
         .run_dir = s->run_dir,

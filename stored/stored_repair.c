@@ -9,12 +9,40 @@
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
 #include "lib/util/macros.h"
+#include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/store_members.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
+#include "stored/state/stored_dir.h"
 #include "stored/stored.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
+
+static bool has_other_voters(const struct stored_state *state)
+{
+    const struct store_members *members = kv_members(stored_state_kv(state));
+
+    for (size_t i = 0; i < members->count; i++) {
+        const struct store_member *m = &members->list[i];
+
+        if (m->id != stored_state_member_id(state) && !m->removed && !m->is_learner)
+            return true;
+    }
+    return false;
+}
+
+bool stored_repair_displaced(struct stored *s, const char *path)
+{
+    const struct stored_dir *dir = stored_state_dir(s->state);
+    CLEANUP(freep) char *text = xasprintf("%s was deleted or replaced", path);
+
+    if (file_is_displaced(dir->fd, dir->path) || !has_other_voters(s->state))
+        return false;
+    stored_turn_corrupt(s->turn, text);
+    return true;
+}
 
 static void fill_hello(void *user, struct buf *body)
 {

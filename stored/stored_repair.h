@@ -6,8 +6,13 @@
 #ifndef CONCLAVE_STORED_STORED_REPAIR_H
 #define CONCLAVE_STORED_STORED_REPAIR_H
 
+#include <stdbool.h>
+
 struct stored;
 
+/* Reports a displaced member/db as corruption and returns true, if the directory above it is in
+ * place and another voter can repair it. */
+bool stored_repair_displaced(struct stored *s, const char *path);
 /* Dials raftd. Returns 0 or a logged negative errno. */
 int stored_repair_start(struct stored *s);
 void stored_repair_turn(struct stored *s);

@@ -8,6 +8,7 @@
 #include "raftd/replication/readies.h"
 
 #include <inttypes.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/daemon/daemon.h"
@@ -46,6 +47,7 @@ struct readies {
     struct slot slots[RAFTD_READIES_MAX];
     size_t slot_head, slot_count;
     struct wal_thread *wal_thread;
+    atomic_bool has_other_voters; /* for the WAL's thread; as of the last tick */
     uint64_t wal_submitted, wal_durable;
     struct wal_entry *wal_batch; /* scratch */
     size_t wal_batch_cap;
@@ -89,15 +91,28 @@ static void on_wal_fatal(void *user, int err, const char *what)
                  strerror(err < 0 ? -err : err));
 }
 
+/* If more than the segment is gone, the supervisor notices that and ends the member. */
 static void on_wal_displaced(void *user, const char *path)
 {
     struct readies *q = user;
 
+    if (atomic_load(&q->has_other_voters))
+        disk_report_corruption(q->args.disk, xasprintf("%s was deleted or replaced", path));
     daemon_displaced(q->args.self->daemon, path);
+}
+
+static void note_voters(struct readies *q)
+{
+    const struct raftd_members *members = roster_members(q->args.roster);
+
+    atomic_store(&q->has_other_voters,
+                 members->count != 0 &&
+                     !raftd_members_is_sole_voter(members, q->args.self->member_id));
 }
 
 void readies_start(struct readies *q)
 {
+    note_voters(q);
     q->wal_thread = wal_thread_new(&(struct wal_thread_args){
         .loop = q->args.self->loop,
         .wal = disk_wal(q->args.disk),
@@ -266,6 +281,7 @@ void readies_shorten_log(struct readies *q)
     struct wal_snapshot marker = {.index = index};
     struct wal_batch batch = {.snapshot = &marker};
 
+    note_voters(q);
     if (q->dropped_index < q->drop_index && !write_waits(q))
         drop_entries(q);
     /* The marker gets the current member table, so no change may lie above its index. It must

@@ -17,7 +17,7 @@ from etcd3.etcdrpc import rpc_pb2 as pb
 from corruption import damage, flip, put_keys
 from harness import Cluster, Failure, until
 from load import Load
-from membership import add_member, ids
+from membership import add_member, ctl, ids
 from standby import HEALING, make_spare, wait_spare, wait_voters
 from tests import finish, test
 from tls import Certs
@@ -264,6 +264,53 @@ def corrupt_source(target):
         check_hashes(cluster)
         cluster.stop()
         return "both were repaired"
+
+
+@test("repair-while-running", 8)
+def while_running(target):
+    """The leader's keyspace is moved away, and then its WAL segment is deleted."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        victim = cluster.pick("leader")
+        fill(victim)
+        os.rename(path(victim, "db"), victim.data_dir + ".db")
+        wait_repaired(victim)
+        victim.wait_healthy()
+        os.unlink(glob.glob(path(victim, "wal", "*.wal"))[0])
+        wait_repaired(victim, 2)
+        cluster.wait_healthy()
+        check_hashes(cluster)
+        cluster.stop()
+        return "2 repairs"
+
+
+@test("repair-disarms-the-alarm", 8)
+def disarms(target):
+    """With auth enabled, and only the alarm of the member that was repaired."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3, ["--bcrypt-cost", "4"]).start() as cluster:
+        victim, other = cluster.pick("follower"), cluster.pick("leader")
+        victim_id, other_id = (int(ids(other)[m.name], 16) for m in (victim, other))
+        with other.client() as c:
+            for member_id in victim_id, other_id:
+                c.maintenance.Alarm(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member_id,
+                                                    alarm=pb.CORRUPT), timeout=5)
+        for command in ("user add root:secret", "role add root", "user grant-role root root", "auth enable"):
+            ctl(other, *command.split())
+        restart_with(victim, break_keyspace)
+        wait_repaired(victim)
+        until("one alarm is left",
+              lambda: ctl(other, "--user=root:secret", "alarm", "list") == f"memberID:{other_id} alarm:CORRUPT")
+        with victim.client() as c:
+            try:
+                raise Failure(f"it serves {c.get('key', serializable=True)} without a user")
+            except grpc.RpcError as e:
+                if "user name is empty" not in e.details():
+                    raise
+        cluster.stop()
+        return "its own alarm was disarmed"
 
 
 @test("repair-interrupted", 12)
