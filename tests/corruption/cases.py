@@ -151,8 +151,9 @@ class Case:
         # The hash waits until LevelDB has every write. Before that, the WAL's end has no witness.
         fixture.retry("a reference hash", fixture.probes(member).hash)
         self.take_down(fixture, [member])
+        log_start = len(member.log())  # A running member may report the corruption at once.
         name = self.hit(member, older)
-        before, log_start = damage.read_tree(member.data_dir), len(member.log())
+        before = damage.read_tree(member.data_dir)
         starting = self.moment != "running"
         try:
             if not starting:

@@ -135,5 +135,7 @@ def corrupt(rng, directory, name, method, older_trees):
             os.pwrite(f.fileno(), bytes(min(block, size - offset)), offset)
             return f"{block} bytes zeroed at {offset} of {len(data)}"
         bit = rng.randrange(8)
+        while name == "format" and bytes([data[offset] ^ 1 << bit]).isdigit():
+            bit = (bit + 1) % 8  # Another digit is what another release writes, and a newer format must be refused.
         os.pwrite(f.fileno(), bytes([data[offset] ^ 1 << bit]), offset)
         return f"bit {bit} flipped at {offset} of {len(data)}"
