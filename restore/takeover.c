@@ -264,6 +264,7 @@ static int build(struct takeover *t, struct loop *loop)
                                                    .vote = log->vote,
                                                    .commit = MAX(log->commit, t->index)},
                                     .members = buf_bytes(&members),
+                                    .accepts_inconsistency = true,
                                     .chain_hash = kv_carried_hash(t->index, t->term),
                                     .fill_v2 = fill_v2,
                                     .fill_log = carry,
@@ -274,19 +275,25 @@ static int build(struct takeover *t, struct loop *loop)
     return e;
 }
 
+/* etcd serves a history with gaps, and some of its releases leave them. A migration has no other
+ * file to turn to, so gaps are reported and not refused. */
 static char *describe(const struct takeover *t)
 {
+    static const char incomplete[] =
+        "\nWarning: etcd's history is incomplete, so keys may be missing or outdated. Backups fail "
+        "verification until you compact at the current revision";
     const struct kv_import_result *i = &t->built.imported;
 
     return xasprintf("took over etcd's data in %s: member %" PRIx64 " of cluster %" PRIx64 "\n"
                      "it has revision %" PRId64 ", %" PRIu64 " keys in %" PRIu64
                      " versions, %" PRIu64 " leases, %" PRIu64 " users, %" PRIu64 " roles, %" PRIu64
                      " keys of API 2, and %" PRIu64 " entries of its log to execute\n"
-                     "etcd's files are in %s%s%s, unchanged",
+                     "etcd's files are in %s%s%s, unchanged%s",
                      t->place.data_dir, t->log.member_id, t->log.cluster_id, i->revision,
                      t->built.imported.key_count, i->version_count, i->lease_count, i->user_count,
                      i->role_count, i->v2_count, t->carried_count, t->place.kept,
-                     *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal);
+                     *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal,
+                     i->inconsistent_count > 0 ? incomplete : "");
 }
 
 int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error)

@@ -22,9 +22,13 @@ bool takeover_is_due(const char *data_dir)
 
 static void take_line(void *user, const char *line)
 {
-    static const char error[] = "Error: ";
+    static const char error[] = "Error: ", warning[] = "Warning: ";
     char **why = user;
 
+    if (strncmp(line, warning, sizeof(warning) - 1) == 0) {
+        log_warn("%s", line + sizeof(warning) - 1);
+        return;
+    }
     if (strncmp(line, error, sizeof(error) - 1) != 0) {
         log_info("%s", line);
         return;

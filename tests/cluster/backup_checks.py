@@ -155,3 +155,27 @@ def v2_command(target):
         result = v2_backup(m, cluster.dir + "/bad", "--with-v3")
         expect((result.returncode, os.path.exists(cluster.dir + "/bad")), (1, False), result.stderr)
     return result.stderr.strip()
+
+
+@test("takeover-incomplete-history", 4)
+def takeover_of_incomplete_history(target):
+    """etcd starts on such a database, so the migration must too."""
+    with Cluster(Target("etcd"), 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        with m.client() as c:
+            c.put("hot", "first", timeout=30)
+            revision = c.put("hot", "second", timeout=30).header.revision
+        m.stop()
+        db = Path(m.data_dir, "member/snap/db")
+        db.write_bytes(db.read_bytes().replace(b"\x20\x02\x2a\x06second", b"\x20\x03\x2a\x06second"))
+        cluster.target = target
+        m.start()
+        m.wait_healthy()
+        expect("etcd's history is incomplete" in m.log(), True, "a warning in the log")
+        must(5, "does not follow", *ctl(m), "snapshot", "backup", "saved", "--min-free-mib=1")
+        with m.client() as c:
+            expect(c.get("hot", timeout=30)[0].value, b"second", "the value")
+            compact(c, revision)
+        backup(m, says="verified")
+    return "accepted with a warning, and a compaction makes backups pass"
