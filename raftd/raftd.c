@@ -356,6 +356,7 @@ static void make_replication(struct raftd *r)
         .snap_sender = r->snap_sender,
         .snap_receiver = r->snap_receiver,
         .messenger = r->messenger,
+        .peers = r->peers,
     });
 }
 

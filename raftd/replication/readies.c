@@ -24,6 +24,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
@@ -32,6 +33,7 @@
 enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
 /* A follower that never catches up must not fill the disk. */
 static const uint64_t HELD_BYTES_MAX = 2ULL << 30;
+enum { HELD_STEP_BYTES = 64 << 20 };
 /* The settings count entries, and 15,000 entries of 1 MB would fill 15 GB. The log is therefore
  * also compacted when it exceeds this much per entry that the settings allow, or the minimum. */
 enum { LOG_BYTES_PER_ENTRY = 16 << 10, LOG_BYTES_MIN = 256 << 20 };
@@ -264,6 +266,39 @@ static uint64_t log_bytes_max(uint64_t every, uint64_t keep)
     return MAX(entries * LOG_BYTES_PER_ENTRY, (uint64_t)LOG_BYTES_MIN);
 }
 
+/* Lowers `index` to the last entry that the follower has, if it is connected and the log can still
+ * serve it. */
+static uint64_t limit_for_follower(const struct readies *q, uint64_t id, uint64_t index)
+{
+    struct raft_progress p;
+
+    if (!raft_get_progress(consensus_raft(q->args.consensus), id, &p) ||
+        !peers_is_up(q->args.peers, id) || p.state == RAFT_SNAPSHOT ||
+        p.match_index + 1 < q->dropped_index)
+        return index;
+    return MIN(index, p.match_index);
+}
+
+/* The index up to which the log exceeds `bytes`. Large entries pass that limit within seconds, so
+ * it is raised for a follower that lags: it would otherwise need one snapshot after another. The
+ * result is the start of a segment, so that a marker is not due at every tick. */
+static uint64_t find_excess(const struct readies *q, uint64_t bytes)
+{
+    const struct raft_conf *conf = raft_get_conf(consensus_raft(q->args.consensus));
+    const struct wal *wal = disk_wal(q->args.disk);
+    uint64_t index = wal_index_of_tail(wal, bytes), needed = index;
+
+    for (uint32_t i = 0; i < conf->voter_count; i++)
+        needed = limit_for_follower(q, conf->voters[i], needed);
+    for (uint32_t i = 0; i < conf->learner_count; i++)
+        needed = limit_for_follower(q, conf->learners[i], needed);
+    for (uint64_t held = 0; index > needed && held < HELD_BYTES_MAX;) {
+        held += HELD_STEP_BYTES;
+        index = wal_index_of_tail(wal, bytes + held);
+    }
+    return index;
+}
+
 void readies_shorten_log(struct readies *q)
 {
     const struct raftd_self *self = q->args.self;
@@ -273,8 +308,7 @@ void readies_shorten_log(struct readies *q)
                                                               : CATCHUP_DEFAULT;
     uint64_t index =
         MIN(feed_durable_index(q->args.feed), consensus_status(q->args.consensus)->stored_index);
-    uint64_t excess_index =
-        MIN(wal_index_of_tail(disk_wal(q->args.disk), log_bytes_max(every, keep)), index);
+    uint64_t excess_index = MIN(find_excess(q, log_bytes_max(every, keep)), index);
     bool due = index >= q->marker_index + every ||
                (index >= q->marker_index && excess_index > q->drop_index);
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;

@@ -12,6 +12,7 @@ struct messenger;
 struct raft_ready;
 struct raftd_self;
 struct readies;
+struct peers;
 struct roster;
 struct snap_receiver;
 struct snap_sender;
@@ -26,6 +27,7 @@ struct readies_args {
     struct snap_sender *snap_sender;
     struct snap_receiver *snap_receiver;
     struct messenger *messenger;
+    struct peers *peers;
 };
 
 struct readies *readies_new(const struct readies_args *args);

@@ -4,6 +4,7 @@ import glob
 import os
 import re
 
+from failover import hanging_syncs
 from harness import Cluster, Failure, until
 from tests import test
 from tests_watch import metric
@@ -33,6 +34,25 @@ def bounded_in_bytes(target):
         if member.contents() != before:
             raise Failure("the keys differ after a restart")
         return f"{len(segments(member))} segments after 400 MB"
+
+
+@test("wal-kept-for-a-slow-follower", 12)
+def kept_for_a_slow_follower(target):
+    """A follower that is connected, but lags by more than the limit in bytes, catches up from the log."""
+    if target.is_etcd:
+        return "etcd only counts entries"
+    with Cluster(target, 3, ["--election-timeout", "3000"]).start() as cluster:
+        leader, slow = cluster.pick("leader"), cluster.pick("follower")
+        with hanging_syncs(slow.pid("raftd")), leader.client() as client:
+            for i in range(300):
+                client.put(f"key{i % 4}", bytes([i % 256]) * (1 << 20), timeout=30)
+            if len(segments(leader)) <= 5:
+                raise Failure(f"the leader has dropped entries that the follower needs: {segments(leader)}")
+        until("the limit holds again", lambda: len(segments(leader)) <= 4, timeout_s=120)
+        cluster.check_equal()
+        if "sending the keyspace" in leader.log():
+            raise Failure("the follower needed a snapshot")
+        return "no snapshot after a lag of 300 MB"
 
 
 @test("wal-scrub", 6)
