@@ -204,12 +204,37 @@ static bool would_change(const char *path, const char *text)
     return read(fd, old, strlen(text) + 1) < 0 || strcmp(old, text) != 0;
 }
 
-/* The same line may have been run by a release that wrote no compaction settings. That file stays
- * as it is, because its cluster may rely on its history. */
+static bool lacks_line(const char *path, const char *wanted)
+{
+    FILE *f = fopen(path, "re");
+    CLEANUP(freep) char *line = NULL;
+    size_t size = 0;
+    bool found = false;
+
+    if (f == NULL)
+        return false;
+    while (!found && getline(&line, &size, f) >= 0)
+        found = strncmp(line, wanted, strlen(wanted)) == 0;
+    fclose(f);
+    return !found;
+}
+
+/* A cluster that was set up without compaction settings may rely on its history, and one member
+ * with them would compact it for all. So neither running the same command again nor replacing a
+ * member adds them. */
 static char *choose_text(const struct setup *s)
 {
     CLEANUP(freep) char *plain = make_text(s, false);
 
+    if (s->join && lacks_line(s->output, "quota-auto-compaction: true")) {
+        printf("Note: %s gets no compaction settings; copy those of the other members.\n",
+               s->output);
+        return TAKE(plain);
+    }
+    if (s->join)
+        printf("Note: the compaction settings in %s affect the whole cluster; make them match "
+               "those of the other members.\n",
+               s->output);
     if (s->force || access(s->output, F_OK) != 0 || would_change(s->output, plain))
         return make_text(s, true);
     printf("Note: %s keeps all history; --force adds automatic compaction.\n", s->output);

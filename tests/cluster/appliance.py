@@ -206,6 +206,9 @@ def setup_and_check(target):
                 raise Failure(f"setup does not bound the history: {text}")
             f.truncate(text.index("# Keep a day"))
         must(0, "keeps all history", *setup, "--encrypt=false", "127.0.0.2", "127.0.0.1", "127.0.0.3")
+        must(0, "gets no compaction", *setup, "--force", "--join", "127.0.0.2", "127.0.0.1", "127.0.0.3")
+        with open("c.yml") as f:
+            expect("compaction" in f.read(), False, "a replaced member compacts the history of its cluster")
         must(0, "", config, "--is-member")
         must(1, "", config, "--has-local-proxy")  # the member has that address
         must(1, "--force", *setup, "127.0.0.2")
