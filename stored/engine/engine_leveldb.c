@@ -502,8 +502,11 @@ static void merge_ranges(struct engine_leveldb *e, struct bytes ranges)
             from = next_from;
         to = next_to;
     }
-    if (to.len > 0)
-        merge_range(e, from, to);
+    /* Even an empty range flushes the write buffer, and only then does LevelDB delete the tables that
+     * an iterator has kept. */
+    if (to.len == 0)
+        from = to = BYTES_LIT("\0");
+    merge_range(e, from, to);
 }
 
 /* A merge returns no result, but LevelDB fails every write after an error in the background. */

@@ -83,7 +83,7 @@ void engine_leveldb_sync_written(struct engine_leveldb *e);
 void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
                               uint64_t min_bytes);
 /* LevelDB merges the tables of these ranges on a worker, so that what was deleted there takes no
- * room any more; writes and reads continue. Takes the list. One merge runs at a time. `done` comes
+ * room any more; writes and reads continue. Takes the list, which may be empty. One merge runs at a time. `done` comes
  * on the loop thread, unless the engine is closed or has failed. */
 void engine_leveldb_merge(struct engine_leveldb *e, struct buf *ranges, void (*done)(void *user),
                           void *user);

@@ -57,6 +57,15 @@ bool engine_synced_read(const char *dir, struct engine_synced *ret)
     return true;
 }
 
+int engine_synced_remove(const char *dir)
+{
+    CLEANUP(closep) int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (fd < 0 || (unlinkat(fd, SYNCED_NAME, 0) != 0 && errno != ENOENT))
+        return -errno;
+    return fsync(fd) == 0 ? 0 : -errno;
+}
+
 uint64_t engine_file_number(const char *name, const char *prefix, const char *suffix)
 {
     const char *digits = name + strlen(prefix);

@@ -24,6 +24,8 @@ struct engine_synced {
 
 /* False: the file is missing or invalid. */
 bool engine_synced_read(const char *dir, struct engine_synced *ret);
+/* Durably. Returns 0 or a negative errno. */
+int engine_synced_remove(const char *dir);
 
 enum engine_sync_mode { ENGINE_SYNC_NOTHING, ENGINE_SYNC_AT_ONCE, ENGINE_SYNC_GENTLY };
 

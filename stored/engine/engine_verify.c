@@ -37,6 +37,7 @@ struct name {
 struct cut {
     struct name name;
     size_t at;
+    bool is_below_synced; /* the torn record began before the last sync */
 };
 
 struct check {
@@ -181,6 +182,8 @@ static int read_current(struct check *c, uint64_t *ret_number)
 static int check_end(struct check *c, struct name name, size_t file_bytes, struct ldb_log_end end,
                      uint64_t synced_bytes)
 {
+    bool is_below_synced = end.records_end < synced_bytes;
+
     if (file_bytes < synced_bytes)
         return corrupt(c, name.text, "has %zu bytes, but %" PRIu64 " were synced", file_bytes,
                        synced_bytes);
@@ -192,7 +195,8 @@ static int check_end(struct check *c, struct name name, size_t file_bytes, struc
     if (end.checked_end < synced_bytes || (!c->has_synced && end.tail == LDB_TAIL_INVALID))
         return corrupt(c, name.text, "has an invalid record at offset %zu", end.checked_end);
     if (end.tail != LDB_TAIL_PARTIAL)
-        buf_append(&c->cuts, &(struct cut){name, end.records_end}, sizeof(struct cut));
+        buf_append(&c->cuts, &(struct cut){name, end.records_end, is_below_synced},
+                   sizeof(struct cut));
     return 0;
 }
 
@@ -371,6 +375,8 @@ static int cut_torn(struct check *c)
             buf_append(&torn, f.content.data + cuts[i].at, f.content.len - cuts[i].at);
             r = write_durably(torn_path, buf_bytes(&torn));
         }
+        if (r == 0 && cuts[i].is_below_synced) /* The next start would miss those bytes. */
+            r = engine_synced_remove(c->dir);
         if (r == 0 && truncate(path, (off_t)cuts[i].at) != 0)
             r = -errno;
         if (r < 0)

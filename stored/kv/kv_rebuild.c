@@ -75,8 +75,8 @@ static void look_up(struct rebuild *b, int64_t main, uint32_t sub, struct bytes 
 
     if (kv_record_decode(value, &record) != 0)
         return; /* If the index has it, its bytes are missed. */
-    e = main < kv->compact_revision ? kv_index_find(&kv->index, record.key) : NULL;
-    if (main < kv->compact_revision && (e == NULL || !kv_entry_has(e, main, sub)))
+    e = main <= kv->compact_revision ? kv_index_find(&kv->index, record.key) : NULL;
+    if (main <= kv->compact_revision && (e == NULL || !kv_entry_has(e, main, sub)))
         kv_extents_note_dead(&kv->extents, main, value.len, record.is_delete, -1);
     else if (!record.is_delete)
         b->indexed_bytes += value.len;

@@ -156,6 +156,7 @@ static void take_version(struct kv *kv, struct kv_extent *after, const struct kv
 {
     struct kv_reclaim_run *run = kv->reclaim.run;
     const struct kv_entry *e = kv_index_find(&kv->index, v->data);
+    /* The compact revision itself stays whole, for watchers that start there. */
     bool is_dead =
         v->main < kv->compact_revision && (e == NULL || !kv_entry_has(e, v->main, v->sub));
     uint8_t key[KV_RECORD_KEY_BYTES];

@@ -1,5 +1,5 @@
 /*
- * From the compact revision on, the view has every version. Below it, it has at most one per key;
+ * Above the compact revision, the view has every version. Up to it, it has at most one per key;
  * those are listed in a walk over the index, and sorted by whoever reads first.
  */
 #include "stored/kv/kv_view.h"
@@ -28,7 +28,7 @@ struct kv_view {
     struct buf cursor;
     int64_t cursor_revision; /* the next one of the cursor's key; 0: its first */
     bool is_prepared;
-    struct buf kept; /* struct kv_revision, below the compact revision */
+    struct buf kept; /* struct kv_revision, up to the compact revision */
 
     /* reading */
     struct kv_engine_iter *it;
@@ -85,14 +85,24 @@ void kv_view_free(struct kv_view *v)
 
 /* ---- the index ---- */
 
+/* A compaction keeps the newest put, or a deletion in its own revision, which watchers may ask for. */
 static void list_kept(struct kv_view *v, const struct kv_entry *e)
 {
-    struct kv_version kept;
+    struct kv_cell cells[CELLS_AT_ONCE], kept;
+    struct kv_version put;
+    size_t count;
 
-    if (!kv_entry_at(e, v->compact_revision, &kept) || kept.main == v->compact_revision)
-        return;
+    if (kv_entry_at(e, v->compact_revision, &put)) {
+        kept = (struct kv_cell){put.main, put.sub, put.size};
+    } else {
+        count =
+            kv_entry_versions(e, v->compact_revision, v->compact_revision, cells, ARRAY_LEN(cells));
+        if (count == 0)
+            return;
+        kept = cells[count - 1];
+    }
     buf_append(&v->kept, &(struct kv_revision){kept.main, kept.sub}, sizeof(struct kv_revision));
-    v->list_digest += cell_hash((struct kv_cell){kept.main, kept.sub, kept.size});
+    v->list_digest += cell_hash(kept);
 }
 
 /* Lists some versions of the cursor's key, and returns how many. */
@@ -103,7 +113,7 @@ static size_t list_versions(struct kv_view *v, const struct kv_entry *e)
 
     if (v->cursor_revision == 0) {
         list_kept(v, e);
-        v->cursor_revision = MAX(v->compact_revision, 1);
+        v->cursor_revision = MAX(v->compact_revision + 1, 1);
     }
     count = kv_entry_versions(e, v->cursor_revision, v->revision, cells, ARRAY_LEN(cells));
     /* A revision may delete a key and put it again, so its versions stay in one call. */
@@ -186,7 +196,7 @@ void kv_view_rewind(struct kv_view *v)
 
 static bool is_in_view(struct kv_view *v, int64_t main, uint32_t sub)
 {
-    if (main >= v->compact_revision)
+    if (main > v->compact_revision)
         return true;
     if (v->kept_at == v->kept.len ||
         compare_revisions(v->kept.data + v->kept_at, &(struct kv_revision){main, sub}) != 0)

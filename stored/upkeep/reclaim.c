@@ -4,7 +4,7 @@
  * never return to the oldest.
  *
  * A merge that a stop interrupted, or that an earlier release never made, leaves tables that are
- * larger than their records. Those are looked for whenever the files are much larger than expected.
+ * larger than their records, and an iterator keeps merged tables on disk. Both are looked for whenever the files are much larger than expected.
  */
 #include "stored/upkeep/reclaim.h"
 
@@ -42,7 +42,7 @@ struct stored_reclaim {
     bool is_merging;
     void (*all_done)(void *user); /* NULL: nobody asks for everything */
     void *all_user;
-    bool is_all_begun;
+    bool is_all_flushed, is_all_begun;
     uint64_t round_count;
 };
 
@@ -139,6 +139,12 @@ static void check(struct stored_reclaim *reclaim)
         merge_erased(reclaim, reclaim->is_all_begun);
         return;
     }
+    if (reclaim->all_done != NULL && !reclaim->is_all_flushed) {
+        /* A value and its delete in one table of the lowest level would never be merged. */
+        reclaim->is_all_flushed = true;
+        merge(reclaim, &BUF_INIT);
+        return;
+    }
     if (now - reclaim->checked_ms < CHECK_MS)
         return;
     reclaim->checked_ms = now;
@@ -203,6 +209,7 @@ void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user)
     assert(reclaim->all_done == NULL);
     reclaim->all_done = done;
     reclaim->all_user = user;
+    reclaim->is_all_flushed = false;
     reclaim->checked_ms = 0;
     stored_turn_request(reclaim->args.turn);
 }

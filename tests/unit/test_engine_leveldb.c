@@ -571,6 +571,26 @@ Test(engine, a_merge_of_several_steps_frees_its_range)
     cr_assert_eq(count_all(), KEPT);
 }
 
+Test(engine, tables_that_an_iterator_kept_go_with_the_next_merge_of_nothing)
+{
+    enum { VALUES = 20 };
+    struct buf batch = BUF_INIT;
+    struct kv_engine_iter *it;
+    uint8_t key[8];
+
+    for (uint64_t s = 1; s <= VALUES; s++) {
+        write_random(s, 1 << 20);
+        kv_batch_delete(&batch, key_of(key, s));
+    }
+    merge(0, 0, UINT64_MAX);
+    it = kve()->ops->iter_new(kve(), false);
+    kve()->ops->write(kve(), VALUES + 1, &batch);
+    wait_written(VALUES + 1);
+    cr_assert_gt(merge(0, VALUES, 0), VALUES << 20);
+    kve()->ops->iter_free(it);
+    cr_assert_lt(merge(0, VALUES, UINT64_MAX), 1 << 20);
+}
+
 static uint64_t manifest_number(void)
 {
     char *error = NULL;
@@ -719,6 +739,32 @@ Test(engine, corruption_of_any_file_is_refused_and_nothing_is_changed)
     open_engine();
     cr_assert_not(kve()->is_foreign);
     cr_assert_eq(count_all(), SMALL_STORE_RECORDS);
+}
+
+/* The sync took its size between two fragments of a record, and the rest never reached the disk. */
+Test(engine, a_start_that_cut_a_torn_record_may_be_interrupted)
+{
+    CLEANUP(buf_fini) struct buf log = BUF_INIT;
+    struct engine_dir_sizes sizes;
+    enum engine_origin origin;
+    char path[400], *error = NULL;
+
+    write_random(1, 10);
+    write_random(2, 100000);
+    engine_leveldb_close(TAKE(engine));
+    log_path(path, sizeof(path));
+    log = read_whole(path);
+    write_whole(path, bytes_of(log.data, 65536));
+    cr_assert_eq(engine_sync_dir(&(struct engine_sync_args){.dir = dir,
+                                                            .manifest_number = manifest_number(),
+                                                            .writes_synced = true},
+                                 &sizes, &error),
+                 0);
+    memset(log.data + 65536, 0, log.len - 65536);
+    write_whole(path, buf_bytes(&log));
+    cr_assert_eq(engine_verify_closed(dir, &origin, &error), 0, "%s", error);
+    open_engine();
+    cr_assert_eq(count_all(), 1);
 }
 
 Test(engine, a_short_manifest_of_an_earlier_release_is_refused)

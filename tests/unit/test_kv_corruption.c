@@ -296,3 +296,33 @@ Test(kv_corruption, every_byte_of_a_checkpoint_is_checked)
         h.checkpoint.data[at] ^= 4;
     }
 }
+
+/* A deletion from a key on may overlap a put, so one revision can have two versions of a key. A
+ * compaction at that revision keeps only the second. */
+Test(kv_corruption, two_versions_of_a_key_in_the_compact_revision_are_no_corruption)
+{
+    const struct op_parts put = {.type = KV_OP_PUT, .put = {.key = KEY("k0"), .value = KEY("v")}};
+    const struct op_parts delete = {
+        .type = KV_OP_DELETE, .delete_range = {.key = KEY("k"), .range_end = BYTES_LIT("\0")}};
+    const struct op_parts ops[] = {delete, put, delete};
+
+    for (size_t first = 0; first < 2; first++) {
+        CLEANUP(buf_fini) struct buf stream = BUF_INIT;
+
+        cr_assert_eq(
+            harness_txn(&h, &(struct txn_parts){.success = ops + first, .success_count = 2}),
+            OUT_OK);
+        cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
+        cr_assert_eq(send_state(), 0);
+        harness_finish_compaction(&h);
+        harness_reclaim(&h, KV_RECLAIM_ALL);
+        cr_assert_eq(measure_export(), 0);
+        cr_assert_eq(make_stream(&stream), 0);
+        cr_assert_eq(receive_state(buf_bytes(&stream)), 0);
+        harness_close(&h);
+        engine_mem_kill(h.engine);
+        engine_mem_kv(h.engine)->is_foreign = true;
+        cr_assert_eq(harness_open(&h), 0);
+    }
+    cr_expect_eq(engine_mem_corruption_count(h.engine), 0);
+}
