@@ -208,6 +208,11 @@ void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
 
 void hashes_tick(struct hashes *h)
 {
+    uint64_t different[RAFT_MEMBERS_MAX];
+
+    /* The members that differed may have been removed, or have given up their keyspaces. */
+    if (h->diverged && hashes_list_different(h, different) == 0)
+        judge(h);
     if (++h->hash_tick % HASH_EVERY_TICKS != 0)
         return;
     compare_hashes(h);

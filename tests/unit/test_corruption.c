@@ -1,8 +1,13 @@
-/* Who holds something else than the others: the rule of upkeep/contents.h, row by row. */
+/* Who holds something else than the others: the rules of upkeep/contents.h and keyspace/hashes.h. */
 #include <criterion/criterion.h>
 #include <string.h>
 
 #include "lib/util/macros.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peer_msg.h"
+#include "raftd/raftd_conf.h"
+#include "raftd/self.h"
 #include "raftd/upkeep/contents.h"
 
 enum { INDEX = 100 };
@@ -81,4 +86,25 @@ Test(corruption, verdicts)
         check(&rows[i], false);
         check(&rows[i], true);
     }
+}
+
+Test(corruption, divergence_ends_with_the_last_member_that_differs)
+{
+    struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}};
+    const struct raftd_members members = {list, ARRAY_LEN(list)};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    struct hashes *h = hashes_new(&(struct hashes_args){.self = &self, .members = &members});
+
+    hashes_note_chain(h, INDEX, 'A');
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'C'});
+    cr_assert(hashes_diverged(h));
+    hashes_forget(h, 2);
+    hashes_tick(h);
+    cr_assert(hashes_diverged(h));
+    list[2].removed = true;
+    hashes_tick(h);
+    cr_assert_not(hashes_diverged(h));
+    hashes_free(h);
 }
