@@ -367,6 +367,13 @@ static bool is_under_repair(void *user, uint64_t id)
     return condition_of(r->condition, id) == CONDITION_REPAIRING;
 }
 
+static bool is_healthy(void *user, uint64_t id)
+{
+    const struct raftd *r = user;
+
+    return condition_of(r->condition, id) == CONDITION_HEALTHY && !peer_logs_refuses(r->logs, id);
+}
+
 static void on_repair_changed(void *user)
 {
     struct raftd *r = user;
@@ -471,6 +478,10 @@ static void make_upkeep(struct raftd *r)
     r->scrub = scrub_new(&(struct scrub_args){
         .self = &r->self,
         .disk = r->disk,
+        .members = roster_members(r->roster),
+        .readies = r->readies,
+        .is_healthy = is_healthy,
+        .user = r,
     });
     r->healer = healer_new(&(struct healer_args){
         .members = roster_members(r->roster),

@@ -162,6 +162,7 @@ static void on_down(void *user, uint64_t id)
     struct raftd *r = user;
 
     reach_on_down(r->reach, id);
+    condition_on_down(r->condition, id);
     if (!takes_part(r))
         return;
     raft_report_unreachable(consensus_raft(r->consensus), id);

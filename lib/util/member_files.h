@@ -16,6 +16,8 @@
 
 #define FINDING_KEYSPACE "keyspace-corrupt"
 #define FINDING_WAL "wal-corrupt"
+/* The finding in member/db, which outlasts the run directory. */
+#define FINDING_IN_DB "CORRUPT"
 /* The directory inside the WAL's that keeps the segments which a repair has set aside. */
 #define WAL_SET_ASIDE "corrupt"
 

@@ -258,13 +258,16 @@ static int move_segments(const struct disk *d)
 }
 
 /* After a crash at any step the next start finds moving_dir or no segment, and repairs again. */
-struct wal_options disk_set_log_aside(struct disk *d)
+struct wal_options disk_set_log_aside(struct disk *d, bool keep_earlier)
 {
     int e = 0;
 
     if (wal_exists(&d->wal_options) != 0 || access(d->moving_dir, F_OK) == 0) {
         e = move_segments(d);
-        if (e == 0) {
+        if (e == 0 && keep_earlier && access(d->aside_dir, F_OK) == 0) {
+            tree_remove(d->moving_dir);
+            e = access(d->moving_dir, F_OK) == 0 ? -ENOTEMPTY : tree_sync(d->wal_dir);
+        } else if (e == 0) {
             tree_remove(d->aside_dir);
             e = rename(d->moving_dir, d->aside_dir) == 0 ? tree_sync(d->wal_dir) : -errno;
         }

@@ -5,6 +5,7 @@
 #ifndef CONCLAVE_RAFTD_CONSENSUS_DISK_H
 #define CONCLAVE_RAFTD_CONSENSUS_DISK_H
 
+#include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/macros.h"
 
@@ -30,9 +31,9 @@ void disk_create_log(struct disk *d, const struct wal_batch *batch);
 NORETURN void disk_report_corruption(struct disk *d, const char *text);
 /* Returns why disk_open did not open the log that this member had, and its ids; otherwise NULL. */
 const char *disk_loss(const struct disk *d, struct wal_metadata *ret_owner);
-/* Moves the lost log's segments aside, in place of earlier ones, and returns the options for its
- * successor. A failure ends the process. */
-struct wal_options disk_set_log_aside(struct disk *d);
+/* Moves the lost log's segments aside, and returns the options for its successor. They take the
+ * place of earlier ones, or with `keep_earlier` are deleted instead. A failure ends the process. */
+struct wal_options disk_set_log_aside(struct disk *d, bool keep_earlier);
 /* The lowest applied index from which the log can bring a keyspace up to date. */
 uint64_t disk_oldest_usable_index(const struct disk *d);
 /* Returns NULL while the member has no log. */

@@ -99,7 +99,7 @@ struct log_notes *log_notes_new(const struct log_notes_args *args)
     struct log_notes *n = xcalloc(1, sizeof(*n));
 
     n->args = *args;
-    n->path = xasprintf("%s/known-logs", disk_member_dir(n->args.disk));
+    n->path = xasprintf("%s/" KNOWN_LOGS_FILE, disk_member_dir(n->args.disk));
     load(n);
     return n;
 }

@@ -47,6 +47,7 @@ struct peer_logs {
     uint64_t tell_at_ms;
     bool met;                /* some peer has been connected since the log was opened */
     struct log_claim former; /* the best note on this member heard before its log was opened */
+    struct log_claim early[PEERS_MAX]; /* the newest claim of each member from that time */
 };
 
 struct peer_logs *peer_logs_new(const struct peer_logs_args *args)
@@ -239,6 +240,16 @@ static bool take_claim(struct peer_logs *l, const struct peer_frame *f, const st
     return counts;
 }
 
+static void keep_early(struct peer_logs *l, const struct log_claim *c)
+{
+    for (size_t i = 0; i < ARRAY_LEN(l->early); i++) {
+        if (l->early[i].member == 0 || l->early[i].member == c->member) {
+            l->early[i] = *c;
+            return;
+        }
+    }
+}
+
 int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const struct peer_frame *f)
 {
     struct log_claim claims[KNOWN_LOGS_MAX];
@@ -255,6 +266,8 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
         else if (claims[i].to >= l->former.to)
             l->former = claims[i]; /* birth/birth.c ends the member when it has the member list. */
     }
+    if (l->own == NULL)
+        keep_early(l, &claims[0]);
     if (l->own == NULL || !take_claim(l, f, &claims[0]))
         return 0;
     for (size_t i = 1; i < count; i++) {
@@ -299,6 +312,14 @@ bool peer_logs_had_log(const struct peer_logs *l)
 const struct log_claim *peer_logs_former(const struct peer_logs *l)
 {
     return &l->former;
+}
+
+const struct log_claim *peer_logs_early_claim(const struct peer_logs *l, uint64_t id)
+{
+    for (size_t i = 0; i < ARRAY_LEN(l->early); i++)
+        if (l->early[i].member == id)
+            return &l->early[i];
+    return NULL;
 }
 
 bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint64_t connection)

@@ -46,6 +46,8 @@ bool peer_logs_is_out(const struct peer_logs *l);
 bool peer_logs_had_log(const struct peer_logs *l);
 /* The best of those notes; all zero if there is none. */
 const struct log_claim *peer_logs_former(const struct peer_logs *l);
+/* Another member's newest claim before peer_logs_start, which has not been judged; or NULL. */
+const struct log_claim *peer_logs_early_claim(const struct peer_logs *l, uint64_t id);
 /* A process says that it has lost the member's log. Returns false unless it is the one at the
  * member's URLs. The member is then refused until its next claim, and is sent the notes. */
 bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint64_t connection);

@@ -229,6 +229,14 @@ bool raftd_members_is_sole_voter(const struct raftd_members *m, uint64_t id)
     return m->count != 0 && others == 0;
 }
 
+bool raftd_members_is_one_of_two_voters(const struct raftd_members *m, uint64_t id)
+{
+    struct raft_conf conf;
+
+    raftd_members_conf(m, &conf);
+    return conf.voter_count == 2 && (conf.voters[0] == id || conf.voters[1] == id);
+}
+
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id)
 {
     size_t others = 0;

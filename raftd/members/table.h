@@ -43,6 +43,7 @@ int raftd_members_check(const struct raftd_members *m, const struct proto_conf_c
 bool raftd_members_urls_are_free(const struct raftd_members *m, struct bytes peer_urls);
 /* Whether the table is loaded and has no voter other than `id`. */
 bool raftd_members_is_sole_voter(const struct raftd_members *m, uint64_t id);
+bool raftd_members_is_one_of_two_voters(const struct raftd_members *m, uint64_t id);
 /* Counts the members other than `id` that are not removed. */
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id);
 /* Lists the voters and learners for the core. */

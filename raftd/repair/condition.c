@@ -187,6 +187,13 @@ int condition_on_peer(struct condition *c, uint64_t from, struct bytes body)
     return 0;
 }
 
+void condition_on_down(struct condition *c, uint64_t id)
+{
+    for (size_t i = 0; i < c->report_count; i++)
+        if (c->reports[i].id == id && c->reports[i].state == CONDITION_HEALTHY)
+            c->reports[i].state = CONDITION_UNKNOWN;
+}
+
 void condition_tick(struct condition *c)
 {
     if (++c->ticks % TELL_EVERY_TICKS == 0 || own_state(c) != c->told)

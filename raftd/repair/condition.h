@@ -52,6 +52,8 @@ enum condition_state condition_of(const struct condition *c, uint64_t id);
 uint64_t condition_confirmed_index(const struct condition *c, uint64_t id);
 
 int condition_on_peer(struct condition *c, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
+/* The member may come back without a log, and then reports nothing. */
+void condition_on_down(struct condition *c, uint64_t id);
 void condition_tick(struct condition *c);
 void condition_metrics(const struct condition *c, struct buf *b);
 

@@ -79,12 +79,11 @@ void repair_history_fini(struct repair_history *h)
     free(TAKE(h->path));
 }
 
-void repair_history_begin(struct repair_history *h, bool is_wal)
+void repair_history_begin(struct repair_history *h)
 {
-    if (h->is_open && (h->is_wal || !is_wal))
+    if (h->is_open)
         return;
     h->is_open = true;
-    h->is_wal = is_wal;
     save(h, true);
 }
 
@@ -94,11 +93,25 @@ static bool is_recent(const struct repair_history *h, uint64_t now_s)
     return now_s >= h->last_s && now_s - h->last_s < STREAK_S;
 }
 
+static void extend_streak(struct repair_history *h, uint64_t now_s)
+{
+    h->streak = is_recent(h, now_s) ? h->streak + 1 : 1;
+}
+
+void repair_history_replace_wal(struct repair_history *h, uint64_t now_s)
+{
+    extend_streak(h, now_s);
+    h->last_s = now_s;
+    h->is_open = h->is_wal = true;
+    save(h, true);
+}
+
 void repair_history_complete(struct repair_history *h, uint64_t now_s)
 {
     h->repairs++;
     h->wal_repairs += h->is_wal;
-    h->streak = is_recent(h, now_s) ? h->streak + 1 : 1;
+    if (!h->is_wal)
+        extend_streak(h, now_s);
     h->last_s = now_s;
     h->is_open = h->is_wal = false;
     h->must_disarm = true;
@@ -131,7 +144,8 @@ void repair_history_metrics(const struct repair_history *h, struct buf *b)
     metrics_sample(b, name, "cause=\"keyspace\"", h->repairs - h->wal_repairs);
     metrics_sample(b, name, "cause=\"wal\"", h->wal_repairs);
     metrics_u64(b, "conclave_repair_last_timestamp_seconds", "gauge",
-                "Unix time at which the last repair was completed, or 0.", h->last_s);
+                "Unix time at which a repair last replaced the WAL or was completed, or 0.",
+                h->last_s);
     metrics_u64(b, "conclave_repair_streak", "gauge",
                 "Repairs up to the last one that each followed the one before within an hour.",
                 h->streak);

@@ -11,15 +11,17 @@ struct repair_history {
     char *path;
     uint64_t repairs, wal_repairs; /* completed; the first includes the second */
     uint64_t streak;               /* repairs that each followed the one before within an hour */
-    uint64_t last_s;               /* unix time at which the newest was completed */
-    bool is_open, is_wal;          /* A repair has begun, and has replaced the WAL. */
-    bool must_disarm;              /* The member's CORRUPT alarm may still be active. */
+    uint64_t last_s;      /* unix time at which the newest replaced the WAL or was completed */
+    bool is_open, is_wal; /* A repair has begun, and has replaced the WAL. */
+    bool must_disarm;     /* The member's CORRUPT alarm may still be active. */
 };
 
 /* These functions block for one small file. Its loss costs only the counts, so failures are logged. */
 void repair_history_init(struct repair_history *h, const char *member_dir);
 void repair_history_fini(struct repair_history *h);
-void repair_history_begin(struct repair_history *h, bool is_wal);
+void repair_history_begin(struct repair_history *h);
+/* Each new WAL adds to the streak, because a bad disk may corrupt it before the repair completes. */
+void repair_history_replace_wal(struct repair_history *h, uint64_t now_s);
 void repair_history_complete(struct repair_history *h, uint64_t now_s);
 void repair_history_disarmed(struct repair_history *h);
 

@@ -106,7 +106,7 @@ void refetch_begin(struct refetch *f, const struct proto_hello *hello)
     stored_link_accept_repair(f->args.stored);
     refetch_discard(f, "");
     hashes_reset(f->args.hashes);
-    repair_history_begin(f->args.history, false);
+    repair_history_begin(f->args.history);
     condition_set_repair(f->args.condition, "the keyspace is corrupt");
 }
 
@@ -198,8 +198,8 @@ void refetch_tick(struct refetch *f)
     else if (raft_leader(raft) == 0)
         condition_set_repair(f->args.condition,
                              "the keyspace is corrupt; waiting for a quorum to elect a leader");
-    else if (!condition_backs_off(f->args.condition))
-        ask(f, raft);
+    else if (f->args.history->is_wal || !condition_backs_off(f->args.condition))
+        ask(f, raft); /* A WAL repair has backed off before it replaced the WAL. */
 }
 
 /* A request that cannot be served gets no response, and is repeated. */

@@ -4,17 +4,22 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
+#include <time.h>
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
+#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/logs/known_logs.h"
+#include "raftd/logs/known_logs_file.h"
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/logs/repair_rules.h"
+#include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
@@ -34,7 +39,11 @@ struct rejoin {
     uint64_t others[RAFT_MEMBERS_MAX];
     size_t other_count;
     uint64_t ticks;
-    uint64_t give_up_at_ms; /* 0: never */
+    struct known_logs notes; /* of the time before the loss */
+    bool has_hello;
+    uint64_t keyspace_index; /* applied; 0 if the keyspace is corrupt */
+    char *keyspace_finding;  /* NULL: it is intact */
+    uint64_t give_up_at_ms;  /* unless a member calls */
 };
 
 struct rejoin *rejoin_new(const struct rejoin_args *args)
@@ -47,6 +56,8 @@ struct rejoin *rejoin_new(const struct rejoin_args *args)
 
 void rejoin_free(struct rejoin *j)
 {
+    if (j != NULL)
+        free(j->keyspace_finding);
     free(j);
 }
 
@@ -61,13 +72,20 @@ NORETURN static void give_up(const struct rejoin *j, const char *finding, uint64
 {
     CLEANUP(freep) char *salvage = NULL;
 
+    if (roster_members(j->args.roster)->count == 0)
+        daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
+                    "%s. The keyspace cannot tell whether there are other members, and the WAL was "
+                    "left as it is. If there are any, start them and then this one, which repairs "
+                    "itself. Only if there are none, restore a backup with `conclave restore "
+                    "FILE`, which keeps the old files",
+                    finding);
     if (applied_index != 0)
         salvage = xasprintf(". Or start once with --force-new-cluster to continue from the "
                             "keyspace, without any writes after entry %" PRIu64,
                             applied_index);
     daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
-                "%s. No other voter is known to have a copy, and nothing was changed. Restore a "
-                "backup with `conclave restore FILE`, which keeps the old files%s",
+                "%s. No other voter is known to have a copy, and the WAL was left as it is. "
+                "Restore a backup with `conclave restore FILE`, which keeps the old files%s",
                 finding, salvage != NULL ? salvage : "");
 }
 
@@ -89,14 +107,15 @@ void rejoin_check_log_end(struct rejoin *j, const struct proto_hello *hello)
     give_up(j, finding, hello->applied_index);
 }
 
-static void replace_log(struct rejoin *j, uint64_t leader, const struct rejoin_grant *grant)
+static void create_log(struct rejoin *j, struct wal_options options, uint64_t leader,
+                       const struct rejoin_grant *grant)
 {
     const struct raftd_self *self = j->args.self;
     const struct wal_metadata owner = {self->cluster_id, self->member_id};
     struct wal_error err = {.text = ""};
 
-    if (rejoin_create_log(disk_set_log_aside(j->args.disk), &owner, leader, grant,
-                          peer_logs_former(j->args.logs), &err) != 0)
+    if (rejoin_create_log(options, &owner, leader, grant, peer_logs_former(j->args.logs), &err) !=
+        0)
         daemon_fatal(self->daemon, "%s", err.text);
     daemon_exit(self->daemon, DAEMON_EXIT_RESTART,
                 "the corrupt WAL was replaced with one that begins after entry %" PRIu64,
@@ -107,16 +126,20 @@ static void continue_from_keyspace(struct rejoin *j, const struct proto_hello *h
 {
     log_warn("force-new-cluster: giving up the corrupt WAL, and any writes after entry %" PRIu64,
              hello->applied_index);
-    replace_log(j, j->args.self->member_id,
-                &(struct rejoin_grant){.term = hello->applied_term,
-                                       .index = hello->applied_index,
-                                       .members = hello->conf_state});
+    create_log(j, disk_set_log_aside(j->args.disk, false), j->args.self->member_id,
+               &(struct rejoin_grant){.term = hello->applied_term,
+                                      .index = hello->applied_index,
+                                      .members = hello->conf_state});
 }
 
 /* ---- the member without a log ---- */
 
 void rejoin_start(struct rejoin *j)
 {
+    CLEANUP(freep) char *path = xasprintf("%s/" KNOWN_LOGS_FILE, disk_member_dir(j->args.disk));
+
+    if (known_logs_read(path, j->args.self->cluster_id, &j->notes) != 0)
+        j->notes.count = 0; /* The next process reports that, and writes the file again. */
     log_error("%s", loss(j));
     condition_set_repair(j->args.condition, "the WAL is corrupt");
 }
@@ -130,6 +153,19 @@ void rejoin_on_caller(struct rejoin *j, uint64_t id)
             return;
     if (j->other_count < ARRAY_LEN(j->others))
         j->others[j->other_count++] = id;
+}
+
+/* The evidence that is left when neither the WAL nor the keyspace has a member list. */
+static bool had_other_members(const struct rejoin *j)
+{
+    const struct raftd_self *self = j->args.self;
+    CLEANUP(boot_cluster_fini) struct boot_cluster first = {0};
+    CLEANUP(freep) char *error = NULL;
+
+    for (size_t i = 0; i < j->notes.count; i++)
+        if (j->notes.list[i].member != self->member_id)
+            return true;
+    return boot_cluster_parse(self->conf->initial_cluster, &first, &error) == 0 && first.count > 1;
 }
 
 void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
@@ -148,13 +184,19 @@ void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
     contacts_sync(j->args.contacts);
     for (size_t i = 0; i < members->count; i++)
         rejoin_on_caller(j, members->list[i].id);
-    j->give_up_at_ms = self_now_ms(self) + CALL_WAIT_MS;
+    j->has_hello = true;
+    j->keyspace_index = hello->applied_index;
+    free(TAKE(j->keyspace_finding));
+    if (hello->corruption.len != 0)
+        j->keyspace_finding = xstrndup((const char *)hello->corruption.data, hello->corruption.len);
+    j->give_up_at_ms = had_other_members(j) ? UINT64_MAX : self_now_ms(self) + CALL_WAIT_MS;
     daemon_listening(self->daemon);
 }
 
 static void ask(struct rejoin *j)
 {
     size_t outdated = 0;
+    const char *remark = "";
 
     for (size_t i = 0; i < j->other_count; i++) {
         struct buf *b;
@@ -169,14 +211,18 @@ static void ask(struct rejoin *j)
         wire_put_u64(b, j->args.self->process);
         peers_end(j->args.peers);
     }
+    if (raftd_members_is_one_of_two_voters(roster_members(j->args.roster), j->args.self->member_id))
+        remark = ", but there is only one: restart it with --force-new-cluster, then add this "
+                 "member again";
+    else if (outdated != 0)
+        remark = ", led by a release that supports repair";
     condition_set_repair(j->args.condition,
-                         "the WAL is corrupt; waiting for a quorum of the other voters%s",
-                         outdated != 0 ? ", led by a release that supports repair" : "");
+                         "the WAL is corrupt; waiting for a quorum of the other voters%s", remark);
 }
 
 void rejoin_tick(struct rejoin *j)
 {
-    if (j->give_up_at_ms == 0)
+    if (!j->has_hello)
         return; /* stored has not reported the members yet. */
     if (j->other_count == 0 && self_now_ms(j->args.self) >= j->give_up_at_ms)
         give_up(j, loss(j), 0);
@@ -184,19 +230,61 @@ void rejoin_tick(struct rejoin *j)
         ask(j);
 }
 
+/* A restore can reuse the member ids. The keyspace would then contradict the new log, and the notes
+ * would end the restored members. */
+static void check_same_history(const struct rejoin *j, uint64_t leader, uint64_t index)
+{
+    const struct log_claim *claim = peer_logs_early_claim(j->args.logs, leader);
+    CLEANUP(freep) char *proof = NULL;
+
+    if (j->keyspace_index >= index)
+        proof = xasprintf("the keyspace has applied %" PRIu64 " entries, the leader only %" PRIu64,
+                          j->keyspace_index, index);
+    else if (claim != NULL && log_is_refused(known_logs_judge(&j->notes, claim)))
+        proof = xstrdup("the leader does not have the log that it had");
+    else
+        return;
+    daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
+                "%s. It is not repaired, because the other members have another history, as after "
+                "a restore: %s. The WAL and the keyspace were kept, and may hold writes that no "
+                "other member has. Restore this member from the same backup, or remove it and add "
+                "it again",
+                loss(j), proof);
+}
+
+/* An intact keyspace is out of the new log's reach, so refetch.c discards it. The index of a corrupt
+ * one is unknown, and the next start may not repeat the finding. */
+static void mark_corrupt_keyspace(const struct rejoin *j)
+{
+    const struct raftd_self *self = j->args.self;
+    CLEANUP(freep) char *db = xasprintf("%s/db", disk_member_dir(j->args.disk));
+    int e;
+
+    if (j->keyspace_finding == NULL)
+        return;
+    e = finding_write(db, FINDING_IN_DB, j->keyspace_finding, !self->conf->unsafe_no_fsync);
+    if (e != 0 && e != -ENOENT && e != -ENOTDIR)
+        daemon_fatal(self->daemon, "cannot write %s/" FINDING_IN_DB ": %s", db, strerror(-e));
+}
+
 int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
 {
     CLEANUP(raftd_members_fini) struct raftd_members members = {0};
     struct rejoin_grant grant;
+    struct wal_options options;
 
     if (rejoin_grant_decode(body, &grant) != 0 || raftd_members_load(&members, grant.members) != 0)
         return -EBADMSG;
-    if (loss(j) == NULL || grant.process != j->args.self->process)
+    if (!j->has_hello || grant.process != j->args.self->process)
         return 0;
+    check_same_history(j, from, grant.index);
     if (!rejoin_can_succeed(peer_logs_former(j->args.logs)))
         own_log_end_member(j->args.self, &members, "has lost a log of which two copies were used");
-    repair_history_begin(j->args.history, true);
-    replace_log(j, from, &grant);
+    mark_corrupt_keyspace(j);
+    /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
+    options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
+    repair_history_replace_wal(j->args.history, (uint64_t)time(NULL));
+    create_log(j, options, from, &grant);
     return 0;
 }
 

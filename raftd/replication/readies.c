@@ -55,6 +55,7 @@ struct readies {
     size_t wal_batch_cap;
     uint64_t marker_index;              /* of the newest snapshot marker */
     uint64_t drop_index, dropped_index; /* up to which entries are to go, and have gone */
+    uint64_t wanted_index;              /* of readies_drop_before */
     uint64_t held_from_bytes; /* written when a follower began to hold them back; 0: none does */
 };
 
@@ -299,6 +300,11 @@ static uint64_t find_excess(const struct readies *q, uint64_t bytes)
     return index;
 }
 
+void readies_drop_before(struct readies *q, uint64_t index)
+{
+    q->wanted_index = MAX(q->wanted_index, index);
+}
+
 void readies_shorten_log(struct readies *q)
 {
     const struct raftd_self *self = q->args.self;
@@ -308,7 +314,8 @@ void readies_shorten_log(struct readies *q)
                                                               : CATCHUP_DEFAULT;
     uint64_t index =
         MIN(feed_durable_index(q->args.feed), consensus_status(q->args.consensus)->stored_index);
-    uint64_t excess_index = MIN(find_excess(q, log_bytes_max(every, keep)), index);
+    uint64_t excess_index = MAX(MIN(find_excess(q, log_bytes_max(every, keep)), index),
+                                q->wanted_index <= index ? q->wanted_index : 0);
     bool due = index >= q->marker_index + every ||
                (index >= q->marker_index && excess_index > q->drop_index);
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;

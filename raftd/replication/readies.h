@@ -5,6 +5,8 @@
 #ifndef CONCLAVE_RAFTD_REPLICATION_READIES_H
 #define CONCLAVE_RAFTD_REPLICATION_READIES_H
 
+#include <stdint.h>
+
 struct consensus;
 struct disk;
 struct feed;
@@ -50,5 +52,7 @@ void readies_finish(struct readies *q);
  * entries but for snapshot-catchup-entries and those that a snapshot's follower needs. Large
  * entries are dropped earlier, so that the log is also bounded in bytes. */
 void readies_shorten_log(struct readies *q);
+/* Has readies_shorten_log drop the entries before `index` as soon as stored has made it durable. */
+void readies_drop_before(struct readies *q, uint64_t index);
 
 #endif

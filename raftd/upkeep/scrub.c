@@ -9,6 +9,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
+#include "raftd/members/table.h"
+#include "raftd/replication/readies.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal_verify.h"
 
@@ -20,6 +22,9 @@ enum {
     /* A finding is confirmed after this time. If the whole directory is being deleted, the member
      * has exited by then, and no repair begins. */
     CONFIRM_MS = 1500,
+    /* Members that have postponed a finding see the quorum return at the same moment. They act in
+     * the order of their ids, so that the later ones see the first one leave. */
+    STAGGER_MS = 2 * CONFIRM_MS,
 };
 
 struct scrub {
@@ -27,6 +32,7 @@ struct scrub {
     struct loop_timer *timer; /* NULL: freed while a step runs; step_done finishes that */
     uint64_t began_ms;
     bool step_runs, suspects;
+    uint64_t postponed_ms; /* when the finding last met no quorum; 0: it never did */
     uint64_t pass_count, bytes, completed_unix_s;
 
     /* The worker owns these while a step runs. */
@@ -61,21 +67,65 @@ static uint64_t complete_pass(struct scrub *s)
     return MAX(interval_ms(s), took_ms + PAUSE_MS) - took_ms;
 }
 
+static void postpone(struct scrub *s)
+{
+    bool is_pair = raftd_members_is_one_of_two_voters(s->args.members, s->args.self->member_id);
+
+    if (s->postponed_ms == 0)
+        log_error("the WAL is corrupt: %s. The repair is postponed, because the other voters are "
+                  "no healthy quorum. This member keeps serving, and drops the segment once the "
+                  "keyspace no longer needs it. Do not restart it before that: %s",
+                  s->error.text,
+                  is_pair ? "add a third voter, or remove this member and add it again"
+                          : "bring the other voters back");
+    s->postponed_ms = self_now_ms(s->args.self);
+    readies_drop_before(s->args.readies, wal_verify_index_after(s->pass, disk_wal(s->args.disk)));
+}
+
+/* A repair takes the member out of the cluster until a quorum of the others lets it back in. */
+static void act_on_finding(struct scrub *s)
+{
+    uint64_t self = s->args.self->member_id;
+    size_t healthy = 0, rank = 0;
+    struct raft_conf conf;
+
+    raftd_members_conf(s->args.members, &conf);
+    for (uint32_t i = 0; i < conf.voter_count; i++) {
+        healthy += conf.voters[i] != self && s->args.is_healthy(s->args.user, conf.voters[i]);
+        rank += conf.voters[i] < self;
+    }
+    if (conf.voter_count == 0 || raftd_members_is_sole_voter(s->args.members, self))
+        disk_report_corruption(s->args.disk, s->error.text);
+    if (healthy * 2 <= conf.voter_count)
+        postpone(s);
+    else if (s->postponed_ms == 0 ||
+             self_now_ms(s->args.self) >= s->postponed_ms + rank * STAGGER_MS)
+        disk_report_corruption(s->args.disk, s->error.text);
+}
+
+static void forget_finding(struct scrub *s)
+{
+    if (s->postponed_ms != 0)
+        log_warn("the corrupt part of the WAL is gone, and no repair is needed; check the disk");
+    s->postponed_ms = 0;
+}
+
 static uint64_t take_result(struct scrub *s)
 {
     bool suspected = s->suspects;
 
     s->suspects = false;
-    if (s->result == 0)
-        return complete_pass(s);
-    if (wal_verify_skip_trimmed(s->pass, disk_wal(s->args.disk)) || s->result > 0)
-        return PAUSE_MS;
+    if (s->result == 0 || wal_verify_skip_trimmed(s->pass, disk_wal(s->args.disk)) ||
+        s->result > 0) {
+        forget_finding(s);
+        return s->result == 0 ? complete_pass(s) : PAUSE_MS;
+    }
     if (s->result != -EBADMSG) {
         log_warn("cannot scrub the WAL, retrying in a minute: %s", s->error.text);
         return RETRY_MS;
     }
     if (suspected)
-        disk_report_corruption(s->args.disk, s->error.text);
+        act_on_finding(s);
     s->suspects = true;
     return CONFIRM_MS;
 }

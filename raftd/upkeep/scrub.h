@@ -5,14 +5,23 @@
 #ifndef CONCLAVE_RAFTD_UPKEEP_SCRUB_H
 #define CONCLAVE_RAFTD_UPKEEP_SCRUB_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
 struct buf;
 struct disk;
+struct raftd_members;
 struct raftd_self;
+struct readies;
 struct scrub;
 
 struct scrub_args {
     const struct raftd_self *self;
     struct disk *disk;
+    const struct raftd_members *members;
+    struct readies *readies;
+    bool (*is_healthy)(void *user, uint64_t id); /* Another member can take part in a repair. */
+    void *user;
 };
 
 /* Schedules the first pass, unless scrub-interval is 0. */

@@ -67,6 +67,14 @@ bool wal_verify_skip_trimmed(struct wal_verify *v, const struct wal *w)
     return true;
 }
 
+uint64_t wal_verify_index_after(const struct wal_verify *v, const struct wal *w)
+{
+    for (size_t i = 0; i < w->segment_count; i++)
+        if (w->segments[i].sequence > v->segments[v->segment].sequence)
+            return w->segments[i].first_index;
+    return 0;
+}
+
 uint64_t wal_verify_bytes(const struct wal_verify *v)
 {
     return v->bytes;

@@ -22,6 +22,9 @@ int wal_verify_step(struct wal_verify *v, uint64_t bytes, struct wal_error *err)
 /* On the log's own thread, between steps. Skips the segments that were trimmed meanwhile, and
  * returns whether there were any; the failure of the last step then means nothing. */
 bool wal_verify_skip_trimmed(struct wal_verify *v, const struct wal *w);
+/* On the log's own thread, after a failed step. The index to which a trim removes the segment of
+ * that step; 0 if it is the newest one. */
+uint64_t wal_verify_index_after(const struct wal_verify *v, const struct wal *w);
 uint64_t wal_verify_bytes(const struct wal_verify *v); /* verified so far */
 
 #endif

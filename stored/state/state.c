@@ -30,8 +30,6 @@ enum {
     LOCK_LOG_EVERY = 500, /* retries */
 };
 
-#define CORRUPT_MARK "CORRUPT"
-
 struct stored_state {
     struct stored_state_args args;
     struct stored_dir dir;
@@ -105,7 +103,7 @@ int stored_state_claim_dir(struct stored_state *state)
         log_error("cannot prepare %s: %s", state->dir.path, strerror(-r));
         return r;
     }
-    state->corruption = finding_read(state->dir.db, CORRUPT_MARK);
+    state->corruption = finding_read(state->dir.db, FINDING_IN_DB);
     if (state->corruption == NULL)
         state->corruption = finding_read(state->args.run_dir, FINDING_KEYSPACE);
     r = identity_load(state);
@@ -129,11 +127,11 @@ const char *stored_state_corruption(const struct stored_state *state)
 
 void stored_state_mark_corrupt(struct stored_state *state)
 {
-    int r = finding_write(state->dir.db, CORRUPT_MARK, state->corruption,
+    int r = finding_write(state->dir.db, FINDING_IN_DB, state->corruption,
                           !state->args.conf->unsafe_no_fsync);
 
     if (r < 0)
-        log_warn("cannot write %s/" CORRUPT_MARK ": %s; after a restart of the member the "
+        log_warn("cannot write %s/" FINDING_IN_DB ": %s; after a restart of the member the "
                  "corruption has to be found again",
                  state->dir.db, strerror(-r));
 }

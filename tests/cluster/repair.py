@@ -18,6 +18,7 @@ from corruption import damage, flip, put_keys
 from harness import Cluster, Failure, until
 from load import Load
 from membership import add_member, ctl, ids
+from snapshots import restore_args, run
 from standby import HEALING, make_spare, wait_spare, wait_voters
 from tests import finish, test
 from tls import Certs
@@ -102,9 +103,12 @@ def serves_nothing(member):
     raise Failure(f"{member.name} serves a serializable read")
 
 
+def conclavectl(member):
+    return os.path.join(os.path.dirname(member.cluster.target.program), "conclavectl")
+
+
 def doctor(member):
-    program = os.path.join(os.path.dirname(member.cluster.target.program), "conclavectl")
-    said = subprocess.run([program, "--endpoints", member.client_url, "doctor", "--sample=0"],
+    said = subprocess.run([conclavectl(member), "--endpoints", member.client_url, "doctor", "--sample=0"],
                           capture_output=True, text=True, check=False).stdout
     return next((line for line in said.splitlines() if " repairs " in line), said)
 
@@ -444,6 +448,129 @@ def exits(member, *words):
     return said
 
 
+@test("repair-refuses-another-history", 10)
+def another_history(target):
+    """Two members are restored under their old ids, while the third waits with a newer keyspace."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        *restored, victim = cluster.members
+        backup = os.path.join(cluster.dir, "backup")
+        ctl(victim, "snapshot", "save", backup)
+        fill(victim, 60)
+        cluster.stop()
+        break_wal(victim)
+        evidence = digests(path(victim, "wal"))
+        for m in restored:
+            shutil.rmtree(m.data_dir)
+            run([conclavectl(m), "snapshot", "restore"] + restore_args(m, backup))
+            m.start()
+        exits(victim, "the other members have another history", "the keyspace has applied")
+        fill(restored[0], 100)
+        exits(victim, "the other members have another history", "the leader does not have the log")
+        if evidence != digests(path(victim, "wal")) or os.path.exists(path(victim, "db", "CORRUPT")):
+            raise Failure("the files were changed")
+        os.unlink(path(victim, "known-logs"))  # No proof is left, and the keyspace must not be continued.
+        victim.start()
+        wait_repaired(victim)
+        victim.wait_healthy()
+        check_hashes(cluster)
+        return "refused twice, then replaced"
+
+
+@test("repair-of-each-new-wal-backs-off", 10)
+def wal_backs_off(target):
+    """Each new WAL is corrupted before the repair completes."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster:
+        victim = cluster.pick("follower")
+        victim.stop()
+        break_wal(victim)
+        evidence = digests(path(victim, "wal"))
+        for count in range(1, 10):
+            victim.start()
+            until("a new WAL, or a delay", lambda count=count: "backing off" in victim.log() or
+                  victim.log().count("was replaced with one") == count, pause_s=0.001)
+            if "backing off" in victim.log():  # A slow machine outlasts the first delays.
+                break
+            victim.destroy()
+            break_wal(victim)
+        if "backing off" not in victim.log() or count < 4:
+            raise Failure(victim.log()[-1500:])
+        if "is complete" not in victim.log() and evidence != digests(path(victim, "wal", "corrupt")):
+            raise Failure("the first set-aside copy is gone")
+        return f"WAL {count} was delayed"
+
+
+@test("repair-without-a-member-list", 15)
+def no_member_list(target):
+    """With both the WAL and the keyspace corrupt, a member of a cluster outwaits one that was always alone."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3).start() as cluster, Cluster(target, 1).start() as single:
+        victim, alone = cluster.members[0], single.members[0]
+        fill(victim)
+        for m in victim, alone:
+            m.cluster.stop()
+            break_wal(m)
+            break_keyspace(m)
+        victim.start()
+        wait_reason(victim, "waiting for a quorum")
+        exits(alone, "If there are any, start them", "Only if there are none, restore")
+        for m in cluster.members[1:]:
+            m.start()
+        wait_repaired(victim)
+        victim.wait_healthy()
+        check_hashes(cluster)
+        return "it waited, and was repaired"
+
+
+@test("repair-postponed-for-a-quorum", 12)
+def postponed(target):
+    """The scrub finds corruption in the open segment while one of three members is down."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 3, ["--scrub-interval", "200ms"]).start() as cluster:
+        victim, absent = cluster.pick("leader"), cluster.pick("follower")
+        fill(victim)
+        cluster.check_equal()
+        absent.stop()
+        break_wal(victim)
+        until("the finding is logged", lambda: "The repair is postponed" in victim.log())
+        fill(victim, 1)
+        absent.start()
+        wait_repaired(victim)
+        cluster.wait_healthy()
+        check_hashes(cluster)
+        return "repaired when the third member was back"
+
+
+@test("repair-with-two-voters", 12)
+def two_voters(target):
+    """A corrupt segment that is applied is dropped. A corrupt WAL at the start names the way out."""
+    if target.is_etcd:
+        return NOT_ETCD
+    with Cluster(target, 2, ["--scrub-interval", "200ms"]).start() as cluster:
+        victim = cluster.pick("follower")
+        fill(victim)
+        raftd, oldest = victim.pid("raftd"), min(glob.glob(path(victim, "wal", "*.wal")))
+        break_wal(victim)
+        until("the finding is logged", lambda: "add a third voter" in victim.log())
+        with victim.client() as c:
+            for _ in range(70):
+                c.put("large", bytes(1 << 20), timeout=30)
+        until("the segment is dropped", lambda: "no repair is needed" in victim.log() and not os.path.exists(oldest))
+        if victim.pid("raftd") != raftd:
+            raise Failure(victim.log()[-1500:])
+        restart_with(victim, lambda m: None)
+        victim.wait_healthy()
+        check_hashes(cluster)
+        restart_with(victim, break_wal)
+        wait_reason(victim, "restart it with --force-new-cluster, then add this member again")
+        return "the segment was dropped"
+
+
 @test("repair-sole-voter", 8)
 def sole_voter(target):
     """The ways out that a single member names work, and keep the corrupt files."""
@@ -477,7 +604,7 @@ def sole_voter(target):
         for harm in (lambda: shutil.copytree(m.data_dir + ".wal", path(m, "wal"), dirs_exist_ok=True),
                      lambda: break_wal(m)):
             harm()
-            exits(m, "the log is damaged", "--force-new-cluster", "conclave restore")
+            exits(m, "the log is damaged", "the WAL was left as it is", "--force-new-cluster", "conclave restore")
             cluster.flags = ["--force-new-cluster"]
             comes_back()
             cluster.flags = []
