@@ -399,12 +399,16 @@ def with_tls(target):
     if target.is_etcd:
         return NOT_ETCD
     with Certs() as certs, Cluster(target, 3, certs.flags + SHORT_LOG, tls=certs).start() as cluster:
-        victim, leader = cluster.pick("follower"), cluster.pick("leader")
+        victim, *others = cluster.members
         for count, harm in enumerate((break_keyspace, break_wal), 1):
             victim.stop()
             harm(victim)
-            seen = len(leader.log())
-            until("the leader compacts its log", lambda seen=seen: fill(leader) or "marker at" in leader.log()[seen:])
+            fill(cluster.wait_leader(others))
+            cluster.stop()  # This makes the keyspaces durable, for which the compaction waits.
+            for m in others:
+                m.start()
+            for m in others:
+                until(f"{m.name} compacts its log", lambda m=m: "marker at" in m.log().split("==== start")[-1])
             victim.start()
             wait_repaired(victim, count)
             victim.wait_healthy()
