@@ -28,6 +28,8 @@
 #include "lib/wire/wire.h"
 #include "stored/kv/kv_engine.h"
 
+enum { BATCH_BYTES_HINT_MAX = 512 << 10 };
+
 /* ---- state ---- */
 
 void kv_get_state(const struct kv *kv, struct kv_state *ret)
@@ -268,6 +270,8 @@ static void batch_record(struct kv *kv, const struct kv_writer *w, struct bytes 
 {
     uint8_t key[KV_RECORD_KEY_BYTES];
 
+    if (kv->batch.cap == 0) /* Growing would copy the records again and again. */
+        buf_reserve(&kv->batch, kv->batch_bytes_hint);
     kv_record_key(key, w->main, w->sub);
     kv_batch_put(&kv->batch, bytes_of(key, sizeof(key)), record);
     kv_extents_add_version(&kv->extents, w->main, w->sub, record);
@@ -827,6 +831,7 @@ uint64_t kv_end_turn(struct kv *kv)
     buf_clear(&kv->v2.ops);
     buf_clear(&kv->auth_ops);
     kv_batch_key(key, kv->revision, kv->applied_index);
+    kv->batch_bytes_hint = MIN(kv->batch.len, (size_t)BATCH_BYTES_HINT_MAX);
     kv_extents_add_batch(&kv->extents, kv->scratch.len);
     if (!kv_is_ending(kv)) /* Its deletions belong before this record. */
         kv_extents_seal_if_full(&kv->extents, kv_position_now(kv));

@@ -78,14 +78,16 @@ static uint32_t take_number(struct kv_cache *c)
     return c->free_numbers[--c->free_count];
 }
 
-/* The spare one when it fits: a large value has a segment of its own, and touching its pages for the
- * first time takes longer than filling them. */
+/* A spare when one fits, because touching new pages takes longer than filling them. A large value has
+ * a segment of its own. */
 static struct kv_cache_segment *segment_take(struct kv_cache *c, size_t size)
 {
     struct kv_cache_segment *s = c->spare;
     size_t mapped = sizeof(*s) + size;
 
-    if (s != NULL && s->mapped >= mapped && s->mapped / 2 <= mapped) {
+    if (size == c->segment_bytes && c->usual_spare_count > 0) {
+        s = c->usual_spares[--c->usual_spare_count];
+    } else if (s != NULL && s->mapped >= mapped && s->mapped / 2 <= mapped) {
         mapped = s->mapped;
         c->spare = NULL;
     } else {
@@ -102,6 +104,9 @@ static void segment_give_up(struct kv_cache *c, struct kv_cache_segment *s)
     if (s->size > c->segment_bytes) {
         segment_unmap(c->spare);
         c->spare = s;
+    } else if (s->mapped == sizeof(*s) + c->segment_bytes &&
+               c->usual_spare_count < KV_CACHE_SPARES) {
+        c->usual_spares[c->usual_spare_count++] = s;
     } else {
         segment_unmap(s);
     }
@@ -204,6 +209,8 @@ void kv_cache_fini(struct kv_cache *c)
         segment_unmap(s);
     }
     segment_unmap(c->spare);
+    while (c->usual_spare_count > 0)
+        segment_unmap(c->usual_spares[--c->usual_spare_count]);
     free(c->slots);
     free(c->segments);
     free(c->free_numbers);

@@ -21,11 +21,17 @@
 struct kv_cache_segment;
 struct kv_cache_slot;
 
+enum {
+    KV_CACHE_SPARES = 8
+}; /* Segments are given up in bursts, whenever the engine has written. */
+
 struct kv_cache {
     struct kv_cache_slot *slots; /* open addressing */
     size_t mask, count;
     struct kv_cache_segment *oldest, *newest;
-    struct kv_cache_segment *spare;     /* the last large one given up, for the next */
+    struct kv_cache_segment *spare; /* the last large one given up, for the next */
+    struct kv_cache_segment *usual_spares[KV_CACHE_SPARES];
+    size_t usual_spare_count;
     struct kv_cache_segment **segments; /* by number */
     uint32_t *free_numbers;
     size_t segment_cap, free_count;

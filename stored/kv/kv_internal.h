@@ -155,6 +155,7 @@ struct kv {
     uint64_t turn_prev_index, turn_prev_hash;
     uint64_t sequence; /* of the batch being built, else of the next one */
     struct buf batch;
+    size_t batch_bytes_hint; /* the size of the one before */
 
     uint64_t written_sequence, durable_sequence, durable_index;
     struct kv_handed *handed; /* batches not durable yet: [handed_first, handed_count) */

@@ -104,14 +104,14 @@ static struct survey survey(const struct kv *kv)
 }
 
 /* The files may take twice the bytes in use. A checkpoint and its tables exist twice while they are
- * replaced, and a quarter stays free for what is written during a round. Small values leave little,
+ * replaced, and half of the bytes in use stays free for what is written during a round. Small values leave little,
  * but the budget never falls below an eighth, which bounds the cost of a round. */
 static uint64_t budget_bytes(const struct kv *kv, const struct survey *s)
 {
     uint64_t in_use = kv->index.record_bytes + kv_v2_used_bytes(kv);
     uint64_t checkpoint = kv->reclaim.checkpoint_bytes + kv_tables_bytes(kv);
     uint64_t slack = kv->reclaim.slack_bytes;
-    uint64_t allowed = slack + in_use * 7 / 4, taken = s->needed_bytes + 2 * checkpoint;
+    uint64_t allowed = slack + in_use * 3 / 2, taken = s->needed_bytes + 2 * checkpoint;
 
     return MAX(allowed - MIN(taken, allowed), slack / 2 + (s->needed_bytes + checkpoint) / 8);
 }
