@@ -39,9 +39,10 @@ enum {
     SYNC_BUCKETS = 14,
     LEVEL0_POLL_BYTES = 1 << 20, /* written between two looks at the number of level-0 files */
     GATHER_ENOUGH_BYTES = 256 << 10,
-    TABLE_BYTES = 1 << 20,        /* LevelDB's minimum; a merge may rewrite ten beyond its range */
-    MERGE_STEP_BYTES = 128 << 20, /* closing waits for one step */
-    MERGE_KEY_BYTES = 32,         /* of the keys at which a large range is split */
+    TABLE_BYTES = 1 << 20,         /* LevelDB's minimum; a merge may rewrite ten beyond its range */
+    MERGE_STEP_BYTES = 64 << 20,   /* exists twice while it is merged, and closing waits for it */
+    THROTTLED_BYTES_MAX = 4 << 20, /* of one write; a longer pause would look like a stall */
+    MERGE_KEY_BYTES = 32,          /* of the keys at which a large range is split */
 };
 
 struct engine_batch {
@@ -115,6 +116,7 @@ struct engine_leveldb {
     uint64_t large_sequence, large_bytes;
     bool writer_idle; /* it waits without a deadline: a signal is needed */
     bool stopping;
+    uint64_t throttle_us_per_mib;
     bool failed; /* nothing is written any more */
     bool sync_in_worker, merge_in_worker;
     uint64_t written_sequence, written_bytes;
@@ -165,6 +167,18 @@ static void fail_with(struct engine_leveldb *e, const char *doing, char *leveldb
 
 /* ---- the writer thread ---- */
 
+static struct timespec after_us(uint64_t us)
+{
+    struct timespec until;
+    uint64_t ns;
+
+    clock_gettime(CLOCK_MONOTONIC, &until);
+    ns = (uint64_t)until.tv_nsec + us * 1000;
+    until.tv_sec += (time_t)(ns / 1000000000);
+    until.tv_nsec = (long)(ns % 1000000000);
+    return until;
+}
+
 /* Waits for work, then for company. Returns what is to be written now; NULL: stop. */
 static struct engine_batch *take_batches(struct engine_leveldb *e)
 {
@@ -179,13 +193,8 @@ static struct engine_batch *take_batches(struct engine_leveldb *e)
     }
     if (e->queue_head != NULL && !e->stopping && e->queued_bytes < GATHER_ENOUGH_BYTES &&
         e->args.gather_us != UINT64_MAX) {
-        struct timespec until;
-        uint64_t ns;
+        struct timespec until = after_us(e->args.gather_us);
 
-        clock_gettime(CLOCK_MONOTONIC, &until);
-        ns = (uint64_t)until.tv_nsec + e->args.gather_us * 1000;
-        until.tv_sec += (time_t)(ns / 1000000000);
-        until.tv_nsec = (long)(ns % 1000000000);
         while (!e->stopping && e->queued_bytes < GATHER_ENOUGH_BYTES &&
                pthread_cond_timedwait(&e->queue_grew, &e->lock, &until) == 0) {
         }
@@ -279,17 +288,40 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
     loop_wake_send(e->written_wake);
 }
 
+static void pause_if_throttled(struct engine_leveldb *e, uint64_t bytes)
+{
+    pthread_mutex_lock(&e->lock);
+    if (e->throttle_us_per_mib > 0) {
+        struct timespec until =
+            after_us(MIN(bytes, (uint64_t)THROTTLED_BYTES_MAX) * e->throttle_us_per_mib >> 20);
+
+        while (!e->stopping && pthread_cond_timedwait(&e->queue_grew, &e->lock, &until) == 0) {
+        }
+    }
+    pthread_mutex_unlock(&e->lock);
+}
+
+void engine_leveldb_throttle(struct engine_leveldb *e, uint64_t us_per_mib)
+{
+    pthread_mutex_lock(&e->lock);
+    e->throttle_us_per_mib = us_per_mib;
+    pthread_mutex_unlock(&e->lock);
+}
+
 static void *writer_main(void *arg)
 {
     struct engine_leveldb *e = arg;
     struct engine_batch *head;
 
     while ((head = take_batches(e)) != NULL) {
+        uint64_t before = e->written_bytes;
+
         pthread_mutex_lock(&e->db_lock);
         write_batches(e, head);
         pthread_mutex_unlock(&e->db_lock);
         if (has_failed(e))
             break; /* what is queued stays unwritten; close frees it */
+        pause_if_throttled(e, e->written_bytes - before);
     }
     return NULL;
 }

@@ -88,6 +88,9 @@ void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct byte
 void engine_leveldb_merge(struct engine_leveldb *e, struct buf *ranges, void (*done)(void *user),
                           void *user);
 
+/* Has the writer pause for so long per MiB, which leaves LevelDB time to merge. 0: no pauses. */
+void engine_leveldb_throttle(struct engine_leveldb *e, uint64_t us_per_mib);
+
 struct engine_leveldb_stats {
     uint64_t queued_bytes; /* handed over, not yet written */
     unsigned int level0_files;

@@ -13,7 +13,7 @@
 
 enum {
     CHUNK_BYTES = 256 << 10, /* A worker needs about half a millisecond for it. */
-    READ_BYTES = 2 << 20,    /* per job, if most of what it reads is not copied */
+    READ_BYTES = 8 << 20,    /* per job, if most of what it reads is not copied */
 };
 
 struct kv_scan {

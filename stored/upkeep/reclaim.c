@@ -5,6 +5,9 @@
  *
  * A merge that a stop interrupted, or that an earlier release never made, leaves tables that are
  * larger than their records, and an iterator keeps merged tables on disk. Both are looked for whenever the files are much larger than expected.
+ *
+ * LevelDB's one background thread prefers flushes to merges, so writes at full speed would starve
+ * them. The engine is therefore throttled as the files near their bound.
  */
 #include "stored/upkeep/reclaim.h"
 
@@ -33,6 +36,11 @@ enum {
     UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
     UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
+    /* Above twice the bytes in use. From the first to the second, writes slow down to 25 MB/s. */
+    THROTTLE_FROM_BYTES = 64 << 20,
+    THROTTLE_TO_BYTES = 112 << 20,
+    THROTTLE_US_PER_MIB_MAX = 40000,
+    PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
 };
 
 struct stored_reclaim {
@@ -44,6 +52,8 @@ struct stored_reclaim {
     void *all_user;
     bool is_all_flushed, is_all_begun;
     uint64_t round_count;
+    uint64_t peak_used_bytes, peak_ms;
+    uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
 };
 
 static struct kv *kv_of(const struct stored_reclaim *reclaim)
@@ -169,12 +179,38 @@ static void erase_slice(struct stored_reclaim *reclaim)
     }
 }
 
+static void set_throttle(struct stored_reclaim *reclaim)
+{
+    struct engine_leveldb *engine = stored_state_engine(reclaim->args.state);
+    uint64_t now = loop_now_ms(reclaim->args.loop), from, over = 0;
+    struct engine_leveldb_stats files;
+    struct kv_stats stats;
+
+    if (now - reclaim->throttled_ms < CHECK_MS)
+        return;
+    reclaim->throttled_ms = now;
+    kv_get_stats(kv_of(reclaim), &stats);
+    if (stats.record_bytes >= reclaim->peak_used_bytes || now - reclaim->peak_ms >= PEAK_MS) {
+        reclaim->peak_used_bytes = stats.record_bytes;
+        reclaim->peak_ms = now;
+    }
+    engine_leveldb_get_stats(engine, &files);
+    from = 2 * reclaim->peak_used_bytes + THROTTLE_FROM_BYTES;
+    if (files.disk_bytes > from &&
+        (reclaim->is_merging || kv_reclaim_need(kv_of(reclaim)) != KV_RECLAIM_DONE))
+        over = MIN(files.disk_bytes - from, (uint64_t)THROTTLE_TO_BYTES - THROTTLE_FROM_BYTES);
+    reclaim->throttle_us_per_mib =
+        over * THROTTLE_US_PER_MIB_MAX / (THROTTLE_TO_BYTES - THROTTLE_FROM_BYTES);
+    engine_leveldb_throttle(engine, reclaim->throttle_us_per_mib);
+}
+
 void stored_reclaim_work(struct stored_reclaim *reclaim)
 {
     struct kv *kv = kv_of(reclaim);
 
     if (stored_turn_has_failed(reclaim->args.turn) || stored_turn_is_stopping(reclaim->args.turn))
         return;
+    set_throttle(reclaim);
     switch (kv_reclaim_need(kv)) {
     case KV_RECLAIM_DONE:
         check(reclaim);
@@ -233,6 +269,9 @@ void stored_reclaim_metrics(const struct stored_reclaim *reclaim, struct buf *b)
                 "Bytes of garbage erased from the disk.", stats.reclaimed_bytes);
     metrics_u64(b, "conclave_stored_reclaim_rounds_total", "counter",
                 "Rounds of erasing garbage begun.", reclaim->round_count);
+    metrics_u64(b, "conclave_stored_reclaim_throttling", "gauge",
+                "1 while writes are slowed down so that reclaiming keeps up.",
+                reclaim->throttle_us_per_mib > 0);
 }
 
 struct stored_reclaim *stored_reclaim_new(const struct stored_reclaim_args *args)
