@@ -16,6 +16,7 @@ SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 IO_CALLS = {("raftd", "write"): 66, ("raftd", "sync"): 76, ("raftd", "rename"): 5,
             ("stored", "write"): 95, ("stored", "sync"): 67, ("stored", "rename"): 14}
 WAY_OUT = re.compile(r"\brestore\b")
+EXIT_DISPLACED = 3
 READY = "ready to serve client requests"
 
 
@@ -96,8 +97,12 @@ class Case:
         fixture.retry("a reference hash", fixture.probes(others[-1]).hash)
 
         self.take_down(fixture, victims)
+        displaced = set()
         for member in victims:
-            self.hit(member, older[member])
+            if self.hit(member, older[member]) == "member/wal/" and self.moment == "running":
+                displaced.add(member)
+        # A member exits when its WAL directory is displaced under it, and repairs itself at the next start.
+        fixture.may_restart = lambda m: m in displaced and m.proc.returncode == EXIT_DISPLACED
         fixture.start(*(member for member in fixture.members if member not in fixture.connections))
         if sum(kind.startswith("member/wal/") for kind in self.kinds) == 2:
             return self.without_quorum(fixture)
@@ -173,15 +178,16 @@ class Case:
             # Lock files hold no data, and a start needs them before it may read anything.
             changed = [n for n in sorted(before.keys() | after.keys())
                        if before.get(n, 0) != after.get(n, 0) and not n.lower().endswith("lock")]
+            if name.startswith("member/wal/"):  # The intact keyspace is opened, to learn who the members are.
+                changed = [n for n in changed if not n.startswith("member/db/")]
             if changed:
                 raise Changed(f"the start that found the corruption changed {changed}")
-            return "refused to start"
-        for suffix in (".ldb", ".wal"):  # LevelDB may have merged tables while the member served.
+        for suffix in (".ldb", ".wal"):  # LevelDB may have merged tables while it was open.
             intact, left = (sum(len(content[0]) for n, content in tree.items() if n.endswith(suffix) and n != name)
                             for tree in (before, after))
             if left < intact / 2:
                 raise Changed(f"{left} of {intact} bytes of intact {suffix} files are left")
-        return "exited"
+        return "refused to start" if starting and READY not in log else "exited"
 
     def run_io(self, fixture, library):
         """The victim starts, receives a snapshot, applies writes, checkpoints, compacts, stops and starts again."""
