@@ -26,7 +26,7 @@ struct member_build_args {
     uint64_t bump_revision;
     bool without_v3;
     bool accepts_inconsistency; /* as in kv_import_args */
-    uint64_t chain_hash; /* as in kv_import_args */
+    uint64_t chain_hash;        /* as in kv_import_args */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,
                    char **ret_error); /* likewise, with `user` */
     /* What the new log has behind `index`; NULL: nothing. 0, or negative with *ret_error. */
