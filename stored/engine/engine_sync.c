@@ -94,7 +94,9 @@ static int sync_file(const struct sync_pass *p, const char *name, uint64_t bytes
 /* LevelDB appends to its info log for as long as it is open, and its C API cannot replace it. */
 static void truncate_info_log(const struct sync_pass *p)
 {
-    CLEANUP(closep) int fd = openat(p->dir_fd, "LOG", O_WRONLY | O_TRUNC | O_CLOEXEC | O_NOFOLLOW);
+    int fd = openat(p->dir_fd, "LOG", O_WRONLY | O_TRUNC | O_CLOEXEC | O_NOFOLLOW);
+
+    closep(&fd);
 }
 
 static int take_file(struct sync_pass *p, const char *name)
