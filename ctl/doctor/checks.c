@@ -92,6 +92,10 @@ static void check_space(struct doctor *d, const struct patient *m)
     double wal = scrape_value(&m->metrics, "conclave_raftd_disk_free_bytes{dir=\"wal\"");
     bool has_quota = quota > 0 && quota < 0x1p63 && !isnan(used);
     double growth = has_quota ? fmax(quota - used, 0) : 0;
+    double files = scrape_value(&m->metrics, "conclave_stored_disk_bytes");
+    /* The bounds of docs/storage.md: the keyspace at its quota, and the WAL with a spare segment. */
+    double keyspace = has_quota ? fmax(2 * quota + 128 * DOCTOR_MIB - files, 0) : 0;
+    double needed = fmax(growth, keyspace) + 384 * DOCTOR_MIB;
 
     if (has_quota)
         report_add(&d->report, CHECK_QUOTA,
@@ -99,10 +103,10 @@ static void check_space(struct doctor *d, const struct patient *m)
                    used / quota, "%s uses %.0f%% of %.0f MiB", m->name, 100 * used / quota,
                    quota / DOCTOR_MIB);
     if (!isnan(data))
-        report_add(&d->report, CHECK_SPACE,
-                   grade_of(data < growth + DOCTOR_FREE_BYTES_MIN, data < DOCTOR_FREE_BYTES_MIN),
-                   -data, "%s has %.0f MiB free for %.0f MiB of unused quota", m->name,
-                   data / DOCTOR_MIB, growth / DOCTOR_MIB);
+        report_add(
+            &d->report, CHECK_SPACE, grade_of(data < needed, data < DOCTOR_FREE_BYTES_MIN), -data,
+            "%s has %.0f MiB free for %.0f MiB of unused quota; the files may grow by %.0f MiB",
+            m->name, data / DOCTOR_MIB, growth / DOCTOR_MIB, needed / DOCTOR_MIB);
     if (wal < DOCTOR_FREE_BYTES_MIN && wal != data)
         report_add(&d->report, CHECK_SPACE, GRADE_FAILED, -wal, "%s has %.0f MiB free for its log",
                    m->name, wal / DOCTOR_MIB);

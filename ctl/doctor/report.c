@@ -22,7 +22,8 @@ static const struct {
         {"round-trip", "Raise heartbeat-interval to this, and election-timeout to ten times it."},
     [CHECK_CLOCK] = {"clock", "Run `timedatectl set-ntp true` on both hosts."},
     [CHECK_FILES] = {"open-files", "Raise LimitNOFILE, or find the client that leaks connections."},
-    [CHECK_QUOTA] = {"quota", "Compact, set quota-auto-compaction, or raise quota-backend-bytes."},
+    [CHECK_QUOTA] =
+        {"quota", "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
     [CHECK_SPACE] = {"disk-space", "Free some space, or lower quota-backend-bytes."},
     [CHECK_CERTIFICATES] = {"certificates",
                             "Renew the certificate or its authority; no restart is needed."},

@@ -137,8 +137,11 @@ NORETURN void roster_end_removed(struct roster *ro, const struct raftd_members *
     if (self->conf->standby ||
         (self->conf->replace_after_ns != 0 && replacement_has_successor(members, self->member_id)))
         become_spare(ro, members);
-    daemon_fatal(self->daemon, "the member has been permanently removed from the cluster: the data "
-                               "directory used by this member must be removed");
+    daemon_fatal(self->daemon,
+                 "the member has been permanently removed from the cluster: the data "
+                 "directory used by this member must be removed%s%s",
+                 *self->conf->wal_dir != '\0' ? ", and the contents of its wal-dir " : "",
+                 self->conf->wal_dir);
 }
 
 void roster_check_removed(struct roster *ro)

@@ -27,6 +27,7 @@
 #include "raftd/repair/condition.h"
 #include "raftd/repair/history.h"
 #include "raftd/self.h"
+#include "raftd/wal/wal.h"
 
 enum { RETRY_MS = 500, RETRY_DOUBLINGS_MAX = 7 };
 
@@ -86,16 +87,18 @@ void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
         !raftd_members_is_sole_voter(f->args.members, self->member_id))
         return;
     if (disk_oldest_usable_index(f->args.disk) == 0)
-        rebuild =
-            xasprintf("The log is complete, so nothing is lost: `mv %s/db %s/db.corrupt.%lld` "
-                      "and start again to rebuild the keyspace. Or restore",
-                      dir, dir, (long long)time(NULL));
-    daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,
-                "the keyspace is damaged on the disk (%.*s). No other voter has a copy, and "
-                "nothing was changed. %s a backup with `conclave restore FILE`, which keeps the "
-                "old files",
-                (int)hello->corruption.len, (const char *)hello->corruption.data,
-                rebuild != NULL ? rebuild : "Restore");
+        rebuild = xasprintf(
+            "The log is complete from entry 1 to %" PRIu64
+            ", so nothing is lost unless its end was removed too: `mv %s/db %s/db.corrupt.%lld` "
+            "and start again to rebuild the keyspace. Or restore",
+            wal_info(disk_wal(f->args.disk))->last_index, dir, dir, (long long)time(NULL));
+    daemon_exit(
+        self->daemon, DAEMON_EXIT_CORRUPT,
+        "the keyspace is damaged on the disk (%.*s). No other voter has a copy, and "
+        "the keyspace was left as it is. %s a backup with `conclave restore FILE`, which keeps the "
+        "old files",
+        (int)hello->corruption.len, (const char *)hello->corruption.data,
+        rebuild != NULL ? rebuild : "Restore");
 }
 
 void refetch_begin(struct refetch *f, const struct proto_hello *hello)

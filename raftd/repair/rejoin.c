@@ -212,8 +212,9 @@ static void ask(struct rejoin *j)
         peers_end(j->args.peers);
     }
     if (raftd_members_is_one_of_two_voters(roster_members(j->args.roster), j->args.self->member_id))
-        remark = ", but there is only one: restart it with --force-new-cluster, then add this "
-                 "member again";
+        remark =
+            ", but there is only one: restart that other member, not this one, with --force-new-cluster, then add this "
+            "member again";
     else if (outdated != 0)
         remark = ", led by a release that supports repair";
     condition_set_repair(j->args.condition,

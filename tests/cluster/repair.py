@@ -571,7 +571,7 @@ def two_voters(target):
         victim.wait_healthy()
         check_hashes(cluster)
         restart_with(victim, break_wal)
-        wait_reason(victim, "restart it with --force-new-cluster, then add this member again")
+        wait_reason(victim, "restart that other member, not this one, with --force-new-cluster")
         return "the segment was dropped"
 
 

@@ -80,7 +80,8 @@ static void try_each(int64_t from, bool also_changed, int (*reader)(void))
 static void try_each_reported(int64_t from, bool also_changed, int (*reader)(void))
 {
     try_each(from, also_changed, reader);
-    cr_expect_eq(engine_mem_corruption_count(h.engine), (PUTS + 2 - from) * (1 + also_changed));
+    cr_expect_eq(engine_mem_corruption_count(h.engine),
+                 (size_t)(PUTS + 2 - from) * (1 + also_changed));
 }
 
 static int hash(void)
