@@ -22,6 +22,16 @@
 
 enum { DAYS_PER_YEAR = 365, SERIAL_BITS = 127 };
 
+/* A key file has the public key too, so a corrupt private key still seems to fit the certificate. */
+static bool is_corrupt(EVP_PKEY *key)
+{
+    EVP_PKEY_CTX *ctx = EVP_PKEY_CTX_new(key, NULL);
+    bool corrupt = ctx != NULL && EVP_PKEY_pairwise_check(ctx) == 0;
+
+    EVP_PKEY_CTX_free(ctx);
+    return corrupt;
+}
+
 static bool still_good(const char *cert_path, const char *key_path)
 {
     SSL_CTX *ssl = SSL_CTX_new(TLS_server_method());
@@ -29,7 +39,8 @@ static bool still_good(const char *cert_path, const char *key_path)
     bool good = false;
 
     if (ssl != NULL && tls_load_key_pair(ssl, cert_path, key_path, &error) == 0)
-        good = X509_cmp_current_time(X509_get0_notAfter(SSL_CTX_get0_certificate(ssl))) > 0;
+        good = X509_cmp_current_time(X509_get0_notAfter(SSL_CTX_get0_certificate(ssl))) > 0 &&
+               !is_corrupt(SSL_CTX_get0_privatekey(ssl));
     SSL_CTX_free(ssl);
     return good;
 }

@@ -887,6 +887,24 @@ Test(tls, self_signed)
     cr_expect_eq(tls_make_self_signed(file("fixtures/x"), "127.0.0.1", 0, &error), -EINVAL);
 }
 
+Test(tls, a_corrupt_self_signed_key_is_replaced)
+{
+    enum { IN_PRIVATE_KEY = 109 };
+    struct stat first, second;
+    char *error = NULL, c;
+    int fd;
+
+    cr_assert_eq(tls_make_self_signed(file("fixtures/y"), "127.0.0.1", 1, &error), 0);
+    fd = open(file("fixtures/y/key.pem"), O_RDWR);
+    cr_assert_eq(pread(fd, &c, 1, IN_PRIVATE_KEY), 1);
+    cr_assert_eq(pwrite(fd, c == 'A' ? "B" : "A", 1, IN_PRIVATE_KEY), 1);
+    cr_assert_eq(fstat(fd, &first), 0);
+    cr_assert_eq(tls_make_self_signed(file("fixtures/y"), "127.0.0.1", 1, &error), 0);
+    cr_assert_eq(stat(file("fixtures/y/key.pem"), &second), 0);
+    cr_expect_neq(first.st_ino, second.st_ino);
+    close(fd);
+}
+
 Test(tls, certificates_that_end)
 {
     char *text;
