@@ -180,6 +180,8 @@ class Case:
                        if before.get(n, 0) != after.get(n, 0) and not n.lower().endswith("lock")]
             if name.startswith("member/wal/"):  # The intact keyspace is opened, to learn who the members are.
                 changed = [n for n in changed if not n.startswith("member/db/")]
+                if "cut a torn tail" in log:  # Zeroed sectors in the last write look like a power failure.
+                    changed = [n for n in changed if n != name]
             if changed:
                 raise Changed(f"the start that found the corruption changed {changed}")
         for suffix in (".ldb", ".wal"):  # LevelDB may have merged tables while it was open.
