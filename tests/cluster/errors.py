@@ -557,6 +557,8 @@ ROWS = [
     # our own, where etcd has no such thing or says nothing better
     Row(C.RESOURCE_EXHAUSTED, "etcdserver: watch canceled: its client is too slow",
         never="five minutes without any progress, and only as the reason inside a WatchResponse"),
+    Row(C.UNAVAILABLE, "etcdserver: read canceled: it was too slow and held old data; retry",
+        never="not by one request: it takes a client that stops reading, as in quota.py"),
     Row(C.INTERNAL, "etcdserver: internal error",
         never="one of our daemons said what another does not understand"),
     Row(C.UNIMPLEMENTED, "etcdserver: not implemented", never="every method is offered"),
