@@ -180,6 +180,8 @@ class Case:
                        if before.get(n, 0) != after.get(n, 0) and not n.lower().endswith("lock")]
             if name.startswith("member/wal/"):  # The intact keyspace is opened, to learn who the members are.
                 changed = [n for n in changed if not n.startswith("member/db/")]
+                if "member/wal/" not in before:  # A start creates the empty directory to lock it.
+                    changed = [n for n in changed if n != "member/wal/"]
                 if "cut a torn tail" in log:  # Zeroed sectors in the last write look like a power failure.
                     changed = [n for n in changed if n != name]
             if changed:
