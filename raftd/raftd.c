@@ -281,6 +281,7 @@ static void make_proposer(struct raftd *r)
         .consensus = r->consensus,
         .stored = r->stored,
         .gateways = r->gateways,
+        .peers = r->peers,
         .roster = r->roster,
         .hashes = r->hashes,
         .feed = r->feed,

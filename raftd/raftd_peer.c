@@ -126,6 +126,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return reports_on_peer_query(&r->reports, h->from, f->body);
     case PEER_REPORT:
         return reports_on_peer_report(&r->reports, h->from, f->body);
+    case PEER_STATE:
     case PEER_PING: /* The transport answers those of dialled members. */
     case PEER_PONG:
         break;

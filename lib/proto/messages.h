@@ -151,6 +151,8 @@ struct proto_raft_status {
      * change before the ROLE that takes this back has been acknowledged (stored/README.md). Valid
      * once applied >= commit_index of the ROLE that granted it, and only while the link is up. */
     bool local_reads;
+    /* Every other member ran a release after 0.2.0 when this process last reached it. */
+    bool all_upgraded;
     uint64_t leader_changes; /* seen by this process */
     uint64_t proposals_pending;
     uint64_t proposals_failed; /* since start, as the next */

@@ -57,7 +57,9 @@ enum peer_type {
     /* Only to a member that answered with PEER_HEADER_KNOWS_REPORTS; bulk connection: */
     PEER_REPORT_QUERY = 25, /* a proto_report */
     PEER_REPORT = 26,       /* the same */
-    PEER_TYPE_MAX = PEER_REPORT,
+    /* Only to a member that answered with PEER_HEADER_KNOWS_STATES: */
+    PEER_STATE = 27, /* struct member_report (raftd/state) */
+    PEER_TYPE_MAX = PEER_STATE,
 };
 
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
@@ -70,6 +72,7 @@ enum peer_type {
 /* It binds membership changes to a term too, and tells a member of its removal in any case. */
 #define PEER_HEADER_KNOWS_HANDOVER 0x04000000u
 #define PEER_HEADER_KNOWS_REPORTS 0x02000000u
+#define PEER_HEADER_KNOWS_STATES 0x01000000u /* It is of a release after 0.2.0. */
 
 struct peer_header {
     uint32_t lane;                             /* which connection of the sender's this is */

@@ -114,7 +114,8 @@ static int answer(struct caller *c)
     h.to = c->header.from;
     h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
              PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
-             PEER_HEADER_KNOWS_REPORTS | (introduces ? PEER_HEADER_INTRODUCES : 0);
+             PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES |
+             (introduces ? PEER_HEADER_INTRODUCES : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     if (introduces)

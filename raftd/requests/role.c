@@ -21,6 +21,8 @@
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
 static_assert((int)PROTO_RAFT_FOLLOWER == (int)RAFT_FOLLOWER &&
@@ -48,6 +50,20 @@ void role_free(struct role *ro)
     free(ro);
 }
 
+static bool all_upgraded(const struct role *ro)
+{
+    const struct raftd_members *members = roster_members(ro->args.roster);
+
+    for (size_t i = 0; i < members->count; i++) {
+        const struct raftd_member *m = &members->list[i];
+
+        if (!m->removed && m->id != ro->args.self->member_id &&
+            !peers_knows_states(ro->args.peers, m->id))
+            return false;
+    }
+    return true;
+}
+
 void role_get_status(struct role *ro, struct proto_raft_status *ret)
 {
     struct raft *raft = consensus_raft(ro->args.consensus);
@@ -72,6 +88,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->is_learner = status->is_learner;
     ret->is_removed = roster_is_removed(ro->args.roster);
     ret->local_reads = ro->granted;
+    ret->all_upgraded = all_upgraded(ro);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -109,7 +126,8 @@ bool role_push(struct role *ro, bool grant)
         told->term == raft_get_term(raft) &&
         told->state == (enum proto_raft_state)raft_get_state(raft) &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
-        told->is_removed == roster_is_removed(ro->args.roster) && grant == ro->granted)
+        told->is_removed == roster_is_removed(ro->args.roster) &&
+        told->all_upgraded == all_upgraded(ro) && grant == ro->granted)
         return false;
     role_get_status(ro, &now);
     now.local_reads = grant;

@@ -13,6 +13,7 @@ struct feed;
 struct gateways;
 struct hashes;
 struct identity;
+struct peers;
 struct proto_raft_status;
 struct raftd_self;
 struct role;
@@ -25,6 +26,7 @@ struct role_args {
     struct consensus *consensus;
     struct stored_link *stored;
     struct gateways *gateways;
+    struct peers *peers;
     struct roster *roster;
     struct hashes *hashes;
     struct feed *feed;
