@@ -35,6 +35,11 @@ enum sim_bug {
     SIM_BUG_REJOIN_UNFENCED,   /* a leader readmits a member without committing a new entry */
     SIM_BUG_REJOIN_SAME_EPOCH, /* a readmitted member numbers its batches from the start */
     SIM_BUG_REPAIR_OLD_STATE,  /* a keyspace is replaced with one that the log does not reach */
+    SIM_BUG_RESIGN_BLINDLY,    /* a slow leader resigns although no successor is better */
+    SIM_BUG_REPAIRING_COUNTS,  /* a member under repair counts as a voter in a reconfiguration */
+    SIM_BUG_LEASE_RUNS_ON,     /* time in which no keep-alive could be accepted counts */
+    SIM_BUG_LEASE_SLOW_READ_INDEX, /* a keep-alive's retry discards the earlier read index */
+    SIM_BUG_LEASE_NO_MARGIN,       /* a new primary lessor ignores its predecessor's leader lease */
     SIM_BUG_COUNT
 };
 

@@ -40,7 +40,7 @@ void lease_opened(struct sim *s, struct sim_node *n)
     uint64_t own_at = ls->own_at;
 
     *ls = (struct node_leases){
-        .sim = s, .node = n, .open = true, .keeper_id = ++s->keeper_ids, .own_at = own_at};
+        .sim = s, .node = n, .open = true, .keeper_id = ++s->lease.keeper_ids, .own_at = own_at};
     lease_keeper_init(&ls->keeper, clock_ms, ls);
 }
 
@@ -62,13 +62,13 @@ static void propose(struct sim *s, struct sim_node *n, enum proto_kind kind, str
     struct event *e;
     uint64_t arrives;
 
-    if (s->own_count == s->own_cap) {
-        s->own_cap = s->own_cap * 2 + 256;
-        s->own = xreallocarray(s->own, s->own_cap, sizeof(*s->own));
+    if (s->lease.own_count == s->lease.own_cap) {
+        s->lease.own_cap = s->lease.own_cap * 2 + 256;
+        s->lease.own = xreallocarray(s->lease.own, s->lease.own_cap, sizeof(*s->lease.own));
     }
-    s->own[s->own_count++] = s->now;
+    s->lease.own[s->lease.own_count++] = s->now;
     proto_payload_encode(
-        &b, &(struct proto_payload){.kind = kind, .request_id = s->own_count, .body = body});
+        &b, &(struct proto_payload){.kind = kind, .request_id = s->lease.own_count, .body = body});
     arrives = s->now + sim_between(s, 20, 2 * MS);
     ls->own_at = MAX(ls->own_at, arrives); /* in their order: the keeper relies on it */
     e = sim_post(s, ls->own_at - s->now, EV_OWN, n->id);
@@ -123,7 +123,7 @@ static void step_down(struct sim *s, struct sim_node *n)
         op_refuse(s, op_get(s, ls->calls[i]), "leader changed");
     ls->call_count = 0;
     ls->barrier_id = 0;
-    ls->keeper_id = ++s->keeper_ids;
+    ls->keeper_id = ++s->lease.keeper_ids;
     ls->keeper_asked = 0;
 }
 
@@ -272,7 +272,7 @@ static void ask_barrier(struct sim *s, struct sim_node *n)
         answer_calls(s, n);
         return;
     }
-    ls->barrier_id = BARRIER_BASE + ++s->barrier_ids;
+    ls->barrier_id = BARRIER_BASE + ++s->lease.barrier_ids;
     ls->barrier_term = ls->term;
     ls->barrier_known = false;
     raft_read_index(n->raft, ls->barrier_id);

@@ -30,17 +30,19 @@
 
 void check_lease_gap(struct sim *s, uint64_t from, uint64_t to)
 {
-    if (s->gap_count > 0 && from <= s->gaps[s->gap_count - 1].to) {
-        s->gaps[s->gap_count - 1].from = MIN(s->gaps[s->gap_count - 1].from, from);
-        s->gaps[s->gap_count - 1].to = MAX(s->gaps[s->gap_count - 1].to, to);
+    if (s->lease.gap_count > 0 && from <= s->lease.gaps[s->lease.gap_count - 1].to) {
+        s->lease.gaps[s->lease.gap_count - 1].from =
+            MIN(s->lease.gaps[s->lease.gap_count - 1].from, from);
+        s->lease.gaps[s->lease.gap_count - 1].to =
+            MAX(s->lease.gaps[s->lease.gap_count - 1].to, to);
         return;
     }
-    if (s->gap_count == s->gap_cap) {
-        s->gap_cap = s->gap_cap * 2 + 64;
-        s->gaps = xreallocarray(s->gaps, s->gap_cap, sizeof(*s->gaps));
+    if (s->lease.gap_count == s->lease.gap_cap) {
+        s->lease.gap_cap = s->lease.gap_cap * 2 + 64;
+        s->lease.gaps = xreallocarray(s->lease.gaps, s->lease.gap_cap, sizeof(*s->lease.gaps));
     }
-    s->gaps[s->gap_count].from = from;
-    s->gaps[s->gap_count++].to = to;
+    s->lease.gaps[s->lease.gap_count].from = from;
+    s->lease.gaps[s->lease.gap_count++].to = to;
 }
 
 static uint64_t overlap(uint64_t a_from, uint64_t a_to, uint64_t b_from, uint64_t b_to)
@@ -55,19 +57,19 @@ static uint64_t gaps_within(const struct sim *s, uint64_t from, uint64_t to)
     uint64_t sum = 0;
 
     from -= MIN(from, (uint64_t)SECOND); /* a renewal that had not been stated yet */
-    for (size_t i = 0; i < s->gap_count; i++)
-        sum += overlap(s->gaps[i].from, s->gaps[i].to, from, to);
+    for (size_t i = 0; i < s->lease.gap_count; i++)
+        sum += overlap(s->lease.gaps[i].from, s->lease.gaps[i].to, from, to);
     return sum;
 }
 
 static void keeper_speaks(struct sim *s, uint64_t proposed)
 {
-    if (s->keeper_changed || proposed > s->keeper_said + QUIET)
-        check_lease_gap(s, s->keeper_said, proposed);
+    if (s->lease.keeper_changed || proposed > s->lease.keeper_said + QUIET)
+        check_lease_gap(s, s->lease.keeper_said, proposed);
     if (s->now > proposed + SLOW)
         check_lease_gap(s, proposed, s->now);
-    s->keeper_said = proposed;
-    s->keeper_changed = false;
+    s->lease.keeper_said = proposed;
+    s->lease.keeper_changed = false;
 }
 
 void check_lease_in_time(struct sim *s, const struct model_lease *l, int64_t id, uint64_t proposed)
@@ -93,16 +95,17 @@ static void expire(struct sim *s, int64_t id, uint64_t granted, uint64_t propose
     check_lease_in_time(s, l, id, proposed);
     l->exists = false;
     model_delete_leased(&s->model, id);
-    if (l->number >= s->lease_end_count) {
+    if (l->number >= s->lease.lease_end_count) {
         size_t count = (size_t)l->number + 64;
 
-        s->lease_ends = xreallocarray(s->lease_ends, count, sizeof(*s->lease_ends));
-        memset(s->lease_ends + s->lease_end_count, 0,
-               (count - s->lease_end_count) * sizeof(*s->lease_ends));
-        s->lease_end_count = count;
+        s->lease.lease_ends =
+            xreallocarray(s->lease.lease_ends, count, sizeof(*s->lease.lease_ends));
+        memset(s->lease.lease_ends + s->lease.lease_end_count, 0,
+               (count - s->lease.lease_end_count) * sizeof(*s->lease.lease_ends));
+        s->lease.lease_end_count = count;
     }
-    s->lease_ends[l->number] = s->now;
-    s->expired_count++;
+    s->lease.lease_ends[l->number] = s->now;
+    s->lease.expired_count++;
 }
 
 void check_lease_entry(struct sim *s, raft_term term, const struct proto_payload *p)
@@ -110,12 +113,12 @@ void check_lease_entry(struct sim *s, raft_term term, const struct proto_payload
     struct wire_reader r = wire_reader(p->body);
     uint64_t proposed, keeper = wire_get_u64(&r), granted;
 
-    CHECK(s, p->request_id >= 1 && p->request_id <= s->own_count, "an entry nobody proposed");
-    proposed = s->own[p->request_id - 1];
+    CHECK(s, p->request_id >= 1 && p->request_id <= s->lease.own_count, "an entry nobody proposed");
+    proposed = s->lease.own[p->request_id - 1];
     if (p->kind == PROTO_KIND_LEASE_KEEPER) {
         s->model.keeper_term = term;
         s->model.keeper_id = keeper;
-        s->keeper_changed = true;
+        s->lease.keeper_changed = true;
         return;
     }
     if (term != s->model.keeper_term || keeper != s->model.keeper_id)
@@ -150,22 +153,22 @@ void check_lease_renewed(struct sim *s, const struct lease *l, uint64_t asked)
     struct model_lease *m = &s->model.leases[l->id];
     uint64_t ttl = (uint64_t)l->ttl * SECOND;
 
-    s->renewed_count++;
+    s->lease.renewed_count++;
     check_lease_counted(s, l);
     if (m->exists && m->number == l->number) {
         m->promised = MAX(m->promised, asked + ttl);
         return;
     }
-    if (l->number < s->lease_end_count && s->lease_ends[l->number] != 0)
-        CHECK(s, s->lease_ends[l->number] + EARLY >= asked + ttl,
+    if (l->number < s->lease.lease_end_count && s->lease.lease_ends[l->number] != 0)
+        CHECK(s, s->lease.lease_ends[l->number] + EARLY >= asked + ttl,
               "early: lease %" PRId64 " (the %" PRIu64 ".) had ended %" PRIu64
               " ms before a renewal of it was answered",
-              l->id, l->number, (s->now - s->lease_ends[l->number]) / MS);
+              l->id, l->number, (s->now - s->lease.lease_ends[l->number]) / MS);
 }
 
 void check_lease_not_over(struct sim *s, const struct model_lease *l, int64_t id)
 {
-    uint64_t gap = s->now > s->keeper_said + QUIET ? s->now - s->keeper_said : 0;
+    uint64_t gap = s->now > s->lease.keeper_said + QUIET ? s->now - s->lease.keeper_said : 0;
 
     CHECK(s, !l->exists || s->now <= l->due + gaps_within(s, l->from, s->now) + gap + LATE,
           "late: lease %" PRId64 " is still there %" PRIu64 " ms after its end", id,
@@ -181,7 +184,7 @@ void check_leases_end(struct sim *s)
 
 void check_lease_fini(struct sim *s)
 {
-    free(s->own);
-    free(s->gaps);
-    free(s->lease_ends);
+    free(s->lease.own);
+    free(s->lease.gaps);
+    free(s->lease.lease_ends);
 }

@@ -137,7 +137,8 @@ static int usage(void)
         "           (--seed N [--trace] [--until MS] | --seeds A..B | "
         "--self-test [SEEDS])\nbugs:");
     for (int i = 1; i < SIM_BUG_COUNT; i++)
-        fprintf(stderr, " %s", bug_names[i]);
+        if (bug_names[i] != NULL)
+            fprintf(stderr, " %s", bug_names[i]);
     fprintf(stderr, "\nwithout arguments: %d seeds, then the self-test\n", CHECK_SEEDS);
     return 2;
 }
@@ -154,6 +155,8 @@ static int self_test(uint64_t limit)
     for (int bug = 1; bug < SIM_BUG_COUNT; bug++) {
         uint64_t seed = 1;
 
+        if (bug_names[bug] == NULL) /* no run looks for it */
+            continue;
         sim_bug_active = (enum sim_bug)bug;
         o.kind = bug_kinds[bug];
         while (seed <= limit && seed_is_clean(seed, &o, true))
@@ -215,7 +218,7 @@ int main(int argc, char **argv)
             break;
         case 'b':
             for (int i = 1; i < SIM_BUG_COUNT; i++)
-                if (strcmp(bug_names[i], optarg) == 0)
+                if (bug_names[i] != NULL && strcmp(bug_names[i], optarg) == 0)
                     sim_bug_active = (enum sim_bug)i;
             if (sim_bug_active == SIM_BUG_NONE)
                 return usage();

@@ -62,16 +62,16 @@ static void be_quiet(struct sim *s, size_t tenant)
         sim_post(s, at - MIN(at, s->now + 50 * MS), EV_SWAP, 0)->a = tenant;
     }
     again(s, tenant,
-          (uint64_t)s->tenants[tenant].ttl * SECOND + sim_between(s, 100 * MS, 4 * SECOND));
+          (uint64_t)s->lease.tenants[tenant].ttl * SECOND + sim_between(s, 100 * MS, 4 * SECOND));
 }
 
 void tenant_next(struct sim *s, size_t tenant)
 {
-    enum op_kind kind = !s->tenants[tenant].held ? OP_GRANT : draw_kind(s);
+    enum op_kind kind = !s->lease.tenants[tenant].held ? OP_GRANT : draw_kind(s);
     struct sim_node *n;
     struct sim_op *op;
 
-    if (s->tenants[tenant].held && sim_chance(s, 120)) {
+    if (s->lease.tenants[tenant].held && sim_chance(s, 120)) {
         be_quiet(s, tenant);
         return;
     }
@@ -92,17 +92,17 @@ void tenant_answered(struct sim *s, const struct sim_op *op, const struct op_res
 
     switch (op->kind) {
     case OP_GRANT:
-        s->tenants[tenant].held = true;
-        s->tenants[tenant].ttl = op->ttl;
+        s->lease.tenants[tenant].held = true;
+        s->lease.tenants[tenant].ttl = op->ttl;
         break;
     case OP_REVOKE:
-        s->tenants[tenant].held = false;
+        s->lease.tenants[tenant].held = false;
         break;
     case OP_RENEW:
-        s->tenants[tenant].held = result->ttl > 0;
+        s->lease.tenants[tenant].held = result->ttl > 0;
         break;
     default:
-        s->tenants[tenant].held = result->outcome != OUT_LEASE_NOT_FOUND;
+        s->lease.tenants[tenant].held = result->outcome != OUT_LEASE_NOT_FOUND;
         break;
     }
 }
