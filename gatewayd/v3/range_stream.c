@@ -1,7 +1,8 @@
 /*
  * KV.RangeStream (etcd 3.7): a range in chunks, so that neither side holds it whole. Each chunk is
  * a range of its own at the revision of the first; the next is asked for when the client has taken
- * the last. Header, more and count come with the last chunk.
+ * the last. Header, more and count come with the last chunk, but header and count are those of the
+ * first: a client watches from the header's revision, and would miss the writes in between.
  */
 #include <stdlib.h>
 #include "gatewayd/gatewayd.h"
@@ -22,6 +23,7 @@ struct range_stream {
     struct buf key;                  /* where the next chunk begins */
     struct buf body;                 /* of the request under way */
     struct buf response;             /* its answer so far */
+    struct buf header;               /* of the first chunk */
     int64_t revision;                /* 0: no chunk yet */
     int64_t count;                   /* of the whole range */
     int64_t sent;                    /* keys */
@@ -36,6 +38,7 @@ static void free_state(struct grpc_call *call)
     buf_fini(&s->key);
     buf_fini(&s->body);
     buf_fini(&s->response);
+    buf_fini(&s->header);
     free(s);
 }
 
@@ -123,13 +126,14 @@ static void send_chunk(struct grpc_call *call)
 
     read_chunk(buf_bytes(&s->response), &c, &inner);
     if (s->revision == 0) {
+        buf_append_bytes(&s->header, c.header);
         s->count = c.count;
         s->revision = s->request.revision > 0 ? s->request.revision : c.revision;
     }
     s->sent += c.keys;
     last = !c.more || c.keys == 0 || (s->request.limit > 0 && s->sent >= s->request.limit);
     if (last) {
-        pb_put_message(&inner, PB_RANGE_RESPONSE__HEADER, c.header);
+        pb_put_message(&inner, PB_RANGE_RESPONSE__HEADER, buf_bytes(&s->header));
         pb_put_bool(&inner, PB_RANGE_RESPONSE__MORE, c.more);
         pb_put_i64(&inner, PB_RANGE_RESPONSE__COUNT, s->count);
     } else {
