@@ -148,13 +148,13 @@ static void on_frame(void *user, const struct peer_header *h, const struct peer_
 
     if (r->self.stopping)
         return;
-    if (!is_introduction(f->type)) {
-        contacts_on_frame(r->contacts, h->from, f->connection);
-        if (!peer_logs_counts(r->logs, h, f))
-            return;
-    }
     /* A former peer that has lost its disk must still hear that it cannot bootstrap again. */
     if (identity_is_former_peer(disk_identity(r->disk), h->from) && f->type != PEER_MEMBERS_QUERY)
+        return;
+    /* The HELLO may have come before the member table was loaded, or before the sender's removal. */
+    if (f->type != PEER_HELLO && f->hello.len != 0 && !peers_has(r->peers, h->from))
+        (void)on_hello(r, h, f->hello);
+    if (!is_introduction(f->type) && !peer_logs_counts(r->logs, h, f))
         return;
     if (dispatch(r, h, f) < 0)
         r->nonsense++;

@@ -143,17 +143,6 @@ int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct by
     return 0;
 }
 
-void contacts_on_frame(struct contacts *c, uint64_t from, uint64_t connection)
-{
-    const struct raftd_member *m;
-
-    if (peers_has(c->args.peers, from) || identity_is_former_peer(c->args.identity, from))
-        return;
-    m = raftd_members_find(c->args.members, from);
-    if (m != NULL && m->removed)
-        peers_hang_up(c->args.peers, connection);
-}
-
 /* ---- sending the list ---- */
 
 static void tell_members(struct contacts *c, uint64_t id)

@@ -31,12 +31,9 @@ struct contacts *contacts_new(const struct contacts_args *args);
 void contacts_free(struct contacts *c);
 /* Dials the members of the table or, while the table is empty, those of initial-cluster. */
 void contacts_sync(struct contacts *c);
-/* Dials an unknown sender: a joining member hears from its leader before the table names the
- * leader. */
+/* Dials a sender that is not dialled. A member that joins or returns may hear from its leader before
+ * the table names the leader, and the table has no URLs for a removed member that must be told. */
 int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body);
-/* Ends the connection of a removed member that is not dialled, and so has not been told. The table
- * has no URLs for it, but its next HELLO does. */
-void contacts_on_frame(struct contacts *c, uint64_t from, uint64_t connection);
 /* Answers a starting member's MEMBERS_QUERY. */
 int contacts_on_query(struct contacts *c, struct bytes body);
 /* Sends the list to a connected peer if it is a removed member, and returns whether it is one.

@@ -99,6 +99,7 @@ struct peer_frame {
     enum peer_type type;
     struct bytes body;
     uint64_t connection; /* not sent: counts those made to us, in their order */
+    struct bytes hello;  /* not sent: the body of that connection's HELLO, or empty */
 };
 /* begin returns where the frame starts; append the body, then end. */
 size_t peer_frame_begin(struct buf *b, enum peer_type type);

@@ -106,8 +106,6 @@ void peers_set_process(struct peers *p, uint64_t process);
 uint64_t peers_process(const struct peers *p, uint64_t id);
 /* Of what is said on this connection only PEER_LOGS is heard, and it takes no other one's place. */
 void peers_mute(struct peers *p, uint64_t connection, bool muted);
-/* Ends a connection that was made to us. Its owner calls again. */
-void peers_hang_up(struct peers *p, uint64_t connection);
 
 /* Queue a frame: append its body to the returned buf, then peers_end; nothing else in between.
  * NULL: not connected, or the queue is full. */

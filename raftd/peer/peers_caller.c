@@ -26,6 +26,7 @@ enum {
     STRANGERS_PER_HOST = 16, /* then, if one has to go, it is one of that host */
     STRANGER_FRAME_BYTES_MAX = 1 << 20,
     HTTP_HEAD_BYTES_MAX = 8192,
+    HELLO_BYTES_MAX = 64 << 10, /* a larger one is not kept */
     READS_PER_TURN = 16,
     KEEP_BYTES = 1 << 20,
     TLS_HANDSHAKE_RECORD = 0x16,
@@ -45,6 +46,7 @@ struct caller {
     struct sockaddr_storage from;
     struct peer_lookup *lookup;
     struct peer_header header; /* its greeting */
+    struct buf hello;          /* sent once, perhaps before this member can act on it */
     struct buf in;             /* the beginning of a greeting or frame */
 };
 
@@ -55,6 +57,7 @@ static void caller_free(struct caller *c)
     if (c->stranger)
         c->peers->stranger_count--;
     list_remove(&c->link);
+    buf_fini(&c->hello);
     buf_fini(&c->in);
     free(c);
 }
@@ -368,7 +371,10 @@ static int take_input(struct caller *c, struct bytes *in)
     if (r < 0 || c->state == GREETING)
         return r;
     while ((r = peer_frame_read(in, frame_bytes_max(c), &f)) > 0) {
+        if (f.type == PEER_HELLO && c->hello.len == 0 && f.body.len <= HELLO_BYTES_MAX)
+            buf_append_bytes(&c->hello, f.body);
         f.connection = c->number;
+        f.hello = buf_bytes(&c->hello);
         r = take_frame(c, &f);
         if (r < 0)
             return r;
@@ -560,14 +566,6 @@ void peers_mute(struct peers *p, uint64_t connection, bool muted)
 
     if (c != NULL)
         c->muted = muted;
-}
-
-void peers_hang_up(struct peers *p, uint64_t connection)
-{
-    struct caller *c = find_caller(p, connection);
-
-    if (c != NULL)
-        shutdown(c->conn.transport.fd, SHUT_RDWR); /* Its own callback frees it. */
 }
 
 void peers_callers_resume(struct peers *p)

@@ -5,6 +5,7 @@
 #include <net/if.h>
 #include <netinet/in.h>
 #include <sched.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -53,6 +54,7 @@ int listen_at(int *port)
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
 {
     struct end *e = user;
+    struct peer_hello hello;
     uint64_t number;
 
     if (f->type == PEER_HELLO) {
@@ -63,6 +65,9 @@ static void on_frame(void *user, const struct peer_header *h, const struct peer_
         cr_assert_neq(h->from, e->id);
         cr_assert_eq(h->to, e->id);
     }
+    if (peer_hello_decode(f->hello, &hello) == 0)
+        snprintf(e->caller_urls, sizeof(e->caller_urls), "%.*s", (int)hello.peer_urls.len,
+                 (const char *)hello.peer_urls.data);
     e->frames++;
     e->bytes += f->body.len;
     for (size_t i = 0; i < f->body.len; i++)

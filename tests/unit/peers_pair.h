@@ -29,6 +29,7 @@ struct end {
     /* of frames that are no HELLO; `last`: the number that the last one began with */
     unsigned int frames, out_of_order;
     uint64_t bytes, sum, last;
+    char caller_urls[64]; /* from the HELLO that came with the last one */
 };
 
 /* In a network of the test's own, which has nothing but loopback. */

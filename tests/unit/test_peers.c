@@ -201,6 +201,32 @@ Test(peers, who_joins_learns_its_identity_later)
     stop_all(&a, &b);
 }
 
+Test(peers, a_hello_that_came_too_early_accompanies_later_frames)
+{
+    struct loop *loop = loop_new();
+    CLEANUP(freep) char *url = NULL;
+    struct peer_stats stats;
+    struct end a, b;
+
+    end_start(&a, loop, A, "http", NULL);
+    end_start(&b, loop, B, "http", NULL);
+    peers_set_identity(b.peers, 0, 0);
+    end_meet(&a, &b);
+    WAIT_FOR(loop, a.ups == 1);
+    wire_put_u64(peers_begin(a.peers, B, PEER_LANE_MAIN, PEER_MEMBERS_QUERY), 1);
+    peers_end(a.peers);
+    WAIT_FOR(loop, b.last == 1);
+    cr_assert_eq(b.hellos, 0);
+    b.caller_urls[0] = '\0';
+    peers_set_identity(b.peers, CLUSTER, B);
+    cr_assert(end_say(&a, B, PEER_LANE_MAIN, 2, 8));
+    WAIT_FOR(loop, b.last == 2);
+    url = xasprintf("http://127.0.0.1:%d", a.port);
+    cr_expect_str_eq(b.caller_urls, url);
+    cr_expect(peers_get_stats(a.peers, B, &stats) && stats.disconnects == 0);
+    stop_all(&a, &b);
+}
+
 /* In a network of its own: a socket that gets every question to a name server, and answers none. */
 static int silent_name_server(const char *options)
 {
