@@ -1,0 +1,133 @@
+"""The links between hosts, which can be cut, delayed or limited in rate.
+
+Each member and proxy has a network namespace on one bridge. The faults act on packets, so TCP behaves as on a real
+network. A host's neighbor table decides where its frames for another host go: to that host, to delay_line.py, or nowhere.
+The test's own clients reach every host without cuts or delay, but share its rate limit.
+"""
+
+import ctypes
+import itertools
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+
+import network
+from outcomes import Skip
+
+CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = 0x20000, 0x10000000, 0x40000000
+NOWHERE = "02:00:00:00:02:00"
+ADDRESSES = [f"10.77.0.{number}" for number in (*range(1, 33), 254)]  # for certificates
+
+_lan = None
+
+
+def _run(words):
+    subprocess.run(words.split(), check=True)
+
+
+def isolate():
+    """Moves this process, which must have one thread, into a network of its own. Skips the test if it cannot."""
+    global _lan
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    if not shutil.which("tc"):
+        raise Skip("it needs the package iproute2")
+    libc, uid, gid = ctypes.CDLL(None, use_errno=True), os.getuid(), os.getgid()
+    try:
+        if libc.unshare(CLONE_NEWNS | CLONE_NEWNET) != 0:
+            if libc.unshare(CLONE_NEWUSER | CLONE_NEWNS | CLONE_NEWNET) != 0:
+                raise OSError(os.strerror(ctypes.get_errno()))
+            for name, text in (("setgroups", "deny"), ("uid_map", f"0 {uid} 1"), ("gid_map", f"0 {gid} 1")):
+                pathlib.Path("/proc/self", name).write_text(text)
+        _run("mount --make-rprivate /")
+        _lan = _Lan()
+    except (OSError, subprocess.CalledProcessError) as e:
+        raise Skip(f"this machine allows no network namespaces: {e}") from None
+
+
+def is_isolated():
+    return _lan is not None
+
+
+class _Lan(network.Network):
+    def __init__(self):
+        super().__init__()
+        self.line, self.delays = None, set()
+
+    def delayed_by(self, milliseconds):
+        """The Ethernet address for frames with this delay."""
+        if self.line is None:
+            _run("ip link add name line up master lan type veth peer name line-end")
+            _run("ip link set line-end up")
+            self.line = subprocess.Popen([sys.executable, "-I", pathlib.Path(__file__).with_name("delay_line.py"),
+                                          "line-end"], stdout=subprocess.PIPE)
+            assert self.line.stdout.readline() == b"ready\n"
+        address = f"06:00:00:00:{milliseconds >> 8:02x}:{milliseconds & 255:02x}"
+        if address not in self.delays:
+            self.delays.add(address)
+            _run(f"bridge fdb add {address} dev line master static")
+        return address
+
+
+class Host:
+    def __init__(self):
+        self.name, self.ip = _lan.add_host()
+        self.ethernet = f"02:00:00:00:00:{int(self.ip.split('.')[-1]):02x}"
+        self.command = ["nsenter", f"--net=/run/netns/{self.name}"]
+        self.is_limited = False
+        _run(f"ip -n {self.name} link set eth0 address {self.ethernet}")
+
+
+class Links:
+    """Its methods take members and proxies, alone or in lists. The latest cut or delay of a link replaces the earlier."""
+
+    def __init__(self):
+        self.hosts, self.diverted = [], set()
+
+    def add_host(self):
+        self.hosts.append(Host())
+        return self.hosts[-1]
+
+    def _hosts(self, members):
+        if members is None:
+            return self.hosts
+        return [m.host for m in (members if isinstance(members, (list, tuple, set)) else [members])]
+
+    def _pairs(self, these, those, one_way=False):
+        pairs = {(a, b) for a, b in itertools.product(self._hosts(these), self._hosts(those)) if a is not b}
+        return pairs if one_way else pairs | {(b, a) for a, b in pairs}
+
+    def _divert(self, pairs, ethernet=None):
+        for source in {a for a, _ in pairs}:
+            lines = [f"neighbor replace {b.ip} lladdr {ethernet or b.ethernet} dev eth0 nud permanent\n"
+                     for a, b in pairs if a is source]
+            subprocess.run(["ip", "-n", source.name, "-batch", "-"], input="".join(lines), text=True, check=True)
+        self.diverted = self.diverted | pairs if ethernet else self.diverted - pairs
+
+    def cut(self, these=None, those=None, one_way=False):
+        """Packets between these and those vanish; if `one_way`, only the ones from these. None means all hosts."""
+        self._divert(self._pairs(these, those, one_way), NOWHERE)
+
+    def delay(self, round_trip_s, these=None, those=None):
+        self._divert(self._pairs(these, those), _lan.delayed_by(round(round_trip_s * 500)))
+
+    def limit(self, mbit, these=None):
+        """What each of these hosts sends, and what it receives, is limited to this many Mbit/s."""
+        bucket = f"root tbf rate {mbit}mbit burst 128k latency 50ms"
+        for host in self._hosts(these):
+            _run(f"tc -n {host.name} qdisc replace dev eth0 {bucket}")
+            _run(f"tc qdisc replace dev {host.name} {bucket}")
+            host.is_limited = True
+
+    def reconnect(self, these=None, those=None):
+        """Ends cuts and delays, but not rate limits."""
+        self._divert(self._pairs(these, those) & self.diverted)
+
+    def heal(self):
+        self.reconnect()
+        for host in self.hosts:
+            if host.is_limited:
+                _run(f"tc -n {host.name} qdisc delete dev eth0 root")
+                _run(f"tc qdisc delete dev {host.name} root")
+                host.is_limited = False
