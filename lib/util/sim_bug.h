@@ -35,6 +35,11 @@ enum sim_bug {
     SIM_BUG_REJOIN_UNFENCED,   /* a leader readmits a member without committing a new entry */
     SIM_BUG_REJOIN_SAME_EPOCH, /* a readmitted member numbers its batches from the start */
     SIM_BUG_REPAIR_OLD_STATE,  /* a keyspace is replaced with one that the log does not reach */
+    SIM_BUG_RETRY_DISCARDS,    /* a read index is requested again, and the first response ignored */
+    SIM_BUG_ONE_LANE,          /* heartbeats, votes and read indexes wait behind entries */
+    SIM_BUG_WAIT_FOR_DISK,     /* no message leaves while too many writes are in flight */
+    SIM_BUG_HASTY_ELECTION,    /* an election is given up while its votes are being written */
+    SIM_BUG_PROBE_REPEATS,     /* a probe's entries are sent again with every heartbeat */
     SIM_BUG_RESIGN_BLINDLY,    /* a slow leader resigns although no successor is better */
     SIM_BUG_REPAIRING_COUNTS,  /* a member under repair counts as a voter in a reconfiguration */
     SIM_BUG_LEASE_RUNS_ON,     /* time in which no keep-alive could be accepted counts */

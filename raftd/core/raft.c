@@ -316,6 +316,17 @@ int raft_conf_change_allowed(const struct raft *r)
     return 0;
 }
 
+/* Entries stay in memory until they are committed and durable here, and the followers alone can
+ * commit them. */
+static bool is_overloaded(const struct raft *r, size_t more_bytes)
+{
+    size_t max = r->config.uncommitted_bytes_max;
+
+    if (r->log.stored < r->log.commit && r->log.bytes > max + r->config.window_bytes)
+        return true;
+    return r->uncommitted_bytes > 0 && r->uncommitted_bytes + more_bytes > max;
+}
+
 int raft_propose(struct raft *r, enum raft_entry_type type, struct bytes data,
                  struct raft_proposed *ret)
 {
@@ -328,8 +339,7 @@ int raft_propose(struct raft *r, enum raft_entry_type type, struct bytes data,
         refused = OUT_LEADER_CHANGED;
     else if (data.len > RAFT_ENTRY_BYTES_MAX)
         refused = OUT_REQUEST_TOO_LARGE;
-    else if (r->uncommitted_bytes > 0 &&
-             r->uncommitted_bytes + data.len > r->config.uncommitted_bytes_max)
+    else if (is_overloaded(r, data.len))
         refused = OUT_TOO_MANY_REQUESTS;
     else if (type == RAFT_ENTRY_CONF)
         refused = raft_conf_change_allowed(r);
@@ -523,9 +533,11 @@ static bool msg_valid(const struct raft *r, const struct raft_msg *m)
 
 /* A leader that was heard from lately is not deposed because somebody else did not hear it
  * (leader stickiness, Raft thesis 4.2.3 and 6.4.1), unless it asked for the election itself or
- * seems to be gone. */
+ * seems to be gone. Nor is an election that still waits for this member's disk replaced. */
 static bool vote_is_premature(const struct raft *r, const struct raft_msg *m)
 {
+    if (m->type == RAFT_MSG_PRE_VOTE && raft_is_writing_vote(r))
+        return true;
     return (m->type == RAFT_MSG_VOTE || m->type == RAFT_MSG_PRE_VOTE) && !m->transfer &&
            r->leader != 0 && r->election_elapsed < r->config.election_ticks &&
            !raft_doubts_leader(r);
@@ -574,6 +586,11 @@ static void step_older_term(struct raft *r, const struct raft_msg *m)
         break;
     case RAFT_MSG_VOTE:
         raft_send_now(r, RAFT_MSG_VOTE_RESP, m->from)->reject = true;
+        raft_on_late_vote(r);
+        break;
+    case RAFT_MSG_VOTE_RESP:
+        if (!m->reject)
+            raft_on_late_vote(r);
         break;
     default:
         break;

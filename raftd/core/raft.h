@@ -22,6 +22,9 @@
  *   - heartbeats and their answers, pre-votes, refusals: no promise about stored state;
  *   - granted votes, requests for votes, accepted appends and snapshots: always messages_after.
  *
+ * Messages may be lost, repeated and reordered. Entries are sent only once if the appends to a
+ * member, also the empty ones, arrive in order; all other messages may overtake them.
+ *
  * Ownership: a ready owns all it points to until raft_ready_clear; entries are shared by
  * reference counts that only the loop's thread may touch. Functions are for one thread.
  *
@@ -230,7 +233,7 @@ int raft_step(struct raft *r, const struct raft_msg *m);
  * of that index is committed: of the same term, done; of another, lost); or
  *   OUT_NOT_LEADER: *ret_leader is the leader to forward to;   OUT_NO_LEADER: none known;
  *   OUT_LEADER_CHANGED: leadership is being handed over;       OUT_REQUEST_TOO_LARGE;
- *   OUT_TOO_MANY_REQUESTS: uncommitted_bytes_max;
+ *   OUT_TOO_MANY_REQUESTS: uncommitted_bytes_max, or as much that is not durable here;
  *   OUT_UNHEALTHY (configuration entries only): one is pending, or no entry of this term is
  *   committed yet, or this one is not applied up to there. */
 struct raft_proposed {
@@ -335,6 +338,10 @@ static inline bool raft_ready_has_write(const struct raft_ready *rd)
 bool raft_has_ready(const struct raft *r);
 /* Fills *ret, which is all zero or was cleared (its arrays are used again). */
 void raft_take_ready(struct raft *r, struct raft_ready *ret);
+/* For a caller that has no room for another write: takes only what need not wait for one, so that
+ * heartbeats, reads and replication go on. The rest stays for raft_take_ready. Such a ready needs
+ * no raft_persisted. False: there is nothing, and *ret is untouched. */
+bool raft_take_ready_without_write(struct raft *r, struct raft_ready *ret);
 void raft_ready_clear(struct raft_ready *rd); /* releases content, keeps the arrays */
 void raft_ready_fini(struct raft_ready *rd);  /* releases the arrays too */
 

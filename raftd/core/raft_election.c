@@ -20,6 +20,9 @@
  * A follower that doubts its leader asks for pre-votes before the timeout, and becomes a candidate
  * directly if it gets them (README.md, "A leader that is gone").
  *
+ * An election needs two fsyncs in sequence, which may take many timeouts. It is not given up
+ * meanwhile (README.md, "Slow disks and links").
+ *
  * Configurations count from the moment they are *applied* here, not from the moment they are in the
  * log as the thesis has it. It keeps the configuration equal to what the state machine and
  * its snapshots say, and needs no way back when an entry is dropped. It is safe if nobody campaigns
@@ -30,11 +33,30 @@
  */
 #include "raftd/core/raft_internal.h"
 
+enum { BACKOFF_MAX = 3 }; /* 8 to 16 election timeouts */
+
 void raft_randomize_timeout(struct raft *r)
 {
     uint32_t n = r->config.election_ticks;
 
     r->election_timeout = n + (uint32_t)prng_below(&r->prng, n);
+}
+
+/* Such a member could neither request nor give a vote in a later term any sooner. */
+bool raft_is_writing_vote(const struct raft *r)
+{
+    if (SIM_BUG(HASTY_ELECTION) || r->leader != 0)
+        return false;
+    return r->durable_term != r->term || (r->durable_vote != r->vote && !SIM_BUG(FORGET_VOTE));
+}
+
+/* A vote, or a request for one, in a term that is over shows that elections take longer than this
+ * member waits. A failed round alone does not: a member that was cut off must not be slow to
+ * campaign afterwards. */
+void raft_on_late_vote(struct raft *r)
+{
+    if (r->leader == 0 && r->backoff < BACKOFF_MAX && !SIM_BUG(HASTY_ELECTION))
+        r->backoff++;
 }
 
 bool raft_promotable(const struct raft *r)
@@ -52,8 +74,10 @@ void raft_set_leader(struct raft *r, raft_id leader)
 {
     if (r->leader == leader)
         return;
-    if (leader != 0)
+    if (leader != 0) {
         r->counters.leader_changes++;
+        r->backoff = 0;
+    }
     raft_reads_drop(r, OUT_LEADER_CHANGED);
     r->leader = leader;
     r->leader_gone = false;
@@ -73,7 +97,7 @@ static void reset(struct raft *r, raft_term term, raft_id leader)
     r->transfer_campaign = false;
     r->leader_gone = false;
     raft_randomize_timeout(r);
-    r->vote_count = 0;
+    r->votes.count = r->pre_votes.count = 0;
     r->transferee = 0;
     r->uncommitted_bytes = 0;
     r->send_due = false;
@@ -115,14 +139,33 @@ static void become_leader(struct raft *r)
 }
 
 /* ---- candidates ---- */
-static void record_vote(struct raft *r, raft_id id, bool granted)
+static void record_vote(const struct raft *r, struct ballot *b, raft_id id, bool granted)
 {
-    for (size_t i = 0; i < r->vote_count; i++)
-        if (r->votes[i].id == id)
+    for (size_t i = 0; i < b->count; i++)
+        if (b->votes[i].id == id)
             return;
-    if (!raft_conf_has_voter(&r->conf, id) || r->vote_count == RAFT_MEMBERS_MAX)
+    if (!raft_conf_has_voter(&r->conf, id) || b->count == RAFT_MEMBERS_MAX)
         return;
-    r->votes[r->vote_count++] = (struct vote){.id = id, .granted = granted};
+    b->votes[b->count++] = (struct vote){.id = id, .granted = granted};
+}
+
+static uint32_t count_votes(const struct raft *r, const struct ballot *b, bool granted)
+{
+    uint32_t count = 0;
+
+    for (size_t i = 0; i < b->count; i++)
+        count += b->votes[i].granted == granted && raft_conf_has_voter(&r->conf, b->votes[i].id);
+    return count;
+}
+
+static bool is_won(const struct raft *r, const struct ballot *b)
+{
+    return count_votes(r, b, true) >= conf_quorum(&r->conf);
+}
+
+static bool is_lost(const struct raft *r, const struct ballot *b)
+{
+    return count_votes(r, b, false) > r->conf.voter_count - conf_quorum(&r->conf);
 }
 
 static void request_vote(struct raft *r, enum raft_msg_type type, raft_id id)
@@ -133,7 +176,7 @@ static void request_vote(struct raft *r, enum raft_msg_type type, raft_id id)
 
     m->log_index = r->log.last;
     m->log_term = log_last_term(&r->log);
-    m->transfer = r->transfer_campaign;
+    m->transfer = r->transfer_campaign && type == RAFT_MSG_VOTE;
     if (type == RAFT_MSG_PRE_VOTE)
         m->term = r->term + 1;
 }
@@ -156,41 +199,41 @@ static void become_candidate(struct raft *r, bool transfer)
     request_votes(r, RAFT_MSG_VOTE);
 }
 
-static void tally(struct raft *r)
+static void tally_votes(struct raft *r)
 {
-    uint32_t granted = 0, rejected = 0, quorum = conf_quorum(&r->conf);
+    assert(r->state == RAFT_CANDIDATE);
+    if (is_lost(r, &r->votes))
+        raft_become_follower(r, r->term, 0); /* wait for the next timeout; the term stays */
+    else if (is_won(r, &r->votes) && r->durable_term == r->term)
+        become_leader(r); /* else: raft_own_vote_durable comes */
+}
 
-    for (size_t i = 0; i < r->vote_count; i++) {
-        if (!raft_conf_has_voter(&r->conf, r->votes[i].id))
-            continue;
-        if (r->votes[i].granted)
-            granted++;
-        else
-            rejected++;
-    }
-    if (granted >= quorum) {
+static void tally_pre_votes(struct raft *r)
+{
+    assert(r->state != RAFT_LEADER);
+    if (is_won(r, &r->pre_votes)) {
         r->counters.early_campaigns +=
             r->state == RAFT_FOLLOWER &&
             r->election_elapsed < raft_patience(r->config.election_ticks);
-        if (r->state != RAFT_CANDIDATE)
-            become_candidate(r, false);
-        else if (r->durable_term == r->term)
-            become_leader(r); /* else: raft_own_vote_durable comes */
-        return;
+        become_candidate(r, false);
+    } else if (r->state == RAFT_PRE_CANDIDATE && is_lost(r, &r->pre_votes)) {
+        raft_become_follower(r, r->term, 0);
     }
-    if (r->state != RAFT_FOLLOWER && rejected > r->conf.voter_count - quorum)
-        raft_become_follower(r, r->term, 0); /* wait for the next timeout; the term stays */
 }
 
-static void become_pre_candidate(struct raft *r)
+/* A candidate remains one, because the votes that it has requested may still come. */
+static void collect_pre_votes(struct raft *r)
 {
-    raft_term term = r->term;
-
-    reset(r, term, 0);
-    r->state = RAFT_PRE_CANDIDATE;
+    if (r->state == RAFT_CANDIDATE && !SIM_BUG(HASTY_ELECTION)) {
+        r->pre_votes.count = 0;
+        raft_randomize_timeout(r);
+    } else {
+        reset(r, r->term, 0);
+        r->state = RAFT_PRE_CANDIDATE;
+    }
     request_votes(r, RAFT_MSG_PRE_VOTE);
-    record_vote(r, r->id, true);
-    tally(r);
+    record_vote(r, &r->pre_votes, r->id, true);
+    tally_pre_votes(r);
 }
 
 void raft_hup(struct raft *r, bool transfer)
@@ -200,7 +243,7 @@ void raft_hup(struct raft *r, bool transfer)
     if (transfer || r->config.no_pre_vote)
         become_candidate(r, transfer);
     else
-        become_pre_candidate(r);
+        collect_pre_votes(r);
 }
 
 void raft_hold_back(struct raft *r, bool hold_back)
@@ -219,8 +262,8 @@ void raft_own_vote_durable(struct raft *r)
         return;
     if (r->durable_vote != r->id && !SIM_BUG(FORGET_VOTE))
         return;
-    record_vote(r, r->id, true);
-    tally(r);
+    record_vote(r, &r->votes, r->id, true);
+    tally_votes(r);
 }
 
 /* ---- a leader that seems to be gone ---- */
@@ -234,7 +277,7 @@ bool raft_doubts_leader(const struct raft *r)
 /* Whether this follower is collecting pre-votes. */
 static bool is_polling(const struct raft *r)
 {
-    return raft_doubts_leader(r) && r->vote_count != 0 && raft_promotable(r);
+    return raft_doubts_leader(r) && r->pre_votes.count != 0 && raft_promotable(r);
 }
 
 void raft_report_gone(struct raft *r, raft_id peer)
@@ -243,8 +286,8 @@ void raft_report_gone(struct raft *r, raft_id peer)
     if (r->state != RAFT_FOLLOWER || r->leader != peer || r->config.no_pre_vote)
         return;
     r->leader_gone = true;
-    r->vote_count = 0;
-    record_vote(r, r->id, true);
+    r->pre_votes.count = 0;
+    record_vote(r, &r->pre_votes, r->id, true);
     if (!is_polling(r))
         return;
     if (SIM_BUG(BELIEVE_GONE))
@@ -285,7 +328,7 @@ void raft_on_vote_request(struct raft *r, const struct raft_msg *m)
             request_vote(r, RAFT_MSG_PRE_VOTE, m->from);
             return;
         }
-        r->vote_count = 0; /* This member gives way. */
+        r->pre_votes.count = 0; /* This member gives way. */
     }
     /* A member that learns, or that is not in the configuration it knows, votes too: it may be one
      * of the majority in a newer configuration it has not heard of. */
@@ -304,12 +347,16 @@ void raft_on_vote_request(struct raft *r, const struct raft_msg *m)
     assert(!answer->reject);
 }
 
+static bool wants_pre_votes(const struct raft *r)
+{
+    return r->state == RAFT_FOLLOWER ? is_polling(r) : r->pre_votes.count != 0;
+}
+
 void raft_on_vote_response(struct raft *r, const struct raft_msg *m)
 {
     bool pre = m->type == RAFT_MSG_PRE_VOTE_RESP;
 
-    if (pre ? (r->state != RAFT_PRE_CANDIDATE && !is_polling(r)) ||
-                  (!m->reject && m->term != r->term + 1)
+    if (pre ? !wants_pre_votes(r) || (!m->reject && m->term != r->term + 1)
             : r->state != RAFT_CANDIDATE) {
         r->counters.stale_messages++;
         return;
@@ -318,8 +365,11 @@ void raft_on_vote_response(struct raft *r, const struct raft_msg *m)
         r->counters.unknown_sender++;
         return;
     }
-    record_vote(r, m->from, !m->reject);
-    tally(r);
+    record_vote(r, pre ? &r->pre_votes : &r->votes, m->from, !m->reject);
+    if (pre)
+        tally_pre_votes(r);
+    else
+        tally_votes(r);
 }
 
 /* ---- the clock ---- */
@@ -359,7 +409,7 @@ static void tick_leader(struct raft *r)
  * given way does not, or it would split the vote. */
 static void doubt_if_silent(struct raft *r)
 {
-    bool gave_way = r->leader_gone && r->vote_count == 0;
+    bool gave_way = r->leader_gone && r->pre_votes.count == 0;
 
     if (r->leader != 0 && !gave_way && r->election_elapsed < r->config.election_ticks &&
         r->election_elapsed >= raft_patience(r->config.election_ticks))
@@ -373,10 +423,13 @@ void raft_tick(struct raft *r)
         return;
     }
     raft_reads_tick(r);
+    /* A newer term alone does not stop the clock, for the reason at raft_become_follower. */
+    if (r->vote != 0 && raft_is_writing_vote(r))
+        return;
     r->election_elapsed++;
     doubt_if_silent(r);
     if (raft_promotable(r)) {
-        if (r->election_elapsed >= r->election_timeout) {
+        if (r->election_elapsed >> r->backoff >= r->election_timeout) {
             r->election_elapsed = 0;
             raft_hup(r, false);
         }

@@ -82,14 +82,14 @@ struct progress {
     bool recently_active; /* heard from since the last quorum check */
     bool was_active;      /* and before that one: right after a check nobody was heard from yet */
     bool heard;           /* heard from since the last heartbeat of the clock */
-    bool probe_sent;      /* probe: wait for an answer or the next heartbeat */
-    bool nudge;           /* send an empty append: is the pipeline broken? */
+    bool probe_sent;      /* probe: only empty appends follow until it responds */
+    bool nudge;           /* send an empty append: was anything lost? */
     bool fetching;        /* storage said -EAGAIN */
     bool snapshot_asked;  /* raft_report_snapshot is due */
     enum raft_progress_state state;
     raft_index match, next;
     raft_index match_at_heartbeat;
-    raft_index sent_commit;     /* the newest commit index it was told, if nothing was lost */
+    raft_index sent_commit;     /* the newest commit index that is on a quick way to it */
     uint64_t read_ack;          /* newest read round it answered */
     struct inflight *inflights; /* ring of inflight_max */
     uint32_t inflight_head, inflight_count;
@@ -99,6 +99,11 @@ struct progress {
 struct vote {
     raft_id id;
     bool granted;
+};
+
+struct ballot {
+    struct vote votes[RAFT_MEMBERS_MAX];
+    size_t count;
 };
 
 /* One read barrier. On a leader: round 0 is not begun. On a follower: forwarded as `context`. */
@@ -139,11 +144,12 @@ struct raft {
     raft_index snapshot_pending; /* received, not yet durable */
 
     uint32_t election_elapsed, heartbeat_elapsed, election_timeout;
-    bool transfer_campaign; /* this candidacy was asked for by the leader */
-    bool held_back;         /* by raft_hold_back */
-    bool leader_gone;       /* so reported, and the leader has not been heard since */
-    struct vote votes[RAFT_MEMBERS_MAX];
-    size_t vote_count;
+    bool transfer_campaign;  /* this candidacy was asked for by the leader */
+    bool held_back;          /* by raft_hold_back */
+    bool leader_gone;        /* so reported, and the leader has not been heard since */
+    struct ballot votes;     /* of a candidate, for this term */
+    struct ballot pre_votes; /* for the next term; empty unless they are being collected */
+    uint32_t backoff;        /* doublings of the election timeout since a leader was known */
 
     /* leader */
     struct progress *peers; /* everybody else in conf, ascending ids */
@@ -221,6 +227,8 @@ bool raft_promotable(const struct raft *r);
 void raft_hup(struct raft *r, bool transfer);
 void raft_on_vote_request(struct raft *r, const struct raft_msg *m);
 void raft_on_vote_response(struct raft *r, const struct raft_msg *m);
+void raft_on_late_vote(struct raft *r);
+bool raft_is_writing_vote(const struct raft *r);
 void raft_own_vote_durable(struct raft *r);
 void raft_randomize_timeout(struct raft *r);
 

@@ -41,14 +41,17 @@ static bool reads_ready(const struct raft *r)
     return r->state != RAFT_LEADER || r->log.commit >= r->term_start;
 }
 
+static bool has_actions(const struct raft *r)
+{
+    return r->now_count != 0 || r->read_state_count != 0 || r->aborted_count != 0 ||
+           r->snapshot_peer_count != 0 || r->send_due || r->log.delivered < deliverable(r) ||
+           reads_ready(r) || soft_changed(r);
+}
+
 bool raft_has_ready(const struct raft *r)
 {
-    const struct raft_log *l = &r->log;
-
-    return l->taken < l->last || r->now_count != 0 || r->after_count != 0 ||
-           r->read_state_count != 0 || r->aborted_count != 0 || r->snapshot_peer_count != 0 ||
-           r->snapshot_out != NULL || r->send_due || l->delivered < deliverable(r) ||
-           reads_ready(r) || hard_state_changed(r) || soft_changed(r);
+    return r->log.taken < r->log.last || r->after_count != 0 || r->snapshot_out != NULL ||
+           hard_state_changed(r) || has_actions(r);
 }
 
 #define MOVE_VEC(to, to_count, to_cap, from, from_count, from_cap)                                 \
@@ -133,7 +136,8 @@ static void note_write(struct raft *r, const struct raft_ready *rd)
     }
 }
 
-void raft_take_ready(struct raft *r, struct raft_ready *rd)
+/* Takes everything that need not wait for a write. */
+static void take_actions(struct raft *r, struct raft_ready *rd)
 {
     assert(rd->seq == 0);
     assert(rd->entry_count == 0);
@@ -142,25 +146,15 @@ void raft_take_ready(struct raft *r, struct raft_ready *rd)
     if (r->state == RAFT_LEADER && r->send_due)
         raft_flush_appends(r);
 
-    if (r->snapshot_out != NULL) {
-        rd->has_snapshot = true;
-        rd->must_sync = true;
-        rd->snapshot = TAKE(r->snapshot_out);
-    }
-    take_entries(r, rd);
-    take_hard_state(r, rd);
     take_committed(r, rd);
     MOVE_VEC(rd->messages_now, rd->message_now_count, rd->caps[CAP_NOW], r->now, r->now_count,
              r->now_cap);
-    MOVE_VEC(rd->messages_after, rd->message_after_count, rd->caps[CAP_AFTER], r->after,
-             r->after_count, r->after_cap);
     MOVE_VEC(rd->snapshot_peers, rd->snapshot_peer_count, rd->caps[CAP_PEERS], r->snapshot_peers,
              r->snapshot_peer_count, r->snapshot_peer_cap);
     MOVE_VEC(rd->read_states, rd->read_state_count, rd->caps[CAP_READS], r->read_states,
              r->read_state_count, r->read_state_cap);
     MOVE_VEC(rd->aborted, rd->aborted_count, rd->caps[CAP_ABORTED], r->aborted, r->aborted_count,
              r->aborted_cap);
-    note_write(r, rd);
 
     rd->soft_changed = soft_changed(r);
     r->seen_leader = r->leader;
@@ -168,6 +162,29 @@ void raft_take_ready(struct raft *r, struct raft_ready *rd)
     r->seen_term = r->term;
     r->seen_voter = raft_conf_has_voter(&r->conf, r->id);
     r->seen_learner = raft_conf_has_learner(&r->conf, r->id);
+}
+
+void raft_take_ready(struct raft *r, struct raft_ready *rd)
+{
+    take_actions(r, rd);
+    if (r->snapshot_out != NULL) {
+        rd->has_snapshot = true;
+        rd->must_sync = true;
+        rd->snapshot = TAKE(r->snapshot_out);
+    }
+    take_entries(r, rd);
+    take_hard_state(r, rd);
+    MOVE_VEC(rd->messages_after, rd->message_after_count, rd->caps[CAP_AFTER], r->after,
+             r->after_count, r->after_cap);
+    note_write(r, rd);
+}
+
+bool raft_take_ready_without_write(struct raft *r, struct raft_ready *rd)
+{
+    if (!has_actions(r) || SIM_BUG(WAIT_FOR_DISK))
+        return false;
+    take_actions(r, rd);
+    return true;
 }
 
 static void unref_all(struct raft_entry **entries, size_t count)

@@ -7,10 +7,14 @@
  *   +-------+ <-------- +-----------+    probe <-------------------------------- +----------+
  *      refused, unreachable                      transfer ended, or it caught up
  *
- * probe: one append, then wait for the answer or the next heartbeat. replicate: appends follow each
+ * probe: one append, then wait for the response. replicate: appends follow each
  * other, next_index runs ahead, bounded by count and bytes in flight. snapshot: nothing but
  * heartbeats until the transfer has ended. Appends are not sent where their cause arises but once
  * per ready (raft_flush_appends), so all proposals of a turn travel in one message.
+ *
+ * Appends may take many seconds, and all other messages may overtake them, so silence never counts
+ * as loss. A follower that responds to heartbeats but not to appends is sent an empty append, which
+ * queues behind the others. Its response shows what is missing, and only that is sent again.
  */
 #include "raftd/core/raft_internal.h"
 
@@ -100,6 +104,7 @@ static void become_replicate(struct progress *p)
     p->state = RAFT_REPLICATE;
     p->next = p->match + 1;
     p->probe_sent = false;
+    p->nudge = false;
     p->match_at_heartbeat = p->match;
     inflights_clear(p);
 }
@@ -235,7 +240,9 @@ static bool send_append(struct raft *r, struct progress *p, bool with_entries)
     m->entry_count = count;
     for (size_t i = 0; i < count; i++)
         bytes += entries[i]->len;
-    p->sent_commit = MAX(p->sent_commit, MIN(l->commit, m->log_index + count));
+    /* Behind much data this commit index arrives late, and send_commit is quicker. */
+    if (p->inflight_bytes + bytes <= r->config.append_bytes_max / 16)
+        p->sent_commit = MAX(p->sent_commit, MIN(l->commit, m->log_index + count));
     p->nudge = false;
     if (p->state == RAFT_PROBE) {
         p->probe_sent = true;
@@ -262,6 +269,8 @@ static void flush_peer(struct raft *r, struct progress *p)
     case RAFT_PROBE:
         if (!p->probe_sent && !p->fetching)
             send_append(r, p, true);
+        else if (p->nudge)
+            send_append(r, p, SIM_BUG(PROBE_REPEATS));
         return;
     case RAFT_REPLICATE:
         while (p->state == RAFT_REPLICATE && p->next <= l->last && !p->fetching &&
@@ -272,7 +281,7 @@ static void flush_peer(struct raft *r, struct progress *p)
             return;
         if (p->nudge)
             send_append(r, p, false);
-        else if (p->sent_commit < MIN(l->commit, p->match))
+        if (p->state == RAFT_REPLICATE && p->sent_commit < MIN(l->commit, p->match))
             send_commit(r, p, MIN(l->commit, p->match));
         return;
     case RAFT_SNAPSHOT:
@@ -288,11 +297,11 @@ void raft_flush_appends(struct raft *r)
         flush_peer(r, &r->peers[i]);
 }
 
-/* On the clock this is also when a silent pipeline is questioned, and a probe repeated. */
+/* On the clock this is also when a silent pipeline or probe is questioned. */
 static void peer_on_clock(struct raft *r, struct progress *p)
 {
     if (p->state == RAFT_PROBE && p->probe_sent && p->heard) {
-        p->probe_sent = false;
+        p->nudge = true;
         r->send_due = true;
     }
     if (p->state == RAFT_REPLICATE && p->inflight_count > 0) {
@@ -435,6 +444,11 @@ void raft_on_heartbeat_resp(struct raft *r, const struct raft_msg *m)
         on_log_lost(r, p, m->hint_index);
     if (p->state == RAFT_PROBE && !p->probe_sent)
         r->send_due = true;
+    /* A log with an entry of this term is a prefix of the leader's, so the transferee has received
+     * everything. A slow disk might not acknowledge that before the transfer is given up, and it
+     * requests no vote until the entries are durable. */
+    if (r->transferee == p->id && p->match >= r->term_start && m->hint_index == r->log.last)
+        raft_send_timeout_now(r, p->id);
 }
 
 void raft_entries_fetched(struct raft *r, raft_id peer)
