@@ -278,6 +278,16 @@ static void ask_barrier(struct sim *s, struct sim_node *n)
     raft_read_index(n->raft, ls->barrier_id);
 }
 
+void lease_applied(struct sim *s, struct sim_node *n, const struct sim_op *op, int outcome)
+{
+    if (op == NULL || !lease_keeper_is_active(&n->leases.keeper))
+        return;
+    if (op->kind == OP_GRANT && outcome == OUT_OK)
+        check_lease_counted(s, lease_table_find(sm_leases(n->sm), op->lease));
+    if (op->kind == OP_TREE)
+        tree_counted(s, op);
+}
+
 /* ---- turns ---- */
 static bool is_able(const struct sim_node *n)
 {

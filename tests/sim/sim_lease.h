@@ -79,6 +79,7 @@ void lease_opened(struct sim *s, struct sim_node *n); /* the state machine was *
 void lease_gone(struct sim_node *n);                  /* before it is closed */
 void lease_turn(struct sim *s, struct sim_node *n);
 void lease_tick(struct sim *s, struct sim_node *n);
+void lease_applied(struct sim *s, struct sim_node *n, const struct sim_op *op, int outcome);
 void lease_submit(struct sim *s, struct sim_node *n, struct sim_op *op);
 /* False: not a barrier of leases. */
 bool lease_barrier(struct sim_node *n, const struct raft_read_state *rs);
