@@ -125,7 +125,8 @@ enum raft_msg_type {
                                 commit index of the heartbeat is above it */
     RAFT_MSG_VOTE = 5,           /* log_index/log_term: the candidate's last entry; transfer */
     RAFT_MSG_VOTE_RESP = 6,      /* reject */
-    RAFT_MSG_PRE_VOTE = 7,       /* term is the one the sender would campaign with */
+    RAFT_MSG_PRE_VOTE = 7, /* term is the one the sender would campaign with; context: its rank + 1,
+ or 0 from a release without ranks */
     RAFT_MSG_PRE_VOTE_RESP = 8,
     RAFT_MSG_SNAPSHOT = 9, /* snapshot. Stepped by the receiver's caller once the data is staged */
     RAFT_MSG_TIMEOUT_NOW = 10,     /* campaign at once: leadership is handed to you */
@@ -258,6 +259,9 @@ int raft_transfer_leader(struct raft *r, raft_id to);
 void raft_step_down(struct raft *r);
 /* While set, this member votes but neither campaigns nor accepts a transfer of leadership. */
 void raft_hold_back(struct raft *r, bool hold_back);
+/* How much this member is preferred as leader; 0 by default. It only orders members with equal
+ * logs, and the others learn it from this member's pre-vote requests. */
+void raft_set_rank(struct raft *r, uint32_t rank);
 /* Campaign now (tests, first start of a single member). No effect on a leader or a non-voter. */
 void raft_campaign(struct raft *r);
 

@@ -177,8 +177,10 @@ static void request_vote(struct raft *r, enum raft_msg_type type, raft_id id)
     m->log_index = r->log.last;
     m->log_term = log_last_term(&r->log);
     m->transfer = r->transfer_campaign && type == RAFT_MSG_VOTE;
-    if (type == RAFT_MSG_PRE_VOTE)
+    if (type == RAFT_MSG_PRE_VOTE) {
         m->term = r->term + 1;
+        m->context = (uint64_t)r->rank + 1;
+    }
 }
 
 static void request_votes(struct raft *r, enum raft_msg_type type)
@@ -251,6 +253,11 @@ void raft_hold_back(struct raft *r, bool hold_back)
     r->held_back = hold_back;
 }
 
+void raft_set_rank(struct raft *r, uint32_t rank)
+{
+    r->rank = rank;
+}
+
 void raft_campaign(struct raft *r)
 {
     raft_hup(r, false);
@@ -296,14 +303,19 @@ void raft_report_gone(struct raft *r, raft_id peer)
         request_votes(r, RAFT_MSG_PRE_VOTE);
 }
 
-/* All followers notice a death at the same moment, and would split the vote without an order. */
+/* All followers notice a death at the same moment, and would split the vote without an order.
+ * Both sides must arrive at the same one, so ranks count only if the asker knows of them. */
 static bool outranks(const struct raft *r, const struct raft_msg *m)
 {
     raft_term term = log_last_term(&r->log);
 
     if (term != m->log_term)
         return term > m->log_term;
-    return r->log.last != m->log_index ? r->log.last > m->log_index : r->id < m->from;
+    if (r->log.last != m->log_index)
+        return r->log.last > m->log_index;
+    if (m->context != 0 && r->rank != m->context - 1)
+        return r->rank > m->context - 1;
+    return r->id < m->from;
 }
 
 /* ---- voters ---- */
@@ -312,6 +324,21 @@ static bool is_up_to_date(const struct raft *r, const struct raft_msg *m)
     raft_term term = log_last_term(&r->log);
 
     return m->log_term > term || (m->log_term == term && m->log_index >= r->log.last);
+}
+
+/* A member of a higher rank and with an equal log withholds its pre-vote and campaigns itself, at
+ * one of its next ticks so that two such members do not collide. It may be unable to win, so it
+ * does this once per term. */
+static bool claim_term(struct raft *r, const struct raft_msg *m)
+{
+    if (m->context == 0 || r->rank <= m->context - 1 || m->term <= MAX(r->claimed_term, r->term))
+        return false;
+    if (r->leader != 0 || r->state == RAFT_CANDIDATE || !raft_promotable(r) || !outranks(r, m))
+        return false;
+    r->claimed_term = m->term;
+    r->election_elapsed =
+        (r->election_timeout << r->backoff) - 1 - (uint32_t)prng_below(&r->prng, 2);
+    return true;
 }
 
 void raft_on_vote_request(struct raft *r, const struct raft_msg *m)
@@ -337,7 +364,8 @@ void raft_on_vote_request(struct raft *r, const struct raft_msg *m)
         return;
     }
     if (pre) {
-        raft_send_now(r, type, m->from)->term = m->term;
+        if (!claim_term(r, m))
+            raft_send_now(r, type, m->from)->term = m->term;
         return;
     }
     assert(m->term == r->term);

@@ -144,10 +144,12 @@ struct raft {
     raft_index snapshot_pending; /* received, not yet durable */
 
     uint32_t election_elapsed, heartbeat_elapsed, election_timeout;
-    bool transfer_campaign;  /* this candidacy was asked for by the leader */
-    bool held_back;          /* by raft_hold_back */
-    bool leader_gone;        /* so reported, and the leader has not been heard since */
-    struct ballot votes;     /* of a candidate, for this term */
+    bool transfer_campaign; /* this candidacy was asked for by the leader */
+    bool held_back;         /* by raft_hold_back */
+    bool leader_gone;       /* so reported, and the leader has not been heard since */
+    uint32_t rank;
+    raft_term claimed_term; /* the last that it kept a member of a lower rank from campaigning in */
+    struct ballot votes;    /* of a candidate, for this term */
     struct ballot pre_votes; /* for the next term; empty unless they are being collected */
     uint32_t backoff;        /* doublings of the election timeout since a leader was known */
 

@@ -455,3 +455,63 @@ Test(raft_election, a_silent_leader_is_replaced_within_the_timeout)
         net_free(n);
     }
 }
+
+static struct net *ranked_net(size_t voters)
+{
+    struct net *n = net_new(voters);
+
+    for (raft_id id = 3; id <= voters; id++)
+        raft_set_rank(net_raft(n, id), 1);
+    return n;
+}
+
+Test(raft_election, rank_orders_the_successors_of_a_leader_that_is_gone)
+{
+    for (int behind = 0; behind < 2; behind++) {
+        struct net *n = net_new(3);
+
+        net_elect(n, 1);
+        raft_set_rank(net_raft(n, 3), 1);
+        n->cut[1][3] = behind;
+        cr_assert_eq(net_propose(n, 1, "x"), 0);
+        net_crash(n, 1);
+        raft_report_gone(net_raft(n, 2), 1);
+        raft_report_gone(net_raft(n, 3), 1);
+        net_run(n);
+        cr_assert_eq(net_leader(n), behind ? 2 : 3);
+        net_free(n);
+    }
+}
+
+Test(raft_election, a_higher_rank_takes_over_an_ordinary_election)
+{
+    struct net *n = ranked_net(5);
+
+    raft_campaign(net_raft(n, 1));
+    net_run(n);
+    cr_assert_eq(net_leader(n), 0);
+    net_tick_one(n, 4, 2);
+    cr_assert_eq(net_leader(n), 4);
+    net_free(n);
+}
+
+static bool drop_requests_of_3(const struct raft_msg *m)
+{
+    return m->from == 3 && m->type == RAFT_MSG_PRE_VOTE;
+}
+
+Test(raft_election, a_higher_rank_that_cannot_win_objects_once)
+{
+    struct net *n = ranked_net(3);
+
+    net_crash(n, 2);
+    n->drop = drop_requests_of_3;
+    raft_campaign(net_raft(n, 1));
+    net_run(n);
+    net_tick(n, 2);
+    cr_assert_eq(net_leader(n), 0);
+    raft_campaign(net_raft(n, 1));
+    net_run(n);
+    cr_assert_eq(net_leader(n), 1);
+    net_free(n);
+}
