@@ -192,8 +192,9 @@ struct raft_config {
     bool no_pre_vote;
     size_t append_bytes_max;      /* entry data per append message; default 1 MiB */
     uint32_t inflight_max;        /* unanswered appends per follower; default 256 */
-    size_t inflight_bytes_max;    /* and their data; default 16 MiB */
-    size_t uncommitted_bytes_max; /* proposals are refused above; default 64 MiB */
+    size_t inflight_bytes_max;    /* data of those that have not arrived; default 16 MiB */
+    size_t uncommitted_bytes_max; /* proposals are refused above, and no follower is sent more
+ than this that it has not acknowledged; default 64 MiB */
     size_t committed_bytes_max;   /* entry data per ready; default 8 MiB */
     size_t window_bytes;          /* entries kept above what is needed; default 16 MiB */
     struct raft_storage storage;

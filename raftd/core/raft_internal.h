@@ -94,6 +94,8 @@ struct progress {
     struct inflight *inflights; /* ring of inflight_max */
     uint32_t inflight_head, inflight_count;
     size_t inflight_bytes;
+    uint32_t arrived_count; /* the oldest of those, which wait only for its disk */
+    size_t arrived_bytes;
 };
 
 struct vote {

@@ -29,8 +29,8 @@ struct progress *raft_peer(const struct raft *r, raft_id id)
 
 static void inflights_clear(struct progress *p)
 {
-    p->inflight_head = p->inflight_count = 0;
-    p->inflight_bytes = 0;
+    p->inflight_head = p->inflight_count = p->arrived_count = 0;
+    p->inflight_bytes = p->arrived_bytes = 0;
 }
 
 void raft_peers_fini(struct raft *r)
@@ -163,10 +163,13 @@ bool raft_maybe_commit(struct raft *r)
 }
 
 /* ---- sending ---- */
+/* One limit is for the connection's queue and one for the follower's memory. With the first alone,
+ * a slow disk would get no more than that per fsync. */
 static bool inflights_full(const struct raft *r, const struct progress *p)
 {
     return p->inflight_count >= r->config.inflight_max ||
-           p->inflight_bytes >= r->config.inflight_bytes_max;
+           p->inflight_bytes - p->arrived_bytes >= r->config.inflight_bytes_max ||
+           p->inflight_bytes >= r->config.uncommitted_bytes_max;
 }
 
 static void inflights_add(struct raft *r, struct progress *p, raft_index last, size_t bytes)
@@ -186,10 +189,30 @@ static void inflights_free_to(struct raft *r, struct progress *p, raft_index ind
     uint32_t cap = r->config.inflight_max;
 
     while (p->inflight_count > 0 && p->inflights[p->inflight_head].last <= index) {
-        p->inflight_bytes -= p->inflights[p->inflight_head].bytes;
+        size_t bytes = p->inflights[p->inflight_head].bytes;
+
+        if (p->arrived_count > 0) {
+            p->arrived_count--;
+            p->arrived_bytes -= bytes;
+        }
+        p->inflight_bytes -= bytes;
         p->inflight_head = (p->inflight_head + 1) % cap;
         p->inflight_count--;
     }
+}
+
+static void inflights_arrived_to(struct raft *r, struct progress *p, raft_index index)
+{
+    while (p->arrived_count < p->inflight_count) {
+        const struct inflight *f =
+            &p->inflights[(p->inflight_head + p->arrived_count) % r->config.inflight_max];
+
+        if (f->last > index)
+            break;
+        p->arrived_count++;
+        p->arrived_bytes += f->bytes;
+    }
+    assert(p->arrived_bytes <= p->inflight_bytes);
 }
 
 static void ask_snapshot(struct raft *r, struct progress *p)
@@ -241,7 +264,7 @@ static bool send_append(struct raft *r, struct progress *p, bool with_entries)
     for (size_t i = 0; i < count; i++)
         bytes += entries[i]->len;
     /* Behind much data this commit index arrives late, and send_commit is quicker. */
-    if (p->inflight_bytes + bytes <= r->config.append_bytes_max / 16)
+    if (p->inflight_bytes - p->arrived_bytes + bytes <= r->config.append_bytes_max / 16)
         p->sent_commit = MAX(p->sent_commit, MIN(l->commit, m->log_index + count));
     p->nudge = false;
     if (p->state == RAFT_PROBE) {
@@ -426,6 +449,18 @@ void raft_on_append_resp(struct raft *r, const struct raft_msg *m)
         on_append_accepted(r, p, m);
 }
 
+/* The follower has the leader's log up to `index`, though perhaps not on its disk. */
+static void on_arrived(struct raft *r, struct progress *p, raft_index index)
+{
+    inflights_arrived_to(r, p, index);
+    if (p->state == RAFT_REPLICATE && p->next <= r->log.last)
+        r->send_due = true;
+    /* A slow disk might not acknowledge the last entry before the transfer is given up. The
+     * transferee requests no vote until its log is durable. */
+    if (r->transferee == p->id && index == r->log.last)
+        raft_send_timeout_now(r, p->id);
+}
+
 void raft_on_heartbeat_resp(struct raft *r, const struct raft_msg *m)
 {
     struct progress *p = raft_peer(r, m->from);
@@ -444,11 +479,9 @@ void raft_on_heartbeat_resp(struct raft *r, const struct raft_msg *m)
         on_log_lost(r, p, m->hint_index);
     if (p->state == RAFT_PROBE && !p->probe_sent)
         r->send_due = true;
-    /* A log with an entry of this term is a prefix of the leader's, so the transferee has received
-     * everything. A slow disk might not acknowledge that before the transfer is given up, and it
-     * requests no vote until the entries are durable. */
-    if (r->transferee == p->id && p->match >= r->term_start && m->hint_index == r->log.last)
-        raft_send_timeout_now(r, p->id);
+    /* A log with an entry of this term is a prefix of the leader's. */
+    if (p->match >= r->term_start)
+        on_arrived(r, p, m->hint_index);
 }
 
 void raft_entries_fetched(struct raft *r, raft_id peer)

@@ -134,6 +134,29 @@ Test(raft_slow, a_commit_index_does_not_wait_behind_large_entries)
     net_free(n);
 }
 
+Test(raft_slow, a_slow_disk_gets_more_than_one_window_per_fsync)
+{
+    struct raft_config config = {
+        .append_bytes_max = 8, .inflight_bytes_max = 16, .uncommitted_bytes_max = 48};
+    struct net *n = net_new_conf(3, 3, &config);
+    struct raft_progress p;
+
+    net_elect(n, 1);
+    n->nodes[3].hold_disk = true;
+    for (int i = 0; i < 10; i++)
+        cr_assert_eq(net_propose(n, 1, "12345678"), 0);
+    cr_assert(raft_get_progress(net_raft(n, 1), 3, &p));
+    cr_assert_eq(p.inflight_bytes, 16);
+    net_tick(n, 5);
+    cr_assert(raft_get_progress(net_raft(n, 1), 3, &p));
+    cr_assert_eq(p.inflight_bytes, 48);
+    n->nodes[3].hold_disk = false;
+    net_write_held(n, 3, NET_HELD);
+    net_run(n);
+    cr_assert_eq(n->nodes[3].applied, 11);
+    net_free(n);
+}
+
 Test(raft_slow, a_ready_without_write_leaves_the_promises_behind)
 {
     struct net *n = net_new(3);
