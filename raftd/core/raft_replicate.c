@@ -505,6 +505,7 @@ void raft_report_unreachable(struct raft *r, raft_id peer)
 
     if (r->state != RAFT_LEADER || p == NULL)
         return;
+    p->heard = false; /* that may have been an earlier process */
     if (p->state == RAFT_REPLICATE)
         become_probe(p, p->match + 1);
     if (p->state == RAFT_PROBE)

@@ -451,6 +451,26 @@ Test(raft_replicate, one_that_forgot_everything)
     }
 }
 
+/* A process that has just started drops a transfer, and cannot say so before it has connected. */
+Test(raft_replicate, no_snapshot_before_a_restarted_follower_responds)
+{
+    struct net *n = net_new(3);
+
+    n->auto_snapshot = false;
+    net_elect(n, 1);
+    net_crash(n, 3);
+    raft_report_unreachable(net_raft(n, 1), 3);
+    for (int i = 0; i < 50; i++)
+        net_propose(n, 1, "x");
+    net_compact(n, 1, 40);
+    net_tick(n, 2);
+    cr_assert_eq(n->nodes[1].snapshots_wanted, 0);
+    net_restart(n, 3);
+    net_tick(n, 4);
+    cr_assert_eq(n->nodes[1].snapshots_wanted, 1);
+    net_free(n);
+}
+
 Test(raft_replicate, snapshot_answers_only_when_durable)
 {
     struct net *n = net_new(3);
