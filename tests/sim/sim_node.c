@@ -684,11 +684,7 @@ static void apply_some(struct sim *s, struct sim_node *n)
         if (ignored)
             continue;
         check_applied(s, n, e, outcome, &result);
-        if (p.kind == PROTO_KIND_LEASE_GRANT && outcome == OUT_OK &&
-            lease_keeper_is_active(&n->leases.keeper))
-            check_lease_counted(s, lease_table_find(sm_leases(n->sm), op->lease));
-        if (p.kind == PROTO_KIND_V2_WRITE && lease_keeper_is_active(&n->leases.keeper))
-            tree_counted(s, op);
+        lease_applied(s, n, op, outcome);
         if (e->type == RAFT_ENTRY_CONF)
             report_conf(s, n, e, op, outcome);
         if (op != NULL && p.origin_member == n->id && p.origin_generation == n->life)
