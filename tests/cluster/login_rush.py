@@ -11,6 +11,7 @@ from harness import Cluster, Failure, until
 from protobuf_wire import msg
 from proxy import ask
 from tests import test
+from tests_watch import want_descriptors
 from v2_auth import NOBODY
 
 CALLERS = 60
@@ -102,6 +103,7 @@ def overtakes(target):
     """Served in order, the new login would wait for 900 hashes and time out."""
     if target.is_etcd:
         return "skipped: etcd has no queue"
+    want_descriptors(900 + 300 + 500)
     with Cluster(target, 1) as cluster:
         m = slow_cluster(cluster).members[0]
         with http_callers(m, json_login, 900):

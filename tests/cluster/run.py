@@ -10,6 +10,7 @@ Each test is a process of its own, -j of them at a time (2). CLUSTER_KEEP=1 keep
 import argparse
 import importlib
 import os
+import resource
 import signal
 import sys
 import tempfile
@@ -20,6 +21,7 @@ import outcomes
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TEST_TIMEOUT_S = 240
+DESCRIPTORS = 1024  # the usual soft limit; a test that needs more calls want_descriptors
 SKIP_PREFIX, SKIP_STATUS = "skipped: ", 77
 
 
@@ -52,6 +54,8 @@ def run_one(test):
     """Runs in the test's process, and returns its exit status."""
     import harness
     harness.become_subreaper()
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(DESCRIPTORS, hard), hard))
     try:
         remark = str(test(harness.Target.from_environment()))
     except outcomes.Skip as e:
