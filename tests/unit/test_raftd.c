@@ -268,6 +268,11 @@ Test(raftd, no_quorum_is_told)
     cluster_free(c);
 }
 
+/* raftd compacts its log at a tick. With these ticks, even a slow machine writes thousands of entries
+ * or restarts a member between two, as a fast one does with any. */
+#define RARE_TICKS "heartbeat-interval=100\nelection-timeout=1000\n"
+#define SHORT_LOG RARE_TICKS "snapshot-count=200\nsnapshot-catchup-entries=1000\n"
+
 static void fall_behind(struct cluster *c, struct node **ret_behind)
 {
     struct node *leader, *behind;
@@ -287,7 +292,7 @@ static void fall_behind(struct cluster *c, struct node **ret_behind)
 
 Test(raftd, snapshot)
 {
-    struct cluster *c = cluster_new(3, "snapshot-count=200\nsnapshot-catchup-entries=1000\n");
+    struct cluster *c = cluster_new(3, SHORT_LOG);
     struct node *behind;
 
     fall_behind(c, &behind);
@@ -326,7 +331,7 @@ static uint64_t newest_marker(const struct node *n)
 
 Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
 {
-    struct cluster *c = cluster_new(3, "snapshot-count=200\nsnapshot-catchup-entries=1000\n");
+    struct cluster *c = cluster_new(3, SHORT_LOG);
     struct node *behind, *leader;
 
     fall_behind(c, &behind);
@@ -334,25 +339,28 @@ Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
     node_start(behind);
     WAIT(c, behind->staged_held && cluster_leader(c) != NULL);
     leader = cluster_leader(c);
+    put_many(leader, 2200);
     while (newest_marker(leader) < behind->in_state.applied + 2000)
-        put_many(leader, 200);
+        put_many(leader, 1); /* a marker reaches the disk with the next write */
     node_release_staged(behind);
     WAIT(c, cluster_converged(c));
     cr_expect_eq(behind->snapshots_activated, 1);
     cluster_free(c);
 }
 
-/* The log is shortened while writes are always under way: nobody has to pause for it. */
+/* The log is shortened while writes are always under way: nobody has to pause for it. The rate is
+ * limited so that the request ids last for many ticks on any machine. */
 Test(raftd, log_trimmed_under_load)
 {
-    struct cluster *c = cluster_new(1, "snapshot-count=100\nsnapshot-catchup-entries=100\n");
+    struct cluster *c =
+        cluster_new(1, RARE_TICKS "snapshot-count=100\nsnapshot-catchup-entries=100\n");
     struct node *n = &c->nodes[0];
     uint64_t settled = 1, seen = 0;
     int markers = 0;
 
     start_all(c);
     while (markers < 5) {
-        uint64_t marker = newest_marker(n);
+        uint64_t marker = newest_marker(n), next_ns = loop_clock_ns() + 2000000;
 
         markers += marker != seen;
         seen = marker;
@@ -360,6 +368,8 @@ Test(raftd, log_trimmed_under_load)
             node_propose(n, PROTO_KIND_PUT, BYTES_LIT("some value that is put"));
             WAIT(c, c->last_request - settled < 600 || (request_settled(c, settled) && settled++));
         }
+        while (loop_clock_ns() < next_ns)
+            loop_run_once(c->loop, 1);
         cr_assert_lt(c->last_request, (uint64_t)REQUESTS_MAX - 1000, "only %d markers", markers);
     }
     cluster_free(c);
@@ -368,7 +378,7 @@ Test(raftd, log_trimmed_under_load)
 /* Killed between stored's activation and the log's marker: stored is ahead of the log. */
 Test(raftd, killed_while_activating)
 {
-    struct cluster *c = cluster_new(3, "snapshot-count=200\nsnapshot-catchup-entries=1000\n");
+    struct cluster *c = cluster_new(3, SHORT_LOG);
     struct node *behind;
 
     fall_behind(c, &behind);
