@@ -48,6 +48,7 @@ struct readies {
     struct readies_args args;
     struct slot slots[RAFTD_READIES_MAX];
     size_t slot_head, slot_count;
+    struct raft_ready overflow; /* taken while all slots are in use; it has no write */
     struct wal_thread *wal_thread;
     atomic_bool has_other_voters; /* for the WAL's thread; as of the last tick */
     uint64_t wal_submitted, wal_durable;
@@ -74,6 +75,7 @@ void readies_free(struct readies *q)
     readies_stop(q);
     for (size_t i = 0; i < RAFTD_READIES_MAX; i++)
         raft_ready_fini(&q->slots[i].rd);
+    raft_ready_fini(&q->overflow);
     free(q->wal_batch);
     free(q);
 }
@@ -152,8 +154,13 @@ const struct raft_ready *readies_take(struct readies *q)
     struct raft *raft = consensus_raft(q->args.consensus);
     struct slot *slot = slot_at(q, q->slot_count);
 
-    if (!raft_has_ready(raft) || q->slot_count == RAFTD_READIES_MAX)
+    if (q->overflow.seq != 0)
+        raft_ready_clear(&q->overflow);
+    if (!raft_has_ready(raft))
         return NULL;
+    /* One slow fsync fills the ring, and must not stop heartbeats and reads. */
+    if (q->slot_count == RAFTD_READIES_MAX)
+        return raft_take_ready_without_write(raft, &q->overflow) ? &q->overflow : NULL;
     slot->submitted = false;
     raft_take_ready(raft, &slot->rd);
     q->slot_count++;

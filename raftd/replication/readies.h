@@ -42,7 +42,7 @@ void readies_stop(struct readies *q);
 void readies_get_stats(const struct readies *q, struct wal_thread_stats *ret);
 
 /* Takes the core's next ready, which is borrowed until readies_finish. Returns NULL if the core
- * has none or too many writes are under way. */
+ * has none. While too many writes are in flight, further ones stay in the core. */
 const struct raft_ready *readies_take(struct readies *q);
 /* Hands the writes to the log's thread in order, up to one whose snapshot is not active yet. */
 void readies_submit(struct readies *q);
