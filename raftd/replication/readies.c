@@ -11,6 +11,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/statvfs.h>
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/util/buf.h"
@@ -31,8 +32,9 @@
 #include "raftd/wal/wal_thread.h"
 
 enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
-/* A follower that never catches up must not fill the disk. */
-static const uint64_t HELD_BYTES_MAX = 2ULL << 30;
+/* The log that is held for followers, beyond its usual limit. It leaves room for the next segments,
+ * and stays clear of the 128 MiB at which proxies avoid a member. */
+static const uint64_t HELD_BYTES_MAX = 2ULL << 30, FREE_BYTES_MIN = 256 << 20;
 enum { HELD_STEP_BYTES = 64 << 20 };
 /* The settings count entries, and 15,000 entries of 1 MB would fill 15 GB. The log is therefore
  * also compacted when it exceeds this much per entry that the settings allow, or the minimum. */
@@ -57,7 +59,6 @@ struct readies {
     uint64_t marker_index;              /* of the newest snapshot marker */
     uint64_t drop_index, dropped_index; /* up to which entries are to go, and have gone */
     uint64_t wanted_index;              /* of readies_drop_before */
-    uint64_t held_from_bytes; /* written when a follower began to hold them back; 0: none does */
 };
 
 struct readies *readies_new(const struct readies_args *args)
@@ -248,18 +249,38 @@ static bool write_waits(struct readies *q)
     return q->slot_count != 0 && !slot_at(q, q->slot_count - 1)->submitted;
 }
 
-static void drop_entries(struct readies *q)
+/* The space that the log may hold for followers now. It shrinks as the log or anything else grows,
+ * so the held part never takes more than half of what would be free without it. */
+static uint64_t spare_bytes(const struct readies *q)
+{
+    const struct raftd_conf *conf = q->args.self->conf;
+    struct statvfs fs;
+    uint64_t free_bytes;
+
+    if (statvfs(*conf->wal_dir != '\0' ? conf->wal_dir : conf->data_dir, &fs) != 0)
+        return 0;
+    if (fs.f_blocks == 0)
+        return HELD_BYTES_MAX; /* The file system reports no size. */
+    free_bytes = (uint64_t)fs.f_bavail * fs.f_frsize;
+    return MIN(free_bytes - MIN(free_bytes, FREE_BYTES_MIN), HELD_BYTES_MAX);
+}
+
+/* Whether the entries after `index` are there, and fit into `bytes` and the spare space. */
+static bool can_hold(const struct readies *q, uint64_t index, uint64_t bytes)
+{
+    const struct wal *wal = disk_wal(q->args.disk);
+
+    return index + 1 >= q->dropped_index &&
+           (index + 1 >= wal_index_of_tail(wal, bytes) ||
+            index + 1 >= wal_index_of_tail(wal, bytes + spare_bytes(q)));
+}
+
+static void drop_entries(struct readies *q, uint64_t bytes)
 {
     uint64_t index = snap_sender_limit_trim(q->args.snap_sender, q->drop_index);
-    struct wal_thread_stats stats;
 
-    readies_get_stats(q, &stats);
-    if (q->held_from_bytes == 0)
-        q->held_from_bytes = stats.bytes_written;
-    if (index == q->drop_index || stats.bytes_written - q->held_from_bytes > HELD_BYTES_MAX) {
+    if (!can_hold(q, index, bytes))
         index = q->drop_index;
-        q->held_from_bytes = 0;
-    }
     if (index <= q->dropped_index)
         return;
     q->dropped_index = index;
@@ -276,15 +297,16 @@ static uint64_t log_bytes_max(uint64_t every, uint64_t keep)
 
 /* Lowers `index` to the last entry that the follower has, if it is connected and the log can still
  * serve it. */
-static uint64_t limit_for_follower(const struct readies *q, uint64_t id, uint64_t index)
+static uint64_t limit_for_follower(const struct readies *q, uint64_t id, uint64_t index,
+                                   uint64_t bytes)
 {
     struct raft_progress p;
 
     if (!raft_get_progress(consensus_raft(q->args.consensus), id, &p) ||
-        !peers_is_up(q->args.peers, id) || p.state == RAFT_SNAPSHOT ||
-        p.match_index + 1 < q->dropped_index)
+        !peers_is_up(q->args.peers, id) || p.state == RAFT_SNAPSHOT || p.match_index >= index ||
+        !can_hold(q, p.match_index, bytes))
         return index;
-    return MIN(index, p.match_index);
+    return p.match_index;
 }
 
 /* The index up to which the log exceeds `bytes`. Large entries pass that limit within seconds, so
@@ -297,9 +319,9 @@ static uint64_t find_excess(const struct readies *q, uint64_t bytes)
     uint64_t index = wal_index_of_tail(wal, bytes), needed = index;
 
     for (uint32_t i = 0; i < conf->voter_count; i++)
-        needed = limit_for_follower(q, conf->voters[i], needed);
+        needed = limit_for_follower(q, conf->voters[i], needed, bytes);
     for (uint32_t i = 0; i < conf->learner_count; i++)
-        needed = limit_for_follower(q, conf->learners[i], needed);
+        needed = limit_for_follower(q, conf->learners[i], needed, bytes);
     for (uint64_t held = 0; index > needed && held < HELD_BYTES_MAX;) {
         held += HELD_STEP_BYTES;
         index = wal_index_of_tail(wal, bytes + held);
@@ -321,8 +343,9 @@ void readies_shorten_log(struct readies *q)
                                                               : CATCHUP_DEFAULT;
     uint64_t index =
         MIN(feed_durable_index(q->args.feed), consensus_status(q->args.consensus)->stored_index);
-    uint64_t excess_index = MAX(MIN(find_excess(q, log_bytes_max(every, keep)), index),
-                                q->wanted_index <= index ? q->wanted_index : 0);
+    uint64_t bytes = log_bytes_max(every, keep);
+    uint64_t excess_index =
+        MAX(MIN(find_excess(q, bytes), index), q->wanted_index <= index ? q->wanted_index : 0);
     bool due = index >= q->marker_index + every ||
                (index >= q->marker_index && excess_index > q->drop_index);
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;
@@ -331,7 +354,7 @@ void readies_shorten_log(struct readies *q)
 
     note_voters(q);
     if (q->dropped_index < q->drop_index && !write_waits(q))
-        drop_entries(q);
+        drop_entries(q, bytes);
     /* The marker gets the current member table, so no change may lie above its index. It must
      * also not overtake a ready that waits for its snapshot. Writes under way do not matter. */
     if (!due || roster_index(q->args.roster) > index || write_waits(q) ||
@@ -344,7 +367,7 @@ void readies_shorten_log(struct readies *q)
     q->drop_index = MAX(q->drop_index, excess_index);
     if (index > keep)
         q->drop_index = MAX(q->drop_index, index - keep);
-    drop_entries(q);
+    drop_entries(q, bytes);
     log_info("compacted the Raft log: the log begins at %" PRIu64 " (snapshot index %" PRIu64 ")",
              MAX(q->dropped_index, (uint64_t)1), index);
 }
