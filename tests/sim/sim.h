@@ -8,6 +8,8 @@
  *                 two steps
  *   sim_disk.c    disks that are lost or come back as an older copy, and what tells them
  *   sim_repair.c  corrupt keyspaces and logs, and their repair
+ *   sim_reads.c   a member's linearizable reads
+ *   sim_slow.c    long phases of slow disks and links; sim_progress.c: what must hold in them
  *   sim_client.c  clients and their operations
  *   sim_lease.c   what stored does about leases around its keeper; sim_tenant.c: clients that hold
  *                 leases; sim_lease_check.c: when leases may end, and must
@@ -28,16 +30,19 @@
 #include "lib/util/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
+#include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/repair_rules.h"
 #include "tests/sim/sim_lease.h"
+#include "tests/sim/sim_slow.h"
 
 struct wal;
 struct wal_disk;
 struct sm;
 struct sm_store;
 struct peer_header;
+struct read_rounds;
 
 enum {
     SIM_NODES = 24, /* ids are never used twice */
@@ -51,6 +56,15 @@ enum {
     SECOND = 1000 * 1000,
     OP_TIMEOUT = 4 * SECOND,
 };
+
+#define VEC_ADD(vec, count, cap)                                                                   \
+    (*__extension__({                                                                              \
+        if ((count) == (cap)) {                                                                    \
+            (cap) = (cap)*2 + 16;                                                                  \
+            (vec) = xreallocarray((vec), (cap), sizeof(*(vec)));                                   \
+        }                                                                                          \
+        &(vec)[(count)++];                                                                         \
+    }))
 
 /* ---- operations ---- */
 enum op_kind {
@@ -125,6 +139,7 @@ struct sim_op {
     enum proto_conf_op conf_op;
     raft_id conf_member;
     enum op_state state;
+    bool bulk;  /* of a slow run's bulk writers */
     int client; /* -1: the nemesis */
     raft_id origin;
     uint64_t origin_life;
@@ -207,7 +222,6 @@ struct write_item {
 
 struct waiting_read {
     uint64_t op;
-    uint64_t read_id;
     raft_index index; /* 0: barrier not answered yet */
 };
 
@@ -217,6 +231,7 @@ struct transfer {
 };
 
 struct sim_node {
+    struct sim *sim;
     raft_id id;
     enum node_state state;
     uint64_t life; /* incarnation: events of a former one are dropped */
@@ -230,6 +245,7 @@ struct sim_node {
     size_t write_count, write_cap, writing; /* the first `writing` are at the disk */
     bool disk_busy;
     uint64_t slow_until;
+    uint64_t fsync_us; /* in a slow phase */
 
     struct sm_store *store;
     struct sm *sm;
@@ -244,6 +260,7 @@ struct sim_node {
     struct transfer transfers[SIM_NODES];
     size_t transfer_count;
 
+    struct read_rounds *rounds;
     struct waiting_read *reads;
     size_t read_count, read_cap;
 
@@ -292,7 +309,9 @@ enum event_type {
     EV_OWN,     /* an entry that stored proposes arrives at raftd */
     EV_REPLACE, /* an operator looks for members that are gone */
     EV_REPAIR,  /* sim_repair.c */
-    EV_SWAP,    /* a tenant revokes and grants at the moment its lease is due */
+    EV_SLOW,    /* the next step of a slow phase */
+    EV_BULK,
+    EV_SWAP, /* a tenant revokes and grants at the moment its lease is due */
 };
 
 struct event {
@@ -327,6 +346,7 @@ enum sim_kind {
     SIM_DISKS,
     SIM_TREE,
     SIM_REPAIR,
+    SIM_SLOW,
     SIM_KIND_COUNT
 };
 
@@ -351,10 +371,15 @@ struct sim {
     struct sim_node nodes[SIM_NODES + 1];
     raft_id next_node;
     bool cut[SIM_NODES + 1][SIM_NODES + 1];
+    struct slow_link links[SIM_NODES + 1][SIM_NODES + 1];
     /* how this run goes, drawn from the seed */
     uint32_t loss_pm, dup_pm, delay_max_us, slow_pm; /* per mille */
     uint32_t nemesis_ms, weights[16];
     uint32_t log_keep, think_ms, append_bytes, inflight, split_pm;
+    uint32_t inflight_bytes, uncommitted_bytes, readies_max;
+    uint32_t heartbeat_ms, election_ms;
+    uint32_t entries_lag_us; /* by which all other messages overtake entries */
+    struct sim_slow slow;
     uint64_t chaos_end, end;
     bool calm, no_pre_vote;
     raft_id flapping; /* the follower with a bad link at the end of the run; 0: none yet */
@@ -406,8 +431,13 @@ void sim_trace(struct sim *s, const char *fmt, ...) PRINTF_LIKE(2, 3);
 struct event *sim_post(struct sim *s, uint64_t after_us, enum event_type type, raft_id node);
 bool sim_chance(struct sim *s, uint32_t per_mille);
 uint64_t sim_between(struct sim *s, uint64_t lo, uint64_t hi); /* both included */
-/* data is copied; once: not duplicated by the network */
-void sim_send(struct sim *s, raft_id from, raft_id to, struct bytes data, bool once);
+struct sim_route {
+    bool once;           /* not duplicated by the network */
+    bool control;        /* else on the lane of the entries */
+    uint32_t bulk_count; /* values of BULK_BYTES in it */
+};
+/* data is copied */
+void sim_send(struct sim *s, raft_id from, raft_id to, struct bytes data, struct sim_route route);
 bool sim_connected(const struct sim *s, raft_id from, raft_id to);
 /* 0 when the run was clean, else 1 with s->why */
 int sim_run(uint64_t seed, const struct sim_options *options, struct sim **ret);
@@ -432,6 +462,17 @@ void node_end(struct sim_node *n); /* for good */
 void node_tell_claims(struct sim *s, struct sim_node *n, raft_id to);
 /* A membership change through this leader; one that joins is started. */
 void change_member(struct sim *s, struct sim_node *leader, enum proto_conf_op what, raft_id id);
+
+/* sim_reads.c */
+void node_reads_open(struct sim_node *n);
+void node_reads_drop(struct sim_node *n); /* The state machine that asked is gone. */
+void node_reads_close(struct sim_node *n);
+void node_ask_read_index(struct sim_node *n, uint64_t id);
+void node_reads_submit(struct sim *s, struct sim_node *n, struct sim_op *op);
+void node_reads_flush(struct sim *s, struct sim_node *n);
+void node_reads_poll(struct sim *s, struct sim_node *n);
+void node_reads_on_ready(struct sim *s, struct sim_node *n, const struct raft_ready *rd);
+void node_reads_serve(struct sim *s, struct sim_node *n);
 
 /* sim_disk.c */
 void disk_opened(struct sim_node *n); /* its log was */
@@ -461,6 +502,8 @@ struct sim_op *op_get(struct sim *s, uint64_t id);
 void op_payload(const struct sim_op *op, struct buf *b); /* the entry's data */
 void op_answer(struct sim *s, struct sim_op *op, const struct op_result *result);
 void op_refuse(struct sim *s, struct sim_op *op, const char *why);
+raft_id client_pick_node(struct sim *s); /* 0: none is up */
+void client_submit(struct sim *s, struct sim_op *op, raft_id id);
 void clients_start(struct sim *s);
 void client_next(struct sim *s, int client);
 void op_timeout(struct sim *s, uint64_t id);

@@ -192,6 +192,8 @@ static void next_soon(struct sim *s, const struct sim_op *op)
 {
     struct event *e;
 
+    if (op->bulk)
+        slow_bulk_ended(s, op);
     if (op->client < 0)
         return;
     if (op->client >= SIM_CLIENTS) {
@@ -218,6 +220,7 @@ void op_answer(struct sim *s, struct sim_op *op, const struct op_result *result)
         return; /* its client did not wait */
     TRACE(s, "client %d: %s op %" PRIu64 " key %u answered at revision %" PRId64, op->client,
           op_name(op->kind), op->id, op->key, result->revision);
+    progress_check_ended(s, op, NULL);
     op->state = OP_DONE;
     s->done_count++;
     s->read_count += op->kind == OP_GET || op->kind == OP_TREE_GET;
@@ -234,6 +237,7 @@ void op_refuse(struct sim *s, struct sim_op *op, const char *why)
         return;
     TRACE(s, "client %d: %s op %" PRIu64 " refused: %s", op->client, op_name(op->kind), op->id,
           why);
+    progress_check_ended(s, op, why);
     /* somebody may refuse what somebody else has taken only if it was sent twice: checked there */
     op->state = OP_REFUSED;
     s->refused_count++;
@@ -246,12 +250,13 @@ void op_timeout(struct sim *s, uint64_t id)
 
     if (op->state != OP_PENDING)
         return;
+    progress_check_ended(s, op, "no response");
     op->state = OP_UNKNOWN;
     s->unknown_count++;
     next_soon(s, op);
 }
 
-static raft_id pick_node(struct sim *s)
+raft_id client_pick_node(struct sim *s)
 {
     raft_id up[SIM_NODES];
     size_t n = 0;
@@ -266,12 +271,22 @@ static raft_id pick_node(struct sim *s)
     return up[prng_below(&s->prng, n)];
 }
 
+void client_submit(struct sim *s, struct sim_op *op, raft_id id)
+{
+    op->origin = id;
+    op->origin_life = s->nodes[id].life;
+    sim_post(s, s->slow.on ? slow_write_bound(s) : OP_TIMEOUT, EV_OP_TIMEOUT, 0)->a = op->id;
+    TRACE(s, "client %d: %s op %" PRIu64 " key %u at node %" PRIu64, op->client, op_name(op->kind),
+          op->id, op->key, id);
+    node_submit(s, &s->nodes[id], op);
+}
+
 void client_next(struct sim *s, int client)
 {
     static const uint32_t weights[] = {[OP_PUT] = 400,   [OP_GET] = 380,       [OP_TXN] = 150,
                                        [OP_DELETE] = 40, [OP_DELETE_ALL] = 15, [OP_COMPACT] = 15};
     uint32_t draw = (uint32_t)prng_below(&s->prng, 1000), kind = 0;
-    raft_id id = pick_node(s);
+    raft_id id = client_pick_node(s);
     struct tree_ask tree = {0};
     struct sim_op *op;
 
@@ -289,18 +304,13 @@ void client_next(struct sim *s, int client)
     op->tree = tree;
     op->key = (uint32_t)prng_below(&s->prng, SIM_KEYS);
     op->value_bytes =
-        (uint32_t)(8 + (sim_chance(s, 50) ? prng_below(&s->prng, 1000) : prng_below(&s->prng, 40)));
+        (uint32_t)(8 + prng_below(&s->prng, !s->slow.on && sim_chance(s, 50) ? 1000 : 40));
     op->compact_revision = s->max_revision - (int64_t)prng_below(&s->prng, 30) + 2;
     op->expect_mod =
         sim_chance(s, 300) ? 0 : model_get(&s->model, op->key, s->max_revision).mod_revision;
-    op->origin = id;
-    op->origin_life = s->nodes[id].life;
     if (s->auth)
         op->user = (uint32_t)prng_below(&s->prng, SIM_USERS);
-    sim_post(s, OP_TIMEOUT, EV_OP_TIMEOUT, 0)->a = op->id;
-    TRACE(s, "client %d: %s op %" PRIu64 " key %u at node %" PRIu64, client, op_name(op->kind),
-          op->id, op->key, id);
-    node_submit(s, &s->nodes[id], op);
+    client_submit(s, op, id);
 }
 
 void clients_start(struct sim *s)

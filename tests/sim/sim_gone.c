@@ -51,6 +51,6 @@ void gone_tick(struct sim *s, struct sim_node *n)
         s->flapping = n->id;
         s->flapping_term = raft_get_term(n->raft);
     }
-    if (n->id == s->flapping || (!s->calm && s->seed % 4 == 0 && sim_chance(s, 200)))
+    if (n->id == s->flapping || (!s->calm && !s->slow.on && s->seed % 4 == 0 && sim_chance(s, 200)))
         raft_report_gone(n->raft, leader);
 }

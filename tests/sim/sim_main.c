@@ -46,10 +46,15 @@ static const char *const bug_names[SIM_BUG_COUNT] = {
     [SIM_BUG_REJOIN_UNFENCED] = "rejoin-unfenced",
     [SIM_BUG_REJOIN_SAME_EPOCH] = "rejoin-same-epoch",
     [SIM_BUG_REPAIR_OLD_STATE] = "repair-old-state",
+    [SIM_BUG_RETRY_DISCARDS] = "retry-discards",
+    [SIM_BUG_ONE_LANE] = "one-lane",
+    [SIM_BUG_WAIT_FOR_DISK] = "wait-for-disk",
+    [SIM_BUG_HASTY_ELECTION] = "hasty-election",
+    [SIM_BUG_PROBE_REPEATS] = "probe-repeats",
 };
 
 static const char *const kind_names[SIM_KIND_COUNT] = {
-    "any", "mixed", "churn", "members", "leases", "auth", "disks", "tree", "repair"};
+    "any", "mixed", "churn", "members", "leases", "auth", "disks", "tree", "repair", "slow"};
 
 /* The kind of run in which a mistake shows soonest. */
 static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
@@ -73,6 +78,11 @@ static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
     [SIM_BUG_REJOIN_UNFENCED] = SIM_REPAIR,
     [SIM_BUG_REJOIN_SAME_EPOCH] = SIM_REPAIR,
     [SIM_BUG_REPAIR_OLD_STATE] = SIM_REPAIR,
+    [SIM_BUG_RETRY_DISCARDS] = SIM_SLOW,
+    [SIM_BUG_ONE_LANE] = SIM_SLOW,
+    [SIM_BUG_WAIT_FOR_DISK] = SIM_SLOW,
+    [SIM_BUG_HASTY_ELECTION] = SIM_SLOW,
+    [SIM_BUG_PROBE_REPEATS] = SIM_SLOW,
     /* clang-format on */
 };
 
@@ -133,7 +143,7 @@ static int usage(void)
 {
     fprintf(
         stderr,
-        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree|repair] [--quiet]\n"
+        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree|repair|slow] [--quiet]\n"
         "           (--seed N [--trace] [--until MS] | --seeds A..B | "
         "--self-test [SEEDS])\nbugs:");
     for (int i = 1; i < SIM_BUG_COUNT; i++)

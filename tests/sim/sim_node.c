@@ -11,20 +11,12 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/proto/outcome.h"
+#include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/wal/wal.h"
 #include "tests/sim/sim_sm.h"
 #include "tests/unit/wal_disk.h"
-
-#define VEC_ADD(vec, count, cap)                                                                   \
-    (*__extension__({                                                                              \
-        if ((count) == (cap)) {                                                                    \
-            (cap) = (cap)*2 + 16;                                                                  \
-            (vec) = xreallocarray((vec), (cap), sizeof(*(vec)));                                   \
-        }                                                                                          \
-        &(vec)[(count)++];                                                                         \
-    }))
 
 struct wal_options node_wal_options(struct sim_node *n)
 {
@@ -120,12 +112,13 @@ void node_create(struct sim *s, raft_id id, size_t bootstrap_count)
     int r;
 
     assert(n->state == NODE_ABSENT || n->lost);
+    n->sim = s;
     n->id = id;
     n->state = NODE_DOWN;
     n->disk = wal_disk_new();
     n->disks++;
     n->store = sm_store_new();
-    n->tick_us = sim_between(s, 85, 118) * MS;
+    n->tick_us = sim_between(s, 85, 118) * s->heartbeat_ms * MS / 100;
     n->clock_ppm = (int64_t)prng_below(&s->prng, 401) - 200;
     for (size_t i = 0; i < bootstrap_count; i++) {
         /* the first operations are the members, the same for everybody */
@@ -193,8 +186,8 @@ static void start_raft(struct sim *s, struct sim_node *n)
                                  .no_pre_vote = s->no_pre_vote,
                                  .append_bytes_max = s->append_bytes,
                                  .inflight_max = s->inflight,
-                                 .inflight_bytes_max = 4000,
-                                 .uncommitted_bytes_max = 20000,
+                                 .inflight_bytes_max = s->inflight_bytes,
+                                 .uncommitted_bytes_max = s->uncommitted_bytes,
                                  .committed_bytes_max = 2000,
                                  .window_bytes = 3000,
                                  .storage = {n, storage_term, storage_entries}};
@@ -272,6 +265,7 @@ void node_start(struct sim *s, struct sim_node *n)
     disk_opened(n);
     n->state = NODE_UP;
     n->paused_until = 0;
+    node_reads_open(n);
     if (!n->lacks_state) {
         n->sm = sm_open(s, n->store, n->id);
         lease_opened(s, n);
@@ -328,7 +322,7 @@ static void drop_memory(struct sim_node *n)
     sm_store_free(TAKE(n->held));
     n->fences = (struct rejoin_fences){0};
     n->transfer_count = 0;
-    n->read_count = 0;
+    node_reads_close(n);
 }
 
 void node_crash(struct sim *s, struct sim_node *n, bool host)
@@ -380,7 +374,7 @@ void node_sm_crash(struct sim *s, struct sim_node *n)
     sm_store_crash(n->store, false, &s->prng);
     raft_deliver_pause(n->raft);
     drop_apply_queue(n);
-    n->read_count = 0;
+    node_reads_drop(n);
     sim_post(s, sim_between(s, 20 * MS, SECOND), EV_SM_RESTART, n->id)->a = n->sm_life;
 }
 
@@ -435,11 +429,12 @@ void node_tell_claims(struct sim *s, struct sim_node *n, raft_id to)
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
 
     begin_packet(n, to, &b);
-    sim_send(s, n->id, to, buf_bytes(&b), false);
+    sim_send(s, n->id, to, buf_bytes(&b), (struct sim_route){.control = true});
 }
 
 static void send_frame(struct sim *s, struct sim_node *n, raft_id to, enum peer_type type,
-                       void (*encode)(struct buf *b, const void *m), const void *m, bool once)
+                       void (*encode)(struct buf *b, const void *m), const void *m,
+                       struct sim_route route)
 {
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
     size_t start;
@@ -448,7 +443,16 @@ static void send_frame(struct sim *s, struct sim_node *n, raft_id to, enum peer_
     start = peer_frame_begin(&b, type);
     encode(&b, m);
     peer_frame_end(&b, start);
-    sim_send(s, n->id, to, buf_bytes(&b), once);
+    sim_send(s, n->id, to, buf_bytes(&b), route);
+}
+
+static struct sim_route route_of(const struct raft_msg *m)
+{
+    struct sim_route route = {.control = m->type != RAFT_MSG_APPEND && !SIM_BUG(ONE_LANE)};
+
+    for (size_t i = 0; i < m->entry_count; i++)
+        route.bulk_count += m->entries[i]->len >= BULK_BYTES;
+    return route;
 }
 
 static void encode_raft(struct buf *b, const void *m)
@@ -480,8 +484,10 @@ static void send_raft(struct sim *s, struct sim_node *n, const struct raft_msg *
             e->a = n->id;
             e->b = 2;
         }
-        if (m[i].to <= SIM_NODES)
-            send_frame(s, n, m[i].to, PEER_RAFT, encode_raft, &m[i], false);
+        if (m[i].to > SIM_NODES)
+            continue;
+        progress_check_append(s, &m[i]);
+        send_frame(s, n, m[i].to, PEER_RAFT, encode_raft, &m[i], route_of(&m[i]));
     }
 }
 
@@ -540,12 +546,21 @@ static bool write_item(struct sim *s, struct sim_node *n, struct write_item *w, 
 {
     if (w->kind == WRITE_READY && w->ready.has_snapshot) {
         activate(s, n, w);
-        if (sim_chance(s, 100) && !s->calm)
+        if (sim_chance(s, 100) && !s->calm && !s->slow.on)
             return false; /* between activation and marker */
     }
     if (w->kind == WRITE_READY && !raft_ready_has_write(&w->ready))
         return true;
     return wal_write(s, n, w, sync) == 0;
+}
+
+/* One group: only the last write syncs, and only if one of them has to. */
+static bool must_sync(const struct sim_node *n)
+{
+    for (size_t i = 0; i < n->writing; i++)
+        if (n->writes[i].kind == WRITE_READY && n->writes[i].ready.must_sync)
+            return true;
+    return false;
 }
 
 static void disk_start(struct sim *s, struct sim_node *n)
@@ -559,6 +574,8 @@ static void disk_start(struct sim *s, struct sim_node *n)
     us = sim_between(s, 50, 3 * MS);
     if (n->slow_until > s->now)
         us += sim_between(s, 10 * MS, 1500 * MS);
+    if (must_sync(n))
+        us += n->fsync_us;
     sim_post(s, us, EV_DISK, n->id);
 }
 
@@ -566,11 +583,8 @@ static void disk_done(struct sim *s, struct sim_node *n)
 {
     size_t count = n->writing;
     uint64_t seq = 0;
-    bool sync = false;
+    bool sync = must_sync(n);
 
-    /* one group: only the last write syncs, and only if one of them has to */
-    for (size_t i = 0; i < count; i++)
-        sync |= n->writes[i].kind == WRITE_READY && n->writes[i].ready.must_sync;
     for (size_t i = 0; i < count; i++)
         if (!write_item(s, n, &n->writes[i], sync && i + 1 == count)) {
             n->writing = 0;
@@ -621,31 +635,6 @@ static void disk_done(struct sim *s, struct sim_node *n)
 
 /* ---- executing ---- */
 enum { TREE_LOOK = 8 }; /* trees are compared at every so many entries: a look at all of one */
-
-static void answer_reads(struct sim *s, struct sim_node *n)
-{
-    struct sm_state st;
-    size_t kept = 0;
-
-    if (n->sm == NULL || n->read_count == 0)
-        return;
-    sm_get_state(n->sm, &st);
-    for (size_t i = 0; i < n->read_count; i++) {
-        struct sim_op *op = op_get(s, n->reads[i].op);
-        struct op_result result;
-
-        if (n->reads[i].index == 0 || n->reads[i].index > st.applied) {
-            n->reads[kept++] = n->reads[i];
-            continue;
-        }
-        if (op->kind == OP_TREE_GET)
-            sm_tree_read(n->sm, &op->tree, &result);
-        else
-            sm_read(n->sm, op->key, &result);
-        op_answer(s, op, &result);
-    }
-    n->read_count = kept;
-}
 
 static void report_conf(struct sim *s, struct sim_node *n, const struct raft_entry *e,
                         const struct sim_op *op, int outcome)
@@ -829,25 +818,26 @@ static void snapshot_arrives(struct sim *s, struct sim_node *n, const struct eve
 }
 
 /* ---- the turn ---- */
-static void take_reads(struct sim *s, struct sim_node *n, const struct raft_ready *rd)
+static void act_on(struct sim *s, struct sim_node *n, const struct raft_ready *rd)
 {
-    for (size_t i = 0; i < rd->read_state_count; i++) {
-        const struct raft_read_state *rs = &rd->read_states[i];
+    send_raft(s, n, rd->messages_now, rd->message_now_count);
+    for (size_t i = 0; i < rd->committed_count; i++)
+        VEC_ADD(n->apply, n->apply_count, n->apply_cap) = raft_entry_ref(rd->committed[i]);
+    node_reads_on_ready(s, n, rd);
+    for (size_t i = 0; i < rd->snapshot_peer_count; i++)
+        send_snapshot(s, n, rd->snapshot_peers[i]);
+}
 
-        if (lease_barrier(n, rs))
-            continue;
-        for (size_t k = 0; k < n->read_count; k++) {
-            if (n->reads[k].read_id != rs->id)
-                continue;
-            if (rs->outcome == OUT_OK) {
-                n->reads[k].index = rs->index;
-            } else {
-                op_refuse(s, op_get(s, n->reads[k].op), outcome_name(rs->outcome));
-                n->reads[k] = n->reads[--n->read_count];
-            }
-            break;
-        }
-    }
+/* As raftd does while its ring of readies is full. */
+static bool turn_without_write(struct sim *s, struct sim_node *n)
+{
+    struct raft_ready rd = {0};
+
+    if (!raft_take_ready_without_write(n->raft, &rd))
+        return false;
+    act_on(s, n, &rd);
+    raft_ready_fini(&rd);
+    return true;
 }
 
 static void turn(struct sim *s, struct sim_node *n)
@@ -873,12 +863,7 @@ static void turn(struct sim *s, struct sim_node *n)
     }
     sm_store_free(n->staged); /* not needed after all */
     n->staged = NULL;
-    send_raft(s, n, rd->messages_now, rd->message_now_count);
-    for (size_t i = 0; i < rd->committed_count; i++)
-        VEC_ADD(n->apply, n->apply_count, n->apply_cap) = raft_entry_ref(rd->committed[i]);
-    take_reads(s, n, rd);
-    for (size_t i = 0; i < rd->snapshot_peer_count; i++)
-        send_snapshot(s, n, rd->snapshot_peers[i]);
+    act_on(s, n, rd);
 }
 
 void node_pump(struct sim *s, struct sim_node *n)
@@ -888,9 +873,14 @@ void node_pump(struct sim *s, struct sim_node *n)
     do {
         if (n->leases.due)
             lease_turn(s, n);
+        if (n->state == NODE_UP)
+            node_reads_flush(s, n);
         while (n->state == NODE_UP && n->raft != NULL && raft_has_ready(n->raft)) {
             check_node(s, n);
-            turn(s, n);
+            if (n->write_count < s->readies_max)
+                turn(s, n);
+            else if (!turn_without_write(s, n))
+                break;
             CHECK(s, turns++ < 1000, "node %" PRIu64 ": readies without end", n->id);
         }
     } while (n->state == NODE_UP && n->leases.due);
@@ -899,7 +889,7 @@ void node_pump(struct sim *s, struct sim_node *n)
     check_node(s, n);
     disk_start(s, n);
     apply_schedule(s, n);
-    answer_reads(s, n);
+    node_reads_serve(s, n);
 }
 
 /* ---- inputs ---- */
@@ -912,7 +902,8 @@ static void refuse_proposal(struct sim *s, struct sim_node *n, const struct prot
     if (p->origin_member == n->id)
         op_refuse(s, op_get(s, p->request_id), outcome_name(out));
     else
-        send_frame(s, n, p->origin_member, PEER_PROPOSE_FAILED, encode_failed, &f, true);
+        send_frame(s, n, p->origin_member, PEER_PROPOSE_FAILED, encode_failed, &f,
+                   (struct sim_route){.once = true, .control = true});
 }
 
 static void propose(struct sim *s, struct sim_node *n, struct bytes data, bool may_forward)
@@ -928,7 +919,8 @@ static void propose(struct sim *s, struct sim_node *n, struct bytes data, bool m
     if (out == 0)
         return;
     if (out == OUT_NOT_LEADER && may_forward && at.leader <= SIM_NODES) {
-        send_frame(s, n, at.leader, PEER_PROPOSE, encode_bytes, &data, true);
+        send_frame(s, n, at.leader, PEER_PROPOSE, encode_bytes, &data,
+                   (struct sim_route){.once = true, .bulk_count = data.len >= BULK_BYTES});
         return;
     }
     refuse_proposal(s, n, &p, out);
@@ -948,13 +940,7 @@ void node_submit(struct sim *s, struct sim_node *n, struct sim_op *op)
     if (op->kind == OP_RENEW) {
         lease_submit(s, n, op);
     } else if (op->kind == OP_GET || op->kind == OP_TREE_GET) {
-        if (n->sm == NULL) {
-            op_refuse(s, op, "no state machine");
-            return;
-        }
-        VEC_ADD(n->reads, n->read_count, n->read_cap) =
-            (struct waiting_read){.op = op->id, .read_id = op->id};
-        raft_read_index(n->raft, op->id);
+        node_reads_submit(s, n, op);
     } else {
         auth_vouch(s, n, op);
         op_payload(op, &b);
@@ -998,7 +984,7 @@ static void receive(struct sim *s, struct sim_node *n, const struct event *e)
 void node_event(struct sim *s, struct sim_node *n, const struct event *e)
 {
     if (e->type == EV_RESTART) {
-        if (n->state == NODE_DOWN)
+        if (n->state == NODE_DOWN && n->id != s->slow.killed)
             node_start(s, n);
         return;
     }
@@ -1008,6 +994,7 @@ void node_event(struct sim *s, struct sim_node *n, const struct event *e)
     case EV_TICK:
         raft_tick(n->raft);
         gone_tick(s, n);
+        node_reads_poll(s, n);
         lease_tick(s, n);
         sim_post(s, n->tick_us, EV_TICK, n->id);
         break;

@@ -116,27 +116,34 @@ bool sim_connected(const struct sim *s, raft_id from, raft_id to)
     return !s->cut[from][to];
 }
 
-static void send_copy(struct sim *s, raft_id from, raft_id to, struct bytes data)
+static uint64_t draw_delay(struct sim *s, bool control)
 {
-    uint64_t delay = sim_between(s, 50, 1500);
-    struct event *e;
+    uint64_t delay = sim_between(s, 50, 1500) + (control ? 0 : s->entries_lag_us);
 
-    if (sim_chance(s, 100))
-        delay += sim_between(s, 0, s->delay_max_us);
-    e = sim_post(s, delay, EV_MESSAGE, to);
+    return delay + (sim_chance(s, 100) ? sim_between(s, 0, s->delay_max_us) : 0);
+}
+
+static void send_copy(struct sim *s, raft_id from, raft_id to, struct bytes data,
+                      struct sim_route route)
+{
+    uint64_t bytes = data.len + (uint64_t)route.bulk_count * BULK_BYTES * BULK_SCALE;
+    uint64_t delay =
+        s->slow.on ? sim_transmit(s, from, to, route.control, bytes) : draw_delay(s, route.control);
+    struct event *e = sim_post(s, delay, EV_MESSAGE, to);
+
     e->life = 0;
     e->from = from;
     e->data = xmemdup(data.data, data.len);
     e->len = data.len;
 }
 
-void sim_send(struct sim *s, raft_id from, raft_id to, struct bytes data, bool once)
+void sim_send(struct sim *s, raft_id from, raft_id to, struct bytes data, struct sim_route route)
 {
     if (!sim_connected(s, from, to) || sim_chance(s, s->loss_pm))
         return;
-    send_copy(s, from, to, data);
-    if (!once && sim_chance(s, s->dup_pm))
-        send_copy(s, from, to, data);
+    send_copy(s, from, to, data, route);
+    if (!route.once && sim_chance(s, s->dup_pm))
+        send_copy(s, from, to, data, route);
 }
 
 /* ---- the nemesis ---- */
@@ -433,13 +440,13 @@ static void calm_down(struct sim *s)
 {
     TRACE(s, "calm");
     s->calm = true;
-    s->loss_pm = s->dup_pm = 0;
+    s->loss_pm = s->dup_pm = s->entries_lag_us = 0;
     s->delay_max_us = 5 * MS;
     heal(s);
     for (raft_id id = 1; id <= SIM_NODES; id++) {
         struct sim_node *n = &s->nodes[id];
 
-        n->slow_until = 0;
+        n->slow_until = n->fsync_us = 0;
         n->paused_until = 0;
         if (n->disk != NULL)
             wal_disk_fail_at(n->disk, 0, 0);
@@ -475,6 +482,11 @@ static void draw_character(struct sim *s)
         s->weights[N_CONF] = 0;
     s->append_bytes = sim_chance(s, 300) ? 1 : 600;
     s->inflight = sim_chance(s, 300) ? 1 : 8;
+    s->inflight_bytes = 4000;
+    s->uncommitted_bytes = 20000;
+    s->readies_max = sim_chance(s, 250) ? (uint32_t)sim_between(s, 1, 8) : 64;
+    s->heartbeat_ms = 100;
+    s->election_ms = 1000;
     s->split_pm = 300;
     s->no_pre_vote = sim_chance(s, 350);
     s->churn = sim_chance(s, 200);
@@ -537,12 +549,16 @@ static void draw_character(struct sim *s)
     s->weights[N_HEAL] = MAX(s->weights[N_HEAL], 10);
     s->chaos_end = sim_between(s, 8, 22) * SECOND;
     s->end = s->chaos_end + 12 * SECOND;
+    if (s->options.kind == SIM_ANY && !s->leases && sim_chance(s, 150))
+        s->entries_lag_us = (uint32_t)sim_between(s, 10 * MS, 3 * SECOND);
+    if (s->options.kind == SIM_SLOW || (s->options.kind == SIM_ANY && s->seed % 10 == 7))
+        slow_draw(s);
 }
 
 static void bootstrap(struct sim *s)
 {
     static const size_t sizes[] = {1, 2, 3, 3, 3, 3, 5, 5};
-    size_t count = s->churn                 ? (sim_chance(s, 600) ? 3 : 5)
+    size_t count = s->churn || s->slow.on   ? (sim_chance(s, 600) ? 3 : 5)
                    : s->members || s->disks ? 3
                    : s->repairs             ? (sim_chance(s, 700) ? 3 : 5)
                                             : sizes[prng_below(&s->prng, ARRAY_LEN(sizes))];
@@ -595,6 +611,12 @@ static void dispatch(struct sim *s, struct event *e)
     case EV_NEMESIS:
         nemesis(s);
         break;
+    case EV_SLOW:
+        slow_step(s);
+        break;
+    case EV_BULK:
+        slow_write_bulk(s);
+        break;
     case EV_REPLACE:
         disk_replace(s);
         break;
@@ -638,7 +660,10 @@ static void run(struct sim *s)
         sim_post(s, SECOND, EV_REPLACE, 0);
     if (s->repairs)
         repair_start(s);
-    sim_post(s, 2 * SECOND, EV_NEMESIS, 0);
+    if (s->slow.on)
+        slow_start(s);
+    else
+        sim_post(s, 2 * SECOND, EV_NEMESIS, 0);
     while (s->heap_count > 0) {
         struct event *e = heap_pop(s);
 
