@@ -1,5 +1,5 @@
 #!/bin/bash
-# Prints the tables of docs/benchmarks.md, each below its command, in about 20 minutes. Run it in the build directory
+# Prints the tables of docs/benchmarks.md, each below its command, in about 30 minutes. Run it in the build directory
 # of an idle machine.
 #
 # usage: bench/all.sh PREFIX ETCD PREFIX_WITHOUT_CONSOLE
@@ -25,6 +25,7 @@ measure run.py "${both[@]}" "${plain[@]}" --members 1 --rounds 1 --seconds 2 --k
     --memory-puts 100 --only put --only get
 measure single.py "${both[@]}" --rounds 5
 measure failover.py "${both[@]}" --rounds 5
+measure degradation.py "${both[@]}"
 measure steady.py "${both[@]}" --scale 0.1 --settle 2 --lease-ttl 15 --seconds 3
 measure size.py "${both[@]}" --keys 1000000
 measure kubernetes.py --server "Conclave=$1/bin/conclave" --server "etcd=$2" --members 1 --rounds 1 --quiet 3

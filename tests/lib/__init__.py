@@ -6,6 +6,7 @@ import sys
 TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path += [os.path.join(TESTS, "cluster"), os.path.join(TESTS, "server")]
 
+import wire  # noqa: E402
 from harness import Failure, Target, pb, until  # noqa: E402
 from outcomes import Skip, released_build  # noqa: E402
 
@@ -15,4 +16,4 @@ from .cluster import Cluster  # noqa: E402
 from .runner import options  # noqa: E402
 
 __all__ = ["Client", "Cluster", "Failure", "RpcError", "Skip", "Target", "error_of", "expect", "options", "pb",
-           "released_build", "throughout", "until"]
+           "released_build", "throughout", "until", "wire"]

@@ -98,17 +98,21 @@ class Client:
         return {"timeout": timeout, "wait_for_ready": self.wait_for_ready,
                 "metadata": [("token", self.token)] if self.token else []}
 
-    def call(self, name, request=b"", response=None, timeout=TIMEOUT_S):
-        """Any unary method, such as "KV/Put". `request` is a message or bytes; without a `response` class, so is the result."""
+    def _logged_in(self, attempt, timeout):
+        """Calls attempt(remaining time), and again after a login if the token is refused."""
         deadline = time.monotonic() + timeout
         while True:
             try:
-                return self._method("unary_unary", name, response)(
-                    request, **self._arguments(max(deadline - time.monotonic(), 0.001)))
+                return attempt(max(deadline - time.monotonic(), 0.001))
             except RpcError as e:
                 if not (self.user and (e.details() or "").endswith(STALE_TOKEN)):
                     raise
                 self.log_in(max(deadline - time.monotonic(), 0.001))
+
+    def call(self, name, request=b"", response=None, timeout=TIMEOUT_S):
+        """Any unary method, such as "KV/Put". `request` is a message or bytes; without a `response` class, so is the result."""
+        method = self._method("unary_unary", name, response)
+        return self._logged_in(lambda remaining: method(request, **self._arguments(remaining)), timeout)
 
     def stream(self, name, response=None, timeout=None):
         arguments = self._arguments(timeout)
@@ -135,9 +139,11 @@ class Client:
 
     def keep_alive(self, lease, timeout=TIMEOUT_S):
         """One keep-alive on a stream of its own. Returns the TTL, which is 0 if the lease has expired."""
-        with self.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, timeout) as stream:
-            stream.send(pb.LeaseKeepAliveRequest(ID=lease))
-            return next(stream).TTL
+        def attempt(remaining):
+            with self.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, remaining) as stream:
+                stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+                return next(stream).TTL
+        return self._logged_in(attempt, timeout)
 
     def time_to_live(self, lease, timeout=TIMEOUT_S):
         """-1 if the lease has expired."""

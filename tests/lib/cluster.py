@@ -85,12 +85,15 @@ class Member(harness.Member):
             return client.status(timeout=5)
         return None
 
+    def endpoint(self, timeout_s=60):
+        """For the clients of wire.py."""
+        return wire.Endpoint("member", self.address, self.cluster.tls.dir if self.cluster.tls else "", timeout_s)
+
     def http(self, path, body=None, timeout_s=10):
         """The status and text of a GET, or of a POST if there is a body. The status is 0 if there is no response."""
-        endpoint = wire.Endpoint("member", self.address, self.cluster.tls.dir if self.cluster.tls else "", timeout_s)
         connection = http.client.HTTPConnection(self.address)
         try:
-            connection.sock = endpoint.connect()
+            connection.sock = self.endpoint(timeout_s).connect()
             connection.request("GET" if body is None else "POST", path, body)
             response = connection.getresponse()
             return response.status, response.read().decode()

@@ -110,7 +110,7 @@ class Links:
         self._divert(self._pairs(these, those, one_way), NOWHERE)
 
     def delay(self, round_trip_s, these=None, those=None):
-        self._divert(self._pairs(these, those), _lan.delayed_by(round(round_trip_s * 500)))
+        self._divert(self._pairs(these, those), _lan.delayed_by(round(round_trip_s * 500)) if round_trip_s else None)
 
     def limit(self, mbit, these=None):
         """What each of these hosts sends, and what it receives, is limited to this many Mbit/s."""
