@@ -1,9 +1,10 @@
 /*
  * Exchanges claims about logs with the other members.
  *
- * On every new connection a member sends its own claim and its notes on the others. It sends the
- * number of its newest durable batch ahead of Raft messages, and once a second. A member's messages
- * do not count until its log has been noted durably. A member with the wrong log is muted and is
+ * On every new main connection a member sends its own claim and its notes on the others. It sends the
+ * number of its newest durable batch ahead of Raft messages, on their lane, and once a second. The
+ * claim on the main lane also holds for the entries lane of the same process. A member's Raft
+ * messages do not count until its log has been noted durably. A member with the wrong log is muted and is
  * sent only the notes, which make it end. A process that is not the one that answers at the
  * member's URLs runs on a copy of the data directory, and is muted too.
  */
@@ -36,10 +37,10 @@ struct other {
     uint64_t connection; /* the newest one on which the member made a claim */
     uint64_t needs;      /* the notes must be durable up to here before it counts */
     struct log_claim claim;
-    enum log_verdict verdict;       /* on that claim */
-    bool is_overruled;              /* It is refused for what it says of this member. */
-    bool refusal_logged;            /* since the member last counted */
-    uint64_t told_to, told_changes; /* as last sent to the member */
+    enum log_verdict verdict; /* on that claim */
+    bool is_overruled;        /* It is refused for what it says of this member. */
+    bool refusal_logged;      /* since the member last counted */
+    uint64_t told_to[PEER_LANE_COUNT], told_changes; /* as last sent to the member */
 };
 
 struct peer_logs {
@@ -145,7 +146,8 @@ static void tell_all(struct peer_logs *l, struct other *o)
         if (l->known->list[i].member != own.member)
             log_claim_encode(b, &l->known->list[i]);
     peers_end(l->args.peers);
-    o->told_to = own.to;
+    o->told_to[PEER_LANE_MAIN] = own.to;
+    o->told_to[PEER_LANE_ENTRIES] = 0; /* The member may have dropped what came before the claim. */
     o->told_changes = l->known->changes;
 }
 
@@ -172,20 +174,20 @@ void peer_logs_on_up(struct peer_logs *l, uint64_t id)
         tell_all(l, o);
 }
 
-void peer_logs_tell(struct peer_logs *l, uint64_t id)
+void peer_logs_tell(struct peer_logs *l, uint64_t id, enum peer_lane lane)
 {
     struct other *o = find_other(l, id);
     uint64_t to = wal_durable_batch(disk_wal(l->args.disk));
     struct buf *b;
 
-    if (o == NULL || o->told_to >= to || !peers_knows_logs(l->args.peers, id))
+    if (o == NULL || o->told_to[lane] >= to || !peers_knows_logs(l->args.peers, id))
         return;
-    b = peers_begin(l->args.peers, id, PEER_LANE_MAIN, PEER_DURABLE);
+    b = peers_begin(l->args.peers, id, lane, PEER_DURABLE);
     if (b == NULL)
         return;
     wire_put_u64(b, to);
     peers_end(l->args.peers);
-    o->told_to = to;
+    o->told_to[lane] = to;
 }
 
 /* ---- hearing ---- */
@@ -332,6 +334,15 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
     return 0;
 }
 
+/* Whether a frame of the main or the entries lane is from the process that made the claim. */
+static bool is_of_claimant(const struct other *o, const struct peer_header *h,
+                           const struct peer_frame *f)
+{
+    if (h->lane == PEER_LANE_ENTRIES)
+        return o->connection != 0 && h->generation == o->claim.process;
+    return f->connection == o->connection;
+}
+
 int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
                          const struct peer_frame *f)
 {
@@ -341,7 +352,7 @@ int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
 
     if (wire_reader_done(&reader) != 0)
         return -EBADMSG;
-    if (o == NULL || o->connection != f->connection || is_refused(o) || to <= o->claim.to)
+    if (o == NULL || !is_of_claimant(o, h, f) || is_refused(o) || to <= o->claim.to)
         return 0;
     o->claim.to = to;
     o->verdict = known_logs_take(l->known, &o->claim);
@@ -399,11 +410,15 @@ bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
 
     if (l->own != NULL && peer_logs_is_out(l))
         return false;
+    if (h->lane == PEER_LANE_ENTRIES && (o == NULL || !is_of_claimant(o, h, f)))
+        return false; /* Every release that has this lane makes claims. */
     if (o == NULL || (h->lane == PEER_LANE_MAIN && f->connection > o->connection))
         return !peers_knows_logs(l->args.peers, h->from); /* Its claim follows otherwise. */
     if (h->lane == PEER_LANE_MAIN && f->connection < o->connection)
         return false;
-    return !is_refused(o) && log_notes_are_durable(l->notes, o->needs);
+    /* Only Raft messages carry promises, and Raft repeats them. A proposal is sent once, and must
+     * not be lost while a slow disk writes the notes. */
+    return !is_refused(o) && (f->type != PEER_RAFT || log_notes_are_durable(l->notes, o->needs));
 }
 
 bool peer_logs_refuses(const struct peer_logs *l, uint64_t id)
@@ -484,7 +499,7 @@ void peer_logs_tick(struct peer_logs *l)
                  (o->told_changes != l->known->changes || is_refused(o)))
             tell_all(l, o);
         else
-            peer_logs_tell(l, o->id);
+            peer_logs_tell(l, o->id, PEER_LANE_MAIN);
     }
     log_notes_save(l->notes);
 }

@@ -9,14 +9,12 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "raftd/peer/peers.h"
 
 struct consensus;
 struct disk;
 struct log_claim;
-struct peer_frame;
-struct peer_header;
 struct peer_logs;
-struct peers;
 struct raftd_members;
 struct raftd_self;
 
@@ -36,8 +34,9 @@ void peer_logs_start(struct peer_logs *l);
 void peer_logs_on_members(struct peer_logs *l);
 
 void peer_logs_on_up(struct peer_logs *l, uint64_t id);
-/* Tells a member how far this log is durable. To be called before each Raft message to it. */
-void peer_logs_tell(struct peer_logs *l, uint64_t id);
+/* Tells a member how far this log is durable. To be called before each Raft message to it, with
+ * the lane of that message. */
+void peer_logs_tell(struct peer_logs *l, uint64_t id, enum peer_lane lane);
 int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const struct peer_frame *f);
 int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
                          const struct peer_frame *f);

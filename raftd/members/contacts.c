@@ -22,6 +22,8 @@ enum {
     LINGER_MS = 3000, /* a removed member stays connected, so that it can hear of its removal */
     TOLD_MS = 1000, /* if it is still there then, it is sent the list and stays this much longer */
     GUEST_MS = 10000, /* a stranger that asked for the list stays connected */
+    HEARTBEAT_MS =
+        100, /* those times are for this heartbeat interval, and grow with a longer one */
 };
 
 struct contacts {
@@ -82,6 +84,12 @@ static void set_peer(struct contacts *c, uint64_t id, const struct url_list *url
     }
 }
 
+static uint64_t deadline_after(const struct contacts *c, uint64_t ms)
+{
+    return self_now_ms(c->args.self) +
+           MAX(ms, ms * c->args.self->conf->heartbeat_ms / HEARTBEAT_MS);
+}
+
 /* Returns false if too many peers are leaving already. */
 static bool drop_later(struct contacts *c, uint64_t id, uint64_t after_ms)
 {
@@ -92,7 +100,7 @@ static bool drop_later(struct contacts *c, uint64_t id, uint64_t after_ms)
         return false;
     c->leaving[c->leaving_count].id = id;
     c->leaving[c->leaving_count].told = false;
-    c->leaving[c->leaving_count++].at_ms = self_now_ms(c->args.self) + after_ms;
+    c->leaving[c->leaving_count++].at_ms = deadline_after(c, after_ms);
     return true;
 }
 
@@ -145,7 +153,7 @@ int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct by
 
 /* ---- sending the list ---- */
 
-static void tell_members(struct contacts *c, uint64_t id)
+static void tell_members(struct contacts *c, uint64_t id, enum peer_lane lane)
 {
     CLEANUP(buf_fini) struct buf list = BUF_INIT;
     struct peer_members answer = {0};
@@ -156,7 +164,7 @@ static void tell_members(struct contacts *c, uint64_t id)
         raftd_members_encode(c->args.members, &list);
         answer.members = buf_bytes(&list);
     }
-    b = peers_begin(c->args.peers, id, PEER_LANE_MAIN, PEER_MEMBERS);
+    b = peers_begin(c->args.peers, id, lane, PEER_MEMBERS);
     if (b == NULL)
         return; /* The peer asks again. */
     peer_members_encode(b, &answer);
@@ -201,7 +209,7 @@ int contacts_on_query(struct contacts *c, struct bytes body)
     id = find_asker(c, &urls);
     url_list_fini(&urls);
     if (id != c->args.self->member_id)
-        tell_members(c, id);
+        tell_members(c, id, PEER_LANE_MAIN);
     return 0;
 }
 
@@ -211,7 +219,8 @@ bool contacts_tell_removed(struct contacts *c, uint64_t id)
 
     if (m == NULL || !m->removed || !peers_is_up(c->args.peers, id))
         return false;
-    tell_members(c, id);
+    /* The notice ends the member, so it follows the entries that its clients may be waiting for. */
+    tell_members(c, id, PEER_LANE_ENTRIES);
     return true;
 }
 
@@ -228,7 +237,7 @@ void contacts_tick(struct contacts *c)
         }
         if (!c->leaving[i].told && contacts_tell_removed(c, id)) {
             c->leaving[i].told = true;
-            c->leaving[i++].at_ms = now + TOLD_MS;
+            c->leaving[i++].at_ms = deadline_after(c, TOLD_MS);
             continue;
         }
         c->leaving[i] = c->leaving[--c->leaving_count];

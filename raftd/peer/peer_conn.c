@@ -2,7 +2,10 @@
  * A socket on the loop, plain or TLS: what connections in both directions have in common.
  */
 #include <assert.h>
+#include <errno.h>
+#include <linux/pkt_sched.h>
 #include <netinet/tcp.h>
+#include <sys/uio.h>
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
 #include "raftd/peer/peers_internal.h"
@@ -10,30 +13,38 @@
 static_assert((int)PEER_READ_BYTES >= (int)TLS_READ_BYTES_MIN, "room for a read of TLS");
 
 enum {
-    /* What was sent is not acknowledged for so long, or the other side takes nothing: over. After a
-     * network failure TCP sends again at ever longer intervals, and a new connection stands sooner.
-     * etcd allows a write to a peer as much. */
-    DEAD_MS = 5000,
-    /* The same for who has nothing to send: seconds of silence, then between questions. */
+    /* For a connection that has nothing to send: seconds of silence, then between probes. */
     KEEPALIVE_IDLE_S = 5,
     KEEPALIVE_INTERVAL_S = 2,
 };
 
-static void set_socket_options(int fd)
+/* The connection ends if sent bytes stay unacknowledged or unread for dead_ms. After a network
+ * failure TCP retransmits at ever longer intervals, and a new connection is established sooner. */
+static void set_socket_options(int fd, unsigned int dead_ms)
 {
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &(int){1}, sizeof(int));
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){KEEPALIVE_IDLE_S}, sizeof(int));
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &(int){KEEPALIVE_INTERVAL_S}, sizeof(int));
-    setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &(unsigned int){DEAD_MS}, sizeof(unsigned int));
+    setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &dead_ms, sizeof(dead_ms));
 }
 
-void peer_conn_open(struct peer_conn *c, struct loop *loop, int fd, loop_io_cb cb, void *user)
+void peer_conn_open(struct peer_conn *c, const struct peers *p, int fd, loop_io_cb cb, void *user)
 {
     *c = (struct peer_conn){0};
-    set_socket_options(fd);
+    set_socket_options(fd, (unsigned int)p->timeout_ms);
     transport_init_plain(&c->transport, fd);
-    c->io = loop_io_new(loop, "peer", fd, cb, user);
+    c->io = loop_io_new(p->loop, "peer", fd, cb, user);
+}
+
+/* The other lanes fill the link's queue, so this one loses packets too. With exponential back-off,
+ * three losses in a row would last longer than an election timeout. */
+void peer_conn_set_urgent(struct peer_conn *c)
+{
+    int fd = c->transport.fd;
+
+    setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &(int){1}, sizeof(int));
+    setsockopt(fd, SOL_SOCKET, SO_PRIORITY, &(int){TC_PRIO_INTERACTIVE}, sizeof(int));
 }
 
 void peer_conn_begin(struct peer_conn *c, struct tls_context *tls, const char *name)
@@ -45,6 +56,14 @@ void peer_conn_begin(struct peer_conn *c, struct tls_context *tls, const char *n
 int peer_conn_handshake(struct peer_conn *c)
 {
     return c->transport.ops->handshake != NULL ? c->transport.ops->handshake(&c->transport) : 0;
+}
+
+int peer_conn_greet(struct peer_conn *c, struct bytes greeting)
+{
+    const struct iovec iov = {.iov_base = (void *)(uintptr_t)greeting.data,
+                              .iov_len = greeting.len};
+
+    return c->transport.ops->writev(&c->transport, &iov, 1) == (ssize_t)greeting.len ? 0 : -EPIPE;
 }
 
 void peer_conn_watch(struct peer_conn *c, unsigned int events)

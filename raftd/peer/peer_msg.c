@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -102,6 +103,15 @@ int peer_frame_read(struct bytes *in, size_t bytes_max, struct peer_frame *ret)
     r.pos += len;
     *in = wire_rest(&r);
     return 1;
+}
+
+/* An empty append would be rejected if it overtook the entries before it, and a successor that
+ * campaigned before they arrived could lose to a longer log. */
+bool peer_raft_msg_is_control(const struct raft_msg *m)
+{
+    if (SIM_BUG(ONE_LANE))
+        return false;
+    return m->type != RAFT_MSG_APPEND && m->type != RAFT_MSG_TIMEOUT_NOW;
 }
 
 void peer_raft_msg_encode(struct buf *b, const struct raft_msg *m)

@@ -74,6 +74,8 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_REPORTS 0x02000000u
 #define PEER_HEADER_KNOWS_STATES 0x01000000u /* It is of a release after 0.2.0. */
 
+/* On the entries lane `generation` is the sender's process number too. It ties that connection to
+ * the log claim that was made on the main lane. */
 struct peer_header {
     uint32_t lane;                             /* which connection of the sender's this is */
     uint64_t cluster_id, from, to, generation; /* 0: not known yet (a member that joins) */
@@ -107,6 +109,8 @@ void peer_frame_end(struct buf *b, size_t start);
 /* -EBADMSG; -EMSGSIZE: a body of more than bytes_max. */
 int peer_frame_read(struct bytes *in, size_t bytes_max, struct peer_frame *ret);
 
+/* Whether the message takes the main lane. The others keep their order on the entries lane. */
+bool peer_raft_msg_is_control(const struct raft_msg *m);
 void peer_raft_msg_encode(struct buf *b, const struct raft_msg *m);
 /* from and to are the header's. On 0 the message owns its entries: raft_msg_fini. */
 int peer_raft_msg_decode(struct bytes body, const struct peer_header *h, struct raft_msg *ret);

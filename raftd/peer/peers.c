@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
 
@@ -19,6 +20,11 @@ enum {
     SILENCE_MS = 5000, /* a member that cannot be reached for so long is told to the log */
     ROUND_TRIP_FIRST_NS = 100000, /* etcd's buckets: 0.0001 s, 16 of them */
     ROUND_TRIP_BUCKETS = 16,
+    CONNECT_MS_MIN = 1000,
+    CONNECT_ROUND_TRIPS = 5,
+    TIMEOUT_MS_MIN = 5000,    /* etcd allows a write to a peer as much */
+    TIMEOUT_ROUND_TRIPS = 20, /* TCP sends a segment three times more in that time */
+    TIMEOUT_MS_MAX = 120000,
 };
 
 struct peer *peers_find(const struct peers *p, uint64_t id)
@@ -301,6 +307,10 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     p->tls_conf = args->tls;
     p->self = (struct peer_header){
         .cluster_id = args->cluster_id, .from = args->member_id, .generation = args->generation};
+    p->timeout_ms = MIN(MAX(TIMEOUT_ROUND_TRIPS * args->round_trip_ms, (uint64_t)TIMEOUT_MS_MIN),
+                        (uint64_t)TIMEOUT_MS_MAX);
+    p->connect_ms = MIN(MAX(CONNECT_ROUND_TRIPS * args->round_trip_ms, (uint64_t)CONNECT_MS_MIN),
+                        p->timeout_ms);
     p->self_urls = xstrdup(args->self_urls);
     list_init(&p->strangers);
     list_init(&p->callers);

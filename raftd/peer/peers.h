@@ -1,8 +1,8 @@
 /*
  * The connections to the other members (README.md).
  *
- * Per other member we dial one connection for messages and a second one for snapshot chunks, so
- * that a snapshot never delays a heartbeat; the member dials two to us for what it says. Each
+ * Per other member we dial one connection for each lane, so that neither entries nor a snapshot
+ * delay a heartbeat; the member dials as many to us for what it says. Each
  * begins with a header from both sides, then frames go one way. Frames queued in a loop turn leave
  * with one write per connection in LOOP_PHASE_FLUSH; what the socket does not take waits in a
  * bounded queue. What would exceed it, or has no connection, is dropped: peers_begin says so, and
@@ -26,7 +26,15 @@
 struct loop;
 struct peers;
 
-enum peer_lane { PEER_LANE_MAIN = 0, PEER_LANE_BULK = 1, PEER_LANE_COUNT };
+/* Frames keep their order within a lane only. */
+enum peer_lane {
+    PEER_LANE_MAIN = 0, /* control: small frames that must not wait */
+    PEER_LANE_BULK = 1, /* snapshots and reports */
+    /* Entries, proposals, and what has to follow them. It takes frames whenever the main lane does,
+     * and the two end together. A member without PEER_HEADER_KNOWS_STATES gets them on the main lane. */
+    PEER_LANE_ENTRIES = 2,
+    PEER_LANE_COUNT
+};
 
 enum {
     PEERS_MAX = 80,                   /* members, and guests that ask who the members are */
@@ -37,6 +45,7 @@ struct peers_ops {
     /* One frame, its header checked: this cluster (or a members query or answer), this receiver. */
     void (*on_frame)(void *user, const struct peer_header *h, const struct peer_frame *f);
     void (*on_up)(void *user, uint64_t id); /* the main connection stands, the member answered */
+    /* Frames of the main lane and of the entries lane may have been lost. */
     void (*on_down)(void *user, uint64_t id);
     /* The process that last answered seems to have ended: its URL refuses a connection (told at
      * each attempt), or another process answers. May be NULL; must not remove the peer. */
@@ -69,6 +78,7 @@ struct peers_args {
     const char *self_urls;          /* advertised, told in HELLO; copied */
     uint64_t cluster_id, member_id; /* 0: not known yet; peers_set_identity */
     uint64_t generation;
+    uint64_t round_trip_ms; /* the longest that is expected; a long one extends the timeouts */
     const struct peer_tls_conf *tls; /* for https:// URLs; borrowed. NULL: those are refused */
     const struct peers_ops *ops;     /* borrowed */
     void *user;

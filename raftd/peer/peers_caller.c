@@ -13,7 +13,6 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/uio.h>
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
@@ -21,7 +20,6 @@
 #include "raftd/peer/peers_internal.h"
 
 enum {
-    GREETING_MS = 5000,      /* handshake, names and greeting together */
     STRANGERS_MAX = 128,     /* then one has to go */
     STRANGERS_PER_HOST = 16, /* then, if one has to go, it is one of that host */
     STRANGER_FRAME_BYTES_MAX = 1 << 20,
@@ -104,15 +102,12 @@ static bool has_role(const struct caller *c, enum tls_peer_role least)
 
 static int answer(struct caller *c)
 {
-    struct transport *t = &c->conn.transport;
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
     struct peer_header h = c->peers->self;
     const struct peers_ops *ops = c->peers->ops;
     struct peer_introduction introduction;
     bool introduces =
         ops->introduce != NULL && ops->introduce(c->peers->user, c->header.from, &introduction);
-    struct iovec iov;
-    ssize_t n;
 
     h.to = c->header.from;
     h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
@@ -123,9 +118,7 @@ static int answer(struct caller *c)
     peer_header_encode(&b, &h);
     if (introduces)
         peer_introduction_encode(&b, &introduction);
-    iov = (struct iovec){.iov_base = b.data, .iov_len = b.len};
-    n = t->ops->writev(t, &iov, 1); /* the first bytes on this socket: it takes them */
-    return n == (ssize_t)b.len ? 0 : -EPIPE;
+    return peer_conn_greet(&c->conn, buf_bytes(&b));
 }
 
 static bool begins_with(struct bytes in, const char *text)
@@ -137,11 +130,10 @@ static bool begins_with(struct bytes in, const char *text)
  * when the connection is closed. */
 static void answer_http(struct caller *c, struct bytes text)
 {
-    const struct iovec iov = {.iov_base = (void *)(uintptr_t)text.data, .iov_len = text.len};
     struct transport *t = &c->conn.transport;
     uint8_t rest[PEER_READ_BYTES]; /* TLS wants room for a record */
 
-    (void)t->ops->writev(t, &iov, 1); /* the first bytes on this socket: it takes them */
+    (void)peer_conn_greet(&c->conn, text);
     for (int i = 0; i < 16 && t->ops->read(t, rest, sizeof(rest)) > 0; i++) {
     }
 }
@@ -262,11 +254,12 @@ static bool is_member(const struct caller *c)
            peers_find(c->peers, c->header.from) != NULL;
 }
 
+/* Process numbers have no order. The entries lane of a dead process ends by itself. */
 static bool is_before(const struct caller *a, const struct caller *b)
 {
-    return a->header.generation != b->header.generation
-               ? a->header.generation < b->header.generation
-               : a->number < b->number;
+    if (a->header.generation == b->header.generation)
+        return a->number < b->number;
+    return a->header.lane != PEER_LANE_ENTRIES && a->header.generation < b->header.generation;
 }
 
 /* A member has one connection of a kind: those before are over, and anything left in them is old.
@@ -610,11 +603,11 @@ void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage 
     c->from = *from;
     c->number = ++p->last_caller;
     c->state = peers_are_securing(p) ? FIRST_BYTE : secure ? HANDSHAKE : GREETING;
-    c->deadline_ms = loop_now_ms(p->loop) + GREETING_MS;
+    c->deadline_ms = loop_now_ms(p->loop) + p->timeout_ms;
     c->stranger = true;
     p->stranger_count++;
     list_push_back(&p->strangers, &c->link);
-    peer_conn_open(&c->conn, p->loop, fd, on_io, c);
+    peer_conn_open(&c->conn, p, fd, on_io, c);
     peer_conn_begin(&c->conn, c->state == HANDSHAKE ? p->tls.server : NULL, NULL);
     peer_conn_watch(&c->conn, LOOP_READ);
 }

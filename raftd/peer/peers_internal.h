@@ -43,11 +43,15 @@ struct peer_conn {
     unsigned int events;
 };
 /* Takes fd over. Watches nothing yet. */
-void peer_conn_open(struct peer_conn *c, struct loop *loop, int fd, loop_io_cb cb, void *user);
+void peer_conn_open(struct peer_conn *c, const struct peers *p, int fd, loop_io_cb cb, void *user);
+/* For a connection of small frames that shares its link with large ones. */
+void peer_conn_set_urgent(struct peer_conn *c);
 /* The connection stands: from here on TLS, unless tls is NULL. name: of the server; NULL: we are
  * it. */
 void peer_conn_begin(struct peer_conn *c, struct tls_context *tls, const char *name);
 int peer_conn_handshake(struct peer_conn *c); /* 0, -EAGAIN, or why it failed */
+/* Writes the first bytes of a connection, for which the socket has room. 0 or -EPIPE. */
+int peer_conn_greet(struct peer_conn *c, struct bytes greeting);
 /* Sets what to wait for; output that the socket did not take is always waited for. */
 void peer_conn_watch(struct peer_conn *c, unsigned int events);
 int peer_conn_flush(struct peer_conn *c);  /* such output; negative errno: over */
@@ -125,8 +129,11 @@ int peer_tls_check_names(struct loop *loop, struct tls_stream *s,
  *   WAITING -> RESOLVING -> CONNECTING -> HANDSHAKE -> GREETING -> UP
  *      ^          |             |             |           |        |
  *      +----------+-------------+-------------+-----------+--------+
+ *
+ * The entries lane is CLOSED in place of WAITING, and goes to CONNECTING when the main lane is UP.
  */
 enum lane_state {
+    LANE_CLOSED,
     LANE_WAITING, /* to dial again */
     LANE_RESOLVING,
     LANE_CONNECTING,
@@ -195,7 +202,8 @@ struct peer {
     char why[128]; /* it could not be reached the last time */
     enum peer_failure failure;
     bool silence_logged, refusal_logged;
-    bool is_foreign; /* its last introduction was not accepted */
+    bool entries_failure_logged; /* since the entries lane was last up */
+    bool is_foreign;             /* its last introduction was not accepted */
     bool knows_reports;
     bool knows_states;
     bool knows_logs, knows_v2, knows_terms, knows_repair, knows_handover; /* as it answered last; */
@@ -215,6 +223,8 @@ struct peers {
     struct peer_tls tls;     /* empty: no https:// URL so far */
     struct peer_header self; /* from, cluster, generation */
     uint64_t process;
+    uint64_t connect_ms; /* for a TCP connection; then the next address or URL is tried */
+    uint64_t timeout_ms; /* for a TLS handshake, a greeting, and an acknowledgement of sent bytes */
     char *self_urls;
     struct peer *list[PEERS_MAX];
     size_t count;

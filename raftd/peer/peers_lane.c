@@ -5,6 +5,10 @@
  * Frames gather in `out` and leave with one write per turn. After the end of a connection its queue
  * is gone: raft sends again what matters.
  *
+ * The entries lane is dialled when the main lane is up, at the address that answered, and queues
+ * frames meanwhile. Either one ends the other, so a member is up or down as a whole: it never gets
+ * heartbeats while its entries are lost unnoticed.
+ *
  * An end is told from the lane's own callbacks only, as the last thing they do: whoever is told may
  * remove the peer. Elsewhere a connection that is to end is shut down, and its callback comes.
  */
@@ -26,16 +30,24 @@ enum {
     RECONNECT_MS_MAX = 200,
     HANDSHAKE_RETRY_MS = 400, /* wrong certificates do not become right by asking at once */
     STABLE_MS = 1000,         /* a connection that lived so long was no flapping */
-    CONNECT_MS = 1000,        /* then the next address or URL */
-    GREETING_MS = 5000,       /* TLS handshake and greeting, each */
     WRITE_BYTES = 256 * 1024, /* one write; TLS holds as much once more */
     WRITES_PER_TURN = 8,
 };
 
 static void on_io(void *user, unsigned int events);
 
-/* The last act of whoever calls it. */
-static void lane_end(struct lane *l, const char *why)
+static void lane_close(struct lane *l)
+{
+    peer_conn_close(&l->conn);
+    loop_timer_stop(l->timer);
+    buf_fini(&l->answer);
+    buf_fini(&l->out);
+    l->out_at = 0;
+    l->overflowed = false;
+    l->state = LANE_CLOSED;
+}
+
+static void end_and_redial(struct lane *l, const char *why)
 {
     struct peer *peer = l->peer;
     uint64_t now = loop_now_ms(l->peers->loop);
@@ -62,10 +74,9 @@ static void lane_end(struct lane *l, const char *why)
     /* The member may require TLS by now, and this one may have missed the change of its URL. */
     if (peers_are_securing(l->peers) && !was_up && l->state >= LANE_HANDSHAKE)
         l->tries_tls = !l->tries_tls;
-    peer_conn_close(&l->conn);
-    buf_fini(&l->answer);
-    buf_fini(&l->out);
-    l->out_at = 0;
+    lane_close(l);
+    if (l->kind == PEER_LANE_MAIN)
+        lane_close(&peer->lanes[PEER_LANE_ENTRIES]);
     l->state = LANE_WAITING;
     loop_timer_start(l->timer, wait_ms, 0);
     if (was_up && l->kind == PEER_LANE_BULK) {
@@ -77,6 +88,26 @@ static void lane_end(struct lane *l, const char *why)
         peer->down_since_ms = now;
         l->peers->ops->on_down(l->peers->user, peer->id);
     }
+}
+
+/* The last act of whoever calls it. */
+static void lane_end(struct lane *l, const char *why)
+{
+    struct peer *peer = l->peer;
+
+    if (l->kind != PEER_LANE_ENTRIES) {
+        end_and_redial(l, why);
+        return;
+    }
+    assert(peer->lanes[PEER_LANE_MAIN].state == LANE_UP);
+    /* If this repeats, the member is never down for long enough to be logged as unreachable. */
+    if (l->state != LANE_UP && !peer->entries_failure_logged) {
+        peer->entries_failure_logged = true;
+        log_warn("member %016" PRIx64
+                 " accepted a connection, but not a second one for entries: %s",
+                 peer->id, why);
+    }
+    end_and_redial(&peer->lanes[PEER_LANE_MAIN], why);
 }
 
 static void tell_gone(const struct lane *l)
@@ -102,6 +133,10 @@ static int write_out(struct lane *l)
     int r = peer_conn_flush(&l->conn);
 
     l->out_peak = MAX(l->out_peak, l->out.len);
+    if (l->state != LANE_UP) {
+        peer_conn_watch(&l->conn, LOOP_READ);
+        return r;
+    }
     for (int i = 0; i < WRITES_PER_TURN && r == 0 && l->out_at < l->out.len; i++) {
         struct iovec iov = {.iov_base = l->out.data + l->out_at,
                             .iov_len = MIN(l->out.len - l->out_at, (size_t)WRITE_BYTES)};
@@ -136,7 +171,7 @@ void peers_lane_flush(struct lane *l)
 
 void peers_lane_redial(struct lane *l)
 {
-    if (l->state >= LANE_GREETING)
+    if (l->state >= LANE_GREETING && l->kind != PEER_LANE_ENTRIES)
         shutdown(l->conn.transport.fd, SHUT_RDWR);
 }
 
@@ -151,15 +186,20 @@ void peers_lane_rest(struct lane *l)
     l->out_peak = l->out.len;
 }
 
-static void greet(struct lane *l)
+static int greet(struct lane *l)
 {
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
     struct peer_header h = l->peers->self;
 
     h.to = l->peer->id;
     h.lane = l->kind;
-    peer_header_encode(&l->out, &h);
+    if (l->kind == PEER_LANE_ENTRIES)
+        h.generation = l->peers->process;
+    peer_header_encode(&b, &h);
+    l->peer->stats.bytes_sent += b.len;
     l->state = LANE_GREETING;
-    loop_timer_start(l->timer, GREETING_MS, 0);
+    loop_timer_start(l->timer, l->peers->timeout_ms, 0);
+    return peer_conn_greet(&l->conn, buf_bytes(&b));
 }
 
 /* ---- input ---- */
@@ -216,19 +256,43 @@ static int read_answer(struct lane *l)
         l->peer->answered_in = h.cluster_id;
         l->peer->answered_url_at = l->peer->url_at;
     }
+    if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
+        return -ESTALE;
     if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)
         return -ENOTSUP;
     return r;
 }
 
-static void set_up(struct lane *l)
+/* The timer connects, because a failure must not be told from within the main lane's set_up. */
+static void open_entries(const struct lane *main_lane)
 {
-    struct peer *peer = l->peer;
+    struct lane *l = &main_lane->peer->lanes[PEER_LANE_ENTRIES];
+
+    assert(l->state == LANE_CLOSED);
+    l->addresses[0] = main_lane->addresses[main_lane->address_at - 1];
+    l->address_count = 1;
+    l->address_at = 0;
+    l->state = LANE_CONNECTING;
+    loop_timer_start(l->timer, 0, 0);
+}
+
+static void say_hello(struct lane *l)
+{
     struct peer_hello hello = {.peer_urls = bytes_str(l->peers->self_urls)};
     size_t start = peer_frame_begin(&l->out, PEER_HELLO);
 
     peer_hello_encode(&l->out, &hello);
     peer_frame_end(&l->out, start);
+}
+
+static void set_up(struct lane *l)
+{
+    struct peer *peer = l->peer;
+
+    if (l->kind == PEER_LANE_ENTRIES)
+        peer->entries_failure_logged = false;
+    else
+        say_hello(l);
     loop_hook_arm(l->peers->flush);
     loop_timer_stop(l->timer);
     buf_fini(&l->answer);
@@ -236,6 +300,8 @@ static void set_up(struct lane *l)
     l->up_since_ms = loop_now_ms(l->peers->loop);
     if (l->kind != PEER_LANE_MAIN)
         return;
+    if (peer->knows_states)
+        open_entries(l);
     peer->silence_logged = false;
     peer->stats.up = true;
     peer->stats.up_since_ms = l->up_since_ms;
@@ -256,12 +322,14 @@ static void connect_next(struct lane *l)
             error = errno;
             continue;
         }
-        peer_conn_open(&l->conn, l->peers->loop, fd, on_io, l);
+        peer_conn_open(&l->conn, l->peers, fd, on_io, l);
+        if (l->kind == PEER_LANE_MAIN)
+            peer_conn_set_urgent(&l->conn);
         if (connect(fd, (const struct sockaddr *)to, peer_address_len(to)) == 0 ||
             errno == EINPROGRESS) {
             l->state = LANE_CONNECTING;
             peer_conn_watch(&l->conn, LOOP_WRITE);
-            loop_timer_start(l->timer, CONNECT_MS, 0);
+            loop_timer_start(l->timer, l->peers->connect_ms, 0);
             return;
         }
         error = errno;
@@ -315,6 +383,7 @@ static void dial(struct lane *l)
 
 static void on_connected(struct lane *l)
 {
+    const struct lane *dialled = l->kind == PEER_LANE_ENTRIES ? &l->peer->lanes[PEER_LANE_MAIN] : l;
     int error = 0;
     socklen_t len = sizeof(error);
 
@@ -329,10 +398,11 @@ static void on_connected(struct lane *l)
         connect_failed(l, error);
         return;
     }
-    peer_conn_begin(&l->conn, is_secure(l) ? l->peers->tls.client : NULL,
-                    l->peers->tls.server_name != NULL ? l->peers->tls.server_name : l->url.host);
+    peer_conn_begin(&l->conn, is_secure(dialled) ? l->peers->tls.client : NULL,
+                    l->peers->tls.server_name != NULL ? l->peers->tls.server_name
+                                                      : dialled->url.host);
     l->state = LANE_HANDSHAKE;
-    loop_timer_start(l->timer, GREETING_MS, 0);
+    loop_timer_start(l->timer, l->peers->timeout_ms, 0);
     on_io(l, 0);
 }
 
@@ -372,6 +442,8 @@ static const char *what_failed(const struct lane *l, int r)
         return why;
     if (r == -ENOTSUP)
         return needs_upgrade;
+    if (r == -ESTALE)
+        return "another process responded";
     if (r == -EXDEV)
         return "it is in another incarnation of the cluster";
     if (r == -EPROTO)
@@ -393,7 +465,7 @@ static void on_io(void *user, unsigned int events)
     if (l->state == LANE_HANDSHAKE) {
         r = peer_conn_handshake(&l->conn);
         if (r == 0)
-            greet(l);
+            r = greet(l);
         if (r == -EAGAIN) {
             r = peer_conn_flush(&l->conn);
             peer_conn_watch(&l->conn, LOOP_READ);
@@ -417,6 +489,9 @@ void peers_lane_init(struct lane *l, struct peers *p, struct peer *peer, enum pe
 {
     *l = (struct lane){.peers = p, .peer = peer, .kind = kind};
     l->timer = loop_timer_new(p->loop, "peer", on_timer, l);
+    if (kind == PEER_LANE_ENTRIES)
+        return;
+    l->state = LANE_WAITING;
     loop_timer_start(l->timer, 0, 0);
 }
 
@@ -434,6 +509,16 @@ void peers_lane_fini(struct lane *l)
 
 /* ---- the queue ---- */
 
+static struct lane *lane_for(struct peer *peer, enum peer_lane kind)
+{
+    return &peer->lanes[kind == PEER_LANE_ENTRIES && !peer->knows_states ? PEER_LANE_MAIN : kind];
+}
+
+static bool takes_frames(const struct lane *l)
+{
+    return l->kind == PEER_LANE_ENTRIES ? l->state != LANE_CLOSED : l->state == LANE_UP;
+}
+
 struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum peer_type type)
 {
     struct peer *peer = peers_find(p, id);
@@ -442,10 +527,10 @@ struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum 
     assert(p->current == NULL);
     if (peer == NULL)
         return NULL;
-    l = &peer->lanes[kind];
-    if (l->state != LANE_UP || l->out.len - l->out_at >= PEERS_QUEUE_BYTES_MAX) {
+    l = lane_for(peer, kind);
+    if (!takes_frames(l) || l->out.len - l->out_at >= PEERS_QUEUE_BYTES_MAX) {
         peer->stats.frames_dropped++;
-        if (l->state == LANE_UP && !l->overflowed) {
+        if (takes_frames(l) && !l->overflowed) {
             l->overflowed = true;
             log_warn("the queue to member %016" PRIx64 " is full, messages are dropped", id);
         }
@@ -458,9 +543,10 @@ struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum 
 
 size_t peers_backlog(const struct peers *p, uint64_t id, enum peer_lane kind)
 {
-    const struct peer *peer = peers_find(p, id);
+    struct peer *peer = peers_find(p, id);
+    const struct lane *l = peer != NULL ? lane_for(peer, kind) : NULL;
 
-    return peer != NULL ? peer->lanes[kind].out.len - peer->lanes[kind].out_at : 0;
+    return l != NULL ? l->out.len - l->out_at : 0;
 }
 
 void peers_end(struct peers *p)

@@ -34,12 +34,13 @@ void messenger_free(struct messenger *ms)
 
 void messenger_send(struct messenger *ms, const struct raft_msg *m)
 {
+    enum peer_lane lane = peer_raft_msg_is_control(m) ? PEER_LANE_MAIN : PEER_LANE_ENTRIES;
     struct buf *b = NULL;
     size_t start;
 
     if (!peer_logs_refuses(ms->args.logs, m->to) && api2_may_send(ms->args.peers, m)) {
-        peer_logs_tell(ms->args.logs, m->to);
-        b = peers_begin(ms->args.peers, m->to, PEER_LANE_MAIN, PEER_RAFT);
+        peer_logs_tell(ms->args.logs, m->to, lane);
+        b = peers_begin(ms->args.peers, m->to, lane, PEER_RAFT);
     }
     if (b == NULL) {
         if (m->type == RAFT_MSG_APPEND)

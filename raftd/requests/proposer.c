@@ -19,7 +19,11 @@
 #include "raftd/requests/changes.h"
 #include "raftd/self.h"
 
-enum { REQUEST_OVERHEAD = 512 << 10 }; /* allowed in a payload's body beside the request itself */
+enum {
+    REQUEST_OVERHEAD = 512 << 10, /* allowed in a payload's body beside the request itself */
+    /* The rest of the queue is left for appends, in case this member becomes the leader. */
+    BACKLOG_BYTES_MAX = PEERS_QUEUE_BYTES_MAX - (24 << 20),
+};
 
 struct proposer {
     struct proposer_args args;
@@ -94,9 +98,12 @@ bool proposer_binds_to_term(const struct proposer *p, bool is_conf)
 
 static bool forward(struct proposer *p, uint64_t leader, struct bytes payload, bool bind)
 {
-    struct buf *b = peers_begin(p->args.peers, leader, PEER_LANE_MAIN,
-                                bind ? PEER_PROPOSE_IN_TERM : PEER_PROPOSE);
+    struct buf *b;
 
+    if (peers_backlog(p->args.peers, leader, PEER_LANE_ENTRIES) >= BACKLOG_BYTES_MAX)
+        return false;
+    b = peers_begin(p->args.peers, leader, PEER_LANE_ENTRIES,
+                    bind ? PEER_PROPOSE_IN_TERM : PEER_PROPOSE);
     if (b == NULL)
         return false;
     if (bind)

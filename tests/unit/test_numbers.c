@@ -246,6 +246,7 @@ static const struct {
     N(PEER_VERSION, 1),
     N(PEER_LANE_MAIN, 0),
     N(PEER_LANE_BULK, 1),
+    N(PEER_LANE_ENTRIES, 2),
     N(PEER_HELLO, 1),
     N(PEER_RAFT, 2),
     N(PEER_PROPOSE, 3),
@@ -275,7 +276,8 @@ static const struct {
     N(PEER_HEADER_KNOWS_REPORTS, 0x02000000),
     N(PEER_STATE, 27),
     N(PEER_HEADER_KNOWS_STATES, 0x01000000),
-    N(PEER_TYPE_MAX, 26), /* all of them stand here */
+    N(PEER_STATE, 27),
+    N(PEER_TYPE_MAX, 27), /* all of them stand here */
     N((int)PEER_HEADER_KNOWS_LOGS, INT32_MIN),
     N(PEER_HEADER_KNOWS_TERMS, 0x20000000),
     N(RAFT_MSG_APPEND, 1),

@@ -17,6 +17,8 @@
 
 TestSuite(peers, .timeout = 60);
 
+enum { FIRST_LANES = 2 }; /* main and bulk; the entries lane is dialled after a response */
+
 static const struct peer_header from_b = {
     .cluster_id = CLUSTER, .from = B, .to = A, .generation = 5};
 
@@ -62,6 +64,14 @@ static bool has_ended(int fd, struct buf *heard)
     if (n > 0)
         heard->len += (size_t)n;
     return n == 0 || (n < 0 && errno == ECONNRESET);
+}
+
+static void say_next(struct end *to, int fd)
+{
+    uint64_t number = to->last + 1;
+
+    begin_frame(fd, PEER_RAFT, sizeof(number), number);
+    WAIT_FOR(to->loop, to->last == number);
 }
 
 /* ---- members ---- */
@@ -263,7 +273,7 @@ Test(peers, name_servers_that_do_not_answer)
     stop_all(&a, NULL);
     while (recv(server, query, sizeof(query), 0) > 0)
         count++;
-    cr_expect_leq(count, 2 * PEER_LANE_COUNT, "one for each family of addresses");
+    cr_expect_leq(count, 2 * FIRST_LANES, "one for each family of addresses");
     close(server);
 }
 
@@ -310,11 +320,11 @@ Test(peers, a_member_is_up_when_it_has_answered)
     CLEANUP(buf_fini) struct buf heard = BUF_INIT;
     struct loop *loop = loop_new();
     struct end a, b = {.id = B, .scheme = "http"};
-    int listener = listen_at(&b.port), fds[PEER_LANE_COUNT], count = 0;
+    int listener = listen_at(&b.port), fds[FIRST_LANES], count = 0;
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
-    while (count < PEER_LANE_COUNT) {
+    while (count < FIRST_LANES) {
         fds[count] = accept(listener, NULL, NULL);
         count += fds[count] >= 0;
         loop_run_once(loop, 20);
@@ -337,12 +347,12 @@ Test(peers, a_member_is_up_when_it_has_answered)
 }
 
 /* Accepts the connections of both lanes and answers them as a member with these flags. */
-static void accept_as(struct end *a, int listener, uint32_t flags, int fds[PEER_LANE_COUNT])
+static void accept_as(struct end *a, int listener, uint32_t flags, int fds[FIRST_LANES])
 {
     struct peer_header h = from_b;
 
     h.lane = flags;
-    for (int i = 0; i < PEER_LANE_COUNT; i++) {
+    for (int i = 0; i < FIRST_LANES; i++) {
         WAIT_FOR(a->loop, (fds[i] = accept(listener, NULL, NULL)) >= 0);
         greet(fds[i], &h);
     }
@@ -353,7 +363,7 @@ Test(peers, a_release_without_api_2)
 {
     struct loop *loop = loop_new();
     struct end a, b = {.id = B, .scheme = "http"};
-    int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
+    int listener = listen_at(&b.port), fds[FIRST_LANES];
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
@@ -364,15 +374,49 @@ Test(peers, a_release_without_api_2)
     cr_expect_not(peers_all_know_v2(a.peers));
     peers_need_v2(a.peers);
     WAIT_FOR(loop, a.downs == 1);
-    for (int i = 0; i < PEER_LANE_COUNT; i++)
+    for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     accept_as(&a, listener, PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2, fds);
     WAIT_FOR(loop, a.ups == 2);
     cr_expect(peers_knows_v2(a.peers, B));
-    for (int i = 0; i < PEER_LANE_COUNT; i++)
+    for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     close(listener);
     stop_all(&a, NULL);
+}
+
+/* Accepts the next connection and reads its header. */
+static int accept_lane(struct end *a, int listener, struct peer_header *ret)
+{
+    CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+    struct bytes in = BYTES_EMPTY;
+    int fd;
+
+    WAIT_FOR(a->loop, (fd = accept(listener, NULL, NULL)) >= 0);
+    while (peer_header_read(&in, ret) == 0) {
+        cr_assert_not(has_ended(fd, &heard));
+        in = buf_bytes(&heard);
+        loop_run_once(a->loop, 20);
+    }
+    cr_assert_eq(in.len, 0, "nothing follows the header before the response");
+    return fd;
+}
+
+/* Responds on the main and bulk lanes. The entries lane, if the flags call for one, gets no response. */
+static void accept_lanes(struct end *a, int listener, uint32_t flags, int fds[PEER_LANE_COUNT])
+{
+    struct peer_header h, response = from_b;
+
+    response.lane = flags;
+    for (int i = 0; i < FIRST_LANES + ((flags & PEER_HEADER_KNOWS_STATES) != 0); i++) {
+        int fd = accept_lane(a, listener, &h);
+
+        fds[h.lane] = fd;
+        if (h.lane == PEER_LANE_ENTRIES)
+            cr_expect_eq(h.generation, a->peers->process);
+        else
+            greet(fd, &response);
+    }
 }
 
 /* Who sends a snapshot there would wait for what it never gets. */
@@ -384,21 +428,7 @@ Test(peers, a_bulk_connection_that_ends_alone)
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
-    for (int i = 0; i < PEER_LANE_COUNT; i++) {
-        CLEANUP(buf_fini) struct buf heard = BUF_INIT;
-        struct peer_header h;
-        struct bytes in = BYTES_EMPTY;
-        int fd;
-
-        WAIT_FOR(loop, (fd = accept(listener, NULL, NULL)) >= 0);
-        while (peer_header_read(&in, &h) == 0) {
-            cr_assert_not(has_ended(fd, &heard));
-            in = buf_bytes(&heard);
-            loop_run_once(loop, 20);
-        }
-        fds[h.lane] = fd;
-        greet(fd, &from_b);
-    }
+    accept_lanes(&a, listener, 0, fds);
     WAIT_FOR(loop, a.ups == 1 && end_say(&a, B, PEER_LANE_BULK, 0, 0));
     close(fds[PEER_LANE_BULK]);
     WAIT_FOR(loop, a.bulk_downs == 1);
@@ -408,6 +438,126 @@ Test(peers, a_bulk_connection_that_ends_alone)
     stop_all(&a, NULL);
 }
 
+/* ---- the entries lane ---- */
+
+/* Reads a connection until the frame of end_say with this number. */
+static void await_number(struct end *a, int fd, uint64_t number)
+{
+    CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+
+    while (heard.len == 0 || memmem(heard.data, heard.len, &number, sizeof(number)) == NULL) {
+        cr_assert_not(has_ended(fd, &heard));
+        loop_run_once(a->loop, 1);
+    }
+}
+
+static void close_all(const int *fds, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        close(fds[i]);
+}
+
+Test(peers, control_frames_overtake_entries)
+{
+    enum { FRAME_BYTES = 4 << 20, ENTRY = 0x1111, HEARTBEAT = 0x2222 };
+    struct loop *loop = loop_new();
+    struct end a, b = {.id = B, .scheme = "http"};
+    int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
+
+    end_start(&a, loop, A, "http", NULL);
+    a.peers->timeout_ms = 60000;
+    peers_set_process(a.peers, 99);
+    end_meet(&a, &b);
+    accept_lanes(&a, listener, PEER_HEADER_KNOWS_STATES, fds);
+    cr_assert(end_say(&a, B, PEER_LANE_ENTRIES, ENTRY, 8), "it queues while it connects");
+    greet(fds[PEER_LANE_ENTRIES], &from_b);
+    await_number(&a, fds[PEER_LANE_ENTRIES], ENTRY);
+    while (end_say(&a, B, PEER_LANE_ENTRIES, 0, FRAME_BYTES))
+        loop_run_once(loop, 0);
+    cr_assert(end_say(&a, B, PEER_LANE_MAIN, HEARTBEAT, 8));
+    await_number(&a, fds[PEER_LANE_MAIN], HEARTBEAT);
+    cr_expect_eq(a.downs, 0);
+    close_all(fds, PEER_LANE_COUNT);
+    close(listener);
+    stop_all(&a, NULL);
+}
+
+Test(peers, an_earlier_release_gets_entries_on_the_main_lane)
+{
+    enum { ENTRY = 0x1111 };
+    struct loop *loop = loop_new();
+    struct end a, b = {.id = B, .scheme = "http"};
+    int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
+
+    end_start(&a, loop, A, "http", NULL);
+    end_meet(&a, &b);
+    accept_lanes(&a, listener, PEER_HEADER_KNOWS_REPORTS, fds);
+    WAIT_FOR(loop, end_say(&a, B, PEER_LANE_ENTRIES, ENTRY, 8));
+    await_number(&a, fds[PEER_LANE_MAIN], ENTRY);
+    cr_expect_eq(peers_find(a.peers, B)->lanes[PEER_LANE_ENTRIES].state, LANE_CLOSED);
+    close_all(fds, FIRST_LANES);
+    close(listener);
+    stop_all(&a, NULL);
+}
+
+/* Otherwise the core would not hear that appends may have been lost. */
+Test(peers, the_main_and_entries_lanes_end_together)
+{
+    enum { MAIN_ENDS, ENTRIES_ENDS, ENTRIES_IS_REFUSED, ANOTHER_PROCESS_RESPONDS, CASES };
+
+    for (int i = 0; i < CASES; i++) {
+        CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+        struct loop *loop = loop_new();
+        struct end a, b = {.id = B, .scheme = "http"};
+        int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
+        struct peer_header response = from_b;
+
+        end_start(&a, loop, A, "http", NULL);
+        a.peers->timeout_ms = 120000; /* No timeout may end them within this test. */
+        end_meet(&a, &b);
+        accept_lanes(&a, listener, PEER_HEADER_KNOWS_STATES, fds);
+        response.generation += i == ANOTHER_PROCESS_RESPONDS;
+        if (i != ENTRIES_IS_REFUSED)
+            greet(fds[PEER_LANE_ENTRIES], &response);
+        if (i != ANOTHER_PROCESS_RESPONDS)
+            shutdown(fds[i == MAIN_ENDS ? PEER_LANE_MAIN : PEER_LANE_ENTRIES], SHUT_WR);
+        WAIT_FOR(loop, a.downs == 1);
+        WAIT_FOR(loop, has_ended(fds[PEER_LANE_MAIN], &heard));
+        WAIT_FOR(loop, has_ended(fds[PEER_LANE_ENTRIES], &heard));
+        cr_expect_not(end_say(&a, B, PEER_LANE_ENTRIES, 0, 0));
+        cr_expect_eq(a.bulk_downs, 0);
+        close_all(fds, PEER_LANE_COUNT);
+        close(listener);
+        stop_all(&a, NULL);
+    }
+}
+
+/* A process on a copy of the data directory must not displace the member's connection. */
+Test(peers, an_entries_lane_replaces_only_that_of_its_process)
+{
+    CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+    struct loop *loop = loop_new();
+    struct peer_header h = from_b;
+    struct end a;
+    int fds[3];
+
+    end_start(&a, loop, A, "http", NULL);
+    end_meet_at(&a, B, "http://127.0.0.1:1");
+    h.lane = PEER_LANE_ENTRIES;
+    for (size_t i = 0; i < ARRAY_LEN(fds); i++) {
+        h.generation = i == 2 ? 9 : 5;
+        fds[i] = end_call(&a, "127.0.0.1");
+        greet(fds[i], &h);
+        say_next(&a, fds[i]);
+    }
+    WAIT_FOR(loop, has_ended(fds[0], &heard));
+    say_next(&a, fds[1]);
+    close_all(fds, ARRAY_LEN(fds));
+    stop_all(&a, NULL);
+}
+
+/* ---- members that fail ---- */
+
 /* Its process hangs: the sockets fill, then the queue, then frames are dropped. Others notice
  * nothing, and after a while the connection is given up. */
 Test(peers, a_member_that_takes_nothing)
@@ -415,14 +565,14 @@ Test(peers, a_member_that_takes_nothing)
     enum { FRAME_BYTES = 4 << 20 };
     struct loop *loop = loop_new();
     struct end a, b, deaf = {.id = 3, .scheme = "http"};
-    int listener = listen_at(&deaf.port), fds[PEER_LANE_COUNT];
+    int listener = listen_at(&deaf.port), fds[FIRST_LANES];
 
     end_start(&a, loop, A, "http", NULL);
     end_start(&b, loop, B, "http", NULL);
     end_meet(&a, &b);
     end_meet(&b, &a);
     end_meet(&a, &deaf);
-    for (int i = 0; i < PEER_LANE_COUNT; i++) {
+    for (int i = 0; i < FIRST_LANES; i++) {
         WAIT_FOR(loop, (fds[i] = accept(listener, NULL, NULL)) >= 0);
         greet(fds[i], &from_b);
     }
@@ -433,7 +583,7 @@ Test(peers, a_member_that_takes_nothing)
     cr_expect(peers_is_up(a.peers, deaf.id));
     WAIT_FOR(loop, a.downs == 1);
     cr_expect(peers_is_up(a.peers, B));
-    for (int i = 0; i < PEER_LANE_COUNT; i++)
+    for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     close(listener);
     stop_all(&a, &b);
@@ -522,14 +672,6 @@ Test(peers, a_frame_in_pieces)
     cr_expect_eq(a.out_of_order, 0);
     close(fd);
     stop_all(&a, NULL);
-}
-
-static void say_next(struct end *to, int fd)
-{
-    uint64_t number = to->last + 1;
-
-    begin_frame(fd, PEER_RAFT, sizeof(number), number);
-    WAIT_FOR(to->loop, to->last == number);
 }
 
 /* A new connection takes the place of the member's one before; one of a dead process does not, nor
