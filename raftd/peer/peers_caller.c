@@ -39,6 +39,7 @@ struct caller {
     enum caller_state state;
     bool stranger;
     bool muted;
+    bool has_spoken;      /* a frame has come */
     uint64_t number;      /* in the order of accepting */
     uint64_t deadline_ms; /* until the greeting is there */
     struct sockaddr_storage from;
@@ -366,6 +367,7 @@ static int take_input(struct caller *c, struct bytes *in)
     while ((r = peer_frame_read(in, frame_bytes_max(c), &f)) > 0) {
         if (f.type == PEER_HELLO && c->hello.len == 0 && f.body.len <= HELLO_BYTES_MAX)
             buf_append_bytes(&c->hello, f.body);
+        c->has_spoken = true;
         f.connection = c->number;
         f.hello = buf_bytes(&c->hello);
         r = take_frame(c, &f);
@@ -374,7 +376,9 @@ static int take_input(struct caller *c, struct bytes *in)
     }
     if (r < 0)
         return refuse(c, r == -EMSGSIZE ? "a frame too large" : "malformed", &p->totals.malformed);
-    if (c->stranger && !c->muted && is_member(c))
+    /* The first frames of a main lane bring the log claim, which may get it muted. */
+    if (c->stranger && !c->muted && is_member(c) &&
+        (c->has_spoken || c->header.lane != PEER_LANE_MAIN))
         stranger_no_more(c);
     return 0;
 }

@@ -705,6 +705,30 @@ Test(peers, a_member_has_one_connection_of_a_kind)
     stop_all(&a, NULL);
 }
 
+/* The caller may run on a copy of the data directory, which only its first frames show. */
+Test(peers, a_header_alone_displaces_no_main_lane)
+{
+    CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+    struct loop *loop = loop_new();
+    struct peer_header later = from_b;
+    struct end a;
+    int fds[2];
+
+    end_start(&a, loop, A, "http", NULL);
+    end_meet_at(&a, B, "http://127.0.0.1:1");
+    fds[0] = end_call(&a, "127.0.0.1");
+    greet(fds[0], &from_b);
+    say_next(&a, fds[0]);
+    later.generation++;
+    fds[1] = end_call(&a, "127.0.0.1");
+    greet(fds[1], &later);
+    WAIT_FOR(loop, has_ended(fds[1], &heard) || heard.len != 0);
+    cr_expect_eq(a.peers->stranger_count, 1);
+    say_next(&a, fds[0]);
+    close_all(fds, ARRAY_LEN(fds));
+    stop_all(&a, NULL);
+}
+
 Test(peers, who_is_refused)
 {
     enum { OTHER = 78, MIB = 1 << 20 };
