@@ -53,6 +53,7 @@
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
 #include "raftd/upkeep/corruption.h"
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
@@ -242,6 +243,28 @@ static void make_members(struct raftd *r)
     });
 }
 
+/* Releases up to 0.2.0 report only a repair. */
+static enum member_state presume_state(void *user, uint64_t id)
+{
+    const struct raftd *r = user;
+
+    if (peer_logs_refuses(r->logs, id))
+        return MEMBER_REPAIRING_WAL;
+    return condition_of(r->condition, id) == CONDITION_REPAIRING ? MEMBER_REPAIRING_KEYSPACE
+                                                                 : MEMBER_SERVING;
+}
+
+static void make_states(struct raftd *r)
+{
+    r->states = states_new(&(struct states_args){
+        .self = &r->self,
+        .peers = r->peers,
+        .members = roster_members(r->roster),
+        .presume = presume_state,
+        .user = r,
+    });
+}
+
 static void make_keyspace(struct raftd *r)
 {
     r->hashes = hashes_new(&(struct hashes_args){
@@ -282,6 +305,7 @@ static void make_proposer(struct raftd *r)
         .stored = r->stored,
         .gateways = r->gateways,
         .peers = r->peers,
+        .states = r->states,
         .roster = r->roster,
         .hashes = r->hashes,
         .feed = r->feed,
@@ -376,7 +400,7 @@ static bool is_under_repair(void *user, uint64_t id)
 {
     const struct raftd *r = user;
 
-    return condition_of(r->condition, id) == CONDITION_REPAIRING;
+    return member_is_under_repair(states_of(r->states, id).state);
 }
 
 static bool is_healthy(void *user, uint64_t id)
@@ -391,6 +415,7 @@ static void on_repair_changed(void *user)
     struct raftd *r = user;
 
     reach_repeat_status(r->reach);
+    raftd_state_update(r);
     raftd_push_status(r);
 }
 
@@ -524,6 +549,7 @@ static int raftd_start(void *state, struct daemon *d)
     start_peers(r);
     make_links(r);
     make_members(r);
+    make_states(r);
     make_keyspace(r);
     make_proposer(r);
     make_requests(r);
@@ -589,6 +615,7 @@ static void free_objects(struct raftd *r)
     snap_sender_free(r->snap_sender);
     feed_free(r->feed);
     hashes_free(r->hashes);
+    states_free(r->states);
     birth_free(r->birth);
     peer_logs_free(r->logs);
     contacts_free(r->contacts);
@@ -603,6 +630,7 @@ static void raftd_fini(void *state)
     r->self.stopping = true;
     /* The sources of events end first, and the disk with its lock goes last. */
     readies_stop(r->readies);
+    raftd_state_close(r);
     stored_link_free(r->stored);
     gateways_free(r->gateways);
     peers_stop(r->peers);

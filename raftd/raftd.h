@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/raftd_state.h"
 #include "raftd/repair/history.h"
 #include "raftd/requests/reports.h"
 #include "raftd/self.h"
@@ -40,6 +41,10 @@ struct raftd {
     struct healer *healer;
     struct peer_logs *logs;
     struct birth *birth;
+
+    /* state/ */
+    struct raftd_state state;
+    struct states *states;
 
     /* keyspace/ */
     struct hashes *hashes;

@@ -51,6 +51,7 @@ const struct conf_field raftd_conf_fields[] = {
     {FIELD("tls-max-version", CONF_STRING, tls.max_version)},
     {FIELD("strict-reconfig-check", CONF_BOOL, strict_reconfig_check)},
     {FIELD("max-learners", CONF_U64, max_learners)},
+    {FIELD("leader-priority", CONF_U64, leader_priority), .reloadable = true},
     {FIELD("replace-after", CONF_DURATION, replace_after_ns)},
     {FIELD("standby", CONF_BOOL, standby)},
     {FIELD("cluster-name", CONF_STRING, cluster_name)},

@@ -25,6 +25,7 @@ struct raftd_conf {
     struct peer_tls_conf tls;
     bool strict_reconfig_check;
     uint64_t max_learners;
+    uint64_t leader_priority;
     uint64_t replace_after_ns; /* 0: never */
     bool standby;
     char *cluster_name, *standby_hosts; /* members/admission.h */

@@ -81,6 +81,7 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
     if (identity_is_forcing(disk_identity(r->disk)))
         force_new_cluster(&r->self, r->disk, hello);
     raftd_members_conf(roster_members(r->roster), &conf);
+    raftd_state_open(r);
     consensus_start(r->consensus, hello, &conf);
     readies_start(r->readies);
     daemon_listening(r->self.daemon);
@@ -124,6 +125,7 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
     if (e != 0)
         daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
     stored_link_accept(r->stored);
+    raftd_state_on_hello(r, hello);
     refetch_end(r->refetch, hello);
     role_reset(r->role);
     contacts_sync(r->contacts);

@@ -30,6 +30,7 @@
 #include "raftd/requests/proposals.h"
 #include "raftd/requests/questions.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
 #include "raftd/upkeep/reach.h"
 #include "raftd/upkeep/succession.h"
 
@@ -127,6 +128,8 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_REPORT:
         return reports_on_peer_report(&r->reports, h->from, f->body);
     case PEER_STATE:
+        consensus_arm(r->consensus);
+        return states_on_peer(r->states, h->from, f->body);
     case PEER_PING: /* The transport answers those of dialled members. */
     case PEER_PONG:
         break;
@@ -166,6 +169,7 @@ static void on_up(void *user, uint64_t id)
 
     reach_on_up(r->reach, id);
     peer_logs_on_up(r->logs, id);
+    states_on_up(r->states, id);
     if (!takes_part(r))
         return;
     contacts_tell_removed(r->contacts, id);
@@ -178,6 +182,7 @@ static void on_down(void *user, uint64_t id)
 
     reach_on_down(r->reach, id);
     condition_on_down(r->condition, id);
+    states_on_down(r->states, id);
     if (!takes_part(r))
         return;
     raft_report_unreachable(consensus_raft(r->consensus), id);

@@ -34,6 +34,7 @@
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
 #include "raftd/upkeep/corruption.h"
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
@@ -118,7 +119,7 @@ void raftd_turn(void *user)
 
     if (raft == NULL || r->self.stopping)
         return;
-    stall_update_core(r->stall);
+    raftd_state_before_delivery(r);
     succession_answer_probe(r->succession);
     reads_flush(r->reads);
     readies_finish(r->readies);
@@ -132,8 +133,9 @@ void raftd_turn(void *user)
         consensus_note_leader(r->consensus);
     }
     consensus_refresh(r->consensus);
-    tell_role(r);
     publisher_check_ready(r->publisher);
+    raftd_state_update(r);
+    tell_role(r);
     if (leader_known || proposals_flush_is_due(r->proposals))
         raftd_flush_proposals(r);
     if (leader_known) {
@@ -172,6 +174,9 @@ void raftd_tick(void *user)
     }
     readies_shorten_log(r->readies);
     stall_tick(r->stall);
+    raftd_state_tick(r);
+    raftd_state_update(r);
+    states_tick(r->states);
     succession_tick(r->succession);
     leadership_tick(r->leadership);
     moves_settle(r->moves);

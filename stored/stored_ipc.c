@@ -65,6 +65,7 @@ static void fill_hello(struct stored *s, struct buf *body)
                                     .applied_term = state.applied_term,
                                     .durable_index = kv_durable_index(stored_state_kv(s->state)),
                                     .chain_hash = state.chain_hash,
+                                    .has_served = s->ports != NULL,
                                     .conf_state = buf_bytes(&members)});
 }
 
@@ -373,10 +374,14 @@ int stored_ipc_start(struct stored *s)
     return r < 0 ? r : dial_raftd(s);
 }
 
+/* Nothing reaches a client except over these links, and the state only moves forward from here. */
 void stored_ipc_admit_gateways(struct stored *s)
 {
-    if (s->ports == NULL && s->ready && !stored_turn_is_stopping(s->turn) &&
-        listen_for_gateways(s) < 0)
+    if (s->ports != NULL || !s->ready || stored_turn_is_stopping(s->turn) ||
+        !stored_raftd_is_caught_up(s->raftd) ||
+        !member_rules(stored_raftd_role(s->raftd)->member_state)->serves)
+        return;
+    if (listen_for_gateways(s) < 0)
         stored_turn_fatal(s->turn, "cannot listen for gatewayd");
 }
 

@@ -195,6 +195,10 @@ const struct setting_def setting_defs[] = {
     {.name = "strict-reconfig-check", .type = SETTING_BOOL, .def = "true", .daemons = FOR_RAFTD,
      .series = "2.3-", .group = "Clustering",
      .help = "Refuse a membership change that would leave the cluster without quorum."},
+    {.name = "leader-priority", .type = SETTING_UINT, .def = "1", .daemons = FOR_RAFTD,
+     .reloadable = true, .series = "", .group = "Clustering",
+     .help = "Preference for this member as leader. Leadership moves to a healthy member with a "
+             "higher number; use 0 for a tie-breaker host."},
     {.name = "replace-after", .type = SETTING_DURATION, .def = "0s", .daemons = FOR_RAFTD,
      .series = "", .group = "Clustering",
      .help = "Replace a member with a standby once it has been unreachable for this long. 0 "

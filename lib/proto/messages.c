@@ -17,6 +17,7 @@ void proto_hello_encode(struct buf *b, const struct proto_hello *m)
     wire_put_u64(b, m->applied_term);
     wire_put_u64(b, m->durable_index);
     wire_put_u64(b, m->chain_hash);
+    wire_put_u8(b, m->has_served);
     wire_put_bytes(b, m->conf_state);
     wire_put_bytes(b, m->corruption);
 }
@@ -37,6 +38,7 @@ int proto_hello_decode(struct bytes body, struct proto_hello *ret)
     ret->applied_term = wire_get_u64(&r);
     ret->durable_index = wire_get_u64(&r);
     ret->chain_hash = wire_get_u64(&r);
+    ret->has_served = get_bool(&r);
     ret->conf_state = wire_get_bytes(&r);
     ret->corruption = wire_get_bytes(&r);
     return wire_reader_done(&r);
@@ -52,6 +54,7 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u64(b, m->applied_index);
     wire_put_u64(b, m->last_index);
     wire_put_u8(b, (uint8_t)m->state);
+    wire_put_u8(b, (uint8_t)m->member_state);
     wire_put_u8(b, m->is_learner);
     wire_put_u8(b, m->is_removed);
     wire_put_u8(b, m->local_reads);
@@ -78,6 +81,7 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->applied_index = wire_get_u64(&r);
     ret->last_index = wire_get_u64(&r);
     ret->state = (enum proto_raft_state)get_enum(&r, PROTO_RAFT_FOLLOWER, PROTO_RAFT_LEADER);
+    ret->member_state = (enum member_state)get_enum(&r, MEMBER_STARTING, MEMBER_STATE_COUNT - 1);
     ret->is_learner = get_bool(&r);
     ret->is_removed = get_bool(&r);
     ret->local_reads = get_bool(&r);

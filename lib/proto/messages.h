@@ -13,6 +13,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/proto/member_state.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 
@@ -128,6 +129,7 @@ struct proto_hello {
     uint64_t cluster_id, member_id; /* 0: not known yet (a fresh stored, or gatewayd) */
     /* stored only: what it has executed */
     uint64_t applied_index, applied_term, durable_index, chain_hash;
+    bool has_served;         /* stored only: this process has admitted the gatewayds */
     struct bytes conf_state; /* stored only: proto_member list as of applied_index */
     struct bytes corruption; /* stored only: if not empty, why it has no keyspace to offer */
 };
@@ -145,6 +147,7 @@ struct proto_raft_status {
     uint64_t cluster_id, member_id, leader_id; /* leader 0: none known */
     uint64_t term, commit_index, applied_index, last_index;
     enum proto_raft_state state;
+    enum member_state member_state;
     bool is_learner;
     bool is_removed; /* raftd is about to exit */
     /* Reads need no barrier: this member is the only voter, and raftd will append no membership

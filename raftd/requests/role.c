@@ -24,6 +24,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
 
 static_assert((int)PROTO_RAFT_FOLLOWER == (int)RAFT_FOLLOWER &&
                   (int)PROTO_RAFT_LEADER == (int)RAFT_LEADER,
@@ -73,6 +74,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
         .cluster_id = ro->args.self->cluster_id,
         .member_id = ro->args.self->member_id,
         .incarnation = identity_incarnation(ro->args.identity),
+        .member_state = states_own(ro->args.states)->state,
         .applied_index = feed_applied_index(ro->args.feed),
         .leader_changes = consensus_leader_changes(ro->args.consensus),
         .election_timeout_ms = ro->args.self->conf->election_ms,
@@ -125,6 +127,7 @@ bool role_push(struct role *ro, bool grant)
     if (ro->told_valid && told->leader_id == raft_leader(raft) &&
         told->term == raft_get_term(raft) &&
         told->state == (enum proto_raft_state)raft_get_state(raft) &&
+        told->member_state == states_own(ro->args.states)->state &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
         told->is_removed == roster_is_removed(ro->args.roster) &&
         told->all_upgraded == all_upgraded(ro) && grant == ro->granted)

@@ -18,6 +18,7 @@ struct proto_raft_status;
 struct raftd_self;
 struct role;
 struct roster;
+struct states;
 struct stored_link;
 
 struct role_args {
@@ -27,6 +28,7 @@ struct role_args {
     struct stored_link *stored;
     struct gateways *gateways;
     struct peers *peers;
+    const struct states *states;
     struct roster *roster;
     struct hashes *hashes;
     struct feed *feed;
@@ -41,7 +43,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret);
 /* Whether this member is the only voter, leads, has committed an entry of its term, and has no
  * membership change in its log that is still to be executed. */
 bool role_may_grant(const struct role *ro);
-/* Sends the status if leader, term, role or grant have changed, and returns whether they have. */
+/* Sends the status if leader, term, role, state or grant have changed, and returns whether they have. */
 bool role_push(struct role *ro, bool grant);
 /* To be called when the link to stored begins or ends. */
 void role_reset(struct role *ro);

@@ -29,6 +29,7 @@ struct publisher {
     uint64_t publish_at_ms; /* of the next attempt; 0: now; UINT64_MAX: published */
     bool cluster_version_proposed;
     bool ready_told;
+    uint64_t start_index;
     bool is_caught_up; /* with what the cluster had committed when this process started */
     bool is_claiming;  /* members/naming.h */
     bool change_waits;
@@ -104,15 +105,18 @@ static void record_self(struct publisher *p, const struct raftd_member *own)
 
 void publisher_check_ready(struct publisher *p)
 {
-    uint64_t index;
-
     if (p->is_caught_up || raft_leader(consensus_raft(p->args.consensus)) == 0)
         return;
     /* The local commit index would not do: a leader reports no more than a follower has. */
-    index = reads_start_index(p->args.reads);
-    p->is_caught_up = index != 0 && feed_applied_index(p->args.feed) >= index;
+    p->start_index = reads_start_index(p->args.reads);
+    p->is_caught_up = p->start_index != 0 && feed_applied_index(p->args.feed) >= p->start_index;
     if (p->is_caught_up)
         publisher_run(p);
+}
+
+uint64_t publisher_start_index(const struct publisher *p)
+{
+    return p->start_index;
 }
 
 static void note_published(struct publisher *p, const char *name)
@@ -133,7 +137,7 @@ static void note_published(struct publisher *p, const char *name)
         return;
     p->ready_told = true;
     log_info("published local member to cluster through raft; caught up to index %" PRIu64,
-             reads_start_index(p->args.reads));
+             p->start_index);
     daemon_ready(self->daemon);
 }
 

@@ -6,6 +6,7 @@
 #define CONCLAVE_RAFTD_UPKEEP_PUBLISHER_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 struct changes;
 struct consensus;
@@ -31,6 +32,8 @@ void publisher_free(struct publisher *p);
 /* A member is ready when its attributes are published and it has applied everything that the
  * cluster had committed when this process started. To be called once per turn. */
 void publisher_check_ready(struct publisher *p);
+/* The read index that stands for that moment; 0: it is not known yet. */
+uint64_t publisher_start_index(const struct publisher *p);
 /* To be called once per tick, and when the leader or the member table has changed. */
 void publisher_run(struct publisher *p);
 /* Whether the only member has yet to change its own peer URLs. */

@@ -16,9 +16,6 @@
 #include "raftd/requests/role.h"
 #include "raftd/self.h"
 
-/* After so many election timeouts without a leader, a stalled member campaigns nevertheless. It
- * may be the only one whose log is complete. */
-enum { HOLD_BACK_TIMEOUTS = 2 };
 enum { LOG_TIMEOUTS = 2 }; /* a shorter stall is not logged */
 
 struct stall {
@@ -28,7 +25,6 @@ struct stall {
     uint64_t applied_index; /* at the last tick */
     bool had_backlog;       /* likewise */
     uint64_t quiet_ticks;   /* since the last ping or progress */
-    uint64_t leaderless_ticks;
 };
 
 struct stall *stall_new(const struct stall_args *args)
@@ -91,8 +87,6 @@ void stall_tick(struct stall *s)
         s->quiet_ticks = 0;
     else if (up && !silent)
         ping_if_due(s);
-    s->leaderless_ticks =
-        raft_leader(consensus_raft(s->args.consensus)) == 0 ? s->leaderless_ticks + 1 : 0;
 }
 
 uint64_t stall_ticks(const struct stall *s)
@@ -113,11 +107,4 @@ bool stall_is_fault(const struct stall *s)
     return s->ticks >= stall_limit_ticks(s) && s->kind != STALL_MISSING &&
            feed_applied_index(s->args.feed) == s->applied_index &&
            (s->had_backlog || role_awaits_ack(s->args.role));
-}
-
-void stall_update_core(struct stall *s)
-{
-    raft_hold_back(consensus_raft(s->args.consensus),
-                   stall_is_fault(s) && !consensus_status(s->args.consensus)->sole_voter &&
-                       s->leaderless_ticks < HOLD_BACK_TIMEOUTS * election_ticks(s));
 }

@@ -1,6 +1,6 @@
 /*
- * Detects that this member's stored makes no progress, and keeps the member from campaigning
- * meanwhile. Time is counted in ticks, so a pause of raftd itself is not blamed on stored.
+ * Detects that this member's stored makes no progress. Time is counted in ticks, so a pause of raftd
+ * itself is not blamed on stored.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_STALL_H
 #define CONCLAVE_RAFTD_UPKEEP_STALL_H
@@ -32,9 +32,6 @@ enum stall_kind {
 struct stall *stall_new(const struct stall_args *args);
 void stall_free(struct stall *s);
 void stall_tick(struct stall *s);
-/* Tells the core whether this member should campaign. To be called in each turn. */
-void stall_update_core(struct stall *s);
-
 /* The duration of the current stall; 0 if there is none. */
 uint64_t stall_ticks(const struct stall *s);
 enum stall_kind stall_kind(const struct stall *s);

@@ -1,0 +1,236 @@
+/* See raftd_state.h. */
+#include "raftd/raftd_state.h"
+
+#include <inttypes.h>
+#include <string.h>
+#include "lib/log/log.h"
+#include "lib/proto/messages.h"
+#include "lib/util/macros.h"
+#include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/snap_receiver.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/members/roster.h"
+#include "raftd/members/table.h"
+#include "raftd/raftd.h"
+#include "raftd/raftd_conf.h"
+#include "raftd/repair/condition.h"
+#include "raftd/replication/readies.h"
+#include "raftd/state/states.h"
+#include "raftd/upkeep/publisher.h"
+#include "raftd/upkeep/stall.h"
+#include "raftd/wal/wal.h"
+#include "raftd/wal/wal_thread.h"
+
+enum {
+    NS_PER_MS = 1000000,
+    SYNC_MEMORY_TIMEOUTS = 5, /* An idle disk shows no recovery, so a slow write is forgotten. */
+    /* After so long without a leader, a member that should lead last campaigns nevertheless. It may
+     * be the only one whose log is complete. */
+    HOLD_BACK_TIMEOUTS = 2,
+};
+
+static uint64_t election_ticks(const struct raftd *r)
+{
+    return r->self.conf->election_ms / r->self.conf->heartbeat_ms;
+}
+
+/* ---- what has been served ---- */
+
+void raftd_state_open(struct raftd *r)
+{
+    int e = served_open(&r->state.served, disk_member_dir(r->disk),
+                        wal_info(disk_wal(r->disk))->last_index, !r->self.conf->unsafe_no_fsync);
+
+    if (e != 0)
+        daemon_fatal(r->self.daemon, "cannot remove %s: %s", r->state.served.path, strerror(-e));
+    r->state.facts.served_index = r->state.served.index;
+}
+
+void raftd_state_on_hello(struct raftd *r, const struct proto_hello *hello)
+{
+    r->state.facts.keyspace_has_served = hello->has_served;
+    r->state.facts.replay_index = consensus_status(r->consensus)->commit_index;
+}
+
+/* The commit index moves only by a leader's word, and nothing above it is delivered. */
+static void note_served(struct raftd *r)
+{
+    consensus_refresh(r->consensus);
+    served_note(&r->state.served, consensus_status(r->consensus)->commit_index);
+}
+
+void raftd_state_before_delivery(struct raftd *r)
+{
+    struct served *served = &r->state.served;
+    int e;
+
+    if (!served->is_written)
+        return;
+    consensus_refresh(r->consensus);
+    if (raft_leader(consensus_raft(r->consensus)) == 0 &&
+        consensus_status(r->consensus)->commit_index <= served->index)
+        return;
+    e = served_withdraw(served);
+    if (e != 0)
+        daemon_fatal(r->self.daemon, "cannot remove %s: %s", served->path, strerror(-e));
+}
+
+void raftd_state_close(struct raftd *r)
+{
+    if (r->consensus != NULL && consensus_raft(r->consensus) != NULL) {
+        note_served(r);
+        served_write(&r->state.served, wal_info(disk_wal(r->disk))->last_index, true);
+    }
+    served_fini(&r->state.served);
+}
+
+/* ---- the facts ---- */
+
+static void measure_disk(struct raftd *r)
+{
+    struct raftd_state *s = &r->state;
+    uint64_t now_ms = self_now_ms(&r->self);
+    struct wal_thread_stats wal;
+
+    readies_get_stats(r->readies, &wal);
+    if (wal.syncs.count != s->sync_count) {
+        s->sync_ms =
+            (wal.syncs.ns_sum - s->sync_ns_sum) / (wal.syncs.count - s->sync_count) / NS_PER_MS;
+        s->synced_ms = now_ms;
+    } else if (now_ms - s->synced_ms >= SYNC_MEMORY_TIMEOUTS * r->self.conf->election_ms) {
+        s->sync_ms = 0;
+    }
+    s->sync_count = wal.syncs.count;
+    s->sync_ns_sum = wal.syncs.ns_sum;
+    s->facts.disk_busy_ms =
+        wal.busy_since_ns != 0 ? (loop_clock_ns() - wal.busy_since_ns) / NS_PER_MS : 0;
+    s->facts.disk_ms = MAX(s->facts.disk_busy_ms, s->sync_ms);
+    s->facts.quorum_disk_ms = states_quorum_disk_ms(r->states);
+}
+
+static void ask_about_leader(struct raftd *r, uint64_t leader)
+{
+    struct standing_facts *f = &r->state.facts;
+    struct member_report report;
+
+    f->leader_applied_index = 0;
+    if (leader == 0) {
+        f->has_quorum = false;
+    } else if (leader == r->self.member_id) {
+        f->has_quorum = r->state.hears_quorum || states_hears_quorum(r->states);
+        f->leader_applied_index = f->applied_index;
+    } else {
+        report = states_of(r->states, leader);
+        f->has_quorum = report.hears_you && states_hears(r->states, leader);
+        f->leader_applied_index = report.applied_index;
+    }
+}
+
+static void gather(struct raftd *r)
+{
+    const struct raft *raft = consensus_raft(r->consensus);
+    const struct raft_status *status = consensus_status(r->consensus);
+    struct standing_facts *f = &r->state.facts;
+
+    f->now_ms = self_now_ms(&r->self);
+    f->heartbeat_ms = r->self.conf->heartbeat_ms;
+    f->election_ms = r->self.conf->election_ms;
+    f->request_timeout_ms = r->self.request_timeout_ms;
+    f->has_lost_log = disk_loss(r->disk, NULL) != NULL;
+    f->has_lost_keyspace = *condition_repair_text(r->condition) != '\0';
+    if (raft == NULL)
+        return;
+    f->has_keyspace = stored_link_is_up(r->stored);
+    f->keyspace_is_stalled = f->has_keyspace && stall_is_fault(r->stall);
+    f->receives_snapshot = snap_receiver_source(r->snap_receiver) != 0;
+    f->is_named = roster_is_named(r->roster);
+    f->is_learner = status->is_learner;
+    f->is_removed = roster_is_removed(r->roster);
+    f->applied_index = feed_applied_index(r->feed);
+    f->start_index = publisher_start_index(r->publisher);
+    /* A follower learns only of commits within what it has acknowledged. */
+    f->is_overtaken = status->state != RAFT_LEADER || status->commit_index > status->stored_index;
+    ask_about_leader(r, raft_leader(raft));
+}
+
+/* ---- the result ---- */
+
+static void log_change(const struct raftd *r, enum member_state from, enum member_state to)
+{
+    const struct standing_facts *f = &r->state.facts;
+
+    if (to == MEMBER_SLOW)
+        log_warn("member state: slow; a WAL write takes %" PRIu64 " ms here and %" PRIu64
+                 " ms on a quorum of the others",
+                 f->disk_ms, f->quorum_disk_ms);
+    else
+        log_info("member state: %s (was %s)", member_rules(to)->name, member_rules(from)->name);
+}
+
+bool raftd_state_update(struct raftd *r)
+{
+    struct raftd_state *s = &r->state;
+    enum member_state before = s->standing.state, state;
+    struct raft *raft = consensus_raft(r->consensus);
+
+    gather(r);
+    state = standing_update(&s->standing, &s->facts);
+    steadiness_update(&s->steadiness, &(struct steadiness_facts){
+                                          .now_ms = s->facts.now_ms,
+                                          .election_ms = s->facts.election_ms,
+                                          .state = state,
+                                          .disk_ms = s->facts.disk_ms,
+                                          .reaches_quorum = s->hears_quorum,
+                                      });
+    states_set_own(r->states, &(struct member_report){
+                                  .state = state,
+                                  .priority = r->self.conf->leader_priority,
+                                  .applied_index = s->facts.applied_index,
+                                  .disk_ms = s->facts.disk_ms,
+                                  .disk_is_slow = s->standing.disk_is_slow,
+                                  .is_steady = s->steadiness.is_steady,
+                              });
+    if (raft != NULL)
+        raft_hold_back(raft, member_rules(state)->leads == MEMBER_LEADS_LAST &&
+                                 !consensus_status(r->consensus)->sole_voter &&
+                                 s->leaderless_ticks < HOLD_BACK_TIMEOUTS * election_ticks(r));
+    if (state != before)
+        log_change(r, before, state);
+    return state != before;
+}
+
+static void tick_without_leader(struct raftd *r)
+{
+    struct raftd_state *s = &r->state;
+    const struct raft_status *status = consensus_status(r->consensus);
+
+    if (++s->leaderless_ticks < election_ticks(r) / 2)
+        return;
+    note_served(r);
+    if (status->stored_index == status->last_index) /* Otherwise the disk may hang. */
+        served_write(&s->served, status->last_index, false);
+    if (s->wait_logged || s->standing.state != MEMBER_CATCHING_UP ||
+        s->facts.applied_index < s->facts.replay_index || !consensus_lacks_quorum(r->consensus))
+        return;
+    s->wait_logged = true;
+    log_warn("serving nothing until there is a quorum: before it crashed, this member may have "
+             "served entries up to %" PRIu64 ", and it knows only %" PRIu64 " to be committed",
+             s->facts.served_index, s->facts.applied_index);
+}
+
+void raftd_state_tick(struct raftd *r)
+{
+    const struct raft *raft = consensus_raft(r->consensus);
+
+    r->state.hears_quorum = states_hears_quorum(r->states);
+    if (raft == NULL)
+        return;
+    measure_disk(r);
+    if (raft_leader(raft) == 0)
+        tick_without_leader(r);
+    else
+        r->state.leaderless_ticks = 0;
+}

@@ -1,0 +1,122 @@
+/* Follows the disk, the lag and the quorum over time, and then takes the first state that applies. */
+#include "raftd/state/standing.h"
+
+#include <assert.h>
+#include "lib/util/macros.h"
+#include "lib/util/sim_bug.h"
+
+enum {
+    AWAY_TIMEOUTS = 2, /* A leader that exists is heard, or one is elected, within this time. */
+    SLOW_FACTOR = 4,  /* Equal disks differ by up to 2, because a write waits for the one before. */
+    SLOW_MS_MIN = 50, /* A faster write is never worth another leader. */
+    SLOW_TIMEOUTS = 2, /* spent waiting for slow writes, none of which is long enough by itself */
+    RETURN_TICKS = 2,
+};
+
+static void follow_disk(struct standing *s, const struct standing_facts *f)
+{
+    bool is_slower = f->disk_ms >= SLOW_MS_MIN && f->disk_ms / SLOW_FACTOR > f->quorum_disk_ms;
+
+    if (SIM_BUG(RESIGN_BLINDLY)) {
+        s->disk_is_slow = f->disk_busy_ms >= f->election_ms * 4 / 5;
+        return;
+    }
+    if (!is_slower) {
+        s->slow_ms = 0;
+        s->disk_is_slow = false;
+    } else if (f->is_overtaken && f->disk_busy_ms != 0) {
+        s->slow_ms += MIN(f->now_ms - s->updated_ms, f->heartbeat_ms);
+        s->disk_is_slow = s->disk_is_slow || f->disk_busy_ms >= f->election_ms * 3 / 5 ||
+                          s->slow_ms >= SLOW_TIMEOUTS * f->election_ms;
+    }
+}
+
+/* A round lasts until this member has applied what the leader had applied at its beginning. A
+ * member lags from a round that is overdue until one that is not (Raft thesis 4.2.1). */
+static void follow_leader(struct standing *s, const struct standing_facts *f)
+{
+    uint64_t round_ms = f->request_timeout_ms - f->election_ms;
+
+    if (f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms) {
+        s->was_away = true;
+        s->goal_index = 0;
+    }
+    if (!f->has_quorum)
+        return;
+    s->quorum_ms = f->now_ms;
+    if (s->goal_index != 0 && f->applied_index >= s->goal_index) {
+        s->is_lagging = s->is_lagging && f->now_ms > s->goal_due_ms;
+        s->goal_index = 0;
+    }
+    if (s->goal_index == 0 && f->applied_index >= f->leader_applied_index) {
+        s->is_lagging = false;
+        s->was_away = s->was_away && f->leader_applied_index == 0;
+    } else if (s->goal_index == 0) {
+        s->goal_index = f->leader_applied_index;
+        s->goal_due_ms = f->now_ms + (s->was_away ? RETURN_TICKS * f->heartbeat_ms : round_ms);
+        s->was_away = false;
+    } else if (f->now_ms > s->goal_due_ms) {
+        s->is_lagging = true;
+    }
+}
+
+/* A read index covers all that any member has served. Without a quorum the member's own record has
+ * to do, but not before a leader has had the time to show how old that state is. */
+static bool has_caught_up(const struct standing *s, const struct standing_facts *f)
+{
+    if (f->start_index != 0 && f->applied_index >= f->start_index)
+        return true;
+    return f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms &&
+           f->applied_index >= f->served_index;
+}
+
+static enum member_state state_once_served(const struct standing *s, const struct standing_facts *f)
+{
+    if (f->is_removed)
+        return MEMBER_REMOVED;
+    if (f->has_quorum && (s->is_lagging || f->receives_snapshot))
+        return MEMBER_LAGGING;
+    if (!f->has_keyspace || f->keyspace_is_stalled || f->disk_busy_ms >= f->request_timeout_ms)
+        return MEMBER_STALLED;
+    if (!f->has_quorum)
+        return MEMBER_NO_QUORUM;
+    if (f->is_learner)
+        return MEMBER_LEARNER;
+    return s->disk_is_slow ? MEMBER_SLOW : MEMBER_SERVING;
+}
+
+static enum member_state decide(const struct standing *s, const struct standing_facts *f)
+{
+    if (f->has_lost_log)
+        return MEMBER_REPAIRING_WAL;
+    if (f->has_lost_keyspace)
+        return MEMBER_REPAIRING_KEYSPACE;
+    /* Requests wait for a stored that restarts quickly. It admits none until it has replayed. */
+    if (s->has_served && f->now_ms - s->keyspace_ms < f->election_ms)
+        return state_once_served(s, f);
+    if (!f->has_keyspace || f->keyspace_is_stalled)
+        return MEMBER_STARTING;
+    if (f->applied_index < f->replay_index)
+        return MEMBER_CATCHING_UP;
+    if (f->keyspace_has_served)
+        return state_once_served(s, f);
+    if (!f->is_named)
+        return MEMBER_JOINING;
+    return has_caught_up(s, f) ? state_once_served(s, f) : MEMBER_CATCHING_UP;
+}
+
+enum member_state standing_update(struct standing *s, const struct standing_facts *f)
+{
+    assert(f->now_ms >= s->updated_ms);
+    assert(f->request_timeout_ms > f->election_ms);
+    if (s->updated_ms == 0 || (!s->has_served && !f->has_keyspace))
+        s->quorum_ms = f->now_ms;
+    if (f->has_keyspace && f->applied_index >= f->replay_index)
+        s->keyspace_ms = f->now_ms;
+    follow_disk(s, f);
+    follow_leader(s, f);
+    s->state = decide(s, f);
+    s->has_served = s->has_served || member_rules(s->state)->serves;
+    s->updated_ms = f->now_ms;
+    return s->state;
+}

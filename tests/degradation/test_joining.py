@@ -1,0 +1,101 @@
+"""A member serves nothing from a state that is older than its admission, or than one that it has served."""
+
+import json
+import shutil
+
+from lib import Cluster, Failure, error_of, expect, options, until
+
+SECRET = '{"key": "c2VjcmV0", "serializable": true}'
+COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'
+
+
+def fill(member, count):
+    with member.client() as client:
+        for i in range(count):
+            client.put(f"key{i}", "x" * 1000)
+
+
+def first_response(member, body):
+    """The first one that is not a timeout or a refused connection."""
+    def ask():
+        status, text = member.http("/v3/kv/range", body)
+        return json.loads(text) if status not in (0, 503) else None
+    return until(f"{member} responds", ask, pause_s=0.002)
+
+
+def test_new_member_knows_of_auth():
+    with Cluster(1) as cluster:
+        first = cluster.start().members[0]
+        with first.client() as client:
+            client.put("secret", "value")
+        fill(first, 2000)
+        cluster.enable_auth()
+        member = cluster.add_member()
+        member.start()
+        expect("an anonymous read", first_response(member, SECRET).get("message"), "etcdserver: user name is empty")
+
+
+def test_late_initial_member_has_all_keys():
+    with Cluster(3) as cluster:
+        *early, late = cluster.members
+        for member in early:
+            member.start()
+        for member in early:
+            member.wait_healthy()
+        fill(early[0], 2000)
+        late.start()
+        expect("the keys of the first response", first_response(late, COUNT).get("count"), "2000")
+
+
+def test_returning_member_knows_of_auth():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member, other = cluster.followers()
+        with member.client() as client:
+            client.put("secret", "value")
+        member.stop()
+        fill(other, 2000)
+        cluster.members.remove(member)
+        cluster.enable_auth()
+        cluster.members.append(member)
+        member.start()
+        expect("an anonymous read", first_response(member, SECRET).get("message"), "etcdserver: user name is empty")
+
+
+def test_crash_without_quorum_serves_nothing_older():
+    """The last write's commit is not in the WAL, and the keyspace has lost the write."""
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        with member.client() as client:
+            client.put("secret", "value")
+        for each in [member, *(m for m in cluster.members if m is not member)]:
+            each.crash()
+        shutil.rmtree(f"{member.data_dir}/member/db")
+        member.start()
+        status, text = until("a response", lambda: (r := member.http("/v3/kv/range", SECRET, 30))[0] and r)
+        if status == 200 and "kvs" not in json.loads(text):
+            raise Failure(f"the member has served the key, and now says: {text}")
+        for other in cluster.members:
+            if other is not member:
+                other.start()
+        expect("the keys with a quorum", first_response(member, SECRET).get("count"), "1")
+
+
+@options(cases=("stop", "crash"))
+def test_restart_without_quorum_serves(how):
+    """The log ends with an entry that no quorum has seen."""
+    with Cluster(3) as cluster:
+        cluster.start()
+        leader, followers = cluster.wait_leader(), cluster.followers()
+        with leader.client() as client:
+            client.put("secret", "value")
+            for follower in followers:
+                follower.freeze()
+            expect("a put without a quorum fails", error_of(client.put, "other", "value", timeout=1) is not None)
+        for follower in followers:
+            follower.crash()
+        until("the leader has no quorum", lambda: "no leader for" in leader.log())
+        getattr(leader, how)()
+        leader.start()
+        expect("the keys", first_response(leader, SECRET).get("count"), "1")
