@@ -318,6 +318,7 @@ static void make_proposer(struct raftd *r)
         .peers = r->peers,
         .members = roster_members(r->roster),
         .logs = r->logs,
+        .states = r->states,
         .role = r->role,
     });
     r->proposer = proposer_new(&(struct proposer_args){

@@ -2,6 +2,7 @@
 #include "raftd/members/reconfig.h"
 
 #include "lib/proto/outcome.h"
+#include "lib/util/sim_bug.h"
 #include "raftd/members/table.h"
 
 static bool is_voter(const struct raftd_member *m)
@@ -39,20 +40,28 @@ static bool has_quorum(struct count n)
     return n.started >= n.voters / 2 + 1;
 }
 
-static size_t count_connected(const struct reconfig_view *v, size_t *ret_voters)
+static enum member_counts counts_of(const struct reconfig_view *v, uint64_t id)
 {
-    size_t connected = 0, voters = 0;
+    if (id != v->self && !v->seen(v->user, id))
+        return MEMBER_COUNTS_NOT;
+    return SIM_BUG(REPAIRING_COUNTS) ? MEMBER_COUNTS_FULLY
+                                     : member_rules(v->state(v->user, id))->counts;
+}
+
+/* The voters other than `except` that count at least so much. With `steady`, only those that have
+ * been connected for a while. */
+static size_t count_able(const struct reconfig_view *v, uint64_t except, enum member_counts least,
+                         bool steady)
+{
+    size_t able = 0;
 
     for (size_t i = 0; i < v->members->count; i++) {
         const struct raftd_member *m = &v->members->list[i];
 
-        if (!is_voter(m))
-            continue;
-        voters++;
-        connected += m->id == v->self || v->connected(v->user, m->id);
+        able += is_voter(m) && m->id != except && counts_of(v, m->id) >= least &&
+                (!steady || m->id == v->self || v->connected(v->user, m->id));
     }
-    *ret_voters = voters;
-    return connected;
+    return able;
 }
 
 /* The voters that have started and are connected must be a quorum of the enlarged cluster. A learner
@@ -60,7 +69,7 @@ static size_t count_connected(const struct reconfig_view *v, size_t *ret_voters)
 static int may_add(const struct reconfig_view *v, bool as_learner)
 {
     struct count n = count_voters(v, 0);
-    size_t voters, connected = count_connected(v, &voters);
+    size_t voters = n.voters, connected = count_able(v, 0, MEMBER_COUNTS_FULLY, true);
 
     n.voters++;
     if (!as_learner && !(n.started == 1 && n.voters == 2) && !has_quorum(n))
@@ -68,25 +77,49 @@ static int may_add(const struct reconfig_view *v, bool as_learner)
     return voters == 1 || connected > (voters + 1) / 2 ? 0 : OUT_UNHEALTHY;
 }
 
-/* The remaining voters must have a quorum that has started and is connected. A member that is
- * down is no part of the current quorum, so removing it costs nothing. */
+/* The remaining voters must have a quorum that has started and is healthy. If the member is not
+ * healthy itself, removing it is the remedy, and the others need only be able to vote. */
 static int may_remove(const struct reconfig_view *v, uint64_t id)
 {
     const struct raftd_member *m = raftd_members_find(v->members, id);
-    size_t voters, connected;
+    struct count rest = count_voters(v, id);
+    size_t able;
 
     if (m != NULL && !m->removed && m->is_learner)
         return 0;
-    if (!has_quorum(count_voters(v, id)))
+    if (!has_quorum(rest))
         return OUT_MEMBER_NOT_ENOUGH_STARTED;
-    if (id != v->self && !v->seen(v->user, id))
+    if (m == NULL || m->removed)
         return 0;
-    connected = count_connected(v, &voters);
-    return connected - 1 < 1 + (voters - 1) / 2 ? OUT_UNHEALTHY : 0;
+    able = counts_of(v, id) == MEMBER_COUNTS_FULLY
+               ? count_able(v, id, MEMBER_COUNTS_FULLY, true)
+               : count_able(v, id, MEMBER_COUNTS_AS_VOTE, false);
+    return able > rest.voters / 2 && count_able(v, id, MEMBER_COUNTS_FULLY, false) != 0
+               ? 0
+               : OUT_UNHEALTHY;
+}
+
+/* No setting allows this: a repair needs a source. */
+static bool removes_last_keyspace(const struct reconfig_view *v, uint64_t id)
+{
+    size_t rest = 0;
+
+    for (size_t i = 0; i < v->members->count; i++) {
+        const struct raftd_member *m = &v->members->list[i];
+
+        if (!is_voter(m) || m->id == id)
+            continue;
+        if ((m->id != v->self && !v->seen(v->user, m->id)) ||
+            !member_is_under_repair(v->state(v->user, m->id)) || SIM_BUG(REPAIRING_COUNTS))
+            return false;
+        rest++;
+    }
+    return rest != 0;
 }
 
 static int may_promote(const struct reconfig_view *v, uint64_t id)
 {
+    const struct raftd_member *m = raftd_members_find(v->members, id);
     struct count n = count_voters(v, 0);
     uint64_t match;
 
@@ -95,7 +128,13 @@ static int may_promote(const struct reconfig_view *v, uint64_t id)
         return OUT_LEARNER_NOT_READY;
     n.voters++;
     n.started++;
-    return v->strict && !has_quorum(n) ? OUT_MEMBER_NOT_ENOUGH_STARTED : 0;
+    if (v->strict && !has_quorum(n))
+        return OUT_MEMBER_NOT_ENOUGH_STARTED;
+    if (!v->strict || m == NULL || m->removed || !m->is_learner)
+        return 0;
+    if (counts_of(v, id) != MEMBER_COUNTS_FULLY)
+        return OUT_LEARNER_NOT_READY;
+    return count_able(v, 0, MEMBER_COUNTS_FULLY, false) + 1 > n.voters / 2 ? 0 : OUT_UNHEALTHY;
 }
 
 static int check_strict(const struct reconfig_view *v, const struct proto_conf_change *c)
@@ -105,6 +144,8 @@ static int check_strict(const struct reconfig_view *v, const struct proto_conf_c
     case PROTO_CONF_ADD_LEARNER:
         return v->strict ? may_add(v, c->op == PROTO_CONF_ADD_LEARNER) : 0;
     case PROTO_CONF_REMOVE:
+        if (removes_last_keyspace(v, c->member.id))
+            return OUT_UNHEALTHY;
         return v->strict ? may_remove(v, c->member.id) : 0;
     case PROTO_CONF_PROMOTE:
         return may_promote(v, c->member.id);

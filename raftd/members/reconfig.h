@@ -1,8 +1,9 @@
 /*
  * The rules for whether a membership change may be tried now. As etcd's strict-reconfig-check, they
- * refuse a change that could cost the cluster its quorum. They also refuse to promote a learner
- * that is far behind. The leader asks them before it makes an entry; raftd_members_check decides
- * again when the entry is executed.
+ * refuse a change that could cost the cluster its quorum, and a member counts only as far as its
+ * state allows. They also refuse to promote a learner that is far behind, and to remove the last
+ * intact keyspace. The leader asks them before it makes an entry; raftd_members_check decides again
+ * when the entry is executed.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
 #define CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
@@ -11,6 +12,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/proto/entry.h"
+#include "lib/proto/member_state.h"
 
 struct raftd_members;
 
@@ -25,6 +27,8 @@ struct reconfig_view {
      * Neither is asked about the leader itself. */
     bool (*connected)(void *user, uint64_t id);
     bool (*seen)(void *user, uint64_t id);
+    /* Asked about the leader, and about members that are seen. */
+    enum member_state (*state)(void *user, uint64_t id);
     /* Returns false for a member that is not in the configuration. */
     bool (*match)(void *user, uint64_t id, uint64_t *ret_index);
     void *user;

@@ -16,6 +16,8 @@
 #include "raftd/peer/peers.h"
 #include "raftd/requests/role.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
+#include "raftd/state/successor.h"
 
 enum { HEALTH_INTERVAL_MS = 5000 }; /* as in etcd */
 
@@ -66,6 +68,13 @@ static bool seen(void *user, uint64_t id)
     return is_alive(user, id, 0);
 }
 
+static enum member_state state_of(void *user, uint64_t id)
+{
+    const struct changes *ch = user;
+
+    return states_of(ch->args.states, id).state;
+}
+
 static bool match(void *user, uint64_t id, uint64_t *ret_index)
 {
     const struct changes *ch = user;
@@ -86,6 +95,7 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
                                  .leader_match = consensus_status(ch->args.consensus)->stored_index,
                                  .connected = connected,
                                  .seen = seen,
+                                 .state = state_of,
                                  .match = match,
                                  .user = ch};
 
@@ -110,21 +120,17 @@ static int check_conf(struct changes *ch, struct bytes payload, struct proto_con
 static bool hand_over(struct changes *ch)
 {
     struct raft *raft = consensus_raft(ch->args.consensus);
-    uint64_t best = 0, best_index = 0, index;
+    struct successor_candidate list[RAFT_MEMBERS_MAX];
+    size_t count = 0;
+    uint64_t best;
 
     if (ch->handover_term == raft_get_term(raft))
         return false;
     ch->handover_term = raft_get_term(raft);
-    for (size_t i = 0; i < ch->args.members->count; i++) {
-        const struct raftd_member *m = &ch->args.members->list[i];
-
-        if (m->id != ch->args.self->member_id && !m->removed && !m->is_learner && seen(ch, m->id) &&
-            peers_knows_handover(ch->args.peers, m->id) && match(ch, m->id, &index) &&
-            index > best_index) {
-            best = m->id;
-            best_index = index;
-        }
-    }
+    for (size_t i = 0, all = states_list_candidates(ch->args.states, raft, list); i < all; i++)
+        if (peers_knows_handover(ch->args.peers, list[i].id))
+            list[count++] = list[i];
+    best = successor_best(list, count);
     if (best == 0 || raft_transfer_leader(raft, best) != 0)
         return false;
     consensus_arm(ch->args.consensus);

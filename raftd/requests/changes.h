@@ -17,6 +17,7 @@ struct proto_conf_change;
 struct raftd_members;
 struct raftd_self;
 struct role;
+struct states;
 
 struct changes_args {
     const struct raftd_self *self;
@@ -24,6 +25,7 @@ struct changes_args {
     struct peers *peers;
     const struct raftd_members *members;
     struct peer_logs *logs;
+    const struct states *states;
     struct role *role;
 };
 

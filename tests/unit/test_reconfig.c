@@ -16,7 +16,27 @@ struct world {
     uint64_t match;        /* of every learner */
     bool lax;
     uint64_t learners_max;
+    /* Per member: 'k' repairs its keyspace, 'w' its WAL, 'c' catches up, 's' is slow, else serving. */
+    const char *states;
 };
+
+static enum member_state state(void *user, uint64_t id)
+{
+    const struct world *w = user;
+
+    switch (w->states != NULL ? w->states[id - 1] : '.') {
+    case 'k':
+        return MEMBER_REPAIRING_KEYSPACE;
+    case 'w':
+        return MEMBER_REPAIRING_WAL;
+    case 'c':
+        return MEMBER_CATCHING_UP;
+    case 's':
+        return MEMBER_SLOW;
+    default:
+        return MEMBER_SERVING;
+    }
+}
 
 static bool connected(void *user, uint64_t id)
 {
@@ -53,6 +73,7 @@ static int check(const struct world *w, enum proto_conf_op op, uint64_t id, cons
                                  .leader_match = 1000,
                                  .connected = connected,
                                  .seen = seen,
+                                 .state = state,
                                  .match = match,
                                  .user = (void *)(uintptr_t)w};
     struct proto_conf_change change = {.op = op, .member = {.id = id, .peer_urls = bytes_str(url)}};
@@ -152,6 +173,27 @@ Test(reconfig, table)
         {{"VvvL", "+--+", .match = 1000}, PROTO_CONF_PROMOTE, 4, "",
          OUT_MEMBER_NOT_ENOUGH_STARTED},
         {{"VvvL", "+--+", .match = 1000, .lax = true}, PROTO_CONF_PROMOTE, 4, "", 0},
+        /* members that are connected, but not healthy */
+        {{"VVV", "+++", .states = "..w"}, PROTO_CONF_REMOVE, 2, "", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "..k"}, PROTO_CONF_REMOVE, 2, "", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "..c"}, PROTO_CONF_REMOVE, 1, "", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "..s"}, PROTO_CONF_REMOVE, 2, "", 0},
+        {{"VVV", "+++", .states = "..w"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "+~+", .states = "..k"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "+++", .states = ".kk"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "+-+", .states = "..k"}, PROTO_CONF_REMOVE, 3, "", OUT_UNHEALTHY}, /* it votes */
+        {{"VVV", "+++", .states = "kkc"}, PROTO_CONF_REMOVE, 3, "", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "..w", .lax = true}, PROTO_CONF_REMOVE, 2, "", 0},
+        {{"VV", "++", .states = ".k", .lax = true}, PROTO_CONF_REMOVE, 1, "", OUT_UNHEALTHY},
+        {{"VVVVV", "+++++", .states = "....w"}, PROTO_CONF_REMOVE, 2, "", 0},
+        {{"VVV", "+++", .states = "..w"}, PROTO_CONF_ADD_VOTER, 9, "http://x:1", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "k.."}, PROTO_CONF_ADD_VOTER, 9, "http://x:1", OUT_UNHEALTHY},
+        {{"VL", "++", .match = 1000, .states = ".w"}, PROTO_CONF_PROMOTE, 2, "",
+         OUT_LEARNER_NOT_READY},
+        {{"VL", "+-", .match = 1000}, PROTO_CONF_PROMOTE, 2, "", OUT_LEARNER_NOT_READY},
+        {{"VVVL", "++++", .match = 1000, .states = "..w."}, PROTO_CONF_PROMOTE, 4, "", 0},
+        {{"VVVL", "++++", .match = 1000, .states = ".kw."}, PROTO_CONF_PROMOTE, 4, "",
+         OUT_UNHEALTHY},
         /* moving */
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://x:1", 0},
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://2:1", 0},
