@@ -498,8 +498,7 @@ static void make_upkeep(struct raftd *r)
     r->leadership = leadership_new(&(struct leadership_args){
         .self = &r->self,
         .consensus = r->consensus,
-        .peers = r->peers,
-        .readies = r->readies,
+        .states = r->states,
     });
     r->corruption = corruption_new(&(struct corruption_args){
         .self = &r->self,

@@ -10,19 +10,19 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
-#include "raftd/peer/peers.h"
-#include "raftd/replication/readies.h"
+#include "raftd/raftd_conf.h"
 #include "raftd/self.h"
-#include "raftd/wal/wal_thread.h"
-
-enum { DISK_RESIGN_PAUSE = 4 }; /* election timeouts between two resignations */
+#include "raftd/state/states.h"
+#include "raftd/state/successor.h"
 
 struct leadership {
     struct leadership_args args;
     bool handing_over;
     uint64_t handover_until_ms;
     uint64_t offered_ms; /* when the current successor was chosen */
-    uint64_t disk_resigned_ms, disk_resignations;
+    struct successor_search search;
+    uint64_t search_term;
+    uint64_t disk_resignations;
     uint64_t ticked_ms; /* 0: there was no tick yet */
     uint64_t heartbeats_late;
 };
@@ -42,43 +42,20 @@ void leadership_free(struct leadership *l)
 
 /* ---- an orderly stop ---- */
 
-static bool may_succeed(const struct leadership *l, uint64_t id, struct raft_progress *ret)
+static size_t list_candidates(const struct leadership *l, struct successor_candidate *ret)
 {
-    return id != l->args.self->member_id &&
-           raft_get_progress(consensus_raft(l->args.consensus), id, ret) && ret->recently_active &&
-           peers_is_up(l->args.peers, id);
+    return states_list_candidates(l->args.states, consensus_raft(l->args.consensus), ret);
 }
 
-static uint64_t best_successor(const struct leadership *l)
+static uint64_t best_successor(const struct leadership *l, uint64_t except)
 {
-    const struct raft_conf *conf = raft_get_conf(consensus_raft(l->args.consensus));
-    uint64_t best = 0, best_match = 0;
+    struct successor_candidate list[RAFT_MEMBERS_MAX];
+    size_t count = 0;
 
-    for (uint32_t i = 0; i < conf->voter_count; i++) {
-        struct raft_progress p;
-
-        if (may_succeed(l, conf->voters[i], &p) && p.match_index >= best_match) {
-            best = p.id;
-            best_match = p.match_index;
-        }
-    }
-    return best;
-}
-
-/* Returns the next voter in the order of ids, wrapping around. */
-static uint64_t next_successor(const struct leadership *l, uint64_t after)
-{
-    const struct raft_conf *conf = raft_get_conf(consensus_raft(l->args.consensus));
-    uint64_t next = 0;
-
-    for (uint32_t i = 0; i < conf->voter_count; i++) {
-        uint64_t id = conf->voters[i];
-        struct raft_progress p;
-
-        if (may_succeed(l, id, &p) && (next == 0 || id - after - 1 < next - after - 1))
-            next = id;
-    }
-    return next;
+    for (size_t i = 0, all = list_candidates(l, list); i < all; i++)
+        if (list[i].id != except)
+            list[count++] = list[i];
+    return successor_best(list, count);
 }
 
 static bool offer(struct leadership *l, uint64_t to)
@@ -94,14 +71,12 @@ static bool offer(struct leadership *l, uint64_t to)
 /* A member whose stored is stalled ignores the offer, so the next one is tried. */
 static void offer_to_next(struct leadership *l)
 {
-    uint64_t current = raft_transferee(consensus_raft(l->args.consensus)), next;
+    uint64_t current = raft_transferee(consensus_raft(l->args.consensus));
 
     if (current == 0 ||
         self_now_ms(l->args.self) - l->offered_ms < l->args.self->conf->election_ms / 2)
         return;
-    next = next_successor(l, current);
-    if (next != current)
-        offer(l, next);
+    offer(l, best_successor(l, current));
 }
 
 static void handed_over(struct leadership *l)
@@ -116,7 +91,7 @@ void leadership_hand_over(struct leadership *l)
         return;
     l->handing_over = true;
     l->handover_until_ms = self_now_ms(l->args.self) + 2 * l->args.self->conf->election_ms;
-    if (!consensus_is_leader(l->args.consensus) || !offer(l, best_successor(l)))
+    if (!consensus_is_leader(l->args.consensus) || !offer(l, best_successor(l, 0)))
         handed_over(l);
 }
 
@@ -135,34 +110,48 @@ static void check_handover(struct leadership *l)
         offer_to_next(l);
 }
 
-/* ---- a disk that hangs ---- */
+/* ---- a better member ---- */
 
-/* A leader whose disk hangs still sends heartbeats, so no other member would ever campaign. */
-static void check_disk(struct leadership *l)
+static void seek_better(struct leadership *l)
 {
-    struct wal_thread_stats stats;
-    uint64_t now = self_now_ms(l->args.self);
+    const struct member_report *own = states_own(l->args.states);
+    const struct raft_status *status = consensus_status(l->args.consensus);
+    struct raft *raft = consensus_raft(l->args.consensus);
+    struct successor_candidate list[RAFT_MEMBERS_MAX];
+    uint64_t to;
 
-    readies_get_stats(l->args.readies, &stats);
-    if (stats.busy_since_ns == 0 || !consensus_is_leader(l->args.consensus) ||
-        consensus_status(l->args.consensus)->sole_voter ||
-        loop_clock_ns() - stats.busy_since_ns <
-            raft_patience(l->args.self->conf->election_ms) * 1000000 ||
-        now - l->disk_resigned_ms < DISK_RESIGN_PAUSE * l->args.self->conf->election_ms)
+    if (!consensus_is_leader(l->args.consensus) || l->handing_over || raft_transferee(raft) != 0)
         return;
-    log_error("no write to the log was completed for %" PRIu64 " ms, giving up leadership",
-              (loop_clock_ns() - stats.busy_since_ns) / 1000000);
-    l->disk_resigned_ms = now;
-    l->disk_resignations++;
-    raft_step_down(consensus_raft(l->args.consensus));
-    consensus_arm(l->args.consensus);
+    if (l->search_term != raft_get_term(raft))
+        l->search = (struct successor_search){0};
+    l->search_term = raft_get_term(raft);
+    to = successor_search_tick(&l->search, &(struct successor_view){
+                                               .now_ms = self_now_ms(l->args.self),
+                                               .election_ms = l->args.self->conf->election_ms,
+                                               .last_index = status->last_index,
+                                               .priority = own->priority,
+                                               .disk_is_slow = own->disk_is_slow,
+                                               .candidates = list,
+                                               .candidate_count = list_candidates(l, list),
+                                           });
+    if (to == 0)
+        return;
+    if (own->disk_is_slow) {
+        log_error("a write to the log takes %" PRIu64 " ms, much longer than on a quorum of the "
+                  "others; giving up leadership",
+                  own->disk_ms);
+        l->disk_resignations++;
+    } else {
+        log_info("member %016" PRIx64 " has a higher leader-priority", to);
+    }
+    offer(l, to);
 }
 
 /* ---- the tick ---- */
 
 void leadership_tick(struct leadership *l)
 {
-    check_disk(l);
+    seek_better(l);
     check_handover(l);
 }
 

@@ -1,6 +1,6 @@
 /*
- * Gives leadership away when this member should not keep it: the member is being stopped, or its
- * disk hangs. succession.h covers a stalled stored.
+ * Gives leadership away when this member should not keep it: the member is being stopped, or
+ * state/successor.h finds a better one. succession.h covers a stalled stored.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_LEADERSHIP_H
 #define CONCLAVE_RAFTD_UPKEEP_LEADERSHIP_H
@@ -9,15 +9,13 @@
 
 struct consensus;
 struct leadership;
-struct peers;
 struct raftd_self;
-struct readies;
+struct states;
 
 struct leadership_args {
     const struct raftd_self *self;
     struct consensus *consensus;
-    struct peers *peers;
-    struct readies *readies;
+    const struct states *states;
 };
 
 struct leadership *leadership_new(const struct leadership_args *args);
