@@ -304,7 +304,6 @@ static void make_proposer(struct raftd *r)
         .consensus = r->consensus,
         .stored = r->stored,
         .gateways = r->gateways,
-        .peers = r->peers,
         .states = r->states,
         .roster = r->roster,
         .hashes = r->hashes,

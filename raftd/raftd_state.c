@@ -221,14 +221,23 @@ static void tick_without_leader(struct raftd *r)
              s->facts.served_index, s->facts.applied_index);
 }
 
+/* Earlier releases order candidates by ID, and two that each expect the other to give way stall. */
+static uint32_t rank_in_elections(const struct raftd *r)
+{
+    if (r->state.standing.disk_is_slow || !states_all_upgraded(r->states))
+        return 0;
+    return (uint32_t)MIN(r->self.conf->leader_priority, (uint64_t)UINT32_MAX - 1) + 1;
+}
+
 void raftd_state_tick(struct raftd *r)
 {
-    const struct raft *raft = consensus_raft(r->consensus);
+    struct raft *raft = consensus_raft(r->consensus);
 
     r->state.hears_quorum = states_hears_quorum(r->states);
     if (raft == NULL)
         return;
     measure_disk(r);
+    raft_set_rank(raft, rank_in_elections(r));
     if (raft_leader(raft) == 0)
         tick_without_leader(r);
     else

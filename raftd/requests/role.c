@@ -21,8 +21,6 @@
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/roster.h"
-#include "raftd/members/table.h"
-#include "raftd/peer/peers.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
 
@@ -51,20 +49,6 @@ void role_free(struct role *ro)
     free(ro);
 }
 
-static bool all_upgraded(const struct role *ro)
-{
-    const struct raftd_members *members = roster_members(ro->args.roster);
-
-    for (size_t i = 0; i < members->count; i++) {
-        const struct raftd_member *m = &members->list[i];
-
-        if (!m->removed && m->id != ro->args.self->member_id &&
-            !peers_knows_states(ro->args.peers, m->id))
-            return false;
-    }
-    return true;
-}
-
 void role_get_status(struct role *ro, struct proto_raft_status *ret)
 {
     struct raft *raft = consensus_raft(ro->args.consensus);
@@ -90,7 +74,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->is_learner = status->is_learner;
     ret->is_removed = roster_is_removed(ro->args.roster);
     ret->local_reads = ro->granted;
-    ret->all_upgraded = all_upgraded(ro);
+    ret->all_upgraded = states_all_upgraded(ro->args.states);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -130,7 +114,7 @@ bool role_push(struct role *ro, bool grant)
         told->member_state == states_own(ro->args.states)->state &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
         told->is_removed == roster_is_removed(ro->args.roster) &&
-        told->all_upgraded == all_upgraded(ro) && grant == ro->granted)
+        told->all_upgraded == states_all_upgraded(ro->args.states) && grant == ro->granted)
         return false;
     role_get_status(ro, &now);
     now.local_reads = grant;

@@ -13,7 +13,6 @@ struct feed;
 struct gateways;
 struct hashes;
 struct identity;
-struct peers;
 struct proto_raft_status;
 struct raftd_self;
 struct role;
@@ -27,7 +26,6 @@ struct role_args {
     struct consensus *consensus;
     struct stored_link *stored;
     struct gateways *gateways;
-    struct peers *peers;
     const struct states *states;
     struct roster *roster;
     struct hashes *hashes;

@@ -190,6 +190,18 @@ struct member_report states_of(const struct states *s, uint64_t id)
     return i < s->row_count && s->rows[i].has_report ? s->rows[i].report : unknown;
 }
 
+bool states_all_upgraded(const struct states *s)
+{
+    for (size_t i = 0; i < s->args.members->count; i++) {
+        const struct raftd_member *m = &s->args.members->list[i];
+
+        if (!m->removed && m->id != s->args.self->member_id &&
+            !peers_knows_states(s->args.peers, m->id))
+            return false;
+    }
+    return true;
+}
+
 bool states_hears(const struct states *s, uint64_t id)
 {
     struct peer_stats stats;

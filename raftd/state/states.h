@@ -49,6 +49,8 @@ const struct member_report *states_own(const struct states *s);
 /* Of any member, this one included. One that is down or has not reported yet is starting. */
 struct member_report states_of(const struct states *s, uint64_t id);
 
+/* Whether every other member ran a release that reports states when it was last reached. */
+bool states_all_upgraded(const struct states *s);
 /* Whether a frame of that member has arrived within standing_silence_ms, and it can be reached. */
 bool states_hears(const struct states *s, uint64_t id);
 /* Whether this member and the voters that it hears are a quorum. */
