@@ -43,7 +43,7 @@ static void on_engine_fatal(void *user, const char *text)
 {
     const struct build *b = user;
 
-    /* any thread, and nothing can be saved: the next run begins anew */
+    /* any thread, and nothing can be saved: scratch.c removes the directory */
     fprintf(stderr, "Error: %s: %s\n", b->args->dir, text);
     _exit(1);
 }
@@ -158,6 +158,7 @@ static int write_log(struct build *b)
     struct wal *wal = NULL;
     int e = mkdir(snap_dir, 0700) == 0 ? tree_make_parents(wal_dir, 0700) : -errno;
 
+    b->result->has_made_wal_dir = e == 0 && *a->wal_dir != '\0' && access(wal_dir, F_OK) != 0;
     if (e == 0)
         e = wal_create(&options, &a->who, &first, &wal, &why);
     if (e == 0 && a->fill_log != NULL) {
@@ -229,7 +230,5 @@ int member_build(const struct member_build_args *args, struct member_build_resul
         e = write_identity(&b, member);
     if (e == 0 && ((e = tree_sync(member)) != 0 || (e = tree_sync(args->dir)) != 0))
         fail(&b, e, args->dir);
-    if (e != 0)
-        tree_remove(args->dir);
     return e;
 }

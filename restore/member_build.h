@@ -38,9 +38,10 @@ struct member_build_args {
 
 struct member_build_result {
     struct kv_import_result imported;
+    bool has_made_wal_dir; /* also after a failure */
 };
 
-/* 0, or negative with *ret_error (free()) and nothing left behind. */
+/* 0, or negative with *ret_error (free()). The caller removes what is left (scratch.h). */
 int member_build(const struct member_build_args *args, struct member_build_result *ret,
                  char **ret_error);
 

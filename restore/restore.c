@@ -17,6 +17,7 @@
 #include "raftd/members/boot_cluster.h"
 #include "restore/member_build.h"
 #include "restore/member_export.h"
+#include "restore/scratch.h"
 #include "lib/util/tree.h"
 
 enum { FIRST_TERM = 1 /* as etcd's restore */ };
@@ -31,6 +32,7 @@ struct restore {
     char *building; /* the data directory until it is complete */
     bool inside;    /* that is in the data directory, which exists: it may be a mount point */
     char *wal_dir;  /* "": none given */
+    bool is_in_place;
     struct loop *loop;
     uint64_t member_key_count; /* of the member that is copied */
     struct member_build_result built;
@@ -164,6 +166,7 @@ static int put_in_place(struct restore *r)
     CLEANUP(freep) char *parent = xasprintf(r->inside ? "%s" : "%s/..", data_dir);
     int e = rename(r->inside ? member : r->building, place) == 0 ? 0 : -errno;
 
+    r->is_in_place = e == 0;
     if (e == 0 && r->inside && rmdir(r->building) != 0)
         e = -errno;
     if (e == 0)
@@ -197,9 +200,7 @@ static int build(struct restore *r)
         *r->error = xasprintf(
             "%s; use another backup, or --skip-hash-check to restore what is left", cause);
     }
-    if (e != 0)
-        return e;
-    if (r->args->member_dir != NULL && !r->args->without_v3 &&
+    if (e == 0 && r->args->member_dir != NULL && !r->args->without_v3 &&
         r->built.imported.key_count != r->member_key_count) {
         *r->error =
             xasprintf("the copy has %" PRIu64 " keys, but the index of %s has %" PRIu64,
@@ -208,8 +209,9 @@ static int build(struct restore *r)
     }
     if (e == 0)
         e = put_in_place(r);
-    if (e != 0)
-        tree_remove(r->building);
+    /* It would make the next run refuse to start. */
+    if (e != 0 && r->built.has_made_wal_dir && !r->is_in_place)
+        tree_remove(r->wal_dir);
     return e;
 }
 
@@ -257,10 +259,13 @@ int restore_member(const struct restore_args *args, char **ret_summary, char **r
     r.wal_dir = xstrdup(args->wal_dir != NULL ? args->wal_dir : "");
     r.inside = access(data_dir, F_OK) == 0;
     r.building = xasprintf(r.inside ? "%s/" BUILDING : "%s." BUILDING, data_dir);
-    r.loop = loop_new();
-    e = r.loop != NULL ? check_places(&r) : fail(&r, -EMFILE, "event loop");
+    e = check_places(&r);
     if (e == 0)
         e = plan_cluster(&r);
+    if (e == 0 && (e = scratch_guard(r.building)) != 0)
+        fail(&r, e, "fork");
+    if (e == 0 && (r.loop = loop_new()) == NULL)
+        e = fail(&r, -EMFILE, "event loop");
     if (e == 0)
         e = open_file(&r);
     if (e == 0)

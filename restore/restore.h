@@ -18,7 +18,7 @@ struct restore_args {
 };
 
 /* 0 with a line for people in *ret_summary, or negative with *ret_error; free() either. Refusals
- * have etcd's words. */
+ * have etcd's words. It may return in a child process (scratch.h). */
 int restore_member(const struct restore_args *args, char **ret_summary, char **ret_error);
 
 #endif

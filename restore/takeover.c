@@ -23,6 +23,7 @@
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
+#include "restore/scratch.h"
 #include "restore/takeover_place.h"
 #include "lib/util/tree.h"
 #include "stored/kv/etcd_buckets.h"
@@ -388,7 +389,7 @@ static char *describe(const struct takeover *t)
 int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error)
 {
     struct takeover t = {.args = args, .error = ret_error, .lock_fd = -1};
-    struct loop *loop = loop_new();
+    struct loop *loop = NULL;
     struct timespec now;
     bool is_new;
     int e = 0;
@@ -399,14 +400,17 @@ int takeover(const struct takeover_args *args, char **ret_summary, char **ret_er
     etcd_tree_init(&t.tree, &t.keys, t.now_ns);
     takeover_place_init(&t.place, args->data_dir, args->wal_dir != NULL ? args->wal_dir : "");
     is_new = takeover_place_has_etcd(&t.place);
-    if (loop == NULL) {
-        *ret_error = xstrdup("there is no event loop");
-        e = -EMFILE;
-    } else if (is_new) {
+    if (is_new) {
         e = open_etcd(&t);
     } else if (!takeover_place_is_begun(&t.place)) {
         *ret_error = xasprintf("there is no data of etcd in %s", args->data_dir);
         e = -ENOENT;
+    }
+    if (e == 0 && is_new && (e = scratch_guard(t.place.building)) != 0)
+        *ret_error = xasprintf("fork: %s", strerror(-e));
+    if (e == 0 && (loop = loop_new()) == NULL) {
+        *ret_error = xstrdup("there is no event loop");
+        e = -EMFILE;
     }
     if (e == 0 && is_new)
         e = build(&t, loop);

@@ -16,7 +16,7 @@ struct takeover_args {
 };
 
 /* 0 with lines for people in *ret_summary, or negative with *ret_error; free() either. After an error the
- * directory is as it was; after a crash the next call goes on. */
+ * directory is as it was; after a crash the next call goes on. It may return in a child process (scratch.h). */
 int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error);
 
 #endif
