@@ -9,6 +9,7 @@
  *   sim_disk.c    disks that are lost or come back as an older copy, and what tells them
  *   sim_repair.c  corrupt keyspaces and logs, and their repair
  *   sim_reads.c   a member's linearizable reads
+ *   sim_state.c   a member's state, its hand-overs, and its check of a removal
  *   sim_slow.c    long phases of slow disks and links; sim_progress.c: what must hold in them
  *   sim_client.c  clients and their operations
  *   sim_lease.c   what stored does about leases around its keeper; sim_tenant.c: clients that hold
@@ -34,6 +35,8 @@
 #include "raftd/core/raft.h"
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/repair_rules.h"
+#include "raftd/state/standing.h"
+#include "raftd/state/successor.h"
 #include "tests/sim/sim_lease.h"
 #include "tests/sim/sim_slow.h"
 
@@ -230,6 +233,26 @@ struct transfer {
     raft_id peer;
 };
 
+/* What a member tells the others of itself. */
+struct sim_report {
+    enum member_state state;
+    uint64_t applied_index, disk_ms;
+    bool is_steady, hears_you;
+};
+
+/* What one process knows of its own state and of the others'. */
+struct node_view {
+    struct standing standing;
+    struct steadiness steadiness;
+    struct successor_search search;
+    raft_term search_term;
+    raft_index served_index;
+    uint64_t sync_us, synced_at; /* of the last fsync */
+    uint64_t leaderless_ticks, told_at;
+    struct sim_report reports[SIM_NODES + 1]; /* the newest of each, and its own */
+    uint64_t heard_at[SIM_NODES + 1];
+};
+
 struct sim_node {
     struct sim *sim;
     raft_id id;
@@ -244,6 +267,7 @@ struct sim_node {
     struct write_item *writes;
     size_t write_count, write_cap, writing; /* the first `writing` are at the disk */
     bool disk_busy;
+    uint64_t busy_since;
     uint64_t slow_until;
     uint64_t fsync_us; /* in a slow phase */
 
@@ -259,6 +283,9 @@ struct sim_node {
     raft_index staged_index;
     struct transfer transfers[SIM_NODES];
     size_t transfer_count;
+
+    uint32_t priority;
+    struct node_view view;
 
     struct read_rounds *rounds;
     struct waiting_read *reads;
@@ -390,6 +417,7 @@ struct sim {
     bool auth;       /* there are users, and an administrator */
     bool tree;       /* clients use API 2 as well */
     bool disks;      /* some are lost, or replaced by an older copy */
+    bool priorities; /* members differ in leader-priority */
     bool repairs;    /* keyspaces and logs become corrupt */
     bool tree_begun; /* somebody was told so */
     size_t admin_step;
@@ -427,6 +455,11 @@ void sim_trace(struct sim *s, const char *fmt, ...) PRINTF_LIKE(2, 3);
             sim_fail((s), __VA_ARGS__);                                                            \
     } while (0)
 
+static inline uint64_t sim_request_timeout_ms(const struct sim *s)
+{
+    return 5000 + 2 * (uint64_t)s->election_ms;
+}
+
 /* sim_world.c */
 struct event *sim_post(struct sim *s, uint64_t after_us, enum event_type type, raft_id node);
 bool sim_chance(struct sim *s, uint32_t per_mille);
@@ -434,6 +467,7 @@ uint64_t sim_between(struct sim *s, uint64_t lo, uint64_t hi); /* both included 
 struct sim_route {
     bool once;           /* not duplicated by the network */
     bool control;        /* else on the lane of the entries */
+    bool is_report;      /* a struct sim_report, not frames */
     uint32_t bulk_count; /* values of BULK_BYTES in it */
 };
 /* data is copied */
@@ -468,11 +502,19 @@ void node_reads_open(struct sim_node *n);
 void node_reads_drop(struct sim_node *n); /* The state machine that asked is gone. */
 void node_reads_close(struct sim_node *n);
 void node_ask_read_index(struct sim_node *n, uint64_t id);
+raft_index node_reads_start_index(struct sim *s, struct sim_node *n);
 void node_reads_submit(struct sim *s, struct sim_node *n, struct sim_op *op);
 void node_reads_flush(struct sim *s, struct sim_node *n);
 void node_reads_poll(struct sim *s, struct sim_node *n);
 void node_reads_on_ready(struct sim *s, struct sim_node *n, const struct raft_ready *rd);
 void node_reads_serve(struct sim *s, struct sim_node *n);
+
+/* sim_state.c */
+void state_opened(struct sim_node *n); /* its core was */
+void state_tick(struct sim *s, struct sim_node *n);
+void state_on_synced(struct sim *s, struct sim_node *n);
+void state_on_report(struct sim *s, struct sim_node *n, raft_id from, const struct sim_report *m);
+int state_check_removal(struct sim_node *leader, raft_id id); /* 0, or why it is refused */
 
 /* sim_disk.c */
 void disk_opened(struct sim_node *n); /* its log was */
@@ -489,6 +531,7 @@ void disk_replace(struct sim *s);
 
 /* sim_repair.c */
 void repair_start(struct sim *s);
+void repair_corrupt(struct sim *s, struct sim_node *n, bool wal); /* else its keyspace */
 void repair_event(struct sim *s, const struct event *e);
 void repair_background(struct sim *s, struct sim_node *n);
 void repair_ask_to_rejoin(struct sim *s, struct sim_node *n); /* until it is granted */

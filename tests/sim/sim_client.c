@@ -262,11 +262,12 @@ raft_id client_pick_node(struct sim *s)
     size_t n = 0;
 
     for (raft_id id = 1; id <= SIM_NODES; id++)
-        if (s->nodes[id].state == NODE_UP)
+        if (s->nodes[id].state == NODE_UP && (!s->slow.on || progress_is_intact(s, id)))
             up[n++] = id;
     if (n == 0)
         return 0;
-    if (sim_leader(s) != 0 && sim_chance(s, 300))
+    if (sim_leader(s) != 0 && sim_chance(s, 300) &&
+        (!s->slow.on || progress_is_intact(s, sim_leader(s))))
         return sim_leader(s);
     return up[prng_below(&s->prng, n)];
 }

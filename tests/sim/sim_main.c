@@ -51,6 +51,8 @@ static const char *const bug_names[SIM_BUG_COUNT] = {
     [SIM_BUG_WAIT_FOR_DISK] = "wait-for-disk",
     [SIM_BUG_HASTY_ELECTION] = "hasty-election",
     [SIM_BUG_PROBE_REPEATS] = "probe-repeats",
+    [SIM_BUG_RESIGN_BLINDLY] = "resign-blindly",
+    [SIM_BUG_REPAIRING_COUNTS] = "repairing-counts",
 };
 
 static const char *const kind_names[SIM_KIND_COUNT] = {
@@ -83,6 +85,8 @@ static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
     [SIM_BUG_WAIT_FOR_DISK] = SIM_SLOW,
     [SIM_BUG_HASTY_ELECTION] = SIM_SLOW,
     [SIM_BUG_PROBE_REPEATS] = SIM_SLOW,
+    [SIM_BUG_RESIGN_BLINDLY] = SIM_SLOW,
+    [SIM_BUG_REPAIRING_COUNTS] = SIM_SLOW,
     /* clang-format on */
 };
 

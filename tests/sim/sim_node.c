@@ -11,7 +11,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/proto/outcome.h"
-#include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/wal/wal.h"
@@ -119,6 +118,7 @@ void node_create(struct sim *s, raft_id id, size_t bootstrap_count)
     n->disks++;
     n->store = sm_store_new();
     n->tick_us = sim_between(s, 85, 118) * s->heartbeat_ms * MS / 100;
+    n->priority = s->priorities ? (uint32_t)prng_below(&s->prng, 3) : 0;
     n->clock_ppm = (int64_t)prng_below(&s->prng, 401) - 200;
     for (size_t i = 0; i < bootstrap_count; i++) {
         /* the first operations are the members, the same for everybody */
@@ -273,6 +273,7 @@ void node_start(struct sim *s, struct sim_node *n)
         check_chain(s, n, st.applied, st.chain_hash);
     }
     start_raft(s, n);
+    state_opened(n);
     TRACE(s,
           "node %" PRIu64 " starts: log %" PRIu64 "..%" PRIu64 " term %" PRIu64 " commit %" PRIu64
           ", state at %" PRIu64,
@@ -448,7 +449,7 @@ static void send_frame(struct sim *s, struct sim_node *n, raft_id to, enum peer_
 
 static struct sim_route route_of(const struct raft_msg *m)
 {
-    struct sim_route route = {.control = m->type != RAFT_MSG_APPEND && !SIM_BUG(ONE_LANE)};
+    struct sim_route route = {.control = peer_raft_msg_is_control(m)};
 
     for (size_t i = 0; i < m->entry_count; i++)
         route.bulk_count += m->entries[i]->len >= BULK_BYTES;
@@ -570,6 +571,7 @@ static void disk_start(struct sim *s, struct sim_node *n)
     if (n->disk_busy || n->write_count == 0)
         return;
     n->disk_busy = true;
+    n->busy_since = s->now;
     n->writing = n->write_count;
     us = sim_between(s, 50, 3 * MS);
     if (n->slow_until > s->now)
@@ -631,6 +633,8 @@ static void disk_done(struct sim *s, struct sim_node *n)
     memmove(n->writes, n->writes + count, n->write_count * sizeof(*n->writes));
     n->writing = 0;
     n->disk_busy = false;
+    if (sync)
+        state_on_synced(s, n);
 }
 
 /* ---- executing ---- */
@@ -995,11 +999,16 @@ void node_event(struct sim *s, struct sim_node *n, const struct event *e)
         raft_tick(n->raft);
         gone_tick(s, n);
         node_reads_poll(s, n);
+        state_tick(s, n);
         lease_tick(s, n);
         sim_post(s, n->tick_us, EV_TICK, n->id);
         break;
     case EV_MESSAGE:
-        receive(s, n, e);
+        n->view.heard_at[e->from] = s->now;
+        if (e->a != 0)
+            state_on_report(s, n, e->from, (const void *)e->data);
+        else
+            receive(s, n, e);
         break;
     case EV_GONE:
         raft_report_gone(n->raft, e->from);

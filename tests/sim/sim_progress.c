@@ -1,6 +1,8 @@
 /*
  * Slowness costs latency, never progress. During a slow phase:
  *   - the leader and the term change only for a reason, and then within slow_election_bound;
+ *   - a leader hands over only to a better member, and does so if one is clearly better;
+ *   - no removal is accepted that leaves no quorum or no intact keyspace;
  *   - under one leader no request fails, and each completes within slow_write_bound;
  *   - a read index waits for neither entries nor disks;
  *   - an entry that is in transit is not sent again.
@@ -11,6 +13,7 @@
 
 /* What the simulator's ordinary delays and a saturated link add to a round trip. */
 enum { JITTER_US = 110 * MS };
+enum { HANDOVERS_MAX = 12 }; /* Each incident may cause one for the disk and one for priority. */
 
 static uint64_t round_trip(const struct sim *s)
 {
@@ -74,6 +77,7 @@ void progress_check_leader(struct sim *s)
 {
     struct sim_slow *w = &s->slow;
     raft_id leader = sim_leader(s);
+    uint64_t bound = slow_election_bound(s) + (s->removal != 0 ? slow_write_bound(s) : 0);
 
     if (w->leader != 0) {
         CHECK(s, all_follow(s, w->leader, w->term),
@@ -81,10 +85,9 @@ void progress_check_leader(struct sim *s)
               w->term);
         return;
     }
-    CHECK(s, s->now <= w->disturbed_at + slow_election_bound(s), "no leader after %" PRIu64 " ms",
-          slow_election_bound(s) / MS);
+    CHECK(s, s->now <= w->disturbed_at + bound, "no leader after %" PRIu64 " ms", bound / MS);
     /* A transfer may still take effect after it was given up. */
-    if (leader == 0 ||
+    if (leader == 0 || s->model.removed[leader] || disk_is_removing(s) ||
         s->now < w->disturbed_at + by_any_clock(s->election_ms) + 2 * round_trip(s) ||
         !all_follow(s, leader, raft_get_term(s->nodes[leader].raft)))
         return;
@@ -94,6 +97,62 @@ void progress_check_leader(struct sim *s)
     w->judged_from = s->now + (w->began ? slow_write_bound(s) : 0);
     TRACE(s, "slow: all follow %" PRIu64 "; requests count from %" PRIu64 " ms", leader,
           w->judged_from / MS);
+}
+
+bool progress_is_intact(const struct sim *s, raft_id id)
+{
+    const struct sim_node *n = &s->nodes[id];
+
+    return n->state == NODE_UP && !n->lacks_state && !s->model.removed[id];
+}
+
+void progress_check_handover(struct sim *s, const struct sim_node *from, const struct sim_node *to)
+{
+    if (!s->slow.on)
+        return;
+    CHECK(s, to->fsync_us < from->fsync_us / 2 || to->priority > from->priority,
+          "leader %" PRIu64 " hands over to %" PRIu64 ", which is no better", from->id, to->id);
+    CHECK(s, ++s->slow.handover_count <= HANDOVERS_MAX, "leadership never comes to rest");
+    progress_disturb(s);
+}
+
+/* Behind a saturated link no follower keeps up, and the leader's disk is not what writes wait for. */
+void progress_check_choice(struct sim *s)
+{
+    const struct sim_slow *w = &s->slow;
+    const struct sim_node *leader = &s->nodes[w->leader];
+    uint32_t fast = 0;
+
+    if (w->bulk_writers != 0 && w->lane_bytes_per_s != 0)
+        return;
+    for (raft_id id = 1; id < s->next_node; id++) {
+        const struct sim_node *n = &s->nodes[id];
+
+        if (!progress_is_intact(s, id) || n->fsync_us != 0)
+            continue;
+        fast++;
+        CHECK(s, n->priority <= leader->priority,
+              "leader %" PRIu64 " does not give way to the priority of %" PRIu64, leader->id, id);
+    }
+    CHECK(s, fast <= s->model.conf.voter_count / 2 || leader->fsync_us < 2 * round_trip(s),
+          "leader %" PRIu64 " stays in office with its slow disk", leader->id);
+}
+
+void progress_check_removal(struct sim *s, raft_id id, int outcome)
+{
+    uint32_t rest = s->model.conf.voter_count - 1, voting = 0, intact = 0;
+
+    for (uint32_t i = 0; i <= rest; i++) {
+        raft_id other = s->model.conf.voters[i];
+
+        voting += other != id && s->nodes[other].state == NODE_UP;
+        intact += other != id && progress_is_intact(s, other);
+    }
+    CHECK(s, outcome != 0 || (voting > rest / 2 && intact != 0),
+          "the removal of %" PRIu64 " leaves %u voters, of which %u can vote and %u are intact", id,
+          rest, voting, intact);
+    CHECK(s, outcome == 0 || progress_is_intact(s, id),
+          "member %" PRIu64 " is under repair and cannot be removed", id);
 }
 
 static bool is_judged(const struct sim *s, const struct sim_op *op)

@@ -11,7 +11,7 @@
 static struct read_context context(const struct sim *s, const struct sim_node *n)
 {
     return (struct read_context){
-        .raft = n->raft, .now_ms = s->now / MS, .timeout_ms = 5000 + 2 * s->election_ms};
+        .raft = n->raft, .now_ms = s->now / MS, .timeout_ms = sim_request_timeout_ms(s)};
 }
 
 /* A read's request has the ID of its operation. */
@@ -54,6 +54,13 @@ void node_reads_close(struct sim_node *n)
 void node_ask_read_index(struct sim_node *n, uint64_t id)
 {
     read_rounds_add(n->rounds, id);
+}
+
+raft_index node_reads_start_index(struct sim *s, struct sim_node *n)
+{
+    struct read_context c = context(s, n);
+
+    return read_rounds_start_index(n->rounds, &c);
 }
 
 void node_reads_submit(struct sim *s, struct sim_node *n, struct sim_op *op)

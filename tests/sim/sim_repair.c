@@ -4,7 +4,7 @@
  * promise shows as a second leader or a lost entry, and one that never ends as a missing member.
  *
  * Only a minority of the voters is under repair at a time, because a majority may hold the only
- * copies of an entry.
+ * copies of an entry. In a slow run the repair is stuck until the phase ends.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -82,18 +82,11 @@ static void flip_segment_head(void *arg, const char *name)
     }
 }
 
-static void corrupt_one(struct sim *s)
+void repair_corrupt(struct sim *s, struct sim_node *n, bool wal)
 {
-    struct sim_node *n = &s->nodes[sim_between(s, 1, s->next_node - 1)];
     const struct wal_io *io = wal_disk_io(n->disk);
 
-    if (s->calm)
-        return;
-    post(s, sim_between(s, 50 * MS, SECOND), STEP_CORRUPT, 0);
-    if (n->state != NODE_UP || n->sm == NULL || n->activating || disk_is_removing(s) ||
-        (repair_count_voters(s) + 1) * 2 >= s->model.conf.voter_count || !others_are_informed(s, n))
-        return;
-    if (sim_chance(s, 400)) {
+    if (!wal) {
         TRACE(s, "nemesis: the keyspace of node %" PRIu64 " is corrupt", n->id);
         n->lacks_state = true;
         node_sm_crash(s, n);
@@ -104,6 +97,19 @@ static void corrupt_one(struct sim *s)
     io->ops->list(io->user, "wal", flip_segment_head, n);
     if (sim_chance(s, 700)) /* while its last messages are still in flight */
         sim_post(s, sim_between(s, 100, 5 * MS), EV_RESTART, n->id);
+}
+
+static void corrupt_one(struct sim *s)
+{
+    struct sim_node *n = &s->nodes[sim_between(s, 1, s->next_node - 1)];
+
+    if (s->calm)
+        return;
+    post(s, sim_between(s, 50 * MS, SECOND), STEP_CORRUPT, 0);
+    if (n->state != NODE_UP || n->sm == NULL || n->activating || disk_is_removing(s) ||
+        (repair_count_voters(s) + 1) * 2 >= s->model.conf.voter_count || !others_are_informed(s, n))
+        return;
+    repair_corrupt(s, n, sim_chance(s, 600));
 }
 
 void repair_start(struct sim *s)
@@ -171,7 +177,7 @@ static void activate_held(struct sim *s, struct sim_node *n)
 
 void repair_background(struct sim *s, struct sim_node *n)
 {
-    if (!n->lacks_state || n->activating)
+    if (!n->lacks_state || n->activating || slow_is_active(s))
         return;
     if (sim_chance(s, 200)) /* as raftd/upkeep/succession.c does */
         raft_transfer_leader(n->raft, sim_between(s, 1, s->next_node - 1));
@@ -211,6 +217,9 @@ static void on_request(struct sim *s, struct sim_node *n, const struct event *e)
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     struct rejoin_grant grant;
 
+    state_on_report(s, n, e->from, &(struct sim_report){.state = MEMBER_REPAIRING_WAL});
+    if (slow_is_active(s))
+        return;
     if (note != NULL && rejoin_request(&n->fences, n->raft, e->from, e->a, &grant)) {
         buf_append(&data, note, sizeof(*note));
         rejoin_grant_encode(&data, &grant);

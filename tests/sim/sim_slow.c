@@ -1,6 +1,6 @@
 /*
  * The conditions of a slow run, and its course: the phase begins, the cluster settles and works for
- * a while, there is one incident, and it settles and works again. sim_progress.c has the checks.
+ * a while, there is an incident, and it settles and works again. sim_progress.c has the checks.
  */
 #include <inttypes.h>
 #include "tests/sim/sim.h"
@@ -32,7 +32,7 @@ void slow_draw(struct sim *s)
     }
     if (sim_chance(s, 600))
         w->bulk_writers = (uint32_t)draw_up_to(s, 1, 40);
-    w->incident = (enum slow_incident)prng_below(&s->prng, INCIDENT_COUNT);
+    w->incident = (enum slow_incident)prng_below(&s->prng, INCIDENT_REMOVE);
     w->from = sim_chance(s, 250) ? 0 : 4 * (uint64_t)s->election_ms * MS;
 
     s->churn = s->members = s->leases = s->auth = s->tree = s->disks = s->repairs = false;
@@ -135,6 +135,55 @@ static void begin(struct sim *s)
         progress_disturb(s);
 }
 
+static void corrupt_followers(struct sim *s)
+{
+    uint64_t voters = s->next_node - 1, count = sim_between(s, 1, voters / 2);
+
+    for (uint64_t i = 0; i < count; i++)
+        repair_corrupt(s, &s->nodes[1 + (s->slow.leader + i) % voters], sim_chance(s, 500));
+}
+
+/* The operator wants any healthy member out. Returns false when the leader has refused them all,
+ * and the operator has turned to one under repair. */
+static bool remove_one(struct sim *s)
+{
+    struct sim_node *leader = &s->nodes[s->slow.leader];
+    const struct raft_conf *conf = &s->model.conf;
+    uint64_t first = prng_below(&s->prng, conf->voter_count);
+
+    for (int intact = 1; intact >= 0; intact--)
+        for (uint32_t i = 0; i < conf->voter_count; i++) {
+            raft_id id = conf->voters[(first + i) % conf->voter_count];
+            int outcome = state_check_removal(leader, id);
+
+            if (progress_is_intact(s, id) != intact)
+                continue;
+            progress_check_removal(s, id, outcome);
+            if (outcome != 0)
+                continue;
+            progress_disturb(s);
+            change_member(s, leader, PROTO_CONF_REMOVE, id);
+            return intact;
+        }
+    return false;
+}
+
+/* A removed member exits when the others no longer need it. */
+static void end_removed(struct sim *s)
+{
+    for (raft_id id = 1; id < s->next_node; id++) {
+        bool needed = !s->model.removed[id] || s->nodes[id].state == NODE_GONE;
+
+        for (raft_id other = 1; other < s->next_node && !needed; other++)
+            needed = progress_is_intact(s, other) &&
+                     raft_conf_has_voter(raft_get_conf(s->nodes[other].raft), id);
+        if (needed)
+            continue;
+        node_end(&s->nodes[id]);
+        progress_disturb(s);
+    }
+}
+
 static void cause_incident(struct sim *s)
 {
     struct sim_slow *w = &s->slow;
@@ -153,8 +202,16 @@ static void cause_incident(struct sim *s)
         raft_transfer_leader(leader->raft, other);
         node_pump(s, leader);
         break;
+    case INCIDENT_CORRUPT:
+        corrupt_followers(s);
+        progress_disturb(s);
+        w->incident = INCIDENT_REMOVE;
+        return;
+    case INCIDENT_REMOVE:
+        if (remove_one(s))
+            return;
+        break;
     case INCIDENT_NONE:
-    case INCIDENT_COUNT:
         break;
     }
     w->incident = INCIDENT_NONE;
@@ -165,10 +222,12 @@ void slow_step(struct sim *s)
     struct sim_slow *w = &s->slow;
     uint64_t steady_us = slow_write_bound(s) + 5 * (uint64_t)s->election_ms * MS;
 
+    end_removed(s);
     progress_check_leader(s);
     if (!w->began)
         begin(s);
     if (w->leader != 0 && s->now >= w->judged_from + steady_us) {
+        progress_check_choice(s);
         if (w->incident == INCIDENT_NONE) {
             CHECK(s, w->judged_count > 0, "no request succeeded in the slow phase");
             s->chaos_end = s->now;

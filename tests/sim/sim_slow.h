@@ -18,7 +18,8 @@ enum slow_incident {
     INCIDENT_NONE,
     INCIDENT_KILL,     /* of the leader, which stays down */
     INCIDENT_TRANSFER, /* to any member */
-    INCIDENT_COUNT
+    INCIDENT_CORRUPT,  /* of a minority, whose repair is stuck; then: */
+    INCIDENT_REMOVE,   /* an operator tries to remove members, one after the other */
 };
 
 /* From one member to another. */
@@ -44,7 +45,7 @@ struct sim_slow {
     raft_term term;
     uint64_t disturbed_at;
     uint64_t judged_from; /* Requests from then on must succeed within their bound. */
-    uint64_t judged_count;
+    uint64_t judged_count, handover_count;
 };
 
 /* sim_slow.c */
@@ -63,6 +64,12 @@ uint64_t slow_write_bound(const struct sim *s); /* also of a read, which waits f
 uint64_t slow_election_bound(const struct sim *s);
 void progress_disturb(struct sim *s); /* The leader may change now. */
 void progress_check_leader(struct sim *s);
+/* A voter that is up and not under repair. */
+bool progress_is_intact(const struct sim *s, raft_id id);
+void progress_check_handover(struct sim *s, const struct sim_node *from, const struct sim_node *to);
+/* After a leader has been in office for long: no member is clearly better. */
+void progress_check_choice(struct sim *s);
+void progress_check_removal(struct sim *s, raft_id id, int outcome);
 void progress_check_ended(struct sim *s, const struct sim_op *op, const char *failure);
 void progress_check_read_index(struct sim *s, const struct sim_op *op);
 void progress_check_append(struct sim *s, const struct raft_msg *m);

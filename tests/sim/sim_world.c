@@ -132,6 +132,7 @@ static void send_copy(struct sim *s, raft_id from, raft_id to, struct bytes data
     struct event *e = sim_post(s, delay, EV_MESSAGE, to);
 
     e->life = 0;
+    e->a = route.is_report;
     e->from = from;
     e->data = xmemdup(data.data, data.len);
     e->len = data.len;
@@ -487,6 +488,7 @@ static void draw_character(struct sim *s)
     s->readies_max = sim_chance(s, 250) ? (uint32_t)sim_between(s, 1, 8) : 64;
     s->heartbeat_ms = 100;
     s->election_ms = 1000;
+    s->priorities = sim_chance(s, 300);
     s->split_pm = 300;
     s->no_pre_vote = sim_chance(s, 350);
     s->churn = sim_chance(s, 200);
