@@ -255,9 +255,6 @@ void raft_read_index(struct raft *r, uint64_t id);
 /* Hands leadership to a voter. 0 (started; given up after an election timeout), OUT_NOT_LEADER,
  * OUT_BAD_LEADER_TRANSFEREE (unknown, learner). To itself: 0, ends a transfer under way. */
 int raft_transfer_leader(struct raft *r, raft_id to);
-/* A leader gives up (stuck disk): tells the most advanced voter to take over. No effect on others.
- */
-void raft_step_down(struct raft *r);
 /* While set, this member votes but neither campaigns nor accepts a transfer of leadership. */
 void raft_hold_back(struct raft *r, bool hold_back);
 /* How much this member is preferred as leader; 0 by default. It only orders members with equal

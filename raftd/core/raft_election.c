@@ -467,23 +467,6 @@ void raft_tick(struct raft *r)
     }
 }
 
-void raft_step_down(struct raft *r)
-{
-    const struct progress *best = NULL;
-
-    if (r->state != RAFT_LEADER)
-        return;
-    for (size_t i = 0; i < r->peer_count; i++) {
-        const struct progress *p = &r->peers[i];
-
-        if (!p->is_learner && raft_is_active(p) && (best == NULL || p->match > best->match))
-            best = p;
-    }
-    if (best != NULL)
-        raft_send_timeout_now(r, best->id);
-    raft_become_follower(r, r->term, 0);
-}
-
 int raft_transfer_leader(struct raft *r, raft_id to)
 {
     const struct progress *p;

@@ -162,7 +162,6 @@ enum nemesis {
     N_SM_KILL,
     N_SLOW_DISK,
     N_TRANSFER,
-    N_STEP_DOWN,
     N_CONF,
     N_DISK,
     N_COUNT
@@ -398,12 +397,6 @@ static void nemesis_act(struct sim *s, enum nemesis what)
             node_pump(s, &s->nodes[leader]);
         }
         break;
-    case N_STEP_DOWN:
-        if (leader != 0 && s->nodes[leader].paused_until <= s->now) {
-            raft_step_down(s->nodes[leader].raft);
-            node_pump(s, &s->nodes[leader]);
-        }
-        break;
     case N_CONF:
         if (leader != 0) {
             change_members(s, &s->nodes[leader]);
@@ -460,9 +453,9 @@ static void calm_down(struct sim *s)
 static void draw_character(struct sim *s)
 {
     static const uint32_t usual[N_COUNT] = {
-        [N_PARTITION] = 8, [N_ISOLATE] = 8,   [N_ONE_WAY] = 6,   [N_HEAL] = 30,  [N_KILL] = 8,
-        [N_POWER] = 8,     [N_POWER_ALL] = 2, [N_TORN] = 6,      [N_PAUSE] = 10, [N_SM_KILL] = 6,
-        [N_SLOW_DISK] = 4, [N_TRANSFER] = 5,  [N_STEP_DOWN] = 2, [N_CONF] = 8,   [N_PAIR] = 8,
+        [N_PARTITION] = 8, [N_ISOLATE] = 8,   [N_ONE_WAY] = 6, [N_HEAL] = 30,  [N_KILL] = 8,
+        [N_POWER] = 8,     [N_POWER_ALL] = 2, [N_TORN] = 6,    [N_PAUSE] = 10, [N_SM_KILL] = 6,
+        [N_SLOW_DISK] = 4, [N_TRANSFER] = 7,  [N_CONF] = 8,    [N_PAIR] = 8,
     };
 
     s->loss_pm = (uint32_t)(sim_chance(s, 400) ? 0 : prng_below(&s->prng, 150));

@@ -294,20 +294,6 @@ Test(raft_election, transfer_waits_for_the_log_and_gives_up)
     net_free(n);
 }
 
-Test(raft_election, step_down_hands_over)
-{
-    struct net *n = net_new(3);
-
-    net_elect(n, 1);
-    raft_step_down(net_raft(n, 2)); /* no effect */
-    raft_step_down(net_raft(n, 1));
-    cr_assert_eq(raft_get_state(net_raft(n, 1)), RAFT_FOLLOWER);
-    net_run(n);
-    cr_assert_neq(net_leader(n), 1);
-    cr_assert_neq(net_leader(n), 0);
-    net_free(n);
-}
-
 /* Whoever looks for a successor right after a quorum check finds one. */
 Test(raft_election, followers_are_active_at_any_time)
 {
