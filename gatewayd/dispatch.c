@@ -4,19 +4,20 @@
 #include <inttypes.h>
 
 #include "gatewayd/activity/traffic.h"
+#include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/routes.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
+#include "gatewayd/v3/status.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/utf8.h"
 
 enum {
-    ELECTION_TIMEOUT_MS_DEFAULT = 1000, /* until raftd reports it */
-    LEADERLESS_TIMEOUTS = 3,            /* etcd: maxNoLeaderCnt */
+    LEADERLESS_TIMEOUTS = 3, /* etcd: maxNoLeaderCnt */
     NS_PER_MS = 1000000,
 };
 
@@ -44,20 +45,19 @@ static void on_leaderless(void *user)
 void dispatch_start_leader_watch(struct gatewayd *gw)
 {
     gw->leaderless_timer = loop_timer_new(gw->loop, "no leader", on_leaderless, gw);
-    loop_timer_start(gw->leaderless_timer, LEADERLESS_TIMEOUTS * ELECTION_TIMEOUT_MS_DEFAULT, 0);
+    dispatch_on_leader_change(gw);
 }
 
 void dispatch_on_leader_change(struct gatewayd *gw)
 {
     const struct proto_raft_status *raft = backend_status(gw->backend);
-    uint64_t election_ms =
-        raft->election_timeout_ms != 0 ? raft->election_timeout_ms : ELECTION_TIMEOUT_MS_DEFAULT;
 
     if (raft->leader_id != 0) {
         loop_timer_stop(gw->leaderless_timer);
         gw->leaderless = false;
     } else if (!gw->leaderless && !loop_timer_active(gw->leaderless_timer)) {
-        loop_timer_start(gw->leaderless_timer, LEADERLESS_TIMEOUTS * election_ms, 0);
+        loop_timer_start(gw->leaderless_timer,
+                         LEADERLESS_TIMEOUTS * backend_election_ms(gw->backend), 0);
     }
 }
 
@@ -79,6 +79,8 @@ static bool admit_request(void *backend, struct server_request *r)
     struct gatewayd *gw = backend;
     bool is_open = backend_auth_is_off(gw->backend);
 
+    if (availability_turns_away(gw->availability, r))
+        return false;
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
         return true;
@@ -106,6 +108,8 @@ static int admit_call(struct grpc_call *call)
     const struct etcd_method *method = call->base.method;
     struct bytes version = server_call_metadata(&call->base, "client-api-version");
 
+    if (availability_refuses_proxy(call->gw->availability, call->base.request))
+        return OUT_NO_LEADER;
     if (backend_status(call->gw->backend)->is_learner && (method->flags & METHOD_LEARNER) == 0 &&
         !server_request_is_admin(call->base.request))
         return OUT_NOT_SUPPORTED_FOR_LEARNER;
@@ -133,6 +137,8 @@ static void run_call(void *backend, struct server_call *base)
     outcome = admit_call(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
+    else if (base->method == &etcd_method_status)
+        grpc_status_begin(call);
     else
         grpc_auth_run(call);
 }
@@ -164,6 +170,7 @@ static void on_closed(struct server_call *base)
     backend_cancel(call->gw->backend, &call->backend);
     if (call->free_state != NULL)
         call->free_state(call); /* A lock's waiter needs its identity to withdraw its key. */
+    loop_timer_free(call->status_timer);
     grpc_auth_end(call);
 }
 

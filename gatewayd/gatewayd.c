@@ -5,6 +5,7 @@
 #include "gatewayd/gatewayd.h"
 
 #include "gatewayd/activity/counters.h"
+#include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
@@ -32,6 +33,7 @@ static void on_backend_change(void *user)
     const struct proto_raft_status *raft = backend_status(gw->backend);
 
     dispatch_on_leader_change(gw);
+    availability_on_change(gw->availability);
     if (gw->ready || gw->stopping || !backend_ready(gw->backend) || raft->leader_id == 0)
         return;
     gw->ready = true;
@@ -66,7 +68,6 @@ int gatewayd_init(void *state, struct daemon *d)
     gw->v2_waits = v2_waits_new(gw);
     gw->gatherer = gatherer_new(gw, gather_producers);
     gw->server = server_new(gw->loop, &gw->conf->server, &gatewayd_backend, gw);
-    dispatch_start_leader_watch(gw);
     args = (struct backend_args){
         .loop = gw->loop,
         .run_dir = daemon_common(d)->run_dir,
@@ -83,6 +84,8 @@ int gatewayd_init(void *state, struct daemon *d)
     r = backend_new(&args, &gw->backend);
     if (r != 0)
         return r;
+    dispatch_start_leader_watch(gw);
+    gw->availability = availability_new(gw);
     gw->auth_cache = auth_cache_new(gw->loop, gw->backend);
     gw->renewals = renewals_new(gw->loop, gw->backend);
     gw->own_brief = own_brief_new(gw);
@@ -130,6 +133,7 @@ void gatewayd_fini(void *state)
     own_brief_free(gw->own_brief);
     sampler_free(gw->sampler);
     own_hash_abandon(gw);
+    availability_free(gw->availability);
     backend_free(gw->backend);
     gatherer_free(gw->gatherer);
     watches_free(gw->watches);

@@ -16,6 +16,7 @@
 
 struct activity;
 struct auth_cache;
+struct availability;
 struct backend;
 struct cluster_status;
 struct daemon;
@@ -48,6 +49,7 @@ struct gatewayd {
     const struct gatewayd_conf *conf;
     const char *member_name;
     struct backend *backend;
+    struct availability *availability;
     struct watches *watches;
     struct v2_waits *v2_waits;
     bool v2_exposed; /* v2/gate.c */

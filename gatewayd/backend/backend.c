@@ -173,14 +173,17 @@ static void send_waiting(struct backend *b)
     }
 }
 
+uint64_t backend_election_ms(const struct backend *b)
+{
+    return b->status.election_timeout_ms != 0 ? b->status.election_timeout_ms
+                                              : ELECTION_TIMEOUT_MS_DEFAULT;
+}
+
 static uint64_t request_timeout_ns(const struct backend *b, enum backend_call_type type)
 {
-    uint64_t election_ms = b->status.election_timeout_ms != 0 ? b->status.election_timeout_ms
-                                                              : ELECTION_TIMEOUT_MS_DEFAULT;
-
     if (b->args.request_timeout_ms != 0)
         return b->args.request_timeout_ms * 1000000;
-    return 1000000 * (REQUEST_TIMEOUT_BASE_MS + 2 * election_ms +
+    return 1000000 * (REQUEST_TIMEOUT_BASE_MS + 2 * backend_election_ms(b) +
                       (type == BACKEND_PROPOSE ? PROPOSE_GRACE_MS : 0));
 }
 
@@ -195,7 +198,7 @@ static void expires_in(struct backend *b, struct backend_call *call, uint64_t ns
  * at once. A proposal that was sent to an exiting raftd would end with an unknown result instead. */
 static bool is_refused(const struct backend *b, const struct backend_call *call)
 {
-    bool is_under_repair = b->status.repair[0] != '\0';
+    bool is_under_repair = member_is_under_repair(b->status.member_state);
 
     if (call->sent)
         return false;
@@ -466,8 +469,11 @@ static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
     if (proto_raft_status_decode(frame->body, &status) != 0)
         return;
     b->status = status;
-    if (status.repair[0] != '\0')
+    if (member_is_under_repair(status.member_state))
         b->status.leader_id = 0;
+    /* stored admits gatewayd only once it serves, which a new raftd has yet to hear. */
+    if (status.member_state == MEMBER_STARTING && ipc_link_is_up(b->stored) && status.term == 0)
+        b->status.member_state = MEMBER_NO_QUORUM;
     send_waiting(b);
     if (b->args.on_change != NULL)
         b->args.on_change(b->args.user);
@@ -681,6 +687,8 @@ static void on_raftd_down(void *user)
     struct backend *b = user;
 
     b->status.leader_id = 0;
+    if (member_rules(b->status.member_state)->serves && !b->status.is_removed)
+        b->status.member_state = MEMBER_NO_QUORUM;
     fail_sent(b, BACKEND_PROPOSE);
     fail_sent(b, BACKEND_RAFT_STATUS);
     fail_sent(b, BACKEND_RAFT_METRICS);

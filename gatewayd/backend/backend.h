@@ -142,7 +142,9 @@ bool backend_auth_is_off(const struct backend *b);
 const struct proto_auth_state *backend_auth_state(const struct backend *b);
 bool backend_v2_auth_is_off(const struct backend *b); /* of API 2, which has users of its own */
 
-/* The newest status raftd told; zeros before the first. */
+uint64_t backend_election_ms(const struct backend *b); /* the default until raftd reports it */
+/* The newest status raftd told; zeros before the first. While raftd restarts, a member that serves
+ * counts as one without a quorum. */
 const struct proto_raft_status *backend_status(const struct backend *b);
 /* What stored said last of the room there is; no limit before that. */
 const struct proto_space *backend_space(const struct backend *b);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include "gatewayd/availability.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/status/disk_space.h"
 #include "gatewayd/gatewayd.h"
@@ -15,6 +16,7 @@
 #include "lib/http/http_server.h"
 #include "lib/metrics/metrics.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -44,6 +46,7 @@ struct health_probe {
     bool health;                  /* JSON of /health rather than text of livez and readyz */
     struct health_counts *counts; /* of livez or readyz */
     char *errors[CHECK_COUNT];    /* by position in checks; NULL: passed */
+    bool is_serializable;         /* /livez, or /health?serializable=true */
     bool failed;
 };
 
@@ -115,15 +118,26 @@ static void respond_checks(struct health_probe *p)
     server_respond(p->base.req, status_of_checks(p), "text/plain; charset=utf-8", buf_bytes(&body));
 }
 
+/* Why the member's state fails the current check, or NULL. */
+static char *state_error(const struct health_probe *p)
+{
+    const struct proto_raft_status *raft = backend_status(p->base.gw->backend);
+    const struct member_rules *rules = member_rules(raft->member_state);
+    enum check check = p->checks[p->next];
+    bool needs_quorum = check == CHECK_LEADER || check == CHECK_LINEARIZABLE_READ;
+
+    if (member_is_under_repair(raft->member_state))
+        return xasprintf("REPAIR: %s", raft->repair);
+    if (needs_quorum ? rules->is_healthy : rules->serves)
+        return NULL;
+    if (!p->is_serializable && (raft->leader_id == 0 || raft->member_state == MEMBER_NO_QUORUM))
+        return xstrdup(p->health ? "RAFT NO LEADER" : grpc_status_of_outcome(OUT_NO_LEADER).text);
+    return xasprintf("STATE: %s", rules->name);
+}
+
 /* Takes the error text; NULL: passed. /health stops at the first failure, as etcd does. */
 static void check_done(struct health_probe *p, char *error)
 {
-    const char *repair = backend_status(p->base.gw->backend)->repair;
-
-    if (error != NULL && *repair != '\0') {
-        free(error);
-        error = xasprintf("REPAIR: %s", repair);
-    }
     p->errors[p->next++] = error;
     p->failed = p->failed || error != NULL;
     if (p->next < p->check_count && !(p->health && p->failed))
@@ -163,13 +177,15 @@ static void on_status(struct backend_call *backend, int outcome, struct bytes pa
 {
     struct health_probe *p = CONTAINER_OF(backend, struct health_probe, base.backend);
     struct proto_store_status store;
+    char *error;
 
     if (outcome == OUT_OK && proto_store_status_decode(part, &store) != 0)
         outcome = OUT_INTERNAL;
-    if (outcome != OUT_OK)
-        check_done(p, xstrdup(grpc_status_of_outcome(outcome).text));
-    else
-        check_done(p, alarm_error(p, store.alarms, p->checks[p->next]));
+    if (outcome == OUT_OK)
+        error = alarm_error(p, store.alarms, p->checks[p->next]);
+    else if ((error = state_error(p)) == NULL)
+        error = xstrdup(grpc_status_of_outcome(outcome).text);
+    check_done(p, error);
 }
 
 static void on_range(struct backend_call *backend, int outcome, struct bytes part,
@@ -177,9 +193,16 @@ static void on_range(struct backend_call *backend, int outcome, struct bytes par
 {
     struct health_probe *p = CONTAINER_OF(backend, struct health_probe, base.backend);
     const char *text = grpc_status_of_outcome(outcome).text;
+    char *error = state_error(p);
 
+    /* Slow disks or links delay such a read beyond the probe's time, but do not stop it. */
+    if (outcome == OUT_TIMEOUT && p->checks[p->next] == CHECK_LINEARIZABLE_READ &&
+        availability_is_proxied(p->base.gw->availability))
+        outcome = OUT_OK;
+    if (error != NULL)
+        check_done(p, error);
     /* a probe is nobody: that it is told so shows that reads work (etcd api/etcdhttp health.go) */
-    if (outcome == OUT_OK || outcome == OUT_USER_EMPTY)
+    else if (outcome == OUT_OK || outcome == OUT_USER_EMPTY)
         check_done(p, NULL);
     else
         check_done(p, p->health ? xasprintf("RANGE ERROR:%s", text) : xstrdup(text));
@@ -188,7 +211,22 @@ static void on_range(struct backend_call *backend, int outcome, struct bytes par
 static void run_next(struct health_probe *p)
 {
     const struct proto_raft_status *raft = backend_status(p->base.gw->backend);
+    bool is_livez = p->is_serializable && !p->health;
+    char *error;
 
+    /* A restart would only make such a member begin again. */
+    if (is_livez &&
+        (raft->member_state == MEMBER_JOINING || raft->member_state == MEMBER_CATCHING_UP)) {
+        check_done(p, NULL);
+        return;
+    }
+    /* A member that has just started may be ready within the probe's time. */
+    if (p->checks[p->next] != CHECK_NON_LEARNER &&
+        (raft->member_state != MEMBER_STARTING || !p->is_serializable) &&
+        (error = state_error(p)) != NULL) {
+        check_done(p, error);
+        return;
+    }
     switch (p->checks[p->next]) {
     case CHECK_ALARMS:
     case CHECK_DATA_CORRUPTION:
@@ -197,7 +235,7 @@ static void run_next(struct health_probe *p)
         backend_read(p->base.gw->backend, &p->base.backend, PROTO_READ_STATUS, false);
         return;
     case CHECK_LEADER:
-        check_done(p, raft->leader_id == 0 ? xstrdup("RAFT NO LEADER") : NULL);
+        check_done(p, NULL);
         return;
     case CHECK_SERIALIZABLE_READ:
     case CHECK_LINEARIZABLE_READ:
@@ -220,6 +258,8 @@ static struct health_probe *probe_new(struct gatewayd *gw, struct http_req *req)
     struct health_probe *p = xcalloc(1, sizeof(*p));
 
     probe_begin(&p->base, gw, req, probe_free);
+    probe_next_call(&p->base, NULL);                 /* The deadline is for all checks together. */
+    (void)availability_is_proxied(gw->availability); /* By then, a silent daemon is known. */
     return p;
 }
 
@@ -229,6 +269,7 @@ void health_serve(struct gatewayd *gw, struct http_req *req)
     bool serializable = http_query_has(http_req_path(req), "serializable", "true");
 
     p->health = true;
+    p->is_serializable = serializable;
     p->checks[p->check_count++] = CHECK_ALARMS;
     if (!serializable)
         p->checks[p->check_count++] = CHECK_LEADER;
@@ -245,6 +286,7 @@ static void serve_checks(struct gatewayd *gw, struct http_req *req, const char *
     struct health_probe *p = probe_new(gw, req);
 
     p->counts = counts;
+    p->is_serializable = counts == gw->livez;
     for (size_t i = 0; i < all_count; i++) {
         const char *name = check_names[all[i]];
 

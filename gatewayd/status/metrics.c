@@ -158,6 +158,17 @@ static void put_grpc(struct buf *b, const struct gatewayd *gw)
 
 /* ---- the member ---- */
 
+static void put_member_state(struct buf *b, enum member_state now)
+{
+    char labels[LABELS_BYTES];
+
+    metrics_family(b, "conclave_member_state", "gauge", "1 for the state that this member is in.");
+    for (enum member_state state = 0; state < MEMBER_STATE_COUNT; state++) {
+        snprintf(labels, sizeof(labels), "state=\"%s\"", member_rules(state)->name);
+        metrics_sample(b, "conclave_member_state", labels, state == now);
+    }
+}
+
 static void put_conclave(struct buf *b, const struct scrape *s)
 {
     const struct http_counters *http = server_counters(s->base.gw->server);
@@ -169,6 +180,7 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                 http->connections);
     metrics_u64(b, "conclave_gateway_protocol_errors_total", "counter",
                 "Malformed input that ended a connection or a request.", http->protocol_errors);
+    put_member_state(b, backend_status(s->base.gw->backend)->member_state);
     if (!s->have_store)
         return;
     metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Values held in memory.",
@@ -301,9 +313,10 @@ static void put_server(struct buf *b, const struct scrape *s)
         metrics_u64(b, "etcd_server_leader_changes_seen_total", "counter",
                     "The number of leader changes seen.", raft->leader_changes);
     }
-    if (s->have_store)
+    if (s->have_store || s->have_raft)
         metrics_u64(b, "etcd_server_proposals_applied_total", "gauge",
-                    "The total number of consensus proposals applied.", s->store.applied_index);
+                    "The total number of consensus proposals applied.",
+                    s->have_store ? s->store.applied_index : raft->applied_index);
     if (s->have_raft) {
         metrics_u64(b, "etcd_server_proposals_committed_total", "gauge",
                     "The total number of consensus proposals committed.", raft->commit_index);
@@ -398,6 +411,11 @@ static void on_raft_text(struct backend_call *backend, int outcome, struct bytes
     struct scrape *s = CONTAINER_OF(backend, struct scrape, base.backend);
 
     buf_append_bytes(&s->out, part);
+    if (!member_rules(backend_status(s->base.gw->backend)->member_state)->serves) {
+        s->have_store = false;
+        render(s);
+        return;
+    }
     backend->done = on_store_text;
     backend_read(s->base.gw->backend, backend, PROTO_READ_METRICS, false);
 }
@@ -412,15 +430,13 @@ static void on_raft(struct backend_call *backend, int outcome, struct bytes part
     backend_raft_metrics(s->base.gw->backend, backend);
 }
 
-enum { SCRAPE_WAIT_MS = 1000 }; /* for each daemon: a scrape must not hang on one that is away */
-
 void metrics_serve(struct gatewayd *gw, struct http_req *req)
 {
     struct scrape *s = xcalloc(1, sizeof(*s));
 
     probe_begin(&s->base, gw, req, scrape_free);
     s->base.backend.done = on_raft;
-    s->base.backend.deadline_ns = loop_now_ns(gw->loop) + SCRAPE_WAIT_MS * 1000000ULL;
+    s->base.backend.deadline_ns = loop_now_ns(gw->loop) + PROBE_WAIT_MS * 1000000ULL;
     backend_raft_status(gw->backend, &s->base.backend);
 }
 

@@ -4,8 +4,6 @@
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 
-enum { DAEMON_WAIT_MS = 1000 };
-
 void probe_begin(struct probe *p, struct gatewayd *gw, struct http_req *req,
                  void (*free_probe)(struct probe *p))
 {
@@ -18,7 +16,7 @@ void probe_begin(struct probe *p, struct gatewayd *gw, struct http_req *req,
 struct backend_call *probe_next_call(struct probe *p, backend_done done)
 {
     p->backend.done = done;
-    p->backend.deadline_ns = loop_now_ns(p->gw->loop) + DAEMON_WAIT_MS * UINT64_C(1000000);
+    p->backend.deadline_ns = loop_now_ns(p->gw->loop) + PROBE_WAIT_MS * UINT64_C(1000000);
     return &p->backend;
 }
 

@@ -11,6 +11,9 @@ struct gatewayd;
 struct http_req;
 struct server_request;
 
+/* For a daemon, so that the response leaves within a second in every state. */
+enum { PROBE_WAIT_MS = 800 };
+
 struct probe {
     struct backend_call backend;
     struct gatewayd *gw;
@@ -21,7 +24,7 @@ struct probe {
 /* Takes over `p`, which its maker embedded and zeroed. */
 void probe_begin(struct probe *p, struct gatewayd *gw, struct http_req *req,
                  void (*free_probe)(struct probe *p));
-/* Prepares the probe's call for a daemon that has a second to respond. */
+/* Prepares the probe's call for a daemon that has PROBE_WAIT_MS to respond. */
 struct backend_call *probe_next_call(struct probe *p, backend_done done);
 void probe_respond_unavailable(struct probe *p); /* 503: that daemon did not */
 /* on_closed of a front whose requests may have one. */

@@ -47,6 +47,8 @@ struct grpc_call {
     struct buf auth_queue;     /* messages that wait for the identity */
     struct buf retired_stamps; /* that a backend call in flight may point into */
 
+    struct loop_timer *status_timer; /* status.c */
+
     /* quota.c */
     struct {
         enum proto_kind kind;
@@ -59,9 +61,6 @@ static inline void grpc_reply(struct grpc_call *call, struct bytes message)
     server_call_reply(&call->base, message);
 }
 
-static inline void grpc_fail_outcome(struct grpc_call *call, int outcome)
-{
-    server_call_fail(&call->base, outcome);
-}
+void grpc_fail_outcome(struct grpc_call *call, int outcome);
 
 #endif

@@ -3,6 +3,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "lib/etcd/fields.h"
@@ -49,6 +50,12 @@ static void check(struct grpc_call *call)
 
     if (decode_service(call->base.message, &service) != OUT_OK) {
         grpc_fail_outcome(call, OUT_MALFORMED);
+    } else if (bytes_eq(service, BYTES_LIT(SERVER_MEMBER_SERVICE))) {
+        pb_put_u64(&reply, PB_HEALTH_CHECK_RESPONSE__STATUS,
+                   availability_is_proxied(call->gw->availability) ? STATUS_SERVING
+                                                                   : STATUS_NOT_SERVING);
+        call->base.election_ms = backend_election_ms(call->gw->backend);
+        grpc_reply(call, buf_bytes(&reply));
     } else if (service.len != 0) {
         server_call_end(&call->base, GRPC_NOT_FOUND, "unknown service");
     } else {

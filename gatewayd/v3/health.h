@@ -1,7 +1,8 @@
 /*
- * grpc.health.v1.Health. The service "" is the only one there is. It is serving, except, where the
+ * grpc.health.v1.Health. The service "" is serving, except, where the
  * settings say so (etcd: StopGRPCServiceOnDefrag), while a client of this gatewayd has the member
  * defragment. Losing the leader changes nothing, as in etcd: /health and /readyz tell that.
+ * Check also knows SERVER_MEMBER_SERVICE, which says whether proxies should use this member.
  */
 #ifndef CONCLAVE_GATEWAYD_V3_HEALTH_H
 #define CONCLAVE_GATEWAYD_V3_HEALTH_H

@@ -33,9 +33,11 @@ enum {
 struct endpoint {
     struct grpc_channel *channel;
     struct http_endpoint at;
-    struct http_client *http; /* NULL: idle */
-    bool up, answers;         /* it took the connection; it said something on it */
-    struct loop_timer *timer; /* the pause after a failure */
+    struct http_client *http;   /* NULL: idle */
+    struct http_client *former; /* finishes its calls after a GOAWAY */
+    bool is_ready;              /* its SETTINGS have arrived */
+    bool up, answers;           /* it took the connection; it said something on it */
+    struct loop_timer *timer;   /* the pause after a failure */
     uint64_t pause_ms;
     char *error; /* of the last attempt */
 };
@@ -72,6 +74,7 @@ struct grpc_rpc {
     struct loop_timer *timer; /* wakes the loop at the deadline */
     struct loop_timer *retry;
     bool stream, finished, require_leader, answered, had_token;
+    bool has_sent_more; /* `requests` no longer holds all of them */
     unsigned logins;
     int code;         /* decided before the stream closed; -1: not yet */
     size_t too_large; /* the answer, if that was the reason */
@@ -127,11 +130,35 @@ static void on_connected(void *user, struct http_client *http)
     calls_start(e->channel);
 }
 
+static void on_settings(void *user, struct http_client *http)
+{
+    struct endpoint *e = user;
+
+    e->is_ready = true;
+    calls_start(e->channel);
+}
+
+/* Streams can keep such a connection open for long, so new calls get another. */
+static void on_goaway(void *user, struct http_client *http)
+{
+    struct endpoint *e = user;
+
+    if (e->former != NULL || !e->answers)
+        return;
+    e->former = TAKE(e->http);
+    e->up = e->is_ready = false;
+    endpoint_pause(e);
+}
+
 static void on_disconnected(void *user, struct http_client *http, int error)
 {
     struct endpoint *e = user;
     bool was_up = e->up, worked = e->up && e->answers;
 
+    if (http == e->former) {
+        http_client_free(TAKE(e->former));
+        return;
+    }
     if (!worked) {
         const char *tls_error = http_client_tls_error(http);
         CLEANUP(freep) char *why = go_text_errno(error < 0 ? -error : ECONNRESET);
@@ -151,7 +178,7 @@ static void on_disconnected(void *user, struct http_client *http, int error)
                                  target, why);
         e->at.address_next++;
     }
-    e->up = false;
+    e->up = e->is_ready = false;
     e->http = NULL;
     http_client_free(http);
     if (worked || e->at.address_next < e->at.address_count)
@@ -176,6 +203,8 @@ static void endpoint_connect(void *user)
         struct http_client_options options = {
             .version = HTTP_VERSION_2,
             .connect_ms_max = channel->dial_ms,
+            .on_goaway = on_goaway,
+            .on_settings = on_settings,
             .authority = e->at.authority,
             .keepalive_ms = channel->keepalive_ms,
             .keepalive_timeout_ms = channel->keepalive_timeout_ms,
@@ -252,6 +281,7 @@ void grpc_channel_free(struct grpc_channel *channel)
         struct endpoint *e = &channel->endpoints[i];
 
         http_client_free(e->http);
+        http_client_free(e->former);
         loop_timer_free(e->timer);
         http_endpoint_fini(&e->at);
         free(e->error);
@@ -283,7 +313,8 @@ void grpc_channel_set_user(struct grpc_channel *channel, const char *name, const
     channel->password = xstrdup(password);
 }
 
-/* The next endpoint that is up; starts connecting those that are idle. */
+/* The next endpoint that is up; starts connecting those that are idle. If there is a choice, it must
+ * have sent its SETTINGS, which a member that hangs or takes no connections does not. */
 static struct endpoint *endpoint_pick(struct grpc_channel *channel)
 {
     for (size_t i = 0; i < channel->endpoint_count; i++) {
@@ -295,7 +326,8 @@ static struct endpoint *endpoint_pick(struct grpc_channel *channel)
     for (size_t i = 0; i < channel->endpoint_count; i++) {
         struct endpoint *e = &channel->endpoints[(channel->next + i) % channel->endpoint_count];
 
-        if (e->up && http_client_connected(e->http)) {
+        if (e->up && http_client_connected(e->http) && http_client_accepts_calls(e->http) &&
+            (e->is_ready || channel->endpoint_count == 1)) {
             channel->next = (size_t)(e - channel->endpoints) + 1;
             return e;
         }
@@ -521,7 +553,7 @@ static void on_http_closed(void *user, struct http_call *http, int error)
         uint32_t reset = http_call_reset_code(http);
         bool unsent = error == -ECONNRESET && reset == HTTP_RESET_REFUSED_STREAM;
 
-        if (!call->stream && !call->answered && (unsent || reads)) {
+        if (!call->answered && (call->stream ? unsent && !call->has_sent_more : unsent || reads)) {
             call_again(call);
             return;
         }
@@ -639,6 +671,8 @@ void grpc_rpc_send(struct grpc_rpc *call, const ProtobufCMessage *message)
         frame_append(&call->requests, message);
         return;
     }
+    /* The first request is kept, in case the stream is refused. */
+    call->has_sent_more = call->has_sent_more || call->requests.len != 0;
     buf_clear(&call->requests);
     frame_append(&call->requests, message);
     http_call_data(call->http, buf_bytes(&call->requests));

@@ -242,11 +242,15 @@ static void set_stream_windows(struct h2c *h2, uint32_t window)
 
 static int on_settings(struct h2c *h2, const struct frame *f)
 {
+    struct http_client *client = h2->client;
+    bool is_first = !h2->has_settings;
+    int r;
+
     if (f->payload.len % 6 != 0)
         return -EPROTO;
     if ((f->flags & NGHTTP2_FLAG_ACK) != 0)
         return 0;
-    if (!h2->has_settings)
+    if (is_first)
         h2->streams_max = UINT32_MAX;
     h2->has_settings = true;
     for (const uint8_t *p = f->payload.data; p < f->payload.data + f->payload.len; p += 6) {
@@ -262,7 +266,13 @@ static int on_settings(struct h2c *h2, const struct frame *f)
         else if (id == NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE)
             set_stream_windows(h2, value);
     }
-    return acknowledge(h2, NGHTTP2_SETTINGS, BYTES_EMPTY);
+    r = acknowledge(h2, NGHTTP2_SETTINGS, BYTES_EMPTY);
+    if (r == 0 && is_first && client->on_settings != NULL) {
+        client->depth++;
+        client->on_settings(client->user, client);
+        client->depth--;
+    }
+    return r;
 }
 
 static int on_window_update(struct h2c *h2, const struct frame *f)

@@ -61,7 +61,9 @@ struct h2 {
     unsigned int ping_strikes;
     bool pings_forgiven;   /* something was sent since the last one */
     uint64_t keepalive_ms; /* when we pinged; 0: no answer is awaited */
-    uint64_t drain_ms;     /* when the shutdown notice was sent; 0: not, or the final one is out */
+    bool has_request;
+    bool went_away;    /* by h2_go_away; no further stream is processed */
+    uint64_t drain_ms; /* when the shutdown notice was sent; 0: not, or the final one is out */
 };
 
 static struct http_req *stream_req(nghttp2_session *session, int32_t stream_id)
@@ -99,6 +101,11 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
     h2->field_at = 0;
     if (frame->headers.cat != NGHTTP2_HCAT_REQUEST)
         return 0;
+    h2->has_request = true;
+    http_steer_release(conn);
+    if (h2->went_away)
+        return nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id,
+                                         NGHTTP2_REFUSED_STREAM);
     if (conn->server->counters.requests >= limits->requests_max)
         return refuse_stream(h2, frame->hd.stream_id, HTTP_LIMIT_REQUESTS, limits->requests_max);
     if (conn->queued > limits->queued_bytes_max && is_blocked(h2))
@@ -395,6 +402,10 @@ static int on_frame_recv(nghttp2_session *session, const nghttp2_frame *frame, v
             body_over(h2, req);
         else if (req != NULL && frame->hd.type == NGHTTP2_HEADERS)
             reset_malformed(h2, req); /* trailers that are not the end */
+        break;
+    case NGHTTP2_SETTINGS:
+        if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0 && !h2->has_request)
+            h2->conn->awaited_settings = true;
         break;
     case NGHTTP2_RST_STREAM:
         on_reset(h2);
@@ -864,12 +875,29 @@ static void h2_drain(struct http_conn *conn)
 {
     struct h2 *h2 = conn->proto_state;
 
+    if (h2->went_away)
+        return;
     /* RFC 9113 section 6.8: first a notice, then, when the client must have seen it, the real last
      * stream. */
     h2->drain_ms = loop_now_ms(conn->server->loop) + 1;
     nghttp2_submit_shutdown_notice(h2->session);
     nghttp2_submit_ping(h2->session, NGHTTP2_FLAG_NONE, NULL);
     http_conn_dirty(conn);
+}
+
+/* gRPC's C library repeats only calls above the last stream of a GOAWAY, not refused streams. */
+static bool h2_go_away(struct http_req *req)
+{
+    struct h2 *h2 = req->conn->proto_state;
+    int32_t last = nghttp2_session_get_last_proc_stream_id(h2->session);
+
+    if (h2->went_away || req->conn->draining)
+        return false;
+    h2->went_away = true;
+    nghttp2_submit_goaway(h2->session, NGHTTP2_FLAG_NONE,
+                          req->stream_id == last ? MAX(last - 2, 0) : last, NGHTTP2_NO_ERROR, NULL,
+                          0);
+    return true;
 }
 
 static nghttp2_session_callbacks *make_callbacks(void)
@@ -936,6 +964,7 @@ static int h2_start(struct http_conn *conn)
     conn->proto_state = h2;
     conn->deadline_ms = 0;
     submit_settings(h2);
+    http_steer_hold(conn);
     http_conn_dirty(conn);
     return 0;
 }
@@ -959,6 +988,7 @@ const struct http_proto h2_proto = {
     .eof = h2_eof,
     .tick = h2_tick,
     .drain = h2_drain,
+    .go_away = h2_go_away,
     .fini = h2_fini,
     .respond = h2_respond,
     .begin = h2_begin,

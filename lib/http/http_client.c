@@ -776,6 +776,7 @@ struct http_client *http_client_connect(struct loop *loop, const char *host, uin
     client = xcalloc(1, sizeof(*client));
     client->held = options->held;
     client->on_goaway = options->on_goaway;
+    client->on_settings = options->on_settings;
     client->loop = loop;
     client->handler = handler;
     client->user = user;

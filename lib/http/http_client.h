@@ -45,6 +45,8 @@ struct http_client_options {
         held; /* HTTP/2: calls are not sent before http_client_release, unless they skip the hold */
     /* GOAWAY: open calls continue, new ones are refused. Must not free the client. May be NULL. */
     void (*on_goaway)(void *user, struct http_client *client);
+    /* HTTP/2: the server's first SETTINGS have arrived. Likewise. */
+    void (*on_settings)(void *user, struct http_client *client);
     const char *authority;   /* NULL: made of the address; copied */
     struct tls_context *tls; /* NULL: plain; borrowed for the connection's life */
     const char *tls_name; /* what the server's certificate must be valid for; NULL: the address */

@@ -82,6 +82,7 @@ struct http_client {
     struct loop *loop;
     const struct http_client_handler *handler;
     void (*on_goaway)(void *user, struct http_client *client);
+    void (*on_settings)(void *user, struct http_client *client);
     void *user;
     const struct http_client_proto *proto;
     void *proto_state;

@@ -442,7 +442,7 @@ void http_conn_flush(struct http_conn *conn)
 {
     int r = 0;
 
-    if (!conn->doomed && !conn->lingering) {
+    if (!conn->doomed && !conn->lingering && (conn->held_until_ms == 0 || conn->finish)) {
         r = conn_send(conn);
         if (r == 0 && conn->proto != NULL && !conn->doomed && !conn->finish)
             r = conn->proto->flushed(conn);
@@ -513,6 +513,7 @@ void http_conn_drain(struct http_conn *conn)
     if (conn->draining)
         return;
     conn->draining = true;
+    http_steer_release(conn);
     if (conn->proto != NULL && conn->proto->drain != NULL && !conn->lingering)
         conn->proto->drain(conn);
 }

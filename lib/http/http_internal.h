@@ -5,6 +5,7 @@
  *   http_conn        one connection of the server: input, detection, output, deadlines
  *   h1_conn, h2_conn one protocol each, behind struct http_proto
  *   http_req         the exchange, with what both protocols share
+ *   http_steer       sends clients to other servers while this one is unavailable
  *   http_server      listeners, the list of connections, the flush hook, drain
  *
  * A connection is destroyed only at the top of its own stack: at the end of its input callback, of
@@ -20,6 +21,7 @@
 #include "lib/loop/loop.h"
 #include "lib/tls/transport.h"
 #include "lib/util/buf.h"
+#include "lib/util/hmap.h"
 #include "lib/util/list.h"
 
 struct http_conn;
@@ -205,6 +207,8 @@ struct http_proto {
     void (*eof)(struct http_conn *conn); /* the peer ended its side */
     void (*tick)(struct http_conn *conn, uint64_t now_ms);
     void (*drain)(struct http_conn *conn); /* NULL: the protocol cannot announce an end */
+    /* Announces an end that excludes the request if possible. false: that was done before. */
+    bool (*go_away)(struct http_req *req);
     void (*fini)(struct http_conn *conn);
     void (*respond)(struct http_req *req, const struct http_response *response);
     void (*begin)(struct http_req *req, int status, const struct http_header *headers,
@@ -259,6 +263,7 @@ struct http_conn {
     struct http_chunk_queue spent; /* chunks that segments of this round point at */
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t read_ms;              /* when input last came */
+    uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
     uint64_t linger_bytes;
     bool doomed : 1;    /* to be destroyed at the next safe place */
     bool finish : 1;    /* close when the output has left */
@@ -269,6 +274,7 @@ struct http_conn {
     bool in_callback : 1;
     bool awaits_headers : 1; /* the deadline is header_ms_max, and some input has come */
     bool socket_full : 1;
+    bool awaited_settings : 1; /* HTTP/2: the client acknowledged ours before its first request */
     char peer[HTTP_PEER_BYTES];
 };
 
@@ -300,6 +306,9 @@ struct http_server {
     size_t req_pool_count;
     char date[40]; /* HTTP/1.1 Date, of date_s */
     int64_t date_s;
+    bool is_unavailable;
+    struct loop_timer *hold_timer;
+    struct hmap returning; /* http_steer.c */
     bool draining;
     uint64_t drain_idle_ms; /* from then on, connections without a request are closed */
     uint64_t drain_deadline_ms;
@@ -316,6 +325,12 @@ void http_server_conn_gone(struct http_server *server);
 void http_server_tick_start(struct http_server *server);
 void http_server_report(const struct http_server *server, enum http_limit limit, uint64_t value,
                         const char *peer);
+
+/* http_steer.c */
+void http_steer_init(struct http_server *server);
+void http_steer_fini(struct http_server *server);
+void http_steer_hold(struct http_conn *conn); /* a new HTTP/2 connection, if need be */
+void http_steer_release(struct http_conn *conn);
 
 /* http_conn.c */
 void http_format_peer(char *to, size_t size, const struct sockaddr *addr);

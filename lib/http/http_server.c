@@ -175,6 +175,7 @@ struct http_server *http_server_new(struct loop *loop, const struct http_handler
     list_init(&server->req_pool);
     server->flush = loop_hook_new(loop, "http flush", LOOP_PHASE_FLUSH, server_on_flush, server);
     server->tick = loop_timer_new(loop, "http tick", server_on_tick, server);
+    http_steer_init(server);
     server->read_buf = xmalloc(HTTP_READ_BYTES);
     return server;
 }
@@ -190,6 +191,7 @@ void http_server_free(struct http_server *server)
         listener_free(LIST_ENTRY(server->listeners.next, struct http_listener, link));
     loop_hook_free(server->flush);
     loop_timer_free(server->tick);
+    http_steer_fini(server);
     http_req_pool_free(server);
     http_blocks_fini(&server->blocks);
     buf_fini(&server->scratch.buf);

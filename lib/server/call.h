@@ -35,7 +35,8 @@ struct server_call {
     /* The message exceeds max-request-bytes when uncompressed, and was left as it came. This happens
      * only with a backend that has request_bytes_max. */
     bool is_compressed;
-    bool streaming; /* the response has begun */
+    uint64_t election_ms; /* if not 0, a gRPC reply names it in SERVER_ELECTION_FIELD */
+    bool streaming;       /* the response has begun */
     bool ended;
     struct audit_call audit;
 

@@ -4,6 +4,7 @@
  */
 #include <string.h>
 
+#include <inttypes.h>
 #include "lib/grpc/grpc_compression.h"
 #include "lib/grpc/grpc_timeout.h"
 #include "lib/server/budget.h"
@@ -24,13 +25,14 @@ struct grpc_state {
 struct fields {
     struct http_header list[5];
     size_t count;
-    struct buf user, incarnation, message;
+    struct buf user, incarnation, election, message;
 };
 
 static void fields_fini(struct fields *f)
 {
     buf_fini(&f->user);
     buf_fini(&f->incarnation);
+    buf_fini(&f->election);
     buf_fini(&f->message);
 }
 
@@ -81,6 +83,11 @@ static void write_reply(struct server_call *call, struct bytes message)
     const struct bytes body[] = {bytes_of(prefix, sizeof(prefix)), message};
 
     add_headers(&f, call->request);
+    if (UNLIKELY(call->election_ms != 0)) {
+        buf_appendf(&f.election, "%" PRIu64, call->election_ms);
+        f.list[f.count++] =
+            (struct http_header){BYTES_LIT(SERVER_ELECTION_FIELD), buf_bytes(&f.election)};
+    }
     if (call->method != &etcd_method_txn || message.len > BUDGET_SMALL_BYTES)
         note_repeatable(call); /* a txn has to be parsed for that */
     grpc_put_prefix(prefix, message.len);

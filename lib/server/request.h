@@ -16,6 +16,10 @@ struct server;
 
 /* A proxy puts its ID into this field of each request that it sends. */
 #define SERVER_PROXY_FIELD "x-conclave-proxy"
+/* The service of gRPC's health check that tells a proxy whether to use a member, and the field of
+ * the response that gives the member's election timeout. */
+#define SERVER_MEMBER_SERVICE "conclave.member"
+#define SERVER_ELECTION_FIELD "conclave-election-timeout-ms"
 /* The response to such a request names the authenticated user, percent-encoded, because a proxy
  * cannot read tokens. */
 #define SERVER_USER_FIELD "x-conclave-user"

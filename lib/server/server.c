@@ -234,6 +234,11 @@ int server_start(struct server *s, struct daemon *d)
     return 0;
 }
 
+void server_set_available(struct server *s, bool is_available)
+{
+    http_server_set_available(s->clients, is_available);
+}
+
 /* ---- drain ---- */
 
 static void on_drained(void *user)

@@ -138,6 +138,8 @@ int server_start(struct server *s, struct daemon *d);
  * if the socket serves only that, or behind "admin+" for the admin socket. Returns 0 or a negative
  * errno. */
 int server_listen(struct server *s, int fd, const char *url);
+/* As http_server_set_available, for the client ports. */
+void server_set_available(struct server *s, bool is_available);
 /* Stops accepting, ends the calls that wait, and gives the others two seconds to finish. Then it
  * calls `done` with the backend. */
 void server_stop(struct server *s, void (*done)(void *backend));

@@ -22,6 +22,7 @@ static const char *const series[] = {
     "conclave_gateway_certificate_expiry_seconds",
     "conclave_gateway_time_seconds",
     "conclave_gateway_v2_anonymous_access",
+    "conclave_member_state",
     "conclave_raftd_anonymous_access",
     "conclave_raftd_certificate_expiry_seconds",
     "conclave_raftd_disk_free_bytes",

@@ -68,7 +68,7 @@ class Client:
     def __init__(self, addresses, certificates=None, user=None, wait_for_ready=True):
         """`user` is a name and a password."""
         target = "ipv4:" + ",".join(addresses)
-        settings = [*CHANNEL_OPTIONS, ("grpc.lb_policy_name", "round_robin"), ("grpc.enable_retries", 0),
+        settings = [*CHANNEL_OPTIONS, ("grpc.lb_policy_name", "round_robin"),
                     ("grpc.default_authority", "localhost")]
         self.channel = (grpc.secure_channel(target, certificates.credentials(), settings) if certificates else
                         grpc.insecure_channel(target, settings))

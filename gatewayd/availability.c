@@ -1,0 +1,155 @@
+/* See availability.h. */
+#include "gatewayd/availability.h"
+
+#include <stdlib.h>
+#include "gatewayd/backend/backend.h"
+#include "gatewayd/gatewayd.h"
+#include "lib/http/http_server.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/outcome.h"
+#include "lib/server/call.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    /* Streams outlast a short repair. Later they end before those that require a leader fail, as
+     * Go's client resumes a watch after any error but that one. */
+    STREAM_TIMEOUTS = 2,
+    PING_DIVISOR = 10, /* of an election timeout, as the next */
+    SILENCE_DIVISOR = 3,
+};
+
+struct ping {
+    struct backend_call call;
+    struct loop *loop;
+    uint64_t sent_ms,
+        answered_ms; /* of the oldest ping without a response, or 0; of the last one */
+};
+
+struct availability {
+    struct gatewayd *gw;
+    struct loop_timer *stream_timer;
+    struct ping raftd, stored;
+};
+
+static const struct member_rules *rules(const struct availability *a)
+{
+    return member_rules(backend_status(a->gw->backend)->member_state);
+}
+
+/* ---- clients ---- */
+
+static bool is_resumable(const struct server_call *call)
+{
+    return call->method->type == GRPC_BIDI_STREAM && call->streaming;
+}
+
+static void end_streams(void *user)
+{
+    struct availability *a = user;
+
+    server_fail_waiting_calls(a->gw->server, OUT_STOPPED, is_resumable);
+}
+
+void availability_on_change(struct availability *a)
+{
+    server_set_available(a->gw->server, rules(a)->takes_connections);
+    if (rules(a)->serves)
+        loop_timer_stop(a->stream_timer);
+    else if (!loop_timer_active(a->stream_timer))
+        loop_timer_start(a->stream_timer, STREAM_TIMEOUTS * backend_election_ms(a->gw->backend), 0);
+}
+
+static bool is_from_proxy(const struct server_request *r)
+{
+    return http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL;
+}
+
+/* Keep-alives go to the leader, so a lagging keyspace does not delay them. */
+static bool is_unwanted(const struct availability *a, const struct server_request *r)
+{
+    const struct etcd_method *m = r->method;
+
+    return !rules(a)->takes_connections && m != NULL &&
+           m->service != etcd_method_health_check.service &&
+           !(m == &etcd_method_lease_keep_alive && rules(a)->serves);
+}
+
+bool availability_turns_away(const struct availability *a, struct server_request *r)
+{
+    if (LIKELY(!is_unwanted(a, r)) || r->protocol != SERVER_GRPC ||
+        r->method == &etcd_method_status || is_from_proxy(r) || server_request_is_admin(r) ||
+        !http_req_turn_away(r->http))
+        return false;
+    r->code = GRPC_UNAVAILABLE;
+    return true;
+}
+
+/* ---- proxies ---- */
+
+/* That includes Status, from which a proxy would take a revision that the keyspace cannot give. */
+bool availability_refuses_proxy(const struct availability *a, const struct server_request *r)
+{
+    return UNLIKELY(is_unwanted(a, r)) && is_from_proxy(r);
+}
+
+static void on_pong(struct backend_call *call, int outcome, struct bytes part, uint64_t total_bytes)
+{
+    struct ping *p = CONTAINER_OF(call, struct ping, call);
+
+    if (outcome != OUT_OK)
+        return;
+    p->sent_ms = 0;
+    p->answered_ms = loop_now_ms(p->loop);
+}
+
+static bool is_due(struct ping *p, uint64_t election_ms)
+{
+    uint64_t now_ms = loop_now_ms(p->loop);
+
+    if (backend_call_active(&p->call) || now_ms - p->answered_ms < election_ms / PING_DIVISOR)
+        return false;
+    if (p->sent_ms == 0)
+        p->sent_ms = now_ms;
+    return true;
+}
+
+static bool is_silent(const struct ping *p, uint64_t election_ms)
+{
+    return p->sent_ms != 0 && loop_now_ms(p->loop) - p->sent_ms >= election_ms / SILENCE_DIVISOR;
+}
+
+bool availability_is_proxied(struct availability *a)
+{
+    struct backend *backend = a->gw->backend;
+    uint64_t election_ms = backend_election_ms(backend);
+
+    if (!rules(a)->is_proxied || !backend_ready(backend))
+        return false;
+    if (is_due(&a->raftd, election_ms))
+        backend_raft_status(backend, &a->raftd.call);
+    if (is_due(&a->stored, election_ms))
+        backend_read(backend, &a->stored.call, PROTO_READ_STATUS, false);
+    return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
+}
+
+struct availability *availability_new(struct gatewayd *gw)
+{
+    struct availability *a = xcalloc(1, sizeof(*a));
+
+    a->gw = gw;
+    a->stream_timer = loop_timer_new(gw->loop, "end streams", end_streams, a);
+    a->raftd = a->stored = (struct ping){.call.done = on_pong, .loop = gw->loop};
+    availability_on_change(a);
+    return a;
+}
+
+void availability_free(struct availability *a)
+{
+    if (a == NULL)
+        return;
+    backend_cancel(a->gw->backend, &a->raftd.call);
+    backend_cancel(a->gw->backend, &a->stored.call);
+    loop_timer_free(a->stream_timer);
+    free(a);
+}

@@ -1,0 +1,27 @@
+/*
+ * Acts on the member's state (lib/proto/member_state.h) towards clients and proxies. While the
+ * member takes no connections, a client that can go elsewhere is sent there, and a proxy is refused.
+ * Any other request waits, as for a daemon that restarts.
+ */
+#ifndef CONCLAVE_GATEWAYD_AVAILABILITY_H
+#define CONCLAVE_GATEWAYD_AVAILABILITY_H
+
+#include <stdbool.h>
+
+struct availability;
+struct gatewayd;
+struct server_request;
+
+struct availability *availability_new(struct gatewayd *gw);
+void availability_free(struct availability *a);
+void availability_on_change(struct availability *a); /* of the links or the status */
+
+/* Returns true if the request was ended so that its client repeats it at another member. Nothing of
+ * it may have been applied. */
+bool availability_turns_away(const struct availability *a, struct server_request *r);
+bool availability_refuses_proxy(const struct availability *a, const struct server_request *r);
+/* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
+ * for the next time, since neither can report that it is paused. */
+bool availability_is_proxied(struct availability *a);
+
+#endif

@@ -1,0 +1,71 @@
+"""Who leads: leader-priority, and a leader's slow disk."""
+
+from lib import Cluster, error_of, expect, options, throughout, until
+
+
+def with_priorities(cluster, *priorities):
+    for member, priority in zip(cluster.members, priorities):
+        member.flags = [f"--leader-priority={priority}"]
+    return cluster.start().members
+
+
+def wait_leads(cluster, member):
+    until(f"{member} leads", lambda: cluster.leader() is member)
+
+
+def test_preferred_member_leads_whenever_it_is_up():
+    with Cluster(3) as cluster:
+        _, second, first = with_priorities(cluster, 0, 1, 2)
+        wait_leads(cluster, first)
+        first.crash()
+        wait_leads(cluster, second)
+        first.start()
+        wait_leads(cluster, first)
+
+
+def test_tie_breaker_leads_if_it_has_the_only_complete_log():
+    with Cluster(3) as cluster:
+        small, behind, first = with_priorities(cluster, 0, 1, 2)
+        wait_leads(cluster, first)
+        behind.stop()
+        with first.client() as client:
+            client.put("key", "value")
+        first.crash()
+        behind.start()
+        wait_leads(cluster, behind)
+        with behind.client(wait_for_ready=True) as client:
+            expect("the value", client.get("key")[0].value, b"value")
+        expect("the tie-breaker has led", "has a higher leader-priority" in small.log())
+
+
+@options(cases=("slow", "hung"))
+def test_leader_gives_way_to_faster_disks(how):
+    """Even the preferred one, which does not take over again while its disk stays as it is."""
+    with Cluster(3, disks=True) as cluster:
+        first, other, _ = with_priorities(cluster, 2, 1, 1)
+        wait_leads(cluster, first)
+        if how == "hung":
+            first.disk.hang()
+        else:
+            first.disk.slow(0.3)
+        with other.client() as client:
+            def another_leads():
+                error_of(client.put, "key", "value")
+                return cluster.leader() not in (first, None)
+            until("another member leads", another_leads)
+            throughout("another member leads", another_leads, 5)
+        cluster.heal()
+        until(f"{first} leads again", lambda: cluster.leader() is first, 90)
+
+
+def test_leader_stays_if_all_disks_are_slow():
+    with Cluster(3, disks=True) as cluster:
+        cluster.start()
+        leader = cluster.wait_leader()
+        for member in cluster.members:
+            member.disk.slow(1.2)
+        with cluster.followers()[0].client() as client:
+            for _ in range(5):
+                client.put("key", "value", timeout=30)
+        expect("resignations", "giving up leadership" not in leader.log())
+        cluster.heal()

@@ -1,0 +1,129 @@
+"""What clients and probes see of a member in each state."""
+
+import json
+import subprocess
+import threading
+
+from lib import Cluster, error_of, expect, options, throughout, until
+
+
+def state_of(member):
+    text = member.http("/metrics")[1]
+    return next((line.split('"')[1] for line in text.splitlines()
+                 if line.startswith("conclave_member_state{") and line.endswith(" 1")), None)
+
+
+def wait_state(member, *states):
+    until(lambda: f"{member} is {' or '.join(states)}, not {state_of(member)}", lambda: state_of(member) in states)
+
+
+def make_repair_wait(cluster):
+    """Returns a member that has lost its WAL and cannot reach the others."""
+    member = cluster.followers()[0]
+    member.stop()
+    member.lose_wal()
+    cluster.links.cut(member)
+    member.start()
+    wait_state(member, "repairing-wal")
+    return member
+
+
+def ctl(cluster, members, *words):
+    program = cluster.target.program + "ctl"
+    done = subprocess.run([program, "--command-timeout=30s", "--endpoints", ",".join(m.address for m in members), *words],
+                          capture_output=True, text=True, timeout=60, check=False)
+    expect(f"conclavectl {words}: {done.stderr}", done.returncode, 0)
+    return done.stdout
+
+
+@options(network=True)
+def test_clients_avoid_a_member_under_repair():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = make_repair_wait(cluster)
+        with cluster.client() as client:
+            # Long enough for the connection to become ready, and to be turned away.
+            throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 3)
+        for i in range(6):
+            ctl(cluster, cluster.members[i % 3:] + cluster.members[:i % 3], "put", "key", "value")
+        for i in range(3):
+            done = subprocess.run(["etcdctl", "--endpoints", ",".join(m.address for m in cluster.members), "put", "k", "v"],
+                                  capture_output=True, text=True, timeout=60, check=False, env={"ETCDCTL_API": "3", "PATH": "/usr/bin"})
+            expect(f"etcdctl put {i}: {done.stderr}", done.returncode, 0)
+        expect("the state", state_of(member), "repairing-wal")
+
+
+@options(network=True)
+def test_probes_respond_under_repair():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = make_repair_wait(cluster)
+        status = member.status()
+        expect("the member of the gRPC status", status.header.member_id, member.id)
+        errors = json.loads(member.http("/v3/maintenance/status", "{}")[1])["errors"]
+        expect(f"the status names the state: {errors}", any("repairing-wal" in e for e in errors))
+        code, text = member.http("/health")
+        expect("/health", (code, json.loads(text)["reason"][:7]), (503, "REPAIR:"))
+
+
+@options(network=True)
+def test_call_to_the_only_endpoint_waits():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = make_repair_wait(cluster)
+        errors = []
+        with cluster.client(member) as client:
+            put = threading.Thread(target=lambda: errors.append(error_of(client.put, "key", "value", timeout=60)))
+            put.start()
+            throughout("the put waits", lambda: not errors, 3)
+            cluster.heal()
+            put.join()
+        expect("the error of the put", errors, [None])
+
+
+@options(network=True)
+def test_cut_off_member_serves_what_it_has():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        with member.client() as client:
+            client.put("key", "value")
+            cluster.links.cut(member)
+            wait_state(member, "no-quorum")
+            expect("a serializable read", client.get("key", serializable=True)[0].value, b"value")
+        expect("/health", member.http("/health"), (503, '{"health":"false","reason":"RAFT NO LEADER"}\n'))
+        expect("/livez", member.http("/livez")[0], 200)
+        cluster.heal()
+        wait_state(member, "serving")
+
+
+@options(cases=("raftd", "stored"))
+def test_probes_respond_while_paused(daemon):
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        paused = member.pause([daemon])
+        try:
+            # The request timeout of 7 s would exceed these.
+            expect("/health", member.http("/health", timeout_s=5)[0], 503)
+            expect("/metrics", member.http("/metrics", timeout_s=5)[0], 200)
+            code, text = member.http("/v3/maintenance/status", "{}", timeout_s=5)
+            expect(f"the status says what it lacks: {text}", (code, len(json.loads(text)["errors"])), (200, 1))
+        finally:
+            member.resume(paused)
+        wait_state(member, "serving")
+
+
+def test_member_with_a_hung_disk_lags():
+    with Cluster(3, disks=True) as cluster:
+        cluster.start()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        member.disk.hang()
+        with leader.client() as client:
+            client.put("key", "value")
+        wait_state(member, "slow", "lagging")
+        wait_state(member, "lagging")
+        with cluster.client() as client:
+            throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 2)
+        cluster.heal()
+        wait_state(member, "serving")
