@@ -94,7 +94,7 @@ struct log_claim own_log_claim(const struct own_log *o)
 
 bool own_log_is_refused(const struct own_log *o)
 {
-    return log_is_refused(o->verdict);
+    return o != NULL && log_is_refused(o->verdict);
 }
 
 /* ---- accusations ---- */

@@ -35,6 +35,7 @@ struct own_log *own_log_new(const struct own_log_args *args);
 void own_log_free(struct own_log *o);
 /* The claim that other members are told, up to the newest durable batch. */
 struct log_claim own_log_claim(const struct own_log *o);
+/* Accepts NULL, for a member that has no log yet or has lost it. */
 bool own_log_is_refused(const struct own_log *o);
 /* Takes another member's note on this member's log. Returns false if that member may have another
  * history, and must not count before it repeats the note. */
