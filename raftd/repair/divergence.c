@@ -123,7 +123,7 @@ void divergence_on_committed(struct divergence *d, struct raft_entry *const *ent
             p.kind != PROTO_KIND_ALARM || !bytes_eq(p.body, buf_bytes(&d->disarm)))
             continue;
         buf_clear(&d->disarm);
-        repair_history_disarmed(d->args.history);
+        repair_history_disarmed(d->args.history, d->args.self->loop);
     }
 }
 

@@ -1,10 +1,12 @@
 /* Reads and writes member/repairs: a version, the fields in order, and a CRC-32C. */
 #include "raftd/repair/history.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/crc32c.h"
@@ -19,6 +21,14 @@ enum {
     STREAK_FREE = 3, /* so many repairs in a row begin at once */
     DELAY_S_MIN = 5,
     DELAY_DOUBLINGS_MAX = 7, /* about ten minutes */
+};
+
+struct history_save {
+    struct repair_history *history; /* NULL: it is gone */
+    struct loop *loop;
+    char *path;
+    struct buf data;
+    int result;
 };
 
 static int decode(struct bytes in, struct repair_history *h)
@@ -42,23 +52,62 @@ static int decode(struct bytes in, struct repair_history *h)
     return 0;
 }
 
-static void save(const struct repair_history *h, bool sync)
+static void encode(const struct repair_history *h, struct buf *b)
 {
-    CLEANUP(buf_fini) struct buf b = BUF_INIT;
-    int e;
+    wire_put_u32(b, FILE_VERSION);
+    wire_put_u64(b, h->repairs);
+    wire_put_u64(b, h->wal_repairs);
+    wire_put_u64(b, h->streak);
+    wire_put_u64(b, h->last_s);
+    wire_put_u8(b, h->is_open);
+    wire_put_u8(b, h->is_wal);
+    wire_put_u8(b, h->must_disarm);
+    wire_put_u32(b, crc32c(0, b->data, b->len));
+}
 
-    wire_put_u32(&b, FILE_VERSION);
-    wire_put_u64(&b, h->repairs);
-    wire_put_u64(&b, h->wal_repairs);
-    wire_put_u64(&b, h->streak);
-    wire_put_u64(&b, h->last_s);
-    wire_put_u8(&b, h->is_open);
-    wire_put_u8(&b, h->is_wal);
-    wire_put_u8(&b, h->must_disarm);
-    wire_put_u32(&b, crc32c(0, b.data, b.len));
-    e = atomic_file_write(h->path, buf_bytes(&b), 0600, sync);
-    if (e != 0)
-        log_warn("cannot write %s: %s", h->path, strerror(-e));
+static void save(struct repair_history *h, struct loop *loop);
+
+static void save_run(void *arg)
+{
+    struct history_save *s = arg;
+
+    s->result = atomic_file_write(s->path, buf_bytes(&s->data), 0600, true);
+}
+
+static void save_done(void *arg)
+{
+    struct history_save *s = arg;
+
+    if (s->result != 0)
+        log_warn("cannot write %s: %s", s->path, strerror(-s->result));
+    if (s->history != NULL) {
+        s->history->saving = NULL;
+        if (s->history->is_outdated)
+            save(s->history, s->loop);
+    }
+    free(s->path);
+    buf_fini(&s->data);
+    free(s);
+}
+
+/* Without a loop, it blocks. */
+static void save(struct repair_history *h, struct loop *loop)
+{
+    struct history_save *s;
+
+    assert(loop != NULL || h->saving == NULL);
+    h->is_outdated = h->saving != NULL;
+    if (h->is_outdated)
+        return;
+    s = h->saving = xcalloc(1, sizeof(*s));
+    *s = (struct history_save){.history = h, .loop = loop, .path = xstrdup(h->path)};
+    encode(h, &s->data);
+    if (loop != NULL) {
+        loop_submit(loop, &(struct loop_job){.run = save_run, .done = save_done, .arg = s});
+    } else {
+        save_run(s);
+        save_done(s);
+    }
 }
 
 void repair_history_init(struct repair_history *h, const char *member_dir)
@@ -77,15 +126,17 @@ void repair_history_init(struct repair_history *h, const char *member_dir)
 
 void repair_history_fini(struct repair_history *h)
 {
+    if (h->saving != NULL)
+        h->saving->history = NULL;
     free(TAKE(h->path));
 }
 
-void repair_history_begin(struct repair_history *h)
+void repair_history_begin(struct repair_history *h, struct loop *loop)
 {
     if (h->is_open)
         return;
     h->is_open = true;
-    save(h, true);
+    save(h, loop);
 }
 
 /* A clock that was set back ends the streak, so that it cannot prolong a delay. */
@@ -104,10 +155,10 @@ void repair_history_replace_wal(struct repair_history *h, uint64_t now_s)
     extend_streak(h, now_s);
     h->last_s = now_s;
     h->is_open = h->is_wal = true;
-    save(h, true);
+    save(h, NULL); /* No core runs, and the process ends next. */
 }
 
-void repair_history_complete(struct repair_history *h, uint64_t now_s)
+void repair_history_complete(struct repair_history *h, struct loop *loop, uint64_t now_s)
 {
     h->repairs++;
     h->wal_repairs += h->is_wal;
@@ -116,13 +167,13 @@ void repair_history_complete(struct repair_history *h, uint64_t now_s)
     h->last_s = now_s;
     h->is_open = h->is_wal = false;
     h->must_disarm = true;
-    save(h, true);
+    save(h, loop);
 }
 
-void repair_history_disarmed(struct repair_history *h)
+void repair_history_disarmed(struct repair_history *h, struct loop *loop)
 {
     h->must_disarm = false;
-    save(h, false); /* The member serves again, and a repeated disarm is harmless. */
+    save(h, loop);
 }
 
 uint64_t repair_history_delay_s(const struct repair_history *h, uint64_t now_s)

@@ -116,7 +116,7 @@ void refetch_begin(struct refetch *f, const struct proto_hello *hello)
     stored_link_accept_repair(f->args.stored);
     refetch_discard(f, "");
     hashes_reset(f->args.hashes);
-    repair_history_begin(f->args.history);
+    repair_history_begin(f->args.history, f->args.self->loop);
     condition_set_repair(f->args.condition, "the keyspace is corrupt");
 }
 
@@ -126,7 +126,7 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
     condition_clear_repair(f->args.condition);
     if (!f->args.history->is_open)
         return;
-    repair_history_complete(f->args.history, (uint64_t)time(NULL));
+    repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
     log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
              "; the former keyspace is kept in %s/db.corrupt",
              f->args.history->repairs, hello->applied_index, disk_member_dir(f->args.disk));
