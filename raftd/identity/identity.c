@@ -1,6 +1,7 @@
 /* Keeps the record in step with the member's life, and compares incarnations. */
 #include "raftd/identity/identity.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -39,6 +40,7 @@ struct identity {
 
 static int try_save(struct identity *id)
 {
+    assert(id->is_settled); /* A host without a WAL leaves no record. */
     return identity_record_write(id->member_dir, &id->record, !id->self->conf->unsafe_no_fsync);
 }
 
@@ -127,6 +129,7 @@ void identity_resume(struct identity *id, uint64_t cluster_id, uint64_t member_i
 {
     bool changed = decide_force(id);
 
+    assert(!id->is_settled);
     id->is_settled = true;
     id->record.cluster_id = cluster_id;
     id->record.member_id = member_id;
@@ -157,6 +160,8 @@ void identity_begin(struct identity *id, uint64_t sponsor)
 {
     const struct met *row = find_met(id, sponsor);
 
+    assert(!id->is_settled); /* A member that has had a WAL never begins again. */
+    assert(id->self->member_id != 0);
     id->record = (struct identity_record){
         .cluster_id = id->self->cluster_id,
         .member_id = id->self->member_id,
@@ -182,6 +187,7 @@ void identity_release_log(struct identity *id)
 
 void identity_bind_log(struct identity *id, const struct wal *wal)
 {
+    assert(id->record.log == 0); /* A keyspace belongs to one WAL until that is released. */
     id->record.log = wal_number(wal);
     save_or_warn(id);
 }
@@ -217,6 +223,8 @@ static void add_former_peer(struct identity_record *r, uint64_t member_id)
 
 void identity_begin_force(struct identity *id, const uint64_t *former_peers, size_t count)
 {
+    assert(id->is_forcing);
+    assert(id->record.force != FORCE_SPENT); /* Acting twice would lose writes. */
     for (size_t i = 0; i < count; i++)
         if (!identity_is_former_peer(id, former_peers[i]))
             add_former_peer(&id->record, former_peers[i]);
@@ -228,6 +236,9 @@ void identity_begin_force(struct identity *id, const uint64_t *former_peers, siz
 
 void identity_end_force(struct identity *id)
 {
+    assert(id->is_forcing);
+    assert(id->record.force == FORCE_PENDING);
+    assert(id->record.incarnation == id->forced_incarnation);
     id->record.force = id->self->conf->force_new_cluster ? FORCE_SPENT : FORCE_ARMED;
     save(id);
     id->is_forcing = false;
@@ -294,6 +305,8 @@ static bool adopt(struct identity *id, uint64_t member_id, const struct peer_int
     if (id->record.origin != ORIGIN_UNKNOWN || id->is_forcing || theirs->is_presumed ||
         (!knows_log && !theirs->vouches))
         return false;
+    assert(id->is_settled);
+    assert(id->record.force != FORCE_PENDING);
     id->record.incarnation = theirs->incarnation;
     id->record.origin = ORIGIN_JOIN;
     save_or_warn(id);

@@ -1,6 +1,7 @@
 /* Encodes the record as `key=value` lines with a checksum, so that an operator can read it. */
 #include "raftd/identity/record.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -94,6 +95,9 @@ int identity_record_write(const char *member_dir, const struct identity_record *
     CLEANUP(freep) char *path = xasprintf("%s/" IDENTITY_FILE, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
+    assert(record->origin < ORIGIN_COUNT);
+    assert(record->force < FORCE_COUNT);
+    assert(record->former_count <= IDENTITY_FORMER_MAX);
     encode(record, &text);
     return atomic_file_write(path, buf_bytes(&text), 0600, sync);
 }

@@ -61,10 +61,19 @@ enum log_verdict known_logs_judge_own(const struct log_claim *known, const struc
     return known_logs_judge(&theirs, own);
 }
 
+/* log_claims_decode refuses any other, so one such note would void the whole file. */
+static void assert_is_valid(const struct log_claim *c)
+{
+    assert(c->member != 0);
+    assert(c->log != 0);
+    assert(c->from <= c->to);
+}
+
 static void set(struct known_logs *k, const struct log_claim *c)
 {
     struct log_claim *known = find(k, c->member);
 
+    assert_is_valid(c);
     if (known == NULL) {
         if (k->count == KNOWN_LOGS_MAX)
             return; /* The table has more rows than a cluster can have members. */
@@ -89,6 +98,10 @@ enum log_verdict known_logs_take(struct known_logs *k, const struct log_claim *c
          * the right process, and therefore does not take that one's place. */
         if (known->process == c->process ? known->to >= c->to : c->to == c->from)
             break;
+        assert_is_valid(c);
+        assert(c->log == known->log);
+        /* A note on durable batches never goes back. */
+        assert(c->to > known->to || c->from == 0 || known->from == 0 || SIM_BUG(OLDER_VOTER));
         k->moves++;
         if (known->process != c->process)
             k->changes++; /* This note exposes a copy from before the restart. */
@@ -131,6 +144,7 @@ void known_logs_hear(struct known_logs *k, const struct log_claim *c)
     }
     if (known != NULL && known->to == better.to)
         return;
+    assert(known == NULL || better.to > known->to); /* Hearsay only makes a note stricter. */
     if (known == NULL || known->log != c->log || known->process != c->process)
         k->changes++;
     k->moves++;

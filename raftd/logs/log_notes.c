@@ -1,6 +1,7 @@
 /* Loads the notes at the start, and has a worker replace the file when they have changed. */
 #include "raftd/logs/log_notes.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -68,6 +69,8 @@ static void save_done(void *arg)
     struct log_notes *n = s->notes;
 
     if (n != NULL) {
+        assert(n->saving == s); /* An older write could otherwise replace a newer one. */
+        assert(s->changes >= n->saved_changes);
         n->saving = NULL;
         n->saved_changes = s->changes;
         n->saved_moves = s->moves;
@@ -149,5 +152,6 @@ bool log_notes_is_saving(const struct log_notes *n)
 
 bool log_notes_are_durable(const struct log_notes *n, uint64_t changes)
 {
+    assert(changes <= n->known.changes);
     return n->saved_changes >= changes;
 }

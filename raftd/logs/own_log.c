@@ -7,6 +7,7 @@
  */
 #include "raftd/logs/own_log.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -41,6 +42,7 @@ struct own_log {
     uint64_t accuser; /* the first member to refuse it; 0: an earlier process noted the refusal */
     struct log_claim accuser_knows;
     uint64_t end_at_ms;
+    uint64_t noted_changes; /* of the notes, when the refusal was added to them */
     bool learner_logged;
     struct log_pace overruled_pace;
 };
@@ -74,6 +76,7 @@ struct own_log *own_log_new(const struct own_log_args *args)
 {
     struct own_log *o = xcalloc(1, sizeof(*o));
 
+    assert(disk_wal(args->disk) != NULL);
     o->args = *args;
     judge_at_start(o);
     return o;
@@ -89,6 +92,7 @@ struct log_claim own_log_claim(const struct own_log *o)
     struct log_claim claim = o->claim;
 
     claim.to = wal_durable_batch(disk_wal(o->args.disk));
+    assert(claim.to >= claim.from); /* A durable batch is never taken back. */
     return claim;
 }
 
@@ -143,11 +147,15 @@ static void note_older(struct own_log *o)
     own.to = MAX(own.to, wal_newest_batch(disk_wal(o->args.disk)) + UNDER_WAY);
     known_logs_forget(log_notes_known(o->args.notes), own.member);
     known_logs_hear(log_notes_known(o->args.notes), &own);
+    o->noted_changes = log_notes_known(o->args.notes)->changes;
     log_notes_save(o->args.notes);
 }
 
 static void believe(struct own_log *o)
 {
+    assert(log_is_refused(o->verdict));
+    assert(o->has_members);
+    assert(!is_forcing(o));
     log_error(
         "member %016" PRIx64 " knows another log of this member%s", o->accuser,
         o->verdict == LOG_IS_OTHER && is_sole_voter(o)
@@ -165,6 +173,7 @@ static void believe(struct own_log *o)
 
 static void disbelieve(struct own_log *o)
 {
+    assert(is_sole_voter(o));
     if (!o->learner_logged)
         log_warn("member %016" PRIx64 " has writes that this member, the only voter, has lost, and "
                  "cannot follow it. Its log says how to keep them, and how to replace it (member "
@@ -188,6 +197,7 @@ bool own_log_hear(struct own_log *o, const struct log_claim *known, uint64_t fro
     enum log_verdict verdict;
     const char *why;
 
+    assert(known->member == o->claim.member);
     o->claim.to = wal_newest_batch(disk_wal(o->args.disk));
     verdict = known_logs_judge_own(known, &o->claim);
     if (!log_is_refused(verdict) ||
@@ -241,6 +251,8 @@ void own_log_tick(struct own_log *o)
 {
     if (!log_is_refused(o->verdict) || !o->has_members || log_notes_is_saving(o->args.notes))
         return;
+    /* The next process must know of the refusal. */
+    assert(log_notes_are_durable(o->args.notes, o->noted_changes));
     if (is_repairable(o))
         disk_report_corruption(o->args.disk,
                                "it is an older copy or has lost its end, as other members know "

@@ -5,6 +5,7 @@
  */
 #include "raftd/logs/repair_rules.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <string.h>
 #include "lib/util/macros.h"
@@ -52,12 +53,18 @@ bool rejoin_request(struct rejoin_fences *fences, struct raft *raft, raft_id mem
     if (!raft_get_progress(raft, member, &progress))
         return false; /* This member does not lead, or the other is none. */
     raft_get_status(raft, &status);
+    assert(raft_get_state(raft) == RAFT_LEADER);
     fence = fence_of(fences, member);
     if (fence->member != member || fence->process != process || fence->term != status.term) {
         if (raft_propose(raft, RAFT_ENTRY_NORMAL, BYTES_EMPTY, &entry) != 0)
             return false;
+        /* No acknowledgement from before the loss can cover a new entry. */
+        assert(entry.index > progress.match_index);
+        assert(entry.index > status.commit_index);
         *fence = (struct rejoin_fence){member, process, entry.term, entry.index};
     }
+    assert(fence->term == status.term);
+    assert(status.applied_index <= status.commit_index);
     if (status.applied_index < fence->index && !SIM_BUG(REJOIN_UNFENCED))
         return false;
     *ret = (struct rejoin_grant){.process = process, .index = status.applied_index};
@@ -101,12 +108,20 @@ int rejoin_create_log(struct wal_options options, const struct wal_metadata *own
     struct wal *wal = NULL;
     int e;
 
+    assert(leader != 0); /* The vote of the grant's term is used. */
     if (known->log != 0)
         options.salt = known->log;
     options.batches_before = (known->to / WAL_EPOCH_BATCHES + 1) * WAL_EPOCH_BATCHES;
     if (SIM_BUG(REJOIN_SAME_EPOCH))
         options.batches_before = WAL_EPOCH_BATCHES;
     e = wal_create(&options, owner, &first, &wal, err);
+    if (e == 0 && rejoin_can_succeed(known)) {
+        assert(wal_info(wal)->last_index == grant->index);
+        assert(wal_info(wal)->hard_state.term == grant->term);
+        assert(wal_info(wal)->hard_state.vote == leader);
+        assert(known->log == 0 || wal_number(wal) == known->log);
+        assert(wal_newest_batch(wal) > known->to || SIM_BUG(REJOIN_SAME_EPOCH));
+    }
     wal_close(wal);
     return e;
 }

@@ -4,6 +4,7 @@
  */
 #include "raftd/repair/divergence.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include "lib/proto/entry.h"
 #include "lib/util/xmalloc.h"
@@ -104,6 +105,7 @@ static void propose_disarm(struct divergence *d)
 {
     uint64_t now = self_now_ms(d->args.self);
 
+    assert(!d->args.history->is_open); /* The alarm outlasts the repair. */
     if (now < d->disarm_at_ms)
         return;
     buf_clear(&d->disarm);

@@ -160,6 +160,7 @@ void repair_history_replace_wal(struct repair_history *h, uint64_t now_s)
 
 void repair_history_complete(struct repair_history *h, struct loop *loop, uint64_t now_s)
 {
+    assert(h->is_open);
     h->repairs++;
     h->wal_repairs += h->is_wal;
     if (!h->is_wal)

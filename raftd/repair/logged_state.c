@@ -1,6 +1,7 @@
 /* Applies the committed membership changes to the member list of the newest snapshot marker. */
 #include "raftd/repair/logged_state.h"
 
+#include <assert.h>
 #include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/util/macros.h"
@@ -33,11 +34,15 @@ void logged_state_read(struct disk *disk, struct buf *members, struct proto_hell
     while (index < info->hard_state.commit) {
         if (wal_read_entries(wal, index + 1, info->hard_state.commit, READ_BYTES, &chunk) != 0)
             disk_report_corruption(disk, wal_read_error(wal));
+        assert(chunk.count != 0);
+        assert(chunk.entries[0].index == index + 1);
         for (size_t i = 0; i < chunk.count; i++)
             apply(&table, &chunk.entries[i]);
         index += chunk.count;
         term = chunk.entries[chunk.count - 1].term;
     }
+    /* The core starts as if this were applied, so it must not include an uncommitted entry. */
+    assert(index == MAX(info->snapshot.index, info->hard_state.commit));
     raftd_members_encode(&table, members);
     *ret = (struct proto_hello){
         .applied_index = index, .applied_term = term, .conf_state = buf_bytes(members)};

@@ -4,6 +4,7 @@
  */
 #include "raftd/repair/refetch.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -110,6 +111,10 @@ void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
 
 void refetch_begin(struct refetch *f, const struct proto_hello *hello)
 {
+    assert(hello->corruption.len != 0);
+    /* The keyspace is given up only if another voter has one. */
+    assert(!identity_is_forcing(disk_identity(f->args.disk)));
+    assert(!raftd_members_is_sole_voter(f->args.members, f->args.self->member_id));
     log_error("repairing the keyspace: %.*s", (int)hello->corruption.len,
               (const char *)hello->corruption.data);
     raft_deliver_pause(consensus_raft(f->args.consensus));
@@ -122,6 +127,7 @@ void refetch_begin(struct refetch *f, const struct proto_hello *hello)
 
 void refetch_end(struct refetch *f, const struct proto_hello *hello)
 {
+    assert(hello->corruption.len == 0);
     f->attempts = f->retry_at_ms = 0;
     condition_clear_repair(f->args.condition);
     if (!f->args.history->is_open)
@@ -185,6 +191,14 @@ static void use_if_fit(struct refetch *f, const struct raft *raft, uint64_t inde
 {
     enum repair_verdict verdict = repair_judge_state(raft, index);
 
+    if (verdict == REPAIR_STATE_FITS) {
+        struct raft_status status;
+
+        raft_get_status(raft, &status);
+        assert(index >= status.applied_index);
+        assert(index <= status.commit_index);
+        assert(index <= status.stored_index);
+    }
     if (verdict == REPAIR_STATE_AHEAD)
         condition_set_repair(f->args.condition,
                              "a keyspace was received; waiting for the log to catch up with it");

@@ -1,6 +1,7 @@
 /* Sends PEER_REJOIN to all members until the leader grants it. README.md has the safety argument. */
 #include "raftd/repair/rejoin.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -69,6 +70,14 @@ static const char *loss(const struct rejoin *j)
     return disk_loss(j->args.disk, NULL);
 }
 
+/* The fence is committed without this member only if it sends no Raft message from its loss on. */
+static void assert_is_out(const struct rejoin *j)
+{
+    assert(loss(j) != NULL);
+    assert(disk_wal(j->args.disk) == NULL);
+    assert(consensus_raft(j->args.consensus) == NULL);
+}
+
 static bool is_forcing(const struct rejoin *j)
 {
     return identity_is_forcing(disk_identity(j->args.disk));
@@ -122,6 +131,7 @@ static void create_log(struct rejoin *j, struct wal_options options, uint64_t le
     const struct wal_metadata owner = {self->cluster_id, self->member_id};
     struct wal_error err = {.text = ""};
 
+    assert_is_out(j);
     if (rejoin_create_log(options, &owner, leader, grant, peer_logs_former(j->args.logs), &err) !=
         0)
         daemon_fatal(self->daemon, "%s", err.text);
@@ -132,6 +142,7 @@ static void create_log(struct rejoin *j, struct wal_options options, uint64_t le
 
 static void continue_from_keyspace(struct rejoin *j, const struct proto_hello *hello)
 {
+    assert(is_forcing(j)); /* Only the operator may skip the fence. */
     log_warn("force-new-cluster: giving up the corrupt WAL, and any writes after entry %" PRIu64,
              hello->applied_index);
     create_log(j, disk_set_log_aside(j->args.disk, false), j->args.self->member_id,
@@ -181,6 +192,7 @@ void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
     const struct raftd_self *self = j->args.self;
     const struct raftd_members *members = roster_members(j->args.roster);
 
+    assert_is_out(j);
     if (roster_load(j->args.roster, hello->conf_state, hello->applied_index) != 0)
         return;
     if (roster_is_removed(j->args.roster))
@@ -207,6 +219,7 @@ static void ask(struct rejoin *j)
     size_t outdated = 0;
     const char *remark = "";
 
+    assert_is_out(j);
     for (size_t i = 0; i < j->other_count; i++) {
         struct buf *b;
 
@@ -293,9 +306,11 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
         return -EBADMSG;
     if (!j->has_hello || grant.process != j->args.self->process)
         return 0;
+    assert_is_out(j);
     check_same_history(j, from, grant.index);
     if (!rejoin_can_succeed(peer_logs_former(j->args.logs)))
         own_log_end_member(j->args.self, &members, "has lost a log of which two copies were used");
+    assert(j->keyspace_index < grant.index); /* The new log cannot continue the keyspace. */
     mark_corrupt_keyspace(j);
     /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
     options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
@@ -320,6 +335,7 @@ int rejoin_on_request(struct rejoin *j, uint64_t from, const struct peer_frame *
     if (raft == NULL || peer_logs_is_out(j->args.logs) ||
         !peer_logs_on_lost(j->args.logs, from, process, f->connection))
         return 0;
+    assert(peer_logs_refuses(j->args.logs, from)); /* It is no part of the fence's quorum. */
     consensus_arm(j->args.consensus);
     if (!rejoin_request(&j->fences, raft, from, process, &grant) ||
         roster_index(j->args.roster) > grant.index)
