@@ -5,6 +5,7 @@
  *
  * A check has up to three parts: gRPC's health check and a linearizable read (fitness.h), and Status for
  * the leader and the revision. A check has no deadline; the pool gives up a member that stays silent.
+ * A member that reports its own state is also asked for that, and more often (pulse.h).
  */
 #include "proxyd/upstream/endpoint.h"
 
@@ -23,6 +24,7 @@
 #include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/pin.h"
 #include "proxyd/upstream/pool.h"
+#include "proxyd/upstream/pulse.h"
 
 enum {
     RETRY_MS_MIN = 100,
@@ -35,9 +37,30 @@ static void report(struct endpoint *e, enum endpoint_event event)
     e->args.on_event(e->args.user, e, event);
 }
 
-static void set_fitness(struct endpoint *e, enum fitness fitness)
+/* A member that has just started may lag behind, but not after a linearizable read. */
+static bool may_be_restored(const struct endpoint *e)
 {
-    enum fitness before = e->fitness;
+    return e->revision_due != 0 && e->revision_due_epoch == e->args.pin->epoch;
+}
+
+/* A check that is late or fails cannot tell a slow member from a hung one, so the member's own word
+ * overrules it. Only a linearizable read can rule out a restore, though. */
+static enum fitness judge(const struct endpoint *e)
+{
+    enum fitness told = pulse_fitness(e->pulse);
+
+    if (told == FITNESS_UNKNOWN || e->checked == FITNESS_UNKNOWN)
+        return e->checked;
+    if (told != FITNESS_FIT)
+        return told;
+    if (may_be_restored(e))
+        return e->checked;
+    return e->is_low_on_space ? FITNESS_LOW_ON_SPACE : FITNESS_FIT;
+}
+
+static void update_fitness(struct endpoint *e)
+{
+    enum fitness before = e->fitness, fitness = judge(e);
 
     if (fitness == before)
         return;
@@ -47,10 +70,12 @@ static void set_fitness(struct endpoint *e, enum fitness fitness)
     report(e, before == FITNESS_FIT ? ENDPOINT_FAILED : ENDPOINT_CHANGED);
 }
 
-/* A member that has just started may lag behind, but not after a linearizable read. */
-static bool may_be_restored(const struct endpoint *e)
+static void set_fitness(struct endpoint *e, enum fitness checked)
 {
-    return e->revision_due != 0 && e->revision_due_epoch == e->args.pin->epoch;
+    e->checked = checked;
+    if (checked >= FITNESS_LOW_ON_SPACE)
+        e->is_low_on_space = checked == FITNESS_LOW_ON_SPACE;
+    update_fitness(e);
 }
 
 bool endpoint_is_usable(const struct endpoint *e)
@@ -258,6 +283,17 @@ static void check(struct endpoint *e)
         e->is_checking = true;
 }
 
+static void on_pulse_news(void *user)
+{
+    if (is_connected(user))
+        update_fitness(user);
+}
+
+static void on_pulse_beat(void *user)
+{
+    report(user, ENDPOINT_BEAT);
+}
+
 /* ---- the connection ---- */
 
 static void on_open(void *user, const struct identity *identity)
@@ -271,12 +307,18 @@ static void on_open(void *user, const struct identity *identity)
     e->is_up = true;
     e->identity = *identity;
     e->first_revision = identity->revision;
-    e->fitness = FITNESS_UNKNOWN;
+    e->fitness = e->checked = FITNESS_UNKNOWN;
     e->lacks_readyz = e->refuses_status = e->is_logged_as_foreign = false;
     e->was_empty = pin_suspects_wipe(pin, identity, e->was_empty);
-    e->is_wiped = false;
+    e->is_wiped = e->is_low_on_space = false;
     e->revision_due = is_behind ? pin->revision : 0;
     e->revision_due_epoch = pin->epoch;
+    e->passed_over_beats = 0;
+    e->pulse = pulse_new(&(struct pulse_args){.p = e->args.p,
+                                              .pool = e->pool,
+                                              .on_news = on_pulse_news,
+                                              .on_beat = on_pulse_beat,
+                                              .user = e});
     check(e);
     report(e, ENDPOINT_CHANGED);
     pin_note_revision(pin, identity);
@@ -297,6 +339,7 @@ static void on_lost(void *user, const char *why, bool is_loop)
     e->failure_count += !e->is_up;
     e->is_up = false;
     probe_forget(TAKE(e->probe));
+    pulse_free(TAKE(e->pulse));
     free(e->error);
     e->error = xstrdup(why);
     e->pause_ms = MIN(MAX(e->pause_ms * 2, (uint64_t)RETRY_MS_MIN), longest_ms);
@@ -352,6 +395,7 @@ void endpoint_free(struct endpoint *e)
     e->is_up = false;
     lookup_forget(e->lookup);
     probe_forget(e->probe);
+    pulse_free(e->pulse);
     pool_free(e->pool);
     loop_timer_free(e->timer);
     url_fini(&e->url);

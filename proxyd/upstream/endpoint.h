@@ -21,6 +21,7 @@ enum endpoint_event {
     ENDPOINT_CHANGED,
     ENDPOINT_FAILED,   /* it was lost or stopped serving, so the member list may have changed */
     ENDPOINT_RESTORED, /* its revision is below one that the cluster had before */
+    ENDPOINT_BEAT,     /* as on_beat in pulse.h; nothing has changed */
 };
 
 struct endpoint_args {
@@ -46,13 +47,17 @@ struct endpoint {
     struct identity identity;  /* while it is up */
     uint64_t first_revision;   /* when this connection was opened */
     enum fitness fitness;
-    uint64_t lost_ns; /* when it was last up; 0: never */
+    uint64_t lost_ns;               /* when it was last up; 0: never */
+    struct pulse *pulse;            /* while it is up */
+    unsigned int passed_over_beats; /* in a row; members.c counts them */
 
     struct lookup *lookup;
     struct probe *probe;
     struct loop_timer *timer;
     uint64_t pause_ms;
     size_t failure_count;
+    enum fitness checked;         /* by the checks alone */
+    bool is_low_on_space;         /* as of the last check that succeeded */
     bool is_checking, is_reading; /* the first two parts of a check */
     bool lacks_readyz;            /* etcd, or a port for gRPC alone */
     bool refuses_status;

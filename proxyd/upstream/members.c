@@ -20,12 +20,14 @@
 #include "proxyd/upstream/members_internal.h"
 #include "proxyd/upstream/peer_poll.h"
 #include "proxyd/upstream/pool.h"
+#include "proxyd/upstream/pulse.h"
 #include "proxyd/upstream/tls.h"
 
 enum {
     TICK_MS = 1000,
-    CONNECT_TICKS = 2,    /* the first choice of a cluster waits no longer for a silent endpoint */
-    OUTAGE_TICKS = 6,     /* at least OUTAGE_NS */
+    CONNECT_TICKS = 2, /* the first choice of a cluster waits no longer for a silent endpoint */
+    OUTAGE_TICKS = 6,  /* at least OUTAGE_NS */
+    LEAVE_BEATS = 2,   /* by then all members have told of an election, and nothing moves for it */
     DESCRIPTORS_MIN = 96, /* enough for the pools of seven members */
     DESCRIPTORS_MAX = 1024,
     DESCRIPTORS_OTHER = 40, /* the daemon's own, name lookups, a peer, the cache, certificates */
@@ -213,6 +215,12 @@ static bool is_among_fittest(const struct members *m, size_t number)
     return (m->fittest >> number & 1) != 0 && endpoint_is_usable(m->endpoints[number]);
 }
 
+/* Its reads, watches and keep-alives should move to another. */
+static bool is_passed_over(const struct members *m, const struct endpoint *e)
+{
+    return m->fittest != 0 && !is_among_fittest(m, e->args.number);
+}
+
 static void review(struct members *m)
 {
     update_pin(m);
@@ -229,6 +237,12 @@ static void on_endpoint_event(void *user, struct endpoint *e, enum endpoint_even
 
     if (e->is_gone)
         return;
+    if (event == ENDPOINT_BEAT) {
+        e->passed_over_beats = is_passed_over(m, e) ? e->passed_over_beats + 1 : 0;
+        if (e->passed_over_beats >= LEAVE_BEATS)
+            pool_abort_repeatable(e->pool);
+        return;
+    }
     if (event == ENDPOINT_RESTORED) {
         log_warn("following a restore: the revision at %s went back from %" PRIu64 " to %" PRIu64,
                  e->url.text, m->pin.revision, e->identity.revision);
@@ -369,7 +383,7 @@ static void on_tick(void *user)
         pool_tick(e->pool);
         if (e->is_gone && pool_call_count(e->pool) == 0)
             endpoint_free(TAKE(m->endpoints[i]));
-        else if (e->is_gone || (m->fittest != 0 && !is_among_fittest(m, i)))
+        else if (e->is_gone || (pulse_fitness(e->pulse) == FITNESS_UNKNOWN && is_passed_over(m, e)))
             pool_abort_repeatable(e->pool);
     }
     members_report(m);

@@ -368,6 +368,17 @@ size_t pool_connection_count(const struct pool *pool)
     return pool->count;
 }
 
+uint64_t pool_bytes_received(const struct pool *pool)
+{
+    uint64_t bytes = pool->control != NULL ? pool->control->load->bytes_in_total : 0;
+
+    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
+        LIST_FOREACH(it, &pool->classes[i])
+            bytes += LIST_ENTRY(it, struct connection, link)->load->bytes_in_total;
+    }
+    return bytes;
+}
+
 int pool_open(struct pool *pool, const char *address)
 {
     free(pool->address);

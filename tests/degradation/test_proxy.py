@@ -1,0 +1,106 @@
+"""A proxy leaves a sick member, and keeps using members that are merely all slow or without a quorum."""
+
+import json
+import time
+
+from lib import Cluster, error_of, expect, options, pb, throughout, until
+
+FAULTS = {
+    "cut-off": lambda cluster, member: cluster.links.cut(member, cluster.members),
+    "unreachable": lambda cluster, member: cluster.links.cut(member),
+    "paused": lambda _, member: member.freeze(),
+    "paused-raftd": lambda _, member: member.pause(["raftd"]),
+    "paused-stored": lambda _, member: member.pause(["stored"]),
+    "hung-disk": lambda _, member: member.disk.hang(),
+    "slow-disk": lambda _, member: member.disk.slow(0.5),
+}
+
+
+def used(proxy):
+    return set(json.loads(proxy.http("/v2/config/local/proxy")[1])["endpoints"])
+
+
+def urls(members):
+    return {member.client_url for member in members}
+
+
+def start_proxy(cluster):
+    proxy = cluster.start().add_proxy()
+    until("the proxy uses all members", lambda: used(proxy) == urls(cluster.members))
+    return proxy
+
+
+@options(network=True, cases=tuple(FAULTS))
+def test_leaves(fault):
+    """The streams are opened in turn, so each member has some."""
+    with Cluster(3, disks=True) as cluster:
+        proxy = start_proxy(cluster)
+        client, leader, sick = proxy.client(), cluster.wait_leader().client(), cluster.followers()[0]
+        lease = client.grant(600)
+        watches, renewals = [], []
+        for i in range(3):
+            watches.append(client.watch(f"key{i}", timeout=60))
+            expect("the watch is created", next(watches[-1]).created)
+        for _ in range(3):
+            renewals.append(client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, timeout=60))
+            renewals[-1].send(pb.LeaseKeepAliveRequest(ID=lease))
+            next(renewals[-1])
+
+        FAULTS[fault](cluster, sick)
+        start = time.monotonic()
+        until("the proxy avoids it", lambda: leader.put("load") and sick.client_url not in used(proxy))
+        took = time.monotonic() - start
+        for i, (watch, renewal) in enumerate(zip(watches, renewals, strict=True)):
+            revision = client.put(f"key{i}").header.revision
+            expect("the event", [event.kv.mod_revision for event in next(watch).events], [revision])
+            renewal.send(pb.LeaseKeepAliveRequest(ID=lease))
+            expect("the TTL", next(renewal).TTL, 600)
+
+        cluster.heal()
+        sick.thaw()
+        until("the proxy uses it again", lambda: leader.put("load") and used(proxy) == urls(cluster.members))
+        return f"after {took:.1f} s"
+
+
+@options(network=True, cases=("disks", "round-trips"))
+def test_uses_slow(what):
+    flags = ["--heartbeat-interval=600", "--election-timeout=6000"] if what == "round-trips" else []
+    with Cluster(3, flags, disks=True) as cluster:
+        proxy = start_proxy(cluster)
+        client = proxy.client()
+        if what == "round-trips":
+            cluster.links.delay(0.6)
+        else:
+            for member in cluster.members:
+                member.disk.slow(2)
+        for i in range(3):
+            revision = client.put("key", str(i)).header.revision
+            expect("the revision of a read", client.get("key")[1], revision)
+
+
+@options(network=True)
+def test_serves_without_a_quorum():
+    with Cluster(3) as cluster:
+        proxy = start_proxy(cluster)
+        client = proxy.client()
+        client.put("key", "value")
+        cluster.check_equal()
+        cluster.links.cut(cluster.members, cluster.members)
+        until("no member serves", lambda: proxy.metric("conclave_proxyd_endpoints_available") == 0)
+        throughout("serializable reads succeed", lambda: client.get("key", serializable=True)[0].value == b"value", 2)
+
+
+@options(network=True)
+def test_avoids_a_member_under_repair():
+    """It reaches only the other follower, so its repair waits."""
+    with Cluster(3) as cluster:
+        proxy = start_proxy(cluster)
+        client, leader, sick = proxy.client(), cluster.wait_leader(), cluster.followers()[0]
+        sick.stop()
+        sick.lose_wal()
+        cluster.links.cut(sick, leader)
+        sick.start()
+        until("the repair waits", lambda: "waiting for a quorum of the other voters" in sick.log())
+        throughout("puts succeed", lambda: error_of(client.put, "key") is None and sick.client_url not in used(proxy), 3)
+        cluster.heal()
+        until("the proxy uses it again", lambda: used(proxy) == urls(cluster.members), 60)
