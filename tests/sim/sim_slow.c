@@ -194,6 +194,8 @@ static void cause_incident(struct sim *s)
     case INCIDENT_KILL:
         progress_disturb(s);
         w->killed = leader->id;
+        for (raft_id id = 1; id < s->next_node; id++)
+            s->cut[leader->id][id] = true; /* What it had queued dies with it. */
         node_crash(s, leader, sim_chance(s, 500));
         break;
     case INCIDENT_TRANSFER:
