@@ -65,8 +65,6 @@ static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
 static int dispatch_snapshot(struct raftd *r, uint64_t from, const struct peer_frame *f)
 {
     switch (f->type) {
-    case PEER_SNAP_META:
-        return snap_receiver_on_meta(r->snap_receiver, from, f->body);
     case PEER_SNAP_CHUNK:
         snap_receiver_on_chunk(r->snap_receiver, from, f->body);
         return 0;
@@ -100,6 +98,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_MEMBERS:
         return birth_on_members(r->birth, h->from, f->body);
     case PEER_SNAP_META:
+        return snap_receiver_on_meta(r->snap_receiver, h->from, f->body);
     case PEER_SNAP_CHUNK:
     case PEER_SNAP_CANCEL:
     case PEER_SNAP_ACK:
@@ -170,6 +169,7 @@ static void on_up(void *user, uint64_t id)
     reach_on_up(r->reach, id);
     peer_logs_on_up(r->logs, id);
     states_on_up(r->states, id);
+    snap_receiver_on_peer_up(r->snap_receiver, id);
     if (!takes_part(r))
         return;
     contacts_tell_removed(r->contacts, id);

@@ -48,6 +48,11 @@ struct snap_receiver {
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
     struct buf meta; /* proto_snap_meta */
+    struct {
+        uint64_t to; /* 0: none */
+        enum peer_type type;
+        struct buf body;
+    } report; /* the newest SNAP_ACK or SNAP_END, which supersedes the earlier ones */
     uint64_t snapshots_received;
 };
 
@@ -64,6 +69,7 @@ void snap_receiver_free(struct snap_receiver *in)
     if (in == NULL)
         return;
     buf_fini(&in->meta);
+    buf_fini(&in->report.body);
     free(in);
 }
 
@@ -81,17 +87,34 @@ static void in_clear(struct snap_receiver *in, bool success)
     buf_clear(&in->meta);
 }
 
+/* The sender waits for each report, and does not notice if the connection that carries them is down
+ * or loses one. So the newest report is repeated on a new connection. */
+static void send_report(struct snap_receiver *in)
+{
+    struct buf *b = peers_begin(in->args.peers, in->report.to, PEER_LANE_MAIN, in->report.type);
+
+    if (b == NULL)
+        return;
+    buf_append_bytes(b, buf_bytes(&in->report.body));
+    peers_end(in->args.peers);
+}
+
+static struct buf *begin_report(struct snap_receiver *in, uint64_t to, enum peer_type type)
+{
+    in->report.to = to;
+    in->report.type = type;
+    buf_clear(&in->report.body);
+    return &in->report.body;
+}
+
 static void tell_end(struct snap_receiver *in, uint64_t to, uint64_t remote_id, uint64_t index,
                      int outcome)
 {
     struct peer_snap_end m = {
         .transfer_id = remote_id, .index = index, .outcome = (uint16_t)outcome};
-    struct buf *b = peers_begin(in->args.peers, to, PEER_LANE_MAIN, PEER_SNAP_END);
 
-    if (b == NULL)
-        return; /* The transfer times out at the leader. */
-    peer_snap_end_encode(b, &m);
-    peers_end(in->args.peers);
+    peer_snap_end_encode(begin_report(in, to, PEER_SNAP_END), &m);
+    send_report(in);
 }
 
 static void in_fail(struct snap_receiver *in, int outcome, const char *why)
@@ -122,6 +145,8 @@ static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t in
 {
     bool repairing = stored_link_is_repairing(in->args.stored);
 
+    if (consensus_raft(in->args.consensus) == NULL)
+        return false;
     if (term == 0)
         return repairing && in->state == SNAP_IN_NONE;
     return (repairing || stored_link_is_up(in->args.stored)) && in->state != SNAP_IN_STAGED &&
@@ -144,6 +169,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     if (in->state != SNAP_IN_NONE)
         in_fail(in, OUT_CANCELED, "another one begins");
     in->state = SNAP_IN_RECEIVING;
+    in->report.to = 0; /* A restarted sender uses the same transfer ids again. */
     in->from = from;
     in->remote_id = m.transfer_id;
     in->local_id = transfers_new_id(in->args.transfers);
@@ -193,18 +219,15 @@ int snap_receiver_on_ack(struct snap_receiver *in, const struct ipc_frame *f)
 {
     struct peer_snap_ack m = {.transfer_id = in->remote_id};
     struct proto_u64 consumed;
-    struct buf *b;
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
     if (proto_u64_decode(f->body, &consumed) != 0)
         return -EBADMSG;
     m.consumed = consumed.value;
-    b = peers_begin(in->args.peers, in->from, PEER_LANE_MAIN, PEER_SNAP_ACK);
-    if (b == NULL)
-        return 0;
-    peer_snap_ack_encode(b, &m);
-    peers_end(in->args.peers);
+    in->progress_ms = self_now_ms(in->args.self);
+    peer_snap_ack_encode(begin_report(in, in->from, PEER_SNAP_ACK), &m);
+    send_report(in);
     return 0;
 }
 
@@ -316,6 +339,12 @@ void snap_receiver_release(struct snap_receiver *in, bool use)
         activate(in);
     else
         in_fail(in, OUT_CANCELED, "it is older than this member's log");
+}
+
+void snap_receiver_on_peer_up(struct snap_receiver *in, uint64_t peer_id)
+{
+    if (in->report.to == peer_id)
+        send_report(in);
 }
 
 void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id)

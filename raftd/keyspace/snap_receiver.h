@@ -34,7 +34,7 @@ struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args);
 void snap_receiver_free(struct snap_receiver *in);
 uint64_t snap_receiver_received_count(const struct snap_receiver *in);
 
-/* Frames from the leader. */
+/* Frames from the leader. A transfer that begins before the core has started is refused. */
 int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body);
 void snap_receiver_on_chunk(struct snap_receiver *in, uint64_t from, struct bytes body);
 void snap_receiver_on_peer_cancel(struct snap_receiver *in, uint64_t from, struct bytes body);
@@ -56,6 +56,7 @@ uint64_t snap_receiver_source(const struct snap_receiver *in);
 uint64_t snap_receiver_held_index(const struct snap_receiver *in);
 /* Activates or drops the held snapshot. */
 void snap_receiver_release(struct snap_receiver *in, bool use);
+void snap_receiver_on_peer_up(struct snap_receiver *in, uint64_t peer_id);
 void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id);
 void snap_receiver_on_stored_down(struct snap_receiver *in);
 void snap_receiver_tick(struct snap_receiver *in);

@@ -2,11 +2,14 @@
 
 import contextlib
 import os
+import re
+import subprocess
 import threading
 
-from lib import Cluster, error_of, expect, options, throughout
+from lib import Cluster, error_of, expect, options, throughout, until
 
 MB = 1_000_000
+SNAPSHOT_FLAGS = ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]
 
 
 def total(member, name):
@@ -60,3 +63,77 @@ def test_bulk_writes(where):
             cluster.links.heal()
         expect("some puts succeeded", None in results)
         cluster.check_equal()
+
+
+def fall_behind(cluster, member, megabytes):
+    """Stops the member, and writes until the log no longer has what it needs."""
+    member.stop()
+    leader = cluster.wait_leader()
+    with leader.client() as client:
+        for i in range(megabytes):
+            client.put(f"large{i}", os.urandom(MB))
+        index = leader.status().raftIndex
+
+        def is_compacted():
+            client.put("small")
+            return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+        until("the leader compacts its log", is_compacted)
+
+
+@contextlib.contextmanager
+def cannot_call(caller, callee):
+    """Cuts the connections that one member dials to another, but not those in the other direction."""
+    def rule(action):
+        subprocess.run(["ip", "-n", caller.host.name, "rule", action, "to", callee.host.ip, "ipproto", "tcp",
+                        "dport", callee.peer_url.rpartition(":")[2], "blackhole"], check=True)
+    rule("add")
+    yield
+    rule("delete")
+
+
+@options(network=True)
+def test_snapshot_outlives_lost_acknowledgements():
+    """The leader's own connections stay up, so only the follower knows of the loss."""
+    with Cluster(3, flags=SNAPSHOT_FLAGS) as cluster:
+        cluster.start()
+        leader, follower = cluster.wait_leader(), cluster.followers()[0]
+        fall_behind(cluster, follower, 12)
+        cluster.links.limit(20, follower)
+        follower.start()
+        until("the transfer begins", lambda: "receiving the keyspace" in follower.log())
+        losses = follower.log().count("lost the connection")
+        with cannot_call(follower, leader):
+            until("the connection is closed", lambda: follower.log().count("lost the connection") > losses)
+        until("the snapshot arrives", lambda: "has the keyspace at index" in leader.log(), timeout_s=90)
+        expect("failed transfers", re.findall("sending the keyspace .* failed.*", leader.log()), [])
+        cluster.check_equal()
+
+
+def test_returning_member_follows_a_leader_that_it_does_not_know():
+    """The slow disk delays the member table, so that the leader's HELLO comes first."""
+    with Cluster(3, flags=["--strict-reconfig-check=false"], disks=True) as cluster:
+        cluster.start()
+        away = cluster.followers()[0]
+        away.stop()
+        added = cluster.add_member()
+        added.start()
+        added.wait_healthy()
+        cluster.move_leader(added)
+        away.disk.slow(0.3)
+        away.start()
+        away.wait_healthy()
+        expect("the leader", cluster.wait_leader(), added)
+
+
+@options(network=True)
+def test_distant_members():
+    """With the settings that docs/sizing.md asks for. A TLS connection takes three round trips."""
+    with Cluster(3, flags=["--heartbeat-interval", "600", "--election-timeout", "6000"], tls=True) as cluster:
+        cluster.links.delay(0.6)
+        cluster.start()
+        before = troubles(cluster)
+        for member in cluster.members:
+            with member.client() as client:
+                client.put(member.name, "value", timeout=30)
+        cluster.check_equal()
+        expect("elections, closed connections and dropped frames", troubles(cluster), before)
