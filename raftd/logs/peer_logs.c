@@ -363,7 +363,7 @@ int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
 
 bool peer_logs_is_out(const struct peer_logs *l)
 {
-    return own_log_is_refused(l->own);
+    return l->own != NULL && own_log_is_refused(l->own);
 }
 
 bool peer_logs_had_log(const struct peer_logs *l)
@@ -408,7 +408,7 @@ bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
 {
     const struct other *o = find_other(l, h->from);
 
-    if (l->own != NULL && peer_logs_is_out(l))
+    if (peer_logs_is_out(l))
         return false;
     if (h->lane == PEER_LANE_ENTRIES && (o == NULL || !is_of_claimant(o, h, f)))
         return false; /* Every release that has this lane makes claims. */

@@ -41,6 +41,8 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
 int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
                          const struct peer_frame *f);
 
+/* The queries below may be made before peer_logs_start too, and on a member that has no log. */
+
 /* Whether this member's own log is refused. The member then takes no part, and ends soon. */
 bool peer_logs_is_out(const struct peer_logs *l);
 /* Whether another member knew of a log of this member before peer_logs_start. */
