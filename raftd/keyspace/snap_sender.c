@@ -24,6 +24,8 @@
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
+enum { BUSY_PAUSE_MS = 1000 }; /* after a receiver has said that it cannot take a snapshot yet */
+
 struct outgoing {
     struct list node;
     uint64_t peer_id, transfer_id, term, index, started_ms, acked_ms;
@@ -35,6 +37,7 @@ struct snap_sender {
     struct snap_sender_args args;
     struct list queue;    /* only the first transfer can be started */
     struct list received; /* finished transfers whose follower has not caught up yet */
+    uint64_t paused_until_ms;
     uint64_t snapshots_sent;
 };
 
@@ -79,7 +82,8 @@ static void out_start(struct snap_sender *s)
 {
     struct outgoing *out = out_first(s);
 
-    if (out == NULL || out->started || !stored_link_is_up(s->args.stored))
+    if (out == NULL || out->started || !stored_link_is_up(s->args.stored) ||
+        self_now_ms(s->args.self) < s->paused_until_ms)
         return;
     out->transfer_id = transfers_new_id(s->args.transfers);
     if (!stored_link_send(s->args.stored, PROTO_SNAP_SEND, out->transfer_id, BYTES_EMPTY))
@@ -273,6 +277,8 @@ int snap_sender_on_end(struct snap_sender *s, uint64_t from, struct bytes body)
     out = out_by_id(s, m.transfer_id);
     if (out == NULL || out->peer_id != from)
         return 0;
+    if (m.outcome == OUT_TOO_MANY_REQUESTS)
+        s->paused_until_ms = self_now_ms(s->args.self) + BUSY_PAUSE_MS;
     if (m.index == 0 || m.index != out->index)
         out_abort(s, out, outcome_name(m.outcome));
     else

@@ -105,7 +105,7 @@ def test_snapshot_outlives_lost_acknowledgements():
         with cannot_call(follower, leader):
             until("the connection is closed", lambda: follower.log().count("lost the connection") > losses)
         until("the snapshot arrives", lambda: "has the keyspace at index" in leader.log(), timeout_s=90)
-        expect("failed transfers", re.findall("sending the keyspace .* failed.*", leader.log()), [])
+        expect("the transfers that began", follower.log().count("receiving the keyspace"), 1)
         cluster.check_equal()
 
 
