@@ -137,8 +137,7 @@ static void seek_better(struct leadership *l)
     if (to == 0)
         return;
     if (own->disk_is_slow) {
-        log_error("a write to the log takes %" PRIu64 " ms, much longer than on a quorum of the "
-                  "others; giving up leadership",
+        log_error("no write to the log was completed for %" PRIu64 " ms, giving up leadership",
                   own->disk_ms);
         l->disk_resignations++;
     } else {
