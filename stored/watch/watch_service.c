@@ -17,8 +17,10 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth/auth_check.h"
+#include "stored/auth/auth_store.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/links/gateways.h"
+#include "stored/links/raftd_link.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
 #include "stored/watch/watch.h"
@@ -88,6 +90,13 @@ static int check_rights(struct stored_watch *watch, const struct proto_watch_cre
                                                : kv_auth_check(kv_of(watch), m->identity, &op);
 }
 
+/* A member that is cut off or behind may have missed `auth enable`. */
+static bool may_be_outdated(const struct stored_watch *watch)
+{
+    return !stored_raftd_has_role(watch->args.raftd) ||
+           !member_rules(stored_raftd_role(watch->args.raftd)->member_state)->is_healthy;
+}
+
 static void create(struct watch_lane *lane, uint32_t id, const struct proto_watch_create *m)
 {
     int outcome = check_rights(lane->watch, m);
@@ -96,6 +105,9 @@ static void create(struct watch_lane *lane, uint32_t id, const struct proto_watc
         watch_hub_refuse(hub_of(lane), id, outcome);
     else
         watch_hub_create(hub_of(lane), id, m);
+    if (outcome == OUT_OK && !kv_auth_store(kv_of(lane->watch))->enabled &&
+        may_be_outdated(lane->watch))
+        watch_hub_mark_unverified(hub_of(lane), m->stream);
     stored_turn_request(lane->watch->args.turn);
 }
 
@@ -185,8 +197,13 @@ void stored_watch_applied(struct stored_watch *watch)
 
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
-        int r = hub != NULL ? watch_hub_dispatch(hub, deadline, loop_now_ms(watch->args.loop)) : 0;
+        int r;
 
+        if (hub == NULL)
+            continue;
+        if (kv_auth_store(kv_of(watch))->enabled)
+            watch_hub_cancel_unverified(hub, OUT_PERMISSION_DENIED);
+        r = watch_hub_dispatch(hub, deadline, loop_now_ms(watch->args.loop));
         if (r < 0) {
             failed(watch, r);
             return;

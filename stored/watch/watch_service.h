@@ -12,6 +12,7 @@ struct loop;
 struct stored_conf;
 struct stored_gateway;
 struct stored_gateways;
+struct stored_raftd;
 struct stored_state;
 struct stored_turn;
 struct stored_watch;
@@ -22,6 +23,7 @@ struct stored_watch_args {
     const struct stored_conf *conf;
     struct stored_turn *turn;
     struct stored_state *state;
+    const struct stored_raftd *raftd;
     struct stored_gateways *gateways;
 };
 

@@ -99,3 +99,22 @@ def test_restart_without_quorum_serves(how):
         getattr(leader, how)()
         leader.start()
         expect("the keys", first_response(leader, SECRET).get("count"), "1")
+
+
+@options(network=True)
+def test_watch_at_a_cut_off_member_ends_with_auth():
+    with Cluster(3) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        cluster.links.cut(member)
+        until(f"{member} has no quorum", lambda: member.http("/health")[0] == 503)
+        cluster.members.remove(member)
+        cluster.enable_auth()
+        with cluster.client() as root:
+            root.put("secret", "value")
+        cluster.members.append(member)
+        with member.client(user=None) as client, client.watch("secret") as watch:
+            expect("the watch is created", next(watch).created)
+            cluster.heal()
+            response = next(watch)
+        expect("the events, and the end of the watch", (len(response.events), response.canceled), (0, True))
