@@ -155,6 +155,7 @@ static void start_peers(struct raftd *r)
                               .cluster_id = r->self.cluster_id,
                               .member_id = r->self.member_id,
                               .generation = r->self.generation,
+                              .round_trip_ms = r->self.conf->heartbeat_ms,
                               .tls = &r->self.conf->tls,
                               .ops = &raftd_peers_ops,
                               .user = r};

@@ -11,8 +11,10 @@
 #include "lib/metrics/metrics.h"
 
 enum {
-    TRANSFERS_PEERS_MAX = 80,  /* further members are not counted */
-    TRANSFER_STALL_MS = 60000, /* a transfer without progress for so long is given up */
+    TRANSFERS_PEERS_MAX = 80, /* further members are not counted */
+    /* A transfer without progress for so long is given up. After the last chunk the receiver needs
+     * about 35 fsyncs, and a slow disk takes 2 s for each. */
+    TRANSFER_STALL_MS = 180000,
 };
 
 enum transfer_count { TRANSFERS_INFLIGHT, TRANSFERS_SUCCEEDED, TRANSFERS_FAILED, TRANSFER_COUNTS };
