@@ -10,6 +10,7 @@
  */
 #include "raftd/logs/peer_logs.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -83,6 +84,7 @@ static void on_saved(void *user)
 
 void peer_logs_start(struct peer_logs *l)
 {
+    assert(l->own == NULL); /* A process makes claims about one log. */
     l->notes = log_notes_new(&(struct log_notes_args){
         .self = l->args.self,
         .disk = l->args.disk,
@@ -244,8 +246,10 @@ static bool take_claim(struct peer_logs *l, const struct peer_frame *f, const st
     o->is_overruled = false;
     o->verdict = known_logs_take(l->known, c);
     counts = !is_refused(o);
-    if (o->verdict == LOG_IS_NEW)
+    if (o->verdict == LOG_IS_NEW) {
         o->needs = l->known->changes;
+        assert(!log_notes_are_durable(l->notes, o->needs)); /* Its promises wait for the note. */
+    }
     if (counts)
         o->refusal_logged = false;
     else
@@ -354,6 +358,7 @@ int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
         return -EBADMSG;
     if (o == NULL || !is_of_claimant(o, h, f) || is_refused(o) || to <= o->claim.to)
         return 0;
+    assert(o->claim.member == o->id); /* Only a claim makes a member count. */
     o->claim.to = to;
     o->verdict = known_logs_take(l->known, &o->claim);
     return 0;
