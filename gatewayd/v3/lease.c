@@ -4,7 +4,8 @@
  *
  * A keep-alive stream has one question under way, together with others (renewals.h); what the
  * client sends meanwhile goes with the next one, so a client that renews thousands of leases on a
- * stream costs few messages and is answered in its order.
+ * stream costs few messages and is answered in its order. While that question is slow, the leases
+ * behind it are renewed by reminders, whose responses are dropped, so that none expires in the queue.
  */
 #include <stdlib.h>
 #include <time.h>
@@ -28,6 +29,7 @@ enum {
     GRANT_COST_BYTES = 64, /* what the quota counts: etcd server/storage/quota.go */
     ELECTION_TIMEOUT_MS_DEFAULT = 1000,
     RENEWALS_WAITING_MAX = 1 << 20, /* sent by one client and not asked yet */
+    REMINDER_MS = 250,              /* a quarter of the shortest TTL */
     QUEUED_BYTES_MAX = 256 << 10,   /* answers the client has not taken: then nothing is asked */
 };
 
@@ -150,9 +152,11 @@ static void leases(struct grpc_call *call)
 struct keep_alive {
     struct grpc_call *call;
     struct buf waiting; /* i64 ids */
-    struct renewal_share asked;
-    struct auth_stamp *stamp; /* who the client was at its last renewal; may be NULL */
-    bool resolving;           /* who the client is */
+    struct renewal_share asked, reminder;
+    struct loop_timer *reminding; /* NULL until leases first wait behind a question */
+    size_t reminded;              /* bytes of `waiting` up to the end of the last reminder */
+    struct auth_stamp *stamp;     /* who the client was at its last renewal; may be NULL */
+    bool resolving;               /* who the client is */
     bool half_closed;
 };
 
@@ -161,6 +165,8 @@ static void free_keep_alive(struct grpc_call *call)
     struct keep_alive *state = call->state;
 
     renewals_cancel(&state->asked);
+    renewals_cancel(&state->reminder);
+    loop_timer_free(state->reminding);
     auth_stamp_unref(state->stamp);
     buf_fini(&state->waiting);
     free(state);
@@ -171,6 +177,41 @@ static void free_keep_alive(struct grpc_call *call)
 static bool outlives_token(const struct keep_alive *state, int outcome)
 {
     return outcome == OUT_INVALID_AUTH_TOKEN && state->stamp != NULL;
+}
+
+static struct bytes identity_of(const struct keep_alive *state)
+{
+    return state->stamp != NULL ? bytes_of(state->stamp->data, state->stamp->len) : BYTES_EMPTY;
+}
+
+static void on_reminded(struct renewal_share *share, int outcome, struct bytes answers)
+{
+}
+
+static void remind(void *user)
+{
+    struct keep_alive *state = user;
+    size_t at = state->reminded < state->waiting.len ? state->reminded : 0;
+    size_t len = MIN(state->waiting.len - at, RENEWALS_MAX * sizeof(int64_t));
+
+    if (state->call->base.ended || state->asked.question == NULL || len == 0) {
+        loop_timer_stop(state->reminding);
+        return;
+    }
+    state->reminded = at + len < state->waiting.len ? at + len : 0;
+    renewals_cancel(&state->reminder);
+    renewals_ask(state->call->gw->renewals, &state->reminder, identity_of(state),
+                 bytes_of(state->waiting.data + at, len));
+}
+
+static void start_reminding(struct keep_alive *state)
+{
+    if (state->asked.question == NULL || state->waiting.len == 0)
+        return;
+    if (state->reminding == NULL)
+        state->reminding = loop_timer_new(state->call->gw->loop, "lease reminder", remind, state);
+    if (!loop_timer_active(state->reminding))
+        loop_timer_start(state->reminding, REMINDER_MS, REMINDER_MS);
 }
 
 static void on_resolved(struct grpc_call *call, int outcome)
@@ -189,11 +230,11 @@ static void on_resolved(struct grpc_call *call, int outcome)
         auth_stamp_unref(state->stamp);
         state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
     }
-    renewals_ask(call->gw->renewals, &state->asked,
-                 state->stamp != NULL ? bytes_of(state->stamp->data, state->stamp->len)
-                                      : BYTES_EMPTY,
+    renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
                  bytes_of(state->waiting.data, len));
     buf_consume(&state->waiting, len);
+    state->reminded = 0;
+    start_reminding(state);
 }
 
 static void ask(struct grpc_call *call)
@@ -218,6 +259,8 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     struct wire_reader r = wire_reader(answers);
     struct grpc_call *call = state->call;
 
+    if (state->reminding != NULL)
+        loop_timer_stop(state->reminding);
     if (call->base.ended)
         return;
     if (outcome == OUT_TIMEOUT) {
@@ -241,6 +284,7 @@ static void keep_alive_begin(struct grpc_call *call)
     call->free_state = free_keep_alive;
     state->call = call;
     state->asked.done = on_renewed;
+    state->reminder.done = on_reminded;
 }
 
 static void keep_alive_message(struct grpc_call *call, struct bytes message)
@@ -262,6 +306,7 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
         return;
     }
     wire_put_i64(&state->waiting, number[PB_LEASE_KEEP_ALIVE_REQUEST__ID]);
+    start_reminding(state);
     ask(call);
 }
 

@@ -1,15 +1,13 @@
 /*
- * Renewals and remaining times, which only the keeper can answer. A call is about one lease or
- * many, and stays fresh while there is no leader. Then it goes one of two ways:
+ * Keep-alives and remaining TTLs, which only the primary lessor can respond to. A call is about one
+ * lease or many, and stays fresh while there is no primary. Then it goes one of two ways:
  *
  *     fresh --another member leads--> forwarded --> answered --> done
- *       '--the keeper is here--> asked --barrier of this term is applied--> done
- *                                          '--must wait for an entry--> parked --> fresh
+ *       '--the primary is here--> waiting, if it needs a read index or an entry --> done
  *
- * The barrier proves that this member still led after the call had arrived. A later leader counts
- * every lease without a stated deadline as renewed at its takeover, so the renewal holds under any
- * leader (README.md in this folder). All calls of a turn share one barrier, or one message to the
- * leader.
+ * A keep-alive renews its lease on arrival and again in every tick while it waits. The response
+ * needs proof that the renewal holds under any successor (lease_proof.c), but no disk. A remaining
+ * TTL, and the statement that a lease is gone, are linearizable reads.
  */
 #include "stored/lease/lease_service_internal.h"
 
@@ -19,43 +17,35 @@
 #include <string.h>
 
 #include "lib/etcd/fields.h"
-#include "lib/ipc/ipc.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/server/limits.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv.h"
-#include "stored/lease/lease_keeper.h"
-#include "stored/lease/lease_table.h"
 #include "stored/links/gateways.h"
-#include "stored/links/raftd_link.h"
-#include "stored/turn/turn.h"
 
 enum {
     CALLS_MAX = 65536,         /* waiting at once; above it OUT_TOO_MANY_REQUESTS */
     CALL_LEASES_MAX = 8192,    /* of one call */
     FORWARD_LEASES_MAX = 4096, /* in one message to the leader, unless one call has more */
     FORWARD_AGAIN_MS = 1000,
-    HOLD_MS = 50,                   /* after a refusal, before asking again */
     REQUEST_TIMEOUT_BASE_MS = 5000, /* etcd: 5 s + 2 x election timeout */
     /* A call times out this much earlier than in gatewayd, whose error is less exact. */
     TIMEOUT_LEAD_MS = 200,
+    RESULT_BYTES = 2 * sizeof(int64_t), /* of one item in the leader's response */
 };
 
 enum op { OP_KEEP_ALIVE = 1, OP_TTL = 2 };
 
 struct item {
     int64_t id;
-    /* The answer. A missing lease has ttl -1 for OP_TTL and 0 for OP_KEEP_ALIVE. */
+    /* The result. A missing lease has ttl -1 for OP_TTL and 0 for OP_KEEP_ALIVE. */
     int64_t ttl, granted;
     uint8_t op;
-    bool answered;
 };
 
 struct lease_call {
@@ -65,22 +55,34 @@ struct lease_call {
     uint64_t gateway_generation, read_id;
     /* or, if gw is NULL, another member. */
     uint64_t member_id, forward_id;
-    uint64_t expires_ms;
-    int64_t revision;    /* when the call arrived */
-    uint64_t wait_index; /* the leader's applied index when it answered */
+    uint64_t arrived_ms, round; /* the first round that was requested after the arrival */
+    int64_t revision;           /* when the call arrived */
+    size_t position;            /* of its first item in the message to the leader */
+    uint64_t wait_index;        /* the leader's applied index when it responded */
     bool with_keys;
     size_t count;
     struct item items[];
 };
 
-/* Calls that travelled to the leader together. */
+/* Calls that travel to the leader together. Every attempt has the same id and body, so the response
+ * to any of them counts, also from a former leader. */
 struct forward {
     struct list node;
-    uint64_t id, sent_ms;
+    uint64_t id, due_ms; /* of the next attempt */
+    struct buf body;
+    size_t count; /* items, also those of calls that have timed out */
     struct list calls;
 };
 
-/* ---- answers ---- */
+static void move_all(struct list *from, struct list *to)
+{
+    struct list *node;
+
+    while ((node = list_pop_front(from)) != NULL)
+        list_push_back(to, node);
+}
+
+/* ---- responses ---- */
 
 static void call_free(struct stored_leases *leases, struct lease_call *call)
 {
@@ -91,35 +93,24 @@ static void call_free(struct stored_leases *leases, struct lease_call *call)
 
 static void send_reply(struct stored_leases *leases, const struct lease_call *call, int outcome)
 {
-    struct buf *b;
-
     buf_clear(&leases->message);
     wire_put_u64(&leases->message, kv_applied_index(kv_of(leases)));
     for (size_t i = 0; i < call->count; i++) {
         wire_put_i64(&leases->message, call->items[i].ttl);
         wire_put_i64(&leases->message, call->items[i].granted);
     }
-    b = ipc_link_begin(stored_raftd_link(leases->args.raftd), PROTO_FORWARD_REPLY,
-                       call->forward_id);
-    if (b == NULL)
-        return;
-    proto_forward_reply_encode(
-        b, &(struct proto_forward_reply){.member_id = call->member_id,
-                                         .outcome = (uint16_t)outcome,
-                                         .body = outcome == OUT_OK ? buf_bytes(&leases->message)
-                                                                   : BYTES_EMPTY});
-    ipc_link_end(stored_raftd_link(leases->args.raftd));
+    lease_host_reply(leases, call->member_id, call->forward_id, outcome,
+                     outcome == OUT_OK ? buf_bytes(&leases->message) : BYTES_EMPTY);
 }
 
 static void put_keep_alive(struct stored_leases *leases, struct buf *out,
                            const struct lease_call *call, const struct item *item)
 {
-    struct kv_header header = stored_raftd_header(leases->args.raftd);
     size_t at = out->len;
     uint32_t len;
 
     wire_put_u32(out, 0);
-    kv_put_header(out, &header, call->revision);
+    kv_put_header(out, &leases->role.header, call->revision);
     pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__ID, item->id);
     pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__TTL, item->ttl);
     len = (uint32_t)(out->len - at - sizeof(len));
@@ -129,13 +120,12 @@ static void put_keep_alive(struct stored_leases *leases, struct buf *out,
 static void put_ttl(struct stored_leases *leases, struct buf *out, const struct lease_call *call,
                     const struct item *item)
 {
-    struct kv_header header = stored_raftd_header(leases->args.raftd);
-    struct lease *l = lease_table_find_client(kv_leases(kv_of(leases)), item->id);
+    struct lease *l = lease_table_find_client(table_of(leases), item->id);
     struct bytes *keys;
     struct kv_state state;
 
     kv_get_state(kv_of(leases), &state);
-    kv_put_header(out, &header, state.revision);
+    kv_put_header(out, &leases->role.header, state.revision);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__ID, item->id);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__TTL, item->ttl);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, item->granted);
@@ -158,8 +148,8 @@ static void send_result(struct stored_leases *leases, const struct lease_call *c
         else
             put_ttl(leases, &leases->message, call, &call->items[i]);
     }
-    stored_gateway_send_result(call->gw, call->read_id, outcome,
-                               outcome == OUT_OK ? buf_bytes(&leases->message) : BYTES_EMPTY);
+    lease_host_respond(leases, call->gw, call->read_id, outcome,
+                       outcome == OUT_OK ? buf_bytes(&leases->message) : BYTES_EMPTY);
 }
 
 static void finish(struct stored_leases *leases, struct lease_call *call, int outcome)
@@ -171,139 +161,57 @@ static void finish(struct stored_leases *leases, struct lease_call *call, int ou
     call_free(leases, call);
 }
 
-/* ---- the keeper answers ---- */
+/* ---- the primary responds ---- */
 
-/* Returns false if the renewal has to wait for an entry. */
-static bool answer_renewal(struct stored_leases *leases, struct item *item)
+/* Returns whether the result may be sent. */
+static bool serve_item(struct stored_leases *leases, const struct lease_call *call,
+                       struct item *item)
 {
-    struct lease *l = lease_table_find_client(kv_leases(kv_of(leases)), item->id);
+    struct lease *l = lease_table_find_client(table_of(leases), item->id);
+    enum lease_renewal renewal;
 
-    switch (lease_keeper_renew(&leases->keeper, l)) {
-    case LEASE_RENEWED:
-        leases->renewed_total++;
-        item->ttl = item->granted = l->ttl;
-        return true;
-    case LEASE_GONE:
-        item->ttl = item->granted = 0;
-        return true;
-    case LEASE_MUST_CLEAR:
-        lease_keeper_clear(&leases->keeper, l);
-        wire_put_i64(&leases->clears, l->id);
-        wire_put_u64(&leases->clears, 0);
-        return false;
-    case LEASE_WAIT:
-        break;
+    item->ttl = item->granted = l != NULL ? l->ttl : 0;
+    if (item->op == OP_TTL)
+        item->ttl = l != NULL ? lease_keeper_remaining(&leases->keeper, l) : -1;
+    if (item->op == OP_TTL || l == NULL)
+        return lease_proof_is_current(leases, call->round);
+    renewal = lease_keeper_renew(&leases->keeper, l);
+    if (renewal == LEASE_MUST_CLEAR) {
+        wire_put_i64(&leases->deadlines, l->id);
+        wire_put_u64(&leases->deadlines, 0);
     }
-    return false;
+    return lease_proof_covers(leases, call->round, call->arrived_ms, l) && renewal == LEASE_RENEWED;
 }
 
-static void answer_ttl(struct stored_leases *leases, struct item *item)
-{
-    struct lease *l = lease_table_find_client(kv_leases(kv_of(leases)), item->id);
-
-    item->ttl = l != NULL ? lease_keeper_remaining(&leases->keeper, l) : -1;
-    item->granted = l != NULL ? l->ttl : 0;
-}
-
-static bool answer_call(struct stored_leases *leases, struct lease_call *call)
+static void serve_call(struct stored_leases *leases, struct lease_call *call)
 {
     bool complete = true;
 
-    for (size_t i = 0; i < call->count; i++) {
-        struct item *item = &call->items[i];
-
-        if (item->answered)
-            continue;
-        if (item->op == OP_TTL) {
-            answer_ttl(leases, item);
-            item->answered = true;
-        } else {
-            item->answered = answer_renewal(leases, item);
-        }
-        complete = complete && item->answered;
-    }
-    return complete;
-}
-
-/* Answers or parks the calls. The caller has proof that this member leads and has caught up. */
-static void answer_all(struct stored_leases *leases, struct list *calls)
-{
-    struct list *node;
-
-    buf_clear(&leases->clears);
-    while ((node = list_pop_front(calls)) != NULL) {
-        struct lease_call *call = LIST_ENTRY(node, struct lease_call, node);
-
-        if (answer_call(leases, call))
-            finish(leases, call, OUT_OK);
-        else
-            list_push_back(&leases->parked, &call->node);
-    }
-    leases->seen_changes = kv_leases(kv_of(leases))->change_count;
-    if (leases->clears.len > 0)
-        lease_propose_clock(leases, buf_bytes(&leases->clears));
-}
-
-static void move_all(struct list *from, struct list *to)
-{
-    struct list *node;
-
-    while ((node = list_pop_front(from)) != NULL)
-        list_push_back(to, node);
-}
-
-static void ask_barrier(struct stored_leases *leases)
-{
-    if (list_empty(&leases->fresh) || leases->barrier_id != 0 ||
-        lease_now_ms(leases) < leases->hold_until_ms)
-        return;
-    if (stored_raftd_needs_no_barrier(leases->args.raftd)) {
-        answer_all(leases, &leases->fresh);
+    for (size_t i = 0; i < call->count; i++)
+        complete &= serve_item(leases, call, &call->items[i]);
+    if (leases->deadlines.len >= LEASE_STATE_MAX * 2 * sizeof(int64_t))
+        lease_propose_clock(leases);
+    if (!complete) {
+        list_push_back(&leases->waiting, &call->node);
         return;
     }
-    move_all(&leases->fresh, &leases->asked);
-    leases->barrier_id = stored_raftd_new_barrier_id(leases->args.raftd);
-    leases->barrier_term = leases->term;
-    leases->barrier_asked_ms = lease_now_ms(leases);
-    leases->barrier_known = false;
-    ipc_link_send(stored_raftd_link(leases->args.raftd), PROTO_READ_BARRIER, leases->barrier_id,
-                  BYTES_EMPTY);
+    for (size_t i = 0; i < call->count; i++)
+        leases->renewed_total += call->items[i].op == OP_KEEP_ALIVE && call->items[i].ttl > 0;
+    finish(leases, call, OUT_OK);
 }
 
-static void ask_again(struct stored_leases *leases)
+void lease_calls_keep(struct stored_leases *leases)
 {
-    leases->barrier_id = 0;
-    move_all(&leases->asked, &leases->fresh);
-}
+    struct list calls, *node;
 
-bool stored_leases_barrier_index(struct stored_leases *leases, uint64_t id,
-                                 const struct proto_barrier_index *m)
-{
-    if (id == 0 || id != leases->barrier_id)
-        return false;
-    if (m->outcome != OUT_OK || m->term == 0 || m->term != leases->barrier_term) {
-        leases->hold_until_ms = lease_now_ms(leases) + HOLD_MS;
-        ask_again(leases);
-    } else {
-        leases->barrier_known = true;
-        leases->barrier_index = m->index;
-    }
-    stored_turn_request(leases->args.turn);
-    return true;
-}
-
-static void serve_barrier(struct stored_leases *leases)
-{
-    if (leases->barrier_id == 0 || !leases->barrier_known ||
-        leases->barrier_index > kv_applied_index(kv_of(leases)))
-        return;
-    if (stored_leases_clock_ms(NULL) - leases->barrier_asked_ms >=
-        stored_raftd_election_ms(leases->args.raftd)) {
-        ask_again(leases); /* Too much of the TTL in the answer has passed already. */
-        return;
-    }
-    leases->barrier_id = 0;
-    answer_all(leases, &leases->asked);
+    list_init(&calls);
+    if (leases->review || leases->seen_changes != table_of(leases)->change_count)
+        move_all(&leases->waiting, &calls);
+    leases->review = false;
+    leases->seen_changes = table_of(leases)->change_count;
+    move_all(&leases->fresh, &calls);
+    while ((node = list_pop_front(&calls)) != NULL)
+        serve_call(leases, LIST_ENTRY(node, struct lease_call, node));
 }
 
 /* ---- to the leader and back ---- */
@@ -312,77 +220,74 @@ static void forward_free(struct forward *f)
 {
     assert(list_empty(&f->calls));
     list_remove(&f->node);
+    buf_fini(&f->body);
     free(f);
 }
 
-static size_t put_calls(struct forward *f, struct stored_leases *leases, struct buf *out)
+/* Keep-alives travel apart from remaining TTLs, which may have to wait for the leader's disk. */
+static void pack_calls(struct stored_leases *leases, enum op op)
 {
-    size_t count = 0;
+    struct forward *f = NULL;
 
-    while (!list_empty(&leases->fresh)) {
-        struct lease_call *call = LIST_ENTRY(leases->fresh.next, struct lease_call, node);
+    LIST_FOREACH_SAFE(it, tmp, &leases->fresh) {
+        struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
 
-        if (count > 0 && count + call->count > FORWARD_LEASES_MAX)
-            break;
-        for (size_t i = 0; i < call->count; i++) {
-            wire_put_u8(out, call->items[i].op);
-            wire_put_i64(out, call->items[i].id);
+        if (call->items[0].op != op)
+            continue;
+        if (f == NULL || f->count + call->count > FORWARD_LEASES_MAX) {
+            f = xcalloc(1, sizeof(*f));
+            f->id = ++leases->last_forward_id;
+            list_init(&f->calls);
+            list_push_back(&leases->forwards, &f->node);
         }
-        count += call->count;
+        for (size_t i = 0; i < call->count; i++) {
+            wire_put_u8(&f->body, call->items[i].op);
+            wire_put_i64(&f->body, call->items[i].id);
+        }
+        call->position = f->count;
+        f->count += call->count;
         list_remove(&call->node);
         list_push_back(&f->calls, &call->node);
     }
-    return count;
 }
 
 void lease_calls_forward(struct stored_leases *leases)
 {
-    while (!list_empty(&leases->fresh) && lease_now_ms(leases) >= leases->hold_until_ms) {
-        struct forward *f;
-        struct buf *b;
+    /* A call of another member is not forwarded again; that member asks the new leader. */
+    LIST_FOREACH_SAFE(it, tmp, &leases->fresh) {
+        struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
 
-        /* A call of another member is not forwarded again; that member asks the new leader. */
-        LIST_FOREACH_SAFE(it, tmp, &leases->fresh) {
-            struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
-
-            if (call->gw == NULL)
-                finish(leases, call, OUT_NOT_LEADER);
-        }
-        if (list_empty(&leases->fresh))
-            return;
-        f = xcalloc(1, sizeof(*f));
-        list_init(&f->calls);
-        list_push_back(&leases->forwards, &f->node);
-        f->id = ++leases->last_forward_id;
-        f->sent_ms = lease_now_ms(leases);
-        b = ipc_link_begin(stored_raftd_link(leases->args.raftd), PROTO_FORWARD, f->id);
-        if (b == NULL) {
-            forward_free(f);
-            return;
-        }
-        put_calls(f, leases, b);
-        ipc_link_end(stored_raftd_link(leases->args.raftd));
+        if (call->gw == NULL)
+            finish(leases, call, OUT_NOT_LEADER);
     }
+    pack_calls(leases, OP_KEEP_ALIVE);
+    pack_calls(leases, OP_TTL);
+    /* New messages are at the end, and the others need a look only once per tick. */
+    for (struct list *it = leases->forwards.prev; it != &leases->forwards; it = it->prev) {
+        struct forward *f = LIST_ENTRY(it, struct forward, node);
+
+        if (f->due_ms != 0 && !leases->review)
+            break;
+        if (f->due_ms > leases->now_ms)
+            continue;
+        f->due_ms = leases->now_ms + FORWARD_AGAIN_MS;
+        lease_host_forward(leases, f->id, buf_bytes(&f->body));
+    }
+    leases->review = false;
 }
 
-static void forward_again(struct stored_leases *leases, struct forward *f)
+static int take_results(struct stored_leases *leases, struct forward *f, struct bytes body)
 {
-    move_all(&f->calls, &leases->fresh);
-    forward_free(f);
-}
+    struct wire_reader head = wire_reader(body);
+    uint64_t index = wire_get_u64(&head);
+    struct bytes results = wire_rest(&head);
 
-static int take_answers(struct stored_leases *leases, struct forward *f, struct bytes body)
-{
-    struct wire_reader r = wire_reader(body);
-    uint64_t index = wire_get_u64(&r);
-    size_t count = 0;
-
-    LIST_FOREACH(it, &f->calls)
-        count += LIST_ENTRY(it, struct lease_call, node)->count;
-    if (r.bad || (size_t)(r.end - r.pos) != count * 2 * sizeof(int64_t))
+    if (head.bad || results.len != f->count * RESULT_BYTES)
         return -EBADMSG;
     LIST_FOREACH(it, &f->calls) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
+        struct wire_reader r = wire_reader(
+            bytes_of(results.data + call->position * RESULT_BYTES, call->count * RESULT_BYTES));
 
         call->wait_index = index;
         for (size_t i = 0; i < call->count; i++) {
@@ -392,7 +297,7 @@ static int take_answers(struct stored_leases *leases, struct forward *f, struct 
     }
     move_all(&f->calls, &leases->answered);
     forward_free(f);
-    stored_turn_request(leases->args.turn);
+    lease_host_request_turn(leases);
     return 0;
 }
 
@@ -408,27 +313,34 @@ int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, stru
         if (f->id != id)
             continue;
         if (m.outcome == OUT_OK)
-            return take_answers(leases, f, m.body);
-        leases->hold_until_ms = lease_now_ms(leases) + HOLD_MS;
-        forward_again(leases, f);
+            return take_results(leases, f, m.body);
+        f->due_ms = MIN(f->due_ms, lease_host_now_ms(leases) + LEASE_HOLD_MS);
         return 0;
     }
-    return 0; /* The calls were sent again meanwhile. */
+    return 0; /* Another attempt had a response, or the calls have timed out. */
+}
+
+/* The leader responds to a keep-alive from what it has applied. If this member is ahead of that, it
+ * may already have told a client that the lease is revoked. */
+static void drop_revoked(struct stored_leases *leases, struct lease_call *call)
+{
+    for (size_t i = 0; i < call->count; i++)
+        if (lease_table_find_client(table_of(leases), call->items[i].id) == NULL)
+            call->items[i].ttl = 0;
 }
 
 /* The remaining time comes from the leader and the keys of a lease come from this member, so a
- * TTL call waits until this member has executed as much as the leader had. */
+ * TTL call waits until this member has applied as much as the leader had. */
 void lease_calls_answered(struct stored_leases *leases)
 {
-    uint64_t applied;
-
-    if (list_empty(&leases->answered))
-        return;
-    applied = kv_applied_index(kv_of(leases));
     LIST_FOREACH_SAFE(it, tmp, &leases->answered) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
+        bool is_keep_alive = call->items[0].op == OP_KEEP_ALIVE;
+        bool caught_up = call->wait_index <= kv_applied_index(kv_of(leases));
 
-        if (call->wait_index <= applied || call->items[0].op == OP_KEEP_ALIVE)
+        if (is_keep_alive && caught_up)
+            drop_revoked(leases, call);
+        if (is_keep_alive || caught_up)
             finish(leases, call, OUT_OK);
     }
 }
@@ -443,12 +355,11 @@ static struct lease_call *call_new(struct stored_leases *leases, size_t count)
     kv_get_state(kv_of(leases), &state);
     call->revision = state.revision;
     call->count = count;
-    call->expires_ms = lease_now_ms(leases) + REQUEST_TIMEOUT_BASE_MS +
-                       2 * stored_raftd_election_ms(leases->args.raftd) - TIMEOUT_LEAD_MS;
+    call->arrived_ms = lease_host_now_ms(leases);
+    call->round = lease_proof_next_round(leases);
     list_push_back(&leases->fresh, &call->node);
     leases->call_count++;
-    stored_turn_request(leases->args.turn);
-    stored_leases_start_ticks(leases);
+    lease_host_request_turn(leases);
     return call;
 }
 
@@ -513,7 +424,7 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
     int64_t lease = 0;
 
     if (leases->call_count >= CALLS_MAX) {
-        limit_hit(LIMIT_LEASE_REQUESTS, CALLS_MAX, NULL);
+        lease_host_too_many_calls(leases, CALLS_MAX);
         return OUT_TOO_MANY_REQUESTS;
     }
     if (kind == PROTO_READ_LEASE_TTL) {
@@ -533,57 +444,51 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
     return OUT_OK;
 }
 
-static void expire_list(struct stored_leases *leases, struct list *calls)
+/* ---- events from lease_service.c ---- */
+
+static void time_out(struct stored_leases *leases, struct list *calls)
 {
-    uint64_t now = lease_now_ms(leases);
+    uint64_t timeout_ms = REQUEST_TIMEOUT_BASE_MS + 2 * leases->role.election_ms - TIMEOUT_LEAD_MS;
 
     LIST_FOREACH_SAFE(it, tmp, calls) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
 
-        if (call->expires_ms <= now)
-            finish(leases, call,
-                   stored_raftd_has_leader(leases->args.raftd) ? OUT_TIMEOUT : OUT_NO_LEADER);
+        if (call->arrived_ms + timeout_ms <= leases->now_ms)
+            finish(leases, call, leases->role.has_leader ? OUT_TIMEOUT : OUT_NO_LEADER);
     }
 }
 
-static void expire_calls(struct stored_leases *leases)
+void lease_calls_time_out(struct stored_leases *leases)
 {
-    expire_list(leases, &leases->fresh);
-    expire_list(leases, &leases->asked);
-    expire_list(leases, &leases->parked);
-    expire_list(leases, &leases->answered);
+    time_out(leases, &leases->fresh);
+    time_out(leases, &leases->waiting);
+    time_out(leases, &leases->answered);
     LIST_FOREACH_SAFE(it, tmp, &leases->forwards) {
         struct forward *f = LIST_ENTRY(it, struct forward, node);
 
-        expire_list(leases, &f->calls);
+        time_out(leases, &f->calls);
         if (list_empty(&f->calls))
             forward_free(f);
-        else if (f->sent_ms + FORWARD_AGAIN_MS <= lease_now_ms(leases))
-            forward_again(leases, f);
     }
 }
 
-/* ---- events from lease_service.c ---- */
-
-static void unanswer(struct list *calls)
+static void recall_forwards(struct stored_leases *leases)
 {
-    LIST_FOREACH(it, calls) {
-        struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
+    LIST_FOREACH_SAFE(it, tmp, &leases->forwards) {
+        struct forward *f = LIST_ENTRY(it, struct forward, node);
 
-        for (size_t i = 0; i < call->count; i++)
-            call->items[i].answered = false;
+        move_all(&f->calls, &leases->fresh);
+        forward_free(f);
     }
 }
 
 void lease_calls_step_down(struct stored_leases *leases)
 {
-    leases->barrier_id = 0;
-    move_all(&leases->asked, &leases->fresh);
-    move_all(&leases->parked, &leases->fresh);
-    unanswer(&leases->fresh); /* An answer that was not sent may not hold under the next leader. */
-    while (!list_empty(&leases->forwards))
-        forward_again(leases, LIST_ENTRY(leases->forwards.next, struct forward, node));
-    leases->hold_until_ms = 0;
+    move_all(&leases->waiting, &leases->fresh);
+    if (leases->role.leads)
+        recall_forwards(leases);
+    LIST_FOREACH(it, &leases->forwards)
+        LIST_ENTRY(it, struct forward, node)->due_ms = 0;
 }
 
 void lease_calls_state_gone(struct stored_leases *leases)
@@ -591,43 +496,20 @@ void lease_calls_state_gone(struct stored_leases *leases)
     move_all(&leases->answered, &leases->fresh);
 }
 
-void lease_calls_keep(struct stored_leases *leases)
-{
-    if (!list_empty(&leases->parked) &&
-        leases->seen_changes != kv_leases(kv_of(leases))->change_count)
-        move_all(&leases->parked, &leases->fresh);
-    serve_barrier(leases);
-    ask_barrier(leases);
-}
-
-void lease_calls_tick(struct stored_leases *leases)
-{
-    expire_calls(leases);
-    move_all(&leases->parked, &leases->fresh);
-}
-
 void lease_calls_init(struct stored_leases *leases)
 {
     list_init(&leases->fresh);
-    list_init(&leases->asked);
-    list_init(&leases->parked);
+    list_init(&leases->waiting);
     list_init(&leases->forwards);
     list_init(&leases->answered);
 }
 
-static void free_calls(struct stored_leases *leases, struct list *calls)
-{
-    while (!list_empty(calls))
-        call_free(leases, LIST_ENTRY(calls->next, struct lease_call, node));
-}
-
 void lease_calls_fini(struct stored_leases *leases)
 {
-    while (!list_empty(&leases->forwards))
-        forward_again(leases, LIST_ENTRY(leases->forwards.next, struct forward, node));
-    free_calls(leases, &leases->fresh);
-    free_calls(leases, &leases->asked);
-    free_calls(leases, &leases->parked);
-    free_calls(leases, &leases->answered);
-    buf_fini(&leases->clears);
+    recall_forwards(leases);
+    move_all(&leases->waiting, &leases->fresh);
+    move_all(&leases->answered, &leases->fresh);
+    LIST_FOREACH_SAFE(it, tmp, &leases->fresh)
+        call_free(leases, LIST_ENTRY(it, struct lease_call, node));
+    buf_fini(&leases->deadlines);
 }

@@ -3,58 +3,54 @@
 
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
-#include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv.h"
-#include "stored/lease/lease_keeper.h"
-#include "stored/lease/lease_table.h"
-#include "stored/links/raftd_link.h"
-#include "stored/turn/turn.h"
 
-void lease_propose_clock(struct stored_leases *leases, struct bytes deadlines)
+static void propose(struct stored_leases *leases, enum proto_kind kind)
 {
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
-
-    proto_lease_clock_encode(
-        &body, &(struct proto_lease_clock){.keeper = leases->keeper_id,
-                                           .now_ms = lease_keeper_now(&leases->keeper),
-                                           .granted = kv_leases(kv_of(leases))->granted,
-                                           .deadlines = deadlines});
-    stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_LEASE_CLOCK,
-                             buf_bytes(&body));
+    lease_host_propose(leases, kind, buf_bytes(&leases->message));
+    lease_time_proposed(&leases->keeper.time, leases->now_ms);
 }
 
-/* Returns whether any lease was due. */
-static bool propose_expiry(struct stored_leases *leases)
+void lease_propose_clock(struct stored_leases *leases)
 {
+    buf_clear(&leases->message);
+    proto_lease_clock_encode(
+        &leases->message, &(struct proto_lease_clock){.keeper = leases->keeper_id,
+                                                      .now_ms = leases->keeper.time.proven_ms,
+                                                      .granted = table_of(leases)->granted,
+                                                      .deadlines = buf_bytes(&leases->deadlines)});
+    buf_clear(&leases->deadlines);
+    propose(leases, PROTO_KIND_LEASE_CLOCK);
+}
+
+/* Applying an entry takes about a throttled time slice, so a client's write waits for one at most. */
+static void take_due(struct stored_leases *leases)
+{
+    size_t head;
+
+    if (leases->expiring && !lease_host_take_slice(leases))
+        return;
     buf_clear(&leases->message);
     wire_put_u64(&leases->message, leases->keeper_id);
-    wire_put_u64(&leases->message, kv_leases(kv_of(leases))->granted);
-    if (lease_keeper_take_due(&leases->keeper, &leases->message) == 0)
-        return false;
-    stored_raftd_propose_own(leases->args.raftd, leases->term, PROTO_KIND_LEASE_EXPIRE,
-                             buf_bytes(&leases->message));
-    return true;
+    wire_put_u64(&leases->message, table_of(leases)->granted);
+    head = leases->message.len;
+    leases->expiring = lease_keeper_take(&leases->keeper, &leases->deadlines, &leases->message);
+    if (leases->message.len > head)
+        propose(leases, PROTO_KIND_LEASE_EXPIRE);
+    if (leases->expiring || lease_keeper_is_sweeping(&leases->keeper))
+        lease_host_request_turn(leases);
 }
 
-/* Executing an entry takes about a gentle slice, so a client's write waits behind one at most. */
-void lease_propose_expiries(struct stored_leases *leases)
+void lease_propose_due(struct stored_leases *leases)
 {
-    if (leases->expiring && stored_turn_take_slice(leases->args.turn) == 0)
-        return;
-    do
-        leases->expiring = propose_expiry(leases);
-    while (leases->expiring && !stored_turn_is_gentle(leases->args.turn));
-    if (leases->expiring || lease_keeper_is_taking_over(&leases->keeper))
-        stored_turn_request(leases->args.turn);
-}
+    /* The clock is proposed when a read index has just proven it. */
+    bool is_clock_due = leases->proof.confirmed.asked_ms >= leases->clock_due_ms &&
+                        lease_table_count(table_of(leases)) > 0;
 
-void lease_propose_deadlines(struct stored_leases *leases)
-{
-    buf_clear(&leases->message);
-    while (lease_table_count(kv_leases(kv_of(leases))) > 0 &&
-           lease_keeper_take_clock(&leases->keeper, &leases->message)) {
-        lease_propose_clock(leases, buf_bytes(&leases->message));
-        buf_clear(&leases->message);
-    }
+    if (is_clock_due)
+        leases->clock_due_ms = leases->proof.confirmed.asked_ms +
+                               lease_time_interval_ms(&leases->keeper.time, leases->now_ms);
+    take_due(leases);
+    if (is_clock_due || leases->deadlines.len > 0)
+        lease_propose_clock(leases);
 }

@@ -3,7 +3,7 @@
  * entries only, equal on every member (etcd rpc.proto Lease).
  *
  * Time is replicated as the lease clock, a count of milliseconds that the leader's stored moves on
- * by LEASE_CLOCK entries while there are leases. A deadline is a reading of that clock; 0 says
+ * by LEASE_CLOCK entries while there are leases; it stands still in an outage. A deadline is a reading of that clock; 0 says
  * that it is not known, and whoever becomes leader then assumes that the lease was renewed just
  * now. An id may be granted again once it is free; `number` tells the leases apart, for entries
  * that were proposed when the id still meant the one before. What runs between the entries, and who
@@ -37,14 +37,19 @@ struct lease_keys {
     size_t mask, count;
 };
 
-/* What the leader's keeper knows of a lease; nobody else looks at it. */
+/* What the primary lessor knows of a lease; only lease_keeper.c reads it. */
 struct lease_local {
-    uint32_t reign;   /* of the keeper that took it over last; all else is of then */
-    struct list node; /* in one of the keeper's lists */
-    uint64_t due_ms;  /* of the lease clock */
-    uint64_t renewed_ms;
-    uint64_t asked_ms; /* when something was last proposed for it */
-    size_t heap_pos;   /* from 1; 0: not in the heap */
+    uint32_t reign;    /* of the keeper that took it over last; all else is of then */
+    uint32_t pace_ms;  /* the longest time between two keep-alives */
+    struct list node;  /* in one of the keeper's lists */
+    uint64_t due_ms;   /* of the lease clock, as the next */
+    uint64_t wake_ms;  /* when the deadline is to be recorded, or the lease to expire */
+    uint64_t asked_ms; /* when something was last proposed for it; monotonic */
+    union {
+        uint64_t stated_ms; /* the clock in the first entry with its latest deadline */
+        uint64_t lost_ms;   /* of a v2 TTL: the lost time that due_ms accounts for */
+    };
+    uint32_t heap_pos; /* from 1; 0: not in the heap */
     uint8_t state;
 };
 

@@ -20,6 +20,8 @@ static void on_read_index(void *user, uint64_t id, const struct proto_barrier_in
     struct sim_node *n = user;
     struct sim *s = n->sim;
 
+    if (lease_read_index(n, id, m))
+        return;
     for (size_t i = 0; i < n->read_count; i++) {
         if (n->reads[i].op != id)
             continue;
@@ -92,8 +94,7 @@ void node_reads_on_ready(struct sim *s, struct sim_node *n, const struct raft_re
     struct read_context c = context(s, n);
 
     for (size_t i = 0; i < rd->read_state_count; i++)
-        if (!lease_barrier(n, &rd->read_states[i]))
-            read_rounds_on_state(n->rounds, &c, &rd->read_states[i]);
+        read_rounds_on_state(n->rounds, &c, &rd->read_states[i]);
     if (rd->soft_changed)
         read_rounds_poll(n->rounds, &c);
 }

@@ -35,7 +35,8 @@ void slow_draw(struct sim *s)
     w->incident = (enum slow_incident)prng_below(&s->prng, INCIDENT_REMOVE);
     w->from = sim_chance(s, 250) ? 0 : 4 * (uint64_t)s->election_ms * MS;
 
-    s->churn = s->members = s->leases = s->auth = s->tree = s->disks = s->repairs = false;
+    s->churn = s->members = s->auth = s->tree = s->disks = s->repairs = false;
+    s->leases = sim_chance(s, 500);
     s->loss_pm = s->dup_pm = s->entries_lag_us = 0;
     s->no_pre_vote = sim_chance(s, 150);
     s->log_keep = 3000;

@@ -124,9 +124,9 @@ void sm_get_state(struct sm *sm, struct sm_state *ret)
                              .chain_hash = st.chain_hash};
 }
 
-struct lease_table *sm_leases(struct sm *sm)
+struct kv *sm_kv(struct sm *sm)
 {
-    return kv_leases(sm->kv);
+    return sm->kv;
 }
 
 size_t sm_stamp(struct sm *sm, struct bytes user, uint8_t *out, size_t max, uint64_t *ret_revision)

@@ -498,58 +498,111 @@ static uint64_t hand_clock(void *user)
     return hand_ms;
 }
 
+enum { ELECTION_MS = 1000, STEP_MS = 50 };
+
+static uint64_t v2_wall_left_ms;
+
+static uint64_t hand_v2_left(void *user, const struct lease *l)
+{
+    return v2_wall_left_ms;
+}
+
 struct kept {
     struct harness h;
     struct lease_keeper keeper;
-    struct buf out; /* of the last take */
+    struct lease_clock clock;
+    struct buf deadlines, ids; /* of the last take */
 };
 
-static void kept_start(struct kept *t, uint64_t clock_ms)
+static void note(struct kept *t)
+{
+    lease_clock_note(&t->clock, kv_leases(t->h.kv), hand_ms);
+}
+
+static void kept_start(struct kept *t)
 {
     cr_assert_eq(keeper(&t->h, KEEPER), OUT_OK);
-    lease_keeper_start(&t->keeper, kv_leases(t->h.kv), clock_ms);
+    note(t);
+    lease_keeper_start(&t->keeper, kv_leases(t->h.kv), &t->clock);
+    lease_time_expect(&t->keeper.time, 0, ELECTION_MS);
+    t->clock.informed = true;
 }
 
 static void kept_init(struct kept *t)
 {
     hand_ms = 50000;
+    v2_wall_left_ms = UINT64_MAX;
     *t = (struct kept){0};
     harness_init(&t->h, false);
-    lease_keeper_init(&t->keeper, hand_clock, NULL);
-    kept_start(t, 0);
+    lease_keeper_init(&t->keeper, &(struct lease_keeper_args){.clock_ms = hand_clock,
+                                                              .v2_left_ms = hand_v2_left});
+    kept_start(t);
 }
 
 static void kept_fini(struct kept *t)
 {
     lease_keeper_fini(&t->keeper);
     harness_fini(&t->h);
-    buf_fini(&t->out);
+    buf_fini(&t->deadlines);
+    buf_fini(&t->ids);
 }
 
-/* Proposes and executes what is over; how many leases. */
-static size_t end_due(struct kept *t)
+/* Another primary takes over after an outage. */
+static void succeed(struct kept *t, uint64_t outage_ms)
 {
-    size_t n, all = 0;
+    lease_keeper_stop(&t->keeper);
+    hand_ms += outage_ms;
+    kept_start(t);
+}
 
-    for (;;) {
-        buf_clear(&t->out);
-        n = lease_keeper_take_due(&t->keeper, &t->out);
-        if (n == 0)
-            return all;
-        all += n;
-        cr_assert_eq(expire(&t->h, KEEPER, buf_bytes(&t->out)), OUT_OK);
+/* Time passes, and a read index proves it. */
+static void pass(struct kept *t, uint64_t ms)
+{
+    hand_ms += ms;
+    lease_time_check(&t->keeper.time, hand_ms);
+    lease_time_confirmed(&t->keeper.time, hand_ms, hand_ms);
+}
+
+static bool take(struct kept *t)
+{
+    buf_clear(&t->deadlines);
+    buf_clear(&t->ids);
+    return lease_keeper_take(&t->keeper, &t->deadlines, &t->ids);
+}
+
+static void apply_clock(struct kept *t, uint64_t clock_ms, struct bytes deadlines)
+{
+    cr_assert_eq(tell_clock(&t->h, KEEPER, clock_ms, deadlines), OUT_OK);
+    note(t);
+}
+
+/* Proposes and applies all that is due. */
+static void serve(struct kept *t)
+{
+    for (bool more = true; more;) {
+        more = take(t);
+        apply_clock(t, t->keeper.time.proven_ms, buf_bytes(&t->deadlines));
+        cr_assert_eq(expire(&t->h, KEEPER, buf_bytes(&t->ids)), OUT_OK);
     }
 }
 
-/* Proposes and executes the clock and the deadlines that are due to be told. */
-static bool tell(struct kept *t)
+static void run(struct kept *t, uint64_t ms)
 {
-    buf_clear(&t->out);
-    if (!lease_keeper_take_clock(&t->keeper, &t->out))
-        return false;
-    cr_assert_eq(tell_clock(&t->h, KEEPER, lease_keeper_now(&t->keeper), buf_bytes(&t->out)),
-                 OUT_OK);
-    return true;
+    for (uint64_t end = hand_ms + ms; hand_ms < end;) {
+        pass(t, STEP_MS);
+        serve(t);
+    }
+}
+
+static void expect_life(struct kept *t, int64_t id, uint64_t ms)
+{
+    uint64_t begun = hand_ms;
+
+    while (find(&t->h, id) != NULL && hand_ms < begun + ms + 60000)
+        run(t, STEP_MS);
+    cr_expect(hand_ms >= begun + ms && hand_ms <= begun + ms + 2 * STEP_MS,
+              "lease %ld lived %lu ms, not %lu", (long)id, (unsigned long)(hand_ms - begun),
+              (unsigned long)ms);
 }
 
 static enum lease_renewal renew(struct kept *t, int64_t id)
@@ -557,13 +610,32 @@ static enum lease_renewal renew(struct kept *t, int64_t id)
     return lease_keeper_renew(&t->keeper, find(&t->h, id));
 }
 
-static void clear(struct kept *t, int64_t id)
+static void clear(struct kept *t, int64_t id, uint64_t clock_ms)
 {
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
 
     wire_put_i64(&b, id);
     wire_put_u64(&b, 0);
-    cr_assert_eq(tell_clock(&t->h, KEEPER, lease_keeper_now(&t->keeper), buf_bytes(&b)), OUT_OK);
+    apply_clock(t, clock_ms, buf_bytes(&b));
+}
+
+/* Returns whether the keep-alive needed an entry. */
+static bool keep_alive(struct kept *t, int64_t id)
+{
+    bool cleared = renew(t, id) == LEASE_MUST_CLEAR;
+
+    if (cleared)
+        clear(t, id, t->keeper.time.proven_ms);
+    cr_assert_eq(renew(t, id), LEASE_RENEWED);
+    return cleared;
+}
+
+static int64_t grant_v2(struct kept *t, int64_t ttl)
+{
+    int64_t id = v2_lease_id(kv_leases(t->h.kv)->granted + 1);
+
+    lease_table_grant_own(kv_leases(t->h.kv), id, ttl);
+    return id;
 }
 
 Test(keeper, leases_end_in_order_and_never_early)
@@ -576,9 +648,8 @@ Test(keeper, leases_end_in_order_and_never_early)
     begun = hand_ms;
     for (size_t i = 0; i < ARRAY_LEN(ttls); i++)
         grant(&t.h, (int64_t)i + 1, ttls[i]);
-    for (; hand_ms < begun + 10000; hand_ms += 100) {
-        tell(&t);
-        end_due(&t);
+    while (hand_ms < begun + 10000) {
+        run(&t, 100);
         for (size_t i = 0; i < ARRAY_LEN(ttls); i++) {
             bool is_there = find(&t.h, (int64_t)i + 1) != NULL;
             uint64_t age = hand_ms - begun, ttl = (uint64_t)ttls[i] * 1000;
@@ -599,62 +670,59 @@ Test(keeper, quiet_times_miss_no_end)
     kept_init(&t);
     begun = hand_ms;
     grant(&t.h, 1, 10);
-    cr_assert_eq(lease_keeper_quiet_ms(&t.keeper), 0, "the deadline is not stated yet");
-    for (; find(&t.h, 1) != NULL; ticks++) {
-        uint64_t quiet = lease_keeper_quiet_ms(&t.keeper);
-
-        hand_ms += quiet != 0 ? quiet : 50;
-        tell(&t);
-        end_due(&t);
+    for (; find(&t.h, 1) != NULL && ticks < 10; ticks++) {
+        pass(&t, lease_keeper_quiet_ms(&t.keeper));
+        serve(&t);
     }
-    cr_assert_leq(hand_ms, begun + 10050);
-    cr_assert_lt(ticks, 20);
+    cr_expect_eq(hand_ms, begun + 10001);
+    cr_expect_eq(ticks, 2, "one records the deadline, and one expires the lease");
     kept_fini(&t);
 }
 
 Test(keeper, many_at_once_go_in_bounded_entries)
 {
     enum { LEASES = 20000 };
+    CLEANUP(buf_fini) struct buf all = BUF_INIT;
     struct kept t;
-    size_t entries = 0, n;
+    size_t entries = 0;
 
     kept_init(&t);
     for (int64_t id = 1; id <= LEASES; id++)
         grant(&t.h, id, 5);
     put(&t.h, "a", 17, false);
-    hand_ms += 5002;
-    buf_clear(&t.out);
-    while ((n = lease_keeper_take_due(&t.keeper, &t.out)) > 0) {
-        cr_assert_leq(n, LEASE_EXPIRE_MAX);
-        entries++;
+    pass(&t, 5002);
+    for (take(&t); t.ids.len > 0; take(&t), entries++) {
+        cr_assert_leq(t.ids.len, LEASE_EXPIRE_MAX * sizeof(int64_t));
+        buf_append_bytes(&all, buf_bytes(&t.ids));
     }
     cr_expect_eq(entries, LEASE_ENDING_MAX / LEASE_EXPIRE_MAX, "and so many under way");
-    cr_assert_eq(expire(&t.h, KEEPER, buf_bytes(&t.out)), OUT_OK);
-    cr_expect_eq(end_due(&t), LEASES - LEASE_ENDING_MAX);
+    cr_assert_eq(expire(&t.h, KEEPER, buf_bytes(&all)), OUT_OK);
+    serve(&t);
     cr_expect_eq(lease_table_count(kv_leases(t.h.kv)), 0);
     cr_expect_eq(live(&t.h), 0);
     kept_fini(&t);
 }
 
-Test(keeper, a_renewal_needs_no_entry_while_nothing_was_stated)
+Test(keeper, regular_keep_alives_need_no_entry)
 {
-    struct kept t;
+    static const int64_t ttls[] = {2, 10, 60, 600};
 
-    kept_init(&t);
-    grant(&t.h, 1, 5);
-    for (int i = 0; i < 100; i++) {
-        hand_ms += LEASE_SETTLE_MS - 1;
-        cr_assert_eq(renew(&t, 1), LEASE_RENEWED);
-        tell(&t);
-        cr_assert_eq(find(&t.h, 1)->deadline_ms, 0);
-        cr_assert_eq(end_due(&t), 0);
+    for (size_t i = 0; i < ARRAY_LEN(ttls); i++) {
+        uint64_t pause_ms = (uint64_t)ttls[i] * 1000 / 3 + 500; /* Go's client */
+        struct kept t;
+
+        kept_init(&t);
+        grant(&t.h, 1, ttls[i]);
+        for (int n = 0; n < 6; n++) {
+            cr_assert(!keep_alive(&t, 1) || n == 1, "TTL %ld, keep-alive %d", (long)ttls[i], n);
+            pass(&t, pause_ms);
+            serve(&t);
+        }
+        keep_alive(&t, 1);
+        run(&t, (uint64_t)ttls[i] * 500 + 1000 + STEP_MS);
+        cr_expect(find(&t.h, 1) == NULL || find(&t.h, 1)->deadline_ms != 0, "not recorded");
+        kept_fini(&t);
     }
-    hand_ms += 4999;
-    cr_expect_eq(end_due(&t), 0);
-    hand_ms += 2;
-    cr_expect_eq(end_due(&t), 1);
-    cr_expect_eq(renew(&t, 1), LEASE_GONE);
-    kept_fini(&t);
 }
 
 Test(keeper, a_stated_deadline_is_cleared_before_a_renewal)
@@ -663,88 +731,208 @@ Test(keeper, a_stated_deadline_is_cleared_before_a_renewal)
 
     kept_init(&t);
     grant(&t.h, 1, 5);
-    hand_ms += 2000;
-    buf_clear(&t.out);
-    cr_assert(lease_keeper_take_clock(&t.keeper, &t.out), "the statement is under way");
+    pass(&t, 2000);
+    take(&t);
+    cr_assert_gt(t.deadlines.len, 0, "the statement is under way");
     cr_expect_eq(renew(&t, 1), LEASE_MUST_CLEAR);
-    lease_keeper_clear(&t.keeper, find(&t.h, 1));
     cr_expect_eq(renew(&t, 1), LEASE_WAIT);
-    tell_clock(&t.h, KEEPER, lease_keeper_now(&t.keeper), buf_bytes(&t.out));
+    apply_clock(&t, t.keeper.time.proven_ms, buf_bytes(&t.deadlines));
     cr_expect_neq(find(&t.h, 1)->deadline_ms, 0);
     cr_expect_eq(renew(&t, 1), LEASE_WAIT, "the clearing entry comes after it");
-    buf_clear(&t.out);
-    hand_ms += LEASE_ASK_AGAIN_MS;
-    lease_keeper_take_clock(&t.keeper, &t.out);
-    cr_expect_eq(t.out.len, 0, "nothing more is stated while it is being cleared");
+    pass(&t, LEASE_ASK_AGAIN_MS);
+    take(&t);
+    cr_expect_eq(t.deadlines.len, 0, "nothing more is stated while it is being cleared");
     cr_expect_eq(renew(&t, 1), LEASE_MUST_CLEAR, "it seems lost");
+    for (int i = 0; i < 20; i++) {
+        run(&t, 1000);
+        cr_assert_not_null(find(&t.h, 1), "it expired while its keep-alive waited");
+        cr_assert_neq(renew(&t, 1), LEASE_RENEWED);
+    }
+    clear(&t, 1, t.keeper.time.proven_ms);
+    cr_expect_eq(renew(&t, 1), LEASE_RENEWED);
+    expect_life(&t, 1, 5000);
     kept_fini(&t);
 }
 
-Test(keeper, a_cleared_lease_is_renewed)
+Test(keeper, a_repeated_clearing_does_not_stand_for_a_later_one)
 {
     struct kept t;
+    uint64_t first_ms;
 
     kept_init(&t);
-    grant(&t.h, 1, 5);
-    hand_ms += 2000;
-    cr_assert(tell(&t));
-    cr_expect_eq(find(&t.h, 1)->deadline_ms, 5001);
-    cr_expect_eq(renew(&t, 1), LEASE_MUST_CLEAR);
-    lease_keeper_clear(&t.keeper, find(&t.h, 1));
-    clear(&t, 1);
+    grant(&t.h, 1, 20);
+    run(&t, 1000);
+    first_ms = t.keeper.time.proven_ms;
+    cr_assert(keep_alive(&t, 1));
+    pass(&t, 10000);
+    take(&t);
+    cr_assert_eq(renew(&t, 1), LEASE_MUST_CLEAR);
+    clear(&t, 1, first_ms);
+    cr_expect_eq(renew(&t, 1), LEASE_WAIT, "the new deadline is still in flight");
+    apply_clock(&t, t.keeper.time.proven_ms, buf_bytes(&t.deadlines));
+    clear(&t, 1, t.keeper.time.proven_ms);
     cr_expect_eq(renew(&t, 1), LEASE_RENEWED);
-    hand_ms += 4999;
-    cr_expect_eq(end_due(&t), 0);
     kept_fini(&t);
 }
 
 Test(keeper, an_end_that_seems_lost_is_proposed_again_and_nothing_renews)
 {
-    CLEANUP(buf_fini) struct buf late = BUF_INIT;
     struct kept t;
 
     kept_init(&t);
     grant(&t.h, 1, 5);
-    hand_ms += 5001;
-    cr_assert_eq(lease_keeper_take_due(&t.keeper, &late), 1);
-    cr_expect_eq(lease_keeper_take_due(&t.keeper, &t.out), 0);
+    pass(&t, 5001);
+    take(&t);
+    cr_assert_eq(t.ids.len, sizeof(int64_t));
+    take(&t);
+    cr_expect_eq(t.ids.len, 0);
     cr_expect_eq(renew(&t, 1), LEASE_WAIT);
-    hand_ms += LEASE_ASK_AGAIN_MS;
+    pass(&t, LEASE_ASK_AGAIN_MS);
     cr_expect_eq(renew(&t, 1), LEASE_WAIT, "the first entry may still come");
-    cr_expect_eq(lease_keeper_take_due(&t.keeper, &t.out), 1);
-    expire(&t.h, KEEPER, buf_bytes(&late));
-    cr_expect_eq(renew(&t, 1), LEASE_GONE);
+    take(&t);
+    cr_assert_eq(t.ids.len, sizeof(int64_t));
+    expire(&t.h, KEEPER, buf_bytes(&t.ids));
     grant(&t.h, 1, 5);
-    cr_expect_eq(lease_keeper_take_due(&t.keeper, &t.out), 0);
+    expect_life(&t, 1, 5000);
     kept_fini(&t);
 }
 
-Test(keeper, a_new_leader_goes_on_where_the_table_says)
+static void lose_the_leader(struct kept *t, uint64_t ms)
+{
+    succeed(t, ms);
+}
+
+static void lose_the_quorum(struct kept *t, uint64_t ms)
+{
+    lease_time_asked(&t->keeper.time, hand_ms);
+    for (uint64_t end = hand_ms + ms; hand_ms < end;) {
+        hand_ms += STEP_MS;
+        lease_time_check(&t->keeper.time, hand_ms);
+        take(t);
+        cr_assert_eq(t->ids.len, 0);
+    }
+    lease_time_confirmed(&t->keeper.time, hand_ms, hand_ms);
+}
+
+static void hang_the_disks(struct kept *t, uint64_t ms)
+{
+    lease_time_proposed(&t->keeper.time, hand_ms);
+    for (uint64_t end = hand_ms + ms; hand_ms < end;) {
+        pass(t, STEP_MS);
+        take(t);
+        cr_assert_eq(t->ids.len, 0);
+    }
+    lease_time_applied(&t->keeper.time);
+}
+
+static void stall(struct kept *t, uint64_t ms)
+{
+    lease_time_expect(&t->keeper.time, hand_ms + STEP_MS, ELECTION_MS);
+    pass(t, ms);
+}
+
+Test(keeper, an_outage_counts_for_v2_only_and_a_grace_period_follows)
+{
+    static void (*const outages[])(struct kept *, uint64_t) = {lose_the_leader, lose_the_quorum,
+                                                               hang_the_disks, stall};
+
+    for (size_t i = 0; i < ARRAY_LEN(outages); i++) {
+        struct kept t;
+        int64_t soon, later;
+
+        kept_init(&t);
+        grant(&t.h, 1, 5);
+        grant(&t.h, 2, 30);
+        soon = grant_v2(&t, 5);
+        later = grant_v2(&t, 20);
+        run(&t, 4000);
+        outages[i](&t, 12000);
+        expect_life(&t, soon, 0);
+        run(&t, 1000 - STEP_MS);
+        succeed(&t, 0); /* The table has the shortened v2 TTL, and the grace period goes on. */
+        expect_life(&t, later, 3000);
+        expect_life(&t, 1, LEASE_GRACE_MAX_MS - 4000 - STEP_MS);
+        expect_life(&t, 2, 26000 - LEASE_GRACE_MAX_MS - 2 * STEP_MS);
+        kept_fini(&t);
+    }
+}
+
+Test(keeper, a_grant_is_not_counted_from_the_end_of_a_stall)
 {
     struct kept t;
 
     kept_init(&t);
-    grant(&t.h, 1, 10);
-    hand_ms += 4000;
-    tell(&t);
-    grant(&t.h, 2, 10);
-    hand_ms += 900;
-    lease_keeper_stop(&t.keeper);
-    /* a second passes without a leader */
-    hand_ms += 1000;
-    kept_start(&t, 5900);
-    cr_expect_eq(lease_keeper_now(&t.keeper), 5900);
-    cr_expect_eq(lease_keeper_remaining(&t.keeper, find(&t.h, 1)), 4);
-    cr_expect_eq(lease_keeper_remaining(&t.keeper, find(&t.h, 2)), 10, "unknown: all");
-    cr_expect_eq(renew(&t, 1), LEASE_MUST_CLEAR);
-    cr_expect_eq(renew(&t, 2), LEASE_RENEWED);
-    hand_ms += 4102;
-    cr_expect_eq(end_due(&t), 1);
+    grant(&t.h, 1, 100);
+    lease_time_expect(&t.keeper.time, hand_ms + STEP_MS, ELECTION_MS);
+    hand_ms += 3600000;
+    grant(&t.h, 2, 20);
+    expect_life(&t, 2, 20000);
+    kept_fini(&t);
+}
+
+Test(keeper, leases_expire_while_every_read_index_is_late)
+{
+    struct kept t;
+
+    kept_init(&t);
+    grant(&t.h, 1, 5);
+    for (int i = 0; i < 40 && find(&t.h, 1) != NULL; i++) {
+        lose_the_quorum(&t, 2 * ELECTION_MS);
+        serve(&t);
+    }
     cr_expect_null(find(&t.h, 1));
-    hand_ms += 5897;
-    cr_expect_eq(end_due(&t), 0);
-    hand_ms += 2;
-    cr_expect_eq(end_due(&t), 1);
+    kept_fini(&t);
+}
+
+Test(keeper, an_abandoned_lease_outlives_no_number_of_restarts)
+{
+    struct kept t;
+    uint64_t up_ms = 0;
+
+    kept_init(&t);
+    grant(&t.h, 1, 10);
+    keep_alive(&t, 1);
+    for (; find(&t.h, 1) != NULL && up_ms < 100000; up_ms += 200) {
+        run(&t, 200);
+        t.clock = (struct lease_clock){0};
+        succeed(&t, 5000);
+    }
+    cr_expect_geq(up_ms, 10000 + LEASE_GRACE_MAX_MS);
+    cr_expect_leq(up_ms, 10000 + LEASE_GRACE_MAX_MS + LEADER_LEASE_MS + 400);
+    kept_fini(&t);
+}
+
+Test(keeper, the_wall_clock_shortens_a_v2_ttl_only_after_a_restart)
+{
+    struct kept t;
+    int64_t id;
+
+    kept_init(&t);
+    id = grant_v2(&t, 60);
+    v2_wall_left_ms = 2000;
+    run(&t, 1000);
+    succeed(&t, 0);
+    run(&t, 5000);
+    t.clock = (struct lease_clock){0};
+    succeed(&t, 52000);
+    expect_life(&t, id, 2000);
+    kept_fini(&t);
+}
+
+Test(keeper, a_successor_keeps_recorded_deadlines_and_adds_its_margin_to_others)
+{
+    struct kept t;
+
+    kept_init(&t);
+    grant(&t.h, 1, 20);
+    run(&t, 4000);
+    grant(&t.h, 2, 20);
+    succeed(&t, 1000);
+    cr_expect_eq(lease_keeper_remaining(&t.keeper, find(&t.h, 1)), 16);
+    cr_expect_eq(lease_keeper_remaining(&t.keeper, find(&t.h, 2)), 20, "unknown: all");
+    cr_expect_eq(renew(&t, 2), LEASE_RENEWED, "and the predecessor's promise still holds");
+    expect_life(&t, 1, 16000 - STEP_MS);
+    expect_life(&t, 2, 4000 + LEADER_LEASE_MS);
     kept_fini(&t);
 }
 
@@ -757,11 +945,10 @@ Test(keeper, taking_over_ends_behind_the_last_id)
     grant(&t.h, -1, 10);
     for (int64_t id = 1; id < LEASE_TAKE_OVER_MAX; id++)
         grant(&t.h, id, 10);
-    lease_keeper_stop(&t.keeper);
-    kept_start(&t, 100000);
-    end_due(&t);
-    end_due(&t);
-    cr_expect_not(lease_keeper_is_taking_over(&t.keeper));
+    succeed(&t, 0);
+    serve(&t);
+    serve(&t);
+    cr_expect_not(lease_keeper_is_sweeping(&t.keeper));
     kept_fini(&t);
 }
 
@@ -775,27 +962,21 @@ Test(keeper, takes_over_in_slices)
     kept_init(&t);
     for (int64_t id = 1; id <= COUNT; id++)
         grant(&t.h, id, 10 + id % 7);
-    lease_keeper_stop(&t.keeper);
-    hand_ms += 2000;
-    kept_start(&t, 100000);
-    hand_ms += 3000;
+    succeed(&t, 2000);
+    pass(&t, 3000);
     cr_expect_eq(lease_keeper_remaining(&t.keeper, find(&t.h, COUNT)), 7 + COUNT % 7);
     cr_expect_eq(renew(&t, RENEWED), LEASE_RENEWED);
     revoke(&t.h, RENEWED - 1);
     grant(&t.h, COUNT + 1, 60);
-    for (; lease_keeper_is_taking_over(&t.keeper); slices++)
-        cr_assert_eq(end_due(&t), 0);
+    for (; lease_keeper_is_sweeping(&t.keeper); slices++)
+        serve(&t);
     cr_expect_geq(slices, 3);
-    hand_ms += 6990;
-    cr_expect_eq(end_due(&t), 0);
-    hand_ms += 4510;
-    while (end_due(&t) > 0) {
-    }
+    run(&t, 7000);
+    cr_expect_eq(lease_table_count(kv_leases(t.h.kv)), COUNT);
+    run(&t, 4500);
     cr_expect_null(find(&t.h, 3), "13 seconds");
     cr_expect_not_null(find(&t.h, RENEWED), "13 seconds, but renewed");
-    hand_ms += 2000;
-    while (end_due(&t) > 0) {
-    }
+    run(&t, 2500);
     cr_expect_eq(lease_table_count(kv_leases(t.h.kv)), 1, "the new one");
     kept_fini(&t);
 }

@@ -57,13 +57,18 @@ static int64_t renewed_ttl(struct side *d, uint64_t id)
     return ttl;
 }
 
-static void answer_lease_barrier(struct side *d, uint64_t term)
+static void answer_barrier_at(struct side *d, uint64_t term, uint64_t index)
 {
     struct buf *b = ipc_link_begin(d->raftd, PROTO_BARRIER_INDEX, d->barrier_id);
 
-    proto_barrier_index_encode(b, &(struct proto_barrier_index){
-                                      .outcome = OUT_OK, .index = d->next_index - 1, .term = term});
+    proto_barrier_index_encode(
+        b, &(struct proto_barrier_index){.outcome = OUT_OK, .index = index, .term = term});
     ipc_link_end(d->raftd);
+}
+
+static void answer_lease_barrier(struct side *d, uint64_t term)
+{
+    answer_barrier_at(d, term, d->next_index - 1);
 }
 
 /* It leads, there is a lease, and its LEASE_KEEPER is committed. */
@@ -107,9 +112,8 @@ Test(stored_leases, a_renewal_is_answered_only_while_it_leads_for_sure)
     uint64_t id;
 
     become_keeper(&one);
-    asked = one.barrier_count;
     id = renew(&one);
-    until(one.barrier_count > asked);
+    until(one.barrier_count > 0);
     side_settle();
     cr_assert(!side_answered(&one, id), "before the barrier");
     asked = one.barrier_count;
@@ -121,6 +125,29 @@ Test(stored_leases, a_renewal_is_answered_only_while_it_leads_for_sure)
     until(one.barrier_count > asked);
     cr_assert(!side_answered(&one, id), "a barrier of another term");
     serve_until_answered(&one, id);
+    cr_assert_eq(renewed_ttl(&one, id), LEASE_TTL);
+}
+
+/* The lease's deadline is not in the table afterwards. */
+static void renew_once(struct side *d)
+{
+    uint64_t id = renew(d);
+
+    serve_until_answered(d, id);
+    cr_assert_eq(renewed_ttl(d, id), LEASE_TTL);
+}
+
+Test(stored_leases, a_renewal_does_not_wait_until_its_read_index_is_applied)
+{
+    uint64_t id;
+
+    become_keeper(&one);
+    renew_once(&one);
+    id = renew(&one);
+    while (!side_answered(&one, id)) {
+        answer_barrier_at(&one, TERM, one.next_index + 100);
+        loop_run_once(loop, 10);
+    }
     cr_assert_eq(renewed_ttl(&one, id), LEASE_TTL);
 }
 
@@ -167,6 +194,38 @@ Test(stored_leases, a_renewal_goes_to_whoever_leads)
     until(one.forward_count == 3);
     answer_forward(&one, OUT_OK, 0);
     cr_assert_eq(renewed_ttl(&one, id), 0, "there is no such lease");
+}
+
+Test(stored_leases, the_response_to_an_earlier_attempt_counts)
+{
+    uint64_t id, first;
+
+    become_keeper(&one);
+    follow(&one);
+    id = renew(&one);
+    until(one.forward_count == 1);
+    first = one.forward_id;
+    until(one.forward_count >= 2);
+    one.forward_id = first;
+    answer_forward(&one, OUT_OK, LEASE_TTL);
+    cr_assert_eq(renewed_ttl(&one, id), LEASE_TTL);
+}
+
+Test(stored_leases, a_member_does_not_renew_a_lease_that_it_knows_as_revoked)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    uint64_t id;
+
+    become_keeper(&one);
+    follow(&one);
+    pb_put_i64(&b, 1, LEASE);
+    side_expect_outcome(
+        &one, side_commit(&one, PROTO_KIND_LEASE_REVOKE, MEMBER, GENERATION, buf_bytes(&b)),
+        OUT_OK);
+    id = renew(&one);
+    until(one.forward_count >= 1);
+    answer_forward(&one, OUT_OK, LEASE_TTL);
+    cr_assert_eq(renewed_ttl(&one, id), 0);
 }
 
 static void grant_as(struct side *d, int64_t id, int64_t ttl)
