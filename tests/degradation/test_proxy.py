@@ -1,7 +1,9 @@
 """A proxy leaves a sick member, and keeps using members that are merely all slow or without a quorum."""
 
 import json
+import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from lib import Cluster, error_of, expect, options, pb, throughout, until
 
@@ -62,6 +64,16 @@ def test_leaves(fault):
         return f"after {took:.1f} s"
 
 
+def test_judges_silence_by_the_election_timeout():
+    """No test can demand that a busy machine reacts within a second, but it can that none reacts too early."""
+    with Cluster(3, ["--election-timeout=10000"]) as cluster:
+        proxy = start_proxy(cluster)
+        sick = cluster.followers()[0]
+        sick.freeze()
+        throughout("the proxy still uses it", lambda: sick.client_url in used(proxy), 3)
+        until("the proxy avoids it", lambda: sick.client_url not in used(proxy))
+
+
 @options(network=True, cases=("disks", "round-trips"))
 def test_uses_slow(what):
     flags = ["--heartbeat-interval=600", "--election-timeout=6000"] if what == "round-trips" else []
@@ -76,6 +88,19 @@ def test_uses_slow(what):
         for i in range(3):
             revision = client.put("key", str(i)).header.revision
             expect("the revision of a read", client.get("key")[1], revision)
+
+
+@options(network=True)
+def test_uses_a_saturated_link():
+    """Large puts and reads fill the proxy's link in both directions. A read that is moved would start again."""
+    with Cluster(3) as cluster, ThreadPoolExecutor(16) as pool:
+        proxy = start_proxy(cluster)
+        client, value = proxy.client(), os.urandom(1_000_000)
+        client.put("bulk", value)
+        cluster.links.limit(20, proxy)
+        calls = [pool.submit(error_of, *call, timeout=60)
+                 for call in [(client.put, "bulk", value), (client.get, "bulk")] * 8]
+        expect("errors", [call.result() for call in calls], [None] * len(calls))
 
 
 @options(network=True)
