@@ -183,7 +183,8 @@ void progress_check_append(struct sim *s, const struct raft_msg *m)
 {
     struct slow_link *l = &s->links[m->from][m->to];
 
-    if (!slow_is_active(s) || m->entry_count == 0)
+    /* A member that is removed gets one more probe, so that it may learn of that. */
+    if (!slow_is_active(s) || m->entry_count == 0 || s->model.removed[m->to])
         return;
     CHECK(s, l->term != m->term || l->index != m->log_index,
           "node %" PRIu64 " sends node %" PRIu64 " entry %" PRIu64 " again", m->from, m->to,
