@@ -513,6 +513,7 @@ static void make_upkeep(struct raftd *r)
         .consensus = r->consensus,
         .peers = r->peers,
         .members = roster_members(r->roster),
+        .states = r->states,
     });
     r->scrub = scrub_new(&(struct scrub_args){
         .self = &r->self,

@@ -20,7 +20,7 @@ static const struct member_rules table[MEMBER_STATE_COUNT] = {
     ROW(SLOW,               "slow",               Y,     Y,     Y,  FULLY,   IF_ELECTED, N),
     ROW(LAGGING,            "lagging",            N,     Y,     N,  AS_VOTE, IF_ELECTED, N),
     ROW(STALLED,            "stalled",            Y,     Y,     N,  AS_VOTE, LAST,       N),
-    ROW(NO_QUORUM,          "no-quorum",          Y,     Y,     N,  AS_VOTE, IF_ELECTED, N),
+    ROW(NO_QUORUM,          "no-quorum",          Y,     Y,     N,  FULLY,   IF_ELECTED, N),
     ROW(REPAIRING_KEYSPACE, "repairing-keyspace", N,     N,     N,  AS_VOTE, LAST,       N),
     ROW(REPAIRING_WAL,      "repairing-wal",      N,     N,     N,  NOT,     NEVER,      N),
     ROW(REMOVED,            "removed",            Y,     Y,     N,  NOT,     NEVER,      N),

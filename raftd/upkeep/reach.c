@@ -19,6 +19,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
+#include "raftd/state/states.h"
 
 enum { LEADERLESS_TIMEOUTS = 5 }; /* an election that fails now and then is not worth a warning */
 
@@ -107,6 +108,27 @@ static void put_name(struct buf *b, const struct raftd_member *m, const char *in
         put_member(b, m);
 }
 
+/* Appends ", n2 is catching-up" for each member that is connected, but could not stand in for
+ * another during a rolling restart. Returns their number. */
+static size_t put_unfit(const struct reach *re, struct buf *b)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < re->args.members->count; i++) {
+        const struct raftd_member *m = &re->args.members->list[i];
+        const struct member_rules *rules = member_rules(states_of(re->args.states, m->id).state);
+
+        if (m->removed || rules->counts == MEMBER_COUNTS_FULLY ||
+            (m->id != re->args.self->member_id && !peers_is_up(re->args.peers, m->id)))
+            continue;
+        buf_appendf(b, ", ");
+        put_name(b, m, re->args.self->conf->initial_cluster);
+        buf_appendf(b, " is %s", rules->name);
+        count++;
+    }
+    return count;
+}
+
 /* The line in `systemctl status`, such as "no leader: waiting for n2, n3". */
 static void tell_status(struct reach *re)
 {
@@ -115,6 +137,7 @@ static void tell_status(struct reach *re)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     size_t place = 0, count = 0; /* all members derive the same order from their ids */
     uint32_t crc;
+    bool is_whole;
 
     for (size_t i = 0; i < re->args.members->count; i++) {
         const struct raftd_member *m = &re->args.members->list[i];
@@ -139,13 +162,14 @@ static void tell_status(struct reach *re)
                     : has_leader ? ", cannot reach "
                                  : ": waiting for ",
                     away.items[i]);
-    if (has_leader && away.count == 0)
+    is_whole = has_leader && put_unfit(re, &text) == 0 && away.count == 0;
+    if (is_whole)
         buf_appendf(&text, ", member %zu of %zu", place, count);
     crc = crc32c(0, text.data, text.len);
     if (crc == re->status_crc)
         return;
     daemon_status(re->args.self->daemon, "%.*s", (int)text.len, (const char *)text.data);
-    if (has_leader && away.count == 0 && place != 0)
+    if (is_whole && place != 0)
         daemon_restart_slot(re->args.self->daemon, place, count);
     re->status_crc = crc;
 }

@@ -12,12 +12,14 @@ struct peers;
 struct raftd_members;
 struct raftd_self;
 struct reach;
+struct states;
 
 struct reach_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct peers *peers;
     const struct raftd_members *members;
+    const struct states *states;
 };
 
 struct reach *reach_new(const struct reach_args *args);

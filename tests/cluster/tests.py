@@ -325,6 +325,7 @@ def paused_for_writes(target):
             raise Failure(f"only {done} of 20000 puts were answered")
         revision = others[0].contents()[1]
         late.resume(pids)
+        late.wait_healthy()
         until("the late member caught up", lambda: late.contents()[1] >= revision, 60)
         cluster.wait_healthy()
         cluster.check_equal()
