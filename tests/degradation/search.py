@@ -14,7 +14,7 @@ import sys
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from lib import Failure, Target, runner  # noqa: E402
+from lib import Failure, Skip, Target, runner  # noqa: E402
 from scenario import Scenario  # noqa: E402
 from trial import played  # noqa: E402
 
@@ -24,6 +24,7 @@ ROUTES, KINDS = ("direct", "proxy"), ("put", "read", "keep-alive")
 MILD_MARGIN, MARGIN, LOST_MEMBER_MARGIN = 0.15, 0.3, 0.45
 PROGRESS = 5  # requests that etcd must complete before none of ours is a fault
 SPARE_ELECTIONS = 4
+PAUSE_MAX_S, DEPEND_ON_TIME = 1.5, ("lease lost", "no report")
 
 
 def errors_of(requests):
@@ -79,10 +80,14 @@ def play(seed):
 
     with played(scenario, Target.from_environment()) as ours:
         remarks.append(summary(ours))
-        found = [f"{kind}: {text}" for kind, text in ours.faults.items()]
-        found += [*broken_promises(ours), *shortfalls(ours, etcd)]
+        is_timely = ours.longest_pause_s < PAUSE_MAX_S
+        found = [f"{kind}: {text}" for kind, text in ours.faults.items() if is_timely or kind not in DEPEND_ON_TIME]
+        if is_timely:
+            found += [*broken_promises(ours), *shortfalls(ours, etcd)]
         if found:
             raise Failure("\n".join([*found, *remarks[1:]]))
+    if not is_timely:
+        raise Skip(f"the machine paused the clients for {ours.longest_pause_s:.1f} s, so availability was not checked")
     return "; ".join(remarks)
 
 

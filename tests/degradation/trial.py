@@ -23,6 +23,7 @@ class Result:
     elections: int = 0
     leases_lost: int = 0
     victim_returns: bool = False
+    longest_pause_s: float = 0  # of the test's own clients
 
     def select(self, route, kind):
         return [r for r in self.requests if (r.route, r.kind) == (route, kind)]
@@ -187,7 +188,7 @@ def played(scenario, target, duration_s=None):
                 trial.load.fault("no recovery", str(e))
         for member in cluster.members + cluster.others:
             member.crash()
-        trial.result.faults = trial.load.faults
+        trial.result.faults, trial.result.longest_pause_s = trial.load.faults, trial.load.longest_pause_s
         yield trial.result
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from lib import RpcError, error_of, pb, until, wire
 
 PREFIX = "written/"
-REQUEST_INTERVAL_S, KEEP_ALIVE_INTERVAL_S, PROBE_INTERVAL_S = 0.25, 0.7, 0.1
+REQUEST_INTERVAL_S, KEEP_ALIVE_INTERVAL_S, PROBE_INTERVAL_S = 0.25, 0.7, 0.2
 REQUEST_TIMEOUT_S = 30
 BULK_BYTES_PER_S = 16_000_000  # what two cores carry beside other seeds
 REPORT_TIMEOUT_S = 4  # The product promises one second. The rest is for a busy machine.
@@ -44,6 +44,7 @@ class Workload:
         self.numbers = itertools.count()
         self.quiet, self.ended = threading.Event(), threading.Event()  # no more writes; no more requests
         self.clients = []
+        self.longest_pause_s = 0  # by which a client started a request late
 
     def client(self, *members, **settings):
         self.clients.append(self.cluster.client(*members, **settings))
@@ -69,7 +70,11 @@ class Workload:
 
     def repeat(self, interval_s, function, overlap=False, end=None):
         def loop():
-            while not (end or self.ended).wait(interval_s):
+            while True:
+                due = time.monotonic() + interval_s
+                if (end or self.ended).wait(interval_s):
+                    return
+                self.longest_pause_s = max(self.longest_pause_s, time.monotonic() - due)
                 if overlap:
                     self.spawn(function)
                 else:

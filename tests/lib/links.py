@@ -60,8 +60,9 @@ class _Lan(network.Network):
         if self.line is None:
             _run("ip link add name line up master lan type veth peer name line-end")
             _run("ip link set line-end up")
+            # Linux shares the CPU between sessions, and each member has its own.
             self.line = subprocess.Popen([sys.executable, "-I", pathlib.Path(__file__).with_name("delay_line.py"),
-                                          "line-end"], stdout=subprocess.PIPE)
+                                          "line-end"], stdout=subprocess.PIPE, start_new_session=True)
             assert self.line.stdout.readline() == b"ready\n"
         address = f"06:00:00:00:{milliseconds >> 8:02x}:{milliseconds & 255:02x}"
         if address not in self.delays:

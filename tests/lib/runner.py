@@ -79,6 +79,7 @@ def _run_here(test):
         raise harness.Failure(f"the test did not end within {test.timeout_s} s")
 
     harness.become_subreaper()
+    os.setsid()  # Linux shares the CPU between sessions, and each member has its own.
     signal.signal(signal.SIGALRM, on_timeout)
     signal.setitimer(signal.ITIMER_REAL, test.timeout_s)
     try:
