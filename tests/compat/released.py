@@ -16,6 +16,7 @@ import json
 import os
 import sys
 import tarfile
+import threading
 import traceback
 import urllib.error
 import urllib.request
@@ -33,11 +34,13 @@ from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
 from harness import Failure, until  # noqa: E402
 from membership import add_member  # noqa: E402
+from protobuf_wire import fields_of, msg  # noqa: E402
 
 COMPACTED, REVISION = 150, 308
 # HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
-HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416}
+HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295}
 WITHOUT_V2 = {"c14bcbf"}
+BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
 
 
 def expect(what, got, wanted):
@@ -320,6 +323,75 @@ def upgrade(target, commit):
             m.stop()
 
 
+class Session(threading.Thread):
+    """Renews a lease at whichever member responds, and queues for a lock with it."""
+    TTL_S = 10
+
+    def __init__(self, members):
+        super().__init__(daemon=True)
+        self.members, self.renewals, self.stopping = members, 0, threading.Event()
+        with members[0].client() as c:
+            self.lease = stubs.LeaseStub(c.channel).LeaseGrant(pb.LeaseGrantRequest(TTL=self.TTL_S), timeout=10).ID
+        self.start()
+
+    def run(self):
+        while not self.stopping.wait(0.3):
+            for member in self.members:
+                try:
+                    with member.client() as c:
+                        requests = iter([pb.LeaseKeepAliveRequest(ID=self.lease)])
+                        self.renewals += next(stubs.LeaseStub(c.channel).LeaseKeepAlive(requests, timeout=2)).TTL > 0
+                except grpc.RpcError:
+                    pass
+
+    def lock(self, member, timeout):
+        """The lock's key, or None if another session still holds it."""
+        with member.client() as c:
+            try:
+                call = c.channel.unary_unary("/v3lockpb.Lock/Lock")
+                return fields_of(call(msg((1, b"mutex"), (2, self.lease)), timeout=timeout))[2][0]
+            except grpc.RpcError as e:
+                if e.code() != grpc.StatusCode.DEADLINE_EXCEEDED:
+                    raise
+                return None
+
+
+def upgrade_keeps_leases(target, commit):
+    """One client holds a lock and another wants it, while each mix of releases is led by each member."""
+    with harness.Cluster(target, 3) as cluster:
+        mixed = Mixed(cluster, outcomes.released_build(commit), True)
+        cluster.start()
+        first = cluster.members[0]
+        holder, rival = Session(cluster.members), Session(cluster.members)
+        key = holder.lock(first, 30)
+        with first.client() as c:
+            record = c.get(key)[0]
+            idle = stubs.LeaseStub(c.channel).LeaseGrant(pb.LeaseGrantRequest(TTL=3600), timeout=10).ID
+        left = 3600
+        for upgraded in cluster.members:
+            upgraded.stop()
+            del upgraded.args
+            upgraded.start()
+            cluster.wait_healthy()
+            for leader in cluster.members:
+                mixed.lead(leader)
+                wanted = holder.renewals + 3
+                until("the holder renews its lease", lambda n=wanted: holder.renewals >= n)
+                expect("the rival's lock", rival.lock(leader, 0.5), None)
+                with leader.client() as c:
+                    expect("the holder's key", c.get(key)[0], record)
+                    before, left = left, stubs.LeaseStub(c.channel).LeaseTimeToLive(
+                        pb.LeaseTimeToLiveRequest(ID=idle), timeout=10).TTL
+                # A leader change may drop the last second.
+                expect(f"an idle lease runs down from {before} s to {left} s", 0 < left <= before + 2, True)
+        expect("the idle lease has not started again", left < 3598, True)
+        holder.stopping.set()
+        expect("the rival gets the lock once its holder is gone", rival.lock(first, 60) is not None, True)
+        rival.stopping.set()
+        cluster.check_equal()
+        cluster.stop()
+
+
 def forced_beside_old(target, commit):
     """A forced copy leaves old members alone, and an old member that joins a forced one stays after its upgrade."""
     prefix = outcomes.released_build(commit)
@@ -388,6 +460,9 @@ def main():
         for name in ("killed", "clean"):
             tests[f"{commit}, {name}"] = lambda c=commit, n=name: open_directory(target, c, n)
         tests[f"upgrade of a cluster from {commit}"] = lambda c=commit: upgrade(target, c)
+        if commit not in BEFORE_0_2:
+            tests[f"leases and locks in an upgrade from {commit}"] = lambda c=commit: upgrade_keeps_leases(target, c)
+            continue
         tests[f"a forced start beside {commit}"] = lambda c=commit: forced_beside_old(target, c)
         tests[f"reports beside {commit}"] = lambda c=commit: reports_beside_old(target, c)
     results = []

@@ -1,0 +1,135 @@
+"""A live client keeps its lease through the cluster's trouble, and an abandoned lease still expires."""
+
+import contextlib
+import json
+import threading
+import time
+
+from lib import Cluster, RpcError, error_of, expect, options, pb, throughout, until
+
+OUTAGE_S = 8
+
+
+@contextlib.contextmanager
+def repeating(action, pause_s):
+    """Runs the action in the background, whatever its calls come to."""
+    stopping = threading.Event()
+
+    def run():
+        while not stopping.is_set():
+            error_of(action)
+            stopping.wait(pause_s)
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stopping.set()
+        thread.join()
+
+
+def ttl_of(client, lease):
+    def ask():
+        with contextlib.suppress(RpcError):
+            return [client.time_to_live(lease)]
+    return until("the remaining TTL is known", ask)[0]
+
+
+@contextlib.contextmanager
+def partition(cluster):
+    cluster.links.cut(cluster.members, cluster.members)
+    yield
+    cluster.heal()
+
+
+@contextlib.contextmanager
+def all_down(cluster):
+    for member in cluster.members:
+        member.crash()
+    yield
+    cluster.start()
+
+
+@contextlib.contextmanager
+def stalled(cluster):
+    pids = [pid for member in cluster.members for pid in member.pause(["stored"])]
+    yield
+    cluster.members[0].resume(pids)
+
+
+@contextlib.contextmanager
+def hung_disks(cluster):
+    for member in cluster.members:
+        member.disk.hang()
+    yield
+    cluster.heal()
+
+
+OUTAGES = {outage.__name__: outage for outage in (partition, all_down, stalled, hung_disks)}
+
+
+@options(network=True, cases=list(OUTAGES))
+def test_outage(name):
+    with Cluster(3, disks=name == "hung_disks") as cluster:
+        member, client = cluster.start().members[0], cluster.client()
+        long, live = client.grant(600), client.grant(6)
+        with repeating(lambda: client.keep_alive(live, timeout=2), 0.5):
+            until("its deadline is recorded", lambda: ttl_of(client, long) < 598)
+            abandoned = client.grant(4)
+            key = json.loads(member.http("/v2/keys/queue?value=v&ttl=7", "")[1])["node"]["key"]
+            until("the short deadlines are recorded", lambda: ttl_of(client, abandoned) < 3)
+            began, before = time.monotonic(), ttl_of(client, long)
+            with OUTAGES[name](cluster):
+                time.sleep(OUTAGE_S)
+            counted, elapsed = before - ttl_of(client, long), time.monotonic() - began
+            # Hung disks show only at the next clock entry, and TTLs are rounded.
+            expect(f"{counted} of {elapsed:.1f} s have counted", counted <= elapsed - OUTAGE_S + 2.5)
+            until("the v2 key expires", lambda: member.http(f"/v2/keys{key}")[0] == 404)
+            expect("the abandoned lease outlives the v2 key", ttl_of(client, abandoned) >= 0)
+            until("the abandoned lease expires", lambda: ttl_of(client, abandoned) < 0, 60)
+            expect("the live client's lease exists", ttl_of(client, live) >= 0)
+
+
+def test_leader_changes_do_not_keep_an_abandoned_lease():
+    with Cluster(3) as cluster:
+        client = cluster.start().client()
+        abandoned, live = client.grant(3), client.grant(5)
+        client.keep_alive(abandoned)
+
+        def change_and_check():
+            cluster.move_leader(cluster.followers()[0])
+            return ttl_of(client, abandoned) < 0
+
+        with repeating(lambda: client.keep_alive(live), 0.5):
+            until("the abandoned lease expires", change_and_check, 90)
+            expect("the live client's lease exists", ttl_of(client, live) >= 0)
+
+
+def test_keep_alives_need_no_disk():
+    with Cluster(3, ["--election-timeout", "10000"], disks=True) as cluster:
+        client = cluster.start().client()
+        lease = client.grant(60)
+        client.keep_alive(lease)
+        with hung_disks(cluster):
+            expect("a put fails", error_of(client.put, "key", timeout=0.5))
+            throughout("keep-alives succeed", lambda: client.keep_alive(lease) == 60, 3, 0.5)
+
+
+def test_lease_does_not_expire_behind_a_slow_keep_alive():
+    """The first keep-alive of `slow` needs an entry, and those of `short` queue behind it in one stream."""
+    with Cluster(1, disks=True) as cluster:
+        member = cluster.start().members[0]
+        client = cluster.client()
+        slow = client.grant(600)
+        until("its deadline is recorded", lambda: ttl_of(client, slow) < 598)
+        short = client.grant(2)
+        with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120) as stream, \
+                repeating(lambda: stream.send(pb.LeaseKeepAliveRequest(ID=short)), 0.3):
+            expect("the first keep-alive", next(stream).TTL, 2)
+            member.disk.slow(3)
+            until("a sync is slow", lambda: member.disk.delayed)
+            stream.send(pb.LeaseKeepAliveRequest(ID=slow))
+            until("the slow keep-alive ends", lambda: next(stream).ID == slow, pause_s=0)
+            member.disk.heal()
+            expect("the later keep-alives", {next(stream).TTL for _ in range(20)}, {2})
