@@ -160,6 +160,9 @@ static void on_frame(void *user, const struct peer_header *h, const struct peer_
         return;
     if (dispatch(r, h, f) < 0)
         r->nonsense++;
+    /* Only a heartbeat proves that this process leads, and not another one with the same ID. */
+    if (peer_frame_is_heartbeat(f) && takes_part(r) && !peers_is_up(r->peers, h->from))
+        contacts_find_leader(r->contacts, h->from, f->hello);
 }
 
 static void on_up(void *user, uint64_t id)

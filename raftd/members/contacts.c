@@ -151,6 +151,35 @@ int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct by
     return 0;
 }
 
+/* The schemes of one address differ while a cluster is being secured. */
+static bool has_address(const struct url_list *urls, const char *url)
+{
+    for (size_t i = 0; i < urls->count; i++)
+        if (strcmp(strchrnul(urls->items[i], ':'), strchrnul(url, ':')) == 0)
+            return true;
+    return false;
+}
+
+void contacts_find_leader(struct contacts *c, uint64_t leader, struct bytes hello_body)
+{
+    const struct raftd_member *m = raftd_members_find(c->args.members, leader);
+    CLEANUP(url_list_fini) struct url_list said = {0}, all = {0};
+    const struct url_list *listed;
+    struct peer_hello hello;
+
+    if (!wanted(c, leader) || peer_hello_decode(hello_body, &hello) != 0)
+        return;
+    listed = urls_of(c, m);
+    for (size_t i = 0; i < listed->count; i++)
+        url_list_add(&all, bytes_str(listed->items[i]));
+    url_list_split(hello.peer_urls, &said);
+    for (size_t i = 0; i < said.count; i++)
+        if (!has_address(listed, said.items[i]))
+            url_list_add(&all, bytes_str(said.items[i]));
+    if (all.count > listed->count)
+        set_peer(c, leader, &all);
+}
+
 /* ---- sending the list ---- */
 
 static void tell_members(struct contacts *c, uint64_t id, enum peer_lane lane)

@@ -34,6 +34,10 @@ void contacts_sync(struct contacts *c);
 /* Dials a sender that is not dialled. A member that joins or returns may hear from its leader before
  * the table names the leader, and the table has no URLs for a removed member that must be told. */
 int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body);
+/* Also tries the URLs from the HELLO of a leader that cannot be reached, because the entry that moves
+ * it may be among those that it has to send. Nobody else is believed: a process on a copy of a data
+ * directory names other URLs too, but it gets no votes there. */
+void contacts_find_leader(struct contacts *c, uint64_t leader, struct bytes hello_body);
 /* Answers a starting member's MEMBERS_QUERY. */
 int contacts_on_query(struct contacts *c, struct bytes body);
 /* Sends the list to a connected peer if it is a removed member, and returns whether it is one.

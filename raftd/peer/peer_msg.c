@@ -114,6 +114,11 @@ bool peer_raft_msg_is_control(const struct raft_msg *m)
     return m->type != RAFT_MSG_APPEND && m->type != RAFT_MSG_TIMEOUT_NOW;
 }
 
+bool peer_frame_is_heartbeat(const struct peer_frame *f)
+{
+    return f->type == PEER_RAFT && f->body.len != 0 && f->body.data[0] == RAFT_MSG_HEARTBEAT;
+}
+
 void peer_raft_msg_encode(struct buf *b, const struct raft_msg *m)
 {
     assert(m->type != RAFT_MSG_SNAPSHOT);

@@ -111,6 +111,7 @@ int peer_frame_read(struct bytes *in, size_t bytes_max, struct peer_frame *ret);
 
 /* Whether the message takes the main lane. The others keep their order on the entries lane. */
 bool peer_raft_msg_is_control(const struct raft_msg *m);
+bool peer_frame_is_heartbeat(const struct peer_frame *f);
 void peer_raft_msg_encode(struct buf *b, const struct raft_msg *m);
 /* from and to are the header's. On 0 the message owns its entries: raft_msg_fini. */
 int peer_raft_msg_decode(struct bytes body, const struct peer_header *h, struct raft_msg *ret);

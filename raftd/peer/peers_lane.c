@@ -59,7 +59,7 @@ static void end_and_redial(struct lane *l, const char *why)
         peer->failure = l->state >= LANE_HANDSHAKE                            ? PEER_REJECTED
                         : l->state == LANE_RESOLVING && l->address_count == 0 ? PEER_UNRESOLVED
                                                                               : PEER_UNREACHABLE;
-        if (!was_up)
+        if (!was_up || peer->answered_as != peer->id) /* The URL may be another member's by now. */
             peer->url_at = (peer->url_at + 1) % peer->urls.count;
     }
     if (was_up && now - l->up_since_ms >= STABLE_MS)

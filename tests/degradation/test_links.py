@@ -7,6 +7,8 @@ import subprocess
 import threading
 
 from lib import Cluster, error_of, expect, options, throughout, until
+from ports import free_port
+from protobuf_wire import msg
 
 MB = 1_000_000
 SNAPSHOT_FLAGS = ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]
@@ -137,3 +139,22 @@ def test_distant_members():
                 client.put(member.name, "value", timeout=30)
         cluster.check_equal()
         expect("elections, closed connections and dropped frames", troubles(cluster), before)
+
+
+def test_returning_member_follows_a_leader_that_has_moved():
+    """Only the leader can send it the `member update` that has the leader's address."""
+    with Cluster(3) as cluster:
+        cluster.start()
+        away, moved = cluster.followers()
+        away.stop()
+        moved.peer_port = free_port()
+        moved.peer_url = f"http://127.0.0.1:{moved.peer_port}"
+        with cluster.wait_leader().client() as client:
+            client.call("Cluster/MemberUpdate", msg((1, moved.id), (2, moved.peer_url)))
+        moved.stop()
+        moved.start()
+        moved.wait_healthy()
+        cluster.move_leader(moved)
+        away.start()
+        away.wait_healthy()
+        expect("the leader", cluster.wait_leader(), moved)
