@@ -58,9 +58,12 @@ def test_bulk_writes(where):
         cluster.start()
         writer = cluster.wait_leader() if where == "leader" else cluster.followers()[0]
         leader, before = cluster.wait_leader().client(), troubles(cluster)
+        clients = [member.client() for member in cluster.members]
+        lease = leader.grant(10)
         cluster.links.limit(20)
         with bulk_puts(writer, 40) as results:
-            throughout("the leader confirms read indexes", lambda: leader.get("key"), 9)
+            throughout("the leader's reads and all keep-alives are served",
+                       lambda: leader.get("key") and all(client.keep_alive(lease) for client in clients), 9)
             expect("elections, closed connections and dropped frames", troubles(cluster), before)
             cluster.links.heal()
         expect("some puts succeeded", None in results)
