@@ -273,7 +273,8 @@ size_t states_list_candidates(const struct states *s, const struct raft *raft,
                                                         .state = report.state,
                                                         .priority = report.priority,
                                                         .match_index = progress.match_index,
-                                                        .is_steady = report.is_steady};
+                                                        .is_steady = report.is_steady,
+                                                        .disk_ms = report.disk_ms};
     }
     return count;
 }

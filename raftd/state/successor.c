@@ -14,6 +14,7 @@ enum {
     SLOW_RETRY_DOUBLINGS_MAX = 2,
     STEADY_TIMEOUTS = 3,
     STEADY_DOUBLINGS_MAX = 7,
+    FASTER_FACTOR = 4,
     FORGET_TIMEOUTS = 600, /* of being fit, after which earlier lapses no longer count */
     DISK_DIVISOR = 4,      /* An election takes two writes, and the first commit one more. */
 };
@@ -56,7 +57,10 @@ static bool is_worth_it(const struct successor_search *s, const struct successor
         return true;
     if (member_rules(c->state)->leads != MEMBER_LEADS_FREELY || c->match_index < s->goal_index)
         return false;
-    return v->disk_is_slow || (c->priority > v->priority && c->is_steady);
+    /* A disk that is nearly as slow may not have shown its member to be `slow` yet. */
+    if (v->disk_is_slow && c->disk_ms <= v->disk_ms / FASTER_FACTOR)
+        return true;
+    return c->priority > v->priority && c->is_steady;
 }
 
 uint64_t successor_search_tick(struct successor_search *s, const struct successor_view *v)

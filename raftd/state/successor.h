@@ -17,7 +17,8 @@ struct successor_candidate {
     enum member_state state;
     uint64_t priority;
     uint64_t match_index;
-    bool is_steady; /* by its own steadiness_update */
+    bool is_steady;   /* by its own steadiness_update */
+    uint64_t disk_ms; /* standing.h */
 };
 
 /* The one to hand over to if the leader has to leave, however poor; 0 if there is none. */
@@ -29,6 +30,7 @@ struct successor_view {
     bool disk_is_slow;             /* standing.h */
     const struct successor_candidate *candidates;
     size_t candidate_count;
+    uint64_t disk_ms; /* the leader's */
 };
 
 /* All zero at the start of each term as leader. */

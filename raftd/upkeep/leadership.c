@@ -131,6 +131,7 @@ static void seek_better(struct leadership *l)
                                                .last_index = status->last_index,
                                                .priority = own->priority,
                                                .disk_is_slow = own->disk_is_slow,
+                                               .disk_ms = own->disk_ms,
                                                .candidates = list,
                                                .candidate_count = list_candidates(l, list),
                                            });

@@ -163,7 +163,8 @@ static void seek_better(struct sim *s, struct sim_node *n, const struct raft_sta
                                                .state = v->reports[ids[i]].state,
                                                .priority = s->nodes[ids[i]].priority,
                                                .match_index = p.match_index,
-                                               .is_steady = v->reports[ids[i]].is_steady};
+                                               .is_steady = v->reports[ids[i]].is_steady,
+                                               .disk_ms = v->reports[ids[i]].disk_ms};
     }
     if (v->search_term != rs->term)
         v->search = (struct successor_search){0};
@@ -174,6 +175,7 @@ static void seek_better(struct sim *s, struct sim_node *n, const struct raft_sta
                                                         .last_index = rs->last_index,
                                                         .priority = n->priority,
                                                         .disk_is_slow = v->standing.disk_is_slow,
+                                                        .disk_ms = v->reports[n->id].disk_ms,
                                                         .candidates = list,
                                                         .candidate_count = count});
     if (to == 0)

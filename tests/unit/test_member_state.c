@@ -194,20 +194,21 @@ Test(successor, only_a_better_member_is_offered_leadership)
         struct successor_candidate candidate;
         uint64_t expected;
     } rows[] = {
-        {false, {2, MEMBER_SERVING, 1, 100, true}, 0},
-        {false, {2, MEMBER_SERVING, 2, 100, true}, 2},
-        {false, {2, MEMBER_SERVING, 2, 100, false}, 0},
-        {false, {2, MEMBER_SERVING, 2, 99, true}, 0},
-        {false, {2, MEMBER_CATCHING_UP, 2, 100, true}, 0},
-        {true, {2, MEMBER_SERVING, 0, 100, false}, 2},
-        {true, {2, MEMBER_SLOW, 2, 100, true}, 0},
-        {true, {2, MEMBER_REPAIRING_KEYSPACE, 2, 100, true}, 0},
+        {false, {2, MEMBER_SERVING, 1, 100, true, 0}, 0},
+        {false, {2, MEMBER_SERVING, 2, 100, true, 0}, 2},
+        {false, {2, MEMBER_SERVING, 2, 100, false, 0}, 0},
+        {false, {2, MEMBER_SERVING, 2, 99, true, 0}, 0},
+        {false, {2, MEMBER_CATCHING_UP, 2, 100, true, 0}, 0},
+        {true, {2, MEMBER_SERVING, 0, 100, false, 0}, 2},
+        {true, {2, MEMBER_SERVING, 0, 100, false, 600}, 0},
+        {true, {2, MEMBER_SLOW, 2, 100, true, 0}, 0},
+        {true, {2, MEMBER_REPAIRING_KEYSPACE, 2, 100, true, 0}, 0},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct successor_search search = {0};
         struct successor_view view = {1000, 1000, 100, 1, rows[i].disk_is_slow, &rows[i].candidate,
-                                      1};
+                                      1,    1000};
 
         cr_expect_eq(successor_search_tick(&search, &view), rows[i].expected, "row %zu", i);
     }
@@ -215,8 +216,8 @@ Test(successor, only_a_better_member_is_offered_leadership)
 
 Test(successor, failed_offers_become_rare)
 {
-    const struct successor_candidate candidate = {2, MEMBER_SERVING, 2, 100, true};
-    struct successor_view view = {1000, 1000, 100, 1, false, &candidate, 1};
+    const struct successor_candidate candidate = {2, MEMBER_SERVING, 2, 100, true, 0};
+    struct successor_view view = {1000, 1000, 100, 1, false, &candidate, 1, 0};
     struct successor_search search = {0};
     unsigned int offers = 0;
 
