@@ -57,12 +57,17 @@ static void propose_number(struct stored_leases *leases, enum proto_kind kind, u
     lease_host_propose(leases, kind, buf_bytes(&leases->message));
 }
 
+static bool is_latest_primary(const struct stored_leases *leases)
+{
+    const struct lease_table *t = table_of(leases);
+
+    return t->keeper_term == leases->role.term && t->keeper_id == leases->keeper_id;
+}
+
 static void try_keep(struct stored_leases *leases)
 {
-    struct lease_table *t = table_of(leases);
-
-    if (t->keeper_term == leases->role.term && t->keeper_id == leases->keeper_id) {
-        lease_keeper_start(&leases->keeper, t, &leases->clock);
+    if (is_latest_primary(leases)) {
+        lease_keeper_start(&leases->keeper, table_of(leases), &leases->clock);
         leases->now_ms = leases->keeper.time.proven_at_ms; /* It has read the clock again. */
         lease_time_expect(&leases->keeper.time, 0, leases->role.election_ms);
         leases->clock.informed = true;
@@ -140,6 +145,10 @@ void stored_leases_work(struct stored_leases *leases)
         leases->review = true;
         lease_calls_time_out(leases);
     }
+    /* A successor's entries may arrive before the ROLE. Its margin does not cover a lease that it
+     * has granted or cleared since it took over. */
+    if (lease_keeper_is_active(&leases->keeper) && !is_latest_primary(leases))
+        step_down(leases);
     if (leases->role.leads && !lease_keeper_is_active(&leases->keeper))
         try_keep(leases);
     if (lease_keeper_is_active(&leases->keeper)) {

@@ -134,7 +134,8 @@ void check_lease_applied(struct sim *s, struct stored_leases *service, const str
     if (op->kind == OP_TREE)
         tree_counted(s, op);
     if (!s->slow.on && is_primary(s, service) && s->now <= op->invoked + PROMPT &&
-        s->now + 2 * SECOND < s->end)
+        s->now + 2 * SECOND < s->end && sim_leader(s) != 0 &&
+        raft_get_term(s->nodes[sim_leader(s)].raft) == s->model.keeper_term)
         note_served(s, PROMPT);
 }
 

@@ -151,6 +151,23 @@ Test(stored_leases, a_renewal_does_not_wait_until_its_read_index_is_applied)
     cr_assert_eq(renewed_ttl(&one, id), LEASE_TTL);
 }
 
+Test(stored_leases, a_primary_stops_when_it_applies_a_successors_entry)
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    uint64_t id;
+
+    become_keeper(&one);
+    renew_once(&one);
+    proto_u64_encode(&body, &(struct proto_u64){.value = 12345});
+    side_commit(&one, PROTO_KIND_LEASE_KEEPER, MEMBER + 1, 0, buf_bytes(&body));
+    side_apply_all(&one);
+    id = renew(&one);
+    side_settle();
+    answer_lease_barrier(&one, TERM);
+    side_settle();
+    cr_assert(!side_answered(&one, id));
+}
+
 static void follow(struct side *d)
 {
     struct buf *b = ipc_link_begin(d->raftd, PROTO_ROLE, 2);
