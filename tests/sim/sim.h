@@ -374,6 +374,7 @@ enum sim_kind {
     SIM_TREE,
     SIM_REPAIR,
     SIM_SLOW,
+    SIM_PAIRS,
     SIM_KIND_COUNT
 };
 

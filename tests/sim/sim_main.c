@@ -58,14 +58,16 @@ static const char *const bug_names[SIM_BUG_COUNT] = {
     [SIM_BUG_REPAIRING_COUNTS] = "repairing-counts",
 };
 
-static const char *const kind_names[SIM_KIND_COUNT] = {
-    "any", "mixed", "churn", "members", "leases", "auth", "disks", "tree", "repair", "slow"};
+static const char *const kind_names[SIM_KIND_COUNT] = {"any",    "mixed", "churn", "members",
+                                                       "leases", "auth",  "disks", "tree",
+                                                       "repair", "slow",  "pairs"};
 
 /* The kind of run in which a mistake shows soonest. */
 static const enum sim_kind bug_kinds[SIM_BUG_COUNT] = {
     /* clang-format off */
     [SIM_BUG_FORGET_VOTE] = SIM_CHURN,
     [SIM_BUG_COMMIT_OLD_TERM] = SIM_CHURN,
+    [SIM_BUG_ASKER_IS_ENOUGH] = SIM_PAIRS,
     [SIM_BUG_TWO_CONF_CHANGES] = SIM_MEMBERS,
     [SIM_BUG_SNAPSHOT_NO_CONF] = SIM_MEMBERS,
     [SIM_BUG_BLANK_VOTER] = SIM_DISKS,
@@ -153,7 +155,7 @@ static int usage(void)
 {
     fprintf(
         stderr,
-        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree|repair|slow] [--quiet]\n"
+        "usage: conclave-sim [--bug NAME] [--kind any|mixed|churn|members|leases|auth|disks|tree|repair|slow|pairs] [--quiet]\n"
         "           (--seed N [--trace] [--until MS] | --seeds A..B | "
         "--self-test [SEEDS])\nbugs:");
     for (int i = 1; i < SIM_BUG_COUNT; i++)

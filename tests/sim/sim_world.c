@@ -519,6 +519,12 @@ static void draw_character(struct sim *s)
         s->weights[N_HEAL] = 20;
         s->nemesis_ms = (uint32_t)sim_between(s, 200, 1500);
     }
+    if (s->options.kind == SIM_PAIRS) {
+        /* Of five members, a leader and one follower are cut off while the others go on. */
+        memset(s->weights, 0, sizeof(s->weights));
+        s->weights[N_PAIR] = 40;
+        s->nemesis_ms = (uint32_t)sim_between(s, 1500, 3000);
+    }
     s->repairs = s->options.kind == SIM_REPAIR ||
                  (s->options.kind == SIM_ANY && !s->disks && s->seed % 4 == 1);
     if (s->members) {
@@ -553,10 +559,11 @@ static void draw_character(struct sim *s)
 static void bootstrap(struct sim *s)
 {
     static const size_t sizes[] = {1, 2, 3, 3, 3, 3, 5, 5};
-    size_t count = s->churn || s->slow.on   ? (sim_chance(s, 600) ? 3 : 5)
-                   : s->members || s->disks ? 3
-                   : s->repairs             ? (sim_chance(s, 700) ? 3 : 5)
-                                            : sizes[prng_below(&s->prng, ARRAY_LEN(sizes))];
+    size_t count = s->options.kind == SIM_PAIRS ? 5
+                   : s->churn || s->slow.on     ? (sim_chance(s, 600) ? 3 : 5)
+                   : s->members || s->disks     ? 3
+                   : s->repairs                 ? (sim_chance(s, 700) ? 3 : 5)
+                                                : sizes[prng_below(&s->prng, ARRAY_LEN(sizes))];
 
     for (raft_id id = 1; id <= count; id++) {
         struct sim_op *op = op_new(s, OP_CONF);
