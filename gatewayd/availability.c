@@ -4,12 +4,14 @@
 #include <stdlib.h>
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
+#include "lib/etcd/fields.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/call.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 
 enum {
     /* Streams outlast a short repair. Later they end before those that require a leader fail, as
@@ -75,9 +77,18 @@ static bool is_unwanted(const struct availability *a, const struct server_reques
            !(m == &etcd_method_lease_keep_alive && rules(a)->serves);
 }
 
-bool availability_turns_away(const struct availability *a, struct server_request *r)
+/* Until its request has arrived, a range may be a serializable one. */
+static bool may_be_served(const struct availability *a, const struct server_request *r,
+                          const struct bytes *message)
 {
-    if (LIKELY(!is_unwanted(a, r)) || r->protocol != SERVER_GRPC ||
+    return rules(a)->serves && r->method == &etcd_method_range &&
+           (message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0);
+}
+
+bool availability_turns_away(const struct availability *a, struct server_request *r,
+                             const struct bytes *message)
+{
+    if (LIKELY(!is_unwanted(a, r)) || may_be_served(a, r, message) || r->protocol != SERVER_GRPC ||
         r->method == &etcd_method_status || is_from_proxy(r) || server_request_is_admin(r) ||
         !http_req_turn_away(r->http))
         return false;

@@ -9,6 +9,7 @@
 #include <stdbool.h>
 
 struct availability;
+struct bytes;
 struct gatewayd;
 struct server_request;
 
@@ -17,8 +18,9 @@ void availability_free(struct availability *a);
 void availability_on_change(struct availability *a); /* of the links or the status */
 
 /* Returns true if the request was ended so that its client repeats it at another member. Nothing of
- * it may have been applied. */
-bool availability_turns_away(const struct availability *a, struct server_request *r);
+ * it may have been applied. `message` is NULL while only its headers have arrived. */
+bool availability_turns_away(const struct availability *a, struct server_request *r,
+                             const struct bytes *message);
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
  * for the next time, since neither can report that it is paused. */

@@ -79,7 +79,7 @@ static bool admit_request(void *backend, struct server_request *r)
     struct gatewayd *gw = backend;
     bool is_open = backend_auth_is_off(gw->backend);
 
-    if (availability_turns_away(gw->availability, r))
+    if (availability_turns_away(gw->availability, r, NULL))
         return false;
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
@@ -108,7 +108,8 @@ static int admit_call(struct grpc_call *call)
     const struct etcd_method *method = call->base.method;
     struct bytes version = server_call_metadata(&call->base, "client-api-version");
 
-    if (availability_refuses_proxy(call->gw->availability, call->base.request))
+    if (availability_refuses_proxy(call->gw->availability, call->base.request) ||
+        availability_turns_away(call->gw->availability, call->base.request, &call->base.message))
         return OUT_NO_LEADER;
     if (backend_status(call->gw->backend)->is_learner && (method->flags & METHOD_LEARNER) == 0 &&
         !server_request_is_admin(call->base.request))

@@ -7,8 +7,8 @@
 
 void grpc_fail_outcome(struct grpc_call *call, int outcome)
 {
-    /* The call was admitted just before a repair began. This outcome means that it had no effect. */
+    /* With this outcome the call had no effect, as when it was admitted just before a repair. */
     if (outcome == OUT_NO_LEADER && !call->base.ended && !call->base.streaming)
-        availability_turns_away(call->gw->availability, call->base.request);
+        availability_turns_away(call->gw->availability, call->base.request, &call->base.message);
     server_call_fail(&call->base, outcome);
 }

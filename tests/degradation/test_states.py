@@ -125,5 +125,9 @@ def test_member_with_a_hung_disk_lags():
         wait_state(member, "lagging")
         with cluster.client() as client:
             throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 2)
+        with cluster.client() as client:
+            throughout("reads succeed", lambda: error_of(client.get, "key") is None, 2)
+        with member.client() as client:
+            expect("a serializable read", error_of(client.get, "key", serializable=True), None)
         cluster.heal()
         wait_state(member, "serving")
