@@ -9,12 +9,12 @@
 #include <stdint.h>
 #include <time.h>
 #include "lib/loop/loop.h"
+#include "lib/util/macros.h"
 #include "lib/util/url.h"
 #include "raftd/raftd_conf.h"
 
 struct daemon;
 struct loop;
-struct raftd_conf;
 
 struct raftd_self {
     struct daemon *daemon;
@@ -33,6 +33,13 @@ struct raftd_self {
 static inline uint64_t self_now_ms(const struct raftd_self *self)
 {
     return loop_now_ms(self->loop);
+}
+
+/* Stretches a wait for another member, given for the default election timeout, to the configured one,
+ * which grows with the round trip. */
+static inline uint64_t self_scaled_ms(const struct raftd_self *self, uint64_t default_ms)
+{
+    return default_ms * MAX(self->conf->election_ms, UINT64_C(1000)) / 1000;
 }
 
 static inline int64_t self_unix_ns(void)

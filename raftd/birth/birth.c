@@ -198,7 +198,7 @@ void birth_start(struct birth *bi)
         return;
     }
     bi->asking = true;
-    bi->deadline_ms = self_now_ms(self) + ASK_NEW_MS;
+    bi->deadline_ms = self_now_ms(self) + self_scaled_ms(self, ASK_NEW_MS);
     if (self->conf->list_from_block && !bi->joins)
         bi->roll_call =
             roll_call_new(self, bi->args.peers, bi->args.first, disk_member_dir(bi->args.disk));

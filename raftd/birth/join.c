@@ -49,7 +49,7 @@ struct join *join_new(struct raftd_self *self, const struct peers *peers,
                        .peers = peers,
                        .first = first,
                        .names = name_cache_new(self->loop),
-                       .deadline_ms = self_now_ms(self) + RESPONSE_MS,
+                       .deadline_ms = self_now_ms(self) + self_scaled_ms(self, RESPONSE_MS),
                        .status_pace = {.next_ms = self_now_ms(self) + QUIET_MS}};
     resolver = name_cache_resolver(j->names);
     resolve_all(&resolver, &self->advertise_urls);
@@ -149,7 +149,7 @@ void join_tick(struct join *j)
     buf_append_u8(&text, '\0');
     cause = (const char *)text.data;
     if (may_be_name && !j->self->conf->standby)
-        j->deadline_ms = now_ms + RESPONSE_MS;
+        j->deadline_ms = now_ms + self_scaled_ms(j->self, RESPONSE_MS);
     if (now_ms >= j->deadline_ms)
         daemon_fatal(j->self->daemon, "%s%s",
                      j->mismatch != NULL ? ""
@@ -177,6 +177,7 @@ bool join_on_members(struct join *j, const struct raftd_members *members)
     if (r == -EAGAIN)
         j->unresolved = url_list_join(&resolver.unresolved);
     else if (r != 0)
-        j->deadline_ms = MIN(j->deadline_ms, self_now_ms(j->self) + MISMATCH_MS);
+        j->deadline_ms =
+            MIN(j->deadline_ms, self_now_ms(j->self) + self_scaled_ms(j->self, MISMATCH_MS));
     return r == 0;
 }

@@ -86,7 +86,8 @@ bool roll_call_is_over(struct roll_call *rc)
     CLEANUP(buf_fini) struct buf obstacles = BUF_INIT;
     CLEANUP(freep) char *text = NULL;
     uint64_t now_ms = self_now_ms(rc->self);
-    bool expects_response = false, is_late = now_ms >= rc->started_ms + ABSENT_MS;
+    bool expects_response = false,
+         is_late = now_ms >= rc->started_ms + self_scaled_ms(rc->self, ABSENT_MS);
 
     for (size_t i = 0; i < rc->first->count; i++) {
         const struct boot_member *m = &rc->first->list[i];
@@ -96,7 +97,8 @@ bool roll_call_is_over(struct roll_call *rc)
         if (rc->confirmed_ms[i] == 0 && peers_cluster_of(rc->peers, m->id) == rc->self->cluster_id)
             rc->confirmed_ms[i] = now_ms;
         if (rc->confirmed_ms[i] != 0) {
-            expects_response = expects_response || now_ms < rc->confirmed_ms[i] + RESPONSE_MS;
+            expects_response = expects_response ||
+                               now_ms < rc->confirmed_ms[i] + self_scaled_ms(rc->self, RESPONSE_MS);
             continue;
         }
         buf_appendf(&absent, "%s%s", absent.len != 0 ? ", " : "", m->name);
