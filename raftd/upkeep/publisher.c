@@ -9,6 +9,7 @@
 #include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -35,6 +36,15 @@ struct publisher {
     bool change_waits;
     struct member_self recorded; /* what this process has last written */
     char *recorded_peers;
+    struct recording *recording; /* NULL: no write is in flight */
+};
+
+/* member/self and member/peers are synced by a worker, so that a slow disk delays no heartbeat. */
+struct recording {
+    struct publisher *publisher; /* NULL: it is gone */
+    char *dir, *peers;
+    struct member_self self;
+    int self_result, peers_result;
 };
 
 struct publisher *publisher_new(const struct publisher_args *args)
@@ -47,19 +57,20 @@ struct publisher *publisher_new(const struct publisher_args *args)
 
 void publisher_free(struct publisher *p)
 {
-    if (p != NULL)
-        free(p->recorded_peers);
+    if (p == NULL)
+        return;
+    if (p->recording != NULL)
+        p->recording->publisher = NULL;
+    free(p->recorded_peers);
     free(p);
 }
 
-static void record_peers(struct publisher *p)
+/* This and the next return whether the record has changed. */
+static bool note_peers(struct publisher *p)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0};
-    CLEANUP(freep) char *text = NULL, *dir = NULL;
-    int r;
+    CLEANUP(freep) char *text = NULL;
 
-    if (!p->args.self->conf->list_from_block)
-        return;
     for (size_t i = 0; i < p->args.members->count; i++) {
         const struct raftd_member *m = &p->args.members->list[i];
 
@@ -68,39 +79,78 @@ static void record_peers(struct publisher *p)
     }
     text = url_list_join(&urls);
     if (p->recorded_peers != NULL && strcmp(p->recorded_peers, text) == 0)
-        return;
-    dir = xasprintf("%s/member", p->args.self->conf->data_dir);
-    r = member_peers_write(dir, text);
-    if (r < 0)
-        log_warn("cannot write %s/peers: %s", dir, strerror(-r));
+        return false;
     free(p->recorded_peers);
     p->recorded_peers = TAKE(text);
+    return true;
 }
 
-static void record_self(struct publisher *p, const struct raftd_member *own)
+static bool note_self(struct publisher *p, const struct raftd_member *own)
 {
     const struct raftd_self *self = p->args.self;
     bool has_peers = raftd_members_count_others(p->args.members, own->id) != 0;
-    CLEANUP(freep) char *dir = NULL;
-    int r;
 
-    if (!self->conf->list_from_block || own->peer_urls.count == 0 ||
-        (strcmp(p->recorded.peer_url, own->peer_urls.items[0]) == 0 &&
-         p->recorded.has_peers == has_peers))
-        return;
+    if (own->peer_urls.count == 0 || (strcmp(p->recorded.peer_url, own->peer_urls.items[0]) == 0 &&
+                                      p->recorded.has_peers == has_peers))
+        return false;
     snprintf(p->recorded.name, sizeof(p->recorded.name), "%s", self->name);
     snprintf(p->recorded.peer_url, sizeof(p->recorded.peer_url), "%s", own->peer_urls.items[0]);
     snprintf(p->recorded.configured_urls, sizeof(p->recorded.configured_urls), "%s",
              self->conf->initial_advertise_peer_urls);
     p->recorded.has_peers = has_peers;
-    dir = xasprintf("%s/member", self->conf->data_dir);
-    r = member_self_write(dir, &p->recorded);
-    if (r < 0)
-        log_warn("cannot write %s/self: %s", dir, strerror(-r));
     if (!url_list_eq(&own->peer_urls, &self->advertise_urls))
         log_warn("the cluster lists this member at %s, but its configuration says %s; other "
                  "members use the former",
                  own->peer_urls.items[0], self->conf->initial_advertise_peer_urls);
+    return true;
+}
+
+static void record_run(void *arg)
+{
+    struct recording *r = arg;
+
+    if (r->self.peer_url[0] != '\0')
+        r->self_result = member_self_write(r->dir, &r->self);
+    r->peers_result = member_peers_write(r->dir, r->peers);
+}
+
+static void record_done(void *arg)
+{
+    struct recording *r = arg;
+
+    if (r->self_result < 0)
+        log_warn("cannot write %s/self: %s", r->dir, strerror(-r->self_result));
+    if (r->peers_result < 0)
+        log_warn("cannot write %s/peers: %s", r->dir, strerror(-r->peers_result));
+    if (r->publisher != NULL) {
+        r->publisher->recording = NULL;
+        publisher_run(r->publisher);
+    }
+    free(r->dir);
+    free(r->peers);
+    free(r);
+}
+
+/* Returns whether the files are up to date. */
+static bool record(struct publisher *p, const struct raftd_member *own)
+{
+    bool self_changed;
+
+    if (!p->args.self->conf->list_from_block)
+        return true;
+    if (p->recording != NULL)
+        return false;
+    self_changed = note_self(p, own);
+    if (!note_peers(p) && !self_changed)
+        return true;
+    p->recording = xmalloc(sizeof(*p->recording));
+    *p->recording = (struct recording){.publisher = p,
+                                       .dir = xasprintf("%s/member", p->args.self->conf->data_dir),
+                                       .peers = xstrdup(p->recorded_peers),
+                                       .self = p->recorded};
+    loop_submit(p->args.self->loop,
+                &(struct loop_job){.run = record_run, .done = record_done, .arg = p->recording});
+    return false;
 }
 
 void publisher_check_ready(struct publisher *p)
@@ -200,8 +250,8 @@ static void publish(struct publisher *p, const struct raftd_member *own)
     const struct raftd_self *self = p->args.self;
     CLEANUP(freep) char *name = naming_choose(p->args.members, own->id, self->name, p->is_claiming);
 
-    record_self(p, own);
-    record_peers(p);
+    if (!record(p, own))
+        return;
     if (strcmp(own->name, name) != 0)
         p->is_claiming = true;
     if (strcmp(own->name, name) == 0 &&
