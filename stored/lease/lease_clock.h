@@ -22,6 +22,8 @@ struct lease_clock {
      * any length. */
     bool informed;
     struct lease_grace grace;
+    /* The outages of this grace period. The noted entry may have waited through them. */
+    uint64_t doubt_ms;
 };
 
 /* At least this much time has passed since the noted value was proposed. */
@@ -37,10 +39,15 @@ static inline void lease_clock_note(struct lease_clock *c, const struct lease_ta
 {
     uint64_t age_ms = lease_clock_age_ms(c, monotonic_ms);
     uint64_t step_ms = t->clock_ms - MIN(t->clock_ms, c->seen_ms);
+    bool was_out = step_ms > 0 && age_ms > step_ms + LEASE_CLOCK_JITTER_MS;
 
+    if (!c->has_leases || t->clock_ms >= c->grace.until_ms)
+        c->doubt_ms = 0;
+    if (c->has_leases && was_out)
+        c->doubt_ms += age_ms - step_ms;
     if (!c->has_leases) /* No entry moves the clock without leases, and that is no outage. */
         c->grace = (struct lease_grace){0};
-    else if (step_ms > 0 && age_ms > step_ms + LEASE_CLOCK_JITTER_MS)
+    else if (was_out)
         lease_grace_give(&c->grace, t->clock_ms, age_ms - step_ms);
     if (!c->has_leases || (c->seen_ms != t->clock_ms && !SIM_BUG(LEASE_CLOCK_AHEAD)))
         c->at_ms = monotonic_ms + 1; /* It is rounded down. */

@@ -133,6 +133,12 @@ static uint64_t silence_ms(const struct lease *l)
     return MIN(MAX(usual_ms, (uint64_t)LEASE_SILENCE_MS), ttl_ms(l) / 2 + 1000);
 }
 
+/* Clients renew after a third of the TTL. With a short one they cannot afford to wait for an entry. */
+static bool is_renewed_soon(const struct lease *l)
+{
+    return !v2_lease_is(l->id) && ttl_ms(l) / 3 < LEASE_SILENCE_MS;
+}
+
 /* Deadlines that are recorded within one tick share an entry. */
 static void settle_at(struct lease_keeper *k, struct lease *l, uint64_t at_ms)
 {
@@ -164,13 +170,13 @@ static void take_over_v2(struct lease_keeper *k, struct lease *l)
     l->local.lost_ms = k->base_lost_ms;
     if (l->deadline_ms != 0)
         shorten_v2(k, l, k->base_lost_ms);
-    if (!k->restarted)
+    if (k->doubt_ms == 0)
         return;
-    /* No monotonic clock has run through the outage. */
+    /* No monotonic clock has measured this part of the outage. */
     left_ms = k->args.v2_left_ms(k->args.user, l);
     now = lease_keeper_now(k) + (k->time.lost_ms - k->base_lost_ms);
     if (l->local.due_ms > now && l->local.due_ms - now > left_ms)
-        shorten_v2(k, l, l->local.due_ms - now - left_ms);
+        shorten_v2(k, l, MIN(l->local.due_ms - now - left_ms, k->doubt_ms));
 }
 
 /* Precedes anything else that is done with a lease. An unknown deadline is recorded at once, so that
@@ -206,7 +212,7 @@ static void on_granted(void *user, struct lease *l)
     l->local.due_ms = due_after(now, l);
     if (v2_lease_is(l->id))
         l->local.lost_ms = k->time.lost_ms;
-    settle_at(k, l, now + LEASE_SETTLE_MS);
+    settle_at(k, l, now + (is_renewed_soon(l) ? silence_ms(l) : LEASE_SETTLE_MS));
 }
 
 static void on_removed(void *user, struct lease *l)
@@ -262,7 +268,7 @@ void lease_keeper_start(struct lease_keeper *k, struct lease_table *table,
     lease_time_start(&k->time, noted, monotonic_ms(k));
     k->base_ms = k->time.proven_ms;
     k->base_lost_ms = k->v2_lost_ms = k->time.lost_ms;
-    k->restarted = !noted->informed;
+    k->doubt_ms = noted->informed ? noted->doubt_ms : UINT64_MAX;
     k->reign++;
     k->next_id = 0;
     k->sweeping = true;

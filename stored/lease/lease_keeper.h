@@ -35,7 +35,7 @@ enum {
     /* A primary may acknowledge a keep-alive that arrives this long after it requested its last
      * read index, and a successor adds as much. All releases must agree on it: it may never shrink. */
     LEADER_LEASE_MS = 500,
-    /* A deadline is recorded this long after the grant, if no keep-alive follows. */
+    /* A deadline is recorded this long after the grant, unless a keep-alive is due soon. */
     LEASE_SETTLE_MS = 250,
     /* After a keep-alive it is at least this long, so that the next one needs no entry. Clients
      * renew the common TTL of 10 s after less than this. */
@@ -62,7 +62,7 @@ struct lease_keeper {
     uint64_t base_ms;          /* the lease clock at the takeover */
     uint64_t base_lost_ms;     /* time.lost_ms then */
     uint64_t v2_lost_ms;       /* time.lost_ms as far as it is being subtracted from v2 TTLs */
-    bool restarted;            /* the outage before the takeover is of unknown length */
+    uint64_t doubt_ms;         /* how much longer the outage before the takeover may have been */
     struct lease **heap;       /* from 1; by wake_ms, then id */
     size_t heap_count, heap_cap;
     struct list stated, ending; /* oldest first */

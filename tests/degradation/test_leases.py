@@ -78,7 +78,7 @@ def test_outage(name):
             until("its deadline is recorded", lambda: ttl_of(client, long) < 598)
             abandoned = client.grant(4)
             key = json.loads(member.http("/v2/keys/queue?value=v&ttl=7", "")[1])["node"]["key"]
-            until("the short deadlines are recorded", lambda: ttl_of(client, abandoned) < 3)
+            until("the v2 deadline is recorded", lambda: ttl_of(client, abandoned) < 3)
             began, before = time.monotonic(), ttl_of(client, long)
             with OUTAGES[name](cluster):
                 time.sleep(OUTAGE_S)

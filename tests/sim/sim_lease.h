@@ -77,7 +77,7 @@ struct sim_leases {
     uint64_t ran_at, ran_keeper;       /* the last sign of life of a primary */
     uint64_t served_at, served_keeper; /* the last sign that it was available, */
     uint64_t served_since;             /* and the first of an unbroken series */
-    uint64_t restarted_at;             /* the last takeover by a process that saw no primary */
+    uint64_t wall_clock_at;            /* the last takeover that could use the wall clock */
 };
 
 /* sim_lease.c */

@@ -114,8 +114,8 @@ void check_lease_took_over(struct sim *s, struct stored_leases *service)
     void *item;
 
     check_lease_runs(s, service);
-    if (service->keeper.restarted)
-        s->lease.restarted_at = s->now;
+    if (service->keeper.doubt_ms != 0)
+        s->lease.wall_clock_at = s->now;
     while (omap_next(&it, &id, &item))
         if (((struct lease *)item)->deadline_ms == 0)
             history(s, ((struct lease *)item)->number)->anew = s->now;
@@ -224,7 +224,7 @@ static void check_not_early(struct sim *s, const struct model_lease *l, int64_t 
     uint64_t ttl = (uint64_t)l->ttl * SECOND, earliest = l->promised;
     uint64_t since = MAX(h->acknowledged, l->promised - ttl), outage = 0;
 
-    if (v2_lease_is(id) && s->lease.restarted_at > h->invoked)
+    if (v2_lease_is(id) && s->lease.wall_clock_at > h->invoked)
         earliest = h->invoked + ttl; /* by the wall clock */
     if (!v2_lease_is(id)) {
         outage = spans_within(out, since, at);

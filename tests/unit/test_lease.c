@@ -725,13 +725,24 @@ Test(keeper, regular_keep_alives_need_no_entry)
     }
 }
 
+Test(keeper, the_first_keep_alive_of_a_short_lease_needs_no_entry)
+{
+    struct kept t;
+
+    kept_init(&t);
+    grant(&t.h, 1, 10);
+    run(&t, 3800);
+    cr_expect_not(keep_alive(&t, 1));
+    kept_fini(&t);
+}
+
 Test(keeper, a_stated_deadline_is_cleared_before_a_renewal)
 {
     struct kept t;
 
     kept_init(&t);
     grant(&t.h, 1, 5);
-    pass(&t, 2000);
+    pass(&t, 4000);
     take(&t);
     cr_assert_gt(t.deadlines.len, 0, "the statement is under way");
     cr_expect_eq(renew(&t, 1), LEASE_MUST_CLEAR);
@@ -902,7 +913,7 @@ Test(keeper, an_abandoned_lease_outlives_no_number_of_restarts)
     kept_fini(&t);
 }
 
-Test(keeper, the_wall_clock_shortens_a_v2_ttl_only_after_a_restart)
+Test(keeper, the_wall_clock_shortens_a_v2_ttl_after_a_restart)
 {
     struct kept t;
     int64_t id;
@@ -916,6 +927,22 @@ Test(keeper, the_wall_clock_shortens_a_v2_ttl_only_after_a_restart)
     t.clock = (struct lease_clock){0};
     succeed(&t, 52000);
     expect_life(&t, id, 2000);
+    kept_fini(&t);
+}
+
+Test(keeper, a_clock_entry_that_waits_through_an_outage_does_not_prolong_a_v2_ttl)
+{
+    struct kept t;
+    int64_t id;
+
+    kept_init(&t);
+    id = grant_v2(&t, 60);
+    run(&t, 1000);
+    hand_ms += 20000;
+    apply_clock(&t, t.keeper.time.proven_ms + 1, BYTES_EMPTY);
+    v2_wall_left_ms = 0; /* A wrong wall clock takes no more than the outage. */
+    succeed(&t, 0);
+    expect_life(&t, id, 39000);
     kept_fini(&t);
 }
 
