@@ -395,6 +395,9 @@ static void nemesis_act(struct sim *s, enum nemesis what)
             TRACE(s, "nemesis: transfer %" PRIu64 " -> %" PRIu64, leader, n->id);
             raft_transfer_leader(s->nodes[leader].raft, n->id);
             node_pump(s, &s->nodes[leader]);
+            /* It does not learn of its successor, and still relies on its last read index. */
+            if (s->leases && sim_chance(s, 400))
+                isolate(s, leader, true, false);
         }
         break;
     case N_CONF:
