@@ -124,19 +124,25 @@ static uint64_t due_after(uint64_t now_ms, const struct lease *l)
     return now_ms + ttl_ms(l) + 1;
 }
 
+/* TTLs are chosen longer where the election timeout is. */
+static uint64_t silence_min_ms(const struct lease_keeper *k)
+{
+    return MAX((uint64_t)LEASE_SILENCE_MS, LEASE_SILENCE_MS * k->time.election_ms / 1000);
+}
+
 /* How long after a keep-alive the deadline is recorded. A successor knows nothing of that time, so
  * it is no longer than the client's habits require. */
-static uint64_t silence_ms(const struct lease *l)
+static uint64_t silence_ms(const struct lease_keeper *k, const struct lease *l)
 {
     uint64_t usual_ms = (uint64_t)l->local.pace_ms * 3 / 2;
 
-    return MIN(MAX(usual_ms, (uint64_t)LEASE_SILENCE_MS), ttl_ms(l) / 2 + 1000);
+    return MIN(MAX(usual_ms, silence_min_ms(k)), ttl_ms(l) / 2 + 1000);
 }
 
 /* Clients renew after a third of the TTL. With a short one they cannot afford to wait for an entry. */
-static bool is_renewed_soon(const struct lease *l)
+static bool is_renewed_soon(const struct lease_keeper *k, const struct lease *l)
 {
-    return !v2_lease_is(l->id) && ttl_ms(l) / 3 < LEASE_SILENCE_MS;
+    return !v2_lease_is(l->id) && ttl_ms(l) / 3 < silence_min_ms(k);
 }
 
 /* Deadlines that are recorded within one tick share an entry. */
@@ -212,7 +218,7 @@ static void on_granted(void *user, struct lease *l)
     l->local.due_ms = due_after(now, l);
     if (v2_lease_is(l->id))
         l->local.lost_ms = k->time.lost_ms;
-    settle_at(k, l, now + (is_renewed_soon(l) ? silence_ms(l) : LEASE_SETTLE_MS));
+    settle_at(k, l, now + (is_renewed_soon(k, l) ? silence_ms(k, l) : LEASE_SETTLE_MS));
 }
 
 static void on_removed(void *user, struct lease *l)
@@ -235,7 +241,7 @@ static void on_deadline_set(void *user, struct lease *l)
     /* An entry with an earlier clock repeats an earlier clearing. The deadline still follows it. */
     if (l->local.state == CLEARING && l->deadline_ms == 0 &&
         k->table->clock_ms >= l->local.stated_ms)
-        settle_at(k, l, lease_keeper_now(k) + silence_ms(l));
+        settle_at(k, l, lease_keeper_now(k) + silence_ms(k, l));
 }
 
 static const struct lease_observer observer = {
@@ -341,7 +347,7 @@ enum lease_renewal lease_keeper_renew(struct lease_keeper *k, struct lease *l)
         l->local.due_ms = due_ms;
     }
     if (l->local.state == UNSETTLED || SIM_BUG(LEASE_NO_CLEAR)) {
-        settle_at(k, l, now + silence_ms(l));
+        settle_at(k, l, now + silence_ms(k, l));
         return LEASE_RENEWED;
     }
     heap_set(k, l, l->local.due_ms);
