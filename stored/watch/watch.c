@@ -468,28 +468,30 @@ void watch_hub_cancel(struct watch_hub *hub, uint32_t id)
                   &(struct proto_watch_canceled){.reply = true, .revision = store_revision(hub)});
 }
 
-void watch_hub_mark_unverified(struct watch_hub *hub, uint32_t stream)
+void watch_hub_mark_open(struct watch_hub *hub, uint32_t stream, uint64_t round)
 {
     struct watch_stream *s = hmap_get(&hub->streams, stream);
 
     if (s != NULL)
-        s->is_unverified = hub->has_unverified = true;
+        s->open_round = hub->open_round = round;
 }
 
-void watch_hub_cancel_unverified(struct watch_hub *hub, int outcome)
+void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outcome)
 {
     uint64_t number;
     void *value;
 
-    for (size_t pos = 0; hub->has_unverified && hmap_next(&hub->streams, &pos, &number, &value);) {
+    if (hub->open_round <= round)
+        return;
+    for (size_t pos = 0; hmap_next(&hub->streams, &pos, &number, &value);) {
         struct watch_stream *s = value;
 
-        while (s->is_unverified && !list_empty(&s->cohorts))
+        while (s->open_round > round && !list_empty(&s->cohorts))
             watch_cohort_cancel(hub, LIST_ENTRY(s->cohorts.next, struct watch_cohort, stream_node),
                                 outcome);
-        s->is_unverified = false;
+        s->open_round = 0;
     }
-    hub->has_unverified = false;
+    hub->open_round = 0;
 }
 
 void watch_hub_close(struct watch_hub *hub, uint32_t number)

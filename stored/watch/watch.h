@@ -59,10 +59,10 @@ void watch_hub_close(struct watch_hub *hub, uint32_t stream);
 void watch_hub_ack(struct watch_hub *hub, uint32_t stream, uint64_t units, uint64_t now_ms);
 void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream);
 
-/* A watcher of this stream was admitted because authentication was off in a state that may have
- * been outdated. The second function ends the watchers of all such streams. */
-void watch_hub_mark_unverified(struct watch_hub *hub, uint32_t stream);
-void watch_hub_cancel_unverified(struct watch_hub *hub, int outcome);
+/* A watcher of this stream was admitted because authentication was off. Rounds grow from 1. The
+ * second function ends the watchers of all streams that were marked after `round`. */
+void watch_hub_mark_open(struct watch_hub *hub, uint32_t stream, uint64_t round);
+void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outcome);
 
 /* After every turn that executed something: events go to those at the head; watchers behind a
  * compaction are canceled. 1: the clock said deadline_ns, call again; 0: that was all, or the link

@@ -36,7 +36,7 @@ struct watch_stream {
     struct list cohorts; /* all: struct watch_cohort.stream_node */
     struct list behind;  /* struct watch_cohort.node; the front is served next */
     struct list node;    /* in hub.runnable or hub.waiting, when there is one behind and credit */
-    bool is_unverified;  /* watch_hub_mark_unverified */
+    uint64_t open_round; /* watch_hub_mark_open; 0: none */
     uint64_t sent_units, acked_units;
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
 };
@@ -69,7 +69,7 @@ struct watch_hub {
     uint32_t last_group;
     struct list runnable, waiting; /* struct watch_stream.node; waiting: for the engine to write */
     size_t behind_count;           /* watchers */
-    bool has_unverified;
+    uint64_t open_round;           /* the highest of its streams */
     uint64_t unacked_units;
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */

@@ -13,6 +13,7 @@
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -90,24 +91,71 @@ static int check_rights(struct stored_watch *watch, const struct proto_watch_cre
                                                : kv_auth_check(kv_of(watch), m->identity, &op);
 }
 
-/* A member that is cut off or behind may have missed `auth enable`. */
-static bool may_be_outdated(const struct stored_watch *watch)
+/*
+ * A watch is admitted at once, but this member may not have applied an `auth enable` that clients
+ * already know of. A read index, requested afterwards, settles that: if authentication is enabled
+ * before that index is passed, the watch ends. A watch that is older than `auth enable` continues,
+ * as in etcd.
+ */
+static void verify_open_watchers(struct stored_watch *watch)
 {
-    return !stored_raftd_has_role(watch->args.raftd) ||
-           !member_rules(stored_raftd_role(watch->args.raftd)->member_state)->is_healthy;
+    if (LIKELY(watch->verified_round == watch->open_round))
+        return;
+    if (kv_auth_store(kv_of(watch))->enabled) {
+        for (uint64_t i = 0; i < watch->args.gateways->count; i++)
+            if (watch->lanes[i].hub != NULL)
+                watch_hub_cancel_open_after(watch->lanes[i].hub, watch->verified_round,
+                                            OUT_PERMISSION_DENIED);
+        watch->verified_round = watch->asked_round = watch->open_round;
+        watch->barrier_id = watch->barrier_index = 0;
+        return;
+    }
+    if (watch->barrier_index != 0 && kv_applied_index(kv_of(watch)) >= watch->barrier_index) {
+        watch->verified_round = watch->asked_round;
+        watch->barrier_id = watch->barrier_index = 0;
+    }
+    if (watch->barrier_id != 0 || watch->verified_round == watch->open_round ||
+        !stored_raftd_has_leader(watch->args.raftd))
+        return;
+    watch->asked_round = watch->open_round;
+    watch->barrier_id = stored_raftd_new_barrier_id(watch->args.raftd);
+    ipc_link_send(stored_raftd_link(watch->args.raftd), PROTO_READ_BARRIER, watch->barrier_id,
+                  BYTES_EMPTY);
+}
+
+bool stored_watch_barrier_index(struct stored_watch *watch, uint64_t id,
+                                const struct proto_barrier_index *m)
+{
+    if (id == 0 || id != watch->barrier_id)
+        return false;
+    if (m->outcome == OUT_OK) {
+        watch->barrier_index = m->index;
+        stored_turn_request(watch->args.turn);
+    } else {
+        watch->barrier_failed = true;
+    }
+    return true;
+}
+
+void stored_watch_raftd_down(struct stored_watch *watch)
+{
+    watch->barrier_id = watch->barrier_index = 0;
 }
 
 static void create(struct watch_lane *lane, uint32_t id, const struct proto_watch_create *m)
 {
-    int outcome = check_rights(lane->watch, m);
+    struct stored_watch *watch = lane->watch;
+    int outcome = check_rights(watch, m);
 
     if (outcome != OUT_OK)
         watch_hub_refuse(hub_of(lane), id, outcome);
     else
         watch_hub_create(hub_of(lane), id, m);
-    if (outcome == OUT_OK && !kv_auth_store(kv_of(lane->watch))->enabled &&
-        may_be_outdated(lane->watch))
-        watch_hub_mark_unverified(hub_of(lane), m->stream);
+    if (outcome == OUT_OK && !kv_auth_store(kv_of(watch))->enabled &&
+        !stored_raftd_needs_no_barrier(watch->args.raftd)) {
+        watch->open_round = watch->asked_round + 1;
+        watch_hub_mark_open(hub_of(lane), m->stream, watch->open_round);
+    }
     stored_turn_request(lane->watch->args.turn);
 }
 
@@ -195,15 +243,11 @@ void stored_watch_applied(struct stored_watch *watch)
 {
     uint64_t deadline = end_of_slice(watch, DISPATCH_SLICE_NS);
 
+    verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
-        int r;
+        int r = hub != NULL ? watch_hub_dispatch(hub, deadline, loop_now_ms(watch->args.loop)) : 0;
 
-        if (hub == NULL)
-            continue;
-        if (kv_auth_store(kv_of(watch))->enabled)
-            watch_hub_cancel_unverified(hub, OUT_PERMISSION_DENIED);
-        r = watch_hub_dispatch(hub, deadline, loop_now_ms(watch->args.loop));
         if (r < 0) {
             failed(watch, r);
             return;
@@ -228,6 +272,7 @@ bool stored_watch_work(struct stored_watch *watch)
     uint64_t deadline = end_of_slice(watch, WORK_SLICE_NS);
     bool events_left = false;
 
+    verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
         int r, more;
@@ -256,6 +301,11 @@ static void on_tick(void *user)
 
     if (kv_of(watch) == NULL || stored_turn_has_failed(watch->args.turn))
         return;
+    if (watch->barrier_failed) {
+        watch->barrier_failed = false;
+        stored_watch_raftd_down(watch);
+        verify_open_watchers(watch);
+    }
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         if (watch->lanes[i].hub != NULL)
             watch_hub_tick(watch->lanes[i].hub, loop_now_ms(watch->args.loop));

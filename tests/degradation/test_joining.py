@@ -3,7 +3,7 @@
 import json
 import shutil
 
-from lib import Cluster, Failure, error_of, expect, options, until
+from lib import Cluster, Failure, error_of, expect, options, pb, until
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
 COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'
@@ -118,3 +118,25 @@ def test_watch_at_a_cut_off_member_ends_with_auth():
             cluster.heal()
             response = next(watch)
         expect("the events, and the end of the watch", (len(response.events), response.canceled), (0, True))
+
+
+def test_watch_at_a_member_that_is_behind_ends_with_auth():
+    with Cluster(3, disks=True) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        with member.client(user=None) as client, client.watch("secret") as older, client.watch("other") as late:
+            expect("both streams are open", next(older).created and next(late).created)
+            client.get("secret")
+            client.get("secret")  # The watches' read indexes have arrived before the second of these.
+            member.disk.hang()
+            cluster.members.remove(member)
+            cluster.enable_auth()
+            with cluster.client() as root:
+                root.put("secret", "value")
+            cluster.members.append(member)
+            late.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"secret")))
+            expect("the member does not know of auth yet", next(late).canceled, False)
+            cluster.heal()
+            response = next(late)
+            expect("the events, and the end of the later watch", (len(response.events), response.canceled), (0, True))
+            expect("the event of the older watch", next(older).events[0].kv.value, b"value")
