@@ -130,7 +130,7 @@ static bool hand_over(struct changes *ch)
     for (size_t i = 0, all = states_list_candidates(ch->args.states, raft, list); i < all; i++)
         if (peers_knows_handover(ch->args.peers, list[i].id))
             list[count++] = list[i];
-    best = successor_best(list, count);
+    best = successor_best(list, count, states_recent_index(ch->args.states));
     if (best == 0 || raft_transfer_leader(raft, best) != 0)
         return false;
     consensus_arm(ch->args.consensus);

@@ -30,6 +30,7 @@ struct states {
     struct states_args args;
     struct member_report own, told;
     uint64_t told_ms;
+    uint64_t recent_index; /* the applied index of the report before `told` */
     struct row rows[PEERS_MAX];
     size_t row_count;
 };
@@ -97,6 +98,7 @@ static void tell(struct states *s, uint64_t id)
 
 static void tell_all(struct states *s)
 {
+    s->recent_index = s->told.applied_index;
     s->told = s->own;
     s->told_ms = self_now_ms(s->args.self);
     for (size_t i = 0; i < s->args.members->count; i++)
@@ -200,6 +202,23 @@ bool states_all_upgraded(const struct states *s)
             return false;
     }
     return true;
+}
+
+bool states_reaches_earlier_release(const struct states *s)
+{
+    for (size_t i = 0; i < s->args.members->count; i++) {
+        const struct raftd_member *m = &s->args.members->list[i];
+
+        if (!m->removed && peers_is_up(s->args.peers, m->id) &&
+            !peers_knows_states(s->args.peers, m->id))
+            return true;
+    }
+    return false;
+}
+
+uint64_t states_recent_index(const struct states *s)
+{
+    return s->recent_index;
 }
 
 bool states_hears(const struct states *s, uint64_t id)

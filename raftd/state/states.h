@@ -51,11 +51,14 @@ struct member_report states_of(const struct states *s, uint64_t id);
 
 /* Whether every other member ran a release that reports states when it was last reached. */
 bool states_all_upgraded(const struct states *s);
+bool states_reaches_earlier_release(const struct states *s);
 /* Whether a frame of that member has arrived within standing_silence_ms, and it can be reached. */
 bool states_hears(const struct states *s, uint64_t id);
 /* Whether this member and the voters that it hears are a quorum. */
 bool states_hears_quorum(const struct states *s);
 uint64_t states_quorum_disk_ms(const struct states *s); /* as in standing_facts */
+/* What this member had applied a third to two thirds of an election timeout ago. */
+uint64_t states_recent_index(const struct states *s);
 /* On the leader: the other voters that it hears. `ret` has room for RAFT_MEMBERS_MAX. */
 size_t states_list_candidates(const struct states *s, const struct raft *raft,
                               struct successor_candidate *ret);

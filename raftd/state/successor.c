@@ -19,7 +19,8 @@ enum {
     DISK_DIVISOR = 4,      /* An election takes two writes, and the first commit one more. */
 };
 
-static bool is_better(const struct successor_candidate *a, const struct successor_candidate *b)
+static bool is_better(const struct successor_candidate *a, const struct successor_candidate *b,
+                      uint64_t recent_index)
 {
     enum member_leads a_leads = member_rules(a->state)->leads;
 
@@ -27,15 +28,18 @@ static bool is_better(const struct successor_candidate *a, const struct successo
         return true;
     if (a_leads != member_rules(b->state)->leads)
         return a_leads > member_rules(b->state)->leads;
-    return a->priority != b->priority ? a->priority > b->priority : a->match_index > b->match_index;
+    if (a->priority == b->priority || MIN(a->match_index, b->match_index) < recent_index)
+        return a->match_index > b->match_index;
+    return a->priority > b->priority;
 }
 
-uint64_t successor_best(const struct successor_candidate *list, size_t count)
+uint64_t successor_best(const struct successor_candidate *list, size_t count, uint64_t recent_index)
 {
     const struct successor_candidate *best = NULL;
 
     for (size_t i = 0; i < count; i++)
-        if (member_rules(list[i].state)->leads != MEMBER_LEADS_NEVER && is_better(&list[i], best))
+        if (member_rules(list[i].state)->leads != MEMBER_LEADS_NEVER &&
+            is_better(&list[i], best, recent_index))
             best = &list[i];
     return best != NULL ? best->id : 0;
 }
@@ -73,7 +77,8 @@ uint64_t successor_search_tick(struct successor_search *s, const struct successo
                                                           << MIN(s->offers - 1, doublings))
         return 0;
     for (size_t i = 0; i < v->candidate_count; i++)
-        if (is_worth_it(s, v, &v->candidates[i]) && is_better(&v->candidates[i], best))
+        if (is_worth_it(s, v, &v->candidates[i]) &&
+            is_better(&v->candidates[i], best, s->goal_index))
             best = &v->candidates[i];
     if (best == NULL)
         return 0;

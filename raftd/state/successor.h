@@ -21,8 +21,10 @@ struct successor_candidate {
     uint64_t disk_ms; /* standing.h */
 };
 
-/* The one to hand over to if the leader has to leave, however poor; 0 if there is none. */
-uint64_t successor_best(const struct successor_candidate *list, size_t count);
+/* The one to hand over to if the leader has to leave, however poor; 0 if there is none. Priority
+ * counts only among those that have the entry `recent_index`, since writes wait for the rest. */
+uint64_t successor_best(const struct successor_candidate *list, size_t count,
+                        uint64_t recent_index);
 
 struct successor_view {
     uint64_t now_ms, election_ms;

@@ -55,7 +55,7 @@ static uint64_t best_successor(const struct leadership *l, uint64_t except)
     for (size_t i = 0, all = list_candidates(l, list); i < all; i++)
         if (list[i].id != except)
             list[count++] = list[i];
-    return successor_best(list, count);
+    return successor_best(list, count, states_recent_index(l->args.states));
 }
 
 static bool offer(struct leadership *l, uint64_t to)

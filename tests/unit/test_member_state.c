@@ -214,6 +214,17 @@ Test(successor, only_a_better_member_is_offered_leadership)
     }
 }
 
+Test(successor, a_leaver_prefers_priority_only_among_those_that_keep_up)
+{
+    const struct successor_candidate list[] = {
+        {.id = 2, .state = MEMBER_SERVING, .priority = 2, .match_index = 90},
+        {.id = 3, .state = MEMBER_SERVING, .priority = 0, .match_index = 100},
+    };
+
+    cr_expect_eq(successor_best(list, 2, 90), 2);
+    cr_expect_eq(successor_best(list, 2, 91), 3);
+}
+
 Test(successor, failed_offers_become_rare)
 {
     const struct successor_candidate candidate = {2, MEMBER_SERVING, 2, 100, true, 0};
