@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/v3/call.h"
 #include "lib/etcd/fields.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
@@ -31,6 +32,7 @@ struct ping {
 struct availability {
     struct gatewayd *gw;
     struct loop_timer *stream_timer;
+    uint64_t unserved_ns; /* since when the member has not served; 0: it serves */
     struct ping raftd, stored;
 };
 
@@ -41,25 +43,34 @@ static const struct member_rules *rules(const struct availability *a)
 
 /* ---- clients ---- */
 
-static bool is_resumable(const struct server_call *call)
+/* A waiter for a lock would also block those behind it. Later calls have chosen to wait here. */
+static bool is_stranded(const struct server_call *base)
 {
-    return call->method->type == GRPC_BIDI_STREAM && call->streaming;
+    const struct grpc_call *call = (const void *)base;
+
+    return base->method != &etcd_method_health_watch &&
+           base->request->started_ns < call->gw->availability->unserved_ns;
 }
 
 static void end_streams(void *user)
 {
     struct availability *a = user;
 
-    server_fail_waiting_calls(a->gw->server, OUT_STOPPED, is_resumable);
+    server_fail_waiting_calls(a->gw->server, OUT_STOPPED, is_stranded);
 }
 
 void availability_on_change(struct availability *a)
 {
-    server_set_available(a->gw->server, rules(a)->takes_connections);
-    if (rules(a)->serves)
+    server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE
+                                           : rules(a)->serves          ? HTTP_PARTLY_AVAILABLE
+                                                                       : HTTP_UNAVAILABLE);
+    if (rules(a)->serves) {
+        a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
-    else if (!loop_timer_active(a->stream_timer))
+    } else if (a->unserved_ns == 0) {
+        a->unserved_ns = loop_now_ns(a->gw->loop);
         loop_timer_start(a->stream_timer, STREAM_TIMEOUTS * backend_election_ms(a->gw->backend), 0);
+    }
 }
 
 static bool is_from_proxy(const struct server_request *r)
@@ -130,6 +141,12 @@ static bool is_silent(const struct ping *p, uint64_t election_ms)
     return p->sent_ms != 0 && loop_now_ms(p->loop) - p->sent_ms >= election_ms / SILENCE_DIVISOR;
 }
 
+void availability_refresh(struct availability *a)
+{
+    if (is_due(&a->raftd, backend_election_ms(a->gw->backend)))
+        backend_raft_status(a->gw->backend, &a->raftd.call);
+}
+
 bool availability_is_proxied(struct availability *a)
 {
     struct backend *backend = a->gw->backend;
@@ -137,8 +154,7 @@ bool availability_is_proxied(struct availability *a)
 
     if (!rules(a)->is_proxied || !backend_ready(backend))
         return false;
-    if (is_due(&a->raftd, election_ms))
-        backend_raft_status(backend, &a->raftd.call);
+    availability_refresh(a);
     if (is_due(&a->stored, election_ms))
         backend_read(backend, &a->stored.call, PROTO_READ_STATUS, false);
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);

@@ -22,6 +22,8 @@ void availability_on_change(struct availability *a); /* of the links or the stat
 bool availability_turns_away(const struct availability *a, struct server_request *r,
                              const struct bytes *message);
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r);
+/* Has backend_status brought up to date. */
+void availability_refresh(struct availability *a);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
  * for the next time, since neither can report that it is paused. */
 bool availability_is_proxied(struct availability *a);

@@ -183,7 +183,11 @@ void contest_fail_text(struct contest *c, const char *text)
 
 void contest_fail(struct contest *c, int outcome)
 {
-    if (outcome == OUT_NOT_PROPOSED && !c->call->base.ended)
+    /* Without a key in the queue, the call may be repeated at another member. */
+    bool is_unserved = outcome == OUT_NO_LEADER && c->rev == 0 &&
+                       !member_rules(backend_status(c->call->gw->backend)->member_state)->serves;
+
+    if ((outcome == OUT_NOT_PROPOSED || is_unserved) && !c->call->base.ended)
         grpc_fail_outcome(c->call, outcome);
     contest_fail_text(c, grpc_status_of_outcome(outcome).text);
 }

@@ -8,6 +8,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "config.h"
+#include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/probe.h"
 #include "gatewayd/v3/call.h"
@@ -182,10 +183,7 @@ void grpc_status_begin(struct grpc_call *call)
 {
     enum member_state state = backend_status(call->gw->backend)->member_state;
 
-    if (member_is_under_repair(state)) {
-        on_late(call);
-        return;
-    }
+    availability_refresh(call->gw->availability);
     /* A proxy would take the missing revision for that of a restored cluster. */
     if (http_req_header(call->base.request->http, SERVER_PROXY_FIELD).data == NULL) {
         call->status_timer = loop_timer_new(call->gw->loop, "status", on_late, call);
@@ -194,7 +192,8 @@ void grpc_status_begin(struct grpc_call *call)
                          member_rules(state)->takes_connections ? PROBE_WAIT_MS : PROBE_WAIT_MS / 2,
                          0);
     }
-    grpc_auth_run(call);
+    if (call->status_timer == NULL || !member_is_under_repair(state))
+        grpc_auth_run(call);
 }
 
 const struct v3_handler v3_status = {.run = status};

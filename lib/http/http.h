@@ -10,6 +10,9 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+/* Whether a server wants requests. A partly available one still takes some kinds. */
+enum http_availability { HTTP_AVAILABLE, HTTP_PARTLY_AVAILABLE, HTTP_UNAVAILABLE };
+
 enum http_version {
     HTTP_VERSION_1_0 = 10,
     HTTP_VERSION_1_1 = 11,

@@ -306,7 +306,7 @@ struct http_server {
     size_t req_pool_count;
     char date[40]; /* HTTP/1.1 Date, of date_s */
     int64_t date_s;
-    bool is_unavailable;
+    enum http_availability availability;
     struct loop_timer *hold_timer;
     struct hmap returning; /* http_steer.c */
     bool draining;

@@ -5,7 +5,8 @@
  * call that a GOAWAY has excluded. So an unavailable server holds its SETTINGS back, and turns a
  * call away with GOAWAY. It cannot hold them for good, as a client that only wants its status waits
  * for them too. It holds them briefly, and for good only from a host that was just turned away:
- * that is the same client reconnecting, and if it knows no other server, its call now waits.
+ * that is the same client reconnecting, and if it knows no other server, its call now waits. A server
+ * that can still take some of that client's calls ends this hold too.
  */
 #include "lib/http/http_internal.h"
 
@@ -20,6 +21,7 @@ enum {
     HOLD_MS = 400, /* Status is due within a second, and most short commands finish elsewhere. */
     HOLD_TICK_MS = 50,
     RETURN_MS = 1000,
+    PARTLY_HOLD_MS = 2000,
     HOSTS_MAX = 65536,
 };
 
@@ -64,7 +66,7 @@ static void release_due(void *user)
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 
-        if (!server->is_unavailable || conn->held_until_ms <= loop_now_ms(server->loop))
+        if (conn->held_until_ms <= loop_now_ms(server->loop))
             http_steer_release(conn);
         waits = waits || (conn->held_until_ms != 0 && conn->held_until_ms != UINT64_MAX);
     }
@@ -90,15 +92,16 @@ void http_steer_hold(struct http_conn *conn)
     uint64_t now_ms = loop_now_ms(server->loop);
     struct returning *r;
 
-    if (!server->is_unavailable || conn->draining)
+    if (server->availability == HTTP_AVAILABLE || conn->draining)
         return;
     r = hmap_get(&server->returning, host_of(conn));
     if (r != NULL && r->count != 0 && now_ms < r->until_ms) {
         r->count--;
-        conn->held_until_ms = UINT64_MAX;
-        return;
+        conn->held_until_ms =
+            server->availability == HTTP_UNAVAILABLE ? UINT64_MAX : now_ms + PARTLY_HOLD_MS;
+    } else {
+        conn->held_until_ms = now_ms + HOLD_MS;
     }
-    conn->held_until_ms = now_ms + HOLD_MS;
     if (!loop_timer_active(server->hold_timer))
         loop_timer_start(server->hold_timer, HOLD_TICK_MS, HOLD_TICK_MS);
 }
@@ -119,22 +122,23 @@ static void expect_return(struct http_conn *conn)
     r->until_ms = now_ms + RETURN_MS;
 }
 
-void http_server_set_available(struct http_server *server, bool is_available)
+void http_server_set_availability(struct http_server *server, enum http_availability availability)
 {
-    if (server->is_unavailable != is_available)
+    if (server->availability == availability)
         return;
-    server->is_unavailable = !is_available;
-    if (is_available) {
-        forget_hosts(server);
-        release_due(server);
-    }
+    server->availability = availability;
+    if (availability == HTTP_UNAVAILABLE)
+        return;
+    forget_hosts(server);
+    LIST_FOREACH(it, &server->conns)
+        http_steer_release(LIST_ENTRY(it, struct http_conn, link));
 }
 
 bool http_req_turn_away(struct http_req *req)
 {
     struct http_conn *conn = req->conn;
 
-    if (!conn->server->is_unavailable || !conn->awaited_settings || req->answered)
+    if (conn->server->availability == HTTP_AVAILABLE || !conn->awaited_settings || req->answered)
         return false;
     assert(req->version == HTTP_VERSION_2);
     if (conn->proto->go_away(req))

@@ -234,9 +234,9 @@ int server_start(struct server *s, struct daemon *d)
     return 0;
 }
 
-void server_set_available(struct server *s, bool is_available)
+void server_set_availability(struct server *s, enum http_availability availability)
 {
-    http_server_set_available(s->clients, is_available);
+    http_server_set_availability(s->clients, availability);
 }
 
 /* ---- drain ---- */

@@ -11,6 +11,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/conf/conf.h"
+#include "lib/http/http.h"
 #include "lib/util/bytes.h"
 
 struct buf;
@@ -138,8 +139,8 @@ int server_start(struct server *s, struct daemon *d);
  * if the socket serves only that, or behind "admin+" for the admin socket. Returns 0 or a negative
  * errno. */
 int server_listen(struct server *s, int fd, const char *url);
-/* As http_server_set_available, for the client ports. */
-void server_set_available(struct server *s, bool is_available);
+/* As http_server_set_availability, for the client ports. */
+void server_set_availability(struct server *s, enum http_availability availability);
 /* Stops accepting, ends the calls that wait, and gives the others two seconds to finish. Then it
  * calls `done` with the backend. */
 void server_stop(struct server *s, void (*done)(void *backend));

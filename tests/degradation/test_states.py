@@ -128,6 +128,7 @@ def test_member_with_a_hung_disk_lags():
         with cluster.client() as client:
             throughout("reads succeed", lambda: error_of(client.get, "key") is None, 2)
         with member.client() as client:
-            expect("a serializable read", error_of(client.get, "key", serializable=True), None)
+            expect("a linearizable read fails", error_of(client.get, "key") is not None)
+            expect("a serializable read", error_of(client.get, "key", serializable=True, timeout=15), None)
         cluster.heal()
         wait_state(member, "serving")
