@@ -21,6 +21,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/hmap.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -149,16 +150,44 @@ static void leases(struct grpc_call *call)
 
 /* ---- keep-alive ---- */
 
+/* The leases that wait behind a slow question, each once. */
+struct backlog {
+    struct buf ids;  /* i64 each */
+    struct hmap set; /* of the same ids */
+    size_t noted;    /* bytes of the stream's queue that are in here */
+    size_t reminded; /* bytes of `ids` up to the end of the last reminder */
+};
+
 struct keep_alive {
     struct grpc_call *call;
     struct buf waiting; /* i64 ids */
     struct renewal_share asked, reminder;
     struct loop_timer *reminding; /* NULL until leases first wait behind a question */
-    size_t reminded;              /* bytes of `waiting` up to the end of the last reminder */
-    struct auth_stamp *stamp;     /* who the client was at its last renewal; may be NULL */
-    bool resolving;               /* who the client is */
+    struct backlog backlog;
+    struct auth_stamp *stamp; /* who the client was at its last renewal; may be NULL */
+    bool resolving;           /* who the client is */
     bool half_closed;
 };
+
+static void backlog_reset(struct backlog *b)
+{
+    buf_fini(&b->ids);
+    hmap_fini(&b->set);
+    *b = (struct backlog){0};
+}
+
+static void backlog_note(struct backlog *b, struct bytes queue)
+{
+    struct wire_reader r = wire_reader(queue);
+
+    for (r.pos += b->noted; r.pos < r.end;) {
+        int64_t id = wire_get_i64(&r);
+
+        if (hmap_put(&b->set, (uint64_t)id, b) == NULL)
+            wire_put_i64(&b->ids, id);
+    }
+    b->noted = queue.len;
+}
 
 static void free_keep_alive(struct grpc_call *call)
 {
@@ -168,6 +197,7 @@ static void free_keep_alive(struct grpc_call *call)
     renewals_cancel(&state->reminder);
     loop_timer_free(state->reminding);
     auth_stamp_unref(state->stamp);
+    backlog_reset(&state->backlog);
     buf_fini(&state->waiting);
     free(state);
 }
@@ -191,17 +221,23 @@ static void on_reminded(struct renewal_share *share, int outcome, struct bytes a
 static void remind(void *user)
 {
     struct keep_alive *state = user;
-    size_t at = state->reminded < state->waiting.len ? state->reminded : 0;
-    size_t len = MIN(state->waiting.len - at, RENEWALS_MAX * sizeof(int64_t));
+    struct backlog *b = &state->backlog;
+    const size_t len_max = RENEWALS_MAX * sizeof(int64_t);
+    size_t at;
 
-    if (state->call->base.ended || state->asked.question == NULL || len == 0) {
+    if (state->call->base.ended || state->asked.question == NULL || state->waiting.len == 0) {
         loop_timer_stop(state->reminding);
         return;
     }
-    state->reminded = at + len < state->waiting.len ? at + len : 0;
+    backlog_note(b, buf_bytes(&state->waiting));
+    /* stored renews the leases of a pending reminder by itself, and keeps even a canceled one. */
+    if (state->reminder.question != NULL && b->reminded == b->ids.len && b->ids.len <= len_max)
+        return;
+    at = b->reminded < b->ids.len && b->reminded % len_max == 0 ? b->reminded : 0;
+    b->reminded = MIN(at + len_max, b->ids.len);
     renewals_cancel(&state->reminder);
     renewals_ask(state->call->gw->renewals, &state->reminder, identity_of(state),
-                 bytes_of(state->waiting.data + at, len));
+                 bytes_of(b->ids.data + at, b->reminded - at));
 }
 
 static void start_reminding(struct keep_alive *state)
@@ -233,7 +269,7 @@ static void on_resolved(struct grpc_call *call, int outcome)
     renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
                  bytes_of(state->waiting.data, len));
     buf_consume(&state->waiting, len);
-    state->reminded = 0;
+    backlog_reset(&state->backlog);
     start_reminding(state);
 }
 

@@ -133,3 +133,21 @@ def test_lease_does_not_expire_behind_a_slow_keep_alive():
             until("the slow keep-alive ends", lambda: next(stream).ID == slow, pause_s=0)
             member.disk.heal()
             expect("the later keep-alives", {next(stream).TTL for _ in range(20)}, {2})
+
+
+def test_reminders_do_not_pile_up():
+    """stored completes every call that it has kept once the disk is back, and counts each as a renewal."""
+    sent, renewed = 8, "etcd_debugging_lease_renewed_total"
+    with Cluster(1, ["--election-timeout", "10000"], disks=True) as cluster:
+        member = cluster.start().members[0]
+        client = cluster.client()
+        lease = client.grant(600)
+        until("its deadline is recorded", lambda: ttl_of(client, lease) < 598)
+        with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120) as stream:
+            with hung_disks(cluster):
+                for _ in range(sent):
+                    stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+                    time.sleep(0.4)
+            expect("the keep-alives", {next(stream).TTL for _ in range(sent)}, {600})
+        reminders = member.metric(renewed) - sent
+        expect(f"{reminders} reminders were kept", 0 <= reminders <= 3)
