@@ -57,28 +57,39 @@ static struct part *part_at(const struct renewal_question *q, size_t i)
     return &((struct part *)(void *)q->parts.data)[i];
 }
 
-/* The answers to `count` leases off the front. */
-static struct bytes take_answers(struct wire_reader *r, size_t count)
+static void ask_alone(struct renewals *r, struct renewal_share *share, struct bytes identity,
+                      struct bytes ids);
+
+/* The answers to `count` leases off the front. Sets *deferred if one of them is empty. */
+static struct bytes take_answers(struct wire_reader *r, size_t count, bool *deferred)
 {
     const uint8_t *begin = r->pos;
 
     for (size_t i = 0; i < count; i++)
-        wire_get_bytes(r);
+        *deferred |= wire_get_bytes(r).len == 0;
     return bytes_of(begin, (size_t)(r->pos - begin));
 }
 
 static void question_over(struct renewal_question *q, int outcome, struct bytes answers)
 {
     struct wire_reader r = wire_reader(answers);
+    size_t at = 0;
 
     for (size_t i = 0; i < q->parts.len / sizeof(struct part); i++) {
         struct part part = *part_at(q, i);
-        struct bytes own = outcome == OUT_OK ? take_answers(&r, part.count) : BYTES_EMPTY;
+        bool deferred = false;
+        struct bytes ids = bytes_of(q->ids.data + at, part.count * sizeof(int64_t));
+        struct bytes own =
+            outcome == OUT_OK ? take_answers(&r, part.count, &deferred) : BYTES_EMPTY;
 
+        at += ids.len;
         if (part.share == NULL)
             continue;
         part.share->question = NULL;
-        part.share->done(part.share, r.bad ? OUT_INTERNAL : outcome, own);
+        if (deferred && !r.bad)
+            ask_alone(q->owner, part.share, buf_bytes(&q->identity), ids);
+        else
+            part.share->done(part.share, r.bad ? OUT_INTERNAL : outcome, own);
     }
     question_free(q);
 }
@@ -106,7 +117,10 @@ static void question_send(struct renewal_question *q)
     q->call.done = on_answer;
     q->call.identity = buf_bytes(&q->identity);
     q->call.body = buf_bytes(&q->ids);
-    backend_read(q->owner->backend, &q->call, PROTO_READ_LEASE_KEEP_ALIVE, false);
+    backend_read(q->owner->backend, &q->call,
+                 q->parts.len > sizeof(struct part) ? PROTO_READ_LEASE_KEEP_ALIVE_SHARED
+                                                    : PROTO_READ_LEASE_KEEP_ALIVE,
+                 false);
 }
 
 static void send_open(void *user)
@@ -128,16 +142,22 @@ static void question_add(struct renewal_question *q, struct renewal_share *share
     q->live++;
 }
 
+static void ask_alone(struct renewals *r, struct renewal_share *share, struct bytes identity,
+                      struct bytes ids)
+{
+    struct renewal_question *own = question_new(r, identity);
+
+    question_add(own, share, ids);
+    question_send(own);
+}
+
 void renewals_ask(struct renewals *r, struct renewal_share *share, struct bytes identity,
                   struct bytes ids)
 {
     assert(share->question == NULL);
     assert(ids.len != 0 && ids.len <= RENEWALS_MAX * sizeof(int64_t));
     if (!backend_auth_is_off(r->backend)) {
-        struct renewal_question *own = question_new(r, identity);
-
-        question_add(own, share, ids);
-        question_send(own);
+        ask_alone(r, share, identity, ids);
         return;
     }
     if (r->open != NULL && r->open->ids.len + ids.len > RENEWALS_MAX * sizeof(int64_t))

@@ -1,6 +1,7 @@
 /*
  * Renewals of leases on their way to stored: what many keep-alive streams ask in one turn of the
- * loop goes there as one question. A stream has one share in one question at a time.
+ * loop goes there as one question. A stream has one share in one question at a time. If a lease of
+ * one stream has to wait, the others get their answers, and that stream's share is asked again alone.
  *
  * While auth is on, a question is one stream's own: it carries that caller's identity, and a
  * refusal is nobody else's. Loop thread only.

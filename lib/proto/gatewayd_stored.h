@@ -19,6 +19,8 @@ enum proto_read_kind {
     PROTO_READ_LEASE_KEEP_ALIVE = 20, /* i64 ids -> per id {u32 length, LeaseKeepAliveResponse} */
     PROTO_READ_LEASE_TTL = 21,        /* LeaseTimeToLiveRequest -> LeaseTimeToLiveResponse */
     PROTO_READ_LEASES = 22,           /* LeaseLeasesRequest -> LeaseLeasesResponse */
+    /* As LEASE_KEEP_ALIVE, for several clients. Length 0: that lease has to wait, so ask alone. */
+    PROTO_READ_LEASE_KEEP_ALIVE_SHARED = 23,
 
     /* auth */
     PROTO_READ_AUTH_IDENTITY = 30, /* proto_auth_claim -> proto_auth_identity */

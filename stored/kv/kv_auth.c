@@ -71,6 +71,7 @@ static const uint8_t read_needs[PROTO_READ_MAX + 1] = {
     [PROTO_READ_HASH_KV] = NEED_ROOT,
     [PROTO_READ_SNAPSHOT] = NEED_ROOT,
     [PROTO_READ_LEASE_KEEP_ALIVE] = NEED_CONTENT,
+    [PROTO_READ_LEASE_KEEP_ALIVE_SHARED] = NEED_CONTENT,
     [PROTO_READ_LEASE_TTL] = NEED_CONTENT,
     [PROTO_READ_LEASES] = NEED_USER, /* and kv_auth_check_all_leases */
     [PROTO_READ_AUTH_IDENTITY] = NEED_ANYONE,
@@ -308,6 +309,7 @@ static int check_read_content(struct kv *kv, const struct auth_identity *who,
     case PROTO_READ_TXN:
         return check_txn(kv, who, body);
     case PROTO_READ_LEASE_KEEP_ALIVE:
+    case PROTO_READ_LEASE_KEEP_ALIVE_SHARED:
         return check_renewals(kv, who, body);
     case PROTO_READ_LEASE_TTL:
         return check_time_to_live(kv, who, body);

@@ -8,6 +8,9 @@
  * A keep-alive renews its lease on arrival and again in every tick while it waits. The response
  * needs proof that the renewal holds under any successor (lease_proof.c), but no disk. A remaining
  * TTL, and the statement that a lease is gone, are linearizable reads.
+ *
+ * A call of several clients' keep-alives has parts, which must not wait for each other. It gets its
+ * response as soon as one part is complete. The other parts are deferred: the caller asks again.
  */
 #include "stored/lease/lease_service_internal.h"
 
@@ -39,13 +42,21 @@ enum {
     RESULT_BYTES = 2 * sizeof(int64_t), /* of one item in the leader's response */
 };
 
-enum op { OP_KEEP_ALIVE = 1, OP_TTL = 2 };
+enum op {
+    OP_KEEP_ALIVE = 1,
+    OP_TTL = 2,
+    /* Only in messages: a keep-alive that begins a further part. Releases up to 0.2.0 refuse it. */
+    OP_NEXT_PART = 3,
+};
+
+enum { TTL_DEFERRED = -2 };
 
 struct item {
     int64_t id;
     /* The result. A missing lease has ttl -1 for OP_TTL and 0 for OP_KEEP_ALIVE. */
     int64_t ttl, granted;
     uint8_t op;
+    bool begins_part; /* never set for the first item */
 };
 
 struct lease_call {
@@ -71,6 +82,7 @@ struct forward {
     uint64_t id, due_ms; /* of the next attempt */
     struct buf body;
     size_t count; /* items, also those of calls that have timed out */
+    bool has_parts;
     struct list calls;
 };
 
@@ -110,6 +122,8 @@ static void put_keep_alive(struct stored_leases *leases, struct buf *out,
     uint32_t len;
 
     wire_put_u32(out, 0);
+    if (item->ttl == TTL_DEFERRED)
+        return;
     kv_put_header(out, &leases->role.header, call->revision);
     pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__ID, item->id);
     pb_put_i64(out, PB_LEASE_KEEP_ALIVE_RESPONSE__TTL, item->ttl);
@@ -183,15 +197,29 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     return lease_proof_covers(leases, call->round, call->arrived_ms, l) && renewal == LEASE_RENEWED;
 }
 
-static void serve_call(struct stored_leases *leases, struct lease_call *call)
+/* Serves the part that begins at *pos, and moves *pos past it. Returns whether it is complete. */
+static bool serve_part(struct stored_leases *leases, struct lease_call *call, size_t *pos)
 {
+    size_t first = *pos;
     bool complete = true;
 
-    for (size_t i = 0; i < call->count; i++)
-        complete &= serve_item(leases, call, &call->items[i]);
+    do
+        complete &= serve_item(leases, call, &call->items[*pos]);
+    while (++*pos < call->count && !call->items[*pos].begins_part);
+    for (size_t i = first; i < *pos && !complete; i++)
+        call->items[i].ttl = TTL_DEFERRED;
+    return complete;
+}
+
+static void serve_call(struct stored_leases *leases, struct lease_call *call)
+{
+    bool any_complete = false;
+
+    for (size_t pos = 0; pos < call->count;)
+        any_complete |= serve_part(leases, call, &pos);
     if (leases->deadlines.len >= LEASE_STATE_MAX * 2 * sizeof(int64_t))
         lease_propose_clock(leases);
-    if (!complete) {
+    if (!any_complete) {
         list_push_back(&leases->waiting, &call->node);
         return;
     }
@@ -224,12 +252,19 @@ static void forward_free(struct forward *f)
     free(f);
 }
 
-/* Keep-alives travel apart from remaining TTLs, which may have to wait for the leader's disk. */
-static void pack_calls(struct stored_leases *leases, enum op op)
+static void forward_recall(struct stored_leases *leases, struct forward *f)
 {
+    move_all(&f->calls, &leases->fresh);
+    forward_free(f);
+}
+
+/* Keep-alives travel apart from remaining TTLs, which may have to wait for the leader's disk. */
+static void pack_calls(struct stored_leases *leases, struct list *calls, enum op op)
+{
+    bool with_parts = op == OP_KEEP_ALIVE && leases->role.all_upgraded;
     struct forward *f = NULL;
 
-    LIST_FOREACH_SAFE(it, tmp, &leases->fresh) {
+    LIST_FOREACH_SAFE(it, tmp, calls) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
 
         if (call->items[0].op != op)
@@ -241,7 +276,10 @@ static void pack_calls(struct stored_leases *leases, enum op op)
             list_push_back(&leases->forwards, &f->node);
         }
         for (size_t i = 0; i < call->count; i++) {
-            wire_put_u8(&f->body, call->items[i].op);
+            bool begins_part = with_parts && (i == 0 ? f->count > 0 : call->items[i].begins_part);
+
+            f->has_parts |= begins_part;
+            wire_put_u8(&f->body, begins_part ? OP_NEXT_PART : call->items[i].op);
             wire_put_i64(&f->body, call->items[i].id);
         }
         call->position = f->count;
@@ -260,8 +298,16 @@ void lease_calls_forward(struct stored_leases *leases)
         if (call->gw == NULL)
             finish(leases, call, OUT_NOT_LEADER);
     }
-    pack_calls(leases, OP_KEEP_ALIVE);
-    pack_calls(leases, OP_TTL);
+    if (!leases->role.all_upgraded) { /* A member may have been downgraded. */
+        LIST_FOREACH_SAFE(it, tmp, &leases->forwards) {
+            struct forward *f = LIST_ENTRY(it, struct forward, node);
+
+            if (f->has_parts)
+                forward_recall(leases, f);
+        }
+    }
+    pack_calls(leases, &leases->fresh, OP_KEEP_ALIVE);
+    pack_calls(leases, &leases->fresh, OP_TTL);
     /* New messages are at the end, and the others need a look only once per tick. */
     for (struct list *it = leases->forwards.prev; it != &leases->forwards; it = it->prev) {
         struct forward *f = LIST_ENTRY(it, struct forward, node);
@@ -284,8 +330,9 @@ static int take_results(struct stored_leases *leases, struct forward *f, struct 
 
     if (head.bad || results.len != f->count * RESULT_BYTES)
         return -EBADMSG;
-    LIST_FOREACH(it, &f->calls) {
+    LIST_FOREACH_SAFE(it, tmp, &f->calls) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
+        bool any_complete = false;
         struct wire_reader r = wire_reader(
             bytes_of(results.data + call->position * RESULT_BYTES, call->count * RESULT_BYTES));
 
@@ -293,10 +340,16 @@ static int take_results(struct stored_leases *leases, struct forward *f, struct 
         for (size_t i = 0; i < call->count; i++) {
             call->items[i].ttl = wire_get_i64(&r);
             call->items[i].granted = wire_get_i64(&r);
+            any_complete |= call->items[i].ttl != TTL_DEFERRED;
+        }
+        if (any_complete) {
+            list_remove(&call->node);
+            list_push_back(&leases->answered, &call->node);
         }
     }
-    move_all(&f->calls, &leases->answered);
-    forward_free(f);
+    /* Deferred calls stay apart from fresh ones, or they would travel with every message. */
+    pack_calls(leases, &f->calls, OP_KEEP_ALIVE);
+    forward_recall(leases, f);
     lease_host_request_turn(leases);
     return 0;
 }
@@ -325,7 +378,8 @@ int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, stru
 static void drop_revoked(struct stored_leases *leases, struct lease_call *call)
 {
     for (size_t i = 0; i < call->count; i++)
-        if (lease_table_find_client(table_of(leases), call->items[i].id) == NULL)
+        if (call->items[i].ttl > 0 &&
+            lease_table_find_client(table_of(leases), call->items[i].id) == NULL)
             call->items[i].ttl = 0;
 }
 
@@ -378,7 +432,10 @@ int stored_leases_forwarded(struct stored_leases *leases, uint64_t id, struct by
     call->forward_id = id;
     r = wire_reader(m.body);
     for (size_t i = 0; i < call->count; i++) {
-        call->items[i].op = wire_get_u8(&r);
+        uint8_t op = wire_get_u8(&r);
+
+        call->items[i].begins_part = op == OP_NEXT_PART && i > 0;
+        call->items[i].op = call->items[i].begins_part ? OP_KEEP_ALIVE : op;
         call->items[i].id = wire_get_i64(&r);
         if (call->items[i].op != OP_KEEP_ALIVE && call->items[i].op != OP_TTL) {
             call_free(leases, call);
@@ -420,7 +477,7 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
 {
     struct wire_reader r = wire_reader(body);
     struct lease_call *call;
-    bool with_keys = false;
+    bool with_keys = false, is_shared = kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED;
     int64_t lease = 0;
 
     if (leases->call_count >= CALLS_MAX) {
@@ -440,7 +497,8 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
         return OUT_MALFORMED;
     call = call_from_gateway(leases, gw, id, body.len / sizeof(int64_t));
     for (size_t i = 0; i < call->count; i++)
-        call->items[i] = (struct item){.op = OP_KEEP_ALIVE, .id = wire_get_i64(&r)};
+        call->items[i] = (struct item){
+            .op = OP_KEEP_ALIVE, .id = wire_get_i64(&r), .begins_part = is_shared && i > 0};
     return OUT_OK;
 }
 
@@ -474,12 +532,8 @@ void lease_calls_time_out(struct stored_leases *leases)
 
 static void recall_forwards(struct stored_leases *leases)
 {
-    LIST_FOREACH_SAFE(it, tmp, &leases->forwards) {
-        struct forward *f = LIST_ENTRY(it, struct forward, node);
-
-        move_all(&f->calls, &leases->fresh);
-        forward_free(f);
-    }
+    LIST_FOREACH_SAFE(it, tmp, &leases->forwards)
+        forward_recall(leases, LIST_ENTRY(it, struct forward, node));
 }
 
 void lease_calls_step_down(struct stored_leases *leases)

@@ -125,7 +125,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
         stored_gateway_send_result(gw, id, OUT_MALFORMED, BYTES_EMPTY);
         return;
     }
-    if (m.kind == PROTO_READ_LEASE_KEEP_ALIVE || m.kind == PROTO_READ_LEASE_TTL) {
+    if (m.kind == PROTO_READ_LEASE_KEEP_ALIVE || m.kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED ||
+        m.kind == PROTO_READ_LEASE_TTL) {
         int refused = kv_auth_admit_read(kv_of(reads), m.kind, m.identity, m.body);
 
         if (refused == OUT_OK)

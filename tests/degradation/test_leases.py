@@ -151,3 +151,27 @@ def test_reminders_do_not_pile_up():
             expect("the keep-alives", {next(stream).TTL for _ in range(sent)}, {600})
         reminders = member.metric(renewed) - sent
         expect(f"{reminders} reminders were kept", 0 <= reminders <= 3)
+
+
+@options(cases=["leader", "follower"])
+def test_keep_alive_does_not_wait_for_another_clients(role):
+    """gatewayd is paused while the requests arrive, so it passes them on together."""
+    with Cluster(3, ["--election-timeout", "10000"], disks=True) as cluster, contextlib.ExitStack() as stack:
+        follower = cluster.start().followers()[0]
+        member = follower if role == "follower" else cluster.leader()
+        client = stack.enter_context(member.client())
+        slow, ready = client.grant(600), client.grant(600)
+        until("the deadlines are recorded", lambda: ttl_of(client, ready) < 598)
+        streams = [stack.enter_context(client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120))
+                   for _ in range(4)]
+        for stream in streams:
+            stream.send(pb.LeaseKeepAliveRequest(ID=ready))
+            next(stream)
+        with hung_disks(cluster):
+            pids = member.pause(["gatewayd"])
+            for stream, lease in zip(streams, (ready, slow, ready, ready)):
+                stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+            time.sleep(0.3)
+            member.resume(pids)
+            expect("the keep-alives that need no entry", [next(streams[i]).TTL for i in (0, 2, 3)], [600] * 3)
+        expect("the one that needs an entry", next(streams[1]).TTL, 600)

@@ -118,6 +118,8 @@ static void raftd_on_frame(void *user, const struct ipc_frame *f)
     case PROTO_FORWARD:
         d->forward_count++;
         d->forward_id = f->id;
+        buf_clear(&d->forward);
+        buf_append_bytes(&d->forward, f->body);
         break;
     case PROTO_SNAP_META:
         buf_clear(&d->snap_meta);
@@ -361,6 +363,7 @@ void side_fini(struct side *d)
     buf_fini(&d->snap_meta);
     buf_fini(&d->members);
     buf_fini(&d->own);
+    buf_fini(&d->forward);
     free(d->conf.data_dir);
     free(d->fatal);
     side_remove_tree(d->dir);

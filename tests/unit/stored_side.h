@@ -56,6 +56,7 @@ struct side {
     struct buf own; /* the newest PROPOSE_OWN */
     unsigned int forward_count;
     uint64_t forward_id;
+    struct buf forward; /* the newest FORWARD */
     struct buf snap_meta;
     struct buf *snap_chunks; /* bodies */
     size_t snap_chunk_count;

@@ -281,7 +281,7 @@ static void answer_renewals(uint64_t id, const char *letters)
     struct buf *b = ipc_link_begin(stored.link, PROTO_RESULT, id);
 
     for (const char *p = letters; *p != '\0'; p++)
-        wire_put_bytes(&answers, bytes_of(p, 1));
+        wire_put_bytes(&answers, bytes_of(p, *p == '-' ? 0 : 1));
     cr_assert_not_null(b);
     proto_result_encode(
         b, &(struct proto_result){.total_bytes = answers.len, .part = buf_bytes(&answers)});
@@ -323,6 +323,28 @@ Test(backend, renewals_of_a_turn_go_together)
     renewals_cancel(&b.share);
     WAIT(loop, stored.frame_count == 4);
     cr_expect_eq(stored.frames[3].type, PROTO_CANCEL);
+    renewals_free(r);
+}
+
+Test(backend, a_stream_with_a_deferred_renewal_asks_alone)
+{
+    struct renewals *r = renewals_new(loop, backend);
+    struct stream a, b, c;
+
+    tell_auth(false);
+    renew(r, &a, 1);
+    renew(r, &b, 2);
+    renew(r, &c, 1);
+    WAIT(loop, stored.frame_count == 1);
+    answer_renewals(stored.frames[0].id, "ab-d");
+    WAIT(loop, a.ends == 1 && c.ends == 1);
+    cr_expect_str_eq(a.answers, "a");
+    cr_expect_str_eq(c.answers, "d");
+    cr_assert_eq(b.ends, 0);
+    WAIT(loop, stored.frame_count == 2);
+    answer_renewals(stored.frames[1].id, "xy");
+    WAIT(loop, b.ends == 1);
+    cr_expect_str_eq(b.answers, "xy");
     renewals_free(r);
 }
 

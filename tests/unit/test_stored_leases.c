@@ -168,29 +168,42 @@ Test(stored_leases, a_primary_stops_when_it_applies_a_successors_entry)
     cr_assert(!side_answered(&one, id));
 }
 
-static void follow(struct side *d)
+static void follow_among(struct side *d, bool all_upgraded)
 {
     struct buf *b = ipc_link_begin(d->raftd, PROTO_ROLE, 2);
 
     proto_raft_status_encode(b, &(struct proto_raft_status){.cluster_id = CLUSTER,
                                                             .member_id = MEMBER,
                                                             .leader_id = MEMBER + 1,
-                                                            .term = TERM + 1});
+                                                            .term = TERM + 1,
+                                                            .all_upgraded = all_upgraded});
     ipc_link_end(d->raftd);
 }
 
-static void answer_forward(struct side *d, int outcome, int64_t ttl)
+static void follow(struct side *d)
+{
+    follow_among(d, false);
+}
+
+static void answer_forward_with(struct side *d, int outcome, const int64_t *ttls, size_t count)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     struct buf *b = ipc_link_begin(d->raftd, PROTO_FORWARD_RESULT, d->forward_id);
 
     wire_put_u64(&body, d->next_index - 1);
-    wire_put_i64(&body, ttl);
-    wire_put_i64(&body, ttl);
+    for (size_t i = 0; i < count; i++) {
+        wire_put_i64(&body, ttls[i]);
+        wire_put_i64(&body, ttls[i]);
+    }
     proto_forward_result_encode(b, &(struct proto_forward_result){
                                        .outcome = (uint16_t)outcome,
                                        .body = outcome == OUT_OK ? buf_bytes(&body) : BYTES_EMPTY});
     ipc_link_end(d->raftd);
+}
+
+static void answer_forward(struct side *d, int outcome, int64_t ttl)
+{
+    answer_forward_with(d, outcome, &ttl, 1);
 }
 
 Test(stored_leases, a_renewal_goes_to_whoever_leads)
@@ -243,6 +256,86 @@ Test(stored_leases, a_member_does_not_renew_a_lease_that_it_knows_as_revoked)
     until(one.forward_count >= 1);
     answer_forward(&one, OUT_OK, LEASE_TTL);
     cr_assert_eq(renewed_ttl(&one, id), 0);
+}
+
+/* ---- calls of several clients ---- */
+
+enum { MISSING = 78, DEFERRED = -2, ITEM_BYTES = 9, KEEP_ALIVE = 1, NEXT_PART = 3 };
+
+static uint64_t renew_with_missing(struct side *d, enum proto_read_kind kind)
+{
+    static const int64_t ids[] = {LEASE, MISSING};
+    uint64_t id = d->next_id++;
+
+    side_read(d, id, kind, false, bytes_of(ids, sizeof(ids)));
+    return id;
+}
+
+static void expect_second_deferred(struct side *d, uint64_t id)
+{
+    struct wire_reader answer;
+
+    side_expect_outcome(d, id, OUT_OK);
+    answer = wire_reader(buf_bytes(&side_answer(d, id)->message));
+    cr_expect_eq(pb_find_u64(wire_get_bytes(&answer), 3), LEASE_TTL);
+    cr_expect_eq(wire_get_bytes(&answer).len, 0);
+    cr_expect_eq(wire_reader_done(&answer), 0);
+}
+
+/* That a lease is gone needs an applied read index, and this one is never applied. */
+Test(stored_leases, a_renewal_does_not_wait_for_another_clients)
+{
+    uint64_t own, shared;
+
+    become_keeper(&one);
+    renew_once(&one);
+    own = renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE);
+    shared = renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE_SHARED);
+    while (!side_answered(&one, shared)) {
+        answer_barrier_at(&one, TERM, one.next_index + 100);
+        loop_run_once(loop, 10);
+    }
+    expect_second_deferred(&one, shared);
+    cr_expect(!side_answered(&one, own), "one client's call is not split");
+}
+
+Test(stored_leases, a_follower_sends_parts_only_to_upgraded_members)
+{
+    uint64_t id;
+
+    become_keeper(&one);
+    follow_among(&one, true);
+    id = renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE_SHARED);
+    until(one.forward_count >= 1);
+    cr_expect_eq(one.forward.data[ITEM_BYTES], NEXT_PART);
+    answer_forward_with(&one, OUT_OK, (int64_t[]){LEASE_TTL, DEFERRED}, 2);
+    expect_second_deferred(&one, id);
+
+    one.forward_count = 0;
+    renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE_SHARED);
+    until(one.forward_count >= 1);
+    follow_among(&one, false);
+    until(one.forward.data[ITEM_BYTES] == KEEP_ALIVE);
+}
+
+Test(stored_leases, a_follower_asks_again_for_a_deferred_call)
+{
+    uint64_t first, second;
+
+    become_keeper(&one);
+    first = renew(&one); /* Both wait for a read index, and then travel together. */
+    second = renew(&one);
+    until(one.s.leases->call_count == 2);
+    follow_among(&one, true);
+    until(one.forward_count >= 1);
+    cr_assert_eq(one.forward.len, 2 * ITEM_BYTES);
+    cr_expect_eq(one.forward.data[ITEM_BYTES], NEXT_PART);
+    answer_forward_with(&one, OUT_OK, (int64_t[]){DEFERRED, LEASE_TTL}, 2);
+    cr_expect_eq(renewed_ttl(&one, second), LEASE_TTL);
+    until(one.forward.len == ITEM_BYTES);
+    cr_assert(!side_answered(&one, first));
+    answer_forward(&one, OUT_OK, LEASE_TTL);
+    cr_expect_eq(renewed_ttl(&one, first), LEASE_TTL);
 }
 
 static void grant_as(struct side *d, int64_t id, int64_t ttl)
