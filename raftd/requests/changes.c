@@ -26,6 +26,8 @@ struct changes {
     raft_term handover_term;      /* in which this leader tried to hand over before its removal */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
+    uint64_t goal_index,
+        goal_ms; /* the end of the log when the waiting change came, and when; 0: none */
 };
 
 struct changes *changes_new(const struct changes_args *args)
@@ -86,6 +88,21 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
     return true;
 }
 
+/* A member whose disk or process has just begun to hang still reports a good state. */
+static enum member_state proven_state_of(void *user, uint64_t id)
+{
+    const struct changes *ch = user;
+    enum member_state state = state_of(user, id);
+    uint64_t index;
+
+    return member_rules(state)->counts == MEMBER_COUNTS_FULLY && id != ch->args.self->member_id &&
+                   match(user, id, &index) && index < ch->goal_index
+               ? MEMBER_LAGGING
+               : state;
+}
+
+/* Returns -EAGAIN until the members that the change relies on have stored what the log held when it
+ * came. */
 static int check_change(struct changes *ch, const struct proto_conf_change *c)
 {
     struct reconfig_view view = {.members = ch->args.members,
@@ -98,8 +115,20 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
                                  .state = state_of,
                                  .match = match,
                                  .user = ch};
+    uint64_t now_ms = self_now_ms(ch->args.self);
+    int out = reconfig_check(&view, c);
 
-    return reconfig_check(&view, c);
+    if (out == 0) {
+        if (ch->goal_ms == 0 || now_ms - ch->goal_ms > ch->args.self->request_timeout_ms) {
+            ch->goal_index = consensus_status(ch->args.consensus)->last_index;
+            ch->goal_ms = now_ms;
+        }
+        view.state = proven_state_of;
+        if (reconfig_check(&view, c) != 0)
+            return -EAGAIN;
+    }
+    ch->goal_ms = 0;
+    return out;
 }
 
 /* ---- appending ---- */

@@ -5,6 +5,7 @@ import subprocess
 import threading
 
 from lib import Cluster, error_of, expect, options, throughout, until
+from protobuf_wire import msg
 
 
 def state_of(member):
@@ -132,3 +133,16 @@ def test_member_with_a_hung_disk_lags():
             expect("a serializable read", error_of(client.get, "key", serializable=True, timeout=15), None)
         cluster.heal()
         wait_state(member, "serving")
+
+
+def test_removal_does_not_rely_on_a_disk_that_has_just_hung():
+    with Cluster(3, disks=True) as cluster:
+        cluster.start()
+        leader, (hung, healthy) = cluster.wait_leader(), cluster.followers()
+        cluster.remove_member(cluster.add_member(learner=True))  # Now all have been connected for long enough.
+        hung.disk.hang()
+        with leader.client() as client:
+            client.put("key", "value")
+            expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, healthy.id))) is not None)
+            client.put("key", "value")
+        cluster.heal()
