@@ -75,12 +75,33 @@ static struct row *row_of(struct states *s, uint64_t id)
     return &s->rows[i];
 }
 
+/* Lists the other voters that are heard and can vote, and returns their number. */
+static size_t list_voters(const struct states *s, uint64_t *ret_ids, size_t *ret_quorum)
+{
+    size_t voters = 0, count = 0;
+
+    for (size_t i = 0; i < s->args.members->count; i++) {
+        const struct raftd_member *m = &s->args.members->list[i];
+
+        if (m->removed || m->is_learner)
+            continue;
+        voters++;
+        if (m->id != s->args.self->member_id && states_hears(s, m->id) &&
+            states_of(s, m->id).state != MEMBER_REPAIRING_WAL)
+            ret_ids[count++] = m->id;
+    }
+    *ret_quorum = voters / 2 + 1;
+    return count;
+}
+
 /* ---- sending ---- */
 
 static void tell(struct states *s, uint64_t id)
 {
     struct row *row = peers_knows_states(s->args.peers, id) ? row_of(s, id) : NULL;
     bool hears = states_hears(s, id);
+    uint64_t ids[RAFT_MEMBERS_MAX];
+    size_t quorum, heard_count = list_voters(s, ids, &quorum);
     struct buf *b = row != NULL ? peers_begin(s->args.peers, id, PEER_LANE_MAIN, PEER_STATE) : NULL;
 
     if (b == NULL)
@@ -92,6 +113,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u64(b, s->own.disk_ms);
     wire_put_u8(b, s->own.disk_is_slow);
     wire_put_u8(b, s->own.is_steady);
+    wire_put_u8(b, (uint8_t)heard_count);
     wire_put_u8(b, hears);
     peers_end(s->args.peers);
 }
@@ -148,6 +170,7 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     m.disk_ms = wire_get_u64(&r);
     m.disk_is_slow = wire_get_u8(&r) != 0;
     m.is_steady = wire_get_u8(&r) != 0;
+    m.heard_count = wire_get_u8(&r);
     m.hears_you = wire_get_u8(&r) != 0;
     if (r.bad)
         return -EBADMSG;
@@ -185,6 +208,8 @@ struct member_report states_of(const struct states *s, uint64_t id)
     if (!peers_is_up(s->args.peers, id))
         return unknown;
     unknown.state = s->args.presume(s->args.user, id);
+    unknown.is_steady = !peers_knows_states(s->args.peers, id);
+    unknown.heard_count = RAFT_MEMBERS_MAX;
     /* The reports of a member without its log are not heard, and an earlier one is outdated. */
     if (!peers_knows_states(s->args.peers, id) || unknown.state == MEMBER_REPAIRING_WAL)
         return unknown;
@@ -230,25 +255,6 @@ bool states_hears(const struct states *s, uint64_t id)
                standing_silence_ms(s->args.self->conf->election_ms);
 }
 
-/* Lists the other voters that are heard and can vote, and returns their number. */
-static size_t list_voters(const struct states *s, uint64_t *ret_ids, size_t *ret_quorum)
-{
-    size_t voters = 0, count = 0;
-
-    for (size_t i = 0; i < s->args.members->count; i++) {
-        const struct raftd_member *m = &s->args.members->list[i];
-
-        if (m->removed || m->is_learner)
-            continue;
-        voters++;
-        if (m->id != s->args.self->member_id && states_hears(s, m->id) &&
-            states_of(s, m->id).state != MEMBER_REPAIRING_WAL)
-            ret_ids[count++] = m->id;
-    }
-    *ret_quorum = voters / 2 + 1;
-    return count;
-}
-
 bool states_hears_quorum(const struct states *s)
 {
     uint64_t ids[RAFT_MEMBERS_MAX];
@@ -292,7 +298,8 @@ size_t states_list_candidates(const struct states *s, const struct raft *raft,
                                                         .state = report.state,
                                                         .priority = report.priority,
                                                         .match_index = progress.match_index,
-                                                        .is_steady = report.is_steady,
+                                                        .is_steady = report.is_steady &&
+                                                                     report.heard_count >= voters,
                                                         .disk_ms = report.disk_ms};
     }
     return count;

@@ -25,10 +25,11 @@ struct member_report {
     enum member_state state;
     uint64_t priority;
     uint64_t applied_index;
-    uint64_t disk_ms;  /* standing.h */
-    bool disk_is_slow; /* likewise */
-    bool is_steady;    /* successor.h */
-    bool hears_you;    /* The sender has lately had a frame from the receiver. */
+    uint64_t disk_ms;    /* standing.h */
+    bool disk_is_slow;   /* likewise */
+    bool is_steady;      /* successor.h */
+    uint8_t heard_count; /* of the other voters that it hears; set when it is sent */
+    bool hears_you;      /* The sender has lately had a frame from the receiver. */
 };
 
 struct states_args {

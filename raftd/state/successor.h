@@ -17,7 +17,7 @@ struct successor_candidate {
     enum member_state state;
     uint64_t priority;
     uint64_t match_index;
-    bool is_steady;   /* by its own steadiness_update */
+    bool is_steady; /* by its own steadiness_update, and it reaches as many voters as the leader */
     uint64_t disk_ms; /* standing.h */
 };
 

@@ -69,3 +69,18 @@ def test_leader_stays_if_all_disks_are_slow():
                 client.put("key", "value", timeout=30)
         expect("resignations", "giving up leadership" not in leader.log())
         cluster.heal()
+
+
+@options(network=True)
+def test_preferred_member_that_misses_a_voter_stays_follower():
+    with Cluster(3) as cluster:
+        leader, preferred, third = with_priorities(cluster, 1, 0, 0)
+        wait_leads(cluster, leader)
+        preferred.stop()
+        cluster.links.cut(preferred, [third])
+        preferred.flags = ["--leader-priority=2"]
+        preferred.start()
+        preferred.wait_healthy()
+        throughout(f"{leader} has no reason to give way", lambda: "has a higher leader-priority" not in leader.log(), 6)
+        cluster.heal()
+        wait_leads(cluster, preferred)
