@@ -147,17 +147,29 @@ void availability_refresh(struct availability *a)
         backend_raft_status(a->gw->backend, &a->raftd.call);
 }
 
-bool availability_is_proxied(struct availability *a)
+static bool daemons_respond(struct availability *a)
 {
     struct backend *backend = a->gw->backend;
     uint64_t election_ms = backend_election_ms(backend);
 
-    if (!rules(a)->is_proxied || !backend_ready(backend))
+    if (!backend_ready(backend))
         return false;
     availability_refresh(a);
     if (is_due(&a->stored, election_ms))
         backend_read(backend, &a->stored.call, PROTO_READ_STATUS, false);
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
+}
+
+bool availability_is_proxied(struct availability *a)
+{
+    return rules(a)->is_proxied && daemons_respond(a);
+}
+
+bool availability_reaches_leader(struct availability *a)
+{
+    enum member_state state = backend_status(a->gw->backend)->member_state;
+
+    return (rules(a)->is_healthy || state == MEMBER_LAGGING) && daemons_respond(a);
 }
 
 struct availability *availability_new(struct gatewayd *gw)

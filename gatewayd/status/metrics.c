@@ -172,6 +172,7 @@ static void put_member_state(struct buf *b, enum member_state now)
 static void put_conclave(struct buf *b, const struct scrape *s)
 {
     const struct http_counters *http = server_counters(s->base.gw->server);
+    enum member_state state = backend_status(s->base.gw->backend)->member_state;
 
     metrics_u64(b, "conclave_gateway_backend_calls", "gauge",
                 "Requests to raftd and stored that are under way.",
@@ -180,7 +181,7 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                 http->connections);
     metrics_u64(b, "conclave_gateway_protocol_errors_total", "counter",
                 "Malformed input that ended a connection or a request.", http->protocol_errors);
-    put_member_state(b, backend_status(s->base.gw->backend)->member_state);
+    put_member_state(b, s->have_raft || !member_rules(state)->serves ? state : MEMBER_STALLED);
     if (!s->have_store)
         return;
     metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Values held in memory.",

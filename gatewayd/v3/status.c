@@ -78,7 +78,8 @@ static void status_reply(struct grpc_call *call, const struct proto_raft_status 
     pb_put_u64(&reply, PB_STATUS_RESPONSE__RAFT_TERM, raft->term);
     pb_put_u64(&reply, PB_STATUS_RESPONSE__RAFT_APPLIED_INDEX, store->applied_index);
     put_errors(&reply, raft, store->alarms);
-    if (missing != NULL || !member_rules(raft->member_state)->takes_connections) {
+    if (missing != NULL || raft->member_state == MEMBER_STALLED ||
+        !member_rules(raft->member_state)->takes_connections) {
         CLEANUP(freep) char *text =
             xasprintf("the member's state is %s%s%s", member_rules(raft->member_state)->name,
                       missing != NULL ? "; " : "", missing != NULL ? missing : "");
