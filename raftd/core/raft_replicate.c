@@ -440,7 +440,11 @@ void raft_on_append_resp(struct raft *r, const struct raft_msg *m)
     assert(r->state == RAFT_LEADER);
     heard_from(p);
     if (m->log_index > r->log.last) {
-        r->counters.malformed++;
+        /* A late append of an earlier term is refused in this one. The log was longer then. */
+        if (m->reject)
+            r->counters.stale_messages++;
+        else
+            r->counters.malformed++;
         return;
     }
     if (m->reject)

@@ -190,3 +190,20 @@ Test(raft_input, random_messages)
         net_free(n);
     }
 }
+
+Test(raft_input, a_refusal_beyond_the_log_is_stale)
+{
+    struct net *n = net_new(3);
+    struct raft_msg refusal = {
+        .type = RAFT_MSG_APPEND_RESP, .from = 2, .to = 1, .log_index = 1000, .reject = true};
+    struct raft_status before, after;
+
+    net_elect(n, 1);
+    raft_get_status(net_raft(n, 1), &before);
+    refusal.term = before.term;
+    cr_assert_eq(raft_step(net_raft(n, 1), &refusal), 0);
+    raft_get_status(net_raft(n, 1), &after);
+    cr_assert_eq(after.malformed, 0);
+    cr_assert_eq(after.stale_messages, before.stale_messages + 1);
+    net_free(n);
+}
