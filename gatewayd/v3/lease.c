@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
@@ -163,6 +164,8 @@ struct keep_alive {
     struct buf waiting; /* i64 ids */
     struct renewal_share asked, reminder;
     struct loop_timer *reminding; /* NULL until leases first wait behind a question */
+    struct loop_timer *watchdog;  /* runs while keep-alives are pending */
+    uint64_t asked_ms;
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at its last renewal; may be NULL */
     bool resolving;           /* who the client is */
@@ -196,6 +199,7 @@ static void free_keep_alive(struct grpc_call *call)
     renewals_cancel(&state->asked);
     renewals_cancel(&state->reminder);
     loop_timer_free(state->reminding);
+    loop_timer_free(state->watchdog);
     auth_stamp_unref(state->stamp);
     backlog_reset(&state->backlog);
     buf_fini(&state->waiting);
@@ -273,6 +277,25 @@ static void on_resolved(struct grpc_call *call, int outcome)
     start_reminding(state);
 }
 
+/* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
+ * that this member cannot reach. So the stream ends once an election would have been over, and the
+ * client opens another, at its next endpoint. */
+static void check_pending(void *user)
+{
+    struct keep_alive *state = user;
+    struct gatewayd *gw = state->call->gw;
+    uint64_t waited_ms = loop_now_ms(gw->loop) - state->asked_ms;
+    uint64_t election_ms = backend_election_ms(gw->backend);
+
+    /* A client that has half-closed its stream wants this one response, and decides by itself. */
+    if (state->call->base.ended || state->half_closed ||
+        (!state->resolving && state->asked.question == NULL))
+        loop_timer_stop(state->watchdog);
+    else if (waited_ms >= election_ms / 2 && !availability_reaches_leader(gw->availability) &&
+             waited_ms >= election_ms * 3 / 2)
+        grpc_fail_outcome(state->call, OUT_TIMEOUT);
+}
+
 static void ask(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
@@ -285,6 +308,9 @@ static void ask(struct grpc_call *call)
             server_call_end(&call->base, GRPC_OK, "");
         return;
     }
+    state->asked_ms = loop_now_ms(call->gw->loop);
+    if (!loop_timer_active(state->watchdog))
+        loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
     state->resolving = true;
     grpc_auth_resolve(call, on_resolved);
 }
@@ -321,6 +347,7 @@ static void keep_alive_begin(struct grpc_call *call)
     state->call = call;
     state->asked.done = on_renewed;
     state->reminder.done = on_reminded;
+    state->watchdog = loop_timer_new(call->gw->loop, "pending keep-alive", check_pending, state);
 }
 
 static void keep_alive_message(struct grpc_call *call, struct bytes message)

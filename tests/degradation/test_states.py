@@ -4,7 +4,7 @@ import json
 import subprocess
 import threading
 
-from lib import Cluster, error_of, expect, options, throughout, until
+from lib import Cluster, error_of, expect, options, pb, throughout, until
 from protobuf_wire import msg
 
 
@@ -145,4 +145,26 @@ def test_removal_does_not_rely_on_a_disk_that_has_just_hung():
             client.put("key", "value")
             expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, healthy.id))) is not None)
             client.put("key", "value")
+        cluster.heal()
+
+
+@options(network=True, cases=("cut", "raftd", "stored"))
+def test_keep_alive_stream_leaves_a_member(trouble):
+    """With an election timeout of 4 s, the stream is due to end after 6 s, and its request to time out after 13 s."""
+    with Cluster(3, ["--election-timeout=4000"]) as cluster:
+        cluster.start()
+        member = cluster.followers()[0]
+        with member.client() as client:
+            request = pb.LeaseKeepAliveRequest(ID=client.grant(60))
+            with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 11) as stream:
+                stream.send(request)
+                expect("the TTL", next(stream).TTL, 60)
+                paused = [] if trouble == "cut" else member.pause([trouble])
+                if trouble == "cut":
+                    cluster.links.cut(member)
+                try:
+                    stream.send(request)
+                    expect("the end of the stream", error_of(next, stream), "etcdserver: request timed out")
+                finally:
+                    member.resume(paused)
         cluster.heal()
