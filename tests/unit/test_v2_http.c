@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/un.h>
+#include "gatewayd/availability.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
 #include "gatewayd/gatewayd.h"
@@ -94,6 +95,7 @@ static void setup(void)
                              &gw.backend),
                  0);
     gw.server = server_new(gw.loop, &conf.server, &gatewayd_backend, &gw);
+    gw.availability = availability_new(&gw);
     listen_at("client");
     WAIT(gw.loop, raftd.up && stored.up && backend_ready(gw.backend));
     auth_is_off();
@@ -104,6 +106,7 @@ static void teardown(void)
     CLEANUP(freep) char *path = xasprintf("%s/client", dir);
 
     server_free(gw.server);
+    availability_free(gw.availability);
     cr_expect_eq(backend_call_count(gw.backend), 0u);
     backend_free(gw.backend);
     v2_waits_free(gw.v2_waits);
