@@ -86,11 +86,18 @@ void contests_abandon(struct gatewayd *gw)
 
 /* ---- life ---- */
 
+static bool member_serves(const struct contest *c)
+{
+    return member_rules(backend_status(c->call->gw->backend)->member_state)->serves;
+}
+
 static void free_contest(struct grpc_call *call)
 {
     struct contest *c = call->state;
 
-    if (c->rev != 0)
+    /* A member that does not serve would delete the key late. By then the client may have repeated
+     * its call at another member, and hold the lock with that very key. */
+    if (c->rev != 0 && member_serves(c))
         withdraw(c);
     watches_stream_close(c->stream);
     buf_fini(&c->prefix);
@@ -184,8 +191,7 @@ void contest_fail_text(struct contest *c, const char *text)
 void contest_fail(struct contest *c, int outcome)
 {
     /* Without a key in the queue, the call may be repeated at another member. */
-    bool is_unserved = outcome == OUT_NO_LEADER && c->rev == 0 &&
-                       !member_rules(backend_status(c->call->gw->backend)->member_state)->serves;
+    bool is_unserved = outcome == OUT_NO_LEADER && c->rev == 0 && !member_serves(c);
 
     if ((outcome == OUT_NOT_PROPOSED || is_unserved) && !c->call->base.ended)
         grpc_fail_outcome(c->call, outcome);
