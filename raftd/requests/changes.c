@@ -26,8 +26,9 @@ struct changes {
     raft_term handover_term;      /* in which this leader tried to hand over before its removal */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
-    uint64_t goal_index,
-        goal_ms; /* the end of the log when the waiting change came, and when; 0: none */
+    uint64_t goal_index;          /* the end of the log when the waiting change came */
+    uint64_t goal_ms;             /* when it came; 0: none waits */
+    uint64_t goal_removes;        /* the member that it removes, or 0 */
 };
 
 struct changes *changes_new(const struct changes_args *args)
@@ -88,7 +89,8 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
     return true;
 }
 
-/* A member whose disk or process has just begun to hang still reports a good state. */
+/* A member whose disk or process has just begun to hang still reports a good state. The member to
+ * be removed gets the benefit of the doubt, because the rules for an unhealthy one are laxer. */
 static enum member_state proven_state_of(void *user, uint64_t id)
 {
     const struct changes *ch = user;
@@ -96,7 +98,7 @@ static enum member_state proven_state_of(void *user, uint64_t id)
     uint64_t index;
 
     return member_rules(state)->counts == MEMBER_COUNTS_FULLY && id != ch->args.self->member_id &&
-                   match(user, id, &index) && index < ch->goal_index
+                   id != ch->goal_removes && match(user, id, &index) && index < ch->goal_index
                ? MEMBER_LAGGING
                : state;
 }
@@ -123,6 +125,7 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
             ch->goal_index = consensus_status(ch->args.consensus)->last_index;
             ch->goal_ms = now_ms;
         }
+        ch->goal_removes = c->op == PROTO_CONF_REMOVE ? c->member.id : 0;
         view.state = proven_state_of;
         if (reconfig_check(&view, c) != 0)
             return -EAGAIN;

@@ -43,6 +43,7 @@ struct proposals {
     struct records *records;
     struct list queued, sent; /* oldest first */
     size_t queued_count, queued_bytes;
+    size_t queued_change_count;     /* of membership changes, among queued_count */
     size_t kept_bytes;              /* of the payloads of SENT proposals */
     uint64_t seen_index, seen_term; /* of the newest entry that was delivered to stored */
     bool flush_due;
@@ -84,15 +85,20 @@ void proposals_free(struct proposals *p)
 
 /* ---- changes of state ---- */
 
+static void uncount_queued(struct proposals *p, const struct record *rec)
+{
+    p->queued_count--;
+    p->queued_change_count -= rec->is_conf;
+    p->queued_bytes -= rec->payload.len;
+}
+
 static void record_free(struct proposals *p, struct record *rec)
 {
     list_remove(&rec->age);
-    if (rec->state == RECORD_QUEUED) {
-        p->queued_count--;
-        p->queued_bytes -= rec->payload.len;
-    } else {
+    if (rec->state == RECORD_QUEUED)
+        uncount_queued(p, rec);
+    else
         p->kept_bytes -= rec->payload.len;
-    }
     free_payload(&rec->payload);
     records_remove(p->records, rec);
 }
@@ -113,6 +119,7 @@ static void mark_queued(struct proposals *p, struct record *rec)
 {
     rec->state = RECORD_QUEUED;
     p->queued_count++;
+    p->queued_change_count += rec->is_conf;
     p->queued_bytes += rec->payload.len;
     list_remove(&rec->age);
     list_push_back(&p->queued, &rec->age);
@@ -199,6 +206,14 @@ static int hand_over(struct proposals *p, struct bytes payload, bool is_conf)
                : proposer_hand_over(p->args.proposer, payload, is_conf);
 }
 
+/* A new proposal does not overtake those that are queued, except that writes pass a membership
+ * change: it can wait for a hung member until its timeout. */
+static bool must_queue(const struct proposals *p, bool is_conf)
+{
+    return p->queued_count > (is_conf ? 0 : p->queued_change_count) ||
+           !roster_is_named(p->args.roster);
+}
+
 void proposals_add(struct proposals *p, const struct gateway_call *call, struct bytes payload)
 {
     struct proto_payload decoded;
@@ -215,9 +230,7 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, struct 
     rec = records_add(p->records, call);
     rec->is_conf = is_conf;
     rec->deadline_ms = self_now_ms(p->args.self) + p->args.self->request_timeout_ms;
-    /* A new proposal does not overtake those that are queued. */
-    out = p->queued_count != 0 || !roster_is_named(p->args.roster) ? -EAGAIN
-                                                                   : hand_over(p, payload, is_conf);
+    out = must_queue(p, is_conf) ? -EAGAIN : hand_over(p, payload, is_conf);
     if (out == 0) {
         mark_sent(p, rec, payload);
         consensus_arm(p->args.consensus);
@@ -233,23 +246,37 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, struct 
     }
 }
 
+static struct record *first_queued(struct proposals *p, bool writes_only)
+{
+    LIST_FOREACH(it, &p->queued) {
+        struct record *rec = LIST_ENTRY(it, struct record, age);
+
+        if (!writes_only || !rec->is_conf)
+            return rec;
+    }
+    return NULL;
+}
+
 void proposals_flush(struct proposals *p)
 {
+    bool change_waits = false;
+    struct record *rec;
+
     p->flush_due = false;
-    while (!list_empty(&p->queued) && roster_is_named(p->args.roster)) {
-        struct record *rec = LIST_ENTRY(p->queued.next, struct record, age);
+    while (roster_is_named(p->args.roster) && (rec = first_queued(p, change_waits)) != NULL) {
         int out = hand_over(p, rec->payload, rec->is_conf);
 
-        if (out == -EAGAIN)
-            return;
-        if (out != 0) {
+        if (out == 0) {
+            uncount_queued(p, rec);
+            mark_sent(p, rec, rec->payload);
+            consensus_arm(p->args.consensus);
+        } else if (out != -EAGAIN) {
             answer(p, rec, out);
-            continue;
+        } else if (rec->is_conf) {
+            change_waits = true;
+        } else {
+            return;
         }
-        p->queued_count--;
-        p->queued_bytes -= rec->payload.len;
-        mark_sent(p, rec, rec->payload);
-        consensus_arm(p->args.consensus);
     }
 }
 
@@ -379,13 +406,7 @@ void proposals_on_gateway_down(struct proposals *p, uint32_t gateway)
 
 bool proposals_change_waits(const struct proposals *p)
 {
-    const struct list *queued = &p->queued;
-
-    LIST_FOREACH(it, (struct list *)(uintptr_t)queued) {
-        if (LIST_ENTRY(it, struct record, age)->is_conf)
-            return true;
-    }
-    return false;
+    return p->queued_change_count != 0;
 }
 
 size_t proposals_pending_count(const struct proposals *p)

@@ -1,8 +1,11 @@
 """What clients and probes see of a member in each state."""
 
 import json
+import os
+import signal
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from lib import Cluster, error_of, expect, options, pb, throughout, until
 from protobuf_wire import msg
@@ -135,17 +138,77 @@ def test_member_with_a_hung_disk_lags():
         wait_state(member, "serving")
 
 
-def test_removal_does_not_rely_on_a_disk_that_has_just_hung():
+@options(cases=("idle", "busy"))
+def test_removal_does_not_rely_on_a_disk_that_has_just_hung(load):
+    """A busy follower is always a little behind, which does not make it an unhealthy one."""
     with Cluster(3, disks=True) as cluster:
         cluster.start()
         leader, (hung, healthy) = cluster.wait_leader(), cluster.followers()
         cluster.remove_member(cluster.add_member(learner=True))  # Now all have been connected for long enough.
         hung.disk.hang()
-        with leader.client() as client:
+        healthy.disk.slow(0.01)
+        with leader.client() as client, ThreadPoolExecutor(9) as pool:
             client.put("key", "value")
-            expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, healthy.id))) is not None)
+            removal = None
+
+            def write():
+                while removal is None or not removal.done():
+                    client.put("key", "value")
+
+            writers = [pool.submit(write) for _ in range(8 if load == "busy" else 0)]
+            removal = pool.submit(error_of, client.call, "Cluster/MemberRemove", msg((1, healthy.id)))
+            expect("the removal fails", removal.result() is not None)
+            for writer in writers:
+                writer.result()
             client.put("key", "value")
         cluster.heal()
+
+
+def test_writes_pass_a_membership_change_that_waits():
+    """With an election timeout of 4 s, the change waits for seconds before the hung member is known to lag."""
+    with Cluster(3, ["--election-timeout=4000"], disks=True) as cluster:
+        cluster.start()
+        leader, (hung, healthy) = cluster.wait_leader(), cluster.followers()
+        cluster.remove_member(cluster.add_member(learner=True))
+        hung.disk.hang()
+        with leader.client() as client, ThreadPoolExecutor(1) as pool:
+            client.put("key", "value")
+            removal = pool.submit(error_of, client.call, "Cluster/MemberRemove", msg((1, healthy.id)))
+            until("the change waits", lambda: "\netcd_server_proposals_pending 1\n" in leader.http("/metrics")[1])
+            for _ in range(3):
+                client.put("key", "value")
+            expect("the change still waits", not removal.done())
+            expect("the removal fails", removal.result() is not None)
+        cluster.heal()
+
+
+def test_lock_taken_elsewhere_outlasts_the_stranded_call():
+    with Cluster(3) as cluster:
+        cluster.start()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        with leader.client() as client, member.client() as stranded, ThreadPoolExecutor(1) as pool:
+            def lock(at, lease):
+                return at.call("/v3lockpb.Lock/Lock", msg((1, "lock"), (2, lease)), timeout=30)
+
+            def queue():
+                return [kv.lease for kv in client.range("lock/", prefix=True).kvs]
+
+            first, second = client.grant(300), client.grant(300)
+            lock(client, first)
+            waiter = pool.submit(error_of, lock, stranded, second)
+            until("the second client waits", lambda: len(queue()) == 2)
+            stored = next(p for p in member.processes() if "stored" in p["name"])
+            os.kill(stored["parent"], signal.SIGSTOP)
+            try:
+                os.kill(stored["pid"], signal.SIGKILL)
+                expect("the waiting call fails", waiter.result() is not None)
+                client.call("Lease/LeaseRevoke", msg((1, first)))
+                lock(client, second)
+            finally:
+                os.kill(stored["parent"], signal.SIGCONT)
+            wait_state(member, "serving")
+            stranded.put("key", "value")  # It follows whatever the member had held back.
+            expect("the holders", queue(), [second])
 
 
 @options(network=True, cases=("cut", "raftd", "stored"))
