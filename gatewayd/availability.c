@@ -165,6 +165,12 @@ bool availability_is_proxied(struct availability *a)
     return rules(a)->is_proxied && daemons_respond(a);
 }
 
+void availability_check_daemons(struct availability *a)
+{
+    a->raftd.answered_ms = a->stored.answered_ms = 0;
+    (void)daemons_respond(a);
+}
+
 bool availability_reaches_leader(struct availability *a)
 {
     enum member_state state = backend_status(a->gw->backend)->member_state;

@@ -27,7 +27,9 @@ void availability_refresh(struct availability *a);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
  * for the next time, since neither can report that it is paused. */
 bool availability_is_proxied(struct availability *a);
-/* Likewise, whether a keep-alive that waits here can get to a leader. */
+/* Has both checked now, however lately they have responded. */
+void availability_check_daemons(struct availability *a);
+/* Like availability_is_proxied, whether a keep-alive that waits here can get to a leader. */
 bool availability_reaches_leader(struct availability *a);
 
 #endif

@@ -258,8 +258,8 @@ static struct health_probe *probe_new(struct gatewayd *gw, struct http_req *req)
     struct health_probe *p = xcalloc(1, sizeof(*p));
 
     probe_begin(&p->base, gw, req, probe_free);
-    probe_next_call(&p->base, NULL);                 /* The deadline is for all checks together. */
-    (void)availability_is_proxied(gw->availability); /* By then, a silent daemon is known. */
+    probe_next_call(&p->base, NULL);              /* The deadline is for all checks together. */
+    availability_check_daemons(gw->availability); /* By then, a silent daemon is known. */
     return p;
 }
 

@@ -106,6 +106,7 @@ def test_probes_respond_while_paused(daemon):
     with Cluster(3) as cluster:
         cluster.start()
         member = cluster.followers()[0]
+        until("the member is healthy", lambda: member.http("/health")[0] == 200)  # A response just now must not count.
         paused = member.pause([daemon])
         try:
             # The request timeout of 7 s would exceed these.
