@@ -32,7 +32,7 @@ struct ping {
 struct availability {
     struct gatewayd *gw;
     struct loop_timer *stream_timer;
-    uint64_t unserved_ns; /* since when the member has not served; 0: it serves */
+    uint64_t unserved_ns; /* since when the member has not served everything; 0: it does */
     struct ping raftd, stored;
 };
 
@@ -61,10 +61,11 @@ static void end_streams(void *user)
 
 void availability_on_change(struct availability *a)
 {
-    server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE
-                                           : rules(a)->serves          ? HTTP_PARTLY_AVAILABLE
-                                                                       : HTTP_UNAVAILABLE);
-    if (rules(a)->serves) {
+    enum http_availability partly =
+        rules(a)->service != MEMBER_SERVES_NOTHING ? HTTP_PARTLY_AVAILABLE : HTTP_UNAVAILABLE;
+
+    server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE : partly);
+    if (rules(a)->service == MEMBER_SERVES_ALL) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
     } else if (a->unserved_ns == 0) {
@@ -78,21 +79,28 @@ static bool is_from_proxy(const struct server_request *r)
     return http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL;
 }
 
-/* Keep-alives go to the leader, so a lagging keyspace does not delay them. */
+/* No other member would do these better: keep-alives go to the leader, and a member that serves
+ * only for recovery sees no quorum. */
+static bool is_wanted_anyway(enum member_service service, const struct etcd_method *m)
+{
+    if (m->service == etcd_method_health_check.service)
+        return true;
+    if (service == MEMBER_SERVES_RECOVERY)
+        return m == &etcd_method_snapshot || m == &etcd_method_member_list;
+    return service != MEMBER_SERVES_NOTHING && m == &etcd_method_lease_keep_alive;
+}
+
 static bool is_unwanted(const struct availability *a, const struct server_request *r)
 {
-    const struct etcd_method *m = r->method;
-
-    return !rules(a)->takes_connections && m != NULL &&
-           m->service != etcd_method_health_check.service &&
-           !(m == &etcd_method_lease_keep_alive && rules(a)->serves);
+    return !rules(a)->takes_connections && r->method != NULL &&
+           !is_wanted_anyway(rules(a)->service, r->method);
 }
 
 /* Until its request has arrived, a range may be a serializable one. */
 static bool may_be_served(const struct availability *a, const struct server_request *r,
                           const struct bytes *message)
 {
-    return rules(a)->serves && r->method == &etcd_method_range &&
+    return rules(a)->service == MEMBER_SERVES_ALL && r->method == &etcd_method_range &&
            (message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0);
 }
 

@@ -166,6 +166,11 @@ static void log_change(const struct raftd *r, enum member_state from, enum membe
         log_warn("member state: slow; a WAL write takes %" PRIu64 " ms here and %" PRIu64
                  " ms on a quorum of the others",
                  f->disk_ms, f->quorum_disk_ms);
+    else if (to == MEMBER_IN_DOUBT)
+        log_warn("member state: in-doubt; serving only snapshots and the member list until there "
+                 "is a quorum: before it crashed, this member may have served entries up to "
+                 "%" PRIu64 ", and it knows only %" PRIu64 " to be committed",
+                 f->served_index, f->applied_index);
     else
         log_info("member state: %s (was %s)", member_rules(to)->name, member_rules(from)->name);
 }
@@ -212,13 +217,6 @@ static void tick_without_leader(struct raftd *r)
     note_served(r);
     if (status->stored_index == status->last_index) /* Otherwise the disk may hang. */
         served_write(&s->served, status->last_index, false);
-    if (s->wait_logged || s->standing.state != MEMBER_CATCHING_UP ||
-        s->facts.applied_index < s->facts.replay_index || !consensus_lacks_quorum(r->consensus))
-        return;
-    s->wait_logged = true;
-    log_warn("serving nothing until there is a quorum: before it crashed, this member may have "
-             "served entries up to %" PRIu64 ", and it knows only %" PRIu64 " to be committed",
-             s->facts.served_index, s->facts.applied_index);
 }
 
 /* Earlier releases order candidates by ID, and two that each expect the other to give way stall. */

@@ -20,7 +20,6 @@ struct raftd_state {
     uint64_t sync_count, sync_ns_sum; /* of the WAL, at the last tick */
     uint64_t synced_ms, sync_ms;      /* when it last completed writes, and how long each took */
     uint64_t leaderless_ticks;
-    bool wait_logged;
 };
 
 /* To be called before the core starts; blocks, and ends the process if it fails. */

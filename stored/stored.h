@@ -11,6 +11,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "lib/proto/member_state.h"
 #include "lib/util/buf.h"
 #include "stored/stored_conf.h"
 
@@ -66,7 +67,8 @@ struct stored {
     struct loop_hook *work_hook;
     struct buf scratch;
     bool ready;
-    struct stored_port *ports; /* stored_ipc.c */
+    enum member_service service; /* as the gatewayds are told */
+    struct stored_port *ports;   /* stored_ipc.c */
     uint64_t malformed_count;
 
     /* Each object uses only objects above it. */

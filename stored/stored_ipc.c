@@ -65,7 +65,7 @@ static void fill_hello(struct stored *s, struct buf *body)
                                     .applied_term = state.applied_term,
                                     .durable_index = kv_durable_index(stored_state_kv(s->state)),
                                     .chain_hash = state.chain_hash,
-                                    .has_served = s->ports != NULL,
+                                    .has_served = s->service == MEMBER_SERVES_ALL,
                                     .conf_state = buf_bytes(&members)});
 }
 
@@ -248,6 +248,16 @@ static int gateway_on_hello(void *user, struct bytes body)
     return 0;
 }
 
+static void tell_service(struct stored *s, struct stored_gateway *gw)
+{
+    struct buf *body = ipc_link_begin(gw->link, PROTO_SERVICE, 0);
+
+    if (body == NULL)
+        return; /* The gatewayd is told when it connects. */
+    proto_u64_encode(body, &(struct proto_u64){.value = s->service});
+    ipc_link_end(gw->link);
+}
+
 static void gateway_on_up(void *user)
 {
     struct stored_port *port = user;
@@ -255,6 +265,7 @@ static void gateway_on_up(void *user)
     port->gw->generation = port->hello_generation;
     stored_space_gateway_up(port->s->space);
     stored_auth_gateway_up(port->s->auth, port->gw);
+    tell_service(port->s, port->gw);
 }
 
 static void gateway_on_down(void *user)
@@ -371,20 +382,30 @@ static int listen_for_gateways(struct stored *s)
 
 int stored_ipc_start(struct stored *s)
 {
-    int r = s->args.holds_gateways ? 0 : listen_for_gateways(s);
+    int r = 0;
 
+    if (!s->args.holds_gateways) {
+        s->service = MEMBER_SERVES_ALL;
+        r = listen_for_gateways(s);
+    }
     return r < 0 ? r : dial_raftd(s);
 }
 
-/* Nothing reaches a client except over these links, and the state only moves forward from here. */
+/* The keyspace only moves forward, so a process that has served everything may go on doing so. */
 void stored_ipc_admit_gateways(struct stored *s)
 {
-    if (s->ports != NULL || !s->ready || stored_turn_is_stopping(s->turn) ||
-        !stored_raftd_is_caught_up(s->raftd) ||
-        !member_rules(stored_raftd_role(s->raftd)->member_state)->serves)
+    enum member_service service = member_rules(stored_raftd_role(s->raftd)->member_state)->service;
+
+    if (s->service == MEMBER_SERVES_ALL || s->service == service || !s->ready ||
+        stored_turn_is_stopping(s->turn) || !stored_raftd_is_caught_up(s->raftd))
         return;
-    if (listen_for_gateways(s) < 0)
+    s->service = service;
+    if (s->ports == NULL && listen_for_gateways(s) < 0) {
         stored_turn_fatal(s->turn, "cannot listen for gatewayd");
+        return;
+    }
+    for (uint64_t i = 0; i < s->gateways->count; i++)
+        tell_service(s, &s->gateways->items[i]);
 }
 
 void stored_ipc_stop(struct stored *s)

@@ -40,6 +40,7 @@ struct backend {
     struct list calls; /* starting order */
     uint64_t next_id;
     uint64_t stored_generation;
+    enum member_service service; /* as stored has told it over the link that is up */
     size_t inflight_bytes;
     bool unsent; /* some call may be waiting for a link */
     bool is_stopping;
@@ -116,6 +117,29 @@ static void send_raft_call(struct backend *b, struct backend_call *call)
     ipc_link_end(b->raftd);
 }
 
+static bool serves_all(const struct backend *b)
+{
+    return b->service == MEMBER_SERVES_ALL;
+}
+
+static bool is_served(const struct backend *b, enum proto_read_kind kind)
+{
+    switch (kind) {
+    case PROTO_READ_AUTH_IDENTITY:
+        return b->service != MEMBER_SERVES_NOTHING;
+    case PROTO_READ_LEASE_KEEP_ALIVE:
+    case PROTO_READ_LEASE_KEEP_ALIVE_SHARED:
+        return serves_all(b) || b->service == MEMBER_SERVES_KEEP_ALIVES;
+    case PROTO_READ_AUTH_NEED:
+    case PROTO_READ_SNAPSHOT:
+    case PROTO_READ_MEMBERS:
+    case PROTO_READ_MEMBER_TABLE:
+        return serves_all(b) || b->service == MEMBER_SERVES_RECOVERY;
+    default:
+        return serves_all(b);
+    }
+}
+
 /* Sends the call if its link takes it now. A proposal also needs stored: the answer comes from
  * there, and a proposal whose answer cannot arrive is better made later. */
 static bool try_send(struct backend *b, struct backend_call *call)
@@ -124,11 +148,13 @@ static bool try_send(struct backend *b, struct backend_call *call)
         return false;
     switch (call->type) {
     case BACKEND_PROPOSE:
-        if (!ipc_link_is_up(b->stored) || b->status.member_id == 0)
+        if (!serves_all(b) || b->status.member_id == 0)
             return false;
         send_propose(b, call);
         break;
     case BACKEND_READ:
+        if (!is_served(b, (enum proto_read_kind)call->kind))
+            return false;
         send_read(b, call);
         break;
     case BACKEND_RAFT_STATUS:
@@ -294,7 +320,7 @@ void backend_raft_call(struct backend *b, struct backend_call *call, enum proto_
 
 struct buf *backend_stored_begin(struct backend *b, uint16_t type, uint64_t id)
 {
-    return ipc_link_begin(b->stored, type, id);
+    return serves_all(b) ? ipc_link_begin(b->stored, type, id) : NULL;
 }
 
 void backend_stored_end(struct backend *b)
@@ -471,8 +497,8 @@ static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
     b->status = status;
     if (member_is_under_repair(status.member_state))
         b->status.leader_id = 0;
-    /* stored admits gatewayd only once it serves, which a new raftd has yet to hear. */
-    if (status.member_state == MEMBER_STARTING && ipc_link_is_up(b->stored) && status.term == 0)
+    /* A new raftd has yet to hear that stored serves. */
+    if (status.member_state == MEMBER_STARTING && serves_all(b) && status.term == 0)
         b->status.member_state = MEMBER_NO_QUORUM;
     send_waiting(b);
     if (b->args.on_change != NULL)
@@ -534,7 +560,7 @@ static void on_auth_changed(struct backend *b, const struct ipc_frame *frame)
 
 bool backend_auth_is_off(const struct backend *b)
 {
-    return b->auth_known && !b->auth.enabled;
+    return serves_all(b) && b->auth_known && !b->auth.enabled;
 }
 
 const struct proto_auth_state *backend_auth_state(const struct backend *b)
@@ -544,7 +570,32 @@ const struct proto_auth_state *backend_auth_state(const struct backend *b)
 
 bool backend_v2_auth_is_off(const struct backend *b)
 {
-    return b->auth_known && !b->auth.v2_enabled;
+    return serves_all(b) && b->auth_known && !b->auth.v2_enabled;
+}
+
+static void on_up(void *user)
+{
+    struct backend *b = user;
+
+    b->unsent = true;
+    send_waiting(b);
+    if (b->args.on_change != NULL)
+        b->args.on_change(b->args.user);
+}
+
+static void on_service(struct backend *b, const struct ipc_frame *frame)
+{
+    struct proto_u64 service;
+
+    if (proto_u64_decode(frame->body, &service) != 0 || service.value > MEMBER_SERVES_ALL)
+        return;
+    assert(!serves_all(b));
+    b->service = (enum member_service)service.value;
+    if (serves_all(b) && b->args.watch_ops != NULL)
+        b->args.watch_ops->up(b->args.user);
+    if (serves_all(b) && b->args.v2_wait_ops != NULL)
+        b->args.v2_wait_ops->up(b->args.user);
+    on_up(b);
 }
 
 static void on_frame(void *user, const struct ipc_frame *frame)
@@ -581,6 +632,9 @@ static void on_frame(void *user, const struct ipc_frame *frame)
         break;
     case PROTO_RAFT_CALLED:
         on_raft_called(b, frame);
+        break;
+    case PROTO_SERVICE:
+        on_service(b, frame);
         break;
     case PROTO_SPACE:
         on_space(b, frame);
@@ -655,16 +709,6 @@ static int on_stored_hello(void *user, struct bytes body)
     return r;
 }
 
-static void on_up(void *user)
-{
-    struct backend *b = user;
-
-    b->unsent = true;
-    send_waiting(b);
-    if (b->args.on_change != NULL)
-        b->args.on_change(b->args.user);
-}
-
 /* Proposals under way have an unknown outcome, whichever of the two daemons they were with. */
 static void fail_sent(struct backend *b, enum backend_call_type type)
 {
@@ -687,7 +731,7 @@ static void on_raftd_down(void *user)
     struct backend *b = user;
 
     b->status.leader_id = 0;
-    if (member_rules(b->status.member_state)->serves && !b->status.is_removed)
+    if (member_serves_all(b->status.member_state) && !b->status.is_removed)
         b->status.member_state = MEMBER_NO_QUORUM;
     fail_sent(b, BACKEND_PROPOSE);
     fail_sent(b, BACKEND_RAFT_STATUS);
@@ -700,26 +744,16 @@ static void on_raftd_down(void *user)
         b->args.on_change(b->args.user);
 }
 
-static void on_stored_up(void *user)
-{
-    struct backend *b = user;
-
-    if (b->args.watch_ops != NULL)
-        b->args.watch_ops->up(b->args.user);
-    if (b->args.v2_wait_ops != NULL)
-        b->args.v2_wait_ops->up(b->args.user);
-    on_up(user);
-}
-
 static void on_stored_down(void *user)
 {
     struct backend *b = user;
+    bool served_all = serves_all(b);
 
     b->auth_known = false;
-
-    if (b->args.watch_ops != NULL)
+    b->service = MEMBER_SERVES_NOTHING;
+    if (served_all && b->args.watch_ops != NULL)
         b->args.watch_ops->down(b->args.user);
-    if (b->args.v2_wait_ops != NULL)
+    if (served_all && b->args.v2_wait_ops != NULL)
         b->args.v2_wait_ops->down(b->args.user);
     fail_sent(b, BACKEND_PROPOSE);
     fail_sent(b, BACKEND_READ);
@@ -744,7 +778,7 @@ static const struct ipc_link_ops raftd_ops = {
 static const struct ipc_link_ops stored_ops = {
     .fill_hello = fill_hello,
     .on_hello = on_stored_hello,
-    .on_up = on_stored_up,
+    .on_up = on_up,
     .on_down = on_stored_down,
     .on_frame = on_frame,
     .on_writable = on_writable,
@@ -799,7 +833,7 @@ void backend_free(struct backend *b)
 
 bool backend_ready(const struct backend *b)
 {
-    return ipc_link_is_up(b->raftd) && ipc_link_is_up(b->stored) && b->status.member_id != 0;
+    return ipc_link_is_up(b->raftd) && serves_all(b) && b->status.member_id != 0;
 }
 
 size_t backend_call_count(const struct backend *b)

@@ -8,6 +8,7 @@
  * - a proposal not sent yet, and any read of which no byte arrived, waits for the daemon to come
  *   back and is sent then: reads change nothing, so sending twice is safe;
  * - a read in the middle of its answer ends with OUT_TIMEOUT_CONN_LOST.
+ * A call waits in the same way while stored serves only others (enum member_service).
  * A call that is not over after the request timeout (etcd: 5 s + 2 x election timeout) or its own
  * shorter deadline ends with OUT_TIMEOUT.
  *
@@ -124,7 +125,7 @@ void backend_cancel(struct backend *b, struct backend_call *call);
 /* The caller consumed the answer up to call->received_bytes: lets stored send more. */
 void backend_consumed(struct backend *b, struct backend_call *call);
 
-/* A message to stored: append the body to what begin returns, then end. NULL: the link is down. */
+/* A message to stored: append the body to what begin returns, then end. NULL unless stored serves everything. */
 struct buf *backend_stored_begin(struct backend *b, uint16_t type, uint64_t id);
 void backend_stored_end(struct backend *b);
 /* The same to raftd. NULL also if raftd is not reading. */
@@ -132,11 +133,12 @@ struct buf *backend_raftd_begin(struct backend *b, uint16_t type, uint64_t id);
 void backend_raftd_end(struct backend *b);
 
 bool backend_call_active(const struct backend_call *call);
-bool backend_ready(const struct backend *b); /* both links are up and the member id is known */
+/* Both links are up, stored serves everything, and the member ID is known. */
+bool backend_ready(const struct backend *b);
 size_t backend_call_count(const struct backend *b);
 uint64_t backend_stored_generation(const struct backend *b); /* of the last one that connected */
 
-/* stored said so, over the link that is up. */
+/* stored said so, over the link that is up, and serves everything. */
 bool backend_auth_is_off(const struct backend *b);
 /* What stored announced last, also while it is down; all zero before that. */
 const struct proto_auth_state *backend_auth_state(const struct backend *b);

@@ -128,7 +128,7 @@ static char *state_error(const struct health_probe *p)
 
     if (member_is_under_repair(raft->member_state))
         return xasprintf("REPAIR: %s", raft->repair);
-    if (needs_quorum ? rules->is_healthy : rules->serves)
+    if (needs_quorum ? rules->is_healthy : rules->service == MEMBER_SERVES_ALL)
         return NULL;
     if (!p->is_serializable && (raft->leader_id == 0 || raft->member_state == MEMBER_NO_QUORUM))
         return xstrdup(p->health ? "RAFT NO LEADER" : grpc_status_of_outcome(OUT_NO_LEADER).text);
@@ -208,6 +208,12 @@ static void on_range(struct backend_call *backend, int outcome, struct bytes par
         check_done(p, p->health ? xasprintf("RANGE ERROR:%s", text) : xstrdup(text));
 }
 
+static bool waits_for_the_cluster(enum member_state state)
+{
+    return state == MEMBER_JOINING || state == MEMBER_REPLAYING || state == MEMBER_IN_DOUBT ||
+           state == MEMBER_CATCHING_UP;
+}
+
 static void run_next(struct health_probe *p)
 {
     const struct proto_raft_status *raft = backend_status(p->base.gw->backend);
@@ -215,8 +221,7 @@ static void run_next(struct health_probe *p)
     char *error;
 
     /* A restart would only make such a member begin again. */
-    if (is_livez &&
-        (raft->member_state == MEMBER_JOINING || raft->member_state == MEMBER_CATCHING_UP)) {
+    if (is_livez && waits_for_the_cluster(raft->member_state)) {
         check_done(p, NULL);
         return;
     }

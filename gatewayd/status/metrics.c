@@ -181,7 +181,7 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                 http->connections);
     metrics_u64(b, "conclave_gateway_protocol_errors_total", "counter",
                 "Malformed input that ended a connection or a request.", http->protocol_errors);
-    put_member_state(b, s->have_raft || !member_rules(state)->serves ? state : MEMBER_STALLED);
+    put_member_state(b, s->have_raft || !member_serves_all(state) ? state : MEMBER_STALLED);
     if (!s->have_store)
         return;
     metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Values held in memory.",
@@ -412,7 +412,7 @@ static void on_raft_text(struct backend_call *backend, int outcome, struct bytes
     struct scrape *s = CONTAINER_OF(backend, struct scrape, base.backend);
 
     buf_append_bytes(&s->out, part);
-    if (!member_rules(backend_status(s->base.gw->backend)->member_state)->serves) {
+    if (!member_serves_all(backend_status(s->base.gw->backend)->member_state)) {
         s->have_store = false;
         render(s);
         return;

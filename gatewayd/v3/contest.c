@@ -88,7 +88,7 @@ void contests_abandon(struct gatewayd *gw)
 
 static bool member_serves(const struct contest *c)
 {
-    return member_rules(backend_status(c->call->gw->backend)->member_state)->serves;
+    return member_serves_all(backend_status(c->call->gw->backend)->member_state);
 }
 
 static void free_contest(struct grpc_call *call)

@@ -86,6 +86,13 @@ void http_steer_fini(struct http_server *server)
     loop_timer_free(server->hold_timer);
 }
 
+static void hold_until(struct http_conn *conn, uint64_t until_ms)
+{
+    conn->held_until_ms = until_ms;
+    if (!loop_timer_active(conn->server->hold_timer))
+        loop_timer_start(conn->server->hold_timer, HOLD_TICK_MS, HOLD_TICK_MS);
+}
+
 void http_steer_hold(struct http_conn *conn)
 {
     struct http_server *server = conn->server;
@@ -97,13 +104,11 @@ void http_steer_hold(struct http_conn *conn)
     r = hmap_get(&server->returning, host_of(conn));
     if (r != NULL && r->count != 0 && now_ms < r->until_ms) {
         r->count--;
-        conn->held_until_ms =
-            server->availability == HTTP_UNAVAILABLE ? UINT64_MAX : now_ms + PARTLY_HOLD_MS;
+        hold_until(conn,
+                   server->availability == HTTP_UNAVAILABLE ? UINT64_MAX : now_ms + PARTLY_HOLD_MS);
     } else {
-        conn->held_until_ms = now_ms + HOLD_MS;
+        hold_until(conn, now_ms + HOLD_MS);
     }
-    if (!loop_timer_active(server->hold_timer))
-        loop_timer_start(server->hold_timer, HOLD_TICK_MS, HOLD_TICK_MS);
 }
 
 static void expect_return(struct http_conn *conn)
@@ -124,14 +129,26 @@ static void expect_return(struct http_conn *conn)
 
 void http_server_set_availability(struct http_server *server, enum http_availability availability)
 {
+    uint64_t until_ms;
+
     if (server->availability == availability)
         return;
     server->availability = availability;
     if (availability == HTTP_UNAVAILABLE)
         return;
-    forget_hosts(server);
-    LIST_FOREACH(it, &server->conns)
-        http_steer_release(LIST_ENTRY(it, struct http_conn, link));
+    /* A call that is released now would fail if it were turned away again, and the server may be
+     * available in a moment. */
+    until_ms = loop_now_ms(server->loop) + PARTLY_HOLD_MS;
+    if (availability == HTTP_AVAILABLE)
+        forget_hosts(server);
+    LIST_FOREACH(it, &server->conns) {
+        struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
+
+        if (availability == HTTP_AVAILABLE)
+            http_steer_release(conn);
+        else if (conn->held_until_ms > until_ms)
+            hold_until(conn, until_ms);
+    }
 }
 
 bool http_req_turn_away(struct http_req *req)

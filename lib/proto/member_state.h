@@ -22,7 +22,17 @@ enum member_state {
     MEMBER_REPAIRING_KEYSPACE = 9,
     MEMBER_REPAIRING_WAL = 10,
     MEMBER_REMOVED = 11,
+    MEMBER_REPLAYING = 12,
+    MEMBER_IN_DOUBT = 13,
     MEMBER_STATE_COUNT
+};
+
+/* What clients get from the keyspace. The two partial services exclude each other. */
+enum member_service {
+    MEMBER_SERVES_NOTHING,
+    MEMBER_SERVES_RECOVERY,    /* snapshots and the member list */
+    MEMBER_SERVES_KEEP_ALIVES, /* They go to the leader. */
+    MEMBER_SERVES_ALL,         /* also serializable reads and watches */
 };
 
 /* What a membership change may rely on. Each value includes the one before it. */
@@ -42,7 +52,7 @@ enum member_leads {
 struct member_rules {
     const char *name;
     bool takes_connections; /* of gRPC clients, other than for status and health */
-    bool serves;            /* serializable reads, watches and decisions about permissions */
+    enum member_service service;
     bool is_healthy;
     enum member_counts counts;
     enum member_leads leads;
@@ -50,6 +60,11 @@ struct member_rules {
 };
 
 const struct member_rules *member_rules(enum member_state state);
+
+static inline bool member_serves_all(enum member_state state)
+{
+    return member_rules(state)->service == MEMBER_SERVES_ALL;
+}
 
 static inline bool member_is_under_repair(enum member_state state)
 {

@@ -16,6 +16,7 @@ static const struct fact internal[] = {
     {"is_under_repair", "conclave_repair_in_progress", true},
     {"is_stalled", "conclave_raftd_stored_stalled", true},
     {"is_joining", "conclave_member_state{state=\"joining\"", true},
+    {"is_replaying", "conclave_member_state{state=\"replaying\"", true},
     {"is_catching_up", "conclave_member_state{state=\"catching-up\"", true},
     {"is_lagging", "conclave_member_state{state=\"lagging\"", true},
     {"has_alarm", "conclave_alarm_active", true},

@@ -80,8 +80,8 @@ static const char *state_of(const struct subject *subject, const struct evidence
         return "stalled";
     if (!field_flag(e->facts, "has_leader"))
         return "no leader";
-    if (field_flag(e->facts, "is_joining") || field_flag(e->facts, "is_catching_up") ||
-        field_flag(e->facts, "is_lagging"))
+    if (field_flag(e->facts, "is_joining") || field_flag(e->facts, "is_replaying") ||
+        field_flag(e->facts, "is_catching_up") || field_flag(e->facts, "is_lagging"))
         return "catching up";
     return subject->leader != NULL && !is_connected(subject, e) ? "cut off" : "up";
 }

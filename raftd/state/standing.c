@@ -60,16 +60,6 @@ static void follow_leader(struct standing *s, const struct standing_facts *f)
     }
 }
 
-/* A read index covers all that any member has served. Without a quorum the member's own record has
- * to do, but not before a leader has had the time to show how old that state is. */
-static bool has_caught_up(const struct standing *s, const struct standing_facts *f)
-{
-    if (f->start_index != 0 && f->applied_index >= f->start_index)
-        return true;
-    return f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms &&
-           f->applied_index >= f->served_index;
-}
-
 static enum member_state state_once_served(const struct standing *s, const struct standing_facts *f)
 {
     if (f->is_removed)
@@ -85,6 +75,19 @@ static enum member_state state_once_served(const struct standing *s, const struc
     return s->disk_is_slow ? MEMBER_SLOW : MEMBER_SERVING;
 }
 
+/* A read index covers all that any member has served. Without a quorum the member's own record has
+ * to do, but not before a leader has had the time to show how old that state is. */
+static enum member_state state_after_start(const struct standing *s, const struct standing_facts *f)
+{
+    bool is_alone = f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms;
+
+    if (f->start_index != 0 && f->applied_index >= f->start_index)
+        return state_once_served(s, f);
+    if (f->applied_index < f->served_index)
+        return is_alone ? MEMBER_IN_DOUBT : MEMBER_REPLAYING;
+    return is_alone ? state_once_served(s, f) : MEMBER_CATCHING_UP;
+}
+
 static enum member_state decide(const struct standing *s, const struct standing_facts *f)
 {
     if (f->has_lost_log)
@@ -97,12 +100,10 @@ static enum member_state decide(const struct standing *s, const struct standing_
     if (!f->has_keyspace || f->keyspace_is_stalled)
         return MEMBER_STARTING;
     if (f->applied_index < f->replay_index)
-        return MEMBER_CATCHING_UP;
+        return MEMBER_REPLAYING;
     if (f->keyspace_has_served)
         return state_once_served(s, f);
-    if (!f->is_named)
-        return MEMBER_JOINING;
-    return has_caught_up(s, f) ? state_once_served(s, f) : MEMBER_CATCHING_UP;
+    return f->is_named ? state_after_start(s, f) : MEMBER_JOINING;
 }
 
 enum member_state standing_update(struct standing *s, const struct standing_facts *f)
@@ -116,7 +117,7 @@ enum member_state standing_update(struct standing *s, const struct standing_fact
     follow_disk(s, f);
     follow_leader(s, f);
     s->state = decide(s, f);
-    s->has_served = s->has_served || member_rules(s->state)->serves;
+    s->has_served = s->has_served || member_serves_all(s->state);
     s->updated_ms = f->now_ms;
     return s->state;
 }

@@ -17,7 +17,7 @@ struct standing_facts {
     bool has_lost_log, has_lost_keyspace;
     bool has_keyspace;        /* The core runs, and stored is connected. */
     bool keyspace_is_stalled; /* stored is connected, but makes no progress. */
-    bool keyspace_has_served; /* This stored process has admitted clients. */
+    bool keyspace_has_served; /* This stored process serves everything. */
     bool receives_snapshot;
 
     bool is_named; /* The keyspace lists this member with the name that it published. */
@@ -42,7 +42,7 @@ struct standing_facts {
 /* All zero at the start of a process. The fields are for reading. */
 struct standing {
     enum member_state state;
-    bool has_served;   /* This process has been in a state that serves. */
+    bool has_served;   /* This process has been in a state that serves everything. */
     bool disk_is_slow; /* much slower than a quorum's */
     bool is_lagging;
     uint64_t updated_ms;

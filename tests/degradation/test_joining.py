@@ -1,6 +1,7 @@
 """A member serves nothing from a state that is older than its admission, or than one that it has served."""
 
 import json
+import pathlib
 import shutil
 
 from lib import Cluster, Failure, error_of, expect, options, pb, until
@@ -80,6 +81,65 @@ def test_crash_without_quorum_serves_nothing_older():
             if other is not member:
                 other.start()
         expect("the keys with a quorum", first_response(member, SECRET).get("count"), "1")
+
+
+def test_member_in_doubt_gives_a_snapshot():
+    """With an election timeout of 4 s, the leader still counts on its followers when it crashes."""
+    with Cluster(3, ["--election-timeout=4000"]) as cluster:
+        cluster.start()
+        leader, followers = cluster.wait_leader(), cluster.followers()
+        with leader.client() as client:
+            client.put("secret", "value")
+            for follower in followers:
+                follower.crash()
+            expect("a put without a quorum fails", error_of(client.put, "other", "value", timeout=0.5) is not None)
+        leader.crash()
+        leader.flags.append("--election-timeout=1000")
+        leader.start()
+        leader.wait_state("in-doubt")
+        with leader.client() as client:
+            expect("the members", len(client.call("Cluster/MemberList", b"", pb.MemberListResponse).members), 3)
+            with client.stream("Maintenance/Snapshot", pb.SnapshotResponse, 30) as stream:
+                stream.send(b"")
+                stream.half_close()
+                expect("the snapshot has the key", b"secret" in b"".join(part.blob for part in stream))
+            expect("a read fails", error_of(client.get, "secret", serializable=True, timeout=1) is not None)
+        expect("/livez", leader.http("/livez")[0], 200)
+        for follower in followers:
+            follower.start()
+        expect("the keys with a quorum", first_response(leader, SECRET).get("count"), "1")
+
+
+@options(network=True, cases=("open", "auth"))
+def test_member_that_catches_up_takes_only_keep_alives(access):
+    """With an election timeout of 4 s, the member waits 8 s for a leader, and its disk hangs before it finds one."""
+    with Cluster(3, ["--election-timeout=4000"], disks=True) as cluster:
+        key = pathlib.Path(cluster.dir, "jwt.key")  # A simple token would be lost with the restart.
+        key.write_text("k" * 64)
+        cluster.flags.append(f"--auth-token=jwt,priv-key={key},sign-method=HS256")
+        cluster.start()
+        if access == "auth":
+            cluster.enable_auth()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        with cluster.client(member) as client, leader.client() as other:
+            client.put("secret", "value")
+            known = client.grant(300)
+            member.stop()
+            missed = other.grant(200)
+            cluster.links.cut(member)
+            member.start()
+            member.wait_state("catching-up")
+            member.disk.hang()
+            cluster.links.heal()
+            for lease, ttl in ((known, 300), (missed, 200)):
+                until("a keep-alive succeeds", lambda lease=lease: error_of(client.keep_alive, lease) is None)
+                expect("the TTL", client.keep_alive(lease), ttl)
+            expect("a read fails", error_of(client.get, "secret", serializable=True, timeout=1) is not None)
+            for path, body in (("/v3/kv/range", SECRET), ("/v3/maintenance/snapshot", "{}"), ("/v2/members", None)):
+                expect(f"{path} waits", member.http(path, body, 1)[0], 0)
+            expect("the state", member.state_name(), "catching-up")
+            cluster.heal()
+            member.wait_state("serving")
 
 
 @options(cases=("stop", "crash"))

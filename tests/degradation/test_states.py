@@ -11,16 +11,6 @@ from lib import Cluster, error_of, expect, options, pb, throughout, until
 from protobuf_wire import msg
 
 
-def state_of(member):
-    text = member.http("/metrics")[1]
-    return next((line.split('"')[1] for line in text.splitlines()
-                 if line.startswith("conclave_member_state{") and line.endswith(" 1")), None)
-
-
-def wait_state(member, *states):
-    until(lambda: f"{member} is {' or '.join(states)}, not {state_of(member)}", lambda: state_of(member) in states)
-
-
 def make_repair_wait(cluster):
     """Returns a member that has lost its WAL and cannot reach the others."""
     member = cluster.followers()[0]
@@ -28,7 +18,7 @@ def make_repair_wait(cluster):
     member.lose_wal()
     cluster.links.cut(member)
     member.start()
-    wait_state(member, "repairing-wal")
+    member.wait_state("repairing-wal")
     return member
 
 
@@ -54,7 +44,7 @@ def test_clients_avoid_a_member_under_repair():
             done = subprocess.run(["etcdctl", "--endpoints", ",".join(m.address for m in cluster.members), "put", "k", "v"],
                                   capture_output=True, text=True, timeout=60, check=False, env={"ETCDCTL_API": "3", "PATH": "/usr/bin"})
             expect(f"etcdctl put {i}: {done.stderr}", done.returncode, 0)
-        expect("the state", state_of(member), "repairing-wal")
+        expect("the state", member.state_name(), "repairing-wal")
 
 
 @options(network=True)
@@ -93,12 +83,12 @@ def test_cut_off_member_serves_what_it_has():
         with member.client() as client:
             client.put("key", "value")
             cluster.links.cut(member)
-            wait_state(member, "no-quorum")
+            member.wait_state("no-quorum")
             expect("a serializable read", client.get("key", serializable=True)[0].value, b"value")
         expect("/health", member.http("/health"), (503, '{"health":"false","reason":"RAFT NO LEADER"}\n'))
         expect("/livez", member.http("/livez")[0], 200)
         cluster.heal()
-        wait_state(member, "serving")
+        member.wait_state("serving")
 
 
 @options(cases=("raftd", "stored"))
@@ -116,7 +106,7 @@ def test_probes_respond_while_paused(daemon):
             expect(f"the status says what it lacks: {text}", (code, len(json.loads(text)["errors"])), (200, 1))
         finally:
             member.resume(paused)
-        wait_state(member, "serving")
+        member.wait_state("serving")
 
 
 def test_member_with_a_hung_disk_lags():
@@ -126,8 +116,8 @@ def test_member_with_a_hung_disk_lags():
         member.disk.hang()
         with leader.client() as client:
             client.put("key", "value")
-        wait_state(member, "slow", "lagging")
-        wait_state(member, "lagging")
+        member.wait_state("slow", "lagging")
+        member.wait_state("lagging")
         with cluster.client() as client:
             throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 2)
         with cluster.client() as client:
@@ -136,7 +126,7 @@ def test_member_with_a_hung_disk_lags():
             expect("a linearizable read fails", error_of(client.get, "key") is not None)
             expect("a serializable read", error_of(client.get, "key", serializable=True, timeout=15), None)
         cluster.heal()
-        wait_state(member, "serving")
+        member.wait_state("serving")
 
 
 @options(cases=("idle", "busy"))
@@ -207,7 +197,7 @@ def test_lock_taken_elsewhere_outlasts_the_stranded_call():
                 lock(client, second)
             finally:
                 os.kill(stored["parent"], signal.SIGCONT)
-            wait_state(member, "serving")
+            member.wait_state("serving")
             stranded.put("key", "value")  # It follows whatever the member had held back.
             expect("the holders", queue(), [second])
 

@@ -59,9 +59,12 @@ class Stream:
     def send(self, request):
         self._requests.put(request)
 
+    def half_close(self):
+        self._requests.put(None)
+
     def close(self):
         self._call.cancel()
-        self._requests.put(None)
+        self.half_close()
 
 
 class Client:

@@ -107,6 +107,14 @@ class Member(harness.Member):
         found = re.search(rf"^{re.escape(name)} (\S+)$", self.http("/metrics")[1], re.MULTILINE)
         return float(found[1]) if found else None
 
+    def state_name(self):
+        """None if the member does not respond."""
+        found = re.search(r'^conclave_member_state{state="(.*)"} 1$', self.http("/metrics")[1], re.MULTILINE)
+        return found and found[1]
+
+    def wait_state(self, *names):
+        until(lambda: f"{self} is {' or '.join(names)}, not {self.state_name()}", lambda: self.state_name() in names)
+
 
 def _certificates():
     from tls import EXTENSIONS, Certs  # Importing it loads other tests, which takes time.

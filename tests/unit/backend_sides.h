@@ -10,6 +10,7 @@
 #include <unistd.h>
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/member_state.h"
 #include "lib/proto/messages.h"
 
 enum { MEMBER = 7, CLUSTER = 9, FRAMES_MAX = 64 };
@@ -20,6 +21,7 @@ struct side {
     char url[96];
     struct ipc_link *link;
     bool up;
+    bool holds_service; /* The test calls side_serve. */
     struct {
         uint16_t type;
         uint64_t id;
@@ -44,9 +46,20 @@ static inline int side_on_hello(void *user, struct bytes body)
     return proto_hello_decode(body, &hello);
 }
 
+static inline void side_serve(struct side *s, enum member_service service)
+{
+    proto_u64_encode(ipc_link_begin(s->link, PROTO_SERVICE, 0),
+                     &(struct proto_u64){.value = service});
+    ipc_link_end(s->link);
+}
+
 static inline void side_on_up(void *user)
 {
-    ((struct side *)user)->up = true;
+    struct side *s = user;
+
+    s->up = true;
+    if (s->daemon == PROTO_DAEMON_STORED && !s->holds_service)
+        side_serve(s, MEMBER_SERVES_ALL);
 }
 
 static inline void side_on_down(void *user)

@@ -19,6 +19,7 @@ static const char *yes(bool value)
 
 Test(member_state, the_architecture_shows_the_table)
 {
+    static const char *const serves[] = {"nothing", "recovery", "keep-alives", "all"};
     static const char *const counts[] = {"no", "as a vote", "fully"};
     static const char *const leads[] = {"never", "last", "if elected", "freely"};
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
@@ -30,7 +31,7 @@ Test(member_state, the_architecture_shows_the_table)
         CLEANUP(freep) char *head = xasprintf("\n| `%s` |", r->name);
         CLEANUP(freep)
         char *cells = xasprintf("| %s | %s | %s | %s | %s | %s |\n", yes(r->takes_connections),
-                                yes(r->serves), yes(r->is_healthy), counts[r->counts],
+                                serves[r->service], yes(r->is_healthy), counts[r->counts],
                                 leads[r->leads], yes(r->is_proxied));
         const char *row = strstr((const char *)page.data, head);
 
@@ -99,7 +100,12 @@ Test(member_state, a_start_without_a_quorum_serves_nothing_older)
     cr_expect_eq(after(&sure, 1000), MEMBER_CATCHING_UP);
     cr_expect_eq(after(&sure, 1000), MEMBER_NO_QUORUM);
     unsure.f.served_index = 11;
-    cr_expect_eq(after(&unsure, 60000), MEMBER_CATCHING_UP);
+    cr_expect_eq(after(&unsure, 1000), MEMBER_REPLAYING);
+    cr_expect_eq(after(&unsure, 60000), MEMBER_IN_DOUBT);
+    unsure.f.has_quorum = true;
+    cr_expect_eq(after(&unsure, 60000), MEMBER_REPLAYING);
+    unsure.f.applied_index = 11;
+    cr_expect_eq(after(&unsure, 0), MEMBER_CATCHING_UP);
     new.f.is_named = false;
     cr_expect_eq(after(&new, 60000), MEMBER_JOINING);
 }
