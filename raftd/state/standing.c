@@ -97,7 +97,8 @@ static enum member_state decide(const struct standing *s, const struct standing_
     /* Requests wait for a stored that restarts quickly. It admits none until it has replayed. */
     if (s->has_served && f->now_ms - s->keyspace_ms < f->election_ms)
         return state_once_served(s, f);
-    if (!f->has_keyspace || f->keyspace_is_stalled)
+    /* A stalled member should not campaign. With a leader it does not, and keep-alives get there. */
+    if (!f->has_keyspace || (f->keyspace_is_stalled && !f->has_quorum))
         return MEMBER_STARTING;
     if (f->applied_index < f->replay_index)
         return MEMBER_REPLAYING;

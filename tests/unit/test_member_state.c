@@ -89,6 +89,9 @@ Test(member_state, a_start_waits_for_the_read_index)
     cr_expect_eq(after(&m, 60000), MEMBER_CATCHING_UP);
     m.f.start_index = 20;
     cr_expect_eq(after(&m, 60000), MEMBER_CATCHING_UP);
+    m.f.keyspace_is_stalled = true;
+    cr_expect_eq(after(&m, 60000), MEMBER_CATCHING_UP);
+    m.f.keyspace_is_stalled = false;
     m.f.applied_index = 20;
     cr_expect_eq(after(&m, 0), MEMBER_SERVING);
 }
