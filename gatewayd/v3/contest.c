@@ -22,6 +22,7 @@ enum {
     SORT_DESCEND = 2,
     SORT_BY_CREATE = 2,
     TARGET_CREATE = 1,
+    TARGET_MOD = 2,
 };
 
 /* A key on its way out, after its call has ended. */
@@ -54,14 +55,20 @@ static void on_withdrawn(struct backend_call *backend, int outcome, struct bytes
     withdrawal_free(w); /* whatever came of it: the lease is the last resort */
 }
 
+/* The deletion may commit late. By then the client may have repeated its call at another member,
+ * and hold the lock with that very key. That call has put the key again, so this one fails. */
 static void withdraw(struct contest *c)
 {
     struct withdrawal *w = xcalloc(1, sizeof(*w));
     struct gatewayd *gw = c->call->gw;
     CLEANUP(buf_fini) struct buf delete = BUF_INIT;
+    CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
     pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&c->key));
-    contest_put_compare(&w->body, buf_bytes(&c->key), c->rev);
+    pb_put_u64(&compare, PB_COMPARE__TARGET, TARGET_MOD);
+    pb_put_bytes(&compare, PB_COMPARE__KEY, buf_bytes(&c->key));
+    pb_put_i64(&compare, PB_COMPARE__MOD_REVISION, c->put_rev);
+    pb_put_message(&w->body, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
     contest_put_op(&w->body,
                    &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
                                         PB_REQUEST_OP__REQUEST_DELETE_RANGE, buf_bytes(&delete)});
@@ -86,18 +93,11 @@ void contests_abandon(struct gatewayd *gw)
 
 /* ---- life ---- */
 
-static bool member_serves(const struct contest *c)
-{
-    return member_serves_all(backend_status(c->call->gw->backend)->member_state);
-}
-
 static void free_contest(struct grpc_call *call)
 {
     struct contest *c = call->state;
 
-    /* A member that does not serve would delete the key late. By then the client may have repeated
-     * its call at another member, and hold the lock with that very key. */
-    if (c->rev != 0 && member_serves(c))
+    if (c->rev != 0)
         withdraw(c);
     watches_stream_close(c->stream);
     buf_fini(&c->prefix);
@@ -191,7 +191,8 @@ void contest_fail_text(struct contest *c, const char *text)
 void contest_fail(struct contest *c, int outcome)
 {
     /* Without a key in the queue, the call may be repeated at another member. */
-    bool is_unserved = outcome == OUT_NO_LEADER && c->rev == 0 && !member_serves(c);
+    bool is_unserved = outcome == OUT_NO_LEADER && c->rev == 0 &&
+                       !member_serves_all(backend_status(c->call->gw->backend)->member_state);
 
     if ((outcome == OUT_NOT_PROPOSED || is_unserved) && !c->call->base.ended)
         grpc_fail_outcome(c->call, outcome);
@@ -309,6 +310,61 @@ void contest_lease(struct contest *c, void (*then)(struct contest *c))
     buf_clear(&c->body);
     lease_grant_encode(c->call->gw, &c->body, 0, SESSION_TTL_S);
     contest_propose(c, PROTO_KIND_LEASE_GRANT, on_lease);
+}
+
+/* ---- entering the queue ---- */
+
+static int decode_first_kv(struct bytes range, struct contest_kv *ret)
+{
+    struct bytes header, kv;
+    int r = contest_decode_range(range, &header, &kv);
+
+    return r != 0 ? r : contest_decode_kv(kv, ret);
+}
+
+static void on_entered(struct contest *c)
+{
+    struct contest_txn_answer txn;
+    struct contest_kv own, first;
+
+    if (contest_decode_txn(buf_bytes(&c->answer), &txn) != 0 || txn.range_count != 2 ||
+        decode_first_kv(txn.ranges[0], &own) != 0 || decode_first_kv(txn.ranges[1], &first) != 0) {
+        contest_fail(c, OUT_INTERNAL);
+        return;
+    }
+    c->rev = own.create_revision;
+    c->put_rev = own.mod_revision;
+    c->is_first = first.create_revision == c->rev;
+    buf_append_bytes(&c->header, txn.header);
+    c->then(c);
+}
+
+static void put_entry(struct contest *c, uint32_t branch, bool keeps_value)
+{
+    CLEANUP(buf_fini) struct buf put = BUF_INIT;
+    CLEANUP(buf_fini) struct buf own = BUF_INIT;
+    CLEANUP(buf_fini) struct buf first = BUF_INIT;
+
+    contest_put_put(&put, buf_bytes(&c->key), buf_bytes(&c->value), c->lease);
+    pb_put_bool(&put, PB_PUT_REQUEST__IGNORE_VALUE, keeps_value);
+    contest_put_range(&own, buf_bytes(&c->key));
+    contest_put_top(&first, buf_bytes(&c->prefix), false, 0);
+    contest_put_op(&c->body,
+                   &(struct contest_op){branch, PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
+    contest_put_op(&c->body,
+                   &(struct contest_op){branch, PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&own)});
+    contest_put_op(&c->body,
+                   &(struct contest_op){branch, PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&first)});
+}
+
+void contest_enter(struct contest *c, bool has_value, void (*then)(struct contest *c))
+{
+    c->then = then;
+    buf_clear(&c->body);
+    contest_put_compare(&c->body, buf_bytes(&c->key), 0);
+    put_entry(c, PB_TXN_REQUEST__SUCCESS, false);
+    put_entry(c, PB_TXN_REQUEST__FAILURE, !has_value);
+    contest_propose(c, PROTO_KIND_TXN, on_entered);
 }
 
 /* ---- waiting for those before ---- */

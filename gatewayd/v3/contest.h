@@ -30,12 +30,14 @@ struct contest {
     struct buf prefix, key, value;
     int64_t lease;
     int64_t rev;       /* create revision of the own key; 0: not put */
+    int64_t put_rev;   /* at which this call put it */
+    bool is_first;     /* No other key was older then. */
     struct buf header; /* ResponseHeader of the step that counts for the answer */
     /* own */
     struct buf body, answer;
     bool proposes;
     void (*next)(struct contest *c); /* the step's answer is complete: in `answer` */
-    void (*then)(struct contest *c); /* what waits for contest_lease or contest_wait_turn */
+    void (*then)(struct contest *c); /* what waits for the lease, the entry or the turn */
     struct watches_stream *stream;
     struct watcher *watcher;
     void (*on_events)(struct contest *c, int64_t revision, struct bytes events);
@@ -46,6 +48,9 @@ struct contest {
 struct contest *contest_new(struct grpc_call *call, struct bytes name);
 /* With c->lease 0: grants one of 60 seconds. Then the key is prefix and lease in hex. */
 void contest_lease(struct contest *c, void (*then)(struct contest *c));
+/* Puts the own key, also if an earlier call with this lease has, and sets the revisions and the
+ * header. Without `has_value`, an existing key keeps its value. */
+void contest_enter(struct contest *c, bool has_value, void (*then)(struct contest *c));
 /* Waits until no key below the prefix is older than c->rev, and reads the own key: the lease may have
  * ended meanwhile, and the key with it. */
 void contest_wait_turn(struct contest *c, void (*then)(struct contest *c));

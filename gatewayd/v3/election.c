@@ -125,57 +125,17 @@ static void on_own_key(struct contest *c)
     }
 }
 
-static void on_value_changed(struct contest *c)
+static void on_entered(struct contest *c)
 {
-    struct contest_txn_answer txn;
-
-    if (contest_decode_txn(buf_bytes(&c->answer), &txn) != 0)
-        contest_fail(c, OUT_INTERNAL);
-    else if (!txn.succeeded)
-        contest_fail_text(c, not_leader);
+    if (c->is_first)
+        reply_leads(c);
     else
         contest_wait_turn(c, on_own_key);
 }
 
-static void on_entered(struct contest *c)
-{
-    struct contest_txn_answer txn;
-    struct contest_kv own = {0};
-    struct bytes header, kv;
-    int r = contest_decode_txn(buf_bytes(&c->answer), &txn);
-
-    if (r == 0 && !txn.succeeded) {
-        r = txn.range_count == 1 ? contest_decode_range(txn.ranges[0], &header, &kv) : -EBADMSG;
-        if (r == 0)
-            r = contest_decode_kv(kv, &own);
-    }
-    if (r != 0) {
-        contest_fail(c, OUT_INTERNAL);
-        return;
-    }
-    buf_append_bytes(&c->header, txn.header);
-    c->rev = txn.succeeded ? contest_header_revision(txn.header) : own.create_revision;
-    if (txn.succeeded || bytes_eq(own.value, buf_bytes(&c->value))) {
-        contest_wait_turn(c, on_own_key);
-        return;
-    }
-    put_proclaim(c, buf_bytes(&c->key), c->rev);
-    contest_propose(c, PROTO_KIND_TXN, on_value_changed);
-}
-
 static void enter(struct contest *c)
 {
-    CLEANUP(buf_fini) struct buf put = BUF_INIT;
-    CLEANUP(buf_fini) struct buf get = BUF_INIT;
-
-    contest_put_put(&put, buf_bytes(&c->key), buf_bytes(&c->value), c->lease);
-    contest_put_range(&get, buf_bytes(&c->key));
-    put_if_own(
-        c, buf_bytes(&c->key), 0,
-        &(struct contest_op){PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
-    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
-                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get)});
-    contest_propose(c, PROTO_KIND_TXN, on_entered);
+    contest_enter(c, true, on_entered);
 }
 
 static void campaign(struct grpc_call *call)

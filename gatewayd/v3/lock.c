@@ -2,8 +2,6 @@
  * Lock service (etcd v3lock.proto): the steps of etcd's concurrency.Mutex, on behalf of the client.
  * The same lease locking twice holds it at once, and is told the same key.
  */
-#include <errno.h>
-
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/contest.h"
 #include "lib/etcd/fields.h"
@@ -43,29 +41,7 @@ static void on_own_key(struct contest *c)
 
 static void on_entered(struct contest *c)
 {
-    struct contest_txn_answer txn;
-    struct contest_kv owner, own;
-    struct bytes header, kv = {0};
-    int r = contest_decode_txn(buf_bytes(&c->answer), &txn);
-
-    if (r == 0 && txn.range_count != (txn.succeeded ? 1 : 2))
-        r = -EBADMSG;
-    if (r == 0 && !txn.succeeded) {
-        r = contest_decode_range(txn.ranges[0], &header, &kv);
-        if (r == 0)
-            r = contest_decode_kv(kv, &own);
-    }
-    if (r == 0)
-        r = contest_decode_range(txn.ranges[txn.range_count - 1], &header, &kv);
-    if (r == 0)
-        r = contest_decode_kv(kv, &owner); /* the own key is there, so there is one */
-    if (r != 0) {
-        contest_fail(c, OUT_INTERNAL);
-        return;
-    }
-    c->rev = txn.succeeded ? contest_header_revision(txn.header) : own.create_revision;
-    buf_append_bytes(&c->header, txn.header);
-    if (owner.create_revision == c->rev)
+    if (c->is_first)
         reply_locked(c);
     else
         contest_wait_turn(c, on_own_key);
@@ -73,24 +49,7 @@ static void on_entered(struct contest *c)
 
 static void enter(struct contest *c)
 {
-    CLEANUP(buf_fini) struct buf put = BUF_INIT;
-    CLEANUP(buf_fini) struct buf get = BUF_INIT;
-    CLEANUP(buf_fini) struct buf owner = BUF_INIT;
-
-    contest_put_put(&put, buf_bytes(&c->key), BYTES_EMPTY, c->lease);
-    contest_put_range(&get, buf_bytes(&c->key));
-    contest_put_top(&owner, buf_bytes(&c->prefix), false, 0);
-    buf_clear(&c->body);
-    contest_put_compare(&c->body, buf_bytes(&c->key), 0);
-    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
-                                                  PB_REQUEST_OP__REQUEST_PUT, buf_bytes(&put)});
-    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
-                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&owner)});
-    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
-                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get)});
-    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__FAILURE,
-                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&owner)});
-    contest_propose(c, PROTO_KIND_TXN, on_entered);
+    contest_enter(c, false, on_entered);
 }
 
 static void lock(struct grpc_call *call)

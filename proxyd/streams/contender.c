@@ -1,8 +1,8 @@
 /*
  * See contender.h. Each step is one call to a member:
  *
- *   [GRANT] -> ENTER -> [PROCLAIM] -> LOOK <-> (watches the key ahead)
- *                                      +-> answered
+ *   [GRANT] -> ENTER -> LOOK <-> (watches the key ahead)
+ *                        +-> answered
  *   the client leaves before the answer -> WITHDRAW
  */
 #include "proxyd/streams/contender.h"
@@ -31,7 +31,7 @@ enum {
     STEP_MS_MAX = 10000, /* of a write that no member takes */
 };
 
-enum step { GRANT, ENTER, PROCLAIM, LOOK, WITHDRAW };
+enum step { GRANT, ENTER, LOOK, WITHDRAW };
 
 struct contender {
     struct proxyd *p;
@@ -42,7 +42,8 @@ struct contender {
     struct buf name, key, value;
     struct buf entered_header;
     int64_t lease;
-    int64_t revision; /* at which the key was created; 0: there is none to withdraw */
+    int64_t revision;     /* at which the key was created; 0: there is none to withdraw */
+    int64_t put_revision; /* at which this call put it */
     enum step step;
     uint64_t step_ms, tried;
     struct own_call *call;
@@ -101,18 +102,35 @@ static void put_range_ahead(const struct contender *c, struct buf *range)
         pb_put_i64(range, PB_RANGE_REQUEST__MAX_CREATE_REVISION, c->revision - 1);
 }
 
-/* Each transaction succeeds only if the own key is as this contender knows it. */
+static void put_own_key(const struct contender *c, struct buf *txn, uint32_t branch,
+                        bool keeps_value)
+{
+    CLEANUP(buf_fini) struct buf put = BUF_INIT;
+
+    pb_put_bytes(&put, PB_PUT_REQUEST__KEY, buf_bytes(&c->key));
+    pb_put_bytes(&put, PB_PUT_REQUEST__VALUE, buf_bytes(&c->value));
+    pb_put_i64(&put, PB_PUT_REQUEST__LEASE, c->lease);
+    pb_put_bool(&put, PB_PUT_REQUEST__IGNORE_VALUE, keeps_value);
+    put_op(txn, branch, PB_REQUEST_OP__REQUEST_PUT, &put);
+}
+
+/* Each transaction succeeds only if the own key is as this contender knows it. A call that adopts a
+ * key puts it again, so that a late withdrawal by an earlier call, made anywhere, fails. */
 static void put_txn(const struct contender *c, struct buf *txn)
 {
     CLEANUP(buf_fini) struct buf part = BUF_INIT;
     struct bytes key = buf_bytes(&c->key);
+    bool withdraws = c->step == WITHDRAW;
 
-    pb_put_u64(&part, PB_COMPARE__TARGET, KV_TARGET_CREATE);
+    pb_put_u64(&part, PB_COMPARE__TARGET, withdraws ? KV_TARGET_MOD : KV_TARGET_CREATE);
     pb_put_bytes(&part, PB_COMPARE__KEY, key);
-    pb_put_i64(&part, PB_COMPARE__CREATE_REVISION, c->revision);
+    if (withdraws)
+        pb_put_i64(&part, PB_COMPARE__MOD_REVISION, c->put_revision);
+    else
+        pb_put_i64(&part, PB_COMPARE__CREATE_REVISION, c->revision);
     pb_put_message(txn, PB_TXN_REQUEST__COMPARE, buf_bytes(&part));
     buf_clear(&part);
-    if (c->step == WITHDRAW) {
+    if (withdraws) {
         pb_put_bytes(&part, PB_DELETE_RANGE_REQUEST__KEY, key);
         put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_DELETE_RANGE, &part);
         return;
@@ -121,12 +139,10 @@ static void put_txn(const struct contender *c, struct buf *txn)
     put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_RANGE, &part);
     if (c->step == LOOK)
         return;
-    pb_put_bytes(&part, PB_PUT_REQUEST__KEY, key);
-    pb_put_bytes(&part, PB_PUT_REQUEST__VALUE, buf_bytes(&c->value));
-    pb_put_i64(&part, PB_PUT_REQUEST__LEASE, c->lease);
-    put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_PUT, &part);
+    put_own_key(c, txn, PB_TXN_REQUEST__SUCCESS, false);
     pb_put_bytes(&part, PB_RANGE_REQUEST__KEY, key);
     put_op(txn, PB_TXN_REQUEST__FAILURE, PB_REQUEST_OP__REQUEST_RANGE, &part);
+    put_own_key(c, txn, PB_TXN_REQUEST__FAILURE, !c->is_campaign);
 }
 
 /* ---- the key ahead: any news of it leads to another look ---- */
@@ -253,7 +269,8 @@ static void take_txn(struct contender *c, struct bytes answer)
 
     if (c->step == ENTER) {
         buf_append_bytes(&c->entered_header, header);
-        c->revision = succeeded ? watch_header_revision(header) : 0;
+        c->put_revision = watch_header_revision(header);
+        c->revision = succeeded ? c->put_revision : 0;
     }
     if (c->client == NULL) {
         withdraw(c);
@@ -262,10 +279,8 @@ static void take_txn(struct contender *c, struct bytes answer)
     } else if (succeeded) {
         watch_ahead(c, kv, watch_header_revision(header));
     } else if (c->step == ENTER && kv.len != 0) { /* this lease is in the queue already */
-        bool is_same = bytes_eq(peek_field(kv, PB_KEY_VALUE__VALUE), buf_bytes(&c->value));
-
         c->revision = (int64_t)pb_find_u64(kv, PB_KEY_VALUE__CREATE_REVISION);
-        begin_step(c, c->is_campaign && !is_same ? PROCLAIM : LOOK);
+        begin_step(c, LOOK);
     } else {
         c->revision = 0;
         local_call_end(

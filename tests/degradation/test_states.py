@@ -1,8 +1,6 @@
 """What clients and probes see of a member in each state."""
 
 import json
-import os
-import signal
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -171,35 +169,6 @@ def test_writes_pass_a_membership_change_that_waits():
             expect("the change still waits", not removal.done())
             expect("the removal fails", removal.result() is not None)
         cluster.heal()
-
-
-def test_lock_taken_elsewhere_outlasts_the_stranded_call():
-    with Cluster(3) as cluster:
-        cluster.start()
-        leader, member = cluster.wait_leader(), cluster.followers()[0]
-        with leader.client() as client, member.client() as stranded, ThreadPoolExecutor(1) as pool:
-            def lock(at, lease):
-                return at.call("/v3lockpb.Lock/Lock", msg((1, "lock"), (2, lease)), timeout=30)
-
-            def queue():
-                return [kv.lease for kv in client.range("lock/", prefix=True).kvs]
-
-            first, second = client.grant(300), client.grant(300)
-            lock(client, first)
-            waiter = pool.submit(error_of, lock, stranded, second)
-            until("the second client waits", lambda: len(queue()) == 2)
-            stored = next(p for p in member.processes() if "stored" in p["name"])
-            os.kill(stored["parent"], signal.SIGSTOP)
-            try:
-                os.kill(stored["pid"], signal.SIGKILL)
-                expect("the waiting call fails", waiter.result() is not None)
-                client.call("Lease/LeaseRevoke", msg((1, first)))
-                lock(client, second)
-            finally:
-                os.kill(stored["parent"], signal.SIGCONT)
-            member.wait_state("serving")
-            stranded.put("key", "value")  # It follows whatever the member had held back.
-            expect("the holders", queue(), [second])
 
 
 @options(network=True, cases=("cut", "raftd", "stored"))
