@@ -25,8 +25,8 @@ enum {
 struct ping {
     struct backend_call call;
     struct loop *loop;
-    uint64_t sent_ms,
-        answered_ms; /* of the oldest ping without a response, or 0; of the last one */
+    uint64_t sent_ms;     /* of the oldest ping without a response, or 0 */
+    uint64_t answered_ns; /* of the last response */
 };
 
 struct availability {
@@ -130,17 +130,17 @@ static void on_pong(struct backend_call *call, int outcome, struct bytes part, u
     if (outcome != OUT_OK)
         return;
     p->sent_ms = 0;
-    p->answered_ms = loop_now_ms(p->loop);
+    p->answered_ns = loop_now_ns(p->loop);
 }
 
-static bool is_due(struct ping *p, uint64_t election_ms)
+/* `pause_ms` is the time for which a response is recent enough. */
+static bool is_due(struct ping *p, uint64_t pause_ms)
 {
-    uint64_t now_ms = loop_now_ms(p->loop);
-
-    if (backend_call_active(&p->call) || now_ms - p->answered_ms < election_ms / PING_DIVISOR)
+    if (backend_call_active(&p->call) ||
+        loop_ms_from_ns(loop_now_ns(p->loop) - p->answered_ns) < pause_ms)
         return false;
     if (p->sent_ms == 0)
-        p->sent_ms = now_ms;
+        p->sent_ms = loop_now_ms(p->loop);
     return true;
 }
 
@@ -151,8 +151,16 @@ static bool is_silent(const struct ping *p, uint64_t election_ms)
 
 void availability_refresh(struct availability *a)
 {
-    if (is_due(&a->raftd, backend_election_ms(a->gw->backend)))
+    if (is_due(&a->raftd, backend_election_ms(a->gw->backend) / PING_DIVISOR))
         backend_raft_status(a->gw->backend, &a->raftd.call);
+}
+
+static void ping_daemons(struct availability *a, uint64_t pause_ms)
+{
+    if (is_due(&a->raftd, pause_ms))
+        backend_raft_status(a->gw->backend, &a->raftd.call);
+    if (is_due(&a->stored, pause_ms))
+        backend_read(a->gw->backend, &a->stored.call, PROTO_READ_STATUS, false);
 }
 
 static bool daemons_respond(struct availability *a)
@@ -162,9 +170,7 @@ static bool daemons_respond(struct availability *a)
 
     if (!backend_ready(backend))
         return false;
-    availability_refresh(a);
-    if (is_due(&a->stored, election_ms))
-        backend_read(backend, &a->stored.call, PROTO_READ_STATUS, false);
+    ping_daemons(a, election_ms / PING_DIVISOR);
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
 }
 
@@ -173,10 +179,17 @@ bool availability_is_proxied(struct availability *a)
     return rules(a)->is_proxied && daemons_respond(a);
 }
 
-void availability_check_daemons(struct availability *a)
+uint64_t availability_check_daemons(struct availability *a)
 {
-    a->raftd.answered_ms = a->stored.answered_ms = 0;
-    (void)daemons_respond(a);
+    if (backend_ready(a->gw->backend))
+        ping_daemons(a, 0);
+    return loop_now_ns(a->gw->loop);
+}
+
+bool availability_passed_check(const struct availability *a, uint64_t check_ns)
+{
+    return rules(a)->is_proxied && a->raftd.answered_ns > check_ns &&
+           a->stored.answered_ns > check_ns;
 }
 
 bool availability_reaches_leader(struct availability *a)

@@ -7,6 +7,7 @@
 #define CONCLAVE_GATEWAYD_AVAILABILITY_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 struct availability;
 struct bytes;
@@ -27,8 +28,10 @@ void availability_refresh(struct availability *a);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
  * for the next time, since neither can report that it is paused. */
 bool availability_is_proxied(struct availability *a);
-/* Has both checked now, however lately they have responded. */
-void availability_check_daemons(struct availability *a);
+/* Has both checked now, however lately they have responded, and returns the time. */
+uint64_t availability_check_daemons(struct availability *a);
+/* Whether both have responded since then, and the state is one for proxies. */
+bool availability_passed_check(const struct availability *a, uint64_t check_ns);
 /* Like availability_is_proxied, whether a keep-alive that waits here can get to a leader. */
 bool availability_reaches_leader(struct availability *a);
 

@@ -48,6 +48,7 @@ struct health_probe {
     char *errors[CHECK_COUNT];    /* by position in checks; NULL: passed */
     bool is_serializable;         /* /livez, or /health?serializable=true */
     bool failed;
+    uint64_t check_ns; /* of the daemons */
 };
 
 /* RangeRequest{key: "\0"}: the cheapest read there is. */
@@ -197,7 +198,7 @@ static void on_range(struct backend_call *backend, int outcome, struct bytes par
 
     /* Slow disks or links delay such a read beyond the probe's time, but do not stop it. */
     if (outcome == OUT_TIMEOUT && p->checks[p->next] == CHECK_LINEARIZABLE_READ &&
-        availability_is_proxied(p->base.gw->availability))
+        availability_passed_check(p->base.gw->availability, p->check_ns))
         outcome = OUT_OK;
     if (error != NULL)
         check_done(p, error);
@@ -263,8 +264,8 @@ static struct health_probe *probe_new(struct gatewayd *gw, struct http_req *req)
     struct health_probe *p = xcalloc(1, sizeof(*p));
 
     probe_begin(&p->base, gw, req, probe_free);
-    probe_next_call(&p->base, NULL);              /* The deadline is for all checks together. */
-    availability_check_daemons(gw->availability); /* By then, a silent daemon is known. */
+    probe_next_call(&p->base, NULL); /* The deadline is for all checks together. */
+    p->check_ns = availability_check_daemons(gw->availability);
     return p;
 }
 

@@ -91,13 +91,14 @@ def test_cut_off_member_serves_what_it_has():
 
 @options(cases=("raftd", "stored"))
 def test_probes_respond_while_paused(daemon):
-    with Cluster(3) as cluster:
+    """A third of this election timeout, after which a daemon counts as silent, is longer than a probe waits."""
+    with Cluster(3, ["--election-timeout=4000"]) as cluster:
         cluster.start()
         member = cluster.followers()[0]
         until("the member is healthy", lambda: member.http("/health")[0] == 200)  # A response just now must not count.
         paused = member.pause([daemon])
         try:
-            # The request timeout of 7 s would exceed these.
+            # The request timeout of 13 s would exceed these.
             expect("/health", member.http("/health", timeout_s=5)[0], 503)
             expect("/metrics", member.http("/metrics", timeout_s=5)[0], 200)
             code, text = member.http("/v3/maintenance/status", "{}", timeout_s=5)
