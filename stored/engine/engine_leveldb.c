@@ -89,6 +89,7 @@ struct engine_leveldb {
     struct loop_timer *sync_timer;
     uint64_t handed_sequence, reported_sequence, durable_sequence;
     uint64_t synced_bytes;   /* written_bytes when the last sync began */
+    uint64_t log_bytes;      /* of the entries since then */
     uint64_t measured_bytes; /* written_bytes when disk_bytes was looked at */
     bool sync_again;
     size_t iter_count;
@@ -437,7 +438,8 @@ static void sync_start(struct engine_leveldb *e)
     s->e = e;
     pthread_mutex_lock(&e->lock);
     s->sequence = e->written_sequence;
-    s->is_urgent = e->written_bytes - e->synced_bytes >= e->args.sync_bytes;
+    s->is_urgent = MAX(e->written_bytes - e->synced_bytes, e->log_bytes) >= e->args.sync_bytes;
+    e->log_bytes = 0;
     s->written_bytes = e->synced_bytes = e->written_bytes;
     e->sync_in_worker = true;
     pthread_mutex_unlock(&e->lock);
@@ -457,6 +459,13 @@ void engine_leveldb_sync_written(struct engine_leveldb *e)
 {
     if (e->reported_sequence > (e->sync != NULL ? e->sync->sequence : e->durable_sequence))
         engine_leveldb_sync(e);
+}
+
+void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes)
+{
+    e->log_bytes += bytes;
+    if (e->log_bytes >= e->args.sync_bytes)
+        engine_leveldb_sync_written(e);
 }
 
 /* ---- merging ---- */

@@ -78,6 +78,10 @@ void engine_leveldb_sync(struct engine_leveldb *e);
 /* The same, unless a sync that is running or done covers all that is written. */
 void engine_leveldb_sync_written(struct engine_leveldb *e);
 
+/* Counts applied entries toward the next sync. raftd keeps its log back to the durable index, and
+ * an entry such as a failed transaction can be large and write almost nothing. */
+void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes);
+
 /* Adds the keys from `from` to `to`, inclusive, to a list of ascending ranges. The range is skipped
  * if its tables take less than `min_bytes`. */
 void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
