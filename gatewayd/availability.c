@@ -74,11 +74,6 @@ void availability_on_change(struct availability *a)
     }
 }
 
-static bool is_from_proxy(const struct server_request *r)
-{
-    return http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL;
-}
-
 /* No other member would do these better: keep-alives go to the leader, and a member that serves
  * only for recovery sees no quorum. */
 static bool is_wanted_anyway(enum member_service service, const struct etcd_method *m)
@@ -108,8 +103,8 @@ bool availability_turns_away(const struct availability *a, struct server_request
                              const struct bytes *message)
 {
     if (LIKELY(!is_unwanted(a, r)) || may_be_served(a, r, message) || r->protocol != SERVER_GRPC ||
-        r->method == &etcd_method_status || is_from_proxy(r) || server_request_is_admin(r) ||
-        !http_req_turn_away(r->http))
+        r->method == &etcd_method_status || server_request_is_from_proxy(r) ||
+        server_request_is_admin(r) || !http_req_turn_away(r->http))
         return false;
     r->code = GRPC_UNAVAILABLE;
     return true;
@@ -120,7 +115,7 @@ bool availability_turns_away(const struct availability *a, struct server_request
 /* That includes Status, from which a proxy would take a revision that the keyspace cannot give. */
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r)
 {
-    return UNLIKELY(is_unwanted(a, r)) && is_from_proxy(r);
+    return UNLIKELY(is_unwanted(a, r)) && server_request_is_from_proxy(r);
 }
 
 static void on_pong(struct backend_call *call, int outcome, struct bytes part, uint64_t total_bytes)

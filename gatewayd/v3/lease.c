@@ -28,8 +28,7 @@
 #include "lib/wire/wire.h"
 
 enum {
-    GRANT_COST_BYTES = 64, /* what the quota counts: etcd server/storage/quota.go */
-    ELECTION_TIMEOUT_MS_DEFAULT = 1000,
+    GRANT_COST_BYTES = 64,          /* what the quota counts: etcd server/storage/quota.go */
     RENEWALS_WAITING_MAX = 1 << 20, /* sent by one client and not asked yet */
     REMINDER_MS = 250,              /* a quarter of the shortest TTL */
     QUEUED_BYTES_MAX = 256 << 10,   /* answers the client has not taken: then nothing is asked */
@@ -70,10 +69,8 @@ int64_t lease_id_choose(struct gatewayd *gw)
 
 void lease_grant_encode(struct gatewayd *gw, struct buf *b, int64_t id, int64_t ttl)
 {
-    uint64_t election_ms = backend_status(gw->backend)->election_timeout_ms;
+    uint64_t election_ms = backend_election_ms(gw->backend);
 
-    if (election_ms == 0)
-        election_ms = ELECTION_TIMEOUT_MS_DEFAULT;
     while (id == 0)
         id = lease_id_choose(gw);
     /* etcd lessor: one and a half election timeouts, whole seconds */

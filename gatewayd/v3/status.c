@@ -186,7 +186,7 @@ void grpc_status_begin(struct grpc_call *call)
 
     availability_refresh(call->gw->availability);
     /* A proxy would take the missing revision for that of a restored cluster. */
-    if (http_req_header(call->base.request->http, SERVER_PROXY_FIELD).data == NULL) {
+    if (!server_request_is_from_proxy(call->base.request)) {
         call->status_timer = loop_timer_new(call->gw->loop, "status", on_late, call);
         /* The connection may have been held for the other half. */
         loop_timer_start(call->status_timer,

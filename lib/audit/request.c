@@ -53,7 +53,7 @@ static bool is_probe(const struct server_request *r, const struct audit_record *
     return r->user == NULL && r->protocol != SERVER_V2 && !is_about_auth &&
            (record->key_count == 0 || names_range(record, BYTES_LIT("\0"), BYTES_EMPTY) ||
             names_range(record, BYTES_LIT("b"), BYTES_LIT("a"))) &&
-           http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL &&
+           server_request_is_from_proxy(r) &&
            http_req_header(r->http, SERVER_FORWARDED_FIELD).data == NULL;
 }
 

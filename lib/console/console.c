@@ -27,7 +27,7 @@ static const char *absence_at(const struct server_conf *conf, unsigned int port)
 /* A proxy of an earlier release would forward the console's API without its own rules. */
 static const char *absence_for(const struct server_request *r)
 {
-    if (http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL)
+    if (server_request_is_from_proxy(r))
         return "This proxy has no console: upgrade it, or open the console at a member.\n";
     return absence_at(r->server->conf, http_req_tag(r->http));
 }

@@ -9,7 +9,7 @@
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
 
-static bool is_from_proxy(const struct server_request *r)
+bool server_request_is_from_proxy(const struct server_request *r)
 {
     return http_req_header(r->http, SERVER_PROXY_FIELD).data != NULL;
 }
@@ -30,7 +30,7 @@ const char *server_request_certificate_name(const struct server_request *r)
 {
     const char *name = r->server->conf->client_cert_auth ? http_req_peer_cn(r->http) : NULL;
 
-    if (name == NULL || name[0] == '\0' || is_from_proxy(r) ||
+    if (name == NULL || name[0] == '\0' || server_request_is_from_proxy(r) ||
         (r->protocol == SERVER_GRPC && http_req_header(r->http, "grpcgateway-accept").data != NULL))
         return NULL;
     return name;
@@ -52,7 +52,8 @@ bool server_request_is_host(const struct server_request *r)
 {
     const struct tls_stream *tls = http_req_tls(r->http);
 
-    return tls != NULL && tls_stream_peer_role(tls) >= TLS_PEER_PROXY && !is_from_proxy(r);
+    return tls != NULL && tls_stream_peer_role(tls) >= TLS_PEER_PROXY &&
+           !server_request_is_from_proxy(r);
 }
 
 void server_request_set_user(struct server_request *r, struct bytes name)
@@ -67,7 +68,7 @@ bool server_request_user_field(const struct server_request *r, struct buf *text,
     enum { NAME_BYTES_MAX = 1024 }; /* a longer one could exceed the proxy's limit on fields */
     const char *name = r->user;
 
-    if (name == NULL || !is_from_proxy(r))
+    if (name == NULL || !server_request_is_from_proxy(r))
         return false;
     /* A field value cannot begin or end with a space, so spaces are escaped too. */
     for (size_t i = 0; i < NAME_BYTES_MAX && name[i] != '\0'; i++) {

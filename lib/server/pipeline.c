@@ -147,8 +147,7 @@ static bool passes_admin_rules(struct server_request *r)
                                   "and no proxy";
     uid_t uid = http_req_peer_uid(r->http);
 
-    if ((uid == 0 || uid == geteuid()) &&
-        http_req_header(r->http, SERVER_PROXY_FIELD).data == NULL &&
+    if ((uid == 0 || uid == geteuid()) && !server_request_is_from_proxy(r) &&
         http_req_header(r->http, "x-forwarded-for").data == NULL)
         return true;
     if (r->protocol == SERVER_GRPC)

@@ -141,6 +141,7 @@ bool server_request_is_host(const struct server_request *r);
 struct bytes server_bearer_token(struct bytes header);
 /* The backend calls this once it has verified who the client is. An empty name is nobody. */
 void server_request_set_user(struct server_request *r, struct bytes name);
+bool server_request_is_from_proxy(const struct server_request *r);
 /* Makes SERVER_USER_FIELD in `text`. Returns false if the response needs none. */
 bool server_request_user_field(const struct server_request *r, struct buf *text,
                                struct http_header *ret);
