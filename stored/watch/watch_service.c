@@ -94,8 +94,8 @@ static int check_rights(struct stored_watch *watch, const struct proto_watch_cre
 /*
  * A watch is admitted at once, but this member may not have applied an `auth enable` that clients
  * already know of. A read index, requested afterwards, settles that: if authentication is enabled
- * before that index is passed, the watch ends. A watch that is older than `auth enable` continues,
- * as in etcd.
+ * before that index is passed, the watch ends. So does the rest of its stream. Any other watch that
+ * is older than `auth enable` continues, as in etcd.
  */
 static void verify_open_watchers(struct stored_watch *watch)
 {
