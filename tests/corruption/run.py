@@ -7,14 +7,16 @@ CONCLAVE_PREFIX is where Conclave is installed. The last line is "N passed, M fa
 
 import argparse
 import collections
-import multiprocessing
+import concurrent.futures
+import contextlib
+import faulthandler
+import multiprocessing.connection
 import os
 import re
 import shutil
 import signal
 import sys
 import tempfile
-import threading
 import time
 import traceback
 
@@ -27,6 +29,7 @@ from fixture import Fixture, Stuck, scrub_flags  # noqa: E402
 from oracle import Wrong  # noqa: E402
 
 Result = collections.namedtuple("Result", "name passed outcome text kinds calls_seen")
+CASE_PATIENCES = 10  # after which a worker shows where it hangs, and ends the run
 fixtures = {}  # of this worker
 
 
@@ -40,17 +43,25 @@ def start_worker():
     signal.signal(signal.SIGTERM, end)
 
 
-def repeat_sigterm(workers):
-    """Python misses a signal that arrives just before a worker blocks on the pool's lock, and the pool would then
-    wait for that worker forever. The pool takes that lock before its own signals, long before the first one here."""
-    while True:
-        time.sleep(10)
-        for worker in workers:
-            worker.terminate()
+@contextlib.contextmanager
+def workers(count):
+    """Unlike multiprocessing.Pool, it reports a worker that has died, and it relies on no worker to exit."""
+    pool = concurrent.futures.ProcessPoolExecutor(count, multiprocessing.get_context("spawn"), start_worker)
+    try:
+        yield pool
+    finally:
+        children, deadline = multiprocessing.active_children(), time.monotonic() + 10
+        for child in children:
+            child.terminate()
+        for child in children:  # Its handler does not run while it blocks in gRPC or on a lock.
+            multiprocessing.connection.wait([child.sentinel], max(0, deadline - time.monotonic()))
+            child.kill()
+        pool.shutdown()
 
 
 def run_case(job):
     args, library, name = job
+    faulthandler.dump_traceback_later(CASE_PATIENCES * args.patience, exit=True)
     case, start = Case(name, args.file), time.monotonic()
     key, passed, detail = (case.size, case.variant), False, ""
     if key not in fixtures:
@@ -75,6 +86,7 @@ def run_case(job):
     if not fixture.prepared:
         del fixtures[key]
     text = f"{outcome} ({time.monotonic() - start:.1f} s): {'; '.join(case.notes)}{detail}"
+    faulthandler.cancel_dump_traceback_later()
     return Result(name, passed, outcome, text, case.kinds, case.calls_seen)
 
 
@@ -151,10 +163,10 @@ def main():
     with tempfile.TemporaryDirectory(prefix="cm-", dir=args.dir) as directory, tempfile.TemporaryDirectory() as build:
         os.environ["CLUSTER_TEST_DIR"] = directory
         library = io_fault.build(build)
-        with multiprocessing.get_context("spawn").Pool(args.jobs, start_worker) as pool:
+        with workers(args.jobs) as pool:
             def run(names):
                 jobs = [(args, library, name) for name in grouped(list(names))]
-                for result in pool.imap_unordered(run_case, jobs, max(1, min(4, len(jobs) // args.jobs // 3))):
+                for result in pool.map(run_case, jobs, chunksize=max(1, min(4, len(jobs) // args.jobs // 3))):
                     print(f"{'ok  ' if result.passed else 'FAIL'} {result.name} {result.text}", flush=True)
                     results.append(result)
 
@@ -164,7 +176,6 @@ def main():
             else:
                 names = [name for names in args.cases or [case_names("1..100")] for name in names]
                 run(name for name in names * args.repeat if Case(name).shape in (args.shape or SHAPES))
-            threading.Thread(target=repeat_sigterm, args=(multiprocessing.active_children(),), daemon=True).start()
     return print_summary(results)
 
 
