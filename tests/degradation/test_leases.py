@@ -171,7 +171,8 @@ def test_keep_alive_does_not_wait_for_another_clients(role):
             pids = member.pause(["gatewayd"])
             for stream, lease in zip(streams, (ready, slow, ready, ready)):
                 stream.send(pb.LeaseKeepAliveRequest(ID=lease))
-            time.sleep(0.3)
+            frame_bytes = 9 + 5 + pb.LeaseKeepAliveRequest(ID=ready).ByteSize()  # with the headers of HTTP/2 and gRPC
+            until("all have arrived", lambda: member.unread_bytes() >= len(streams) * frame_bytes)
             member.resume(pids)
             expect("the keep-alives that need no entry", [next(streams[i]).TTL for i in (0, 2, 3)], [600] * 3)
         expect("the one that needs an entry", next(streams[1]).TTL, 600)

@@ -107,6 +107,13 @@ class Member(harness.Member):
         found = re.search(rf"^{re.escape(name)} (\S+)$", self.http("/metrics")[1], re.MULTILINE)
         return float(found[1]) if found else None
 
+    def unread_bytes(self):
+        """What clients have sent, and the member has not read yet."""
+        port = f":{int(self.address.rpartition(':')[2]):04X}"
+        with open(f"/proc/{self.proc.pid}/net/tcp", encoding="ascii") as table:
+            rows = [line.split() for line in table]
+        return sum(int(row[4].partition(":")[2], 16) for row in rows if row[1].endswith(port))
+
     def state_name(self):
         """None if the member does not respond."""
         found = re.search(r'^conclave_member_state{state="(.*)"} 1$', self.http("/metrics")[1], re.MULTILINE)
