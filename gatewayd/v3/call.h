@@ -7,6 +7,7 @@
 #ifndef CONCLAVE_GATEWAYD_V3_CALL_H
 #define CONCLAVE_GATEWAYD_V3_CALL_H
 
+#include <assert.h>
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
 #include "lib/server/call.h"
@@ -27,6 +28,8 @@ struct v3_handler {
 
 #define METHOD(id, ...) extern const struct v3_handler v3_##id;
 #include "lib/api/methods.def"
+#include "lib/etcd/fields.h"
+#include "lib/wire/pb.h"
 #undef METHOD
 
 struct grpc_call {
@@ -55,6 +58,23 @@ struct grpc_call {
         uint8_t cost[8];
     } quota;
 };
+
+/* Appends the ResponseHeader, which is the first field of every response. */
+static inline void grpc_put_header(struct buf *out, const struct proto_raft_status *raft,
+                                   int64_t revision)
+{
+    size_t at;
+
+    pb_put_tag(out, PB_RANGE_RESPONSE__HEADER, PB_LENGTH);
+    buf_append_u8(out, 0);
+    at = out->len;
+    pb_put_u64(out, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
+    pb_put_u64(out, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
+    pb_put_i64(out, PB_RESPONSE_HEADER__REVISION, revision);
+    pb_put_u64(out, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
+    assert(out->len - at < 0x80); /* four numbers */
+    out->data[at - 1] = (uint8_t)(out->len - at);
+}
 
 static inline void grpc_reply(struct grpc_call *call, struct bytes message)
 {

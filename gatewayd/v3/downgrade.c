@@ -28,15 +28,9 @@ static void free_state(struct grpc_call *call)
 
 static void reply(struct grpc_call *call, const struct proto_store_status *store)
 {
-    const struct proto_raft_status *raft = backend_status(call->gw->backend);
-    CLEANUP(buf_fini) struct buf header = BUF_INIT;
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
-    pb_put_u64(&header, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(&header, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
-    pb_put_i64(&header, PB_RESPONSE_HEADER__REVISION, store->revision);
-    pb_put_u64(&header, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
-    pb_put_message(&message, PB_DOWNGRADE_RESPONSE__HEADER, buf_bytes(&header));
+    grpc_put_header(&message, backend_status(call->gw->backend), store->revision);
     pb_put_bytes(&message, PB_DOWNGRADE_RESPONSE__VERSION, downgrade_shown(store->cluster_version));
     grpc_reply(call, buf_bytes(&message));
 }

@@ -62,15 +62,10 @@ static void put_errors(struct buf *b, const struct proto_raft_status *raft, stru
 static void status_reply(struct grpc_call *call, const struct proto_raft_status *raft,
                          const struct proto_store_status *store, const char *missing)
 {
-    CLEANUP(buf_fini) struct buf header = BUF_INIT;
     CLEANUP(buf_fini) struct buf downgrade = BUF_INIT;
     CLEANUP(buf_fini) struct buf reply = BUF_INIT;
 
-    pb_put_u64(&header, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(&header, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
-    pb_put_i64(&header, PB_RESPONSE_HEADER__REVISION, store->revision);
-    pb_put_u64(&header, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
-    pb_put_message(&reply, PB_STATUS_RESPONSE__HEADER, buf_bytes(&header));
+    grpc_put_header(&reply, raft, store->revision);
     pb_put_bytes(&reply, PB_STATUS_RESPONSE__VERSION, BYTES_LIT(ETCD_API_VERSION));
     pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE, store->db_bytes);
     pb_put_u64(&reply, PB_STATUS_RESPONSE__LEADER, raft->leader_id);

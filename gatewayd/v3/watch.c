@@ -68,18 +68,7 @@ struct response {
 
 static size_t put_header(const struct watch_call *wc, int64_t revision, struct buf *out)
 {
-    const struct proto_raft_status *raft = backend_status(wc->call->gw->backend);
-    size_t at;
-
-    pb_put_tag(out, PB_WATCH_RESPONSE__HEADER, PB_LENGTH);
-    buf_append_u8(out, 0);
-    at = out->len;
-    pb_put_u64(out, PB_RESPONSE_HEADER__CLUSTER_ID, raft->cluster_id);
-    pb_put_u64(out, PB_RESPONSE_HEADER__MEMBER_ID, raft->member_id);
-    pb_put_i64(out, PB_RESPONSE_HEADER__REVISION, revision);
-    pb_put_u64(out, PB_RESPONSE_HEADER__RAFT_TERM, raft->term);
-    assert(out->len - at < 0x80); /* four numbers */
-    out->data[at - 1] = (uint8_t)(out->len - at);
+    grpc_put_header(out, backend_status(wc->call->gw->backend), revision);
     return out->len;
 }
 
