@@ -572,6 +572,7 @@ static void raftd_handover(void *state)
 {
     struct raftd *r = state;
 
+    r->state.is_stopping = true;
     leadership_hand_over(r->leadership);
 }
 

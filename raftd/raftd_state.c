@@ -18,6 +18,7 @@
 #include "raftd/raftd_conf.h"
 #include "raftd/repair/condition.h"
 #include "raftd/replication/readies.h"
+#include "raftd/requests/changes.h"
 #include "raftd/state/states.h"
 #include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/stall.h"
@@ -31,11 +32,6 @@ enum {
      * be the only one whose log is complete. */
     HOLD_BACK_TIMEOUTS = 2,
 };
-
-static uint64_t election_ticks(const struct raftd *r)
-{
-    return r->self.conf->election_ms / r->self.conf->heartbeat_ms;
-}
 
 /* ---- what has been served ---- */
 
@@ -149,6 +145,7 @@ static void gather(struct raftd *r)
     f->is_named = roster_is_named(r->roster);
     f->is_learner = status->is_learner;
     f->is_removed = roster_is_removed(r->roster);
+    f->is_leaving = r->state.is_stopping || changes_has_handed_over(r->changes);
     f->applied_index = feed_applied_index(r->feed);
     f->start_index = publisher_start_index(r->publisher);
     /* A follower learns only of commits within what it has acknowledged. */
@@ -199,10 +196,11 @@ bool raftd_state_update(struct raftd *r)
                                   .is_steady = s->steadiness.is_steady,
                               });
     if (raft != NULL)
-        raft_hold_back(raft, member_rules(state)->leads == MEMBER_LEADS_LAST &&
+        raft_hold_back(raft, s->standing.leads == MEMBER_LEADS_LAST &&
                                  !consensus_status(r->consensus)->sole_voter &&
-                                 s->leaderless_ticks < HOLD_BACK_TIMEOUTS * election_ticks(r));
-    if (state != before)
+                                 s->leaderless_ticks <
+                                     HOLD_BACK_TIMEOUTS * self_election_ticks(&r->self));
+    if (state != before && !s->is_stopping) /* Its stored stops first, which is no fault. */
         log_change(r, before, state);
     return state != before;
 }
@@ -212,7 +210,7 @@ static void tick_without_leader(struct raftd *r)
     struct raftd_state *s = &r->state;
     const struct raft_status *status = consensus_status(r->consensus);
 
-    if (++s->leaderless_ticks < election_ticks(r) / 2)
+    if (++s->leaderless_ticks < self_election_ticks(&r->self) / 2)
         return;
     note_served(r);
     if (status->stored_index == status->last_index) /* Otherwise the disk may hang. */

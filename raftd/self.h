@@ -35,6 +35,11 @@ static inline uint64_t self_now_ms(const struct raftd_self *self)
     return loop_now_ms(self->loop);
 }
 
+static inline uint64_t self_election_ticks(const struct raftd_self *self)
+{
+    return self->conf->election_ms / self->conf->heartbeat_ms;
+}
+
 /* Stretches a wait for another member, given for the default election timeout, to the configured one,
  * which grows with the round trip. */
 static inline uint64_t self_scaled_ms(const struct raftd_self *self, uint64_t default_ms)

@@ -25,6 +25,7 @@ static const struct member_rules table[MEMBER_STATE_COUNT] = {
     ROW(SERVING,            "serving",            Y,  ALL,         Y,  FULLY,   FREELY,     Y),
     ROW(LEARNER,            "learner",            Y,  ALL,         Y,  FULLY,   NEVER,      N),
     ROW(SLOW,               "slow",               Y,  ALL,         Y,  FULLY,   IF_ELECTED, N),
+    ROW(LEAVING,            "leaving",            Y,  ALL,         Y,  FULLY,   LAST,       N),
     ROW(LAGGING,            "lagging",            N,  ALL,         N,  AS_VOTE, IF_ELECTED, N),
     ROW(STALLED,            "stalled",            Y,  ALL,         N,  AS_VOTE, LAST,       N),
     ROW(NO_QUORUM,          "no-quorum",          Y,  ALL,         N,  FULLY,   IF_ELECTED, N),

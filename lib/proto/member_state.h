@@ -24,6 +24,7 @@ enum member_state {
     MEMBER_REMOVED = 11,
     MEMBER_REPLAYING = 12,
     MEMBER_IN_DOUBT = 13,
+    MEMBER_LEAVING = 14,
     MEMBER_STATE_COUNT
 };
 

@@ -223,7 +223,7 @@ void consensus_start(struct consensus *c, const struct proto_hello *hello,
     struct raft_config config = {
         .id = self->member_id,
         .seed = random_seed(c),
-        .election_ticks = (uint32_t)(self->conf->election_ms / self->conf->heartbeat_ms),
+        .election_ticks = (uint32_t)self_election_ticks(self),
         .heartbeat_ticks = 1,
         .no_pre_vote = !self->conf->pre_vote,
         .committed_bytes_max = 2 << 20,

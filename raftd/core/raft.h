@@ -125,8 +125,9 @@ enum raft_msg_type {
                                 commit index of the heartbeat is above it */
     RAFT_MSG_VOTE = 5,           /* log_index/log_term: the candidate's last entry; transfer */
     RAFT_MSG_VOTE_RESP = 6,      /* reject */
-    RAFT_MSG_PRE_VOTE = 7, /* term is the one the sender would campaign with; context: its rank + 1,
- or 0 from a release without ranks */
+    /* term is the one the sender would campaign with; context: its rank + 1, or 0 from a release
+     * without ranks */
+    RAFT_MSG_PRE_VOTE = 7,
     RAFT_MSG_PRE_VOTE_RESP = 8,
     RAFT_MSG_SNAPSHOT = 9, /* snapshot. Stepped by the receiver's caller once the data is staged */
     RAFT_MSG_TIMEOUT_NOW = 10,     /* campaign at once: leadership is handed to you */
@@ -190,13 +191,14 @@ struct raft_config {
     uint32_t election_ticks; /* > heartbeat_ticks; timeouts are in [n, 2n). Default 10 */
     uint32_t heartbeat_ticks; /* default 1 */
     bool no_pre_vote;
-    size_t append_bytes_max;      /* entry data per append message; default 1 MiB */
-    uint32_t inflight_max;        /* unanswered appends per follower; default 256 */
-    size_t inflight_bytes_max;    /* data of those that have not arrived; default 16 MiB */
-    size_t uncommitted_bytes_max; /* proposals are refused above, and no follower is sent more
- than this that it has not acknowledged; default 64 MiB */
-    size_t committed_bytes_max;   /* entry data per ready; default 8 MiB */
-    size_t window_bytes;          /* entries kept above what is needed; default 16 MiB */
+    size_t append_bytes_max;   /* entry data per append message; default 1 MiB */
+    uint32_t inflight_max;     /* unanswered appends per follower; default 256 */
+    size_t inflight_bytes_max; /* data of those that have not arrived; default 16 MiB */
+    /* Proposals are refused above it, and no follower is sent more than this that it has not
+     * acknowledged; default 64 MiB. */
+    size_t uncommitted_bytes_max;
+    size_t committed_bytes_max; /* entry data per ready; default 8 MiB */
+    size_t window_bytes;        /* entries kept above what is needed; default 16 MiB */
     struct raft_storage storage;
 };
 

@@ -24,6 +24,7 @@ enum { HEALTH_INTERVAL_MS = 5000 }; /* as in etcd */
 struct changes {
     struct changes_args args;
     raft_term handover_term;      /* in which this leader tried to hand over before its removal */
+    uint64_t handover_ms;         /* when it did; 0: never */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
     uint64_t goal_index;          /* the end of the log when the waiting change came */
@@ -165,8 +166,15 @@ static bool hand_over(struct changes *ch)
     best = successor_best(list, count, states_recent_index(ch->args.states));
     if (best == 0 || raft_transfer_leader(raft, best) != 0)
         return false;
+    ch->handover_ms = self_now_ms(ch->args.self);
     consensus_arm(ch->args.consensus);
     return true;
+}
+
+bool changes_has_handed_over(const struct changes *ch)
+{
+    return ch->handover_ms != 0 &&
+           self_now_ms(ch->args.self) - ch->handover_ms < ch->args.self->request_timeout_ms;
 }
 
 int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)

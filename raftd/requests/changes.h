@@ -36,6 +36,8 @@ void changes_free(struct changes *ch);
 int changes_append(struct changes *ch, struct bytes payload, bool is_repeated);
 /* On the leader: whether the member's removal is in the log. It may not hear of later entries. */
 bool changes_member_is_leaving(const struct changes *ch, uint64_t id);
+/* This member has handed over for its own removal, and that request may still be waiting. */
+bool changes_has_handed_over(const struct changes *ch);
 
 /* The callbacks of the healer (members/healer.h); `user` is this object. */
 bool changes_member_is_there(void *user, uint64_t id);

@@ -2,7 +2,6 @@
 #include "raftd/state/served.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -12,6 +11,7 @@
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/small_file.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
@@ -44,22 +44,13 @@ static uint64_t decode(struct bytes file, uint64_t last_index)
 int served_open(struct served *s, const char *member_dir, uint64_t last_index, bool sync)
 {
     CLEANUP(buf_fini) struct buf file = BUF_INIT;
-    int fd, e = 0;
 
     *s = (struct served){.path = xasprintf("%s/served", member_dir), .index = last_index};
     if (small_file_read(s->path, &file) == 0)
         s->index = decode(buf_bytes(&file), last_index);
     if (unlink(s->path) != 0)
         return errno == ENOENT ? 0 : -errno;
-    if (!sync)
-        return 0;
-    fd = open(member_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0)
-        return -errno;
-    if (fsync(fd) != 0)
-        e = -errno;
-    close(fd);
-    return e;
+    return sync ? tree_sync(member_dir) : 0;
 }
 
 void served_fini(struct served *s)

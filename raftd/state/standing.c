@@ -72,6 +72,8 @@ static enum member_state state_once_served(const struct standing *s, const struc
         return MEMBER_NO_QUORUM;
     if (f->is_learner)
         return MEMBER_LEARNER;
+    if (f->is_leaving)
+        return MEMBER_LEAVING;
     return s->disk_is_slow ? MEMBER_SLOW : MEMBER_SERVING;
 }
 
@@ -97,8 +99,7 @@ static enum member_state decide(const struct standing *s, const struct standing_
     /* Requests wait for a stored that restarts quickly. It admits none until it has replayed. */
     if (s->has_served && f->now_ms - s->keyspace_ms < f->election_ms)
         return state_once_served(s, f);
-    /* A stalled member should not campaign. With a leader it does not, and keep-alives get there. */
-    if (!f->has_keyspace || (f->keyspace_is_stalled && !f->has_quorum))
+    if (!f->has_keyspace)
         return MEMBER_STARTING;
     if (f->applied_index < f->replay_index)
         return MEMBER_REPLAYING;
@@ -118,6 +119,9 @@ enum member_state standing_update(struct standing *s, const struct standing_fact
     follow_disk(s, f);
     follow_leader(s, f);
     s->state = decide(s, f);
+    s->leads = member_rules(s->state)->leads;
+    if (!f->has_keyspace || f->keyspace_is_stalled)
+        s->leads = MIN(s->leads, MEMBER_LEADS_LAST);
     s->has_served = s->has_served || member_serves_all(s->state);
     s->updated_ms = f->now_ms;
     return s->state;

@@ -22,6 +22,7 @@ struct standing_facts {
 
     bool is_named; /* The keyspace lists this member with the name that it published. */
     bool is_learner, is_removed;
+    bool is_leaving; /* It is being stopped, or has handed over to be removed. */
 
     uint64_t applied_index;
     uint64_t replay_index; /* the commit index when this stored connected */
@@ -42,8 +43,9 @@ struct standing_facts {
 /* All zero at the start of a process. The fields are for reading. */
 struct standing {
     enum member_state state;
-    bool has_served;   /* This process has been in a state that serves everything. */
-    bool disk_is_slow; /* much slower than a quorum's */
+    enum member_leads leads; /* as the state says, but at best last without a working stored */
+    bool has_served;         /* This process has been in a state that serves everything. */
+    bool disk_is_slow;       /* much slower than a quorum's */
     bool is_lagging;
     uint64_t updated_ms;
     uint64_t keyspace_ms;             /* when stored was last connected and had replayed the log */

@@ -101,7 +101,7 @@ static void tell(struct states *s, uint64_t id)
     struct row *row = peers_knows_states(s->args.peers, id) ? row_of(s, id) : NULL;
     bool hears = states_hears(s, id);
     uint64_t ids[RAFT_MEMBERS_MAX];
-    size_t quorum, heard_count = list_voters(s, ids, &quorum);
+    size_t quorum;
     struct buf *b = row != NULL ? peers_begin(s->args.peers, id, PEER_LANE_MAIN, PEER_STATE) : NULL;
 
     if (b == NULL)
@@ -113,7 +113,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u64(b, s->own.disk_ms);
     wire_put_u8(b, s->own.disk_is_slow);
     wire_put_u8(b, s->own.is_steady);
-    wire_put_u8(b, (uint8_t)heard_count);
+    wire_put_u8(b, (uint8_t)list_voters(s, ids, &quorum));
     wire_put_u8(b, hears);
     peers_end(s->args.peers);
 }

@@ -40,20 +40,15 @@ void stall_free(struct stall *s)
     free(s);
 }
 
-static uint64_t election_ticks(const struct stall *s)
-{
-    return s->args.self->conf->election_ms / s->args.self->conf->heartbeat_ms;
-}
-
 uint64_t stall_limit_ticks(const struct stall *s)
 {
-    return election_ticks(s) * 3 / 5;
+    return self_election_ticks(s->args.self) * 3 / 5;
 }
 
 static void ping_if_due(struct stall *s)
 {
-    uint64_t interval =
-        consensus_is_leader(s->args.consensus) ? stall_limit_ticks(s) / 2 : election_ticks(s);
+    uint64_t interval = consensus_is_leader(s->args.consensus) ? stall_limit_ticks(s) / 2
+                                                               : self_election_ticks(s->args.self);
 
     if (++s->quiet_ticks < interval || consensus_status(s->args.consensus)->sole_voter)
         return;
@@ -63,7 +58,7 @@ static void ping_if_due(struct stall *s)
 
 static void count_tick(struct stall *s, bool stalled)
 {
-    uint64_t logged_ticks = LOG_TIMEOUTS * election_ticks(s);
+    uint64_t logged_ticks = LOG_TIMEOUTS * self_election_ticks(s->args.self);
 
     if (!stalled && s->ticks >= logged_ticks)
         log_info("stored makes progress again after %" PRIu64 " ms",

@@ -1,6 +1,7 @@
 """Who leads: leader-priority, and a leader's slow disk."""
 
 from lib import Cluster, error_of, expect, options, throughout, until
+from protobuf_wire import msg
 
 
 def with_priorities(cluster, *priorities):
@@ -36,6 +37,44 @@ def test_tie_breaker_leads_if_it_has_the_only_complete_log():
         with behind.client(wait_for_ready=True) as client:
             expect("the value", client.get("key")[0].value, b"value")
         expect("the tie-breaker has led", "has a higher leader-priority" in small.log())
+
+
+@options(network=True, cases=("stop", "removal"))
+def test_preferred_leader_that_leaves_does_not_lead_again(how):
+    """Its successor needs the distant member for the removal, and a client that is slow to leave delays the stop."""
+    with Cluster(3) as cluster:
+        distant, second, first = with_priorities(cluster, 0, 1, 2)
+        wait_leads(cluster, first)
+        cluster.remove_member(cluster.add_member(learner=True))  # Now it is steady, and all are connected for long enough.
+        cluster.links.delay(0.3, distant)
+        seen = len(second.log())
+        if how == "removal":
+            with first.client() as client:
+                client.call("Cluster/MemberRemove", msg((1, first.id)))
+            cluster.members.remove(first)
+            cluster.others.append(first)
+        else:
+            paused = first.pause(["gatewayd"])
+            first.proc.terminate()
+            until(f"{second} leads", lambda: "this one" in second.log()[seen:])
+            throughout(f"{second} does not hand back", lambda: "handing leadership" not in second.log()[seen:], 1)
+            first.resume(paused)
+            first.stop()
+        expect(f"{second} has not handed back", "handing leadership" not in second.log()[seen:])
+        cluster.heal()
+
+
+def test_member_that_lags_with_a_hung_stored_refuses_to_lead():
+    with Cluster(3) as cluster:
+        cluster.start()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        paused, seen = member.pause(["stored"]), len(member.log())
+        with leader.client() as client:
+            client.put("key", "value")
+            member.wait_state("lagging")
+            expect("the move fails", error_of(client.call, "Maintenance/MoveLeader", msg((1, member.id)), timeout=3) is not None)
+        expect("it has not led", "this one" not in member.log()[seen:])
+        member.resume(paused)
 
 
 @options(cases=("slow", "hung"))

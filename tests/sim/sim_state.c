@@ -211,7 +211,7 @@ void state_tick(struct sim *s, struct sim_node *n)
                                .is_steady = v->steadiness.is_steady});
     v->leaderless_ticks = rs.leader == 0 ? v->leaderless_ticks + 1 : 0;
     raft_hold_back(n->raft,
-                   member_rules(state)->leads == MEMBER_LEADS_LAST && !rs.sole_voter &&
+                   v->standing.leads == MEMBER_LEADS_LAST && !rs.sole_voter &&
                        v->leaderless_ticks < HOLD_BACK_TIMEOUTS * s->election_ms / s->heartbeat_ms);
     raft_set_rank(n->raft, v->standing.disk_is_slow ? 0 : n->priority + 1);
     /* The end of a run needs one leader for a while. */
