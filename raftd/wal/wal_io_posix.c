@@ -20,6 +20,7 @@
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
+#include "lib/loop/loop.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
@@ -30,6 +31,8 @@ enum {
     ZERO_CHUNK_BYTES = 256 << 10,
     /* Sync this often while zeroing: a sync of the live segment then never waits behind more. */
     ZERO_SYNC_BYTES = 2 << 20,
+    /* The log may be waiting for the segment, and on a slow disk those syncs would take a minute. */
+    ZERO_MS_MAX = 1000,
 };
 
 static int posix_open(void *user, const char *path)
@@ -157,7 +160,8 @@ static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
 {
     CLEANUP(freep) char *zeros = NULL;
     struct stat st;
-    uint64_t offset;
+    uint64_t offset, end_ns = loop_clock_ns() + UINT64_C(1000000) * ZERO_MS_MAX;
+    bool is_allocated;
     int r;
 
     if (fstat(file, &st) < 0)
@@ -168,7 +172,8 @@ static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
     r = posix_fallocate(file, (off_t)offset, (off_t)(bytes - offset)); /* no space: known at once */
     if (r != 0 && r != EOPNOTSUPP && r != EINVAL)
         return -r;
-    if (r == 0 && !prezero)
+    is_allocated = r == 0;
+    if (is_allocated && !prezero)
         return posix_fdatasync(user, file);
     zeros = xcalloc(1, ZERO_CHUNK_BYTES);
     for (uint64_t unsynced = 0; offset < bytes;) {
@@ -179,9 +184,10 @@ static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
             return r;
         offset += n;
         unsynced += n;
-        if (unsynced >= ZERO_SYNC_BYTES || offset == bytes) {
+        if (offset == bytes ||
+            (unsynced >= ZERO_SYNC_BYTES && (is_allocated || loop_clock_ns() < end_ns))) {
             r = posix_fdatasync(user, file);
-            if (r < 0)
+            if (r < 0 || (is_allocated && loop_clock_ns() >= end_ns))
                 return r;
             unsynced = 0;
         }
