@@ -20,6 +20,7 @@ class Scenario:
     mbit: int = 0
     round_trip_s: float = 0
     bulk: str = ""  # large puts go to the leader, or to all members
+    has_priorities: bool = False  # The first leader is preferred, and the last member is a tie-breaker.
 
     @staticmethod
     def of_seed(seed):
@@ -28,13 +29,14 @@ class Scenario:
             state=STATES[seed % len(STATES)], victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
             auth=rng.random() < 0.5, tls=rng.random() < 0.4, fsync_s=rng.choice((0, 0, 0, 0, 0.1, 0.65, 1.2, 2)),
             slow_disks=rng.choice(("leader", "follower", "all")), mbit=rng.choice((0, 0, 0, 20, 100, 250)),
-            round_trip_s=rng.choice((0, 0, 0, 0, 0.1, 0.6)), bulk=rng.choice(("", "", "", "", "leader", "all")))
+            round_trip_s=rng.choice((0, 0, 0, 0, 0.1, 0.6)), bulk=rng.choice(("", "", "", "", "leader", "all")),
+            has_priorities=rng.random() < 0.3)
 
     def __str__(self):
         parts = [f"{self.state} {self.victim}" if self.loses_a_member else self.state, f"{self.size} members",
                  self.auth and "auth", self.tls and "TLS", self.fsync_s and f"fsync {self.fsync_s} s ({self.slow_disks})",
                  self.mbit and f"{self.mbit} Mbit/s", self.round_trip_s and f"round trip {self.round_trip_s} s",
-                 self.bulk and f"bulk ({self.bulk})"]
+                 self.bulk and f"bulk ({self.bulk})", self.has_priorities and "priorities"]
         return ", ".join(filter(None, parts))
 
     @property

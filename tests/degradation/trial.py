@@ -44,7 +44,13 @@ class Trial:
         self.load, self.result = Workload(scenario, cluster), Result(scenario, cluster.dir)
 
     def prepare(self):
-        cluster = self.cluster.start()
+        cluster = self.cluster
+        if self.scenario.has_priorities:  # Servers that lack the setting ignore a variable, but would refuse a flag.
+            for member, priority in ((cluster.members[0], "2"), (cluster.members[-1], "0")):
+                member.environment["ETCD_LEADER_PRIORITY"] = priority
+        cluster.start()
+        if self.scenario.has_priorities:
+            cluster.move_leader(cluster.members[0])
         if self.scenario.auth:
             cluster.enable_auth()
         self.proxy = None if self.is_etcd else cluster.add_proxy()
