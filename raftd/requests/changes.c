@@ -27,9 +27,9 @@ struct changes {
     uint64_t handover_ms;         /* when it did; 0: never */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
-    uint64_t goal_index;          /* the end of the log when the waiting change came */
-    uint64_t goal_ms;             /* when it came; 0: none waits */
-    uint64_t goal_removes;        /* the member that it removes, or 0 */
+    uint64_t goal_index;   /* of the empty entry that was appended when the waiting change came */
+    uint64_t goal_ms;      /* when it came; 0: none waits */
+    uint64_t goal_removes; /* the member that it removes, or 0 */
 };
 
 struct changes *changes_new(const struct changes_args *args)
@@ -104,8 +104,20 @@ static enum member_state proven_state_of(void *user, uint64_t id)
                : state;
 }
 
-/* Returns -EAGAIN until the members that the change relies on have stored what the log held when it
- * came. */
+static bool append_probe(struct changes *ch)
+{
+    struct raft_proposed probe;
+
+    if (raft_propose(consensus_raft(ch->args.consensus), RAFT_ENTRY_NORMAL, BYTES_EMPTY, &probe) !=
+        0)
+        return false;
+    ch->goal_index = probe.index;
+    consensus_arm(ch->args.consensus);
+    return true;
+}
+
+/* Returns -EAGAIN until the members that the change relies on have stored an entry that was appended
+ * after it came. An empty one serves for that, as the log may be idle. */
 static int check_change(struct changes *ch, const struct proto_conf_change *c)
 {
     struct reconfig_view view = {.members = ch->args.members,
@@ -119,17 +131,22 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
                                  .match = match,
                                  .user = ch};
     uint64_t now_ms = self_now_ms(ch->args.self);
-    int out = reconfig_check(&view, c);
+    bool is_new = ch->goal_ms == 0 || now_ms - ch->goal_ms > ch->args.self->request_timeout_ms;
+    int out;
 
+    if (!is_new) /* In a short log, the empty entry alone would make a learner count as behind. */
+        view.leader_match = MIN(view.leader_match, ch->goal_index - 1);
+    out = reconfig_check(&view, c);
     if (out == 0) {
-        if (ch->goal_ms == 0 || now_ms - ch->goal_ms > ch->args.self->request_timeout_ms) {
-            ch->goal_index = consensus_status(ch->args.consensus)->last_index;
-            ch->goal_ms = now_ms;
-        }
+        if (is_new)
+            ch->goal_index = UINT64_MAX;
         ch->goal_removes = c->op == PROTO_CONF_REMOVE ? c->member.id : 0;
         view.state = proven_state_of;
-        if (reconfig_check(&view, c) != 0)
+        if (reconfig_check(&view, c) != 0) {
+            if (is_new && append_probe(ch))
+                ch->goal_ms = now_ms;
             return -EAGAIN;
+        }
     }
     ch->goal_ms = 0;
     return out;

@@ -154,6 +154,40 @@ def test_removal_does_not_rely_on_a_disk_that_has_just_hung(load):
         cluster.heal()
 
 
+@options(network=True, cases=("removal", "promotion"))
+def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
+    """The log is idle, so the member has all of it, and its silence does not show yet."""
+    with Cluster(3 if change == "removal" else 1) as cluster:
+        leader = cluster.start().wait_leader()
+        learner = cluster.add_member(learner=True)
+        if change == "removal":
+            cluster.remove_member(learner)  # Now all have been connected for long enough.
+            lost, subject = cluster.followers()
+        else:
+            learner.start()
+            learner.wait_state("learner")
+            lost = subject = learner
+        with leader.client() as client:
+            revision = client.put("key", "value").header.revision
+            until("it has the whole log", lambda: lost.status().header.revision == revision)
+            cluster.links.cut(lost)
+            method = "Cluster/MemberRemove" if change == "removal" else "Cluster/MemberPromote"
+            expect("the change fails", error_of(client.call, method, msg((1, subject.id))) is not None)
+            client.put("key", "value")
+        cluster.heal()
+
+
+@options(network=True)
+def test_distant_learner_of_a_short_log_is_promoted_at_once():
+    with Cluster(1) as cluster:
+        leader, learner = cluster.start().wait_leader(), cluster.add_member(learner=True)
+        learner.start()
+        learner.wait_state("learner")
+        until("it has the whole log", lambda: learner.status().raftIndex == leader.status().raftIndex)
+        cluster.links.delay(0.3, learner)
+        cluster.promote(learner, timeout_s=0)
+
+
 def test_writes_pass_a_membership_change_that_waits():
     """With an election timeout of 4 s, the change waits for seconds before the hung member is known to lag."""
     with Cluster(3, ["--election-timeout=4000"], disks=True) as cluster:
