@@ -2,6 +2,7 @@
 #include "gatewayd/availability.h"
 
 #include <stdlib.h>
+#include <string.h>
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
@@ -74,27 +75,40 @@ void availability_on_change(struct availability *a)
     }
 }
 
-/* No other member would do these better: keep-alives go to the leader, and a member that serves
- * only for recovery sees no quorum. */
-static bool is_wanted_anyway(enum member_service service, const struct etcd_method *m)
+/* Unlike a JWT, it is unknown here if it was issued before the start or has not been applied yet. */
+static bool has_simple_token(const struct server_request *r)
 {
-    if (m->service == etcd_method_health_check.service)
-        return true;
-    if (service == MEMBER_SERVES_RECOVERY)
-        return m == &etcd_method_snapshot || m == &etcd_method_member_list;
-    return service != MEMBER_SERVES_NOTHING && m == &etcd_method_lease_keep_alive;
+    struct bytes token = http_req_header(r->http, "token");
+
+    return token.len != 0 &&
+           memchr(token.data, '.', token.len) == memrchr(token.data, '.', token.len);
+}
+
+/* Keep-alives go to the leader, so a keyspace that is behind does not delay them. */
+static bool takes_keep_alive(const struct availability *a, const struct server_request *r)
+{
+    return rules(a)->service == MEMBER_SERVES_ALL ||
+           (rules(a)->service == MEMBER_SERVES_KEEP_ALIVES && !has_simple_token(r));
 }
 
 static bool is_unwanted(const struct availability *a, const struct server_request *r)
 {
-    return !rules(a)->takes_connections && r->method != NULL &&
-           !is_wanted_anyway(rules(a)->service, r->method);
+    const struct etcd_method *m = r->method;
+
+    return !rules(a)->takes_connections && m != NULL &&
+           m->service != etcd_method_health_check.service &&
+           !(m == &etcd_method_lease_keep_alive && takes_keep_alive(a, r));
 }
 
-/* Until its request has arrived, a range may be a serializable one. */
+/* Until its request has arrived, a read may be one that needs no leader. */
 static bool may_be_served(const struct availability *a, const struct server_request *r,
                           const struct bytes *message)
 {
+    if (rules(a)->service == MEMBER_SERVES_RECOVERY)
+        return r->method == &etcd_method_snapshot ||
+               (r->method == &etcd_method_member_list &&
+                (message == NULL ||
+                 pb_find_u64(*message, PB_MEMBER_LIST_REQUEST__LINEARIZABLE) == 0));
     return rules(a)->service == MEMBER_SERVES_ALL && r->method == &etcd_method_range &&
            (message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0);
 }

@@ -135,6 +135,8 @@ static void run_call(void *backend, struct server_call *base)
     call->gw = backend;
     call->backend.peer = http_req_peer(base->request->http);
     call->handler = handlers[base->method->index];
+    call->backend.partial_service = call->auth_waiter.partial_service =
+        call->handler->partial_service;
     outcome = admit_call(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);

@@ -197,6 +197,12 @@ static bool has_password(const struct proto_auth_claim *claim)
     return claim->type == PROTO_AUTH_CLAIM_V2_PASSWORD || claim->type == PROTO_AUTH_CLAIM_PASSWORD;
 }
 
+static enum member_service partial_service(const struct auth_cache *c, const struct auth_waiter *w)
+{
+    return backend_service(c->backend) == MEMBER_SERVES_ALL ? MEMBER_SERVES_NOTHING
+                                                            : w->partial_service;
+}
+
 static void ask(struct auth_cache *c, const struct proto_auth_claim *claim, uint64_t hash,
                 struct auth_waiter *w)
 {
@@ -217,6 +223,7 @@ static void ask(struct auth_cache *c, const struct proto_auth_claim *claim, uint
     buf_append_bytes(&e->claim, buf_bytes(&c->scratch));
     buf_wipe(&c->scratch);
     e->call.done = on_identity;
+    e->call.partial_service = partial_service(c, w);
     e->call.body = buf_bytes(&e->claim);
     hmap_put(&c->by_hash, hash, e);
     backend_read(c->backend, &e->call, PROTO_READ_AUTH_IDENTITY, false);
@@ -252,6 +259,8 @@ struct auth_stamp *auth_cache_find(struct auth_cache *c, const struct proto_auth
         return NULL;
     }
     make_key(c, claim);
+    /* An identity from a keyspace that has not caught up is not shared with other calls. */
+    buf_append_u8(&c->key, (uint8_t)partial_service(c, w));
     hash = hash_of(buf_bytes(&c->key));
     e = hmap_get(&c->by_hash, hash);
     if (e != NULL && !bytes_eq(buf_bytes(&e->key), buf_bytes(&c->key))) {

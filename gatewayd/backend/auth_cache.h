@@ -8,6 +8,7 @@
 
 #include <stdbool.h>
 #include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/member_state.h"
 #include "lib/util/bytes.h"
 #include "lib/util/list.h"
 
@@ -31,6 +32,7 @@ struct auth_waiter {
     struct list node;
     struct auth_entry *entry; /* what it waits for */
     const struct server_request *request;
+    enum member_service partial_service; /* as in backend_call */
     /* stamp: a reference for the waiter, with OUT_OK only */
     void (*done)(struct auth_waiter *w, int outcome, struct auth_stamp *stamp);
 };

@@ -122,22 +122,10 @@ static bool serves_all(const struct backend *b)
     return b->service == MEMBER_SERVES_ALL;
 }
 
-static bool is_served(const struct backend *b, enum proto_read_kind kind)
+static bool is_served(const struct backend *b, const struct backend_call *call)
 {
-    switch (kind) {
-    case PROTO_READ_AUTH_IDENTITY:
-        return b->service != MEMBER_SERVES_NOTHING;
-    case PROTO_READ_LEASE_KEEP_ALIVE:
-    case PROTO_READ_LEASE_KEEP_ALIVE_SHARED:
-        return serves_all(b) || b->service == MEMBER_SERVES_KEEP_ALIVES;
-    case PROTO_READ_AUTH_NEED:
-    case PROTO_READ_SNAPSHOT:
-    case PROTO_READ_MEMBERS:
-    case PROTO_READ_MEMBER_TABLE:
-        return serves_all(b) || b->service == MEMBER_SERVES_RECOVERY;
-    default:
-        return serves_all(b);
-    }
+    return serves_all(b) ||
+           (b->service != MEMBER_SERVES_NOTHING && b->service == call->partial_service);
 }
 
 /* Sends the call if its link takes it now. A proposal also needs stored: the answer comes from
@@ -153,7 +141,7 @@ static bool try_send(struct backend *b, struct backend_call *call)
         send_propose(b, call);
         break;
     case BACKEND_READ:
-        if (!is_served(b, (enum proto_read_kind)call->kind))
+        if (!is_served(b, call))
             return false;
         send_read(b, call);
         break;
@@ -834,6 +822,11 @@ void backend_free(struct backend *b)
 bool backend_ready(const struct backend *b)
 {
     return ipc_link_is_up(b->raftd) && serves_all(b) && b->status.member_id != 0;
+}
+
+enum member_service backend_service(const struct backend *b)
+{
+    return b->service;
 }
 
 size_t backend_call_count(const struct backend *b)

@@ -62,6 +62,7 @@ struct backend_call {
     uint64_t deadline_ns;  /* loop clock; 0: the request timeout alone */
     bool patient;          /* no request timeout: the deadline alone, or none */
     const char *peer;      /* the client's address, for the log; may be NULL */
+    enum member_service partial_service; /* A read is also sent while stored serves only this. */
     /* the backend's */
     struct backend *owner;
     struct budget_claim claim; /* for what stored may send without an acknowledgment */
@@ -135,6 +136,7 @@ void backend_raftd_end(struct backend *b);
 bool backend_call_active(const struct backend_call *call);
 /* Both links are up, stored serves everything, and the member ID is known. */
 bool backend_ready(const struct backend *b);
+enum member_service backend_service(const struct backend *b); /* NOTHING while stored is down */
 size_t backend_call_count(const struct backend *b);
 uint64_t backend_stored_generation(const struct backend *b); /* of the last one that connected */
 

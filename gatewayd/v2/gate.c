@@ -108,6 +108,8 @@ void v2_gate_pass(struct v2_call *call, enum v2_subject subject, void (*next)(st
 
     call->subject = subject;
     call->admitted = next;
+    if (subject == V2_SUBJECT_CLUSTER && is_read(call))
+        call->backend.partial_service = call->waiter.partial_service = MEMBER_SERVES_RECOVERY;
     if (is_open(gw) || (is_public && is_read(call)))
         next(call);
     else if (is_read(call) || subject == V2_SUBJECT_ACCOUNTS)

@@ -10,7 +10,9 @@
 #include <assert.h>
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
+#include "lib/etcd/fields.h"
 #include "lib/server/call.h"
+#include "lib/wire/pb.h"
 
 struct gatewayd;
 struct grpc_call;
@@ -24,12 +26,11 @@ struct v3_handler {
     void (*on_drained)(struct grpc_call *call); /* the client has taken all that was sent */
     /* Replaces OUT_TIMEOUT when grpc_forward_read gets no result in time. */
     void (*on_late)(struct grpc_call *call);
+    enum member_service partial_service; /* as in backend_call */
 };
 
 #define METHOD(id, ...) extern const struct v3_handler v3_##id;
 #include "lib/api/methods.def"
-#include "lib/etcd/fields.h"
-#include "lib/wire/pb.h"
 #undef METHOD
 
 struct grpc_call {

@@ -147,5 +147,6 @@ static void member_list(struct grpc_call *call)
 const struct v3_handler v3_member_add = {.run = member_add};
 const struct v3_handler v3_member_remove = {.run = member_remove};
 const struct v3_handler v3_member_update = {.run = member_update};
-const struct v3_handler v3_member_list = {.run = member_list};
+const struct v3_handler v3_member_list = {.run = member_list,
+                                          .partial_service = MEMBER_SERVES_RECOVERY};
 const struct v3_handler v3_member_promote = {.run = member_promote};

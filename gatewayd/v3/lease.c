@@ -251,6 +251,14 @@ static void start_reminding(struct keep_alive *state)
         loop_timer_start(state->reminding, REMINDER_MS, REMINDER_MS);
 }
 
+/* A member that catches up may lack the user or the permission, so its client is told to try again. */
+static void fail_keep_alive(struct grpc_call *call, int outcome)
+{
+    bool is_unsure = backend_service(call->gw->backend) == MEMBER_SERVES_KEEP_ALIVES;
+
+    grpc_fail_outcome(call, is_unsure ? OUT_TIMEOUT : outcome);
+}
+
 static void on_resolved(struct grpc_call *call, int outcome)
 {
     struct keep_alive *state = call->state;
@@ -260,7 +268,7 @@ static void on_resolved(struct grpc_call *call, int outcome)
     if (call->base.ended)
         return;
     if (outcome != OUT_OK && !outlives_token(state, outcome)) {
-        grpc_fail_outcome(call, outcome);
+        fail_keep_alive(call, outcome);
         return;
     }
     if (outcome == OUT_OK && state->stamp != call->stamp) {
@@ -327,7 +335,7 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
         return;
     }
     if (outcome != OUT_OK) {
-        grpc_fail_outcome(call, outcome);
+        fail_keep_alive(call, outcome);
         return;
     }
     while (r.pos < r.end)
@@ -383,6 +391,7 @@ const struct v3_handler v3_lease_revoke = {.run = revoke};
 const struct v3_handler v3_lease_keep_alive = {.run = keep_alive_begin,
                                                .on_message = keep_alive_message,
                                                .on_half_closed = keep_alive_half_closed,
-                                               .on_drained = ask};
+                                               .on_drained = ask,
+                                               .partial_service = MEMBER_SERVES_KEEP_ALIVES};
 const struct v3_handler v3_lease_ttl = {.run = time_to_live, .on_late = answer_late};
 const struct v3_handler v3_lease_list = {.run = leases};

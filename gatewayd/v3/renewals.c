@@ -115,6 +115,7 @@ static void question_send(struct renewal_question *q)
     if (q->owner->open == q)
         q->owner->open = NULL;
     q->call.done = on_answer;
+    q->call.partial_service = MEMBER_SERVES_KEEP_ALIVES;
     q->call.identity = buf_bytes(&q->identity);
     q->call.body = buf_bytes(&q->ids);
     backend_read(q->owner->backend, &q->call,

@@ -126,4 +126,5 @@ static void grpc_snapshot(struct grpc_call *call)
     backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
 }
 
-const struct v3_handler v3_snapshot = {.run = grpc_snapshot};
+const struct v3_handler v3_snapshot = {.run = grpc_snapshot,
+                                       .partial_service = MEMBER_SERVES_RECOVERY};

@@ -3,8 +3,10 @@
 import json
 import pathlib
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Failure, error_of, expect, options, pb, until
+from lib import Cluster, Failure, error_of, expect, options, pb, throughout, until
+from protobuf_wire import msg
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
 COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'
@@ -85,7 +87,7 @@ def test_crash_without_quorum_serves_nothing_older():
 
 def test_member_in_doubt_gives_a_snapshot():
     """With an election timeout of 4 s, the leader still counts on its followers when it crashes."""
-    with Cluster(3, ["--election-timeout=4000"]) as cluster:
+    with Cluster(3, ["--election-timeout=4000", "--enable-v2"]) as cluster:
         cluster.start()
         leader, followers = cluster.wait_leader(), cluster.followers()
         with leader.client() as client:
@@ -105,32 +107,42 @@ def test_member_in_doubt_gives_a_snapshot():
                 expect("the snapshot has the key", b"secret" in b"".join(part.blob for part in stream))
             expect("a read fails", error_of(client.get, "secret", serializable=True, timeout=1) is not None)
         expect("/livez", leader.http("/livez")[0], 200)
+        expect("/v2/members", leader.http("/v2/members")[0], 200)
+        expect("a guarded route waits", leader.http("/conclave/activity", timeout_s=1)[0] in (0, 503))
         for follower in followers:
             follower.start()
         expect("the keys with a quorum", first_response(leader, SECRET).get("count"), "1")
 
 
+def start_with_jwts(cluster):
+    """A simple token would be lost with a restart. The election timeout makes a member wait 8 s for a leader."""
+    key = pathlib.Path(cluster.dir, "jwt.key")
+    key.write_text("k" * 64)
+    cluster.flags += ["--election-timeout=4000", f"--auth-token=jwt,priv-key={key},sign-method=HS256"]
+    cluster.start()
+    return cluster.wait_leader(), cluster.followers()[0]
+
+
+def start_and_keep_behind(cluster, member):
+    cluster.links.cut(member)
+    member.start()
+    member.wait_state("catching-up")
+    member.disk.hang()
+    cluster.links.heal()
+
+
 @options(network=True, cases=("open", "auth"))
 def test_member_that_catches_up_takes_only_keep_alives(access):
-    """With an election timeout of 4 s, the member waits 8 s for a leader, and its disk hangs before it finds one."""
-    with Cluster(3, ["--election-timeout=4000"], disks=True) as cluster:
-        key = pathlib.Path(cluster.dir, "jwt.key")  # A simple token would be lost with the restart.
-        key.write_text("k" * 64)
-        cluster.flags.append(f"--auth-token=jwt,priv-key={key},sign-method=HS256")
-        cluster.start()
+    with Cluster(3, disks=True) as cluster:
+        leader, member = start_with_jwts(cluster)
         if access == "auth":
             cluster.enable_auth()
-        leader, member = cluster.wait_leader(), cluster.followers()[0]
         with cluster.client(member) as client, leader.client() as other:
             client.put("secret", "value")
             known = client.grant(300)
             member.stop()
             missed = other.grant(200)
-            cluster.links.cut(member)
-            member.start()
-            member.wait_state("catching-up")
-            member.disk.hang()
-            cluster.links.heal()
+            start_and_keep_behind(cluster, member)
             for lease, ttl in ((known, 300), (missed, 200)):
                 until("a keep-alive succeeds", lambda lease=lease: error_of(client.keep_alive, lease) is None)
                 expect("the TTL", client.keep_alive(lease), ttl)
@@ -140,6 +152,27 @@ def test_member_that_catches_up_takes_only_keep_alives(access):
             expect("the state", member.state_name(), "catching-up")
             cluster.heal()
             member.wait_state("serving")
+
+
+@options(network=True)
+def test_member_that_catches_up_refuses_nobody_by_old_permissions():
+    with Cluster(3, disks=True) as cluster:
+        leader, member = start_with_jwts(cluster)
+        cluster.enable_auth()
+        member.stop()
+        with leader.client() as root:
+            root.call("Auth/UserAdd", msg((1, "new"), (2, "secret")))
+            root.call("Auth/UserGrantRole", msg((1, "new"), (2, "root")))
+            lease = root.grant(300)
+        token = json.loads(leader.http("/v3/auth/authenticate", '{"name": "new", "password": "secret"}')[1])["token"]
+        start_and_keep_behind(cluster, member)
+        with ThreadPoolExecutor(1) as pool:
+            grant = pool.submit(member.http, "/v3/lease/grant", '{"TTL": 30}', 30, {"Authorization": token})
+            text = member.http("/v3/lease/keepalive", json.dumps({"ID": lease}), 30, {"Authorization": token})[1]
+            expect(f"the keep-alive succeeds or is to be repeated: {text}", '"TTL"' in text or "request timed out" in text)
+            throughout("the grant waits", lambda: not grant.done(), 1)
+            cluster.heal()
+            expect(f"the grant: {grant.result()}", grant.result()[0], 200)
 
 
 @options(cases=("stop", "crash"))

@@ -89,12 +89,12 @@ class Member(harness.Member):
         """For the clients of wire.py."""
         return wire.Endpoint("member", self.address, self.cluster.tls.dir if self.cluster.tls else "", timeout_s)
 
-    def http(self, path, body=None, timeout_s=10):
+    def http(self, path, body=None, timeout_s=10, headers=None):
         """The status and text of a GET, or of a POST if there is a body. The status is 0 if there is no response."""
         connection = http.client.HTTPConnection(self.address)
         try:
             connection.sock = self.endpoint(timeout_s).connect()
-            connection.request("GET" if body is None else "POST", path, body)
+            connection.request("GET" if body is None else "POST", path, body, headers or {})
             response = connection.getresponse()
             return response.status, response.read().decode()
         except (OSError, http.client.HTTPException) as e:
