@@ -29,6 +29,7 @@ struct changes {
     struct raft_proposed removal; /* that entry */
     uint64_t goal_index;   /* of the empty entry that was appended when the waiting change came */
     uint64_t goal_ms;      /* when it came; 0: none waits */
+    uint64_t goal_member;  /* its subject */
     uint64_t goal_removes; /* the member that it removes, or 0 */
 };
 
@@ -90,17 +91,18 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
     return true;
 }
 
-/* A member whose disk or process has just begun to hang still reports a good state. The member to
- * be removed gets the benefit of the doubt, because the rules for an unhealthy one are laxer. */
+/* A member whose disk or process has just begun to hang still reports a good state, so one
+ * that lacks the entry counts for nothing. The member to be removed gets the benefit of the doubt,
+ * because the rules for an unhealthy one are laxer. */
 static enum member_state proven_state_of(void *user, uint64_t id)
 {
     const struct changes *ch = user;
     enum member_state state = state_of(user, id);
     uint64_t index;
 
-    return member_rules(state)->counts == MEMBER_COUNTS_FULLY && id != ch->args.self->member_id &&
-                   id != ch->goal_removes && match(user, id, &index) && index < ch->goal_index
-               ? MEMBER_LAGGING
+    return id != ch->args.self->member_id && id != ch->goal_removes && match(user, id, &index) &&
+                   index < ch->goal_index
+               ? MEMBER_STARTING
                : state;
 }
 
@@ -143,12 +145,15 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
         ch->goal_removes = c->op == PROTO_CONF_REMOVE ? c->member.id : 0;
         view.state = proven_state_of;
         if (reconfig_check(&view, c) != 0) {
-            if (is_new && append_probe(ch))
+            if (is_new && append_probe(ch)) {
                 ch->goal_ms = now_ms;
+                ch->goal_member = c->member.id;
+            }
             return -EAGAIN;
         }
     }
-    ch->goal_ms = 0;
+    if (out == 0 || c->member.id == ch->goal_member) /* Refusing another does not restart it. */
+        ch->goal_ms = 0;
     return out;
 }
 

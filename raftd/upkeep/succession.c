@@ -86,6 +86,8 @@ void succession_on_committed(struct succession *s, struct raft_entry *const *ent
             s->answer_index = e->index;
             s->term_was_probed = true;
             s->probed_ms = self_now_ms(s->args.self);
+        } else if (e->type == RAFT_ENTRY_CONF) {
+            s->term_was_probed = false; /* An empty entry also precedes a membership change. */
         }
     }
 }

@@ -154,26 +154,30 @@ def test_removal_does_not_rely_on_a_disk_that_has_just_hung(load):
         cluster.heal()
 
 
-@options(network=True, cases=("removal", "promotion"))
+@options(network=True, cases=("removal", "removal-of-a-sick-one", "promotion"))
 def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
     """The log is idle, so the member has all of it, and its silence does not show yet."""
-    with Cluster(3 if change == "removal" else 1) as cluster:
+    with Cluster(1 if change == "promotion" else 3) as cluster:
         leader = cluster.start().wait_leader()
         learner = cluster.add_member(learner=True)
-        if change == "removal":
+        if change != "promotion":
             cluster.remove_member(learner)  # Now all have been connected for long enough.
             lost, subject = cluster.followers()
         else:
             learner.start()
             learner.wait_state("learner")
             lost = subject = learner
+        paused = subject.pause(["stored"]) if change == "removal-of-a-sick-one" else []
         with leader.client() as client:
             revision = client.put("key", "value").header.revision
+            if paused:
+                subject.wait_state("stalled", "lagging")
             until("it has the whole log", lambda: lost.status().header.revision == revision)
             cluster.links.cut(lost)
-            method = "Cluster/MemberRemove" if change == "removal" else "Cluster/MemberPromote"
+            method = "Cluster/MemberPromote" if change == "promotion" else "Cluster/MemberRemove"
             expect("the change fails", error_of(client.call, method, msg((1, subject.id))) is not None)
             client.put("key", "value")
+        subject.resume(paused)
         cluster.heal()
 
 
