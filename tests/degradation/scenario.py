@@ -25,12 +25,13 @@ class Scenario:
     @staticmethod
     def of_seed(seed):
         rng = random.Random(seed)
+        state = STATES[seed % len(STATES)]
         return Scenario(
-            state=STATES[seed % len(STATES)], victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
+            state=state, victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
             auth=rng.random() < 0.5, tls=rng.random() < 0.4, fsync_s=rng.choice((0, 0, 0, 0, 0.1, 0.65, 1.2, 2)),
             slow_disks=rng.choice(("leader", "follower", "all")), mbit=rng.choice((0, 0, 0, 20, 100, 250)),
             round_trip_s=rng.choice((0, 0, 0, 0, 0.1, 0.6)), bulk=rng.choice(("", "", "", "", "leader", "all")),
-            has_priorities=rng.random() < 0.3)
+            has_priorities=rng.random() < 0.3 and state != "down-during-change")  # That needs another leader.
 
     def __str__(self):
         parts = [f"{self.state} {self.victim}" if self.loses_a_member else self.state, f"{self.size} members",

@@ -137,6 +137,7 @@ class Trial:
         return error is None or error.endswith("can only promote a learner member")
 
     def check_writes(self):
+        acknowledged = dict(self.load.acknowledged)  # A last put may still begin, and succeed after this read.
         header = self.eventually("a read succeeds", lambda: self.admin.range("any")).header
         self.result.elections = header.raft_term - self.first_term
         contents = None
@@ -144,7 +145,7 @@ class Trial:
             client = self.load.client(member)
             kvs = self.eventually(f"{member} serves", lambda c=client: c.range(PREFIX, prefix=True, revision=header.revision)).kvs
             found = {kv.key.decode(): kv.mod_revision for kv in kvs if kv.value == kv.key and kv.version == 1}
-            if lost := self.load.acknowledged.items() - found.items():
+            if lost := acknowledged.items() - found.items():
                 self.load.fault("lost write", f"{member} lacks {sorted(lost)[:5]}")
             if len(found) != len(kvs) or found.keys() - self.load.attempted:
                 self.load.fault("invented write", f"{member} has a key that was not written, or was written twice")
