@@ -80,6 +80,8 @@ static bool has_simple_token(const struct server_request *r)
 {
     struct bytes token = http_req_header(r->http, "token");
 
+    if (token.data == NULL)
+        token = http_req_header(r->http, "authorization");
     return token.len != 0 &&
            memchr(token.data, '.', token.len) == memrchr(token.data, '.', token.len);
 }

@@ -91,7 +91,8 @@ static bool admit_request(void *backend, struct server_request *r)
     }
     /* Only a managed certificate names a user over JSON. etcd refuses the request rather than ignore
      * the name. */
-    if (!is_open && (r->protocol == SERVER_JSON || r->protocol == SERVER_WEBSOCKET) &&
+    if (backend_auth_state(gw->backend)->enabled &&
+        (r->protocol == SERVER_JSON || r->protocol == SERVER_WEBSOCKET) &&
         !server_conf_has_trust_dir(&gw->conf->server) &&
         server_request_certificate_name(r) != NULL) {
         http_respond_text(

@@ -361,7 +361,7 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
     int64_t number[3];
 
     if (call->auth_outcome != OUT_OK && !outlives_token(state, call->auth_outcome)) {
-        grpc_fail_outcome(call, call->auth_outcome);
+        fail_keep_alive(call, call->auth_outcome);
         return;
     }
     if (decode_numbers(message, number) != 0) {
