@@ -98,7 +98,8 @@ class Workload:
 
     def start_bulk(self, members):
         """Keeps as many large puts in flight as the leader's link carries in about three seconds."""
-        count, size = (8, 500_000) if self.scenario.mbit == 20 else (40, 1_000_000) if self.scenario.mbit == 250 else (16, 1_000_000)
+        is_narrow = self.scenario.mbit == 20 or self.scenario.round_trip_s  # TCP gets about 1 MB/s through the delay line.
+        count, size = (8, 500_000) if is_narrow else (40, 1_000_000) if self.scenario.mbit == 250 else (16, 1_000_000)
         client, value, slots = self.client(*members), os.urandom(size), threading.Semaphore(count)
         stop = threading.Event()
 
