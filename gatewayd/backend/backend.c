@@ -213,12 +213,17 @@ static void expires_in(struct backend *b, struct backend_call *call, uint64_t ns
 static bool is_refused(const struct backend *b, const struct backend_call *call)
 {
     bool is_under_repair = member_is_under_repair(b->status.member_state);
+    bool raftd_has_exited = b->is_stopping && !ipc_link_is_up(b->raftd);
 
+    /* It would wait for a read index, and hold up the stop. */
+    if (call->type == BACKEND_READ && call->linearizable && call->received_bytes == 0 &&
+        raftd_has_exited)
+        return true;
     if (call->sent)
         return false;
     if (call->type != BACKEND_PROPOSE)
         return call->type == BACKEND_READ && is_under_repair;
-    return is_under_repair || b->status.is_removed || (b->is_stopping && !ipc_link_is_up(b->raftd));
+    return is_under_repair || b->status.is_removed || raftd_has_exited;
 }
 
 void backend_note_stop(struct backend *b)

@@ -195,14 +195,16 @@ Test(backend, a_removed_member_proposes_nothing)
 
 Test(backend, a_stopping_member_does_not_wait_for_raftd)
 {
-    struct probe put;
+    struct probe put, get;
 
     side_stop(&raftd);
     WAIT(loop, !backend_ready(backend));
     propose_begin(&put);
+    read_begin(&get);
     backend_note_stop(backend);
-    WAIT(loop, put.ends == 1);
+    WAIT(loop, put.ends == 1 && get.ends == 1);
     cr_expect_eq(put.outcome, OUT_NO_LEADER);
+    cr_expect_eq(get.outcome, OUT_NO_LEADER);
     side_start(&raftd, loop, PROTO_DAEMON_RAFTD, dir);
 }
 
