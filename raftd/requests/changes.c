@@ -97,13 +97,11 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
 static enum member_state proven_state_of(void *user, uint64_t id)
 {
     const struct changes *ch = user;
-    enum member_state state = state_of(user, id);
-    uint64_t index;
+    uint64_t index = consensus_status(ch->args.consensus)->stored_index;
 
-    return id != ch->args.self->member_id && id != ch->goal_removes && match(user, id, &index) &&
-                   index < ch->goal_index
-               ? MEMBER_STARTING
-               : state;
+    if (id == ch->goal_removes || (id != ch->args.self->member_id && !match(user, id, &index)))
+        return state_of(user, id);
+    return index < ch->goal_index ? MEMBER_STARTING : state_of(user, id);
 }
 
 static bool append_probe(struct changes *ch)
@@ -252,6 +250,11 @@ bool changes_append_own(void *user, const struct proto_conf_change *change)
                                     .origin_member = ch->args.self->member_id};
     struct raft_proposed place;
 
+    /* The members that seem to be there must be able to carry on without the one that is lost. */
+    if (change->op == PROTO_CONF_REMOVE &&
+        (raft_conf_change_allowed(consensus_raft(ch->args.consensus)) != 0 ||
+         check_change(ch, change) != 0))
+        return false;
     if (raftd_members_check(ch->args.members, change) != 0 || !role_withdraw_grant(ch->args.role))
         return false;
     proto_conf_change_encode(&body, change);

@@ -154,6 +154,19 @@ def test_removal_does_not_rely_on_a_disk_that_has_just_hung(load):
         cluster.heal()
 
 
+def test_removal_does_not_rely_on_the_leaders_own_hung_disk():
+    """The log is idle, so the leader has not noticed, and the other two could commit the removal."""
+    with Cluster(3, disks=True) as cluster:
+        cluster.start()
+        cluster.remove_member(cluster.add_member(learner=True))
+        leader, (subject, other) = cluster.wait_leader(), cluster.followers()
+        leader.disk.hang()
+        with other.client() as client:
+            expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, subject.id))) is not None)
+            until("a put succeeds", lambda: error_of(client.put, "key", "value") is None)
+        cluster.heal()
+
+
 @options(network=True, cases=("removal", "removal-of-a-sick-one", "promotion"))
 def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
     """The log is idle, so the member has all of it, and its silence does not show yet."""
