@@ -21,16 +21,24 @@
 
 enum { HEALTH_INTERVAL_MS = 5000 }; /* as in etcd */
 
+enum { PROOFS_MAX = 8 };
+
+/* The empty entry that was appended when a change came. */
+struct proof {
+    enum proto_conf_op op;
+    uint64_t member;
+    struct raft_proposed entry; /* term 0: there is none yet */
+    uint64_t began_ms;
+};
+
 struct changes {
     struct changes_args args;
     raft_term handover_term;      /* in which this leader tried to hand over before its removal */
     uint64_t handover_ms;         /* when it did; 0: never */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
-    uint64_t goal_index;   /* of the empty entry that was appended when the waiting change came */
-    uint64_t goal_ms;      /* when it came; 0: none waits */
-    uint64_t goal_member;  /* its subject */
-    uint64_t goal_removes; /* the member that it removes, or 0 */
+    struct proof proofs[PROOFS_MAX]; /* of the changes that wait */
+    const struct proof *checked;     /* of the one that is being checked */
 };
 
 struct changes *changes_new(const struct changes_args *args)
@@ -97,23 +105,31 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
 static enum member_state proven_state_of(void *user, uint64_t id)
 {
     const struct changes *ch = user;
+    const struct proof *p = ch->checked;
     uint64_t index = consensus_status(ch->args.consensus)->stored_index;
 
-    if (id == ch->goal_removes || (id != ch->args.self->member_id && !match(user, id, &index)))
+    if ((p->op == PROTO_CONF_REMOVE && id == p->member) ||
+        (id != ch->args.self->member_id && !match(user, id, &index)))
         return state_of(user, id);
-    return index < ch->goal_index ? MEMBER_STARTING : state_of(user, id);
+    return p->entry.term == 0 || index < p->entry.index ? MEMBER_STARTING : state_of(user, id);
 }
 
-static bool append_probe(struct changes *ch)
+/* A proof holds for one change, in one term, and for as long as its request can wait. */
+static struct proof *proof_of(struct changes *ch, const struct proto_conf_change *c)
 {
-    struct raft_proposed probe;
+    raft_term term = raft_get_term(consensus_raft(ch->args.consensus));
+    uint64_t now_ms = self_now_ms(ch->args.self);
+    struct proof *oldest = &ch->proofs[0];
 
-    if (raft_propose(consensus_raft(ch->args.consensus), RAFT_ENTRY_NORMAL, BYTES_EMPTY, &probe) !=
-        0)
-        return false;
-    ch->goal_index = probe.index;
-    consensus_arm(ch->args.consensus);
-    return true;
+    for (struct proof *p = ch->proofs; p < ch->proofs + PROOFS_MAX; p++) {
+        if (p->op == c->op && p->member == c->member.id && p->entry.term == term &&
+            now_ms - p->began_ms <= ch->args.self->request_timeout_ms)
+            return p;
+        if (p->began_ms < oldest->began_ms)
+            oldest = p;
+    }
+    *oldest = (struct proof){.op = c->op, .member = c->member.id};
+    return oldest;
 }
 
 /* Returns -EAGAIN until the members that the change relies on have stored an entry that was appended
@@ -130,29 +146,27 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
                                  .state = state_of,
                                  .match = match,
                                  .user = ch};
-    uint64_t now_ms = self_now_ms(ch->args.self);
-    bool is_new = ch->goal_ms == 0 || now_ms - ch->goal_ms > ch->args.self->request_timeout_ms;
+    struct proof *p = proof_of(ch, c);
     int out;
 
-    if (!is_new) /* In a short log, the empty entry alone would make a learner count as behind. */
-        view.leader_match = MIN(view.leader_match, ch->goal_index - 1);
+    if (p->entry.term !=
+        0) /* In a short log, that entry alone would make a learner count as behind. */
+        view.leader_match = MIN(view.leader_match, p->entry.index - 1);
     out = reconfig_check(&view, c);
-    if (out == 0) {
-        if (is_new)
-            ch->goal_index = UINT64_MAX;
-        ch->goal_removes = c->op == PROTO_CONF_REMOVE ? c->member.id : 0;
-        view.state = proven_state_of;
-        if (reconfig_check(&view, c) != 0) {
-            if (is_new && append_probe(ch)) {
-                ch->goal_ms = now_ms;
-                ch->goal_member = c->member.id;
-            }
-            return -EAGAIN;
-        }
+    if (out != 0) {
+        *p = (struct proof){0};
+        return out;
     }
-    if (out == 0 || c->member.id == ch->goal_member) /* Refusing another does not restart it. */
-        ch->goal_ms = 0;
-    return out;
+    ch->checked = p;
+    view.state = proven_state_of;
+    if (reconfig_check(&view, c) == 0)
+        return 0;
+    if (p->entry.term == 0 && raft_propose(consensus_raft(ch->args.consensus), RAFT_ENTRY_NORMAL,
+                                           BYTES_EMPTY, &p->entry) == 0) {
+        p->began_ms = self_now_ms(ch->args.self);
+        consensus_arm(ch->args.consensus);
+    }
+    return -EAGAIN;
 }
 
 /* ---- appending ---- */
@@ -250,8 +264,8 @@ bool changes_append_own(void *user, const struct proto_conf_change *change)
                                     .origin_member = ch->args.self->member_id};
     struct raft_proposed place;
 
-    /* The members that seem to be there must be able to carry on without the one that is lost. */
-    if (change->op == PROTO_CONF_REMOVE &&
+    /* A replacement changes the quorum, and members that seem to be there may be unable to form it. */
+    if ((change->op == PROTO_CONF_REMOVE || change->op == PROTO_CONF_PROMOTE) &&
         (raft_conf_change_allowed(consensus_raft(ch->args.consensus)) != 0 ||
          check_change(ch, change) != 0))
         return false;

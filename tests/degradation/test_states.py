@@ -202,7 +202,8 @@ def test_distant_learner_of_a_short_log_is_promoted_at_once():
         learner.wait_state("learner")
         until("it has the whole log", lambda: learner.status().raftIndex == leader.status().raftIndex)
         cluster.links.delay(0.3, learner)
-        cluster.promote(learner, timeout_s=0)
+        with leader.client() as client:
+            expect("the error", error_of(client.call, "Cluster/MemberPromote", msg((1, learner.id))), None)
 
 
 def test_writes_pass_a_membership_change_that_waits():
