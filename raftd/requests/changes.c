@@ -229,6 +229,7 @@ int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)
         return -EAGAIN;
     if (!role_withdraw_grant(ch->args.role))
         return -EAGAIN;
+    *proof_of(ch, &change) = (struct proof){0};
     out = raft_propose(raft, RAFT_ENTRY_CONF, payload, &place);
     if (out == 0 && change.op == PROTO_CONF_REMOVE) {
         ch->leaving_id = change.member.id;
