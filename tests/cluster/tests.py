@@ -359,7 +359,9 @@ def stopped_while_sent(target):
         except Failure:
             how = "went on"
         late.resume(pids)
-        until("the late member caught up", lambda: late.contents()[1] >= revision, 30)
+        late.wait_healthy(30)  # It serves no reads before.
+        if late.contents()[1] < revision:
+            raise Failure("the late member is healthy before it has caught up")
         cluster.stop()
         return how
 
