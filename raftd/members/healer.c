@@ -16,7 +16,10 @@
 #include "raftd/members/spares.h"
 #include "raftd/members/table.h"
 
-enum { REMIND_MS = 10 * 60 * 1000 };
+enum {
+    REMIND_MS = 10 * 60 * 1000,
+    REFUSAL_TIMEOUTS = 10, /* A step may wait so long for its check without a warning. */
+};
 
 struct absences {
     struct {
@@ -38,6 +41,8 @@ struct healer {
     uint64_t goal_until_ms;
     uint64_t stuck_id; /* the lost member of the last warning */
     struct log_pace stuck_pace;
+    uint64_t refused_ms; /* for which the present step has been refused */
+    struct log_pace refusal_pace;
     uint64_t replaced_count;
 };
 
@@ -154,7 +159,19 @@ static bool propose(struct healer *h, enum proto_conf_op op, uint64_t id, const 
                    .peer_urls = bytes_str(peer_urls)},
     };
 
-    return h->args.propose(h->args.user, &change);
+    if (h->args.propose(h->args.user, &change))
+        return true;
+    h->refused_ms += h->args.heartbeat_ms;
+    return false;
+}
+
+static void warn_refused(struct healer *h, const struct replacement_step *step, uint64_t now_ms)
+{
+    if (h->refused_ms >= REFUSAL_TIMEOUTS * h->args.election_ms &&
+        log_pace_every(&h->refusal_pace, REMIND_MS, now_ms, NULL))
+        log_warn("replacing member %" PRIx64 " has waited for %" PRIu64
+                 " s, because learner %" PRIx64 " or another member is not healthy",
+                 step->lost, h->refused_ms / 1000, step->successor);
 }
 
 static void warn_stuck(struct healer *h, uint64_t lost, const char *why, uint64_t now_ms)
@@ -240,6 +257,7 @@ void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms)
         .health = health_of,
         .user = h,
     };
+    uint64_t refused_ms = h->refused_ms;
     struct replacement_step step;
 
     spares_expire(&h->spares, now_ms);
@@ -256,4 +274,9 @@ void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms)
         return; /* the member table does not show the newest change yet */
     step = replacement_next(&view);
     take_step(h, &step, now_ms);
+    if (h->refused_ms == refused_ms) {
+        h->refused_ms = 0;
+        h->refusal_pace = (struct log_pace){0};
+    }
+    warn_refused(h, &step, now_ms);
 }
