@@ -126,6 +126,28 @@ Test(backend, a_long_answer_has_no_time_limit)
     cr_expect_eq(stored.frames[2].type, PROTO_CANCEL);
 }
 
+Test(backend, only_reads_of_the_partial_service_are_sent)
+{
+    struct probe plain;
+    struct probe recovery = {.call = {.done = done, .partial_service = MEMBER_SERVES_RECOVERY}};
+    struct probe renewal = {.call = {.done = done, .partial_service = MEMBER_SERVES_KEEP_ALIVES}};
+
+    side_stop(&stored);
+    stored.holds_service = true;
+    side_start(&stored, loop, PROTO_DAEMON_STORED, dir);
+    WAIT(loop, stored.up);
+    side_serve(&stored, MEMBER_SERVES_KEEP_ALIVES);
+    WAIT(loop, backend_service(backend) == MEMBER_SERVES_KEEP_ALIVES);
+    read_begin(&plain);
+    backend_read(backend, &recovery.call, PROTO_READ_RANGE, false);
+    backend_read(backend, &renewal.call, PROTO_READ_RANGE, false);
+    WAIT(loop, stored.frame_count >= 1);
+    cr_expect_eq(stored.frames[0].id, renewal.call.id);
+    WAIT(loop, plain.ends == 1 && recovery.ends == 1 && renewal.ends == 1);
+    for (size_t i = 1; i < stored.frame_count; i++)
+        cr_expect_eq(stored.frames[i].type, PROTO_CANCEL);
+}
+
 /* An answer that does not begin ends in time, and what comes after that finds nothing. */
 Test(backend, ends_once)
 {
