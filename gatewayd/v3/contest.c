@@ -10,20 +10,14 @@
 #include "gatewayd/v3/lease.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-enum {
-    SESSION_TTL_S = 60, /* etcd concurrency/session.go */
-    SORT_ASCEND = 1,
-    SORT_DESCEND = 2,
-    SORT_BY_CREATE = 2,
-    TARGET_CREATE = 1,
-    TARGET_MOD = 2,
-};
+enum { SESSION_TTL_S = 60 }; /* etcd concurrency/session.go */
 
 /* A key on its way out, after its call has ended. */
 struct withdrawal {
@@ -65,7 +59,7 @@ static void withdraw(struct contest *c)
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
     pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&c->key));
-    pb_put_u64(&compare, PB_COMPARE__TARGET, TARGET_MOD);
+    pb_put_u64(&compare, PB_COMPARE__TARGET, KV_TARGET_MOD);
     pb_put_bytes(&compare, PB_COMPARE__KEY, buf_bytes(&c->key));
     pb_put_i64(&compare, PB_COMPARE__MOD_REVISION, c->put_rev);
     pb_put_message(&w->body, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
@@ -430,7 +424,7 @@ void contest_put_compare(struct buf *b, struct bytes key, int64_t create_revisio
 {
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
-    pb_put_u64(&compare, PB_COMPARE__TARGET, TARGET_CREATE);
+    pb_put_u64(&compare, PB_COMPARE__TARGET, KV_TARGET_CREATE);
     pb_put_bytes(&compare, PB_COMPARE__KEY, key);
     pb_put_i64(&compare, PB_COMPARE__CREATE_REVISION, create_revision);
     pb_put_message(b, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
@@ -467,8 +461,8 @@ void contest_put_top(struct buf *b, struct bytes prefix, bool last, int64_t max_
     pb_put_bytes(b, PB_RANGE_REQUEST__KEY, prefix);
     pb_put_bytes(b, PB_RANGE_REQUEST__RANGE_END, buf_bytes(&end));
     pb_put_u64(b, PB_RANGE_REQUEST__LIMIT, 1);
-    pb_put_u64(b, PB_RANGE_REQUEST__SORT_ORDER, last ? SORT_DESCEND : SORT_ASCEND);
-    pb_put_u64(b, PB_RANGE_REQUEST__SORT_TARGET, SORT_BY_CREATE);
+    pb_put_u64(b, PB_RANGE_REQUEST__SORT_ORDER, last ? KV_SORT_DESCEND : KV_SORT_ASCEND);
+    pb_put_u64(b, PB_RANGE_REQUEST__SORT_TARGET, KV_BY_CREATE);
     pb_put_i64(b, PB_RANGE_REQUEST__MAX_CREATE_REVISION, max_create_revision);
 }
 

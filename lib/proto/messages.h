@@ -81,11 +81,10 @@ enum proto_type {
     PROTO_SPACE = 98,         /* id: 0; body: proto_space: on up, and as the quota comes nearer */
     PROTO_AUTH_CHANGED = 112, /* id: 0; body: proto_auth_state: on up, and after every change of
                                  auth: identities handed out before are to be asked for again */
-    PROTO_SERVICE =
-        113, /* id: 0; body: proto_u64: enum member_service: on up, and at each change */
-    PROTO_V2_WAITING = 152,    /* id: wait; body: proto_v2_head */
-    PROTO_V2_EVENT = 153,      /* id: wait; body: proto_v2_event */
-    PROTO_V2_TOLD = 154,       /* id: 0; body: proto_u64: an index of API 2 */
+    PROTO_SERVICE = 113,      /* id: 0; body: proto_u64: enum member_service, on up and on change */
+    PROTO_V2_WAITING = 152,   /* id: wait; body: proto_v2_head */
+    PROTO_V2_EVENT = 153,     /* id: wait; body: proto_v2_event */
+    PROTO_V2_TOLD = 154,      /* id: 0; body: proto_u64: an index of API 2 */
     PROTO_V2_WAIT_AGAIN = 155, /* id: wait, or 0 for all; body empty: stored has forgotten it */
 
     /* ---- raftd and stored: raftd_stored.h ---- */

@@ -149,8 +149,8 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
     struct proof *p = proof_of(ch, c);
     int out;
 
-    if (p->entry.term !=
-        0) /* In a short log, that entry alone would make a learner count as behind. */
+    /* In a short log, that entry alone would make a learner count as behind. */
+    if (p->entry.term != 0)
         view.leader_match = MIN(view.leader_match, p->entry.index - 1);
     out = reconfig_check(&view, c);
     if (out != 0) {
