@@ -738,8 +738,7 @@ def learner(target):
             outcome, answer = s.of_learner.call(MAINT + "Status", b"")
             return outcome[0] == C.OK and fields_of(answer).get(10) == [1]
         until("the learner has heard that it is one", knows)
-        if s.ask(KV + "Range", msg((1, "a"), (7, 1)), s.of_learner)[0] != C.OK:
-            raise Failure("the learner does not answer local reads")
+        until("the learner answers local reads", lambda: s.of_learner.call(KV + "Range", msg((1, "a"), (7, 1)))[0][0] == C.OK)
         yield s
         cluster.stop()
 

@@ -122,6 +122,7 @@ def for_a_hanging_disk(target):
             client.put("key", "first", timeout=30)
             until("another leader", lambda: cluster.leader(others) in others)
             client.put("key", "second", timeout=30)
+        cluster.wait_healthy()
         read_everywhere(cluster)
         cluster.check_equal()
         return "the leader was replaced, and caught up later"

@@ -381,6 +381,7 @@ def lease_many_at_once(target):
             took = time.monotonic() - began
             # as long as it seems to take, and a third of it more
             held += _grant_with_keys(pipe, ids[MANY // 20:], time.monotonic() + 3 + 26 * took)
+        cluster.wait_healthy()
         putters = [Putter(m, f"put-by-{m.name}") for m in cluster.members]
         with Client(follower) as client:
             lease = stubs.LeaseStub(client.channel)

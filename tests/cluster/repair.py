@@ -307,6 +307,7 @@ def disarms(target):
         wait_repaired(victim)
         until("one alarm is left",
               lambda: ctl(other, "--user=root:secret", "alarm", "list") == f"memberID:{other_id} alarm:CORRUPT")
+        until("it serves", lambda: "member state: serving" in victim.log().split("==== start")[-1])
         with victim.client() as c:
             try:
                 raise Failure(f"it serves {c.get('key', serializable=True)} without a user")
@@ -413,7 +414,7 @@ def with_tls(target):
                 until(f"{m.name} compacts its log", lambda m=m: "(snapshot index" in m.log().split("==== start")[-1])
             victim.start()
             wait_repaired(victim, count)
-            victim.wait_healthy()
+            cluster.wait_healthy()
             check_hashes(cluster)
         cluster.stop()
         return "2 repairs"
@@ -534,7 +535,7 @@ def no_member_list(target):
         for m in cluster.members[1:]:
             m.start()
         wait_repaired(victim)
-        victim.wait_healthy()
+        cluster.wait_healthy()
         check_hashes(cluster)
         return "it waited, and was repaired"
 

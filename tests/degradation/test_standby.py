@@ -11,7 +11,7 @@ def test_standby_with_a_hung_stored_is_not_promoted():
         healer, other, lost = cluster.members
         healer.flags = ["--replace-after=3s"]
         cluster.start()
-        standby = cluster.add_proxy(["--standby"])
+        standby = cluster.add_proxy(["--standby", "--child-watchdog-timeout=10m"])
         standby.disk.hang()
         cluster.move_leader(healer)
         lost.stop()

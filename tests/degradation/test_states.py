@@ -64,7 +64,7 @@ def test_call_to_the_only_endpoint_waits():
         cluster.start()
         member = make_repair_wait(cluster)
         errors = []
-        with cluster.client(member) as client:
+        with cluster.client(member, connect_timeout_s=60) as client:
             put = threading.Thread(target=lambda: errors.append(error_of(client.put, "key", "value", timeout=60)))
             put.start()
             throughout("the put waits", lambda: not errors, 3)

@@ -252,6 +252,7 @@ class Cluster(harness.Cluster):
             with member.client(wait_for_ready=True) as client:
                 return client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision),
                                    pb.RangeResponse)
+        self.wait_healthy(4 * harness.HEAL_S)
         first = contents(self.members[0])
         for member in self.members[1:]:
             if contents(member, first.header.revision).kvs != first.kvs:
