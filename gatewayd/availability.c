@@ -33,7 +33,7 @@ struct ping {
 struct availability {
     struct gatewayd *gw;
     struct loop_timer *stream_timer;
-    uint64_t unserved_ns; /* since when the member has not served everything; 0: it does */
+    uint64_t unserved_ns; /* since when the member has not kept streams; 0: it does */
     struct ping raftd, stored;
 };
 
@@ -47,10 +47,11 @@ static const struct member_rules *rules(const struct availability *a)
 /* A waiter for a lock would also block those behind it. Later calls have chosen to wait here. */
 static bool is_stranded(const struct server_call *base)
 {
-    const struct grpc_call *call = (const void *)base;
+    const struct availability *a = ((const struct grpc_call *)(const void *)base)->gw->availability;
 
-    return base->method != &etcd_method_health_watch &&
-           base->request->started_ns < call->gw->availability->unserved_ns;
+    if (base->method == &etcd_method_lease_keep_alive && rules(a)->service == MEMBER_SERVES_ALL)
+        return false;
+    return base->method != &etcd_method_health_watch && base->request->started_ns < a->unserved_ns;
 }
 
 static void end_streams(void *user)
@@ -66,7 +67,7 @@ void availability_on_change(struct availability *a)
         rules(a)->service != MEMBER_SERVES_NOTHING ? HTTP_PARTLY_AVAILABLE : HTTP_UNAVAILABLE;
 
     server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE : partly);
-    if (rules(a)->service == MEMBER_SERVES_ALL) {
+    if (member_keeps_streams(backend_status(a->gw->backend)->member_state)) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
     } else if (a->unserved_ns == 0) {
@@ -207,7 +208,8 @@ bool availability_reaches_leader(struct availability *a)
 {
     enum member_state state = backend_status(a->gw->backend)->member_state;
 
-    return (rules(a)->is_healthy || state == MEMBER_LAGGING) && daemons_respond(a);
+    return (rules(a)->is_healthy || state == MEMBER_LAGGING || state == MEMBER_HUNG) &&
+           daemons_respond(a);
 }
 
 struct availability *availability_new(struct gatewayd *gw)

@@ -28,6 +28,7 @@ static const struct member_rules table[MEMBER_STATE_COUNT] = {
     ROW(LEAVING,            "leaving",            Y,  ALL,         Y,  FULLY,   LAST,       N),
     ROW(LAGGING,            "lagging",            N,  ALL,         N,  AS_VOTE, IF_ELECTED, N),
     ROW(STALLED,            "stalled",            Y,  ALL,         N,  AS_VOTE, LAST,       N),
+    ROW(HUNG,               "hung",               N,  ALL,         N,  AS_VOTE, LAST,       N),
     ROW(NO_QUORUM,          "no-quorum",          Y,  ALL,         N,  FULLY,   IF_ELECTED, N),
     ROW(REPAIRING_KEYSPACE, "repairing-keyspace", N,  NOTHING,     N,  AS_VOTE, LAST,       N),
     ROW(REPAIRING_WAL,      "repairing-wal",      N,  NOTHING,     N,  NOT,     NEVER,      N),

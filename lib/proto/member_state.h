@@ -25,6 +25,7 @@ enum member_state {
     MEMBER_REPLAYING = 12,
     MEMBER_IN_DOUBT = 13,
     MEMBER_LEAVING = 14,
+    MEMBER_HUNG = 15,
     MEMBER_STATE_COUNT
 };
 
@@ -65,6 +66,12 @@ const struct member_rules *member_rules(enum member_state state);
 static inline bool member_serves_all(enum member_state state)
 {
     return member_rules(state)->service == MEMBER_SERVES_ALL;
+}
+
+/* Open watches, and the lock waiters that depend on them, would otherwise miss events unawares. */
+static inline bool member_keeps_streams(enum member_state state)
+{
+    return member_serves_all(state) && state != MEMBER_HUNG;
 }
 
 static inline bool member_is_under_repair(enum member_state state)

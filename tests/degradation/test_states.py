@@ -115,8 +115,7 @@ def test_member_with_a_hung_disk_lags():
         member.disk.hang()
         with leader.client() as client:
             client.put("key", "value")
-        member.wait_state("slow", "lagging")
-        member.wait_state("lagging")
+        member.wait_state("hung")
         with cluster.client() as client:
             throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 2)
         with cluster.client() as client:
@@ -126,6 +125,40 @@ def test_member_with_a_hung_disk_lags():
             expect("a serializable read", error_of(client.get, "key", serializable=True, timeout=15), None)
         cluster.heal()
         member.wait_state("serving")
+
+
+@options(cases=("disk", "stored"))
+def test_watch_and_lock_waiter_leave_a_hung_member(part):
+    """The waiter would block the lock for all clients. Keep-alives do not need the member's disk, and continue."""
+    with Cluster(3, ["--child-watchdog-timeout=10m"], disks=True) as cluster:
+        cluster.start()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        with leader.client() as other, member.client() as client, ThreadPoolExecutor(1) as pool:
+            def lock(who, lease):
+                return who.call("/v3lockpb.Lock/Lock", msg((1, "lock"), (2, lease)), timeout=60)
+
+            renewal = pb.LeaseKeepAliveRequest(ID=other.grant(600))
+            lock(other, other.grant(600))
+            waiter = pool.submit(error_of, lock, client, renewal.ID)
+            until("the waiter watches the holder", lambda: member.metric("etcd_debugging_mvcc_watcher_total") == 1)
+            with (client.stream("Watch/Watch", pb.WatchResponse, 60) as watch,
+                  client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 60) as renewals):
+                watch.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"quiet")))
+                expect("the watch is created", next(watch).created)
+                renewals.send(renewal)
+                expect("the TTL", next(renewals).TTL, 600)
+                paused = member.pause(["stored"]) if part == "stored" else []
+                if part == "disk":
+                    member.disk.hang()
+                other.put("key", "value")
+                expect("the end of the watch", error_of(next, watch), "etcdserver: server stopped")
+                expect("the end of the wait", waiter.result(), "etcdserver: server stopped")
+                if part == "disk":
+                    renewals.send(renewal)
+                    expect("the TTL afterwards", next(renewals).TTL, 600)
+            member.resume(paused)
+            cluster.heal()
+            member.wait_state("serving")
 
 
 @options(cases=("idle", "busy"))
@@ -184,7 +217,7 @@ def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
         with leader.client() as client:
             revision = client.put("key", "value").header.revision
             if paused:
-                subject.wait_state("stalled", "lagging")
+                subject.wait_state("stalled", "hung")
             until("it has the whole log", lambda: lost.status().header.revision == revision)
             cluster.links.cut(lost)
             method = "Cluster/MemberPromote" if change == "promotion" else "Cluster/MemberRemove"

@@ -128,6 +128,22 @@ Test(member_state, a_member_lags_until_it_keeps_pace)
     cr_expect_eq(after(&m, 0), MEMBER_SERVING);
 }
 
+Test(member_state, a_member_is_hung_only_if_the_others_move_on)
+{
+    struct member m = serving();
+
+    m.f.keyspace_is_stalled = true;
+    cr_expect_eq(after(&m, 60000), MEMBER_STALLED);
+    m.f.leader_applied_index = 20;
+    cr_expect_eq(after(&m, 6500), MEMBER_HUNG);
+    m.f.receives_snapshot = true;
+    cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
+    m.f.receives_snapshot = m.f.keyspace_is_stalled = false;
+    cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
+    m.f.disk_busy_ms = 7000;
+    cr_expect_eq(after(&m, 0), MEMBER_HUNG);
+}
+
 Test(member_state, a_backlog_after_an_absence_counts_at_once)
 {
     struct member m = serving();
