@@ -13,7 +13,9 @@
 #include "admin/probe.h"
 #include "admin/system.h"
 #include "admin/yaml_edit.h"
+#include "lib/trust/call.h"
 #include "lib/trust/fields.h"
+#include "lib/trust/host.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -29,12 +31,14 @@ enum { ELECTION_PATIENCE_MS = 5000 };
 struct survivor {
     const char *name;
     bool responds, has_leader, is_learner;
+    bool lacks_wal, lacks_keyspace; /* It is under repair. */
     uint64_t term, index;
 };
 
 struct survey {
-    struct survivor self, newest; /* `newest` is among the others. */
-    size_t voters, survivors;
+    struct survivor self, newest;       /* `newest` is among the others. */
+    size_t voters, survivors, electors; /* A survivor without a WAL cannot vote. */
+    bool others_lack_keyspace;
     const char *with_leader;
     struct buf lines;
 };
@@ -54,15 +58,43 @@ static uint64_t metric(const struct buf *page, const char *name)
     return at != NULL ? strtoull(at + strlen(start), NULL, 10) : 0;
 }
 
-/* The metrics need neither a quorum nor a login. */
-static struct survivor ask(const struct admin_settings *settings, const char *name, const char *url)
+/* Returns NULL if a URL is invalid. */
+static char *client_url_like_own(const struct admin_settings *s, const char *peer_url)
 {
-    CLEANUP(buf_fini) struct buf page = BUF_INIT;
-    struct survivor s = {.name = name};
+    const char *own = admin_setting(s, "advertise-client-urls");
+    CLEANUP(url_fini) struct url peer = {0}, client = {0};
+    CLEANUP(freep) char *why = NULL;
 
-    s.responds = url != NULL && probe_get(settings, url, "/metrics", &page);
+    if (peer_url == NULL || url_parse(bytes_str(peer_url), &peer, &why) < 0 ||
+        url_parse(bytes_of(own, strcspn(own, ",")), &client, &why) < 0)
+        return NULL;
+    return host_url(client.scheme, peer.host, strtoull(client.port, NULL, 10));
+}
+
+static const char *first_url(const json_t *member, const char *list)
+{
+    return json_string_value(json_array_get(json_object_get(member, list), 0));
+}
+
+/* The metrics need neither a quorum nor a login. A member without a keyspace knows only the peer
+ * URLs of the others, and another server may listen at the URL that is derived from them. */
+static struct survivor ask(const struct admin_settings *settings, const json_t *member)
+{
+    const char *url = first_url(member, "client_urls");
+    CLEANUP(freep) char *guess = client_url_like_own(settings, first_url(member, "peer_urls"));
+    CLEANUP(freep) char *id =
+        xasprintf("etcd_server_id{server_id=\"%s\"}", field_text(member, "id"));
+    CLEANUP(buf_fini) struct buf page = BUF_INIT;
+    struct survivor s = {.name = cluster_name_of(member)};
+
+    if (url != NULL)
+        s.responds = probe_get(settings, url, "/metrics", &page);
+    else if (guess != NULL)
+        s.responds = probe_get(settings, guess, "/metrics", &page) && metric(&page, id) != 0;
     if (!s.responds)
         return s;
+    s.lacks_wal = metric(&page, "conclave_member_state{state=\"repairing-wal\"}") != 0;
+    s.lacks_keyspace = metric(&page, "conclave_member_state{state=\"repairing-keyspace\"}") != 0;
     s.has_leader = metric(&page, "etcd_server_has_leader") != 0;
     s.term = metric(&page, "conclave_raftd_last_log_term");
     s.index = metric(&page, "conclave_raftd_last_log_index");
@@ -92,47 +124,60 @@ static void take_survey(const struct admin_settings *settings, const json_t *vie
     *s = (struct survey){.voters = cluster_count_voters(view, "").count};
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
-        const char *url = json_string_value(json_array_get(json_object_get(m, "client_urls"), 0));
-        struct survivor one = ask(settings, cluster_name_of(m), url);
+        struct survivor one = ask(settings, m);
         bool is_self = field_is(m, "id", field_text(view, "id"));
 
         one.is_learner = field_flag(m, "learner");
         if (one.responds)
-            buf_appendf(&s->lines, "  %s%s: log ends at entry %" PRIu64 " of term %" PRIu64 "\n",
-                        one.name, is_self ? " (this host)" : "", one.index, one.term);
+            buf_appendf(&s->lines, "  %s%s: log ends at entry %" PRIu64 " of term %" PRIu64 "%s\n",
+                        one.name, is_self ? " (this host)" : "", one.index, one.term,
+                        one.lacks_wal || one.lacks_keyspace ? "; under repair" : "");
         else
             buf_appendf(&s->lines, "  %s: does not respond\n", one.name);
         s->survivors += one.responds && !one.is_learner;
+        s->electors += one.responds && !one.is_learner && !one.lacks_wal;
         if (one.has_leader)
             s->with_leader = one.name;
         if (is_self)
             s->self = one;
+        else if (one.lacks_keyspace)
+            s->others_lack_keyspace = true;
         else if (one.responds && (!s->newest.responds || is_preferred(&one, &s->newest)))
             s->newest = one;
     }
 }
 
+static void list_member(const struct admin_settings *s, const char *name, const char *peer_url,
+                        json_t *view)
+{
+    CLEANUP(freep) char *url = client_url_like_own(s, peer_url);
+
+    if (url != NULL && cluster_find(view, "name", name) == NULL)
+        json_array_append_new(
+            json_object_get(view, "members"),
+            json_pack("{sssss[s]}", "id", name, "name", name, "client_urls", url));
+}
+
 /* A member that exits at its start, as after a rollback of all disks, cannot list its peers. The
- * configuration names them, and their client URLs are taken to resemble this member's. */
+ * trust directory or the configuration names them. */
 static json_t *view_from_settings(const struct admin_settings *s)
 {
     CLEANUP(freep) char *list = xstrdup(admin_setting(s, "initial-cluster"));
-    const char *own = admin_setting(s, "advertise-client-urls");
-    json_t *members = json_array();
+    json_auto_t *hosts =
+        s->is_managed ? trust_host_members(admin_setting(s, "cluster-trust-dir")) : NULL;
+    json_t *view = json_pack("{sss[]}", "id", admin_setting(s, "name"), "members");
 
+    for (void *it = json_object_iter(hosts); it != NULL; it = json_object_iter_next(hosts, it)) {
+        CLEANUP(freep) char *url = trust_url(field_text(hosts, json_object_iter_key(it)), 1);
+
+        list_member(s, json_object_iter_key(it), url, view);
+    }
     for (char *rest = list, *pair; (pair = strsep(&rest, ",")) != NULL;) {
         const char *name = strsep(&pair, "=");
-        CLEANUP(url_fini) struct url peer = {0}, client = {0};
-        CLEANUP(freep) char *why = NULL, *url = NULL;
 
-        if (pair == NULL || url_parse(bytes_str(pair), &peer, &why) < 0 ||
-            url_parse(bytes_of(own, strcspn(own, ",")), &client, &why) < 0)
-            continue;
-        url = host_url(client.scheme, peer.host, strtoull(client.port, NULL, 10));
-        json_array_append_new(
-            members, json_pack("{sssss[s]}", "id", name, "name", name, "client_urls", url));
+        list_member(s, name, pair, view);
     }
-    return json_pack("{ssso}", "id", admin_setting(s, "name"), "members", members);
+    return view;
 }
 
 /* Waits for an election unless too few members are connected for one. */
@@ -170,6 +215,10 @@ static int confirm(const struct managed *m, const json_t *view, bool yes, bool i
         return admin_fail("the cluster has a quorum: %s has a leader. A rescue would split it. To "
                           "drop a lost member, see conclave remove --help",
                           s.with_leader);
+    if (!insists && s.self.lacks_keyspace)
+        return admin_fail("this member's keyspace is corrupt, and alone it has no source for a "
+                          "repair; run this command on another surviving member, or see conclave "
+                          "restore --help");
     if (!insists && s.newest.responds && s.self.responds && is_newer(&s.newest, &s.self))
         return admin_fail(
             "%s has the newest data among the members that respond; run this command there, or add --force to lose what only it has",
@@ -178,12 +227,13 @@ static int confirm(const struct managed *m, const json_t *view, bool yes, bool i
         return admin_fail(
             "%s has the same data as this host and takes precedence, since only one member may be rescued; run this command there, or add --force here and do not run it there",
             s.newest.name);
-    if (!insists && 2 * s.survivors > s.voters)
+    if (!insists && 2 * s.electors > s.voters)
         return admin_fail(
             "%zu of %zu voting members respond, so they may still elect a leader; check that they reach each other, or add --force",
             s.survivors, s.voters);
     if (!s.newest.responds)
-        verdict = xstrdup("No other member responds.");
+        verdict = xstrdup(s.others_lack_keyspace ? "No other member with a keyspace responds."
+                                                 : "No other member responds.");
     else if (!s.self.responds || is_newer(&s.newest, &s.self))
         verdict = xasprintf("%s has the newest data among the members that respond: a rescue there "
                             "may lose less.",

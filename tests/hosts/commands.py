@@ -147,6 +147,15 @@ def proxy_becomes_a_member(s):
                 f"test ! -e /proc/$(systemctl show --value -p MainPID {unit})/root{TRUST}/authority/registry.json")
 
 
+def rescue_finds_the_quorum_if_the_member_does_not_start(s):
+    drop_in = "/etc/systemd/system/conclave.service.d/no.conf"
+    s.n2.sh(f"systemctl stop conclave; mkdir -p $(dirname {drop_in}); "
+            f"printf '[Service]\\nExecStartPre=false\\nRestart=no\\n' >{drop_in}; systemctl daemon-reload")
+    refused(s.n2, "rescue --yes --force --timeout 10s", "has a quorum")
+    s.n2.sh(f"rm {drop_in}; systemctl daemon-reload; systemctl reset-failed conclave; systemctl start conclave")
+    expect_members(s.n2, "n1", "n2", "n3")
+
+
 def lost_data_is_replaced_as_the_log_says(s):
     s.n2.sh("systemctl stop conclave; rm -r /var/lib/conclave/member")
     advice = refused(s.n1, "leave --yes", "would lose its quorum", "n2", "back first")
@@ -257,6 +266,19 @@ def setup_cluster_is_not_overwritten(s):
     s.load = Load(s.n1, [], others=[s.n3], user="root", password="secret")
 
 
+def rescue_finds_the_quorum_without_a_keyspace(s):
+    """The member is cut off, and its keyspace, which has the others' client URLs, is corrupt."""
+    rules = [f"ipproto tcp {port} 2380 prohibit" for port in ("dport", "sport")]
+    s.n2.sh("systemctl stop conclave; echo rubbish >/var/lib/conclave/member/db/CURRENT")
+    ip(s.n2, *(f"rule add {rule}" for rule in rules))
+    s.n2.sh("systemctl start --no-block conclave")
+    s.n2.wait("journalctl -u conclave | grep 'member state: repairing-keyspace'")
+    refused(s.n2, "rescue --yes --force --timeout 10s", "has a quorum")
+    ip(s.n2, *(f"rule delete {rule}" for rule in rules))
+    s.n2.wait("journalctl -u conclave | grep 'of this member is complete'")
+    s.n2.wait("conclave status")
+
+
 def setup_cluster_shrinks(s):
     refused(s.n1, "rescue --yes", "has a quorum")
     s.n3.sh("conclave leave --keep-proxy --yes; systemctl start conclave; ! systemctl is-active conclave")
@@ -320,6 +342,7 @@ STEPS = [
     tokens_come_from_a_file_or_variable,
     join_refuses,
     proxy_becomes_a_member,
+    rescue_finds_the_quorum_if_the_member_does_not_start,
     lost_data_is_replaced_as_the_log_says,
     stopped_member_is_replaced_with_its_data,
     leader_leaves_and_keeps_its_proxy,
@@ -333,6 +356,7 @@ STEPS = [
 STEPS_AFTER_SETUP = [
     hosts_boot,
     setup_cluster_is_not_overwritten,
+    rescue_finds_the_quorum_without_a_keyspace,
     setup_cluster_shrinks,
     rescue_names_the_newest_survivor,
     killed_rescue_is_named_and_finished,
