@@ -216,9 +216,10 @@ static int confirm(const struct managed *m, const json_t *view, bool yes, bool i
                           "drop a lost member, see conclave remove --help",
                           s.with_leader);
     if (!insists && s.self.lacks_keyspace)
-        return admin_fail("this member's keyspace is corrupt, and alone it has no source for a "
-                          "repair; run this command on another surviving member, or see conclave "
-                          "restore --help");
+        return admin_fail(
+            "this member's keyspace is corrupt; run this command on another surviving "
+            "member. If there is none, add --force: the member then exits, and its "
+            "log says whether the WAL can rebuild the keyspace");
     if (!insists && s.newest.responds && s.self.responds && is_newer(&s.newest, &s.self))
         return admin_fail(
             "%s has the newest data among the members that respond; run this command there, or add --force to lose what only it has",
@@ -359,7 +360,8 @@ static const struct ctl_flag flags[] = {
     {.name = "force",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "continue even if a majority responds, or another member's data is as new or newer"},
+     .usage =
+         "continue even if a majority responds, another member's data is as new or newer, or the keyspace is corrupt"},
     ADMIN_FLAG_TIMEOUT("2m"),
     ADMIN_FLAG_YES,
     {0},
