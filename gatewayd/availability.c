@@ -33,7 +33,7 @@ struct ping {
 struct availability {
     struct gatewayd *gw;
     struct loop_timer *stream_timer;
-    uint64_t unserved_ns; /* since when the member has not kept streams; 0: it does */
+    uint64_t unserved_ns; /* Streams from before this time end with the timer. 0: all are kept. */
     struct ping raftd, stored;
 };
 
@@ -54,11 +54,20 @@ static bool is_stranded(const struct server_call *base)
     return base->method != &etcd_method_health_watch && base->request->started_ns < a->unserved_ns;
 }
 
+static void start_stream_timer(struct availability *a)
+{
+    a->unserved_ns = loop_now_ns(a->gw->loop);
+    loop_timer_start(a->stream_timer, STREAM_TIMEOUTS * backend_election_ms(a->gw->backend), 0);
+}
+
 static void end_streams(void *user)
 {
     struct availability *a = user;
 
     server_fail_waiting_calls(a->gw->server, OUT_STOPPED, is_stranded);
+    /* A hung member still confirms the watches of clients that cannot be turned away. */
+    if (rules(a)->service == MEMBER_SERVES_ALL)
+        start_stream_timer(a);
 }
 
 void availability_on_change(struct availability *a)
@@ -70,9 +79,9 @@ void availability_on_change(struct availability *a)
     if (member_keeps_streams(backend_status(a->gw->backend)->member_state)) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
-    } else if (a->unserved_ns == 0) {
-        a->unserved_ns = loop_now_ns(a->gw->loop);
-        loop_timer_start(a->stream_timer, STREAM_TIMEOUTS * backend_election_ms(a->gw->backend), 0);
+    } else if (a->unserved_ns == 0 ||
+               (rules(a)->service == MEMBER_SERVES_ALL && !loop_timer_active(a->stream_timer))) {
+        start_stream_timer(a);
     }
 }
 

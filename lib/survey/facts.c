@@ -15,6 +15,7 @@ static const struct fact internal[] = {
     {"is_leader", "etcd_server_is_leader", true},
     {"is_under_repair", "conclave_repair_in_progress", true},
     {"is_stalled", "conclave_raftd_stored_stalled", true},
+    {"is_hung", "conclave_member_state{state=\"hung\"", true},
     {"is_joining", "conclave_member_state{state=\"joining\"", true},
     {"is_replaying", "conclave_member_state{state=\"replaying\"", true},
     {"is_catching_up", "conclave_member_state{state=\"catching-up\"", true},

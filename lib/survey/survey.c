@@ -76,7 +76,7 @@ static const char *state_of(const struct subject *subject, const struct evidence
                                                                                : "down";
     if (field_flag(e->facts, "is_under_repair"))
         return "under repair";
-    if (field_flag(e->facts, "is_stalled"))
+    if (field_flag(e->facts, "is_stalled") || field_flag(e->facts, "is_hung"))
         return "stalled";
     if (!field_flag(e->facts, "has_leader"))
         return "no leader";

@@ -62,16 +62,17 @@ static void follow_leader(struct standing *s, const struct standing_facts *f)
 
 static enum member_state state_once_served(const struct standing *s, const struct standing_facts *f)
 {
-    bool is_stalled = f->keyspace_is_stalled || f->disk_busy_ms >= f->request_timeout_ms;
+    bool is_behind = f->has_quorum && (s->is_lagging || f->receives_snapshot);
+    bool disk_hangs = f->disk_busy_ms >= f->request_timeout_ms;
 
     if (f->is_removed)
         return MEMBER_REMOVED;
-    /* stored also stalls while it activates a snapshot, which ends the lag. */
-    if (f->has_quorum && s->is_lagging && is_stalled && !f->receives_snapshot)
+    /* stored also stalls while it takes in a snapshot, which ends the lag. */
+    if (is_behind && (disk_hangs || (f->keyspace_is_stalled && !f->receives_snapshot)))
         return MEMBER_HUNG;
-    if (f->has_quorum && (s->is_lagging || f->receives_snapshot))
+    if (is_behind)
         return MEMBER_LAGGING;
-    if (!f->has_keyspace || is_stalled)
+    if (!f->has_keyspace || f->keyspace_is_stalled || disk_hangs)
         return MEMBER_STALLED;
     if (!f->has_quorum)
         return MEMBER_NO_QUORUM;

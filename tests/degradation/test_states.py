@@ -1,6 +1,7 @@
 """What clients and probes see of a member in each state."""
 
 import json
+import re
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -116,6 +117,9 @@ def test_member_with_a_hung_disk_lags():
         with leader.client() as client:
             client.put("key", "value")
         member.wait_state("hung")
+        until("the cluster's status calls it stalled", lambda: re.search(r'"state": ?"stalled"', leader.http("/conclave/status")[1]))
+        code, text = member.http("/v3/watch", '{"create_request": {"key": "a2V5"}}', timeout_s=30)
+        expect(f"a new watch over JSON ends: {text}", code != 0 and "server stopped" in text)
         with cluster.client() as client:
             throughout("puts succeed", lambda: error_of(client.put, "key", "value") is None, 2)
         with cluster.client() as client:

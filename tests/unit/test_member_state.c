@@ -142,6 +142,8 @@ Test(member_state, a_member_is_hung_only_if_the_others_move_on)
     cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
     m.f.disk_busy_ms = 7000;
     cr_expect_eq(after(&m, 0), MEMBER_HUNG);
+    m.f.receives_snapshot = true;
+    cr_expect_eq(after(&m, 0), MEMBER_HUNG);
 }
 
 Test(member_state, a_backlog_after_an_absence_counts_at_once)
