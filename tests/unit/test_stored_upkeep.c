@@ -151,8 +151,9 @@ Test(stored_upkeep, a_stop_during_a_defragmentation)
 
 Test(stored_upkeep, a_checkpoint_is_made_while_it_runs)
 {
-    one.conf.checkpoint_entries = 100;
     side_put_many(&one, 1000, 100);
+    /* Only now, or a checkpoint among the last puts would leave too few changes for another. */
+    one.conf.checkpoint_entries = 100;
     until(stored_checkpoint_index(one.s.checkpoint) == 1000);
     until(!stored_checkpoint_is_running(one.s.checkpoint));
     side_put_many(&one, 10, 100);
