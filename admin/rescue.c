@@ -36,9 +36,8 @@ struct survivor {
 };
 
 struct survey {
-    struct survivor self, newest;       /* `newest` is among the others. */
-    size_t voters, survivors, electors; /* A survivor without a WAL cannot vote. */
-    bool others_lack_keyspace;
+    struct survivor self, newest, newest_corrupt; /* The last two are among the others. */
+    size_t voters, survivors, electors;           /* A survivor without a WAL cannot vote. */
     const char *with_leader;
     struct buf lines;
 };
@@ -114,6 +113,8 @@ static bool is_preferred(const struct survivor *a, const struct survivor *b)
 {
     if (is_newer(a, b) || is_newer(b, a))
         return is_newer(a, b);
+    if (a->lacks_wal != b->lacks_wal)
+        return b->lacks_wal;
     return a->is_learner != b->is_learner ? b->is_learner : strcmp(a->name, b->name) < 0;
 }
 
@@ -125,6 +126,7 @@ static void take_survey(const struct admin_settings *settings, const json_t *vie
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
         struct survivor one = ask(settings, m);
+        struct survivor *best = one.lacks_keyspace ? &s->newest_corrupt : &s->newest;
         bool is_self = field_is(m, "id", field_text(view, "id"));
 
         one.is_learner = field_flag(m, "learner");
@@ -140,10 +142,8 @@ static void take_survey(const struct admin_settings *settings, const json_t *vie
             s->with_leader = one.name;
         if (is_self)
             s->self = one;
-        else if (one.lacks_keyspace)
-            s->others_lack_keyspace = true;
-        else if (one.responds && (!s->newest.responds || is_preferred(&one, &s->newest)))
-            s->newest = one;
+        else if (one.responds && (!best->responds || is_preferred(&one, best)))
+            *best = one;
     }
 }
 
@@ -232,9 +232,13 @@ static int confirm(const struct managed *m, const json_t *view, bool yes, bool i
         return admin_fail(
             "%zu of %zu voting members respond, so they may still elect a leader; check that they reach each other, or add --force",
             s.survivors, s.voters);
+    if (!insists && s.newest_corrupt.responds && is_newer(&s.newest_corrupt, &s.self))
+        return admin_fail("%s has a newer WAL, but its keyspace is corrupt; add --force to lose "
+                          "what only that WAL has",
+                          s.newest_corrupt.name);
     if (!s.newest.responds)
-        verdict = xstrdup(s.others_lack_keyspace ? "No other member with a keyspace responds."
-                                                 : "No other member responds.");
+        verdict = xstrdup(s.newest_corrupt.responds ? "No other member with a keyspace responds."
+                                                    : "No other member responds.");
     else if (!s.self.responds || is_newer(&s.newest, &s.self))
         verdict = xasprintf("%s has the newest data among the members that respond: a rescue there "
                             "may lose less.",

@@ -29,6 +29,7 @@
 #include "raftd/raftd_view.h"
 #include "raftd/repair/condition.h"
 #include "raftd/repair/refetch.h"
+#include "raftd/repair/rejoin.h"
 #include "raftd/replication/appends.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
@@ -227,10 +228,14 @@ static void put_log_end(const struct raftd *r, struct buf *b)
 
     if (raft != NULL)
         (void)raft_log_term(raft, index, &term);
+    else /* A rescue would continue from there, and compares it with the other members. */
+        rejoin_get_keyspace_end(r->rejoin, &term, &index);
     metrics_u64(b, "conclave_raftd_last_log_index", "gauge",
-                "Index of the last entry of the Raft log.", index);
+                "Index of the last entry of the Raft log, or of the keyspace if the WAL is lost.",
+                index);
     metrics_u64(b, "conclave_raftd_last_log_term", "gauge",
-                "Term of the last entry of the Raft log.", term);
+                "Term of the last entry of the Raft log, or of the keyspace if the WAL is lost.",
+                term);
 }
 
 void raftd_metrics(struct raftd *r, struct buf *b)

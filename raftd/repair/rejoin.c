@@ -242,6 +242,12 @@ static void ask(struct rejoin *j)
                          "the WAL is corrupt; waiting for a quorum of the other voters%s", remark);
 }
 
+void rejoin_get_keyspace_end(const struct rejoin *j, uint64_t *ret_term, uint64_t *ret_index)
+{
+    *ret_term = j->keyspace_term;
+    *ret_index = j->keyspace_index;
+}
+
 void rejoin_tick(struct rejoin *j)
 {
     if (!j->has_hello)

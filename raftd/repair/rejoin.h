@@ -41,6 +41,8 @@ void rejoin_start(struct rejoin *j);
 void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello);
 /* Another member has called, which the keyspace may not know of. */
 void rejoin_on_caller(struct rejoin *j, uint64_t id);
+/* The last entry that the keyspace has applied. 0, 0 unless it is intact and the log is lost. */
+void rejoin_get_keyspace_end(const struct rejoin *j, uint64_t *ret_term, uint64_t *ret_index);
 void rejoin_tick(struct rejoin *j);
 int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
 

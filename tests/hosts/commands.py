@@ -293,14 +293,29 @@ def setup_cluster_shrinks(s):
     return load.finish()
 
 
-def rescue_names_the_newest_survivor(s):
-    """n1 is lost, and the others cannot reach each other's peer port. n3 has missed a write."""
+def set_up_with_a_write_that_n3_misses(s):
     at_once(s.hosts, lambda host: host.sh("conclave leave --force --yes"))
     at_once(s.hosts, lambda host: host.sh("conclave setup 10.0.0.1 10.0.0.2 10.0.0.3; "
                                           "systemctl start conclave conclave-proxy"))
     s.n3.wait("conclavectl --admin member list | grep -c //10.0.0.*:2379 | grep -x 3")
     s.n3.sh("systemctl stop conclave")
     s.n2.wait("conclavectl --admin put greeting hello")
+
+
+def rescue_counts_a_keyspace_without_its_wal(s):
+    set_up_with_a_write_that_n3_misses(s)
+    s.n2.sh("systemctl stop conclave; rm /var/lib/conclave/member/wal/*.wal")
+    s.n1.sh("systemctl stop conclave")
+    s.n2.sh("systemctl start --no-block conclave")
+    s.n2.wait_for_status("the WAL is corrupt; waiting")
+    refused(s.n3, "rescue --yes", "n2 has the newest data")
+    s.n2.sh("conclave rescue --yes")
+    expect_in("hello", s.n2.sh("conclavectl get greeting"))
+
+
+def rescue_names_the_newest_survivor(s):
+    """n1 is lost, and the others cannot reach each other's peer port."""
+    set_up_with_a_write_that_n3_misses(s)
     refused(s.n3, "leave --yes", "does not respond")
     s.n1.power_off()
     for host in (s.n2, s.n3):
@@ -358,6 +373,7 @@ STEPS_AFTER_SETUP = [
     setup_cluster_is_not_overwritten,
     rescue_finds_the_quorum_without_a_keyspace,
     setup_cluster_shrinks,
+    rescue_counts_a_keyspace_without_its_wal,
     rescue_names_the_newest_survivor,
     killed_rescue_is_named_and_finished,
 ]
