@@ -195,6 +195,17 @@ static bool daemons_respond(struct availability *a)
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
 }
 
+/* Go's client logs in before it opens the keep-alive stream that replaces one which has ended here.
+ * If that login waited for the same stored, the lease would run out. */
+bool availability_refuses_login(const struct availability *a)
+{
+    const struct proto_raft_status *status = backend_status(a->gw->backend);
+
+    return status->member_state == MEMBER_STALLED && status->leader_id != 0 &&
+           status->leader_id != status->member_id && a->stored.sent_ms != 0 &&
+           loop_now_ms(a->gw->loop) - a->stored.sent_ms >= backend_election_ms(a->gw->backend);
+}
+
 bool availability_is_proxied(struct availability *a)
 {
     return rules(a)->is_proxied && daemons_respond(a);

@@ -182,6 +182,8 @@ void grpc_auth_message(struct grpc_call *call, struct bytes message)
             deliver(call, message);
             return;
         }
+        if (!call->base.ended && call->handler->on_message_waits != NULL)
+            call->handler->on_message_waits(call);
     }
     if (call->auth_queue.len + message.len > QUEUE_BYTES_MAX) {
         server_call_report(&call->base, LIMIT_STREAM_QUEUE, QUEUE_BYTES_MAX);

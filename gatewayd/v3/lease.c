@@ -282,6 +282,11 @@ static void on_resolved(struct grpc_call *call, int outcome)
     start_reminding(state);
 }
 
+static bool is_asking(const struct keep_alive *state)
+{
+    return state->resolving || state->asked.question != NULL;
+}
+
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
  * client opens another, at its next endpoint. */
@@ -293,29 +298,38 @@ static void check_pending(void *user)
     uint64_t election_ms = backend_election_ms(gw->backend);
 
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
-    if (state->call->base.ended || state->half_closed ||
-        (!state->resolving && state->asked.question == NULL))
+    if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
+        (!is_asking(state) && !state->call->auth_waiting))
         loop_timer_stop(state->watchdog);
     else if (waited_ms >= election_ms / 2 && !availability_reaches_leader(gw->availability) &&
              waited_ms >= election_ms * 3 / 2)
         grpc_fail_outcome(state->call, OUT_TIMEOUT);
 }
 
+/* A keep-alive is pending from the moment at which it waits for stored to check its token. */
+static void start_watchdog(struct grpc_call *call)
+{
+    struct keep_alive *state = call->state;
+
+    if (!is_asking(state))
+        state->asked_ms = loop_now_ms(call->gw->loop);
+    if (!loop_timer_active(state->watchdog))
+        loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
+}
+
 static void ask(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
 
-    if (call->base.ended || state->resolving || state->asked.question != NULL ||
-        backend_call_active(&call->backend) || server_call_queued(&call->base) > QUEUED_BYTES_MAX)
+    if (call->base.ended || is_asking(state) || backend_call_active(&call->backend) ||
+        server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
         if (state->half_closed)
             server_call_end(&call->base, GRPC_OK, "");
         return;
     }
-    state->asked_ms = loop_now_ms(call->gw->loop);
-    if (!loop_timer_active(state->watchdog))
-        loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
+    start_watchdog(call);
     state->resolving = true;
     grpc_auth_resolve(call, on_resolved);
 }
@@ -390,6 +404,7 @@ const struct v3_handler v3_lease_grant = {.run = grant};
 const struct v3_handler v3_lease_revoke = {.run = revoke};
 const struct v3_handler v3_lease_keep_alive = {.run = keep_alive_begin,
                                                .on_message = keep_alive_message,
+                                               .on_message_waits = start_watchdog,
                                                .on_half_closed = keep_alive_half_closed,
                                                .on_drained = ask,
                                                .partial_service = MEMBER_SERVES_KEEP_ALIVES};

@@ -281,3 +281,21 @@ def test_keep_alive_stream_leaves_a_member(trouble):
                 finally:
                     member.resume(paused)
         cluster.heal()
+
+
+def test_token_and_login_do_not_wait_for_a_hung_stored():
+    """With an election timeout of 4 s, a call that waited would fail after 13 s, which is later than its deadline."""
+    with Cluster(3, ["--election-timeout=4000", "--child-watchdog-timeout=10m", "--bcrypt-cost=4"]) as cluster:
+        cluster.start()
+        cluster.enable_auth()
+        member = cluster.followers()[0]
+        with member.client() as client:
+            lease = client.grant(600)
+            client.log_in()  # gatewayd has to ask stored about the new token.
+            paused = member.pause(["stored"])
+            expect("the keep-alive", error_of(client.keep_alive, lease, timeout=11), "etcdserver: request timed out")
+            until("the member is stalled", lambda: "member state: stalled" in member.log())
+            expect("the login", error_of(client.log_in, 10), "etcdserver: request timed out")
+            member.resume(paused)
+            member.wait_state("serving")
+            client.log_in()
