@@ -252,6 +252,7 @@ struct auth_stamp *auth_cache_find(struct auth_cache *c, const struct proto_auth
     struct auth_entry *e;
     uint64_t hash;
 
+    assert(w->entry == NULL); /* A waiter can be in one list only. */
     w->request = r;
     list_init(&w->node);
     if (claim->value.len > CLAIM_BYTES_MAX) {
@@ -299,6 +300,7 @@ void auth_cache_cancel(struct auth_waiter *w)
     if (w->node.next == NULL || list_empty(&w->node))
         return;
     list_remove(&w->node);
+    w->entry = NULL;
     if (e != NULL && list_empty(&e->waiters))
         entry_free(e); /* stored need not hash a password for nobody */
 }

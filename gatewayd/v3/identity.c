@@ -95,7 +95,9 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
         call->auth_resolved(call, outcome);
 }
 
-void grpc_auth_resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome))
+/* With OUT_OK, call->backend.identity is set; it is empty while auth is off or if no token came.
+ * `done` may be called before this returns. */
+static void resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome))
 {
     struct gatewayd *gw = call->gw;
     struct proto_auth_claim claim;
@@ -177,7 +179,7 @@ void grpc_auth_message(struct grpc_call *call, struct bytes message)
 {
     if (!call->auth_waiting) {
         call->auth_waiting = true;
-        grpc_auth_resolve(call, on_message_resolved);
+        resolve(call, on_message_resolved);
         if (!call->auth_waiting) {
             deliver(call, message);
             return;
@@ -296,7 +298,7 @@ void grpc_auth_run(struct grpc_call *call)
         (auth == GRPC_AUTH_INFO && call->gw->conf->auth_open_cluster_info))
         call->handler->run(call);
     else
-        grpc_auth_resolve(call, on_resolved);
+        resolve(call, on_resolved);
 }
 
 bool grpc_auth_again(struct grpc_call *call, int outcome)

@@ -25,13 +25,9 @@ void grpc_auth_message(struct grpc_call *call, struct bytes message);
 void grpc_auth_half_close(struct grpc_call *call);
 void grpc_auth_end(struct grpc_call *call); /* the call dies */
 
-/*
- * Looks the caller's token up. done(call, OUT_OK): call->backend.identity is set (empty while auth
- * is off or when no token came); or the outcome to answer with. May call done before it returns.
- * Not while one is under way for the same call; ends silently with the call.
- */
-void grpc_auth_resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome));
-/* The same for a user of the v2 API, named by "Basic ..." in place of a token or by a certificate. */
+/* Looks up a user of the v2 API, named by "Basic ..." in place of a token or by a certificate, and
+ * sets call->backend.identity. `done` may be called before this returns, and is not called after
+ * the end of the call. A call has one lookup at a time. */
 void grpc_auth_resolve_v2(struct grpc_call *call,
                           void (*done)(struct grpc_call *call, int outcome));
 

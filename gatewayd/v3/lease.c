@@ -164,8 +164,7 @@ struct keep_alive {
     struct loop_timer *watchdog;  /* runs while keep-alives are pending */
     uint64_t asked_ms;
     struct backlog backlog;
-    struct auth_stamp *stamp; /* who the client was at its last renewal; may be NULL */
-    bool resolving;           /* who the client is */
+    struct auth_stamp *stamp; /* who the client was at its last message; may be NULL */
     bool half_closed;
 };
 
@@ -259,34 +258,6 @@ static void fail_keep_alive(struct grpc_call *call, int outcome)
     grpc_fail_outcome(call, is_unsure ? OUT_TIMEOUT : outcome);
 }
 
-static void on_resolved(struct grpc_call *call, int outcome)
-{
-    struct keep_alive *state = call->state;
-    size_t len = MIN(state->waiting.len, RENEWALS_MAX * sizeof(int64_t));
-
-    state->resolving = false;
-    if (call->base.ended)
-        return;
-    if (outcome != OUT_OK && !outlives_token(state, outcome)) {
-        fail_keep_alive(call, outcome);
-        return;
-    }
-    if (outcome == OUT_OK && state->stamp != call->stamp) {
-        auth_stamp_unref(state->stamp);
-        state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
-    }
-    renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
-                 bytes_of(state->waiting.data, len));
-    buf_consume(&state->waiting, len);
-    backlog_reset(&state->backlog);
-    start_reminding(state);
-}
-
-static bool is_asking(const struct keep_alive *state)
-{
-    return state->resolving || state->asked.question != NULL;
-}
-
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
  * client opens another, at its next endpoint. */
@@ -299,7 +270,7 @@ static void check_pending(void *user)
 
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
     if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
-        (!is_asking(state) && !state->call->auth_waiting))
+        (state->asked.question == NULL && !state->call->auth_waiting))
         loop_timer_stop(state->watchdog);
     else if (waited_ms >= election_ms / 2 && !availability_reaches_leader(gw->availability) &&
              waited_ms >= election_ms * 3 / 2)
@@ -311,7 +282,7 @@ static void start_watchdog(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
 
-    if (!is_asking(state))
+    if (state->asked.question == NULL)
         state->asked_ms = loop_now_ms(call->gw->loop);
     if (!loop_timer_active(state->watchdog))
         loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
@@ -320,8 +291,9 @@ static void start_watchdog(struct grpc_call *call)
 static void ask(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
+    size_t len = MIN(state->waiting.len, RENEWALS_MAX * sizeof(int64_t));
 
-    if (call->base.ended || is_asking(state) || backend_call_active(&call->backend) ||
+    if (call->base.ended || state->asked.question != NULL || backend_call_active(&call->backend) ||
         server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
@@ -330,8 +302,11 @@ static void ask(struct grpc_call *call)
         return;
     }
     start_watchdog(call);
-    state->resolving = true;
-    grpc_auth_resolve(call, on_resolved);
+    renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
+                 bytes_of(state->waiting.data, len));
+    buf_consume(&state->waiting, len);
+    backlog_reset(&state->backlog);
+    start_reminding(state);
 }
 
 static void on_renewed(struct renewal_share *share, int outcome, struct bytes answers)
@@ -386,6 +361,10 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
         server_call_report(&call->base, LIMIT_KEEP_ALIVE_QUEUE, RENEWALS_WAITING_MAX);
         grpc_fail_outcome(call, OUT_TOO_MANY_REQUESTS);
         return;
+    }
+    if (call->auth_outcome == OUT_OK && state->stamp != call->stamp) {
+        auth_stamp_unref(state->stamp);
+        state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
     }
     wire_put_i64(&state->waiting, number[PB_LEASE_KEEP_ALIVE_REQUEST__ID]);
     start_reminding(state);

@@ -1,11 +1,13 @@
 """A live client keeps its lease through the cluster's trouble, and an abandoned lease still expires."""
 
 import contextlib
+import itertools
 import json
 import threading
 import time
 
 from lib import Cluster, RpcError, error_of, expect, options, pb, throughout, until
+from protobuf_wire import msg
 
 OUTAGE_S = 8
 
@@ -176,3 +178,18 @@ def test_keep_alive_does_not_wait_for_another_clients(role):
             member.resume(pids)
             expect("the keep-alives that need no entry", [next(streams[i]).TTL for i in (0, 2, 3)], [600] * 3)
         expect("the one that needs an entry", next(streams[1]).TTL, 600)
+
+
+def test_pipelined_keep_alives_while_auth_changes():
+    """Each change makes gatewayd check the token again, while responses and further keep-alives arrive."""
+    with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
+        cluster.start()
+        cluster.enable_auth()
+        with cluster.followers()[0].client() as client, cluster.client() as admin:
+            request, roles = pb.LeaseKeepAliveRequest(ID=client.grant(600)), itertools.count()
+            with (client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 60) as stream,
+                  repeating(lambda: admin.call("Auth/RoleAdd", msg((1, f"role{next(roles)}"))), 0.01)):
+                for sent in range(10000):
+                    stream.send(request)
+                    if sent >= 50:
+                        expect("the TTL", next(stream).TTL, 600)
