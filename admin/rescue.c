@@ -64,7 +64,8 @@ static char *client_url_like_own(const struct admin_settings *s, const char *pee
     CLEANUP(url_fini) struct url peer = {0}, client = {0};
     CLEANUP(freep) char *why = NULL;
 
-    if (peer_url == NULL || url_parse(bytes_str(peer_url), &peer, &why) < 0 ||
+    if (peer_url == NULL ||
+        url_parse(bytes_of(peer_url, strcspn(peer_url, ",")), &peer, &why) < 0 ||
         url_parse(bytes_of(own, strcspn(own, ",")), &client, &why) < 0)
         return NULL;
     return host_url(client.scheme, peer.host, strtoull(client.port, NULL, 10));
@@ -77,10 +78,13 @@ static const char *first_url(const json_t *member, const char *list)
 
 /* The metrics need neither a quorum nor a login. A member without a keyspace knows only the peer
  * URLs of the others, and another server may listen at the URL that is derived from them. */
-static struct survivor ask(const struct admin_settings *settings, const json_t *member)
+static struct survivor ask(const struct admin_settings *settings, const json_t *member,
+                           bool is_self)
 {
     const char *url = first_url(member, "client_urls");
-    CLEANUP(freep) char *guess = client_url_like_own(settings, first_url(member, "peer_urls"));
+    CLEANUP(freep) char *guess =
+        client_url_like_own(settings, is_self ? admin_setting(settings, "advertise-client-urls")
+                                              : first_url(member, "peer_urls"));
     CLEANUP(freep) char *id =
         xasprintf("etcd_server_id{server_id=\"%s\"}", field_text(member, "id"));
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
@@ -125,9 +129,9 @@ static void take_survey(const struct admin_settings *settings, const json_t *vie
     *s = (struct survey){.voters = cluster_count_voters(view, "").count};
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
-        struct survivor one = ask(settings, m);
-        struct survivor *best = one.lacks_keyspace ? &s->newest_corrupt : &s->newest;
         bool is_self = field_is(m, "id", field_text(view, "id"));
+        struct survivor one = ask(settings, m, is_self);
+        struct survivor *best = one.lacks_keyspace ? &s->newest_corrupt : &s->newest;
 
         one.is_learner = field_flag(m, "learner");
         if (one.responds)
@@ -232,7 +236,8 @@ static int confirm(const struct managed *m, const json_t *view, bool yes, bool i
         return admin_fail(
             "%zu of %zu voting members respond, so they may still elect a leader; check that they reach each other, or add --force",
             s.survivors, s.voters);
-    if (!insists && s.newest_corrupt.responds && is_newer(&s.newest_corrupt, &s.self))
+    if (!insists && s.newest_corrupt.responds && s.self.responds &&
+        is_newer(&s.newest_corrupt, &s.self))
         return admin_fail("%s has a newer WAL, but its keyspace is corrupt; add --force to lose "
                           "what only that WAL has",
                           s.newest_corrupt.name);
