@@ -34,6 +34,7 @@ struct availability {
     struct gatewayd *gw;
     struct loop_timer *stream_timer;
     uint64_t unserved_ns; /* Streams from before this time end with the timer. 0: all are kept. */
+    bool was_hung;
     struct ping raftd, stored;
 };
 
@@ -74,15 +75,16 @@ void availability_on_change(struct availability *a)
 {
     enum http_availability partly =
         rules(a)->service != MEMBER_SERVES_NOTHING ? HTTP_PARTLY_AVAILABLE : HTTP_UNAVAILABLE;
+    bool is_hung = backend_status(a->gw->backend)->member_state == MEMBER_HUNG;
 
     server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE : partly);
     if (member_keeps_streams(backend_status(a->gw->backend)->member_state)) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
-    } else if (a->unserved_ns == 0 ||
-               (rules(a)->service == MEMBER_SERVES_ALL && !loop_timer_active(a->stream_timer))) {
+    } else if (a->unserved_ns == 0 || is_hung != a->was_hung) {
         start_stream_timer(a);
     }
+    a->was_hung = is_hung;
 }
 
 /* Unlike a JWT, it is unknown here if it was issued before the start or has not been applied yet. */
@@ -193,17 +195,6 @@ static bool daemons_respond(struct availability *a)
         return false;
     ping_daemons(a, election_ms / PING_DIVISOR);
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
-}
-
-/* Go's client logs in before it opens the keep-alive stream that replaces one which has ended here.
- * If that login waited for the same stored, the lease would run out. */
-bool availability_refuses_login(const struct availability *a)
-{
-    const struct proto_raft_status *status = backend_status(a->gw->backend);
-
-    return status->member_state == MEMBER_STALLED && status->leader_id != 0 &&
-           status->leader_id != status->member_id && a->stored.sent_ms != 0 &&
-           loop_now_ms(a->gw->loop) - a->stored.sent_ms >= backend_election_ms(a->gw->backend);
 }
 
 bool availability_is_proxied(struct availability *a)

@@ -23,8 +23,6 @@ void availability_on_change(struct availability *a); /* of the links or the stat
 bool availability_turns_away(const struct availability *a, struct server_request *r,
                              const struct bytes *message);
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r);
-/* Whether a login should fail at once, for its client to repeat it at another member. */
-bool availability_refuses_login(const struct availability *a);
 /* Has backend_status brought up to date. */
 void availability_refresh(struct availability *a);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked

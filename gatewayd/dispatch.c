@@ -112,8 +112,6 @@ static int admit_call(struct grpc_call *call)
     if (availability_refuses_proxy(call->gw->availability, call->base.request) ||
         availability_turns_away(call->gw->availability, call->base.request, &call->base.message))
         return OUT_NO_LEADER;
-    if (method == &etcd_method_authenticate && availability_refuses_login(call->gw->availability))
-        return OUT_TIMEOUT;
     if (backend_status(call->gw->backend)->is_learner && (method->flags & METHOD_LEARNER) == 0 &&
         !server_request_is_admin(call->base.request))
         return OUT_NOT_SUPPORTED_FOR_LEARNER;

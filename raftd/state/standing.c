@@ -11,6 +11,7 @@ enum {
     SLOW_MS_MIN = 50, /* A faster write is never worth another leader. */
     SLOW_TIMEOUTS = 2, /* spent waiting for slow writes, none of which is long enough by itself */
     RETURN_TICKS = 2,
+    HUNG_REQUEST_TIMEOUTS = 2, /* A stored that works may wait for several slow syncs in a row. */
 };
 
 static void follow_disk(struct standing *s, const struct standing_facts *f)
@@ -64,11 +65,13 @@ static enum member_state state_once_served(const struct standing *s, const struc
 {
     bool is_behind = f->has_quorum && (s->is_lagging || f->receives_snapshot);
     bool disk_hangs = f->disk_busy_ms >= f->request_timeout_ms;
+    bool stored_hangs =
+        f->now_ms - s->unstalled_ms >= HUNG_REQUEST_TIMEOUTS * f->request_timeout_ms;
 
     if (f->is_removed)
         return MEMBER_REMOVED;
     /* stored also stalls while it takes in a snapshot, which ends the lag. */
-    if (is_behind && (disk_hangs || (f->keyspace_is_stalled && !f->receives_snapshot)))
+    if (is_behind && (disk_hangs || (stored_hangs && !f->receives_snapshot)))
         return MEMBER_HUNG;
     if (is_behind)
         return MEMBER_LAGGING;
@@ -122,6 +125,8 @@ enum member_state standing_update(struct standing *s, const struct standing_fact
         s->quorum_ms = f->now_ms;
     if (f->has_keyspace && f->applied_index >= f->replay_index)
         s->keyspace_ms = f->now_ms;
+    if (s->updated_ms == 0 || !f->keyspace_is_stalled)
+        s->unstalled_ms = f->now_ms;
     follow_disk(s, f);
     follow_leader(s, f);
     s->state = decide(s, f);

@@ -49,6 +49,7 @@ struct standing {
     bool is_lagging;
     uint64_t updated_ms;
     uint64_t keyspace_ms;             /* when stored was last connected and had replayed the log */
+    uint64_t unstalled_ms;            /* when stored was last not stalled */
     uint64_t quorum_ms;               /* when there last was a quorum, or the core started */
     uint64_t slow_ms;                 /* spent behind a faster quorum since the last fast write */
     uint64_t goal_index, goal_due_ms; /* the current round of following the leader; 0: none */

@@ -71,7 +71,7 @@ def test_member_that_lags_with_a_hung_stored_refuses_to_lead():
         paused, seen = member.pause(["stored"]), len(member.log())
         with leader.client() as client:
             client.put("key", "value")
-            member.wait_state("hung")
+            member.wait_state("lagging", "hung")
             expect("the move fails", error_of(client.call, "Maintenance/MoveLeader", msg((1, member.id)), timeout=3) is not None)
         expect("it has not led", "this one" not in member.log()[seen:])
         member.resume(paused)

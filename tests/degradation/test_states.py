@@ -221,7 +221,7 @@ def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
         with leader.client() as client:
             revision = client.put("key", "value").header.revision
             if paused:
-                subject.wait_state("stalled", "hung")
+                subject.wait_state("stalled", "lagging", "hung")
             until("it has the whole log", lambda: lost.status().header.revision == revision)
             cluster.links.cut(lost)
             method = "Cluster/MemberPromote" if change == "promotion" else "Cluster/MemberRemove"
@@ -283,8 +283,8 @@ def test_keep_alive_stream_leaves_a_member(trouble):
         cluster.heal()
 
 
-def test_token_and_login_do_not_wait_for_a_hung_stored():
-    """With an election timeout of 4 s, a call that waited would fail after 13 s, which is later than its deadline."""
+def test_keep_alive_does_not_wait_for_its_token_at_a_hung_stored():
+    """With an election timeout of 4 s, a stream that waited would fail after 13 s, which is later than its deadline."""
     with Cluster(3, ["--election-timeout=4000", "--child-watchdog-timeout=10m", "--bcrypt-cost=4"]) as cluster:
         cluster.start()
         cluster.enable_auth()
@@ -294,8 +294,6 @@ def test_token_and_login_do_not_wait_for_a_hung_stored():
             client.log_in()  # gatewayd has to ask stored about the new token.
             paused = member.pause(["stored"])
             expect("the keep-alive", error_of(client.keep_alive, lease, timeout=11), "etcdserver: request timed out")
-            until("the member is stalled", lambda: "member state: stalled" in member.log())
-            expect("the login", error_of(client.log_in, 10), "etcdserver: request timed out")
             member.resume(paused)
             member.wait_state("serving")
-            client.log_in()
+            expect("the TTL afterwards", client.keep_alive(lease), 600)

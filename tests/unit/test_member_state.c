@@ -146,6 +146,20 @@ Test(member_state, a_member_is_hung_only_if_the_others_move_on)
     cr_expect_eq(after(&m, 0), MEMBER_HUNG);
 }
 
+Test(member_state, a_stored_that_makes_slow_progress_is_not_hung)
+{
+    struct member m = serving();
+
+    m.f.leader_applied_index = 20;
+    cr_expect_eq(after(&m, 6500), MEMBER_LAGGING);
+    for (int i = 0; i < 3; i++) {
+        m.f.keyspace_is_stalled = true;
+        cr_expect_eq(after(&m, 13000), MEMBER_LAGGING);
+        m.f.keyspace_is_stalled = false;
+        cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
+    }
+}
+
 Test(member_state, a_backlog_after_an_absence_counts_at_once)
 {
     struct member m = serving();
