@@ -55,7 +55,7 @@ def test_preferred_leader_that_leaves_does_not_lead_again(how):
             cluster.others.append(first)
         else:
             paused = first.pause(["gatewayd"])
-            first.proc.terminate()
+            first.terminate()
             until(f"{second} leads", lambda: "this one" in second.log()[seen:])
             throughout(f"{second} does not hand back", lambda: "handing leadership" not in second.log()[seen:], 1)
             first.resume(paused)

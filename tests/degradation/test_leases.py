@@ -129,7 +129,7 @@ def test_lease_does_not_expire_behind_a_slow_keep_alive():
         with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120) as stream, \
                 repeating(lambda: stream.send(pb.LeaseKeepAliveRequest(ID=short)), 0.3):
             expect("the first keep-alive", next(stream).TTL, 2)
-            member.disk.slow(3)
+            member.disk.slow(2.5)  # One sync outlasts the TTL, and two stay well within the request timeout.
             until("a sync is slow", lambda: member.disk.delayed)
             stream.send(pb.LeaseKeepAliveRequest(ID=slow))
             until("the slow keep-alive ends", lambda: next(stream).ID == slow, pause_s=0)

@@ -43,7 +43,8 @@ class Member(harness.Member):
 
     def _signal_all(self, number):
         for process in self.processes():
-            if process["name"] != disk.HELPER:
+            # A process that was stopped while it started may have become the helper since.
+            if process["name"] != disk.HELPER or number == signal.SIGCONT:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(process["pid"], number)
 
