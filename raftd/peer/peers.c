@@ -92,6 +92,23 @@ static void peer_free(struct peer *peer)
     free(peer);
 }
 
+/* Keeps the connections, and returns false if there are none to keep. A member listens at its new
+ * URLs only after a restart, and until then the quorum may need it. While securing, only the scheme
+ * changes, and a new connection could lose a proposal. */
+static bool replace_urls(const struct peers *p, struct peer *peer, const struct url_list *urls)
+{
+    if (!peers_are_securing(p) || urls->count != peer->urls.count) {
+        if (!peer->stats.up || peer->answered_as != peer->id)
+            return false;
+        peer->url_at = 0;
+        peer->answered_url_at = SIZE_MAX; /* A refusal there does not show that it has exited. */
+    }
+    url_list_fini(&peer->urls);
+    for (size_t i = 0; i < urls->count; i++)
+        url_list_add(&peer->urls, bytes_str(urls->items[i]));
+    return true;
+}
+
 int peers_set(struct peers *p, uint64_t id, const struct url_list *urls)
 {
     struct peer *peer = peers_find(p, id);
@@ -102,13 +119,8 @@ int peers_set(struct peers *p, uint64_t id, const struct url_list *urls)
     if (peer != NULL) {
         if (url_list_eq(&peer->urls, urls))
             return 0;
-        /* Only the scheme changes while securing, and a new connection could lose a proposal. */
-        if (peers_are_securing(p) && urls->count == peer->urls.count) {
-            url_list_fini(&peer->urls);
-            for (size_t i = 0; i < urls->count; i++)
-                url_list_add(&peer->urls, bytes_str(urls->items[i]));
+        if (replace_urls(p, peer, urls))
             return 0;
-        }
         peers_remove(p, id);
     }
     if (p->count == PEERS_MAX)

@@ -90,7 +90,7 @@ void peers_stop(struct peers *p); /* NULL is fine. Not from a callback */
 void peers_set_identity(struct peers *p, uint64_t cluster_id, uint64_t member_id);
 
 /* Dial member id at these URLs, one after the other until one answers; the same URLs again change
- * nothing. -EINVAL: there is none. -ENOSPC. */
+ * nothing, and other ones leave open connections to that member alone. -EINVAL: there is none. -ENOSPC. */
 int peers_set(struct peers *p, uint64_t id, const struct url_list *urls);
 void peers_remove(struct peers *p, uint64_t id);
 bool peers_has(const struct peers *p, uint64_t id);
