@@ -5,6 +5,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
+#include "lib/util/disk_space.h"
 #include "lib/util/macros.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -105,6 +106,8 @@ static void measure_disk(struct raftd *r)
         wal.busy_since_ns != 0 ? (loop_clock_ns() - wal.busy_since_ns) / NS_PER_MS : 0;
     s->facts.disk_ms = MAX(s->facts.disk_busy_ms, s->sync_ms);
     s->facts.quorum_disk_ms = states_quorum_disk_ms(r->states);
+    s->facts.disk_is_full = disk_space_is_below(r->self.conf->data_dir, DISK_SPACE_FULL_BYTES) ||
+                            disk_space_is_below(r->self.conf->wal_dir, DISK_SPACE_FULL_BYTES);
 }
 
 static void ask_about_leader(struct raftd *r, uint64_t leader)
@@ -186,6 +189,7 @@ bool raftd_state_update(struct raftd *r)
                                           .state = state,
                                           .disk_ms = s->facts.disk_ms,
                                           .reaches_quorum = s->hears_quorum,
+                                          .heard_count = s->heard_count,
                                       });
     states_set_own(r->states, &(struct member_report){
                                   .state = state,
@@ -230,6 +234,7 @@ void raftd_state_tick(struct raftd *r)
     struct raft *raft = consensus_raft(r->consensus);
 
     r->state.hears_quorum = states_hears_quorum(r->states);
+    r->state.heard_count = states_count_heard(r->states);
     if (raft == NULL)
         return;
     measure_disk(r);

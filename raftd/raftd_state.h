@@ -18,6 +18,7 @@ struct raftd_state {
     struct served served;
     bool is_stopping; /* The supervisor has asked for the hand-over. */
     bool hears_quorum;
+    size_t heard_count;               /* of the other voters */
     uint64_t sync_count, sync_ns_sum; /* of the WAL, at the last tick */
     uint64_t synced_ms, sync_ms;      /* when it last completed writes, and how long each took */
     uint64_t leaderless_ticks;

@@ -7,7 +7,6 @@
 #include <string.h>
 #include "gatewayd/availability.h"
 #include "gatewayd/backend/backend.h"
-#include "gatewayd/status/disk_space.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/api/errors.h"
 #include "lib/server/request.h"
@@ -18,6 +17,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/disk_space.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
@@ -90,7 +90,8 @@ static int status_of_checks(const struct health_probe *p)
     if (p->failed)
         return 503;
     if (http_query_has(http_req_path(p->base.req), "space", NULL) &&
-        (disk_space_is_low(conf->data_dir) || disk_space_is_low(conf->wal_dir)))
+        (disk_space_is_below(conf->data_dir, DISK_SPACE_LOW_BYTES) ||
+         disk_space_is_below(conf->wal_dir, DISK_SPACE_LOW_BYTES)))
         return 507;
     return 200;
 }

@@ -26,6 +26,7 @@ enum member_state {
     MEMBER_IN_DOUBT = 13,
     MEMBER_LEAVING = 14,
     MEMBER_HUNG = 15,
+    MEMBER_DISK_FULL = 16,
     MEMBER_STATE_COUNT
 };
 
@@ -40,7 +41,7 @@ enum member_service {
 /* What a membership change may rely on. Each value includes the one before it. */
 enum member_counts {
     MEMBER_COUNTS_NOT,
-    MEMBER_COUNTS_AS_VOTE, /* It votes, but its keyspace is not current. */
+    MEMBER_COUNTS_AS_VOTE, /* It votes, but its keyspace is not current, or is about to fail. */
     MEMBER_COUNTS_FULLY,
 };
 

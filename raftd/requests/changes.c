@@ -205,6 +205,23 @@ static bool hand_over(struct changes *ch)
     return true;
 }
 
+/* That the others reach this leader does not show that they reach each other. A member that hears
+ * as many voters as a quorum of the rest, this one included, has such a quorum with its own vote. */
+static bool has_quorum_without_self(const struct changes *ch)
+{
+    size_t rest = 0, heard_max = 0;
+
+    for (size_t i = 0; i < ch->args.members->count; i++) {
+        const struct raftd_member *m = &ch->args.members->list[i];
+
+        if (m->removed || m->is_learner || m->id == ch->args.self->member_id)
+            continue;
+        rest++;
+        heard_max = MAX(heard_max, (size_t)states_of(ch->args.states, m->id).heard_count);
+    }
+    return heard_max > rest / 2;
+}
+
 bool changes_has_handed_over(const struct changes *ch)
 {
     return ch->handover_ms != 0 &&
@@ -224,9 +241,12 @@ int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)
         out = check_conf(ch, payload, &change);
     if (out != 0)
         return out;
-    if (change.op == PROTO_CONF_REMOVE && change.member.id == ch->args.self->member_id &&
-        is_repeated && hand_over(ch))
-        return -EAGAIN;
+    if (change.op == PROTO_CONF_REMOVE && change.member.id == ch->args.self->member_id) {
+        if (ch->args.self->conf->strict_reconfig_check && !has_quorum_without_self(ch))
+            return -EAGAIN;
+        if (is_repeated && hand_over(ch))
+            return -EAGAIN;
+    }
     if (!role_withdraw_grant(ch->args.role))
         return -EAGAIN;
     *proof_of(ch, &change) = (struct proof){0};

@@ -79,6 +79,8 @@ static enum member_state state_once_served(const struct standing *s, const struc
         return MEMBER_STALLED;
     if (!f->has_quorum)
         return MEMBER_NO_QUORUM;
+    if (f->disk_is_full)
+        return MEMBER_DISK_FULL;
     if (f->is_learner)
         return MEMBER_LEARNER;
     if (f->is_leaving)

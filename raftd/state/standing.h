@@ -37,6 +37,7 @@ struct standing_facts {
     /* What the slowest member of the fastest quorum without this one reports as its disk_ms.
      * UINT64_MAX: there is no such quorum. */
     uint64_t quorum_disk_ms;
+    bool disk_is_full; /* that of the keyspace or of the WAL */
     bool is_overtaken; /* Others have stored what this disk is still writing. */
 };
 

@@ -255,6 +255,14 @@ bool states_hears(const struct states *s, uint64_t id)
                standing_silence_ms(s->args.self->conf->election_ms);
 }
 
+size_t states_count_heard(const struct states *s)
+{
+    uint64_t ids[RAFT_MEMBERS_MAX];
+    size_t quorum;
+
+    return list_voters(s, ids, &quorum);
+}
+
 bool states_hears_quorum(const struct states *s)
 {
     uint64_t ids[RAFT_MEMBERS_MAX];

@@ -97,11 +97,12 @@ bool steadiness_update(struct steadiness *s, const struct steadiness_facts *f)
     if (!is_fit) {
         s->lapses += s->is_steady;
         s->fit_since_ms = 0;
-    } else if (s->fit_since_ms == 0) {
+    } else if (s->fit_since_ms == 0 || f->heard_count > s->heard_count) {
         s->fit_since_ms = f->now_ms;
     } else if (f->now_ms - s->fit_since_ms >= FORGET_TIMEOUTS * f->election_ms) {
         s->lapses = 0;
     }
+    s->heard_count = f->heard_count;
     s->is_steady = is_fit && f->now_ms - s->fit_since_ms >=
                                  STEADY_TIMEOUTS * f->election_ms
                                      << MIN(s->lapses, (unsigned int)STEADY_DOUBLINGS_MAX);

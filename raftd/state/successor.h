@@ -50,6 +50,7 @@ uint64_t successor_search_tick(struct successor_search *s, const struct successo
  * priority alone. All zero at the start of a process. */
 struct steadiness {
     uint64_t fit_since_ms; /* 0: it is unfit */
+    size_t heard_count;
     unsigned int lapses;
     bool is_steady;
 };
@@ -59,6 +60,7 @@ struct steadiness_facts {
     enum member_state state;
     uint64_t disk_ms;    /* standing.h */
     bool reaches_quorum; /* It hears enough voters to be elected. */
+    size_t heard_count;  /* of the other voters; a link that has just returned may fail again */
 };
 
 bool steadiness_update(struct steadiness *s, const struct steadiness_facts *f);

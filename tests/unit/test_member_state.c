@@ -293,3 +293,18 @@ Test(successor, each_relapse_doubles_the_wait)
         cr_expect_not(steadiness_update(&s, &f));
     }
 }
+
+Test(successor, the_wait_begins_again_when_a_link_returns)
+{
+    struct steadiness_facts f = {
+        .now_ms = 1000, .election_ms = 1000, .state = MEMBER_SERVING, .reaches_quorum = true};
+    struct steadiness s = {0};
+
+    for (f.heard_count = 1; f.heard_count <= 2; f.heard_count++) {
+        uint64_t from_ms = f.now_ms;
+
+        while (!steadiness_update(&s, &f))
+            f.now_ms += 100;
+        cr_expect_eq(f.now_ms - from_ms, 3000);
+    }
+}
