@@ -103,6 +103,8 @@ static struct survivor ask(const struct admin_settings *settings, const json_t *
     s.index = metric(&page, "conclave_raftd_last_log_index");
     if (s.index == 0) /* Earlier releases report only the commit index. */
         s.index = metric(&page, "etcd_server_proposals_committed_total");
+    if (s.lacks_wal && s.index == 0) /* The state names only one of the two losses. */
+        s.lacks_keyspace = true;
     return s;
 }
 
