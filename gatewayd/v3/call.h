@@ -23,6 +23,7 @@ struct v3_handler {
     void (*run)(struct grpc_call *call);
     void (*on_message)(struct grpc_call *call, struct bytes message); /* borrowed */
     void (*on_message_waits)(struct grpc_call *call); /* for stored to check the caller's token */
+    void (*on_refreshed)(struct grpc_call *call);     /* ends grpc_auth_refresh */
     void (*on_half_closed)(struct grpc_call *call);
     void (*on_drained)(struct grpc_call *call); /* the client has taken all that was sent */
     /* Replaces OUT_TIMEOUT when grpc_forward_read gets no result in time. */

@@ -195,6 +195,21 @@ void grpc_auth_message(struct grpc_call *call, struct bytes message)
     wire_put_bytes(&call->auth_queue, message);
 }
 
+static void on_refreshed(struct grpc_call *call, int outcome)
+{
+    on_message_resolved(call, outcome);
+    if (!call->base.ended)
+        call->handler->on_refreshed(call);
+}
+
+void grpc_auth_refresh(struct grpc_call *call)
+{
+    if (call->auth_waiting)
+        return;
+    call->auth_waiting = true;
+    resolve(call, on_refreshed);
+}
+
 void grpc_auth_half_close(struct grpc_call *call)
 {
     if (call->auth_waiting)

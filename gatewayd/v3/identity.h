@@ -23,6 +23,9 @@ bool grpc_auth_again(struct grpc_call *call, int outcome);
  * once or when it is known who the caller is. */
 void grpc_auth_message(struct grpc_call *call, struct bytes message);
 void grpc_auth_half_close(struct grpc_call *call);
+/* Looks the caller of such a stream up again, and then calls on_refreshed. If a message waits for a
+ * lookup already, that message follows instead. */
+void grpc_auth_refresh(struct grpc_call *call);
 void grpc_auth_end(struct grpc_call *call); /* the call dies */
 
 /* Looks up a user of the v2 API, named by "Basic ..." in place of a token or by a certificate, and

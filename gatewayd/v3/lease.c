@@ -164,7 +164,7 @@ struct keep_alive {
     struct loop_timer *watchdog;  /* runs while keep-alives are pending */
     uint64_t asked_ms;
     struct backlog backlog;
-    struct auth_stamp *stamp; /* who the client was at its last message; may be NULL */
+    struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     bool half_closed;
 };
 
@@ -258,6 +258,22 @@ static void fail_keep_alive(struct grpc_call *call, int outcome)
     grpc_fail_outcome(call, is_unsure ? OUT_TIMEOUT : outcome);
 }
 
+/* Takes the result of the last lookup. Returns false if that ends the stream. */
+static bool take_identity(struct grpc_call *call)
+{
+    struct keep_alive *state = call->state;
+
+    if (call->auth_outcome != OUT_OK && !outlives_token(state, call->auth_outcome)) {
+        fail_keep_alive(call, call->auth_outcome);
+        return false;
+    }
+    if (call->auth_outcome == OUT_OK && state->stamp != call->stamp) {
+        auth_stamp_unref(state->stamp);
+        state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
+    }
+    return true;
+}
+
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
  * client opens another, at its next endpoint. */
@@ -301,12 +317,27 @@ static void ask(struct grpc_call *call)
             server_call_end(&call->base, GRPC_OK, "");
         return;
     }
+    if (!take_identity(call))
+        return;
     start_watchdog(call);
     renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
                  bytes_of(state->waiting.data, len));
     buf_consume(&state->waiting, len);
     backlog_reset(&state->backlog);
     start_reminding(state);
+}
+
+/* Users or roles may have changed while keep-alives were queued, which outdates the stamp. */
+static void ask_for_queued(struct grpc_call *call)
+{
+    struct keep_alive *state = call->state;
+
+    if (call->base.ended || state->waiting.len == 0 || state->asked.question != NULL) {
+        ask(call);
+        return;
+    }
+    start_watchdog(call);
+    grpc_auth_refresh(call);
 }
 
 static void on_renewed(struct renewal_share *share, int outcome, struct bytes answers)
@@ -329,7 +360,7 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     }
     while (r.pos < r.end)
         server_call_send(&call->base, wire_get_bytes(&r));
-    ask(call);
+    ask_for_queued(call);
 }
 
 static void keep_alive_begin(struct grpc_call *call)
@@ -349,10 +380,8 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
     struct keep_alive *state = call->state;
     int64_t number[3];
 
-    if (call->auth_outcome != OUT_OK && !outlives_token(state, call->auth_outcome)) {
-        fail_keep_alive(call, call->auth_outcome);
+    if (!take_identity(call))
         return;
-    }
     if (decode_numbers(message, number) != 0) {
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
@@ -361,10 +390,6 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
         server_call_report(&call->base, LIMIT_KEEP_ALIVE_QUEUE, RENEWALS_WAITING_MAX);
         grpc_fail_outcome(call, OUT_TOO_MANY_REQUESTS);
         return;
-    }
-    if (call->auth_outcome == OUT_OK && state->stamp != call->stamp) {
-        auth_stamp_unref(state->stamp);
-        state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
     }
     wire_put_i64(&state->waiting, number[PB_LEASE_KEEP_ALIVE_REQUEST__ID]);
     start_reminding(state);
@@ -385,7 +410,8 @@ const struct v3_handler v3_lease_keep_alive = {.run = keep_alive_begin,
                                                .on_message = keep_alive_message,
                                                .on_message_waits = start_watchdog,
                                                .on_half_closed = keep_alive_half_closed,
-                                               .on_drained = ask,
+                                               .on_refreshed = ask,
+                                               .on_drained = ask_for_queued,
                                                .partial_service = MEMBER_SERVES_KEEP_ALIVES};
 const struct v3_handler v3_lease_ttl = {.run = time_to_live, .on_late = answer_late};
 const struct v3_handler v3_lease_list = {.run = leases};

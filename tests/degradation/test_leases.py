@@ -193,3 +193,30 @@ def test_pipelined_keep_alives_while_auth_changes():
                     stream.send(request)
                     if sent >= 50:
                         expect("the TTL", next(stream).TTL, 600)
+
+
+def test_queued_keep_alive_outlasts_a_change_of_roles():
+    """Permissions are checked for a lease with keys, unless the user is root."""
+    with Cluster(3, ["--bcrypt-cost=4", "--election-timeout=5000"]) as cluster:
+        cluster.start()
+        cluster.enable_auth()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        with member.client() as admin, member.client(user=("user", "secret")) as client:
+            admin.call("Auth/UserAdd", msg((1, "user"), (2, "secret")))
+            admin.call("Auth/RoleAdd", msg((1, "writer")))
+            admin.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 2), (2, "key")))))
+            admin.call("Auth/UserGrantRole", msg((1, "user"), (2, "writer")))
+            empty, lease = client.grant(600), client.grant(600)
+            client.put("key", "value", lease=lease)
+            with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 30) as stream:
+                stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+                expect("the TTL", next(stream).TTL, 600)
+                paused = leader.pause(["stored"])
+                stream.send(pb.LeaseKeepAliveRequest(ID=empty))
+                stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+                received = 'grpc_server_msg_received_total{grpc_method="LeaseKeepAlive",' \
+                           'grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}'
+                until("both have arrived", lambda: member.metric(received) == 3)
+                admin.call("Auth/RoleAdd", msg((1, "other")))
+                leader.resume(paused)
+                expect("the responses", [(r.ID, r.TTL) for r in (next(stream), next(stream))], [(empty, 600), (lease, 600)])
