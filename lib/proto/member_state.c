@@ -26,7 +26,7 @@ static const struct member_rules table[MEMBER_STATE_COUNT] = {
     ROW(LEARNER,            "learner",            Y,  ALL,         Y,  FULLY,   NEVER,      N),
     ROW(SLOW,               "slow",               Y,  ALL,         Y,  FULLY,   IF_ELECTED, N),
     ROW(LEAVING,            "leaving",            Y,  ALL,         Y,  FULLY,   LAST,       N),
-    ROW(DISK_FULL,          "disk-full",          Y,  ALL,         Y,  AS_VOTE, LAST,       N),
+    ROW(DISK_FULL,          "disk-full",          Y,  ALL,         Y,  FOR_NOW, LAST,       Y),
     ROW(LAGGING,            "lagging",            N,  ALL,         N,  AS_VOTE, IF_ELECTED, N),
     ROW(STALLED,            "stalled",            Y,  ALL,         N,  AS_VOTE, LAST,       N),
     ROW(HUNG,               "hung",               N,  ALL,         N,  AS_VOTE, LAST,       N),

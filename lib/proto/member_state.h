@@ -41,7 +41,8 @@ enum member_service {
 /* What a membership change may rely on. Each value includes the one before it. */
 enum member_counts {
     MEMBER_COUNTS_NOT,
-    MEMBER_COUNTS_AS_VOTE, /* It votes, but its keyspace is not current, or is about to fail. */
+    MEMBER_COUNTS_AS_VOTE, /* It votes, but its keyspace is not current. */
+    MEMBER_COUNTS_FOR_NOW, /* It works, but no healthy member may be given up for it. */
     MEMBER_COUNTS_FULLY,
 };
 

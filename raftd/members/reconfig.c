@@ -69,7 +69,7 @@ static size_t count_able(const struct reconfig_view *v, uint64_t except, enum me
 static int may_add(const struct reconfig_view *v, bool as_learner)
 {
     struct count n = count_voters(v, 0);
-    size_t voters = n.voters, connected = count_able(v, 0, MEMBER_COUNTS_FULLY, true);
+    size_t voters = n.voters, connected = count_able(v, 0, MEMBER_COUNTS_FOR_NOW, true);
 
     n.voters++;
     if (!as_learner && !(n.started == 1 && n.voters == 2) && !has_quorum(n))
@@ -91,10 +91,10 @@ static int may_remove(const struct reconfig_view *v, uint64_t id)
         return OUT_MEMBER_NOT_ENOUGH_STARTED;
     if (m == NULL || m->removed)
         return 0;
-    able = counts_of(v, id) == MEMBER_COUNTS_FULLY
-               ? count_able(v, id, MEMBER_COUNTS_FULLY, true)
+    able = counts_of(v, id) >= MEMBER_COUNTS_FOR_NOW
+               ? count_able(v, id, counts_of(v, id), true)
                : count_able(v, id, MEMBER_COUNTS_AS_VOTE, false);
-    return able > rest.voters / 2 && count_able(v, id, MEMBER_COUNTS_FULLY, false) != 0
+    return able > rest.voters / 2 && count_able(v, id, MEMBER_COUNTS_FOR_NOW, false) != 0
                ? 0
                : OUT_UNHEALTHY;
 }
@@ -134,7 +134,7 @@ static int may_promote(const struct reconfig_view *v, uint64_t id)
         return 0;
     if (counts_of(v, id) != MEMBER_COUNTS_FULLY)
         return OUT_LEARNER_NOT_READY;
-    return count_able(v, 0, MEMBER_COUNTS_FULLY, false) + 1 > n.voters / 2 ? 0 : OUT_UNHEALTHY;
+    return count_able(v, 0, MEMBER_COUNTS_FOR_NOW, false) + 1 > n.voters / 2 ? 0 : OUT_UNHEALTHY;
 }
 
 static int check_strict(const struct reconfig_view *v, const struct proto_conf_change *c)

@@ -213,11 +213,14 @@ static bool has_quorum_without_self(const struct changes *ch)
 
     for (size_t i = 0; i < ch->args.members->count; i++) {
         const struct raftd_member *m = &ch->args.members->list[i];
+        struct member_report report;
 
         if (m->removed || m->is_learner || m->id == ch->args.self->member_id)
             continue;
         rest++;
-        heard_max = MAX(heard_max, (size_t)states_of(ch->args.states, m->id).heard_count);
+        report = states_of(ch->args.states, m->id);
+        if (member_rules(report.state)->counts != MEMBER_COUNTS_NOT)
+            heard_max = MAX(heard_max, (size_t)report.heard_count);
     }
     return heard_max > rest / 2;
 }

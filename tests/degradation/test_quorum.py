@@ -56,7 +56,8 @@ def test_leader_stays_while_the_others_do_not_reach_each_other():
         cluster.links.cut(first, second)
         until("both have noticed", lambda: all("cannot reach member" in m.log()[seen[m]:] for m in (first, second)))
         with leader.client() as client:
-            expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, leader.id)), timeout=3) is not None)
+            expect("the removal", error_of(client.call, "Cluster/MemberRemove", msg((1, leader.id))),
+                   "etcdserver: request timed out")
         expect("the leader", cluster.wait_leader(), leader)
         first.wait_state("serving")
         second.wait_state("serving")

@@ -20,7 +20,7 @@ static const char *yes(bool value)
 Test(member_state, the_architecture_shows_the_table)
 {
     static const char *const serves[] = {"nothing", "recovery", "keep-alives", "all"};
-    static const char *const counts[] = {"no", "as a vote", "fully"};
+    static const char *const counts[] = {"no", "as a vote", "for now", "fully"};
     static const char *const leads[] = {"never", "last", "if elected", "freely"};
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
 

@@ -16,7 +16,7 @@ struct world {
     uint64_t match;        /* of every learner */
     bool lax;
     uint64_t learners_max;
-    /* Per member: 'k' repairs its keyspace, 'w' its WAL, 'c' catches up, 's' is slow, else serving. */
+    /* Per member: 'k' repairs its keyspace, 'w' its WAL, 'c' catches up, 's' is slow, 'f' has a full disk, else serving. */
     const char *states;
 };
 
@@ -31,6 +31,8 @@ static enum member_state state(void *user, uint64_t id)
         return MEMBER_REPAIRING_WAL;
     case 'c':
         return MEMBER_CATCHING_UP;
+    case 'f':
+        return MEMBER_DISK_FULL;
     case 's':
         return MEMBER_SLOW;
     default:
@@ -163,6 +165,15 @@ Test(reconfig, table)
         {{"Vv", "+-", .match = 0}, PROTO_CONF_REMOVE, 2, "", 0},
         {{"VVL", "+--", .match = 0}, PROTO_CONF_REMOVE, 3, "", 0}, /* a learner always */
         {{"VX", "+-", .match = 0}, PROTO_CONF_REMOVE, 2, "", OUT_MEMBER_NOT_FOUND},
+        /* full disks: no healthy member is given up, and the cluster can still move off them */
+        {{"VVV", "+++", .states = "..f"}, PROTO_CONF_REMOVE, 2, "", OUT_UNHEALTHY},
+        {{"VVV", "+++", .states = "..f"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "+++", .states = "fff"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "++-", .states = "fff"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVV", "+++", .states = "fff"}, PROTO_CONF_ADD_LEARNER, 9, "http://x:1", 0},
+        {{"VL", "++", .match = 1000, .states = "f."}, PROTO_CONF_PROMOTE, 2, "", 0},
+        {{"VL", "++", .match = 1000, .states = ".f"}, PROTO_CONF_PROMOTE, 2, "",
+         OUT_LEARNER_NOT_READY},
         /* promoting */
         {{"VL", "++", .match = 900}, PROTO_CONF_PROMOTE, 2, "", 0},
         {{"VL", "++", .match = 899}, PROTO_CONF_PROMOTE, 2, "", OUT_LEARNER_NOT_READY},
