@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
 #include "lib/util/macros.h"
@@ -89,23 +90,53 @@ static void peer_free(struct peer *peer)
     for (int k = 0; k < PEER_LANE_COUNT; k++)
         peers_lane_fini(&peer->lanes[k]);
     url_list_fini(&peer->urls);
+    free(peer->unlisted_url);
     free(peer);
+}
+
+/* Looks among the new URLs for the one at which the member has responded. */
+static void find_connected_url(struct peer *peer, const struct url_list *urls)
+{
+    if (peer->unlisted_url == NULL)
+        peer->unlisted_url = xstrdup(peer->urls.items[peer->url_at]);
+    peer->url_at = 0;
+    peer->answered_url_at = SIZE_MAX; /* A refusal elsewhere does not show that it has exited. */
+    for (size_t i = 0; i < urls->count && peer->unlisted_url != NULL; i++) {
+        if (strcmp(urls->items[i], peer->unlisted_url) == 0) {
+            peer->url_at = peer->answered_url_at = i;
+            free(TAKE(peer->unlisted_url));
+        }
+    }
+}
+
+/* A new URL may be another name for the same address, so that no restart follows. The quorum does
+ * not need the bulk lane, which therefore finds that out. */
+static void try_new_urls(struct peers *p, struct peer *peer)
+{
+    struct lane *bulk = &peer->lanes[PEER_LANE_BULK];
+    bool was_up = bulk->state == LANE_UP;
+
+    peers_lane_fini(bulk);
+    peers_lane_init(bulk, p, peer, PEER_LANE_BULK);
+    if (was_up)
+        p->ops->on_bulk_down(p->user, peer->id);
 }
 
 /* Keeps the connections, and returns false if there are none to keep. A member listens at its new
  * URLs only after a restart, and until then the quorum may need it. While securing, only the scheme
  * changes, and a new connection could lose a proposal. */
-static bool replace_urls(const struct peers *p, struct peer *peer, const struct url_list *urls)
+static bool replace_urls(struct peers *p, struct peer *peer, const struct url_list *urls)
 {
     if (!peers_are_securing(p) || urls->count != peer->urls.count) {
         if (!peer->stats.up || peer->answered_as != peer->id)
             return false;
-        peer->url_at = 0;
-        peer->answered_url_at = SIZE_MAX; /* A refusal there does not show that it has exited. */
+        find_connected_url(peer, urls);
     }
     url_list_fini(&peer->urls);
     for (size_t i = 0; i < urls->count; i++)
         url_list_add(&peer->urls, bytes_str(urls->items[i]));
+    if (peer->unlisted_url != NULL)
+        try_new_urls(p, peer);
     return true;
 }
 
@@ -163,6 +194,11 @@ bool peers_is_up(const struct peers *p, uint64_t id)
     const struct peer *peer = peers_find(p, id);
 
     return peer != NULL && peer->stats.up;
+}
+
+bool peers_is_at_former_url(const struct peers *p, uint64_t id)
+{
+    return peers_is_up(p, id) && peers_find(p, id)->unlisted_url != NULL;
 }
 
 uint64_t peers_cluster_of(const struct peers *p, uint64_t id)

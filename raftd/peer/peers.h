@@ -95,6 +95,8 @@ int peers_set(struct peers *p, uint64_t id, const struct url_list *urls);
 void peers_remove(struct peers *p, uint64_t id);
 bool peers_has(const struct peers *p, uint64_t id);
 bool peers_is_up(const struct peers *p, uint64_t id);
+/* It is up, but has responded only at a URL that it no longer has. */
+bool peers_is_at_former_url(const struct peers *p, uint64_t id);
 uint64_t peers_cluster_of(const struct peers *p, uint64_t id); /* 0: it is down, or is joining */
 bool peers_knows_logs(const struct peers *p, uint64_t id);     /* up, and takes PEER_LOGS */
 bool peers_knows_v2(const struct peers *p, uint64_t id);    /* up, and executes entries of API 2 */

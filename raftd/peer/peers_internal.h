@@ -196,6 +196,7 @@ struct peer {
     uint64_t id;
     struct url_list urls;
     size_t url_at;
+    char *unlisted_url; /* of the main lane that is up, until one of `urls` has responded */
     struct lane lanes[PEER_LANE_COUNT];
     struct peer_stats stats;
     uint64_t down_since_ms;

@@ -16,6 +16,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/uio.h>
 #include "lib/log/log.h"
@@ -61,6 +62,8 @@ static void end_and_redial(struct lane *l, const char *why)
                                                                               : PEER_UNREACHABLE;
         if (!was_up || peer->answered_as != peer->id) /* The URL may be another member's by now. */
             peer->url_at = (peer->url_at + 1) % peer->urls.count;
+    } else if (peer->unlisted_url != NULL) {
+        peer->url_at = (peer->url_at + 1) % peer->urls.count;
     }
     if (was_up && now - l->up_since_ms >= STABLE_MS)
         l->backoff_ms = 0;
@@ -82,6 +85,7 @@ static void end_and_redial(struct lane *l, const char *why)
     if (was_up && l->kind == PEER_LANE_BULK) {
         l->peers->ops->on_bulk_down(l->peers->user, peer->id);
     } else if (was_up) {
+        free(TAKE(peer->unlisted_url));
         peer->stats.up = false;
         peer->stats.up_since_ms = 0;
         peer->stats.disconnects++;
@@ -256,6 +260,8 @@ static int read_answer(struct lane *l)
         l->peer->answered_in = h.cluster_id;
         l->peer->answered_url_at = l->peer->url_at;
     }
+    if (r > 0 && l->kind == PEER_LANE_BULK && h.from == l->peer->id)
+        free(TAKE(l->peer->unlisted_url));
     if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
         return -ESTALE;
     if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)

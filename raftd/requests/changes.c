@@ -69,16 +69,17 @@ static bool is_alive(const struct changes *ch, uint64_t id, uint64_t since_ms)
            now - stats.last_seen_ms < 2 * ch->args.self->conf->election_ms;
 }
 
-static bool connected(void *user, uint64_t id)
+/* After a `member update`, nothing shows yet that the member can be dialed again. */
+static bool seen(void *user, uint64_t id)
 {
     const struct changes *ch = user;
 
-    return is_alive(ch, id, HEALTH_INTERVAL_MS);
+    return is_alive(ch, id, 0) && !peers_is_at_former_url(ch->args.peers, id);
 }
 
-static bool seen(void *user, uint64_t id)
+static bool connected(void *user, uint64_t id)
 {
-    return is_alive(user, id, 0);
+    return seen(user, id) && is_alive(user, id, HEALTH_INTERVAL_MS);
 }
 
 static enum member_state state_of(void *user, uint64_t id)

@@ -25,6 +25,21 @@ def test_updated_members_vote_until_their_restart():
         cluster.heal()
 
 
+@options(cases=("undone", "renamed"))
+def test_removal_does_not_rely_on_a_mistyped_url(repair):
+    with Cluster(3) as cluster:
+        cluster.start()
+        cluster.remove_member(cluster.add_member(learner=True))  # Now all have been connected for long enough.
+        mistyped, healthy = cluster.followers()
+        with cluster.wait_leader().client() as client:
+            client.call("Cluster/MemberUpdate", msg((1, mistyped.id), (2, f"http://127.0.0.1:{free_port()}")))
+            expect("the removal", error_of(client.call, "Cluster/MemberRemove", msg((1, healthy.id))),
+                   "etcdserver: unhealthy cluster")
+            url = mistyped.peer_url if repair == "undone" else f"http://localhost:{mistyped.peer_port}"
+            client.call("Cluster/MemberUpdate", msg((1, mistyped.id), (2, url)))
+        cluster.remove_member(healthy)
+
+
 @options(network=True)  # for its mount namespace
 def test_removal_does_not_rely_on_a_full_disk():
     with Cluster(3) as cluster:
