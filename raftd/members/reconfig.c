@@ -109,8 +109,7 @@ static bool removes_last_keyspace(const struct reconfig_view *v, uint64_t id)
 
         if (!is_voter(m) || m->id == id)
             continue;
-        if ((m->id != v->self && !v->seen(v->user, m->id)) ||
-            !member_is_under_repair(v->state(v->user, m->id)) || SIM_BUG(REPAIRING_COUNTS))
+        if (!member_is_under_repair(v->state(v->user, m->id)) || SIM_BUG(REPAIRING_COUNTS))
             return false;
         rest++;
     }

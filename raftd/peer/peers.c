@@ -116,6 +116,7 @@ static void try_new_urls(struct peers *p, struct peer *peer)
     struct lane *bulk = &peer->lanes[PEER_LANE_BULK];
     bool was_up = bulk->state == LANE_UP;
 
+    peer->update_logged = false;
     peers_lane_fini(bulk);
     peers_lane_init(bulk, p, peer, PEER_LANE_BULK);
     if (was_up)
@@ -128,7 +129,7 @@ static void try_new_urls(struct peers *p, struct peer *peer)
 static bool replace_urls(struct peers *p, struct peer *peer, const struct url_list *urls)
 {
     if (!peers_are_securing(p) || urls->count != peer->urls.count) {
-        if (!peer->stats.up || peer->answered_as != peer->id)
+        if (!peer->stats.up || (peer->answered_as != peer->id && peer->answered_as != 0))
             return false;
         find_connected_url(peer, urls);
     }

@@ -202,7 +202,7 @@ struct peer {
     uint64_t down_since_ms;
     char why[128]; /* it could not be reached the last time */
     enum peer_failure failure;
-    bool silence_logged, refusal_logged;
+    bool silence_logged, refusal_logged, update_logged;
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
     bool knows_reports;

@@ -63,6 +63,11 @@ static void end_and_redial(struct lane *l, const char *why)
         if (!was_up || peer->answered_as != peer->id) /* The URL may be another member's by now. */
             peer->url_at = (peer->url_at + 1) % peer->urls.count;
     } else if (peer->unlisted_url != NULL) {
+        if (!peer->update_logged)
+            log_warn("member %016" PRIx64
+                     " is still connected at %s, but does not respond at its new URL %s: %s",
+                     peer->id, peer->unlisted_url, peer->urls.items[peer->url_at], why);
+        peer->update_logged = true;
         peer->url_at = (peer->url_at + 1) % peer->urls.count;
     }
     if (was_up && now - l->up_since_ms >= STABLE_MS)
@@ -260,8 +265,12 @@ static int read_answer(struct lane *l)
         l->peer->answered_in = h.cluster_id;
         l->peer->answered_url_at = l->peer->url_at;
     }
-    if (r > 0 && l->kind == PEER_LANE_BULK && h.from == l->peer->id)
+    if (r > 0 && l->kind == PEER_LANE_BULK && l->peer->unlisted_url != NULL) {
+        if (h.from != l->peer->id)
+            return -ESTALE;
         free(TAKE(l->peer->unlisted_url));
+        l->peer->answered_url_at = l->peer->url_at;
+    }
     if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
         return -ESTALE;
     if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)

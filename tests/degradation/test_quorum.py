@@ -8,9 +8,15 @@ from ports import free_port
 from protobuf_wire import msg
 
 
-def test_updated_members_vote_until_their_restart():
-    with Cluster(3) as cluster:
+@options(cases=("founders", "joined"))
+def test_updated_members_vote_until_their_restart(origin):
+    """A member that joins has responded to its first connections before it knew its ID."""
+    with Cluster(3 if origin == "founders" else 1) as cluster:
         cluster.start()
+        if origin == "joined":
+            joined = cluster.add_member()
+            joined.start()
+            joined.wait_healthy()
         followers = cluster.followers()
         with cluster.wait_leader().client() as client:
             for member in followers:
