@@ -198,13 +198,10 @@ static json_t *array_of(const struct url_list *urls)
     return array;
 }
 
-int cluster_list_save(const char *data_dir, const struct cluster_list *list,
-                      const struct cluster_origin *origin)
+char *cluster_list_format(const struct cluster_list *list, const struct cluster_origin *origin)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/proxy/cluster", data_dir);
     CLEANUP(freep) char *id = xasprintf("%" PRIx64, list->cluster_id);
-    CLEANUP(freep) char *text = NULL;
-    json_t *file = json_object();
+    json_auto_t *file = json_object();
 
     json_object_set_new(file, "PeerURLs", array_of(&list->peers));
     json_object_set_new(file, "ClientURLs", array_of(&list->clients));
@@ -219,7 +216,12 @@ int cluster_list_save(const char *data_dir, const struct cluster_list *list,
         json_object_set_new(file, "LeftClusterIDs", array_of_ids(&list->left_clusters));
     json_object_set_new(file, "ConfiguredURLs", json_string(origin->urls));
     json_object_set_new(file, "ConfiguredToken", json_string(origin->token));
-    text = json_dumps(file, JSON_COMPACT);
-    json_decref(file);
+    return json_dumps(file, JSON_COMPACT);
+}
+
+int cluster_list_save(const char *data_dir, const char *text)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/proxy/cluster", data_dir);
+
     return text != NULL ? atomic_file_write(path, bytes_str(text), 0600, true) : -ENOMEM;
 }

@@ -6,9 +6,19 @@
 #include <string.h>
 
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
+
+/* It outlives the cache if need be. The worker owns data_dir, text and result. */
+struct list_writer {
+    struct list_cache *cache; /* NULL: it has ended */
+    struct loop *loop;
+    char *data_dir, *text;
+    char *next_text; /* NULL: nothing follows */
+    int result;
+};
 
 static bool has_endpoints(const struct list_cache *c)
 {
@@ -67,12 +77,12 @@ static void choose(struct list_cache *c, const struct cluster_origin *saved)
     }
 }
 
-void list_cache_init(struct list_cache *c, const struct proxyd_conf *conf)
+void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxyd_conf *conf)
 {
     CLEANUP(cluster_origin_fini) struct cluster_origin saved = {0};
     int r;
 
-    *c = (struct list_cache){.conf = conf};
+    *c = (struct list_cache){.conf = conf, .loop = loop};
     if (has_endpoints(c))
         url_list_split(bytes_str(conf->endpoints), &c->configured);
     else
@@ -94,9 +104,62 @@ void list_cache_init(struct list_cache *c, const struct proxyd_conf *conf)
 
 void list_cache_fini(struct list_cache *c)
 {
+    if (c->writer != NULL)
+        c->writer->cache = NULL;
     url_list_fini(&c->configured);
     cluster_origin_fini(&c->origin);
     cluster_list_fini(&c->list);
+}
+
+static void log_failure(const char *data_dir, int r)
+{
+    if (r < 0)
+        log_error("cannot save the member list in %s/proxy: %s", data_dir, strerror(-r));
+}
+
+static void write_text(void *arg)
+{
+    struct list_writer *w = arg;
+
+    w->result = cluster_list_save(w->data_dir, w->text);
+}
+
+static void write_next(void *arg)
+{
+    struct list_writer *w = arg;
+
+    log_failure(w->data_dir, w->result);
+    free(w->text);
+    w->text = TAKE(w->next_text);
+    if (w->text != NULL) {
+        loop_submit(w->loop, &(struct loop_job){.run = write_text, .done = write_next, .arg = w});
+        return;
+    }
+    if (w->cache != NULL)
+        w->cache->writer = NULL;
+    free(w->data_dir);
+    free(w);
+}
+
+/* Clients do not wait for the disk when the members change. A new pin is written before that cluster
+ * is served, unless an earlier write is under way: the disk may then hang. */
+static void save(struct list_cache *c, bool has_new_pin)
+{
+    CLEANUP(freep) char *text = cluster_list_format(&c->list, &c->origin);
+
+    if (c->writer != NULL) {
+        free(c->writer->next_text);
+        c->writer->next_text = TAKE(text);
+    } else if (has_new_pin) {
+        log_failure(c->conf->data_dir, cluster_list_save(c->conf->data_dir, text));
+    } else {
+        c->writer = xmalloc(sizeof(*c->writer));
+        *c->writer = (struct list_writer){.cache = c,
+                                          .loop = c->loop,
+                                          .data_dir = xstrdup(c->conf->data_dir),
+                                          .next_text = TAKE(text)};
+        write_next(c->writer);
+    }
 }
 
 static bool replace(struct url_list *urls, const struct url_list *by)
@@ -111,26 +174,23 @@ static bool replace(struct url_list *urls, const struct url_list *by)
 void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct url_list *peers,
                        const struct url_list *clients)
 {
-    bool differs = cluster_id != c->list.cluster_id;
-    int r;
+    bool has_new_pin = cluster_id != c->list.cluster_id;
+    bool differs = replace(&c->list.peers, peers);
 
-    differs = replace(&c->list.peers, peers) || differs;
     differs = replace(&c->list.clients, clients) || differs;
-    if (!differs && c->is_saved)
+    if (!differs && !has_new_pin && c->is_saved)
         return;
-    if (cluster_id != c->list.cluster_id)
+    if (has_new_pin)
         c->list.incarnation = (struct incarnation){0};
     c->list.cluster_id = cluster_id;
-    r = cluster_list_save(c->conf->data_dir, &c->list, &c->origin);
+    save(c, has_new_pin);
     c->is_saved = true; /* after a failure too, or every poll would log it */
-    if (r < 0)
-        log_error("cannot save the member list in %s/proxy: %s", c->conf->data_dir, strerror(-r));
 }
 
 void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation, uint64_t left)
 {
     c->list.incarnation = incarnation;
     c->list.left_incarnation = left;
-    c->is_saved = false;
-    list_cache_update(c, c->list.cluster_id, NULL, NULL);
+    save(c, true);
+    c->is_saved = true;
 }

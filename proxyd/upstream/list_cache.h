@@ -7,6 +7,8 @@
 
 #include "proxyd/upstream/cluster_list.h"
 
+struct list_writer;
+struct loop;
 struct proxyd_conf;
 
 struct list_cache {
@@ -15,10 +17,12 @@ struct list_cache {
     struct cluster_origin origin;
     struct cluster_list list; /* to start from; later, as it was last saved */
     bool is_saved;
+    struct loop *loop;
+    struct list_writer *writer; /* NULL unless a write is under way */
 };
-void list_cache_init(struct list_cache *c, const struct proxyd_conf *conf);
+void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxyd_conf *conf);
 void list_cache_fini(struct list_cache *c);
-/* Writes the file if this differs from it, and logs a failure. A NULL list of URLs stays as it is. */
+/* Has the file written if this differs from it, and logs a failure. A NULL list stays as it is. */
 void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct url_list *peers,
                        const struct url_list *clients);
 void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation,

@@ -535,7 +535,7 @@ int members_new(struct proxyd *p, struct members **ret)
     m->steady = ENDPOINTS_MAX;
     m->tick = loop_timer_new(p->loop, "members", on_tick, m);
     loop_timer_start(m->tick, TICK_MS, 0);
-    list_cache_init(&m->cache, p->conf);
+    list_cache_init(&m->cache, p->loop, p->conf);
     m->pin.cluster_id = m->cache.list.cluster_id;
     m->pin.incarnation = m->cache.list.incarnation;
     m->pin.left = m->cache.list.left_incarnation;

@@ -129,3 +129,21 @@ def test_avoids_a_member_under_repair():
         throughout("puts succeed", lambda: error_of(client.put, "key") is None and sick.client_url not in used(proxy), 3)
         cluster.heal()
         until("the proxy uses it again", lambda: used(proxy) == urls(cluster.members), 60)
+
+
+def test_own_hung_disk_does_not_stop_it():
+    """The proxy saves the member list whenever that changes."""
+    with Cluster(3, disks=True) as cluster:
+        proxy = cluster.start().add_proxy(["--proxy-refresh-interval=200"])
+
+        def saved_peers():
+            with open(os.path.join(proxy.data_dir, "proxy/cluster"), encoding="utf-8") as file:
+                return json.load(file)["PeerURLs"]
+
+        proxy.disk.hang()
+        learner = cluster.add_member(learner=True)
+        until("the proxy waits for its disk", lambda: proxy.disk.delayed)
+        with proxy.client() as client:
+            client.put("key", "value")
+        proxy.disk.heal()
+        until("the list is saved", lambda: learner.peer_url in saved_peers())

@@ -89,7 +89,7 @@ Test(proxy_upstream, a_managed_proxy_follows_no_wiped_or_former_cluster)
 
 Test(proxy_upstream, former_clusters_outlast_a_restart)
 {
-    char dir[] = "/tmp/conclave-left-XXXXXX", proxy[64], none[] = "";
+    char dir[] = "/tmp/conclave-left-XXXXXX", proxy[64], none[] = "", *text;
     struct cluster_list saved = {.cluster_id = OTHER, .left_clusters = {{NEW, OLD}}}, loaded;
     struct cluster_origin origin = {none, none};
 
@@ -97,7 +97,9 @@ Test(proxy_upstream, former_clusters_outlast_a_restart)
     snprintf(proxy, sizeof(proxy), "%s/proxy", dir);
     cr_assert(mkdir(proxy, 0700) == 0);
     url_list_add(&saved.peers, BYTES_LIT("https://10.0.0.1:2380"));
-    cr_expect(cluster_list_save(dir, &saved, &origin) == 0);
+    text = cluster_list_format(&saved, &origin);
+    cr_expect(cluster_list_save(dir, text) == 0);
+    free(text);
     cr_expect(cluster_list_load(dir, &loaded, &origin) == 0);
     cr_expect_arr_eq(&loaded.left_clusters, &saved.left_clusters, sizeof(saved.left_clusters));
     cluster_origin_fini(&origin);
