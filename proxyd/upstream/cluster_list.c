@@ -223,5 +223,5 @@ int cluster_list_save(const char *data_dir, const char *text)
 {
     CLEANUP(freep) char *path = xasprintf("%s/proxy/cluster", data_dir);
 
-    return text != NULL ? atomic_file_write(path, bytes_str(text), 0600, true) : -ENOMEM;
+    return atomic_file_write(path, bytes_str(text), 0600, true);
 }

@@ -46,7 +46,7 @@ void cluster_origin_fini(struct cluster_origin *o);
 /* 0, or negative errno: -ENOENT if there is no file. The caller finalizes both results anyway. */
 int cluster_list_load(const char *data_dir, struct cluster_list *ret,
                       struct cluster_origin *ret_origin);
-/* The text of the file, to be freed. NULL if memory runs out, which cluster_list_save reports. */
+/* The text of the file, to be freed. NULL if memory runs out. */
 char *cluster_list_format(const struct cluster_list *list, const struct cluster_origin *origin);
 int cluster_list_save(const char *data_dir, const char *text); /* on any thread */
 

@@ -147,7 +147,9 @@ static void save(struct list_cache *c, bool has_new_pin)
 {
     CLEANUP(freep) char *text = cluster_list_format(&c->list, &c->origin);
 
-    if (c->writer != NULL) {
+    if (text == NULL) {
+        log_failure(c->conf->data_dir, -ENOMEM);
+    } else if (c->writer != NULL) {
         free(c->writer->next_text);
         c->writer->next_text = TAKE(text);
     } else if (has_new_pin) {

@@ -233,7 +233,7 @@ static enum member_state state_of(void *user, uint64_t id)
 {
     const struct sim_node *n = user;
 
-    return n->view.reports[id].state;
+    return id == n->id || is_seen(user, id) ? n->view.reports[id].state : MEMBER_STARTING;
 }
 
 int state_check_removal(struct sim_node *leader, raft_id id)
