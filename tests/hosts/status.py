@@ -142,7 +142,10 @@ def proxys_certificate_runs_out(s):
     s.app.sh("systemctl stop conclave-trust")
     finds(s.n1, certificates="(warning|failed): proxy app .*overdue")
     advice = finds(s.n1, certificates="failed: proxy app has been expired")["certificates"]["advice"]
-    expect_in("proxy app: the certificate has expired", s.app.sh("conclave status", status=None))
+    # Only the members know the proxy's name, and it reaches them only while a connection from before the expiry lasts.
+    report = s.app.sh("conclave status", status=None)
+    name = "the proxy at http://127.0.0.1:2379" if "no member gives the member list" in report else "proxy app"
+    expect_in(f"{name}: the certificate has expired", report)
     expect_in("does not run", as_json(s.app, "doctor --sample=0 --timeout=1s")["checks"]["renewal"]["text"])
     expect_in("expired on", s.app.sh(f"conclave --config-file {CONFIG} --check-config"))
     s.n1.sh(re.findall("`(.*?)`", advice)[-1].replace("NAME", "app --yes"))
