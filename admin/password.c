@@ -1,14 +1,17 @@
 /* `conclave reset-password`: sets a user's password by the admin socket, in each API that has the user. */
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <unistd.h>
 #include "admin/admin.h"
 #include "admin/output.h"
 #include "admin/status_survey.h"
 #include "admin/system.h"
+#include "lib/cli/password.h"
 #include "lib/client/v2_http.h"
 #include "lib/loop/loop.h"
 #include "lib/trust/fields.h"
+#include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
 enum { TIMEOUT_S = 30, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };
@@ -78,44 +81,46 @@ static int call(struct member *m, const char *method, const char *path, json_t *
 
 /* ---- the password ---- */
 
-static int read_first_line(FILE *f, char **ret)
+/* With a prompt, `fd` is standard input. */
+static int read_line(int fd, const char *prompt, char **ret)
 {
-    size_t size = 0;
+    const char *why;
 
-    if (getline(ret, &size, f) < 0)
-        return admin_fail("no password was given");
-    (*ret)[strcspn(*ret, "\r\n")] = '\0';
-    return 0;
+    *ret = prompt != NULL ? password_ask(stderr, prompt, &why) : password_read(fd, &why);
+    if (why != NULL)
+        return admin_fail("cannot read the password: %s", why);
+    return *ret != NULL ? 0 : admin_fail("no password was given");
 }
 
 static int read_typed(char **ret)
 {
-    const char *typed = getpass("New password: ");
+    CLEANUP(freep) char *again = NULL;
 
-    *ret = xstrdup(typed != NULL ? typed : "");
-    typed = getpass("Repeat it: ");
-    return typed != NULL && strcmp(typed, *ret) == 0
-               ? 0
-               : admin_fail("the passwords differ; nothing was changed");
+    if (read_line(STDIN_FILENO, "New password: ", ret) < 0 ||
+        read_line(STDIN_FILENO, "Repeat it: ", &again) < 0)
+        return -1;
+    return strcmp(again, *ret) == 0 ? 0 : admin_fail("the passwords differ; nothing was changed");
 }
 
 /* *ret is to be freed in any case. */
 static int read_password(const char *path, char **ret)
 {
-    FILE *f = *path != '\0' ? fopen(path, "re") : stdin;
-    json_auto_t *as_json = NULL;
+    CLEANUP(closep) int file = *path != '\0' ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    const char *why;
     int r;
 
-    if (f == NULL)
+    if (*path != '\0' && file < 0)
         return admin_fail_path(path, errno);
-    r = f == stdin && isatty(STDIN_FILENO) ? read_typed(ret) : read_first_line(f, ret);
-    if (f != stdin)
-        fclose(f);
+    if (file < 0 && isatty(STDIN_FILENO))
+        r = read_typed(ret);
+    else
+        r = read_line(file >= 0 ? file : STDIN_FILENO, NULL, ret);
     if (r < 0)
         return r;
-    as_json = json_string(*ret);
-    return **ret == '\0' || as_json == NULL ? admin_fail("the password is empty or is not UTF-8")
-                                            : 0;
+    if (**ret == '\0' || !utf8_valid(bytes_str(*ret)))
+        return admin_fail("the password is empty or is not UTF-8");
+    why = password_check_new(*ret);
+    return why != NULL ? admin_fail("%s", why) : 0;
 }
 
 /* ---- the two APIs ---- */

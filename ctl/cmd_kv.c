@@ -1,4 +1,5 @@
 /* get, put, del, compaction. */
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,6 +9,7 @@
 #include "ctl/ctl.h"
 #include "ctl/print.h"
 #include "lib/loop/loop.h"
+#include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
 /* ---- put ---- */
@@ -48,6 +50,8 @@ static int run_put(struct ctl *c, struct ctl_args *a)
     Etcdserverpb__PutRequest request;
     Etcdserverpb__PutResponse *answer;
 
+    if (a->argc == 1 && !isatty(STDIN_FILENO))
+        ctl_globals(c); /* The value ends with the input, so a password has to come first. */
     cmd_put_request(a, true, &request);
     answer = ctl_ask(c, &etcd_method_put, &request);
     print_put(c, answer);
@@ -168,16 +172,25 @@ struct get_stream {
     bool value_only, done;
     int code;
     char *error;
+    struct buf whole; /* The parts, encoded one after the other, decode as one response. */
 };
 
 static void on_part(void *user, struct bytes message)
 {
-    const struct get_stream *s = user;
+    struct get_stream *s = user;
     Etcdserverpb__RangeStreamResponse *part =
         etcdserverpb__range_stream_response__unpack(NULL, message.len, message.data);
 
-    if (part != NULL && part->range_response != NULL)
+    if (part == NULL)
+        ctl_die(CTL_EXIT_ERROR, "a part of the response cannot be decoded");
+    if (part->range_response != NULL && s->c->format == CTL_FORMAT_SIMPLE) {
         print_get(s->c, part->range_response, s->value_only);
+    } else if (part->range_response != NULL) {
+        const ProtobufCMessage *m = &part->range_response->base;
+        size_t size = protobuf_c_message_get_packed_size(m);
+
+        s->whole.len += protobuf_c_message_pack(m, buf_reserve(&s->whole, size + 1));
+    }
     etcdserverpb__range_stream_response__free_unpacked(part, NULL);
 }
 
@@ -190,12 +203,13 @@ static void on_parts_done(void *user, int code, const char *message)
     s->error = xstrdup(message);
 }
 
-/* Each part is printed as it comes. */
+/* The simple format prints each part as it comes. The others describe one whole response. */
 static void get_streamed(struct ctl *c, const Etcdserverpb__RangeRequest *request, bool value_only)
 {
     static const struct grpc_rpc_handler handler = {.on_message = on_part,
                                                     .on_done = on_parts_done};
     struct get_stream s = {.c = c, .value_only = value_only};
+    Etcdserverpb__RangeResponse *whole;
 
     grpc_rpc_start(ctl_connect(c), &(struct grpc_rpc_args){.method = &etcd_method_range_stream,
                                                            .request = &request->base,
@@ -207,6 +221,11 @@ static void get_streamed(struct ctl *c, const Etcdserverpb__RangeRequest *reques
     if (s.code != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", s.error);
     free(s.error);
+    whole = etcdserverpb__range_response__unpack(NULL, s.whole.len, s.whole.data);
+    assert(whole != NULL);
+    buf_fini(&s.whole);
+    print_get(c, whole, value_only);
+    ctl_answer_free(whole);
 }
 
 static int run_get(struct ctl *c, struct ctl_args *a)
@@ -247,7 +266,7 @@ static const struct ctl_flag get_flags[] = {
     CTL_BOOL("print-value-only", "omit the keys in the simple output format"),
     CTL_INT("rev", "0", "read as of this revision; 0 means the latest"),
     CTL_STRING("sort-by", "", "field to sort by: KEY, VALUE, VERSION, CREATE or MODIFY"),
-    CTL_BOOL("stream", "receive the result as a stream of partial responses"),
+    CTL_BOOL("stream", "receive the result in parts; the output is the same"),
     CTL_FLAGS_END};
 const struct ctl_command cmd_get = {
     .use = "get [options] <key> [range_end]",

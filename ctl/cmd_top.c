@@ -10,7 +10,7 @@
 
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
-#include "ctl/ctl_terminal.h"
+#include "lib/cli/terminal.h"
 #include "ctl/print_top.h"
 #include "lib/client/v2_http.h"
 #include "lib/loop/loop.h"
@@ -229,7 +229,7 @@ static void watch_keyboard(struct top *t)
     t->keyboard_fd = open("/dev/tty", O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     if (t->keyboard_fd < 0)
         return;
-    ctl_terminal_disable(ICANON | ECHO);
+    terminal_disable(ICANON | ECHO);
     t->keyboard = loop_io_new(t->ctl->loop, "keyboard", t->keyboard_fd, on_key, t);
     loop_io_set(t->keyboard, LOOP_READ);
 }

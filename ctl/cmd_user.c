@@ -5,9 +5,10 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/print.h"
+#include "lib/cli/password.h"
 #include "lib/util/xmalloc.h"
 
-/* Asks twice on the terminal, or takes one word of standard input. */
+/* Asks twice on the terminal, or takes one line of standard input. */
 static char *ask_password(const char *name, bool interactive)
 {
     CLEANUP(freep) char *first_prompt = xasprintf("Password of %s: ", name);
@@ -16,12 +17,10 @@ static char *ask_password(const char *name, bool interactive)
     char *first, *second;
 
     if (!interactive) {
-        size_t len;
-        char *all = ctl_read_stdin(&len), *word = all + strspn(all, " \t\r\n");
-
-        word[strcspn(word, " \t\r\n")] = '\0';
-        memmove(all, word, strlen(word) + 1);
-        return all;
+        first = ctl_read_password(NULL);
+        if (first == NULL || *first == '\0') /* Scripts for etcdctl rely on its being accepted. */
+            fputs("Warning: the password is empty\n", stderr);
+        return first != NULL ? first : xstrdup("");
     }
     first = ctl_read_password(first_prompt);
     second = first != NULL ? ctl_read_password(second_prompt) : NULL;
@@ -31,6 +30,14 @@ static char *ask_password(const char *name, bool interactive)
         ctl_die(CTL_EXIT_BAD_ARGS, "given passwords are different");
     free(second);
     return first;
+}
+
+static void check_password(const char *password)
+{
+    const char *why = password_check_new(password);
+
+    if (why != NULL)
+        ctl_die(CTL_EXIT_ERROR, "%s", why);
 }
 
 /* ---- add ---- */
@@ -61,6 +68,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
         if (*request.name == '\0')
             ctl_die(CTL_EXIT_BAD_ARGS, "empty user name is not allowed");
     }
+    check_password(request.password);
     print_done(c, ctl_ask(c, &etcd_method_user_add, &request), "User %s created", request.name);
     return CTL_EXIT_SUCCESS;
 }
@@ -69,7 +77,7 @@ static const struct ctl_flag add_flags[] = {
     {.name = "interactive",
      .type = CTL_FLAG_BOOL,
      .initial = "true",
-     .usage = "prompt for the password; if false, read it from standard input"},
+     .usage = "prompt for the password; if false, read one line of standard input"},
     CTL_STRING("new-user-password", "", "password of the new user"),
     CTL_BOOL("no-password", "set no password; the user authenticates by certificate CN"),
     CTL_FLAGS_END};
@@ -165,6 +173,7 @@ static int run_passwd(struct ctl *c, struct ctl_args *a)
 
     request.name = ctl_string(name);
     request.password = ask_password(name, ctl_args_bool(a, "interactive"));
+    check_password(request.password);
     print_done(c, ctl_ask(c, &etcd_method_user_passwd, &request), "Password updated");
     return CTL_EXIT_SUCCESS;
 }
@@ -173,7 +182,7 @@ static const struct ctl_flag passwd_flags[] = {
     {.name = "interactive",
      .type = CTL_FLAG_BOOL,
      .initial = "true",
-     .usage = "prompt for the password; if false, read it from standard input"},
+     .usage = "prompt for the password; if false, read one line of standard input"},
     CTL_FLAGS_END};
 static const struct ctl_command cmd_passwd = {.use = "passwd <user name> [options]",
                                               .summary = "Change the password of a user",

@@ -121,7 +121,8 @@ pid_t ctl_spawn(const char *const *argv, const char *const *env, size_t env_coun
 /* conclave-restore with the arguments from argv[1] on, ended by NULL: its exit code. */
 int ctl_run_restore(const char **argv);
 char *ctl_signal_text(int signum); /* "signal: killed"; free() */
-/* Asks on the terminal without echo (or reads a line of standard input when it is none). free() */
+/* Reads one line of standard input (free()); with a prompt, a terminal does not echo it. NULL at
+ * the end of the input. Dies if the line cannot be taken whole. */
 char *ctl_read_password(const char *prompt);
 
 #endif

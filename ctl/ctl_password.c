@@ -1,31 +1,17 @@
-/*
- * ctl_read_password, see ctl.h. What was typed before the question stays in the terminal's queue, as
- * scripts (expect) send all answers at once; and a signal that ends us while the terminal does not
- * echo leaves it as it was.
- */
+/* The password prompt of both APIs; see ctl.h. */
 #include "ctl/ctl.h"
 
 #include <stdio.h>
-#include <stdlib.h>
-#include "ctl/ctl_terminal.h"
+#include <unistd.h>
+#include "lib/cli/password.h"
 
 char *ctl_read_password(const char *prompt)
 {
-    char *line = NULL;
-    size_t cap = 0;
-    ssize_t len;
+    const char *why;
+    char *line =
+        prompt != NULL ? password_ask(stdout, prompt, &why) : password_read(STDIN_FILENO, &why);
 
-    fputs(prompt, stdout);
-    ctl_flush();
-    ctl_terminal_disable(ECHO);
-    len = getline(&line, &cap, stdin);
-    ctl_terminal_restore();
-    putchar('\n');
-    if (len < 0) {
-        free(line);
-        return NULL;
-    }
-    while (len > 0 && (line[len - 1] == '\n' || line[len - 1] == '\r'))
-        line[--len] = '\0';
+    if (why != NULL)
+        ctl_die(CTL_EXIT_ERROR, "cannot read the password: %s", why);
     return line;
 }

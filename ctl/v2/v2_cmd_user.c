@@ -5,6 +5,8 @@
 #include "lib/cli/ctl_text.h"
 #include "ctl/v2/v2.h"
 #include "ctl/v2/v2_auth.h"
+#include "lib/cli/password.h"
+#include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
 static const char *name_of(const struct ctl_args *a)
@@ -44,6 +46,15 @@ static char *body_of(const char *user, const char *password, const char *change,
     return body;
 }
 
+/* JSON would replace what is not UTF-8, so that the password as typed would not log in. */
+static void check_password(const char *password)
+{
+    const char *why = password_check_new(password);
+
+    if (why != NULL || !utf8_valid(bytes_str(password)))
+        v2_fail("%s", why != NULL ? why : "the password is not UTF-8");
+}
+
 static char *ask_password(void)
 {
     char *password = ctl_read_password("New password: ");
@@ -70,6 +81,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
     char *user = colon != NULL ? xstrndup(given, (size_t)(colon - given)) : xstrdup(given);
     CLEANUP(freep) char *password = colon != NULL ? xstrdup(colon + 1) : ask_password();
 
+    check_password(password);
     change_user(c, client, user, body_of(user, password, NULL, NULL));
     printf("User %s created\n", user);
     return CTL_EXIT_SUCCESS;
@@ -84,6 +96,7 @@ static int run_passwd(struct ctl *c, struct ctl_args *a)
     /* the server would make a user that does not exist */
     json_decref(v2_auth_ask_or_fail(client, "GET", path, NULL));
     password = ask_password();
+    check_password(password);
     change_user(c, client, user, body_of(user, password, NULL, NULL));
     printf("Password updated\n");
     return CTL_EXIT_SUCCESS;

@@ -1,5 +1,5 @@
-/* See ctl_terminal.h. */
-#include "ctl/ctl_terminal.h"
+/* See terminal.h. */
+#include "lib/cli/terminal.h"
 
 #include <signal.h>
 #include <stdlib.h>
@@ -11,7 +11,7 @@ static struct sigaction old_actions[ARRAY_LEN(ending_signals)];
 static struct termios before;
 static volatile sig_atomic_t is_changed;
 
-void ctl_terminal_restore(void)
+void terminal_restore(void)
 {
     if (!is_changed)
         return;
@@ -23,11 +23,11 @@ void ctl_terminal_restore(void)
 
 static void on_signal(int signum)
 {
-    ctl_terminal_restore();
+    terminal_restore();
     raise(signum);
 }
 
-bool ctl_terminal_disable(tcflag_t modes)
+bool terminal_disable(tcflag_t modes)
 {
     struct termios changed;
 
@@ -39,7 +39,7 @@ bool ctl_terminal_disable(tcflag_t modes)
     for (size_t i = 0; i < ARRAY_LEN(ending_signals); i++)
         if (old_actions[i].sa_handler != SIG_IGN)
             sigaction(ending_signals[i], &(struct sigaction){.sa_handler = on_signal}, NULL);
-    atexit(ctl_terminal_restore);
+    atexit(terminal_restore);
     changed = before;
     changed.c_lflag &= ~modes;
     tcsetattr(STDIN_FILENO, TCSADRAIN, &changed);
