@@ -8,6 +8,7 @@
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/call.h"
+#include "lib/server/passive.h"
 #include "lib/util/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
@@ -205,6 +206,8 @@ struct forward_fields forward_fields_of_call(struct proxyd *p, const struct serv
         add(p, BYTES_LIT("grpc-encoding"), http_req_header(req, "grpc-encoding"));
     if (call->token.data != NULL)
         add(p, BYTES_LIT("token"), call->token);
+    if (prefix.len != 0 && server_request_is_passive(call->request))
+        add(p, BYTES_LIT(SERVER_PASSIVE_FIELD), BYTES_LIT("1"));
     for (size_t i = 0; i < http_req_header_count(req); i++) {
         struct http_header h = http_req_header_at(req, i);
         struct bytes name;

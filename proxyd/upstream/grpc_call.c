@@ -5,6 +5,7 @@
 
 #include "lib/api/errors.h"
 #include "lib/server/client.h"
+#include "lib/server/passive.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/upstream/peek.h"
 
@@ -17,6 +18,7 @@ struct caller caller_copy(const struct caller *from)
         .forwarded_for = from->forwarded_for != NULL ? xstrdup(from->forwarded_for) : NULL,
         .requires_leader = from->requires_leader,
         .is_console = from->is_console,
+        .is_passive = from->is_passive,
     };
 }
 
@@ -30,7 +32,7 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
 {
     static const struct caller nobody;
     const struct caller *caller = args->caller != NULL ? args->caller : &nobody;
-    struct http_header headers[9] = {
+    struct http_header headers[10] = {
         HTTP_HEADER("content-type", "application/grpc"),
         HTTP_HEADER("te", "trailers"),
         /* With this header, members do not take the name in the proxy's certificate for a user. */
@@ -46,6 +48,8 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
                                                 bytes_str(caller->forwarded_for)};
     if (caller->is_console)
         headers[count++] = HTTP_HEADER(SERVER_CONSOLE_FIELD, "1");
+    if (caller->is_passive)
+        headers[count++] = HTTP_HEADER(SERVER_PASSIVE_FIELD, "1");
     if (caller->requires_leader)
         headers[count++] = HTTP_HEADER("hasleader", "true");
     if (args->asks_incarnation)

@@ -15,6 +15,7 @@ struct caller {
     char *token;         /* owned; NULL: not sent */
     char *forwarded_for; /* likewise */
     bool requires_leader, is_console;
+    bool is_passive;                /* the call does not keep the token from expiring */
     struct server_request *request; /* borrowed, and NULL in a copy; it is told its user */
 };
 struct caller caller_copy(const struct caller *from);
