@@ -1,12 +1,18 @@
 /*
- * KV.RangeStream (etcd 3.7): a range in chunks, so that neither side holds it whole. Each chunk is
- * a range of its own at the revision of the first; the next is asked for when the client has taken
- * the last. Header, more and count come with the last chunk, but header and count are those of the
- * first: a client watches from the header's revision, and would miss the writes in between.
+ * KV.RangeStream (etcd 3.7): the response of a Range in chunks, so that neither side holds it whole.
+ * stored sends a response in parts that end with a key-value, and each part becomes a chunk.
+ *
+ * A range in key order is read in pages at the revision of the first. The next page is requested when
+ * the client has taken the last, so a slow client holds no history. Any other order, or a filter,
+ * needs all keys for each page: such a range is one read, at the client's pace like a Range.
+ *
+ * Header, more and count come with the last chunk, but header and count are those of the first page:
+ * a client watches from the header's revision, and would miss the writes in between.
  */
 #include <stdlib.h>
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
+#include "gatewayd/v3/identity.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
@@ -14,21 +20,27 @@
 #include "lib/wire/pb.h"
 
 enum {
-    FIRST_CHUNK_KEYS = 10,
-    CHUNK_KEYS_MAX = 1 << 20,
+    FIRST_PAGE_KEYS = 10,
+    PAGE_KEYS_MAX = 1 << 20,
 };
 
 struct range_stream {
     struct kv_range_request request; /* borrows from call->base.message */
-    struct buf key;                  /* where the next chunk begins */
-    struct buf body;                 /* of the request under way */
-    struct buf response;             /* its answer so far */
-    struct buf header;               /* of the first chunk */
-    int64_t revision;                /* 0: no chunk yet */
-    int64_t count;                   /* of the whole range */
-    int64_t sent;                    /* keys */
-    int64_t chunk_keys;
-    bool waiting; /* for the client to take what was sent */
+    bool is_paged;
+    struct buf key;  /* where the next page begins */
+    struct buf body; /* of the request in flight */
+    int64_t page_limit, page_keys;
+    size_t page_bytes;
+    int64_t sent; /* keys */
+
+    /* From the first page. */
+    struct buf header;
+    int64_t revision; /* 0 until that page is complete */
+    int64_t count;
+    bool more;
+
+    bool waiting;      /* for the client to take a page */
+    bool reidentified; /* the caller was looked up again for this page */
 };
 
 static void free_state(struct grpc_call *call)
@@ -37,119 +49,151 @@ static void free_state(struct grpc_call *call)
 
     buf_fini(&s->key);
     buf_fini(&s->body);
-    buf_fini(&s->response);
     buf_fini(&s->header);
     free(s);
 }
 
-static void on_part(struct backend_call *backend, int outcome, struct bytes part,
-                    uint64_t total_bytes);
-
-static void ask(struct grpc_call *call)
+static bool can_be_paged(const struct kv_range_request *m)
 {
-    struct range_stream *s = call->state;
-    int64_t limit = s->chunk_keys;
+    return m->sort_target == KV_BY_KEY && m->sort_order != KV_SORT_DESCEND && !m->count_only &&
+           m->min_mod_revision == 0 && m->max_mod_revision == 0 && m->min_create_revision == 0 &&
+           m->max_create_revision == 0;
+}
+
+static struct bytes page_request(struct range_stream *s)
+{
+    int64_t limit = s->page_limit;
 
     if (s->request.limit > 0)
         limit = MIN(limit, s->request.limit - s->sent);
+    assert(limit > 0);
     buf_clear(&s->body);
     pb_put_bytes(&s->body, PB_RANGE_REQUEST__KEY, buf_bytes(&s->key));
     pb_put_bytes(&s->body, PB_RANGE_REQUEST__RANGE_END, s->request.range_end);
     pb_put_i64(&s->body, PB_RANGE_REQUEST__LIMIT, limit);
     pb_put_i64(&s->body, PB_RANGE_REQUEST__REVISION,
                s->revision != 0 ? s->revision : s->request.revision);
-    pb_put_i64(&s->body, PB_RANGE_REQUEST__SORT_ORDER, s->request.sort_order);
-    pb_put_bool(&s->body, PB_RANGE_REQUEST__SERIALIZABLE, s->request.serializable);
     pb_put_bool(&s->body, PB_RANGE_REQUEST__KEYS_ONLY, s->request.keys_only);
-    pb_put_bool(&s->body, PB_RANGE_REQUEST__COUNT_ONLY, s->request.count_only);
-    buf_clear(&s->response);
+    return buf_bytes(&s->body);
+}
+
+static void on_part(struct backend_call *backend, int outcome, struct bytes part,
+                    uint64_t total_bytes);
+
+static void read_page(struct grpc_call *call)
+{
+    struct range_stream *s = call->state;
+
+    s->page_keys = 0;
+    s->page_bytes = 0;
     call->backend.done = on_part;
-    call->backend.body = buf_bytes(&s->body);
+    call->backend.body = s->is_paged ? page_request(s) : call->base.message;
     call->backend.deadline_ns = call->base.deadline_ns;
     backend_read(call->gw->backend, &call->backend, PROTO_READ_RANGE,
                  s->revision == 0 && !s->request.serializable);
 }
 
-struct chunk {
-    struct bytes header, last_key;
-    int64_t keys, revision, count;
-    bool more;
-};
-
-/* Copies the keys of a response to `out`; tells about the rest. */
-static void read_chunk(struct bytes response, struct chunk *c, struct buf *out)
+/* Copies the part's key-values to `chunk`, and notes the rest. Returns false if it is malformed. */
+static bool take_part(struct range_stream *s, struct bytes part, struct buf *chunk)
 {
-    struct pb_reader r = pb_reader(response), inner;
-    struct pb_field f, g;
+    struct pb_reader r = pb_reader(part);
+    struct bytes last = BYTES_EMPTY;
+    struct pb_field f;
 
-    *c = (struct chunk){0};
     while (pb_next(&r, &f)) {
-        switch (f.number) {
-        case PB_RANGE_RESPONSE__HEADER:
-            c->header = f.bytes;
-            inner = pb_reader(f.bytes);
-            while (pb_next(&inner, &g))
-                c->revision =
-                    g.number == PB_RESPONSE_HEADER__REVISION ? (int64_t)g.value : c->revision;
-            break;
-        case PB_RANGE_RESPONSE__KVS:
-            pb_put_message(out, PB_RANGE_RESPONSE__KVS, f.bytes);
-            c->keys++;
-            inner = pb_reader(f.bytes);
-            while (pb_next(&inner, &g))
-                c->last_key = g.number == PB_KEY_VALUE__KEY ? g.bytes : c->last_key;
-            break;
-        case PB_RANGE_RESPONSE__MORE:
-            c->more = f.value != 0;
-            break;
-        case PB_RANGE_RESPONSE__COUNT:
-            c->count = (int64_t)f.value;
-            break;
+        if (f.number == PB_RANGE_RESPONSE__KVS) {
+            pb_put_field(chunk, &f);
+            last = f.bytes;
+            s->page_keys++;
+            s->sent++;
+        } else if (s->revision != 0) {
+            continue;
+        } else if (f.number == PB_RANGE_RESPONSE__HEADER) {
+            buf_append_bytes(&s->header, f.bytes);
+        } else if (f.number == PB_RANGE_RESPONSE__MORE) {
+            s->more = f.value != 0;
+        } else if (f.number == PB_RANGE_RESPONSE__COUNT) {
+            s->count = (int64_t)f.value;
         }
     }
+    s->page_bytes += part.len;
+    if (last.len > 0) {
+        buf_clear(&s->key);
+        buf_append_bytes(&s->key, pb_find_bytes(last, PB_KEY_VALUE__KEY));
+        buf_append_u8(&s->key, 0);
+    }
+    return !r.bad;
 }
 
-static void adapt(struct range_stream *s, size_t chunk_bytes, size_t bytes_max)
+static void send_chunk(struct grpc_call *call, const struct buf *chunk)
 {
-    if (chunk_bytes > bytes_max)
-        s->chunk_keys = MAX(s->chunk_keys / 2, (int64_t)1);
-    else if (chunk_bytes < bytes_max / 2)
-        s->chunk_keys = MIN(s->chunk_keys * 2, (int64_t)CHUNK_KEYS_MAX);
+    CLEANUP(buf_fini) struct buf message = BUF_INIT;
+
+    pb_put_message(&message, PB_RANGE_STREAM_RESPONSE__RANGE_RESPONSE, buf_bytes(chunk));
+    if (chunk->len > 0)
+        server_call_send(&call->base, buf_bytes(&message));
 }
 
-static void send_chunk(struct grpc_call *call)
+static void send_last_chunk(struct grpc_call *call, struct buf *chunk)
+{
+    const struct range_stream *s = call->state;
+
+    pb_put_message(chunk, PB_RANGE_RESPONSE__HEADER, buf_bytes(&s->header));
+    pb_put_bool(chunk, PB_RANGE_RESPONSE__MORE, s->is_paged ? s->sent < s->count : s->more);
+    pb_put_i64(chunk, PB_RANGE_RESPONSE__COUNT, s->count);
+    send_chunk(call, chunk);
+    server_call_end(&call->base, GRPC_OK, "");
+}
+
+static void end_page(struct grpc_call *call, struct buf *chunk)
 {
     struct range_stream *s = call->state;
-    CLEANUP(buf_fini) struct buf inner = BUF_INIT, message = BUF_INIT;
-    struct chunk c;
-    bool last;
+    size_t bytes_max = call->gw->conf->server.max_request_bytes;
 
-    read_chunk(buf_bytes(&s->response), &c, &inner);
-    if (s->revision == 0) {
-        buf_append_bytes(&s->header, c.header);
-        s->count = c.count;
-        s->revision = s->request.revision > 0 ? s->request.revision : c.revision;
+    backend_cancel(call->gw->backend, &call->backend);
+    if (!s->is_paged || s->sent == s->count || s->sent == s->request.limit) {
+        send_last_chunk(call, chunk);
+        return;
     }
-    s->sent += c.keys;
-    last = !c.more || c.keys == 0 || (s->request.limit > 0 && s->sent >= s->request.limit);
-    if (last) {
-        pb_put_message(&inner, PB_RANGE_RESPONSE__HEADER, buf_bytes(&s->header));
-        pb_put_bool(&inner, PB_RANGE_RESPONSE__MORE, c.more);
-        pb_put_i64(&inner, PB_RANGE_RESPONSE__COUNT, s->count);
+    if (s->page_keys == 0) { /* the revision has fewer keys than its count says */
+        grpc_fail_outcome(call, OUT_INTERNAL);
+        return;
+    }
+    if (s->revision == 0)
+        s->revision = s->request.revision > 0 ? s->request.revision
+                                              : (int64_t)pb_find_u64(buf_bytes(&s->header),
+                                                                     PB_RESPONSE_HEADER__REVISION);
+    if (s->page_bytes > bytes_max)
+        s->page_limit = MAX(s->page_keys / 2, (int64_t)1);
+    else if (s->page_bytes < bytes_max / 2)
+        s->page_limit = MIN(s->page_limit * 2, (int64_t)PAGE_KEYS_MAX);
+    send_chunk(call, chunk);
+    s->waiting = server_call_queued(&call->base) != 0;
+    if (!s->waiting && !call->base.ended)
+        read_page(call);
+}
+
+/* A page is sized by the one before, and may meet far larger values. The first one has to be read to
+ * its end, where the count is. */
+static bool page_is_full(const struct grpc_call *call)
+{
+    const struct range_stream *s = call->state;
+
+    return s->revision != 0 && s->page_keys > 0 &&
+           s->page_bytes > call->gw->conf->server.max_request_bytes;
+}
+
+/* Any change of users or roles outdates the caller's identity, also between two pages. */
+static void on_failure(struct grpc_call *call, int outcome)
+{
+    struct range_stream *s = call->state;
+
+    if ((outcome == OUT_AUTH_OLD_REVISION || outcome == OUT_USER_EMPTY) && !s->reidentified) {
+        s->reidentified = true;
+        grpc_auth_run(call);
     } else {
-        buf_clear(&s->key);
-        buf_append_bytes(&s->key, c.last_key);
-        buf_append_u8(&s->key, 0);
-        adapt(s, inner.len, call->gw->conf->server.max_request_bytes);
+        grpc_fail_outcome(call, outcome);
     }
-    pb_put_message(&message, PB_RANGE_STREAM_RESPONSE__RANGE_RESPONSE, buf_bytes(&inner));
-    server_call_send(&call->base, buf_bytes(&message));
-    if (last)
-        server_call_end(&call->base, GRPC_OK, "");
-    else if (server_call_queued(&call->base) == 0)
-        ask(call);
-    else
-        s->waiting = true;
 }
 
 static void on_part(struct backend_call *backend, int outcome, struct bytes part,
@@ -157,29 +201,38 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     struct range_stream *s = call->state;
+    CLEANUP(buf_fini) struct buf chunk = BUF_INIT;
 
     if (outcome != OUT_OK) {
-        grpc_fail_outcome(call, outcome);
+        on_failure(call, outcome);
         return;
     }
-    buf_append_bytes(&s->response, part);
-    if (s->response.len == total_bytes)
-        send_chunk(call);
-    else
-        backend_consumed(call->gw->backend, backend);
+    s->reidentified = false;
+    if (!take_part(s, part, &chunk)) {
+        backend_cancel(call->gw->backend, backend);
+        grpc_fail_outcome(call, OUT_INTERNAL);
+    } else if (backend->received_bytes == total_bytes || page_is_full(call)) {
+        end_page(call, &chunk);
+    } else {
+        send_chunk(call, &chunk);
+        if (s->is_paged || server_call_queued(&call->base) == 0)
+            backend_consumed(call->gw->backend, backend);
+    }
 }
 
 static void range_stream_on_drained(struct grpc_call *call)
 {
     struct range_stream *s = call->state;
 
-    if (s == NULL || !s->waiting)
-        return;
-    s->waiting = false;
-    ask(call);
+    if (s != NULL && s->waiting) {
+        s->waiting = false;
+        read_page(call);
+    } else {
+        backend_consumed(call->gw->backend, &call->backend);
+    }
 }
 
-static void range_stream(struct grpc_call *call)
+static int begin(struct grpc_call *call)
 {
     struct kv_range_request request;
     struct range_stream *s;
@@ -187,31 +240,30 @@ static void range_stream(struct grpc_call *call)
 
     if (outcome == OUT_OK)
         outcome = kv_check_range(&request);
-    if (outcome == OUT_OK && !request.serializable && backend_status(call->gw->backend)->is_learner)
-        outcome = OUT_NOT_SUPPORTED_FOR_LEARNER;
-    if (outcome != OUT_OK) {
-        grpc_fail_outcome(call, outcome);
-        return;
-    }
-    if (request.sort_order != KV_SORT_NONE &&
-        !(request.sort_order == KV_SORT_ASCEND && request.sort_target == KV_BY_KEY)) {
-        server_call_end(&call->base, GRPC_UNIMPLEMENTED,
-                        "RangeStream does not support custom sort orders");
-        return;
-    }
-    if (request.min_mod_revision != 0 || request.max_mod_revision != 0 ||
-        request.min_create_revision != 0 || request.max_create_revision != 0) {
-        server_call_end(&call->base, GRPC_UNIMPLEMENTED,
-                        "RangeStream does not support revision filters");
-        return;
-    }
+    if (outcome != OUT_OK)
+        return outcome;
+    if (!request.serializable && backend_status(call->gw->backend)->is_learner &&
+        !server_request_is_admin(call->base.request))
+        return OUT_NOT_SUPPORTED_FOR_LEARNER;
     s = xcalloc(1, sizeof(*s));
     s->request = request;
-    s->chunk_keys = FIRST_CHUNK_KEYS;
+    s->is_paged = can_be_paged(&request);
+    s->page_limit = FIRST_PAGE_KEYS;
     buf_append_bytes(&s->key, request.key);
     call->state = s;
     call->free_state = free_state;
-    ask(call);
+    return OUT_OK;
+}
+
+/* Runs again after on_failure. */
+static void range_stream(struct grpc_call *call)
+{
+    int outcome = call->state == NULL ? begin(call) : OUT_OK;
+
+    if (outcome != OUT_OK)
+        grpc_fail_outcome(call, outcome);
+    else
+        read_page(call);
 }
 
 const struct v3_handler v3_range_stream = {.run = range_stream,

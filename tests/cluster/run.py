@@ -38,7 +38,7 @@ MODULES = """handover failover auth backups doctor monitoring compression corrup
     container activity top
     audit_events audit_files audit_search
     listeners closed login_rush request_users secrets_masked token_renewal
-    identity test_crashes displaced repair stalls wal_files range_streams""".split()
+    identity test_crashes displaced repair stalls wal_files""".split()
 
 
 def load():

@@ -619,14 +619,12 @@ def range_in_chunks(target):
         for kw, keys, more, count in (
                 ({"limit": 25}, 25, True, 1000), ({"limit": 1000}, 1000, False, 1000),
                 ({"count_only": True}, 0, False, 1000), ({"revision": 2}, 1, False, 1),
-                ({"keys_only": True, "sort_order": "ASCEND"}, 1000, False, 1000)):
+                ({"keys_only": True, "sort_order": "ASCEND"}, 1000, False, 1000),
+                ({"sort_order": "DESCEND"}, 1000, False, 1000), ({"min_mod_revision": 3}, 999, False, 1000)):
             got = range_stream(c.channel, pb.RangeRequest(**everything, **kw))
             if (sum(len(m.kvs) for m in got), got[-1].more, got[-1].count) != (keys, more, count):
                 raise Failure(f"{kw}: {sum(len(m.kvs) for m in got)} keys, {got[-1].count}")
-        for kw, text in (({"sort_order": "DESCEND"}, "custom sort orders"),
-                         ({"sort_order": "ASCEND", "sort_target": "MOD"}, "custom sort orders"),
-                         ({"min_mod_revision": 3}, "revision filters"),
-                         ({"revision": 99999}, "future revision")):
+        for kw, text in (({"sort_order": 7}, "invalid sort option"), ({"revision": 99999}, "future revision")):
             try:
                 range_stream(c.channel, pb.RangeRequest(**everything, **kw))
                 raise Failure(f"{kw} was not refused")
