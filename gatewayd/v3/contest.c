@@ -11,6 +11,7 @@
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
+#include "lib/http/http_server.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
@@ -399,6 +400,8 @@ static void on_before(struct contest *c)
         contest_fail(c, OUT_INTERNAL);
         return;
     }
+    /* Otherwise the turn could go to a client that has left. */
+    http_req_end_on_eof(c->call->base.request->http);
     c->on_watch_lost = on_wait_lost;
     contest_watch(c, before.key, BYTES_EMPTY, contest_header_revision(header) + 1,
                   PROTO_WATCH_NO_PUT, on_gone);

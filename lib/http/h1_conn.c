@@ -511,6 +511,8 @@ static void h1_eof(struct http_conn *conn)
             http_conn_finish(conn);
         else
             http_conn_doom(conn);
+    } else if (h1->cur != NULL && h1->cur->ends_on_eof && !h1->cur->ended) {
+        http_conn_doom(conn);
     } else if (h1_waiting(h1) || conn->in.len != 0) {
         conn->deadline_ms = loop_now_ms(conn->server->loop) + H1_HALF_CLOSED_MS;
     } else {

@@ -184,6 +184,7 @@ struct http_req {
     bool chunked : 1;   /* HTTP/1.1 answer */
     bool rst_sent : 1;
     bool repeatable : 1;
+    bool ends_on_eof : 1;
     struct http_chunk_queue chunks;
     size_t queued;
     size_t held;          /* by the handler */

@@ -51,7 +51,7 @@ struct http_req *http_req_new(struct http_conn *conn, enum http_version version)
     req->mode = HTTP_BODY_BUFFER;
     req->version = version;
     req->seen = req->headers_too_large = req->body_complete = req->discard = false;
-    req->secret = false;
+    req->secret = req->ends_on_eof = false;
     req->answered = req->answered_here = req->ended = req->head = false;
     req->drain_due = req->paused = req->chunked = req->rst_sent = req->repeatable = false;
     req->chunks = (struct http_chunk_queue){NULL, NULL};
@@ -149,6 +149,18 @@ void http_req_park(struct http_req *req)
     req->fields = NULL;
     req->field_count = 0;
     req->method = req->path = req->authority = BYTES_EMPTY;
+}
+
+void http_req_end_on_eof(struct http_req *req)
+{
+    req->ends_on_eof = true;
+    if (req->conn->read_closed)
+        http_conn_doom(req->conn);
+}
+
+bool http_req_was_reset(const struct http_req *req)
+{
+    return req->rst_sent;
 }
 
 void http_req_drop_queue(struct http_req *req)

@@ -186,6 +186,10 @@ void *http_req_memory(struct http_req *req, size_t len);
 /* An answer that has begun goes on only much later: what came with the request, and
  * http_req_memory, is let go as far as that can be done. Method, path and headers are empty then. */
 void http_req_park(struct http_req *req);
+/* An HTTP/1.1 client that has closed its side may still be reading, and has a moment for its response.
+ * From here on that counts as leaving, for a response that must not go to nobody. */
+void http_req_end_on_eof(struct http_req *req);
+bool http_req_was_reset(const struct http_req *req); /* its HTTP/2 stream, by this server */
 int http_req_status(const struct http_req *req); /* of the answer, 200 to 599; 0: there is none */
 enum http_version http_req_version(const struct http_req *req);
 struct bytes http_req_method(const struct http_req *req);
