@@ -7,6 +7,7 @@
  * the snapshot token. The request is then repeated once as the v2 user whom the caller names.
  */
 #include <string.h>
+#include "config.h"
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
@@ -25,13 +26,16 @@ enum {
 /* One message with its prefix. */
 static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes)
 {
+    static const struct bytes version = BYTES_LIT(ETCD_CLUSTER_VERSION); /* as in /version */
     size_t len = pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
-                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len);
+                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len) +
+                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len);
 
     grpc_put_prefix(buf_reserve(b, GRPC_PREFIX_BYTES), len);
     b->len += GRPC_PREFIX_BYTES;
     pb_put_u64(b, PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__BLOB, blob);
+    pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__VERSION, version);
 }
 
 /* What is left of the file after `at` bytes of file and hash. */

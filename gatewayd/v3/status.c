@@ -81,7 +81,10 @@ static void status_reply(struct grpc_call *call, const struct proto_raft_status 
 
         pb_put_bytes(&reply, PB_STATUS_RESPONSE__ERRORS, bytes_str(text));
     }
-    pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE_IN_USE, store->db_bytes_in_use);
+    /* It is never 0 in etcd, so scripts rely on a field that JSON would omit for an empty store. */
+    if (store->revision != 0)
+        pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE_IN_USE,
+                   MAX(store->db_bytes_in_use, (uint64_t)1));
     pb_put_bool(&reply, PB_STATUS_RESPONSE__IS_LEARNER, raft->is_learner);
     pb_put_bytes(&reply, PB_STATUS_RESPONSE__STORAGE_VERSION, store->cluster_version);
     pb_put_u64(&reply, PB_STATUS_RESPONSE__DB_SIZE_QUOTA, store->quota_bytes);
