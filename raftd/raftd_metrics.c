@@ -116,6 +116,19 @@ static const char *local_remote(char text[96], uint64_t local, uint64_t remote)
     return text;
 }
 
+static void put_known_peers(struct raftd *r, struct buf *b)
+{
+    static const char name[] = "etcd_network_known_peers";
+    char text[96];
+
+    metrics_family(b, name, "gauge", "1 for each member that this one knows, itself included.");
+    for (size_t i = 0; i < roster_members(r->roster)->count; i++) {
+        const struct raftd_member *m = &roster_members(r->roster)->list[i];
+
+        metrics_sample(b, name, local_remote(text, r->self.member_id, m->id), !m->removed);
+    }
+}
+
 static void put_peers(struct raftd *r, struct buf *b)
 {
     struct per_peer list[PEERS_MAX];
@@ -145,6 +158,11 @@ static void put_peers(struct raftd *r, struct buf *b)
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "etcd_network_peer_received_bytes_total", label(text, "From", list[i].id),
                        list[i].stats.bytes_received);
+    metrics_family(b, "etcd_network_peer_received_failures_total", "counter",
+                   "Connections from that member that were closed because of what it sent.");
+    for (size_t i = 0; i < n; i++)
+        metrics_sample(b, "etcd_network_peer_received_failures_total",
+                       label(text, "From", list[i].id), list[i].stats.refusals);
     metrics_family(b, "etcd_network_peer_round_trip_time_seconds", "histogram",
                    "Round-Trip-Time histogram between peers");
     for (size_t i = 0; i < n; i++)
@@ -242,6 +260,7 @@ void raftd_metrics(struct raftd *r, struct buf *b)
 {
     put_log_end(r, b);
     put_wal(r, b);
+    put_known_peers(r, b);
     put_peers(r, b);
     put_refusals(r, b);
     put_host(r, b);

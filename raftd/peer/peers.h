@@ -128,6 +128,7 @@ size_t peers_backlog(const struct peers *p, uint64_t id, enum peer_lane lane); /
 struct peer_stats {
     bool up;
     uint64_t bytes_sent, bytes_received, frames_dropped, disconnects;
+    uint64_t refusals;                    /* of its connections, for what it sent */
     struct metrics_histogram round_trips; /* of pings, every other second */
     uint64_t last_round_trip_ns;          /* 0: none was measured */
     uint64_t last_seen_ms;                /* loop clock; 0: never */

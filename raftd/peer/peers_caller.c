@@ -72,6 +72,8 @@ static int refuse(struct caller *c, const char *why, uint64_t *counter)
     char from[INET6_ADDRSTRLEN];
 
     (*counter)++;
+    if (peer != NULL)
+        peer->stats.refusals++;
     if (peer != NULL ? peer->refusal_logged
                      : !log_pace_allows(&p->refused_pace, loop_now_ms(p->loop), &unlogged))
         return -EACCES;

@@ -773,6 +773,27 @@ Test(peers, who_is_refused)
     stop_all(&a, NULL);
 }
 
+Test(peers, a_refusal_is_counted_for_its_member)
+{
+    CLEANUP(buf_fini) struct buf heard = BUF_INIT;
+    struct loop *loop = loop_new();
+    struct peer_stats stats;
+    struct end a, b;
+    int fd;
+
+    end_start(&a, loop, A, "http", NULL);
+    end_start(&b, loop, B, "http", NULL);
+    end_meet(&a, &b);
+    fd = end_call(&a, "127.0.0.1");
+    greet(fd, &(struct peer_header){0, CLUSTER, B, A, 1});
+    begin_frame(fd, (enum peer_type)0, 8, 0);
+    WAIT_FOR(loop, has_ended(fd, &heard));
+    cr_assert(peers_get_stats(a.peers, B, &stats));
+    cr_expect_eq(stats.refusals, 1);
+    close(fd);
+    stop_all(&a, &b);
+}
+
 Test(peers, another_version_is_told_ours)
 {
     CLEANUP(buf_fini) struct buf said = BUF_INIT;
