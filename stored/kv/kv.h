@@ -178,6 +178,9 @@ void kv_alarm_list(struct kv *kv, struct bytes alarm_request, const struct kv_he
 struct kv_hash;
 int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
                 struct kv_hash **ret_hash);
+/* The same, but the result is remembered. If its revision is compacted later, that result is repeated. */
+int kv_hash_new_cached(struct kv *kv, int64_t revision, const struct kv_header *header,
+                       struct kv_hash **ret_hash);
 int kv_hash_step(struct kv_hash *hash, size_t max_records, struct buf *message);
 /* Whether a step would do nothing until the engine has written or has ended a job. */
 bool kv_hash_waits(const struct kv_hash *hash);

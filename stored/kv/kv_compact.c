@@ -38,6 +38,7 @@ void kv_compact_wake(struct kv *kv)
     struct kv_compact *c = &kv->compact;
     int64_t limit = kv_compact_limit(kv);
 
+    kv_hash_note_compaction(kv);
     if (c->is_walking || limit <= c->removed)
         return;
     c->is_walking = true;

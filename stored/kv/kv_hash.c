@@ -1,9 +1,15 @@
-/* HashKV: etcd's own hash over stored versions, so that members of either kind can be compared. */
+/*
+ * HashKV: etcd's own hash over stored versions, so that members of either kind can be compared.
+ *
+ * etcd hashes the history at each compaction, and repeats that hash when asked for that revision. Here
+ * a compaction reads no record, so only a hash that a client has asked for before is repeated.
+ */
 #include "stored/kv/kv_internal.h"
 
 #include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
@@ -23,8 +29,36 @@ struct kv_hash {
     struct kv_scan *scan; /* NULL: the engine has not written enough yet */
     uint32_t crc;
     bool has_live_keys; /* at the hashed revision */
+    bool is_cached;     /* the result is to be remembered */
+    bool is_known;      /* it was */
     bool done;
 };
+
+static const struct kv_hash_result *find_result(const struct kv_hashes *hashes, int64_t revision)
+{
+    for (size_t i = 0; i < KV_HASHES_KEPT && revision > 0; i++)
+        if (hashes->list[i].revision == revision)
+            return &hashes->list[i];
+    return NULL;
+}
+
+/* Replaces the result for that revision, or else the oldest. */
+static void keep_result(struct kv_hashes *hashes, struct kv_hash_result result)
+{
+    const struct kv_hash_result *old = find_result(hashes, result.revision);
+    size_t newer = old != NULL ? (size_t)(old - hashes->list) : KV_HASHES_KEPT - 1;
+
+    memmove(&hashes->list[1], &hashes->list[0], newer * sizeof(result));
+    hashes->list[0] = result;
+}
+
+void kv_hash_note_compaction(struct kv *kv)
+{
+    const struct kv_hash_result *asked = find_result(&kv->asked_hashes, kv->compact_revision);
+
+    if (asked != NULL && find_result(&kv->compacted_hashes, asked->revision) == NULL)
+        keep_result(&kv->compacted_hashes, *asked);
+}
 
 /* Some key is live at the revision. */
 static bool has_live_keys(const struct kv *kv, int64_t revision)
@@ -64,6 +98,32 @@ int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
     h->has_live_keys = has_live_keys(kv, h->revision);
     h->pin.revision = kv->compact_revision;
     list_push_back(&kv->pins, &h->pin.node);
+    *ret_hash = h;
+    return OUT_OK;
+}
+
+int kv_hash_new_cached(struct kv *kv, int64_t revision, const struct kv_header *header,
+                       struct kv_hash **ret_hash)
+{
+    const struct kv_hash_result *known = find_result(&kv->compacted_hashes, revision);
+    struct kv_hash *h;
+
+    if (known == NULL) {
+        int r = kv_hash_new(kv, revision, header, ret_hash);
+
+        if (r == OUT_OK)
+            (*ret_hash)->is_cached = true;
+        return r;
+    }
+    h = xmalloc(sizeof(*h));
+    *h = (struct kv_hash){.kv = kv,
+                          .header = *header,
+                          .revision = revision,
+                          .current = kv->revision,
+                          .compact_revision = known->compact_revision,
+                          .crc = known->crc,
+                          .is_known = true};
+    list_init(&h->pin.node);
     *ret_hash = h;
     return OUT_OK;
 }
@@ -111,16 +171,17 @@ static bool is_kept(const struct kv_hash *h, int64_t main, uint32_t sub, struct 
 
 bool kv_hash_waits(const struct kv_hash *h)
 {
+    if (h->is_known)
+        return false;
     return h->scan != NULL ? kv_scan_waits(h->scan) : !kv_has_written(h->kv, h->needs_sequence);
 }
 
-int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
+/* Returns 1 to be called again, 0 at the end, or a negative errno. */
+static int add_versions(struct kv_hash *h, size_t max_records)
 {
     struct kv_scanned v;
     int r = 1;
 
-    if (h->done)
-        return 0;
     if (kv_hash_waits(h))
         return 1;
     if (h->scan == NULL) /* It reads to the end, because the digest is known for the whole. */
@@ -130,10 +191,20 @@ int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
     while (max_records-- > 0 && (r = kv_scan_next(h->scan, &v)) == 1)
         if (v.main <= h->revision && is_kept(h, v.main, v.sub, v.data))
             add_version(h, v.main, v.sub, v.data);
-    if (r == 1 || r == -EAGAIN)
-        return 1;
-    if (r < 0)
+    return r == -EAGAIN ? 1 : r;
+}
+
+int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
+{
+    int r = h->done || h->is_known ? 0 : add_versions(h, max_records);
+
+    if (h->done || r != 0)
         return r;
+    if (h->is_cached) {
+        keep_result(&h->kv->asked_hashes,
+                    (struct kv_hash_result){h->revision, h->compact_revision, h->crc});
+        kv_hash_note_compaction(h->kv); /* it may have overtaken the scan */
+    }
     kv_put_header(message, &h->header, h->current);
     pb_put_u64(message, PB_HASH_KV_RESPONSE__HASH, h->crc);
     pb_put_i64(message, PB_HASH_KV_RESPONSE__COMPACT_REVISION,

@@ -85,6 +85,16 @@ struct kv_compact {
     uint64_t dropped;    /* puts, by this process */
 };
 
+enum { KV_HASHES_KEPT = 10 }; /* etcd mvcc/hash.go hashStorageMaxSize */
+
+/* The latest results of HashKV, newest first. A revision of 0 marks a free place. */
+struct kv_hashes {
+    struct kv_hash_result {
+        int64_t revision, compact_revision;
+        uint32_t crc;
+    } list[KV_HASHES_KEPT];
+};
+
 struct kv_reclaim {
     uint64_t slack_bytes;
     bool in_round, is_planned;
@@ -177,6 +187,7 @@ struct kv {
     struct kv_extents extents;
     struct kv_reclaim reclaim;
     struct kv_compact compact;
+    struct kv_hashes asked_hashes, compacted_hashes; /* of this process, not of the state */
     kv_observer observer;
     void *observer_user;
     bool lease_seen; /* some put ever carried one: a checkpoint must look it up */
@@ -411,6 +422,7 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t ind
 int64_t kv_compact_limit(const struct kv *kv); /* how far it may go with the pins as they are */
 void kv_compact_wake(struct kv *kv);           /* the compact revision or a pin moved */
 void kv_compact_finish(struct kv *kv);         /* at a start */
+void kv_hash_note_compaction(struct kv *kv);
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: its sequence */
 
 /* ---- reclaiming (kv_reclaim_plan.c) ---- */
