@@ -65,6 +65,9 @@ int proto_read_decode(struct bytes body, struct proto_read *ret);
  * reads slowly holds neither daemon's memory. Answers of at most one window need no ack. */
 enum { PROTO_RESULT_WINDOW_BYTES = 1 << 20 };
 
+/* A bool that gatewayd may add to a HashKVRequest: neither use nor keep a remembered hash. */
+enum { PROTO_HASH_KV_FIELD_UNCACHED = 1000 };
+
 /* A large answer comes in parts: every part repeats total_bytes; the parts' bytes, in order, are
  * the response message. An outcome other than OK is a single part without bytes; it can also end
  * an answer half way (then the caller must fail the call). */

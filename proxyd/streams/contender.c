@@ -15,7 +15,9 @@
 #include "lib/etcd/kv_check.h"
 #include "lib/etcd/v3election.pb-c.h"
 #include "lib/etcd/v3lock.pb-c.h"
+#include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
+#include "lib/server/request.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -277,6 +279,7 @@ static void take_txn(struct contender *c, struct bytes answer)
     } else if (succeeded && kv.len == 0) {
         win(c, header);
     } else if (succeeded) {
+        http_req_end_on_eof(c->caller.request->http); /* or the turn goes to a client that left */
         watch_ahead(c, kv, watch_header_revision(header));
     } else if (c->step == ENTER && kv.len != 0) { /* this lease is in the queue already */
         c->revision = (int64_t)pb_find_u64(kv, PB_KEY_VALUE__CREATE_REVISION);
