@@ -6,6 +6,7 @@
 #include "gatewayd/activity/traffic.h"
 #include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/routes.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
@@ -198,7 +199,10 @@ static void warn_if_slow(void *backend, const struct server_request *r)
 
 static void on_finished(void *backend, const struct server_request *r)
 {
+    struct gatewayd *gw = backend;
+
     activity_on_finished(backend, r);
+    call_metrics_count(gw->call_metrics, r);
     warn_if_slow(backend, r);
 }
 

@@ -9,6 +9,7 @@
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
+#include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/cluster_status.h"
 #include "gatewayd/status/gather_kinds.h"
 #include "gatewayd/status/own_brief.h"
@@ -64,6 +65,7 @@ int gatewayd_init(void *state, struct daemon *d)
     list_init(&gw->health_watches);
     gw->stop_on_defragment = gw->conf->stop_grpc_on_defrag ||
                              conf_gate(gw->conf->feature_gates, "StopGRPCServiceOnDefrag");
+    gw->call_metrics = call_metrics_new();
     gw->watches = watches_new(gw->loop, &gw->backend);
     gw->v2_waits = v2_waits_new(gw);
     gw->gatherer = gatherer_new(gw, gather_producers);
@@ -139,5 +141,6 @@ void gatewayd_fini(void *state)
     watches_free(gw->watches);
     v2_waits_free(gw->v2_waits);
     activity_free(gw->activity);
+    call_metrics_free(gw->call_metrics);
     loop_timer_free(gw->leaderless_timer);
 }

@@ -18,6 +18,7 @@ struct activity;
 struct auth_cache;
 struct availability;
 struct backend;
+struct call_metrics;
 struct cluster_status;
 struct daemon;
 struct gatherer;
@@ -77,6 +78,7 @@ struct gatewayd {
     struct health_counts livez[HEALTH_CHECKS_MAX], readyz[HEALTH_CHECKS_MAX];
     uint64_t scrapes; /* of /metrics that were answered */
     struct client_versions client_versions;
+    struct call_metrics *call_metrics;
     bool ready;
     bool stopping;
 };

@@ -83,15 +83,20 @@ void host_metrics(const struct gatewayd *gw, struct buf *b)
 
 void host_metrics_alarms(struct bytes alarms, struct buf *b)
 {
-    static const char name[] = "conclave_alarms";
+    static const char name[] = "conclave_alarms", etcd_name[] = "etcd_debugging_server_alarms";
     struct wire_reader r = wire_reader(alarms);
     uint64_t nospace = 0, corrupt = 0;
 
+    metrics_family(b, etcd_name, "gauge", "1 for each active alarm of each member.");
     while (r.pos < r.end && !r.bad) {
-        uint32_t type;
+        uint64_t member = wire_get_u64(&r);
+        uint32_t type = wire_get_u32(&r);
+        const ProtobufCEnumValue *known =
+            protobuf_c_enum_descriptor_get_value(&etcdserverpb__alarm_type__descriptor, (int)type);
 
-        (void)wire_get_u64(&r);
-        type = wire_get_u32(&r);
+        if (known != NULL)
+            buf_appendf(b, "%s{alarm_type=\"%s\",server_id=\"%" PRIx64 "\"} 1\n", etcd_name,
+                        known->name, member);
         nospace += type == ETCDSERVERPB__ALARM_TYPE__NOSPACE;
         corrupt += type == ETCDSERVERPB__ALARM_TYPE__CORRUPT;
     }

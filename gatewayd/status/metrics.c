@@ -12,9 +12,11 @@
 #include "config.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/server/request.h"
+#include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/host_metrics.h"
 #include "gatewayd/status/probe.h"
 #include "gatewayd/backend/watches.h"
+#include "lib/etcd/downgrade.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
@@ -249,6 +251,30 @@ static void put_unused_parts(struct buf *b)
     }
 }
 
+static void put_send_loop(struct buf *b)
+{
+    static const struct metrics_histogram none = {.first_ns = 1000000, .buckets = 14};
+    static const char *const names[] = {
+        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++)
+        metrics_whole_histogram(b, names[i], "Always empty: a watch stream has no send loop.",
+                                &none);
+}
+
+static void put_features(struct buf *b, const struct gatewayd *gw)
+{
+    static const char name[] = "etcd_server_feature_enabled";
+
+    metrics_family(b, name, "gauge", "1 if that feature gate is on.");
+    metrics_sample(b, name, "name=\"StopGRPCServiceOnDefrag\",stage=\"ALPHA\"",
+                   gw->stop_on_defragment);
+}
+
 /* As Prometheus's Go client counts what it serves. A scrape that ends early was no answer. */
 static void put_scrapes(struct buf *b, struct gatewayd *gw)
 {
@@ -343,8 +369,8 @@ static void render(struct scrape *s)
 
     put_conclave(b, s);
     if (s->have_store && s->store.cluster_version.len != 0) {
-        CLEANUP(freep) char *version =
-            xstrndup((const char *)s->store.cluster_version.data, s->store.cluster_version.len);
+        struct bytes major_minor = downgrade_shown(s->store.cluster_version);
+        CLEANUP(freep) char *version = xstrndup((const char *)major_minor.data, major_minor.len);
 
         put_label(
             b, "etcd_cluster_version",
@@ -370,6 +396,9 @@ static void render(struct scrape *s)
     client_versions_metrics(&s->base.gw->client_versions, b);
     health_metrics(s->base.gw, b);
     put_methods(b, s->base.gw);
+    call_metrics_put(s->base.gw->call_metrics, b);
+    put_send_loop(b);
+    put_features(b, s->base.gw);
     put_grpc(b, s->base.gw);
     put_scrapes(b, s->base.gw);
     limits_put_metrics(b, LIMIT_SCOPE_SERVER);

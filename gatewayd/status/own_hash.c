@@ -70,6 +70,7 @@ static void begin(struct gatewayd *gw, const struct gather_job *job, int64_t rev
     h->job = *job;
     list_push_back(&gw->hashings, &h->node);
     pb_put_i64(&h->request, PB_HASH_KV_REQUEST__REVISION, revision);
+    pb_put_bool(&h->request, PROTO_HASH_KV_FIELD_UNCACHED, true);
     buf_append_bytes(&h->identity, identity);
     h->call = (struct backend_call){
         .done = on_hash,
