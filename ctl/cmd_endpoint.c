@@ -2,6 +2,7 @@
  * endpoint health, status, hashkv: every endpoint is asked over a connection of its own, all of
  * the cluster's members with --cluster.
  */
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -249,61 +250,124 @@ static const struct ctl_command cmd_health = {
 
 /* ---- status ---- */
 
-enum { STATUS_COLUMNS = 10 };
+/* etcdctl 3.7's columns. The default are those of 3.5, which scripts count on. */
+static const struct {
+    const char *header;
+    bool is_wide;
+} status_columns[] = {
+    {"ENDPOINT", false},
+    {"ID", false},
+    {"VERSION", false},
+    {"STORAGE VERSION", true},
+    {"DB SIZE", false},
+    {"IN USE", true},
+    {"PERCENTAGE NOT IN USE", true},
+    {"QUOTA", true},
+    {"IS LEADER", false},
+    {"IS LEARNER", false},
+    {"RAFT TERM", false},
+    {"RAFT INDEX", false},
+    {"RAFT APPLIED INDEX", false},
+    {"ERRORS", false},
+    {"DOWNGRADE TARGET VERSION", true},
+    {"DOWNGRADE ENABLED", true},
+};
 
-static void status_row(char **row, const char *endpoint, const Etcdserverpb__StatusResponse *r)
+static char *join_errors(const Etcdserverpb__StatusResponse *r, const char *separator)
 {
     struct buf errors = BUF_INIT;
-    uint64_t id = r->header != NULL ? r->header->member_id : 0;
 
     for (size_t i = 0; i < r->n_errors; i++)
-        buf_appendf(&errors, "%s%s", i > 0 ? ", " : "", r->errors[i]);
+        buf_appendf(&errors, "%s%s", i > 0 ? separator : "", r->errors[i]);
     buf_append_u8(&errors, 0);
-    row[0] = xstrdup(endpoint);
-    row[1] = xasprintf("%" PRIx64, id);
-    row[2] = xstrdup(r->version);
-    row[3] = ctl_text_size((uint64_t)r->dbsize);
-    row[4] = xstrdup(r->leader == id ? "true" : "false");
-    row[5] = xstrdup(r->islearner ? "true" : "false");
-    row[6] = xasprintf("%" PRIu64, r->raftterm);
-    row[7] = xasprintf("%" PRIu64, r->raftindex);
-    row[8] = xasprintf("%" PRIu64, r->raftappliedindex);
-    row[9] = (char *)errors.data;
+    return (char *)errors.data;
 }
 
-static void status_fields(const char *endpoint, const Etcdserverpb__StatusResponse *r)
+static const Etcdserverpb__DowngradeInfo *downgrade_of(const Etcdserverpb__StatusResponse *r)
 {
+    static const Etcdserverpb__DowngradeInfo none = ETCDSERVERPB__DOWNGRADE_INFO__INIT;
+
+    return r->downgradeinfo != NULL ? r->downgradeinfo : &none;
+}
+
+static void status_row(char **row, const char *endpoint, const Etcdserverpb__StatusResponse *r,
+                       bool wide)
+{
+    uint64_t id = r->header != NULL ? r->header->member_id : 0;
+    uint64_t size = (uint64_t)r->dbsize, in_use = MIN((uint64_t)r->dbsizeinuse, size);
+    char *all[] = {
+        xstrdup(endpoint),
+        xasprintf("%" PRIx64, id),
+        xstrdup(r->version),
+        xstrdup(r->storageversion),
+        ctl_text_size(size),
+        ctl_text_size((uint64_t)r->dbsizeinuse),
+        xasprintf("%" PRIu64 "%%", size != 0 ? 100 - in_use * 100 / size : 0),
+        ctl_text_size((uint64_t)MAX(r->dbsizequota, INT64_C(0))),
+        xstrdup(r->leader == id ? "true" : "false"),
+        xstrdup(r->islearner ? "true" : "false"),
+        xasprintf("%" PRIu64, r->raftterm),
+        xasprintf("%" PRIu64, r->raftindex),
+        xasprintf("%" PRIu64, r->raftappliedindex),
+        join_errors(r, ", "),
+        xstrdup(downgrade_of(r)->targetversion),
+        xstrdup(downgrade_of(r)->enabled ? "true" : "false"),
+    };
+
+    static_assert(ARRAY_LEN(all) == ARRAY_LEN(status_columns), "one cell for each column");
+    for (size_t i = 0; i < ARRAY_LEN(all); i++) {
+        if (wide || !status_columns[i].is_wide)
+            *row++ = all[i];
+        else
+            free(all[i]);
+    }
+}
+
+static void status_fields(const char *endpoint, const Etcdserverpb__StatusResponse *r, bool wide)
+{
+    const Etcdserverpb__DowngradeInfo *downgrade = downgrade_of(r);
+    CLEANUP(freep) char *errors = join_errors(r, " ");
+
     print_header_fields(r->header);
     print_quoted_field("", "Version", r->version, strlen(r->version));
-    printf("\"DBSize\" : %" PRId64 "\n\"Leader\" : %" PRIu64 "\n\"IsLearner\" : %s\n", r->dbsize,
-           r->leader, r->islearner ? "true" : "false");
+    if (wide)
+        print_quoted_field("", "StorageVersion", r->storageversion, strlen(r->storageversion));
+    printf("\"DBSize\" : %" PRId64 "\n", r->dbsize);
+    if (wide)
+        printf("\"DBSizeInUse\" : %" PRId64 "\n\"DBSizeQuota\" : %" PRId64 "\n", r->dbsizeinuse,
+               r->dbsizequota);
+    printf("\"Leader\" : %" PRIu64 "\n\"IsLearner\" : %s\n", r->leader,
+           r->islearner ? "true" : "false");
     printf("\"RaftIndex\" : %" PRIu64 "\n\"RaftTerm\" : %" PRIu64
-           "\n\"RaftAppliedIndex\" : %" PRIu64 "\n\"Errors\" : [",
-           r->raftindex, r->raftterm, r->raftappliedindex);
-    for (size_t i = 0; i < r->n_errors; i++)
-        printf("%s%s", i > 0 ? " " : "", r->errors[i]);
-    puts("]");
+           "\n\"RaftAppliedIndex\" : %" PRIu64 "\n\"Errors\" : [%s]\n",
+           r->raftindex, r->raftterm, r->raftappliedindex, errors);
     print_quoted_field("", "Endpoint", endpoint, strlen(endpoint));
+    if (wide) {
+        print_quoted_field("", "DowngradeTargetVersion", downgrade->targetversion,
+                           strlen(downgrade->targetversion));
+        printf("\"DowngradeEnabled\" : %s\n", downgrade->enabled ? "true" : "false");
+    }
     putchar('\n');
 }
 
 static int run_status(struct ctl *c, struct ctl_args *a)
 {
-    static const char *const headers[STATUS_COLUMNS] = {
-        "ENDPOINT",           "ID",         "VERSION",   "DB SIZE",
-        "IS LEADER",          "IS LEARNER", "RAFT TERM", "RAFT INDEX",
-        "RAFT APPLIED INDEX", "ERRORS"};
+    const char *headers[ARRAY_LEN(status_columns)];
     Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
     char **endpoints, **cells;
     size_t count = cmd_endpoint_list(c, ctl_args_bool(a, "cluster"), &endpoints), rows = 0;
-    bool failed = false, any = false;
+    bool failed = false, any = false, wide = ctl_args_bool(a, "wide");
+    size_t columns = 0;
 
-    cells = xcalloc(count * STATUS_COLUMNS + 1, sizeof(*cells));
+    for (size_t i = 0; i < ARRAY_LEN(status_columns); i++)
+        if (wide || !status_columns[i].is_wide)
+            headers[columns++] = status_columns[i].header;
+    cells = xcalloc(count * columns + 1, sizeof(*cells));
     for (size_t i = 0; i < count; i++) {
         ProtobufCMessage *answer = NULL;
         struct grpc_error error = {0};
         const Etcdserverpb__StatusResponse *r;
-        char **row = cells + rows * STATUS_COLUMNS;
+        char **row = cells + rows * columns;
 
         if (ask_one(c, endpoints[i], &etcd_method_status, &request, &answer, &error) != 0) {
             ctl_flush();
@@ -321,39 +385,44 @@ static int run_status(struct ctl *c, struct ctl_args *a)
             ctl_json_message(stdout, answer);
             putchar('}');
         } else if (c->format == CTL_FORMAT_FIELDS) {
-            status_fields(endpoints[i], r);
+            status_fields(endpoints[i], r, wide);
         } else if (c->format != CTL_FORMAT_PROTOBUF) {
-            status_row(row, endpoints[i], r);
+            status_row(row, endpoints[i], r, wide);
             rows++;
         }
         if (c->format == CTL_FORMAT_SIMPLE)
-            printf("%s, %s, %s, %s, %s, %s, %s, %s, %s, %s\n", row[0], row[1], row[2], row[3],
-                   row[4], row[5], row[6], row[7], row[8], row[9]);
+            print_row(row, columns);
         any = true;
         ctl_answer_free(answer);
     }
     if (c->format == CTL_FORMAT_JSON)
         puts(any ? "]" : "[]");
     if (c->format == CTL_FORMAT_TABLE)
-        print_table(headers, STATUS_COLUMNS, cells, rows);
-    ctl_words_free(cells, rows * STATUS_COLUMNS);
+        print_table(headers, columns, cells, rows);
+    ctl_words_free(cells, rows * columns);
     if (c->format == CTL_FORMAT_PROTOBUF)
         print_marshal_unsupported("[]command.epStatus");
     return failed ? CTL_EXIT_ERROR : CTL_EXIT_SUCCESS;
 }
 
+static const struct ctl_flag status_flags[] = {
+    CLUSTER_FLAG,
+    CTL_BOOL(
+        "wide",
+        "print etcdctl 3.7's columns, with storage version, space in use, quota and downgrade"),
+    CTL_FLAGS_END};
 static const struct ctl_command cmd_status = {
     .use = "status",
     .summary = "Show the version, size and Raft state of each endpoint",
     .description = "Prints one line per endpoint: endpoint, ID, version, db size, is leader,\n"
                    "is learner, raft term, raft index, raft applied index, errors.",
-    .flags = health_flags,
+    .flags = status_flags,
     .run = run_status};
 
 /* ---- hashkv ---- */
 
 static void hash_print(const struct ctl *c, const char *endpoint,
-                       const Etcdserverpb__HashKVResponse *r, bool first)
+                       const Etcdserverpb__HashKVResponse *r, bool first, bool wide)
 {
     if (c->format == CTL_FORMAT_JSON) {
         printf("%s{\"Endpoint\":", first ? "[" : ",");
@@ -364,25 +433,30 @@ static void hash_print(const struct ctl *c, const char *endpoint,
     } else if (c->format == CTL_FORMAT_FIELDS) {
         print_header_fields(r->header);
         print_quoted_field("", "Endpoint", endpoint, strlen(endpoint));
-        printf("\"Hash\" : %" PRIu32 "\n\n", r->hash);
-    } else if (c->format == CTL_FORMAT_SIMPLE) {
-        printf("%s, %" PRIu32 "\n", endpoint, r->hash);
+        printf("\"Hash\" : %" PRIu32 "\n", r->hash);
+        if (wide)
+            printf("\"HashRevision\" : %" PRId64 "\n", r->hash_revision);
+        putchar('\n');
     }
 }
 
 static int run_hashkv(struct ctl *c, struct ctl_args *a)
 {
-    static const char *const headers[] = {"ENDPOINT", "HASH"};
+    static const char *const headers[] = {"ENDPOINT", "HASH", "HASH REVISION"};
+    bool wide = ctl_args_bool(a, "wide");
+    size_t columns = wide ? 3 : 2;
     Etcdserverpb__HashKVRequest request = ETCDSERVERPB__HASH_KVREQUEST__INIT;
     char **endpoints, **cells;
     size_t count = cmd_endpoint_list(c, ctl_args_bool(a, "cluster"), &endpoints), rows = 0;
     char *last_error = NULL;
 
-    cells = xcalloc(count * 2 + 1, sizeof(*cells));
+    cells = xcalloc(count * columns + 1, sizeof(*cells));
     request.revision = ctl_args_int(a, "rev");
     for (size_t i = 0; i < count; i++) {
         ProtobufCMessage *answer = NULL;
         struct grpc_error error = {0};
+        const Etcdserverpb__HashKVResponse *r;
+        char **row = cells + rows * columns;
 
         if (ask_one(c, endpoints[i], &etcd_method_hash_kv, &request, &answer, &error) != 0) {
             ctl_flush();
@@ -392,18 +466,22 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
             last_error = TAKE(error.message);
             continue;
         }
-        hash_print(c, endpoints[i], (const void *)answer, rows == 0);
-        cells[rows * 2] = xstrdup(endpoints[i]);
-        cells[rows * 2 + 1] =
-            xasprintf("%" PRIu32, ((const Etcdserverpb__HashKVResponse *)(void *)answer)->hash);
+        r = (const void *)answer;
+        hash_print(c, endpoints[i], r, rows == 0, wide);
+        row[0] = xstrdup(endpoints[i]);
+        row[1] = xasprintf("%" PRIu32, r->hash);
+        if (wide)
+            row[2] = xasprintf("%" PRId64, r->hash_revision);
+        if (c->format == CTL_FORMAT_SIMPLE)
+            print_row(row, columns);
         rows++;
         ctl_answer_free(answer);
     }
     if (c->format == CTL_FORMAT_JSON)
         puts(rows > 0 ? "]" : "[]");
     if (c->format == CTL_FORMAT_TABLE)
-        print_table(headers, 2, cells, rows);
-    ctl_words_free(cells, rows * 2);
+        print_table(headers, columns, cells, rows);
+    ctl_words_free(cells, rows * columns);
     if (c->format == CTL_FORMAT_PROTOBUF)
         print_marshal_unsupported("[]command.epHashKV");
     if (last_error != NULL)
@@ -413,7 +491,7 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
 
 static const struct ctl_flag hashkv_flags[] = {
     CTL_INT("rev", "0", "hash the history up to this revision; 0 means the latest"), CLUSTER_FLAG,
-    CTL_FLAGS_END};
+    CTL_BOOL("wide", "print etcdctl 3.7's columns, with the revision of the hash"), CTL_FLAGS_END};
 static const struct ctl_command cmd_hashkv = {.use = "hashkv",
                                               .summary =
                                                   "Print a hash of each endpoint's key history",

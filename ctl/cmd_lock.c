@@ -8,6 +8,7 @@
 #include "ctl/ctl.h"
 #include "ctl/ctl_session.h"
 #include "ctl/ctl_watch.h"
+#include "ctl/lock_job.h"
 #include "ctl/print.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
@@ -41,14 +42,9 @@ static bool hold(struct ctl *c, struct ctl_session *s)
 
 /* ---- lock ---- */
 
-static int lock_run_command(struct ctl *c, const struct ctl_args *a, const struct ctl_place *place)
+/* Returns the exit status for what ctl_run has returned. Takes `why`. */
+static int report_status(int status, char *why)
 {
-    CLEANUP(freep) char *key = xasprintf("ETCD_LOCK_KEY=%s", place->key);
-    CLEANUP(freep) char *revision = xasprintf("ETCD_LOCK_REV=%" PRId64, place->header_revision);
-    const char *env[] = {key, revision};
-    char *why = NULL;
-    int status = ctl_run(c->loop, a->argv + 1, env, ARRAY_LEN(env), &why);
-
     if (status < 0) {
         fprintf(stderr, "Error: %s\n", why);
         free(why);
@@ -64,26 +60,66 @@ static int lock_run_command(struct ctl *c, const struct ctl_args *a, const struc
     return status;
 }
 
+static uint64_t grace_ns(const struct ctl_args *a, const struct ctl_session *s)
+{
+    uint64_t ttl_ns = ctl_session_ttl_ns(s);
+
+    return ctl_args_given(a, "stop-grace") ? (uint64_t)ctl_args_int(a, "stop-grace") : ttl_ns / 4;
+}
+
 /* Runs the command and frees the session. A lease that expires during the release has done its job. */
 static int run_and_release(struct ctl *c, const struct ctl_args *a, struct ctl_session *s,
                            struct ctl_place *place)
 {
     static const char warning[] = "Error: session expired: the lock was lost while the command "
                                   "was running, and another client may hold it";
-    bool is_lost, had_key, had_lease;
+    CLEANUP(freep) char *key = xasprintf("ETCD_LOCK_KEY=%s", place->key);
+    CLEANUP(freep) char *revision = xasprintf("ETCD_LOCK_REV=%" PRId64, place->header_revision);
+    const char *env[] = {key, revision};
+    const struct lock_job_args job = {
+        .argv = a->argv + 1, .env = env, .env_count = ARRAY_LEN(env), .grace_ns = grace_ns(a, s)};
+    bool stops = ctl_args_bool(a, "stop-on-loss"), is_lost = false, had_key, had_lease;
+    char *why = NULL;
     int status;
 
-    ctl_session_set_warning(s, warning);
-    status = lock_run_command(c, a, place);
+    ctl_session_set_warning(s, stops ? NULL : warning);
+    status = stops ? lock_job_run(c, s, place, &job, &is_lost, &why)
+                   : ctl_run(c->loop, job.argv, env, job.env_count, &why);
     ctl_session_set_warning(s, NULL);
+    if (is_lost) {
+        free(TAKE(place->key));
+        ctl_session_abandon(s);
+        return CTL_EXIT_LOCK_LOST;
+    }
+    status = report_status(status, why);
     is_lost = ctl_session_lost(s);
     had_key = ctl_session_leave(s, place);
     had_lease = ctl_session_free(s);
-    if (!is_lost && !had_key && !had_lease) { /* since the last renewal */
+    if (!is_lost && !had_key && (stops || !had_lease)) { /* since the last renewal */
         fprintf(stderr, "%s\n", warning);
         is_lost = true;
     }
+    if (is_lost && stops)
+        return CTL_EXIT_LOCK_LOST;
     return is_lost && status == CTL_EXIT_SUCCESS ? CTL_EXIT_ERROR : status;
+}
+
+static void check_lock_args(const struct ctl_args *a)
+{
+    int64_t grace = ctl_args_int(a, "stop-grace");
+
+    if (a->argc == 0)
+        ctl_die(CTL_EXIT_BAD_ARGS,
+                "lock takes a lock name argument and an optional command to execute");
+    if (ctl_args_int(a, "wait-timeout") < 0 || grace < 0)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--wait-timeout and --stop-grace cannot be negative");
+    if (ctl_args_bool(a, "stop-on-loss") && a->argc == 1)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--stop-on-loss needs a command");
+    if (ctl_args_given(a, "stop-grace") && !ctl_args_bool(a, "stop-on-loss"))
+        ctl_die(CTL_EXIT_BAD_ARGS, "--stop-grace needs --stop-on-loss");
+    /* A keep-alive is due after a third of the TTL, and needs time for its response. */
+    if (grace > 0 && (double)grace * 2 > (double)ctl_args_int(a, "ttl") * 1e9)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--stop-grace is at most half of --ttl");
 }
 
 static int run_lock(struct ctl *c, struct ctl_args *a)
@@ -92,10 +128,10 @@ static int run_lock(struct ctl *c, struct ctl_args *a)
     struct ctl_place place;
     int r;
 
-    if (a->argc == 0)
-        ctl_die(CTL_EXIT_BAD_ARGS,
-                "lock takes a lock name argument and an optional command to execute");
-    s = ctl_session_new(c, ctl_args_int(a, "ttl"));
+    check_lock_args(a);
+    s = ctl_session_new(c, ctl_args_int(a, "ttl"),
+                        ctl_args_given(a, "wait-timeout") ? ctl_args_int(a, "wait-timeout")
+                                                          : CTL_WAIT_FOREVER);
     r = ctl_session_enter(s, a->argv[0], "", &place);
     if (r != 0) {
         bool interrupted = r == -ECANCELED;
@@ -115,7 +151,18 @@ static int run_lock(struct ctl *c, struct ctl_args *a)
 }
 
 static const struct ctl_flag lock_flags[] = {
-    CTL_INT("ttl", "10", "TTL in seconds of the lease that holds the lock"), CTL_FLAGS_END};
+    CTL_INT("ttl", "10", "TTL in seconds of the lease that holds the lock"),
+    {.name = "wait-timeout",
+     .type = CTL_FLAG_DURATION,
+     .initial = "0s",
+     .usage = "if given, exit with 75 unless the lock is acquired within this time; 0s tries once"},
+    CTL_BOOL("stop-on-loss",
+             "stop the command before the lock can expire or when it is deleted, and exit with 76"),
+    {.name = "stop-grace",
+     .type = CTL_FLAG_DURATION,
+     .initial = "0s",
+     .usage = "time from SIGTERM to SIGKILL, at most half of --ttl; if not given, a quarter"},
+    CTL_FLAGS_END};
 const struct ctl_command cmd_lock = {.use = "lock <lockname> [exec-command arg1 arg2 ...]",
                                      .summary =
                                          "Hold a lock until interrupted, or while a command runs",
@@ -217,7 +264,7 @@ static int run_elect(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "no proposal argument but -l not set");
     if (a->argc == 2 && listen)
         ctl_die(CTL_EXIT_BAD_ARGS, "proposal given but -l is set");
-    s = ctl_session_new(c, ELECT_TTL_S);
+    s = ctl_session_new(c, ELECT_TTL_S, CTL_WAIT_FOREVER);
     if (listen) {
         observe(c, s, a->argv[0]);
         ctl_session_free(s);

@@ -93,11 +93,14 @@ static const struct ctl_command cmd_save = {.use = "save <filename>",
 
 /* ---- status ---- */
 
-static void status_print(const struct ctl *c, const struct snapshot_status *s)
+static void status_print(const struct ctl *c, const struct snapshot_status *s, bool wide)
 {
-    static const char *const headers[] = {"HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"};
+    static const char *const headers[] = {"HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE",
+                                          "VERSION"};
     char *cells[] = {xasprintf("%" PRIx32, s->hash), xasprintf("%" PRId64, s->revision),
-                     xasprintf("%" PRIu64, s->total_keys), ctl_text_size(s->total_size)};
+                     xasprintf("%" PRIu64, s->total_keys), ctl_text_size(s->total_size),
+                     xstrdup(s->version)};
+    size_t columns = ARRAY_LEN(cells) - (wide ? 0 : 1);
 
     switch (c->format) {
     case CTL_FORMAT_JSON:
@@ -114,16 +117,16 @@ static void status_print(const struct ctl *c, const struct snapshot_status *s)
         printf("\"Hash\" : %" PRIu32 "\n\"Revision\" : %" PRId64 "\n\"Keys\" : %" PRIu64
                "\n\"Size\" : %" PRIu64 "\n",
                s->hash, s->revision, s->total_keys, s->total_size);
-        if (s->version[0] != '\0')
+        if (s->version[0] != '\0' || wide)
             print_quoted_field("", "Version", s->version, strlen(s->version));
         break;
     case CTL_FORMAT_TABLE:
-        print_table(headers, ARRAY_LEN(headers), cells, 1);
+        print_table(headers, columns, cells, 1);
         break;
     case CTL_FORMAT_PROTOBUF:
         print_marshal_unsupported("snapshot.Status");
     case CTL_FORMAT_SIMPLE:
-        printf("%s, %s, %s, %s\n", cells[0], cells[1], cells[2], cells[3]);
+        print_row(cells, columns);
         break;
     }
     for (size_t i = 0; i < ARRAY_LEN(cells); i++)
@@ -145,14 +148,22 @@ static int run_status(struct ctl *c, struct ctl_args *a)
     }
     if (snapshot_file_open(a->argv[0], &f.file, &why) != 0 || backup_file_check(&f, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
-    status_print(c, &f.status);
+    if (ctl_args_bool(a, "wide"))
+        f.status.total_keys = f.key_count;
+    status_print(c, &f.status, ctl_args_bool(a, "wide"));
     return CTL_EXIT_SUCCESS;
 }
 
+static const struct ctl_flag status_flags[] = {
+    CTL_BOOL("wide",
+             "print as etcdutl 3.7: count only the existing keys, and add the storage version"),
+    CTL_FLAGS_END};
 const struct ctl_command cmd_snapshot_status = {
     .use = "status <filename>",
     .summary = "Show a summary of a snapshot file",
-    .description = "Prints hash, revision, total keys, total size.",
+    .description = "Prints hash, revision, total keys, total size. As in etcd 3.5, the keys are\n"
+                   "all records of the file, including old revisions, leases and users.",
+    .flags = status_flags,
     .run = run_status};
 
 /* ---- restore ---- */

@@ -224,7 +224,8 @@ static void redirect_to_null(int fd)
 
 /* In the child; what exec says goes back through the pipe, which a program that runs never sees. */
 NORETURN static void run_program(const char *const *argv, const char *const *env, size_t env_count,
-                                 unsigned flags, pid_t parent, int report)
+                                 unsigned flags, struct ctl_spawn_hook hook, pid_t parent,
+                                 int report)
 {
     int error;
 
@@ -238,6 +239,8 @@ NORETURN static void run_program(const char *const *argv, const char *const *env
         setpgid(0, 0);
     if ((flags & CTL_SPAWN_TIED) != 0)
         tie_to_parent(parent);
+    if (hook.run != NULL && !hook.run(hook.user))
+        _exit(126);
     signal(SIGPIPE, SIG_DFL);
     execvp(argv[0], (char *const *)(uintptr_t)argv);
     error = errno;
@@ -248,6 +251,12 @@ NORETURN static void run_program(const char *const *argv, const char *const *env
 
 pid_t ctl_spawn(const char *const *argv, const char *const *env, size_t env_count, unsigned flags,
                 char **ret_error)
+{
+    return ctl_spawn_hooked(argv, env, env_count, flags, (struct ctl_spawn_hook){0}, ret_error);
+}
+
+pid_t ctl_spawn_hooked(const char *const *argv, const char *const *env, size_t env_count,
+                       unsigned flags, struct ctl_spawn_hook hook, char **ret_error)
 {
     int report[2];
     int child_errno = 0;
@@ -261,7 +270,7 @@ pid_t ctl_spawn(const char *const *argv, const char *const *env, size_t env_coun
     }
     pid = fork();
     if (pid == 0)
-        run_program(argv, env, env_count, flags, parent, report[1]);
+        run_program(argv, env, env_count, flags, hook, parent, report[1]);
     close(report[1]);
     if (pid < 0) {
         close(report[0]);

@@ -21,6 +21,8 @@ enum ctl_exit {
     CTL_EXIT_INVALID_INPUT = 3,
     CTL_EXIT_BAD_FEATURE = 4,
     CTL_EXIT_INTERRUPTED = 5,
+    CTL_EXIT_LOCK_TIMEOUT = 75, /* These two are our own, and rare among other programs. */
+    CTL_EXIT_LOCK_LOST = 76,
     CTL_EXIT_BAD_ARGS = 128,
 };
 
@@ -118,6 +120,13 @@ enum {
 /* The same without waiting: its process id, or -1 and *ret_error. */
 pid_t ctl_spawn(const char *const *argv, const char *const *env, size_t env_count, unsigned flags,
                 char **ret_error);
+/* The same, and `hook` runs in the new process just before the program; false ends that process. */
+struct ctl_spawn_hook {
+    bool (*run)(void *user);
+    void *user;
+};
+pid_t ctl_spawn_hooked(const char *const *argv, const char *const *env, size_t env_count,
+                       unsigned flags, struct ctl_spawn_hook hook, char **ret_error);
 /* conclave-restore with the arguments from argv[1] on, ended by NULL: its exit code. */
 int ctl_run_restore(const char **argv);
 char *ctl_signal_text(int signum); /* "signal: killed"; free() */

@@ -2,6 +2,7 @@
 #include "ctl/ctl_keepalive.h"
 
 #include <stdlib.h>
+#include <time.h>
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -17,9 +18,24 @@ struct ctl_keepalive {
     struct loop_timer *timer;  /* the next request, or the next stream */
     struct loop_timer *expiry; /* no answer for too long */
     int64_t lease, ttl;
+    uint64_t sent_ns; /* of the one request that awaits its response */
+    uint64_t valid_until_ns;
     char *error; /* of the last stream, unless a renewal has succeeded since */
     bool lost;
 };
+
+uint64_t ctl_lease_clock_ns(void)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_BOOTTIME, &now);
+    return (uint64_t)now.tv_sec * UINT64_C(1000000000) + (uint64_t)now.tv_nsec;
+}
+
+uint64_t ctl_keepalive_valid_until_ns(const struct ctl_keepalive *k)
+{
+    return k->valid_until_ns;
+}
 
 static void keepalive_lost(void *user)
 {
@@ -49,6 +65,7 @@ static void on_message(void *user, struct bytes message)
         keepalive_lost(k);
     } else {
         k->ttl = r->ttl;
+        k->valid_until_ns = k->sent_ns + (uint64_t)r->ttl * UINT64_C(1000000000);
         loop_timer_start(k->timer, (uint64_t)r->ttl * 1000 / 3, 0);
         loop_timer_start(k->expiry, (uint64_t)r->ttl * 1000, 0);
         if (k->handler->on_alive != NULL)
@@ -81,6 +98,7 @@ static void keepalive_send(void *user)
     Etcdserverpb__LeaseKeepAliveRequest request = ETCDSERVERPB__LEASE_KEEP_ALIVE_REQUEST__INIT;
 
     request.id = k->lease;
+    k->sent_ns = ctl_lease_clock_ns();
     if (k->call != NULL) {
         grpc_rpc_send(k->call, &request.base);
         return;

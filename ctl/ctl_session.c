@@ -13,9 +13,14 @@
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 
+#define ABANDON_NS UINT64_C(1000000000)
+
 struct ctl_session {
     struct ctl *c;
-    int64_t lease;
+    int64_t lease; /* 0: not granted yet */
+    uint64_t ttl_ns, requested_ns;
+    uint64_t deadline_ns; /* of the wait, by loop_clock_ns; 0: none */
+    bool may_queue;
     struct ctl_keepalive *keepalive;
     struct loop_signal *signals[2];
     const char *warning;
@@ -40,7 +45,44 @@ static void on_lost(void *user, const char *error)
     s->lost = true;
 }
 
-struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s)
+/* Returns `max_ns` without a deadline. Once it has passed, 1 ns, because 0 would mean no limit. */
+static uint64_t time_left_ns(const struct ctl_session *s, uint64_t max_ns)
+{
+    uint64_t now = loop_clock_ns();
+
+    if (s->deadline_ns == 0)
+        return max_ns;
+    return now >= s->deadline_ns ? 1 : MIN(s->deadline_ns - now, max_ns != 0 ? max_ns : UINT64_MAX);
+}
+
+static bool is_overdue(const struct ctl_session *s)
+{
+    return s->deadline_ns != 0 && loop_clock_ns() >= s->deadline_ns;
+}
+
+NORETURN static void time_out(struct ctl_session *s, const char *why)
+{
+    if (s->lease != 0)
+        ctl_session_abandon(s);
+    ctl_die(CTL_EXIT_LOCK_TIMEOUT, "the lock was not acquired in time: %s", why);
+}
+
+/* As ctl_ask, within the time limit of the wait. */
+static void *ask(struct ctl_session *s, const struct etcd_method *method, const void *request)
+{
+    ProtobufCMessage *answer = NULL;
+    struct grpc_error error = {0};
+
+    if (grpc_channel_unary(s->c->client, method, request, time_left_ns(s, s->c->command_ns),
+                           &answer, &error) == 0)
+        return answer;
+    if (error.code == GRPC_DEADLINE_EXCEEDED && s->deadline_ns != 0 &&
+        time_left_ns(s, 0) < UINT64_C(10000000)) /* Timers count in milliseconds. */
+        time_out(s, error.message);
+    ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+}
+
+struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s, int64_t wait_ns)
 {
     static const struct ctl_keepalive_handler handler = {.on_lost = on_lost};
     Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
@@ -49,11 +91,18 @@ struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s)
 
     s->c = c;
     request.ttl = ttl_s;
+    ctl_globals(c); /* The time to type a password does not count. */
+    s->may_queue = wait_ns != 0;
+    if (wait_ns != CTL_WAIT_FOREVER) {
+        s->deadline_ns = loop_clock_ns() + (s->may_queue ? (uint64_t)wait_ns : c->command_ns);
+        c->defers_login = true;
+    }
     ctl_connect(c);
     c->command_ns = 0; /* who waits for others as long as it takes waits for the cluster too */
-    granted = ctl_ask(c, &etcd_method_lease_grant, &request);
-    c->command_ns =
-        (uint64_t)MAX(granted->ttl, (int64_t)1) * UINT64_C(1000000000); /* then it is lost */
+    s->requested_ns = ctl_lease_clock_ns();
+    granted = ask(s, &etcd_method_lease_grant, &request);
+    s->ttl_ns = (uint64_t)MAX(granted->ttl, (int64_t)1) * UINT64_C(1000000000);
+    c->command_ns = s->ttl_ns; /* then it is lost */
     s->lease = granted->id;
     s->signals[0] = loop_signal_new(c->loop, SIGINT, on_signal, s);
     s->signals[1] = loop_signal_new(c->loop, SIGTERM, on_signal, s);
@@ -81,6 +130,22 @@ bool ctl_session_free(struct ctl_session *s)
     loop_signal_free(s->signals[1]);
     free(s);
     return held;
+}
+
+void ctl_session_abandon(struct ctl_session *s)
+{
+    s->c->command_ns = ABANDON_NS;
+    ctl_session_free(s);
+}
+
+uint64_t ctl_session_ttl_ns(const struct ctl_session *s)
+{
+    return s->ttl_ns;
+}
+
+uint64_t ctl_session_valid_until_ns(const struct ctl_session *s)
+{
+    return MAX(s->requested_ns + s->ttl_ns, ctl_keepalive_valid_until_ns(s->keepalive));
 }
 
 void ctl_session_set_warning(struct ctl_session *s, const char *warning)
@@ -138,7 +203,7 @@ static bool place_take(struct ctl_session *s, const char *prefix, const char *va
     txn.success = then;
     txn.failure = otherwise;
     txn.n_success = txn.n_failure = 2;
-    r = ctl_ask(s->c, &etcd_method_txn, &txn);
+    r = ask(s, &etcd_method_txn, &txn);
     free(oldest.range_end.data);
     if (r->header == NULL || r->n_responses != 2 ||
         r->responses[1]->response_case != ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_RANGE)
@@ -182,7 +247,7 @@ static int confirm_place(struct ctl_session *s, const struct ctl_place *place)
     bool exists;
 
     request.key = ctl_data(place->key);
-    r = ctl_ask(s->c, &etcd_method_range, &request);
+    r = ask(s, &etcd_method_range, &request);
     exists = r->n_kvs > 0;
     ctl_answer_free(r);
     return exists ? 0 : -ESTALE;
@@ -204,7 +269,7 @@ static int wait_older(struct ctl_session *s, const char *prefix, const struct ct
         request.sort_target = ETCDSERVERPB__RANGE_REQUEST__SORT_TARGET__CREATE;
         request.limit = 1;
         request.max_create_revision = place->create_revision - 1;
-        r = ctl_ask(s->c, &etcd_method_range, &request);
+        r = ask(s, &etcd_method_range, &request);
         free(request.range_end.data);
         *ret_revision = r->header != NULL ? r->header->revision : 0;
         if (r->n_kvs == 0) {
@@ -217,8 +282,11 @@ static int wait_older(struct ctl_session *s, const char *prefix, const struct ct
                                                        .on_response = on_response,
                                                        .on_ended = on_ended,
                                                        .user = &gone});
-        while (!gone.deleted && !gone.ended && !s->interrupted && !s->lost)
-            loop_run_once(s->c->loop, 1000);
+        while (!gone.deleted && !gone.ended && !s->interrupted && !s->lost) {
+            if (!s->may_queue || is_overdue(s))
+                time_out(s, "another client holds it");
+            loop_run_once(s->c->loop, loop_ms_from_ns(time_left_ns(s, UINT64_C(1000000000))));
+        }
         ctl_watch_free(watch);
         ctl_answer_free(r);
         if (s->interrupted)

@@ -10,8 +10,17 @@
 
 struct ctl_session;
 
-/* Dies when no lease is granted. SIGINT and SIGTERM are noted from here on. */
-struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s);
+#define CTL_WAIT_FOREVER INT64_C(-1)
+
+/* Dies when no lease is granted. SIGINT and SIGTERM are noted from here on. Unless ctl_session_enter
+ * has succeeded within `wait_ns`, the program ends with CTL_EXIT_LOCK_TIMEOUT. With 0 it waits for no
+ * other client, and for the cluster as other commands do. */
+struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s, int64_t wait_ns);
+/* Revokes the lease only if that takes little time, because the cluster may be unreachable. */
+void ctl_session_abandon(struct ctl_session *s);
+uint64_t ctl_session_ttl_ns(const struct ctl_session *s); /* as granted */
+/* The lease cannot expire before this time of ctl_lease_clock_ns. */
+uint64_t ctl_session_valid_until_ns(const struct ctl_session *s);
 /* Revokes the lease. False: the session had been lost. */
 bool ctl_session_free(struct ctl_session *s);
 /* Has this line printed to stderr as soon as the session is lost. Borrowed; NULL: none. */

@@ -38,6 +38,8 @@ void print_delete(const struct ctl *c, const Etcdserverpb__DeleteRangeResponse *
 void print_txn(const struct ctl *c, const Etcdserverpb__TxnResponse *r);
 void print_watch(const struct ctl *c, const Etcdserverpb__WatchResponse *r);
 
+/* One row of a table in the simple format. */
+void print_row(char *const *cells, size_t columns);
 /* A table of `columns` columns in ASCII: headers centred, cells right-aligned. cells: row by row.
  */
 void print_table(const char *const *headers, size_t columns, char *const *cells, size_t rows);

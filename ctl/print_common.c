@@ -108,6 +108,12 @@ void print_bytes(const struct ctl *c, ProtobufCBinaryData data)
 
 /* ---- tables ---- */
 
+void print_row(char *const *cells, size_t columns)
+{
+    for (size_t i = 0; i < columns; i++)
+        printf("%s%s", cells[i], i + 1 < columns ? ", " : "\n");
+}
+
 static void table_rule(const size_t *widths, size_t columns)
 {
     for (size_t i = 0; i < columns; i++) {

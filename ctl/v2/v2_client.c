@@ -3,6 +3,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -237,14 +238,24 @@ static int send_to(struct v2_client *client, struct endpoint *e, const struct v2
 }
 
 /* A server that cannot answer for the cluster: another one may. */
-static char *server_failure(const struct endpoint *e, int status)
+static char *server_failure(const struct endpoint *e, const struct v2_answer *answer)
 {
-    if (status / 100 != 5)
+    json_auto_t *body = NULL;
+    const char *message;
+
+    if (answer->status / 100 != 5)
         return NULL;
-    if (status == 500 || status == 503)
+    /* A proxy says why it has no member. */
+    if (answer->status == 502 || answer->status == 503)
+        body = json_loadb((const char *)answer->body.data, answer->body.len, 0, NULL);
+    message = json_string_value(json_object_get(body, "message"));
+    if (message != NULL && json_object_get(body, "errorCode") == NULL)
+        return xasprintf("client: etcd member %s returns server error [%s]: %s", e->url,
+                         http_status_text(answer->status), message);
+    if (answer->status == 500 || answer->status == 503)
         return xasprintf("client: etcd member %s has no leader", e->url);
     return xasprintf("client: etcd member %s returns server error [%s]", e->url,
-                     http_status_text(status));
+                     http_status_text(answer->status));
 }
 
 static void cluster_error(struct v2_error *ret, struct buf *text, struct buf *detail)
@@ -270,7 +281,7 @@ int v2_client_ask(struct v2_client *client, const struct v2_request *request, st
         struct v2_failure failure = {0};
 
         if (send_to(client, e, request, ret, &failure) == 0) {
-            failure.text = request->any ? NULL : server_failure(e, ret->status);
+            failure.text = request->any ? NULL : server_failure(e, ret);
             if (failure.text == NULL) {
                 client->first = at;
                 buf_fini(&text);

@@ -76,8 +76,9 @@ struct grpc_rpc {
     bool stream, finished, require_leader, answered, had_token;
     bool has_sent_more; /* `requests` no longer holds all of them */
     unsigned logins;
-    int code;         /* decided before the stream closed; -1: not yet */
-    size_t too_large; /* the answer, if that was the reason */
+    char *last_refusal; /* why a proxy could not serve an earlier attempt */
+    int code;           /* decided before the stream closed; -1: not yet */
+    size_t too_large;   /* the answer, if that was the reason */
 };
 
 /* ---- errors ---- */
@@ -367,6 +368,7 @@ static void call_destroy(struct grpc_rpc *call)
     }
     buf_fini(&call->requests);
     buf_fini(&call->answer);
+    free(call->last_refusal);
     free(call);
 }
 
@@ -384,7 +386,10 @@ static void call_done(struct grpc_rpc *call, int code, const char *message)
 
     if (code == 0 && is_over(call))
         code = GRPC_DEADLINE_EXCEEDED;
-    text = code != 0 ? grpc_error_text(code, message) : xstrdup("");
+    if (code == GRPC_DEADLINE_EXCEEDED && call->last_refusal != NULL)
+        text = xasprintf("context deadline exceeded: %s", call->last_refusal);
+    else
+        text = code != 0 ? grpc_error_text(code, message) : xstrdup("");
     call_destroy(call);
     if (handler != NULL && handler->on_done != NULL)
         handler->on_done(user, code, text);
@@ -492,6 +497,13 @@ static void on_retry(void *user)
     calls_start(call->channel);
 }
 
+/* The errors of etcd's own list are left out, as etcdctl reports only the deadline for them. */
+static void note_refusal(struct grpc_rpc *call, const char *message)
+{
+    free(call->last_refusal);
+    call->last_refusal = message != NULL ? xstrdup(message) : NULL;
+}
+
 static void call_again(struct grpc_rpc *call)
 {
     buf_clear(&call->answer);
@@ -566,6 +578,7 @@ static void on_http_closed(void *user, struct http_call *http, int error)
     else
         may_retry = code == GRPC_UNAVAILABLE && reads;
     if (may_retry && !call->stream && !call->answered) {
+        note_refusal(call, outcome < 0 && error == 0 ? message : NULL);
         call_again(call);
         return;
     }

@@ -1,0 +1,137 @@
+"""`conclavectl lock` with a time limit, and with a command that must not outlive the lock."""
+
+import contextlib
+import os
+import pty
+import select
+import signal
+import subprocess
+import time
+
+from commands import command_line, ctl, must, refused
+
+from lib import Cluster, expect, pb, throughout, until
+
+# The leader notes SIGTERM and goes on, and its child ignores it: only SIGKILL for the group ends both.
+STUBBORN = "(trap '' TERM; exec sleep 300) & trap 'echo TERM' TERM; echo $$ $!; while :; do wait; done"
+
+
+def is_alive(pid):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/stat", encoding="ascii") as stat:
+        return stat.read().rpartition(")")[2].split()[0] != "Z"
+    return False
+
+
+@contextlib.contextmanager
+def holder(member, *flags, script=STUBBORN):
+    """Yields conclavectl, and the processes that the script has named in its first line."""
+    with subprocess.Popen(command_line(member, "lock", *flags, "l", "--", "sh", "-c", script), text=True,
+                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        pids = [int(word) for word in process.stdout.readline().split()]
+        try:
+            expect("the command has started", pids)
+            yield process, pids
+        finally:
+            process.kill()
+            for pid in filter(is_alive, pids):
+                os.kill(pid, signal.SIGKILL)
+
+
+def expect_stopped(process, pids, reason):
+    output, errors = process.communicate(timeout=60)
+    expect(f"the exit status, with {errors}", process.returncode, 76)
+    expect(f"{errors!r} has the reason", reason in errors)
+    until("the whole group has ended", lambda: not any(map(is_alive, pids)))
+    return output
+
+
+def leases(member):
+    return must(member, "lease", "list").split()[3:]
+
+
+def test_wait_timeout():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        expect("a free lock", must(member, "lock", "--wait-timeout=0s", "--command-timeout=60s", "l", "echo", "in"), "in\n")
+        with holder(member, "--ttl=60", script="echo $$; exec sleep 300") as (_, pids):
+            for limit in (0, 1):
+                start = time.monotonic()
+                done = ctl(member, "lock", f"--wait-timeout={limit}s", "l", "echo", "in")
+                refused(done, 75, "not acquired in time")
+                expect("it has waited, and has run nothing", (time.monotonic() - start >= limit, done.stdout), (True, b""))
+            until("the waiters have left", lambda: len(leases(member)) == 1)
+            with subprocess.Popen(command_line(member, "lock", "--wait-timeout=60s", "l", "true")) as waiter:
+                until("it queues", lambda: len(must(member, "get", "--prefix", "--keys-only", "l/").split()) == 2)
+                os.kill(pids[0], signal.SIGKILL)
+                expect("a waiter that gets the lock in time", waiter.wait(60), 0)
+        expect("the limit is not the command's", must(member, "lock", "--wait-timeout=2s", "l", "sleep", "2.5"), "")
+        member.freeze()
+        for login in ([], ["--user=a:b"]):
+            refused(ctl(member, *login, "lock", "--wait-timeout=300ms", "l", "true"), 75, "deadline exceeded")
+        member.thaw()
+        for words in (["--wait-timeout=-1s"], ["--stop-on-loss"], ["--stop-grace=1s", "true"],
+                      ["--stop-on-loss", "--stop-grace=6s", "true"]):
+            refused(ctl(member, "lock", "l", *words), 128, "--")
+
+
+def test_stops_when_taken_away():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        for take in (lambda: ["del", "--prefix", "l/"], lambda: ["lease", "revoke", *leases(member)]):
+            with holder(member, "--stop-on-loss", "--ttl=600", "--stop-grace=1s") as (process, pids):
+                must(member, *take())
+                expect("SIGTERM came first", expect_stopped(process, pids, "was deleted"), "TERM\n")
+            until("the lease is gone", lambda: not leases(member))
+        with holder(member, "--stop-on-loss", "--ttl=600", script="echo $$; exec sleep 300") as (process, pids):
+            process.send_signal(signal.SIGSTOP)
+            member.stop()
+            member.start()
+            member.wait_healthy()
+            with member.client() as client:
+                must(member, "del", "--prefix", "l/")
+                client.call("KV/Compact", pb.CompactionRequest(revision=client.put("k", "v").header.revision))
+            process.send_signal(signal.SIGCONT)
+            expect_stopped(process, pids, "was deleted")
+        with holder(member, "--ttl=2") as (process, pids):
+            must(member, "lease", "revoke", *leases(member))
+            expect("the default reports the loss", "session expired" in process.stderr.readline())
+            throughout("the default leaves the command running", lambda: all(map(is_alive, pids)), 1)
+
+
+def test_stops_before_the_next_holder():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        with holder(member, "--stop-on-loss", "--ttl=4") as (process, pids):
+            throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 4.5)
+            member.freeze()
+            expect_stopped(process, pids, "not renewed in time")
+            member.thaw()
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            with holder(member, "--stop-on-loss", "--ttl=3") as (process, pids):
+                process.send_signal(number)
+                states = must(member, "lock", "l", "--", "sh", "-c", f"ps -o stat= -p {pids[0]},{pids[1]}; true")
+                expect("what the next holder finds running", [s for s in states.split() if s[0] != "Z"], [])
+                if number == signal.SIGSTOP:
+                    process.send_signal(signal.SIGCONT)
+                    expect_stopped(process, pids, "not renewed in time")
+
+
+def test_signals_status_and_terminal():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        refused(ctl(member, "lock", "--stop-on-loss", "l", "--", "sh", "-c", "exit 7"), 7, "exit status 7")
+        refused(ctl(member, "lock", "--stop-on-loss", "l", "no-such-program"), 1, "not found")
+        with holder(member, "--stop-on-loss", script="echo $$; exec sleep 300") as (process, _):
+            process.terminate()
+            expect("a forwarded signal", process.wait(60), 128 + signal.SIGTERM)
+        expect("the leases that are left", leases(member), [])
+
+        terminal, device = pty.openpty()
+        line = command_line(member, "lock", "--stop-on-loss", "l", "--", "sh", "-c", "read a; echo got-$a")
+        os.write(terminal, b"one\ntwo\n")
+        subprocess.run(["setsid", "--ctty", "--wait", "sh", "-c", '"$@" && read b && echo got-$b', "sh", *line],
+                       stdin=device, stdout=device, timeout=60, check=True)
+        screen = b""
+        while b"got-two" not in screen and select.select([terminal], [], [], 30)[0]:
+            screen += os.read(terminal, 1000)
+        expect("the command and then its caller read the terminal", screen.split()[-2:], [b"got-one", b"got-two"])
