@@ -1,3 +1,4 @@
+#include <string.h>
 #include "lib/audit/target.h"
 #include "lib/daemon/daemon.h"
 #include "lib/util/xmalloc.h"
@@ -7,7 +8,7 @@ static char *cluster_list_dir(const void *conf)
 {
     const struct proxyd_conf *c = conf;
 
-    return xasprintf("%s/proxy", c->data_dir);
+    return strcmp(c->remember, "nothing") != 0 ? xasprintf("%s/proxy", c->data_dir) : NULL;
 }
 
 static const char *audit_file(const void *conf)

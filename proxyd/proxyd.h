@@ -31,6 +31,7 @@ struct proxyd_conf {
     char *peer_urls;    /* of the member that the spare would be */
     char *cluster_name; /* that the spare is meant for; "": any */
     char *srv_domain;   /* whose SRV records named the members; "": none */
+    char *remember;     /* cluster, members or nothing */
     char *namespace;    /* in front of all keys of clients (namespace.h) */
     /* what MemberList tells instead of the members, ""; where this proxy is registered (registration.h), "" */
     char *advertise, *resolver_prefix;

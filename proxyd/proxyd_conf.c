@@ -18,6 +18,7 @@ const struct conf_field proxyd_conf_fields[] = {
     {FIELD("initial-advertise-peer-urls", CONF_STRING, peer_urls)},
     {FIELD("proxy-endpoints", CONF_STRING, endpoints)},
     {FIELD("proxy-insecure-skip-tls-verify", CONF_BOOL, skip_verify)},
+    {FIELD("proxy-remember", CONF_STRING, remember)},
     {FIELD("proxy-namespace", CONF_STRING, namespace)},
     {FIELD("proxy-advertise-client-url", CONF_STRING, advertise)},
     {FIELD("proxy-resolver-prefix", CONF_STRING, resolver_prefix)},

@@ -236,6 +236,11 @@ static int open_for_proxy(struct datadir *d, char **ret_why)
     return r == 0 ? open_lock(d, ret_why) : r;
 }
 
+void datadir_init_absent(struct datadir *d)
+{
+    *d = (struct datadir){.lock_fd = -1, .file_fd = -1, .dir_fd = -1, .wal_fd = -1};
+}
+
 int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why)
 {
@@ -324,7 +329,7 @@ int datadir_try_lock(struct datadir *d, pid_t *ret_holder)
     CLEANUP(freep) char *pid = NULL;
     int r;
 
-    if (flock(d->lock_fd, LOCK_EX | LOCK_NB) == 0)
+    if (d->path == NULL || flock(d->lock_fd, LOCK_EX | LOCK_NB) == 0)
         return 0;
     r = -errno;
     pid = note_value(d, "pid");
@@ -414,5 +419,5 @@ void datadir_close(struct datadir *d)
         close(d->wal_fd);
     free(d->path);
     free(d->wal_path);
-    *d = (struct datadir){.lock_fd = -1, .file_fd = -1, .dir_fd = -1, .wal_fd = -1};
+    datadir_init_absent(d);
 }

@@ -45,6 +45,8 @@ enum datadir_use { DATADIR_UNUSED, DATADIR_MEMBER, DATADIR_PROXY, DATADIR_BOTH }
  * are logged. wal_dir "": inside. */
 int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why);
+/* For a proxy that keeps nothing on disk: `path` is NULL, and there is nothing to lock or to note. */
+void datadir_init_absent(struct datadir *d);
 enum datadir_use datadir_use_of(const char *path);
 bool datadir_is_foreign(
     const char *path); /* it has files, and is neither a member's nor a proxy's */

@@ -226,6 +226,11 @@ static int check_birth(struct settings *s, const struct datadir *d, bool ask)
     return -EINVAL;
 }
 
+static bool is_stateless(const struct settings *s)
+{
+    return strcmp(settings_text(s, "proxy-remember"), "nothing") == 0;
+}
+
 /* As etcd: a directory with a member in it starts as one, and one of a proxy as that. */
 static void choose_mode(struct settings *s)
 {
@@ -256,8 +261,9 @@ static enum host_role first_role(const struct settings *s, const struct datadir 
 {
     if (!daemons_are_proxy(s))
         return ROLE_MEMBER;
-    return datadir_use_of(d->path) == DATADIR_BOTH && datadir_has_log(d) ? ROLE_LEARNER
-                                                                         : ROLE_PROXY;
+    return d->path != NULL && datadir_use_of(d->path) == DATADIR_BOTH && datadir_has_log(d)
+               ? ROLE_LEARNER
+               : ROLE_PROXY;
 }
 
 static struct supervisor_end serve(struct settings *s, struct datadir *d,
@@ -395,7 +401,8 @@ int main(int argc, char **argv, char **env)
     signal(SIGPIPE, SIG_IGN);
     raise_descriptor_limit();
     log_notices(&s);
-    choose_mode(&s);
+    if (!is_stateless(&s))
+        choose_mode(&s);
     log_settings(&s, use_wanted(&s) == DATADIR_PROXY);
     if (audit_log_check(&s, &why) < 0 ||
         (use_wanted(&s) != DATADIR_PROXY && volumes_check(&s, &why) < 0)) {
@@ -406,8 +413,10 @@ int main(int argc, char **argv, char **env)
         goto fail_settings;
 again:
     for_proxy = daemons_are_proxy(&s);
-    r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
-                     use_wanted(&s), &why);
+    datadir_init_absent(&datadir);
+    if (!is_stateless(&s))
+        r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
+                         use_wanted(&s), &why);
     if (r < 0) {
         log_refusal(why);
         goto fail;
@@ -439,7 +448,7 @@ again:
         log_refusal(why);
         goto fail_sockets;
     }
-    if ((errno = -datadir_note(&datadir)) != 0)
+    if (datadir.path != NULL && (errno = -datadir_note(&datadir)) != 0)
         log_error("cannot write %s/lock: %s", datadir.path, strerror(errno));
     else
         end = serve(&s, &datadir, &listeners, &rundir, &programs, argc, argv, env);

@@ -61,8 +61,8 @@ const struct setting_def setting_defs[] = {
      .series = "2.3-", .group = "Member",
      .help = "Obsolete WAL segments are deleted automatically."},
     {.name = "quota-backend-bytes", .type = SETTING_INT, .def = "0", .daemons = FOR_STORED,
-     .series = "3.0-", .group = "Member",
-     .help = "Storage quota in bytes; exceeding it raises the NOSPACE alarm. 0 means 2 GiB, and a "
+     .is_size = true, .series = "3.0-", .group = "Member",
+     .help = "Storage quota, such as 8GiB; exceeding it raises the NOSPACE alarm. 0 means 2 GiB, and a "
              "negative value disables the quota.", .zero_means = "2147483648"},
     {.name = "backend-batch-interval", .type = SETTING_DURATION, .def = "0s",
      .effect = SETTING_MEANINGLESS, .series = "3.4-", .group = "Member",
@@ -75,7 +75,7 @@ const struct setting_def setting_defs[] = {
      .series = "3.3-", .group = "Member",
      .help = "Maximum number of operations in a transaction; at least 1.", .in_sample = true},
     {.name = "max-request-bytes", .type = SETTING_UINT, .def = "1572864", .daemons = FOR_ALL,
-     .series = "3.2-", .group = "Member",
+     .is_size = true, .series = "3.2-", .group = "Member",
      .help = "Maximum size of a client request in bytes, from 1 to 33554432.", .in_sample = true},
     {.name = "max-concurrent-streams", .type = SETTING_UINT32, .def = "4294967295",
      .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "3.4-", .group = "Member",
@@ -427,6 +427,10 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_PROXYD, .series = "", .group = "Proxy",
      .help = "Make serializable reads monotonic: none is older than an earlier response of this "
              "proxy."},
+    {.name = "proxy-remember", .type = SETTING_ENUM, .def = "cluster", .daemons = FOR_PROXYD,
+     .values = "cluster,members,nothing", .series = "", .group = "Proxy",
+     .help = "What a proxy keeps for its next start: cluster (the member list and the cluster ID), "
+             "members (the default without data-dir), or nothing (needs proxy-endpoints)."},
     {.name = "proxy-namespace", .type = SETTING_STRING, .daemons = FOR_PROXYD, .series = "",
      .group = "Proxy",
      .help = "Prefix that is added to every v3 key and hidden from clients. The v2 API is "
@@ -649,7 +653,7 @@ const struct setting_def setting_defs[] = {
      .help = "Separate URLs for the web console, which ask for no client certificate. If empty, "
              "the console is on the client port."},
     {.name = "value-cache-bytes", .type = SETTING_UINT, .def = "33554432", .daemons = FOR_STORED,
-     .series = "", .group = "Conclave",
+     .is_size = true, .series = "", .group = "Conclave",
      .help = "Size of the in-memory cache of key-value records, in bytes.", .in_sample = true},
     {.name = "checkpoint-interval", .type = SETTING_DURATION, .def = "5m0s",
      .daemons = FOR_STORED, .reloadable = true, .series = "", .group = "Conclave",
@@ -676,7 +680,7 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "", .group = "Conclave",
      .help = "Maximum number of client connections of a proxy, or of each gatewayd of a member."},
     {.name = "response-budget-bytes", .type = SETTING_UINT, .def = "134217728",
-     .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "", .group = "Conclave",
+     .is_size = true, .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "", .group = "Conclave",
      .help = "Memory for responses that clients have not read yet, in bytes; at least 8 MiB. When "
              "it is exhausted, large reads wait and the responses of stalled clients are dropped."},
     {.name = "read-stall-timeout", .type = SETTING_DURATION, .def = "30s",

@@ -47,6 +47,7 @@ struct setting_def {
     enum setting_effect effect;
     unsigned int daemons;
     bool reloadable;
+    bool is_size;           /* a number of bytes, which may have a unit */
     bool zero_is_default;   /* the value 0 stands for the default */
     const char *zero_means; /* or for this value, where 0 is the default */
     bool in_sample;         /* conf/conclave.conf.yml shows it */

@@ -56,7 +56,7 @@ void attempts_next(struct attempts *a)
     } else if (a->tried != 0) {
         attempts_fail(a, 502, "httpproxy: unable to get response from any endpoint");
     } else {
-        attempts_fail(a, 503, "httpproxy: zero endpoints currently available");
+        attempts_fail(a, 503, members_unavailable_text(a->p->members));
     }
 }
 

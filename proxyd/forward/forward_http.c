@@ -10,6 +10,7 @@
 
 #include "lib/api/errors.h"
 #include "lib/http/http_path.h"
+#include "lib/util/go_text.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/forward/forward_headers.h"
 #include "proxyd/forward/v2_position.h"
@@ -46,7 +47,9 @@ static void fail(struct attempts *a, int status, const char *text)
         http_req_reset(f->req, HTTP_RESET_INTERNAL_ERROR);
         return;
     }
-    buf_appendf(&body, "{\"message\":\"%s\"}", text);
+    buf_appendf(&body, "{\"message\":");
+    go_text_json(&body, bytes_str(text));
+    buf_append_u8(&body, '}');
     server_respond(f->req, status, "application/json", buf_bytes(&body));
 }
 

@@ -133,7 +133,7 @@ static void ask(void *user)
     if ((is_hopeless && c->call->method->type != GRPC_BIDI_STREAM) ||
         loop_now_ms(c->p->loop) >= c->give_up_ms) {
         status_count_dropped(c->p, c->call->request, DROP_NO_ENDPOINT);
-        server_call_end(c->call, GRPC_UNAVAILABLE, "httpproxy: zero endpoints currently available");
+        server_call_end(c->call, GRPC_UNAVAILABLE, members_unavailable_text(m));
     } else {
         loop_timer_start(c->timer, PAUSE_MS, 0);
     }

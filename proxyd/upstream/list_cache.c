@@ -25,6 +25,11 @@ static bool has_endpoints(const struct list_cache *c)
     return *c->conf->endpoints != '\0';
 }
 
+static bool remembers(const struct list_cache *c, const char *what)
+{
+    return c->conf->remember != NULL && strcmp(c->conf->remember, what) == 0;
+}
+
 /* initial-cluster is empty when discovery is skipped. When only the data directory makes this a proxy,
  * it has its default, which names this host alone. */
 static bool names_no_cluster(const struct list_cache *c, const struct cluster_origin *saved)
@@ -89,11 +94,15 @@ void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxy
         cluster_list_from_setting(conf->initial_cluster, &c->configured);
     c->origin = (struct cluster_origin){url_list_join(&c->configured),
                                         xstrdup(conf->initial_cluster_token)};
-    r = cluster_list_load(conf->data_dir, &c->list, &saved);
+    r = remembers(c, "nothing") ? -ENOENT : cluster_list_load(conf->data_dir, &c->list, &saved);
     if (r == 0)
         choose(c, &saved);
     else if (r != -ENOENT)
         log_warn("%s/proxy/cluster cannot be read; using the configured members", conf->data_dir);
+    if (remembers(c, "members")) {
+        c->list.cluster_id = c->list.left_incarnation = 0;
+        c->list.incarnation = (struct incarnation){0};
+    }
     if (conf->sync_ns == 0)
         url_list_fini(&c->list.clients);
     if (has_endpoints(c))
@@ -145,8 +154,11 @@ static void write_next(void *arg)
  * is served, unless an earlier write is under way: the disk may then hang. */
 static void save(struct list_cache *c, bool has_new_pin)
 {
-    CLEANUP(freep) char *text = cluster_list_format(&c->list, &c->origin);
+    CLEANUP(freep) char *text = NULL;
 
+    if (remembers(c, "nothing"))
+        return;
+    text = cluster_list_format(&c->list, &c->origin);
     if (text == NULL) {
         log_failure(c->conf->data_dir, -ENOMEM);
     } else if (c->writer != NULL) {

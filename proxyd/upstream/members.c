@@ -164,7 +164,7 @@ static void update_pin(struct members *m)
 static void log_foreign(const struct members *m, struct endpoint *e)
 {
     uint64_t id = e->identity.cluster_id;
-    CLEANUP(freep) char *dir = NULL;
+    CLEANUP(freep) char *dir = NULL, *advice = NULL;
 
     if (!e->is_up || m->pin.cluster_id == 0 || e->is_logged_as_foreign)
         return;
@@ -187,10 +187,13 @@ static void log_foreign(const struct members *m, struct endpoint *e)
     }
     e->is_logged_as_foreign = true;
     dir = advice_path(m->p->conf->data_dir);
+    advice = strcmp(m->p->conf->remember, "cluster") == 0
+                 ? xasprintf("stop the proxy, run `rm %s/proxy/cluster` and start it again", dir)
+                 : xstrdup("restart the proxy");
     log_warn("refusing the member at %s: it belongs to cluster %" PRIx64
-             ", and this proxy serves cluster %" PRIx64 ". If the cluster was replaced on purpose, "
-             "stop the proxy, run `rm %s/proxy/cluster` and start it again",
-             e->url.text, id, m->pin.cluster_id, dir);
+             ", and this proxy serves cluster %" PRIx64
+             ". If the cluster was replaced on purpose, %s",
+             e->url.text, id, m->pin.cluster_id, advice);
 }
 
 /* A learner refuses most requests, so it gets them only if no other member is known. */
@@ -462,7 +465,7 @@ bool members_may_connect(const struct members *m)
             (e->lost_ns != 0 && loop_clock_ns() - e->lost_ns < OUTAGE_NS))
             return true;
     }
-    return !m->has_list;
+    return !m->has_list && (m->poll == NULL || !peer_poll_is_refused(m->poll));
 }
 
 unsigned int endpoint_number(const struct endpoint *e)
@@ -567,5 +570,6 @@ void members_free(struct members *m)
     tls_context_free(m->peer_tls);
     list_cache_fini(&m->cache);
     free(m->status);
+    buf_fini(&m->unavailable_text);
     free(m);
 }

@@ -31,6 +31,7 @@ struct members {
     unsigned int outage_ticks; /* for how long no member has served */
     struct log_pace outage_pace;
     bool is_outage_logged;
+    struct buf unavailable_text;
     char *status; /* as the supervisor has it */
 };
 

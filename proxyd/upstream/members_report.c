@@ -20,6 +20,7 @@ enum {
     OUTAGE_TICKS = 3, /* a start or an election takes less */
     OUTAGE_LOG_MS = 30000,
     STATUS_CAUSE_BYTES = 160,
+    CLIENT_TEXT_BYTES_MAX = 1024, /* it travels in a header field */
 };
 
 struct counts {
@@ -46,25 +47,54 @@ static struct counts count(const struct members *m)
     return c;
 }
 
-/* Each cause starts with "; ". */
-static void put_causes(const struct members *m, struct buf *out)
+static char *cause_of(const struct members *m, const struct endpoint *e)
+{
+    if (e->is_up && e->is_wiped)
+        return xstrdup("has bootstrapped again with an empty store");
+    if (is_foreign(m, e) && e->identity.cluster_id == m->pin.cluster_id)
+        return xstrdup("is in another incarnation");
+    if (is_foreign(m, e))
+        return xasprintf("belongs to cluster %" PRIx64 ", not %" PRIx64, e->identity.cluster_id,
+                         m->pin.cluster_id);
+    if (e->is_up)
+        return xstrdup(fitness_text(e->fitness));
+    return xstrdup(e->error != NULL ? e->error : fitness_text(FITNESS_UNKNOWN));
+}
+
+static void each_cause(const struct members *m, peer_poll_cause_cb put, struct buf *out)
 {
     FOR_EACH_ENDPOINT(e, m) {
-        buf_appendf(out, "; %s: ", e->url.text);
-        if (e->is_up && e->is_wiped)
-            buf_appendf(out, "has bootstrapped again with an empty store");
-        else if (is_foreign(m, e) && e->identity.cluster_id == m->pin.cluster_id)
-            buf_appendf(out, "is in another incarnation");
-        else if (is_foreign(m, e))
-            buf_appendf(out, "belongs to cluster %" PRIx64 ", not %" PRIx64, e->identity.cluster_id,
-                        m->pin.cluster_id);
-        else if (e->is_up)
-            buf_appendf(out, "%s", fitness_text(e->fitness));
-        else
-            buf_appendf(out, "%s", e->error != NULL ? e->error : fitness_text(FITNESS_UNKNOWN));
+        CLEANUP(freep) char *cause = cause_of(m, e);
+
+        put(out, false, e->url.text, cause);
     }
     if (m->poll != NULL)
-        peer_poll_put_errors(m->poll, out);
+        peer_poll_each_error(m->poll, put, out);
+}
+
+static void put_for_operator(struct buf *out, bool is_peer, const char *url, const char *cause)
+{
+    buf_appendf(out, "; %s%s: %s", is_peer ? "peer " : "", url, cause);
+}
+
+static void put_for_client(struct buf *out, bool is_peer, const char *url, const char *cause)
+{
+    CLEANUP(freep) char *text = xasprintf("; %s: %s", is_peer ? "peer" : "member", cause);
+    size_t len = strlen(text);
+
+    if (out->len + len <= CLIENT_TEXT_BYTES_MAX && memmem(out->data, out->len, text, len) == NULL)
+        buf_append(out, text, len);
+}
+
+const char *members_unavailable_text(struct members *m)
+{
+    struct buf *text = &m->unavailable_text;
+
+    buf_clear(text);
+    buf_appendf(text, "httpproxy: zero endpoints currently available");
+    each_cause(m, put_for_client, text);
+    buf_append_u8(text, '\0');
+    return (const char *)text->data;
 }
 
 static void set_status(struct members *m, char *status)
@@ -80,7 +110,7 @@ static void report_outage(struct members *m)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     buf_appendf(&text, "no member is available");
-    put_causes(m, &text);
+    each_cause(m, put_for_operator, &text);
     set_status(m, xstrndup((const char *)text.data, MIN(text.len, (size_t)STATUS_CAUSE_BYTES)));
     if (!log_pace_every(&m->outage_pace, OUTAGE_LOG_MS, loop_now_ms(m->p->loop), NULL))
         return;

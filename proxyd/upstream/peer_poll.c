@@ -33,10 +33,11 @@ struct peer {
     uint64_t cluster_id; /* 0: it did not respond */
     char *error;
     bool is_other_incarnation;
+    bool was_reached; /* so its error is no outage that a client could wait out */
 };
 
 struct request {
-    bool is_active, has_result;
+    bool is_active, has_result, was_reached;
     size_t peer;
     struct url url;
     struct lookup *lookup;
@@ -139,7 +140,8 @@ static void set_result(struct peer_poll *poll, uint64_t cluster_id, char *error)
     }
     q->has_result = true;
     free(poll->peers[q->peer].error);
-    poll->peers[q->peer] = (struct peer){.cluster_id = cluster_id, .error = error};
+    poll->peers[q->peer] =
+        (struct peer){.cluster_id = cluster_id, .error = error, .was_reached = q->was_reached};
 }
 
 static void end_request(struct peer_poll *poll, const char *why)
@@ -293,11 +295,13 @@ static void on_closed(void *user, struct http_call *call, int error)
 
     if (error != 0 || poll->request.has_result)
         return; /* on_disconnected has the cause */
+    poll->request.was_reached = true;
     if (http_call_status(call) != 200) {
         set_result(poll, 0,
                    xasprintf("HTTP status %d; is it a peer URL? Is its scheme %s?",
                              http_call_status(call), poll->request.url.scheme));
     } else if (cluster_list_parse(buf_bytes(&poll->request.response), &list) != 0) {
+        poll->request.was_reached = false; /* It is starting. */
         set_result(poll, 0, xstrdup("it knows no client URL of a member yet"));
     } else {
         list.cluster_id = cluster_list_id(http_call_header(call, "x-etcd-cluster-id"));
@@ -321,6 +325,7 @@ static void on_disconnected(void *user, struct http_client *client, int error)
     struct peer_poll *poll = user;
     CLEANUP(freep) char *why = dial_error(client, error, &poll->request.url, true);
 
+    poll->request.was_reached |= *http_client_tls_error(client) != '\0' || error == -EPROTO;
     request_over(poll, why);
 }
 
@@ -398,11 +403,23 @@ void peer_poll_soon(struct peer_poll *poll)
     poll->asks_soon = true;
 }
 
-void peer_poll_put_errors(const struct peer_poll *poll, struct buf *out)
+void peer_poll_each_error(const struct peer_poll *poll, peer_poll_cause_cb put, struct buf *out)
 {
     for (size_t i = 0; i < poll->urls.count; i++)
         if (poll->peers[i].error != NULL)
-            buf_appendf(out, "; peer %s: %s", poll->urls.items[i], poll->peers[i].error);
+            put(out, true, poll->urls.items[i], poll->peers[i].error);
+}
+
+bool peer_poll_is_refused(const struct peer_poll *poll)
+{
+    bool any = false;
+
+    for (size_t i = 0; i < poll->listed.count; i++) {
+        if (poll->peers[i].error == NULL)
+            return false;
+        any |= poll->peers[i].was_reached;
+    }
+    return any;
 }
 
 struct peer_poll *peer_poll_new(const struct peer_poll_args *args, const struct url_list *peers)

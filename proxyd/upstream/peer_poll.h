@@ -33,7 +33,11 @@ struct peer_poll *peer_poll_new(const struct peer_poll_args *args, const struct 
 void peer_poll_free(struct peer_poll *poll); /* NULL is fine */
 /* A member that fails may have moved, or another one may have taken its place. */
 void peer_poll_soon(struct peer_poll *poll);
-/* Appends "; URL: cause" for each peer whose last request failed. */
-void peer_poll_put_errors(const struct peer_poll *poll, struct buf *out);
+typedef void (*peer_poll_cause_cb)(struct buf *out, bool is_peer, const char *url,
+                                   const char *cause);
+/* Calls `put` for each peer whose last request failed. */
+void peer_poll_each_error(const struct peer_poll *poll, peer_poll_cause_cb put, struct buf *out);
+/* All listed peers have failed, and one of them not for an outage: it is of another cluster, say. */
+bool peer_poll_is_refused(const struct peer_poll *poll);
 
 #endif

@@ -289,8 +289,12 @@ static void add_settings(struct line *l, const struct ctl_args *args)
         add(l, same[i][1], ctl_args_string(args, same[i][0]));
     for (size_t i = 0; i < ARRAY_LEN(connection); i++)
         add(l, connection[i], ctl_args_flag(args, connection[i])->text);
-    dir = data_dir(args, listen);
-    add(l, "data-dir", dir);
+    if (!ctl_args_given(args, "data-dir"))
+        add(l, "proxy-remember", "nothing");
+    if (ctl_args_given(args, "data-dir") || auto_tls) { /* As etcd, it keeps that certificate. */
+        dir = data_dir(args, listen);
+        add(l, "data-dir", dir);
+    }
     if (given(args, "resolver-prefix")) {
         CLEANUP(freep) char *ttl = xasprintf("%" PRId64, ctl_args_int(args, "resolver-ttl"));
 

@@ -13,6 +13,7 @@
 #include <string.h>
 #include <strings.h>
 #include "lib/conf/conf.h"
+#include "lib/conf/size.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
 #include "lib/util/mask.h"
@@ -258,6 +259,16 @@ static int check_gates(const char *text, char **ret_why)
     return 0;
 }
 
+/* Also one that is out of range. */
+static bool is_plain_number(const char *text)
+{
+    int64_t i;
+    uint64_t u;
+
+    return conf_parse_i64(text, &i) == 0 || conf_parse_u64(text, &u) == 0 ||
+           (*text != '\0' && text[strspn(text, "0123456789")] == '\0');
+}
+
 /* Normal form of `text` as a value of `d`; free(). */
 static int normalise(const struct setting_def *d, const char *text, char **ret_normal,
                      char **ret_why)
@@ -272,6 +283,14 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
         return say(ret_why, "value is longer than 64 KiB");
     if (strpbrk(text, "\r\n") != NULL)
         return say(ret_why, "value must be one line");
+    if (d->is_size && !is_plain_number(text)) {
+        const char *why = size_parse(text, &i);
+
+        if (why != NULL)
+            return say(ret_why, why);
+        *ret_normal = xasprintf("%" PRId64, i);
+        return 0;
+    }
     switch (d->type) {
     case SETTING_BOOL:
         if (conf_parse_bool(text, &b) < 0)
@@ -281,7 +300,9 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
     case SETTING_UINT:
     case SETTING_UINT32:
         if (conf_parse_u64(text, &u) < 0)
-            return say_number(ret_why, text, "a number of 0 or more, without a unit");
+            return say_number(ret_why, text,
+                              d->is_size ? "a size of 0 or more"
+                                         : "a number of 0 or more, without a unit");
         if (d->type == SETTING_UINT32 && u > UINT32_MAX)
             return say(ret_why, "value out of range");
         *ret_normal = xasprintf("%" PRIu64, u);

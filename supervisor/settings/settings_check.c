@@ -152,6 +152,10 @@ static int check_proxy(struct settings *s, struct settings_error *e)
                                      l.items[i].text);
     if (l.count != 0 && strcmp(settings_text(s, "proxy"), "off") == 0)
         settings_notice(s, true, "ignoring proxy-endpoints, which needs --proxy=on");
+    if (strcmp(settings_text(s, "proxy-remember"), "nothing") == 0 &&
+        (l.count == 0 || strcmp(settings_text(s, "proxy"), "off") == 0))
+        return settings_error_at(s, "proxy-remember", e,
+                                 "--proxy-remember=nothing needs --proxy and --proxy-endpoints");
     if (*settings_text(s, "proxy-resolver-prefix") != '\0' &&
         (settings_u64(s, "proxy-resolver-ttl") == 0 ||
          *settings_text(s, "proxy-advertise-client-url") == '\0'))
@@ -434,6 +438,10 @@ static void derive(struct settings *s)
         buf_append_u8(&b, '\0');
         settings_set(s, "initial-cluster", (char *)b.data);
     }
+    /* A directory that nobody has chosen must not tie the next start to a cluster. */
+    if (*settings_text(s, "data-dir") == '\0' && !settings_is_given(s, "proxy-remember") &&
+        !settings_bool(s, "standby"))
+        settings_set(s, "proxy-remember", xstrdup("members"));
     if (*settings_text(s, "data-dir") == '\0')
         settings_set(s, "data-dir", xasprintf("%s.etcd", name));
     settings_derive_tls(s);

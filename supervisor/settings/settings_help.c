@@ -147,6 +147,8 @@ void settings_print_json(const struct settings *s, FILE *out)
 
 static const char *type_name(const struct setting_def *d)
 {
+    if (d->is_size)
+        return "size";
     switch (d->type) {
     case SETTING_BOOL:
         return "bool";

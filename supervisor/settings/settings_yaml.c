@@ -281,6 +281,8 @@ static int value_text(struct yaml_reader *rd, const struct setting_def *d, const
         if ((d->type == SETTING_INT ? conf_parse_i64(text, &i) : conf_parse_u64(text, &u)) == 0)
             break;
         whole = whole_number(text);
+        if (whole == NULL && d->is_size && n->type == YAML_SCALAR_NODE)
+            break;
         if (whole == NULL || (d->type != SETTING_INT && *whole == '-'))
             return fail_type(rd, n, key,
                              d->type == SETTING_INT ? "a number" : "a number of 0 or more");

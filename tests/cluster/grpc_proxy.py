@@ -4,7 +4,6 @@ import base64
 import json
 import os
 import re
-import shutil
 import subprocess
 from threading import Event
 
@@ -332,7 +331,6 @@ def among_names():
                     c.put("a", "1")
                     if f"//n1.example.org:{port}" not in p.log():
                         raise Failure(p.log())
-                shutil.rmtree(f"/tmp/conclave-grpc-proxy-{os.geteuid()}/localhost:{p.address.split(':')[1]}")
     print("2 kinds of records", flush=True)
 
 

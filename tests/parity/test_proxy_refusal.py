@@ -1,0 +1,89 @@
+"""A proxy remembers its cluster only in a directory that it was given, and its clients learn why it refuses members."""
+
+import json
+import os
+import shutil
+
+from commands import ctl, must, refused
+
+from lib import Cluster, error_of, expect, until
+from lib.cluster import Member
+
+
+class Proxy(Member):
+    """It has only the flags that the test names, and runs in its own directory."""
+
+    def __init__(self, cluster, name, *words):
+        super().__init__(cluster, name)
+        cluster.others.append(self)
+        self.client_url = f"http://{self.address}"
+        self.words = [word.format(self.address) for word in words]
+
+    def args(self):
+        return [self.target.program, *self.words]
+
+
+def grpc_proxy(cluster, name, *flags):
+    return Proxy(cluster, name, "grpc-proxy", "start", "--listen-addr={}", "--endpoints", cluster.members[0].client_url, *flags)
+
+
+def local_proxy(cluster, name, *flags):
+    return Proxy(cluster, name, "--proxy=on", "--listen-client-urls=http://{}", *cluster.way(), *flags)
+
+
+def expect_cause(proxy, cause, member):
+    until(lambda: f"{proxy} names the cause in {proxy.http('/v2/keys/a')}", lambda: cause in proxy.http("/v2/keys/a")[1])
+    for path, body in (("/v2/keys/a", None), ("/v3/kv/range", '{"key":"YQ=="}')):
+        status, text = proxy.http(path, body)
+        expect(f"{path}: {text}", (status, cause in json.loads(text)["message"]), (503, True))
+        expect(f"{text} hides the member", member.address not in text and member.peer_url not in text)
+    refused(ctl(proxy, "put", "a", "b"), 1, cause)
+    refused(ctl(proxy, "--command-timeout=2s", "get", "a"), 1, cause)
+    refused(ctl(proxy, "get", "a", api=2), 4, cause)
+
+
+def test_recreated_cluster():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        stateless = grpc_proxy(cluster, "stateless")
+        forgetting = [stateless, local_proxy(cluster, "default")]
+        pinned = [grpc_proxy(cluster, "grpc", "--data-dir=kept"), local_proxy(cluster, "local", "--data-dir=kept")]
+        for proxy in forgetting + pinned:
+            proxy.start()
+        for proxy in forgetting + pinned:
+            proxy.wait_healthy()
+            must(proxy, "put", "a", "b")
+            proxy.stop()
+        expect("the files of a grpc-proxy", os.listdir(stateless.dir), ["log"])
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        member.flags += ["--initial-cluster-token=another"]
+        member.start()
+        member.wait_healthy()
+        for proxy in forgetting + pinned:
+            proxy.start()
+        for proxy in pinned:
+            expect_cause(proxy, f"belongs to cluster {member.status().header.cluster_id:x}", member)
+        with pinned[0].client() as client:
+            error = error_of(client.put, "a", "b")
+            expect(f"{error} names the cause", "belongs to cluster" in str(error))
+        for proxy in forgetting:
+            proxy.wait_healthy()
+            must(proxy, "put", "a", "b")
+
+
+def test_untrusted_certificate():
+    with Cluster(1, tls=True) as cluster:
+        member = cluster.start().members[0]
+        cluster.tls.authority("other")
+        other, ours = cluster.tls.path("other.pem"), cluster.tls.path("ca.pem")
+        proxies = [grpc_proxy(cluster, "grpc", "--cacert", other), local_proxy(cluster, "local", "--peer-trusted-ca-file", other),
+                   grpc_proxy(cluster, "bare-grpc", "--cacert", ours), local_proxy(cluster, "bare", "--peer-trusted-ca-file", ours)]
+        for proxy in proxies:
+            proxy.start()
+        certificates, cluster.tls = cluster.tls, None  # The proxies' clients use none.
+        try:
+            for proxy in proxies:
+                expect_cause(proxy, "certificate", member)
+        finally:
+            cluster.tls = certificates
