@@ -95,9 +95,38 @@ static void on_headers(void *user, struct http_call *upstream, int status)
     call_note_user(f->call->request, upstream);
 }
 
+/* Returns false if the call has ended instead. */
+static bool translate_response(struct forward_call *f, struct bytes message, struct buf *out)
+{
+    if (namespace_translate(f->response_shape, bytes_str(proxy_of(f)->conf->namespace), message,
+                            out))
+        return true;
+    attempts_fail(&f->attempts, 502,
+                  "httpproxy: the member's answer has keys outside of the namespace");
+    return false;
+}
+
+static bool is_ordered_stream(const struct forward_call *f)
+{
+    return proxy_of(f)->conf->serializable_ordering && f->method == &etcd_method_range_stream;
+}
+
 static void send_message(void *user, struct bytes message)
 {
-    server_call_send(user, message);
+    struct forward_call *f = user;
+    CLEANUP(buf_fini) struct buf translated = BUF_INIT;
+
+    if (is_ordered_stream(f)) {
+        struct bytes chunk = pb_find_bytes(message, PB_RANGE_STREAM_RESPONSE__RANGE_RESPONSE);
+        uint64_t revision = pb_find_u64(pb_find_bytes(chunk, PB_RANGE_RESPONSE__HEADER),
+                                        PB_RESPONSE_HEADER__REVISION);
+
+        proxy_of(f)->revision_seen = MAX(proxy_of(f)->revision_seen, revision);
+    }
+    if (f->response_shape == NULL)
+        server_call_send(f->call, message);
+    else if (!f->call->ended && translate_response(f, message, &translated))
+        server_call_send(f->call, buf_bytes(&translated));
 }
 
 static bool is_rewritten(const struct forward_call *f)
@@ -156,7 +185,7 @@ static void take_unary(struct forward_call *f, struct bytes data)
 
 static void take_messages(struct forward_call *f, struct bytes data)
 {
-    grpc_frames_feed(&f->response, data, send_message, f->call);
+    grpc_frames_feed(&f->response, data, send_message, f);
     budget_resize(&f->attempts.claim, f->response.len);
 }
 
@@ -205,12 +234,8 @@ static void reply(struct forward_call *f)
         reply_with_proxies(f, message);
     else if (f->response_shape == NULL)
         server_call_reply(f->call, message);
-    else if (namespace_translate(f->response_shape, bytes_str(proxy_of(f)->conf->namespace),
-                                 message, &translated))
+    else if (translate_response(f, message, &translated))
         server_call_reply(f->call, buf_bytes(&translated));
-    else
-        attempts_fail(&f->attempts, 502,
-                      "httpproxy: the member's answer has keys outside of the namespace");
 }
 
 /* ---- the end of an attempt; these functions return true if another one is to follow ---- */
@@ -376,6 +401,17 @@ static bool rewrite_request(struct forward_call *f)
     return !f->call->ended;
 }
 
+/* A stream names its revision last, too late to ask another member. So for serializable ordering it
+ * is made linearizable: of a repeated field, the last value counts. */
+static void make_linearizable(struct forward_call *f)
+{
+    if (f->rewritten.len == 0)
+        buf_append_bytes(&f->rewritten, f->request);
+    pb_put_tag(&f->rewritten, PB_RANGE_REQUEST__SERIALIZABLE, PB_VARINT);
+    pb_put_varint(&f->rewritten, 0);
+    f->request = buf_bytes(&f->rewritten);
+}
+
 struct forward_call *forward_call_new(struct proxyd *p, struct server_call *call)
 {
     static const struct attempt_ops ops = {.send = send_to_member, .fail = fail};
@@ -391,8 +427,11 @@ struct forward_call *forward_call_new(struct proxyd *p, struct server_call *call
     f->method = call->method;
     f->request = call->message;
     f->revision_min = p->revision_seen;
-    if (rewrite_request(f))
+    if (rewrite_request(f)) {
+        if (is_ordered_stream(f) && !call->is_compressed)
+            make_linearizable(f);
         attempts_start(&f->attempts);
+    }
     /* A gRPC client also keeps its deadline itself, which saves a timer for each forwarded call. */
     if (f->upstream == NULL || call->request->protocol != SERVER_GRPC)
         server_call_arm_deadline(call);

@@ -54,6 +54,8 @@ static const struct shape txn_request = {{{PB_TXN_REQUEST__COMPARE, MESSAGE, &co
 static const struct shape key_value = {{{PB_KEY_VALUE__KEY, KNOWN, NULL}}};
 static const struct shape with_key_values = {
     {{PB_RANGE_RESPONSE__KVS, MESSAGE, &key_value}}}; /* Range, Put, Leader */
+static const struct shape range_stream_response = {
+    {{PB_RANGE_STREAM_RESPONSE__RANGE_RESPONSE, MESSAGE, &with_key_values}}};
 static const struct shape delete_response = {
     {{PB_DELETE_RANGE_RESPONSE__PREV_KVS, MESSAGE, &key_value}}};
 static const struct shape response_op = {
@@ -84,6 +86,7 @@ static const struct {
 } shapes[] = {
     {&etcdserverpb__range_request__descriptor, &interval},
     {&etcdserverpb__range_response__descriptor, &with_key_values},
+    {&etcdserverpb__range_stream_response__descriptor, &range_stream_response},
     {&etcdserverpb__put_request__descriptor, &key_alone},
     {&etcdserverpb__put_response__descriptor, &with_key_values},
     {&etcdserverpb__delete_range_request__descriptor, &interval},
