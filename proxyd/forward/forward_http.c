@@ -304,8 +304,17 @@ static bool send_to_member(struct attempts *a)
 
 bool forward_http_is_status(const struct server_request *r)
 {
-    static const char *const paths[] = {"/health",  "/livez",        "/readyz",
-                                        "/metrics", "/proxy/health", "/version"};
+    static const char *const paths[] = {"/health",
+                                        "/livez",
+                                        "/readyz",
+                                        "/metrics",
+                                        "/proxy/health",
+                                        "/version",
+                                        "/livez/serializable_read",
+                                        "/readyz/data_corruption",
+                                        "/readyz/linearizable_read",
+                                        "/readyz/non_learner",
+                                        "/readyz/serializable_read"};
     struct bytes path = http_path_only(http_req_path(r->http));
 
     for (size_t i = 0; i < ARRAY_LEN(paths); i++)
