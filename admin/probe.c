@@ -1,6 +1,7 @@
 #include "admin/probe.h"
 
 #include <curl/curl.h>
+#include "lib/tls/tls_curl.h"
 #include "lib/util/xmalloc.h"
 
 enum { PROBE_MS = 3000, BODY_BYTES_MAX = 8 << 20 };
@@ -21,7 +22,6 @@ static void set_up_tls(CURL *curl, const struct admin_settings *s)
     const char *ca = admin_setting(s, "trusted-ca-file");
 
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, *ca != '\0' ? 1L : 0L);
-    curl_easy_setopt(curl, CURLOPT_SSL_VERIFYHOST, *ca != '\0' ? 2L : 0L);
     if (*ca == '\0')
         return;
     curl_easy_setopt(curl, CURLOPT_CAINFO, ca);
@@ -35,6 +35,7 @@ bool probe_get(const struct admin_settings *settings, const char *url, const cha
 {
     CLEANUP(freep) char *target = xasprintf("%.*s%s", (int)strcspn(url, ","), url, path);
     CURL *curl = curl_easy_init();
+    struct tls_curl tls = {0};
     long status = 0;
     CURLcode code;
 
@@ -49,13 +50,14 @@ bool probe_get(const struct admin_settings *settings, const char *url, const cha
     curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)PROBE_MS);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
+    tls_curl_set_up(&tls, curl);
     set_up_tls(curl, settings);
     code = curl_easy_perform(curl);
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
     curl_easy_cleanup(curl);
     if (code != CURLE_OK) {
         buf_clear(body);
-        buf_appendf(body, "%s", curl_easy_strerror(code));
+        buf_appendf(body, "%s", *tls.why != '\0' ? tls.why : curl_easy_strerror(code));
     }
     buf_append_u8(body, '\0');
     return code == CURLE_OK && status == 200;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include "lib/tls/tls_curl.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -12,6 +13,7 @@ enum { CONNECT_S = 5, REDIRECTS_MAX = 10, BODY_BYTES_MAX = 4 << 20 };
 
 struct fetch {
     CURL *curl;
+    struct tls_curl tls;
     char error[CURL_ERROR_SIZE];
 };
 
@@ -84,6 +86,8 @@ struct fetch *fetch_new(const char *url, const char *proxy, char **ret_error)
     /* The URL contains the token, so a redirect must not take it out of TLS. */
     curl_easy_setopt(f->curl, CURLOPT_REDIR_PROTOCOLS_STR, is_secure ? "https" : "http,https");
     use_system_cas(f->curl);
+    f->tls.has_tls_proxy = strncasecmp(proxy, "https:", 6) == 0;
+    tls_curl_set_up(&f->tls, f->curl);
     return f;
 }
 
@@ -121,11 +125,14 @@ bool fetch_do(struct fetch *f, const char *url, struct bytes form, long timeout_
     /* libcurl silently repeats a request when a reused connection breaks, and the caller has to know
      * whether a PUT may have been applied. */
     curl_easy_setopt(f->curl, CURLOPT_FRESH_CONNECT, form.len != 0 ? 1L : 0L);
+    f->tls.why[0] = '\0';
     code = curl_easy_perform(f->curl);
     curl_easy_getinfo(f->curl, CURLINFO_SIZE_UPLOAD_T, &sent_bytes);
     ret->was_sent = sent_bytes != 0;
     if (code != CURLE_OK) {
-        ret->error = xstrdup(f->error[0] != '\0' ? f->error : curl_easy_strerror(code));
+        ret->error = f->tls.why[0] != '\0'
+                         ? xasprintf("SSL certificate problem: %s", f->tls.why)
+                         : xstrdup(f->error[0] != '\0' ? f->error : curl_easy_strerror(code));
         return false;
     }
     curl_easy_getinfo(f->curl, CURLINFO_RESPONSE_CODE, &ret->status);

@@ -87,6 +87,21 @@ const char *tls_context_fence(const struct tls_context *ctx);
 int tls_check_suites(const char *cipher_suites, const char *min_version, const char *max_version,
                      char **ret_error);
 
+enum tls_verdict {
+    TLS_ACCEPTED,
+    TLS_UNKNOWN_CA, /* the other side may trust other CAs */
+    TLS_DOUBTFUL,   /* refused, but the other side's clock, files or URL may differ */
+    TLS_REFUSED,    /* for a defect of the certificates themselves */
+};
+
+/* What the other side would say if it had the same CAs and revocation list. All but TLS_ACCEPTED
+ * set *ret_why (free()). The context has an own certificate, and no list of allowed names. */
+enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **ret_why);
+enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
+                                             char **ret_why);
+/* Whether chains can end at the certificates of ca_file: at all of them, some (TLS_DOUBTFUL) or none. */
+enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **ret_why);
+
 /* client: `server_name` is what the certificate must be valid for, a name or a literal address;
  * `alpn` is what to offer, "h2" or "http/1.1", NULL: nothing. Server: both NULL. */
 struct tls_stream *tls_stream_new(struct tls_context *ctx, int fd, const char *server_name,

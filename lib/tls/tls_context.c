@@ -78,11 +78,9 @@ static SSL_CTX *new_ssl(struct tls_context *ctx)
         return NULL;
     SSL_CTX_set_options(ssl, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION |
                                  SSL_OP_IGNORE_UNEXPECTED_EOF);
-    SSL_CTX_set_mode(ssl, SSL_MODE_AUTO_RETRY);
+    SSL_CTX_set_mode(ssl, SSL_MODE_AUTO_RETRY | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_cert_verify_callback(ssl, tls_verify_peer, ctx);
-    /* every certificate of the file is an anchor, also one that another one signed: as in Go */
-    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ssl), X509_V_FLAG_PARTIAL_CHAIN);
     if (ctx->role == TLS_SERVER)
         set_up_server(ctx, ssl);
     else
@@ -103,6 +101,8 @@ static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret
         r = tls_load_authorities(ssl, ctx->files[TLS_FILE_CA], ctx->role == TLS_SERVER, ret_error);
     else if (r == 0 && verifies_peer(ctx) && SSL_CTX_set_default_verify_paths(ssl) != 1)
         r = -EIO;
+    if (r == 0)
+        tls_complete_chain(ssl);
     if (r == 0 && *ctx->files[TLS_FILE_CRL] != '\0')
         r = tls_load_crls(ctx->files[TLS_FILE_CRL], ret_crls, ret_error);
     if (r < 0 && *ret_error == NULL)

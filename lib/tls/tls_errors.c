@@ -34,6 +34,8 @@ static const struct {
     {SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED, DISTRUSTS_US ": it is revoked", NULL},
     {SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN, DISTRUSTS_US, NULL},
     {SSL_R_SSLV3_ALERT_BAD_CERTIFICATE, DISTRUSTS_US ", or it is for another name", NULL},
+    {SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE, DISTRUSTS_US " in this role (extendedKeyUsage)",
+     NULL},
     {SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED, "it wants a certificate from us", NULL},
 };
 

@@ -138,6 +138,21 @@ static int refuse_key(char **ret_error, const char *path, const struct buf *data
     return refuse(ret_error, path, "tls: failed to find any PEM data in key input");
 }
 
+/* OpenSSL's security level applies to the certificates that we send, too. */
+static int refuse_weak(char **ret_error, const char *path, SSL_CTX *ssl, X509 *cert)
+{
+    const char *reason = ERR_reason_error_string(ERR_peek_last_error());
+    CLEANUP(freep) char *defect = tls_cert_weak_key(cert, SSL_CTX_get_security_level(ssl));
+    CLEANUP(freep) char *name = tls_subject(cert), *why = NULL;
+
+    if (defect == NULL)
+        defect = tls_cert_weak_signature(cert);
+    why =
+        xasprintf("the certificate \"%s\" %s: %s", name, defect != NULL ? defect : "cannot be used",
+                  reason != NULL ? reason : "refused by OpenSSL");
+    return refuse(ret_error, path, why);
+}
+
 static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
@@ -151,12 +166,14 @@ static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
     cert = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL);
     if (cert == NULL)
         return refuse_cert(ret_error, path, &data);
+    tls_cert_ignore_key_usage(cert);
     if (SSL_CTX_use_certificate(ssl, cert) != 1)
-        return refuse(ret_error, path, ERR_reason_error_string(ERR_peek_last_error()));
+        return refuse_weak(ret_error, path, ssl, cert);
     while ((next = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL)) != NULL) {
         if (SSL_CTX_add0_chain_cert(ssl, next) != 1) {
+            r = refuse_weak(ret_error, path, ssl, next);
             X509_free(next);
-            return refuse(ret_error, path, "its chain cannot be used");
+            return r;
         }
     }
     ERR_clear_error();
@@ -250,6 +267,20 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, char **
     return 0;
 }
 
+/* A certificate that comes alone is sent with the intermediate CAs that are trusted here. OpenSSL would
+ * add a root too, possibly another one of that name, which can get a good certificate refused: for its
+ * weak key, or for a serial number that is on a revocation list. */
+void tls_complete_chain(SSL_CTX *ssl)
+{
+    STACK_OF(X509) *chain = NULL;
+
+    SSL_CTX_get0_chain_certs(ssl, &chain);
+    if (SSL_CTX_get0_certificate(ssl) != NULL && sk_X509_num(chain) <= 0)
+        (void)SSL_CTX_build_cert_chain(ssl, SSL_BUILD_CHAIN_FLAG_NO_ROOT |
+                                                SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
+    ERR_clear_error();
+}
+
 void tls_free_crls(STACK_OF(X509_CRL) * crls)
 {
     sk_X509_CRL_pop_free(crls, X509_CRL_free);
@@ -282,6 +313,8 @@ int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_er
         }
         sk_X509_CRL_push(crls, crl);
     }
+    for (int i = 0; i < sk_X509_CRL_num(crls); i++)
+        sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(sk_X509_CRL_value(crls, i)));
     ERR_clear_error();
     *ret = crls;
     return 0;

@@ -1,13 +1,10 @@
-/*
- * For the files of this folder: tls_context.c (set-up, reload), tls_files.c (PEM and CRL files),
- * tls_verify.c (rules for the peer's certificate), tls_names.c (names in it), tls_suites.c (names of
- * suites), tls_errors.c (what failed, in words), tls_trust.c (roles and revoked keys), tls_stream.c.
- */
+/* What the files of this folder share. README.md lists them. */
 #ifndef CONCLAVE_TLS_TLS_INTERNAL_H
 #define CONCLAVE_TLS_TLS_INTERNAL_H
 
+#include <netinet/in.h>
 #include <openssl/ssl.h>
-#include <openssl/x509.h>
+#include <openssl/x509v3.h>
 #include <sys/stat.h>
 #include "lib/tls/tls.h"
 #include "lib/util/buf.h"
@@ -19,6 +16,8 @@ enum {
     TLS_FILES = 4,              /* certificate, key, authorities, revocation list */
     TLS_KEY_ID_CHARS = 64,      /* SHA-256 of the SubjectPublicKeyInfo, in hex */
 };
+
+#define TLS_ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 
 enum tls_file { TLS_FILE_CERT, TLS_FILE_KEY, TLS_FILE_CA, TLS_FILE_CRL };
 
@@ -99,16 +98,41 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
 int tls_read_file(const char *path, struct buf *ret, char **ret_error);
 int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file, char **ret_error);
 int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, char **ret_error);
+void tls_complete_chain(SSL_CTX *ssl); /* after those two */
 int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error);
 void tls_free_crls(STACK_OF(X509_CRL) * crls);
 
 /* tls_verify.c: SSL_CTX_set_cert_verify_callback; arg is the context. */
 int tls_verify_peer(X509_STORE_CTX *store, void *arg);
-char *tls_common_name(X509 *cert); /* NULL: none, or none that is a text. free() */
+
+/* tls_chain.c. Verifies the store's certificate, with the untrusted ones, as presented by a server or
+ * a client. X509_V_OK, or the code of the refusal with *ret_why (free()). */
+int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_why);
+
+/* tls_cert.c. NULL, or the defect as the rest of a sentence about the certificate (free()). */
+char *tls_cert_malformed(X509 *cert);
+char *tls_cert_weak_key(X509 *cert, int security_level);
+char *tls_cert_unusable(X509 *cert, int security_level); /* in any chain; includes the two above */
+char *tls_cert_weak_signature(X509 *cert);
+/* For a leaf that has just been decoded: keeps OpenSSL's handshake from enforcing its keyUsage. */
+void tls_cert_ignore_key_usage(X509 *cert);
+
+/* tls_constraints.c */
+bool tls_is_ascii(const ASN1_STRING *text);
+bool tls_alt_names_are_valid(const GENERAL_NAMES *names);
+bool tls_constraints_are_valid(const NAME_CONSTRAINTS *constraints);
+bool tls_has_known_alt_name(X509 *cert);
+bool tls_has_only_known_constraints(X509 *cert);
+/* A name of `cert` that `ca` does not permit (free()), or NULL. Neither may be malformed. */
+char *tls_forbidden_name(X509 *cert, X509 *ca);
 
 /* tls_names.c */
+char *tls_common_name(X509 *cert); /* NULL: none, or none that is a text. free() */
+char *tls_subject(X509 *cert);     /* for people. free() */
+void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN]);
 void tls_make_printable(char *text); /* what a stranger calls itself, as part of a log line */
 bool tls_is_address(const char *text);
+bool tls_cert_has_names(X509 *cert);                   /* any host name or address */
 bool tls_cert_is_for(X509 *cert, const char *name);    /* a host name or an address */
 char *tls_cert_mismatch(X509 *cert, const char *name); /* why it is not, for people. free() */
 /* Names and addresses of the certificate's extension; cert NULL: none. */

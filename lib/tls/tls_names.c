@@ -21,8 +21,38 @@ void tls_make_printable(char *text)
             *c = '?';
 }
 
+/* The last one counts, as in Go. */
+char *tls_common_name(X509 *cert)
+{
+    X509_NAME *subject = X509_get_subject_name(cert);
+    char *name = NULL;
+    unsigned char *text;
+    int at = -1, next, len;
+
+    while ((next = X509_NAME_get_index_by_NID(subject, NID_commonName, at)) >= 0)
+        at = next;
+    if (at < 0)
+        return NULL;
+    len = ASN1_STRING_to_UTF8(&text, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)));
+    if (len < 0)
+        return NULL;
+    /* a name with a zero byte in it would be one name here and another there */
+    if (len > 0 && strlen((const char *)text) == (size_t)len)
+        name = xstrdup((const char *)text);
+    OPENSSL_free(text);
+    return name;
+}
+
+char *tls_subject(X509 *cert)
+{
+    char text[128] = "";
+
+    X509_NAME_oneline(X509_get_subject_name(cert), text, sizeof(text));
+    return xstrdup(text);
+}
+
 /* One text for one address: an IPv4 address inside an IPv6 one is that address. */
-static void format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN])
+void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN])
 {
     static const uint8_t mapped[12] = {[10] = 0xff, [11] = 0xff};
 
@@ -41,9 +71,9 @@ static bool read_address(const char *text, char to[INET6_ADDRSTRLEN])
     uint8_t bytes[sizeof(struct in6_addr)];
 
     if (inet_pton(AF_INET, inner, bytes) == 1)
-        format_address(bytes, false, to);
+        tls_format_address(bytes, false, to);
     else if (inet_pton(AF_INET6, inner, bytes) == 1)
-        format_address(bytes, true, to);
+        tls_format_address(bytes, true, to);
     else
         return false;
     return true;
@@ -78,11 +108,24 @@ void tls_cert_each_name(X509 *cert, void (*visit)(void *user, const char *name, 
             len = (size_t)ASN1_STRING_length(name->d.iPAddress);
             if (len != 4 && len != 16)
                 continue;
-            format_address(ASN1_STRING_get0_data(name->d.iPAddress), len == 16, address);
+            tls_format_address(ASN1_STRING_get0_data(name->d.iPAddress), len == 16, address);
             visit(user, address, true);
         }
     }
     GENERAL_NAMES_free(names);
+}
+
+static void note_name(void *user, const char *name, bool is_address)
+{
+    *(bool *)user = true;
+}
+
+bool tls_cert_has_names(X509 *cert)
+{
+    bool found = false;
+
+    tls_cert_each_name(cert, note_name, &found);
+    return found;
 }
 
 /* Only in valid names a star and a final dot mean anything. */

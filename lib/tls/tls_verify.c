@@ -1,5 +1,5 @@
 /*
- * Whether the peer's certificate will do: signed by an authority (OpenSSL's part), not on the
+ * Whether the peer's certificate will do: signed by an authority (tls_chain.c), not on the
  * revocation list, and one of those that are allowed.
  *
  * The list is used as etcd uses its own: the file is the operator's word, so neither its signature
@@ -8,42 +8,25 @@
  */
 #include "lib/tls/tls_internal.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-/* The last one counts, as in Go. */
-char *tls_common_name(X509 *cert)
-{
-    X509_NAME *subject = X509_get_subject_name(cert);
-    char *name = NULL;
-    unsigned char *text;
-    int at = -1, next, len;
-
-    while ((next = X509_NAME_get_index_by_NID(subject, NID_commonName, at)) >= 0)
-        at = next;
-    if (at < 0)
-        return NULL;
-    len = ASN1_STRING_to_UTF8(&text, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)));
-    if (len < 0)
-        return NULL;
-    /* a name with a zero byte in it would be one name here and another there */
-    if (len > 0 && strlen((const char *)text) == (size_t)len)
-        name = xstrdup((const char *)text);
-    OPENSSL_free(text);
-    return name;
-}
-
+/* X509_CRL_get0_by_serial would skip the entries that name another issuer. */
 static bool is_revoked(const struct tls_context *ctx, X509 *cert)
 {
-    for (int i = 0; i < sk_X509_CRL_num(ctx->crls); i++) {
-        X509_REVOKED *entry;
+    X509_REVOKED *entry = X509_REVOKED_new();
+    bool found = false;
 
-        if (X509_CRL_get0_by_serial(sk_X509_CRL_value(ctx->crls, i), &entry,
-                                    X509_get_serialNumber(cert)) == 1)
-            return true;
-    }
-    return false;
+    if (entry == NULL || X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(cert)) != 1)
+        PANIC("OpenSSL is out of memory");
+    for (int i = 0; !found && i < sk_X509_CRL_num(ctx->crls); i++)
+        found =
+            sk_X509_REVOKED_find(X509_CRL_get_REVOKED(sk_X509_CRL_value(ctx->crls, i)), entry) >= 0;
+    X509_REVOKED_free(entry);
+    return found;
 }
 
 static bool is_allowed(const struct tls_context *ctx, X509 *cert)
@@ -86,60 +69,129 @@ static int reject(X509_STORE_CTX *store, int code, const char *why)
     return 0;
 }
 
-/* OpenSSL's verdict, where its words say little. */
-static int reject_chain(X509_STORE_CTX *store, const struct tls_context *ctx)
+/* X509_V_OK, or the code of the refusal with *ret_why. */
+static int verify(const struct tls_context *ctx, X509_STORE_CTX *store, enum tls_role presenter,
+                  const char *name, char **ret_why)
 {
-    int code = X509_STORE_CTX_get_error(store);
-    const char *why = X509_verify_cert_error_string(code);
-    CLEANUP(freep) char *text = NULL;
+    STACK_OF(X509) *sent = X509_STORE_CTX_get0_untrusted(store);
+    X509 *leaf = X509_STORE_CTX_get0_cert(store);
+    CLEANUP(freep) char *why = NULL;
+    int code = tls_chain_verify(store, presenter, &why);
+    bool has_revoked;
 
-    switch (code) {
-    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT:
-    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
-    case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
-    case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
-    case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
-        why = "signed by an authority that is not trusted here";
-        break;
-    case X509_V_ERR_INVALID_PURPOSE:
-        why = ctx->role == TLS_SERVER ? "not made for clients (extendedKeyUsage: clientAuth)"
-                                      : "not made for servers (extendedKeyUsage: serverAuth)";
-        break;
+    if (code != X509_V_OK) {
+        *ret_why = xasprintf("certificate verify failed: %s", why);
+        return code;
     }
-    text = xasprintf("certificate verify failed: %s", why);
-    return reject(store, code, text);
+    if (name != NULL && !tls_cert_is_for(leaf, name)) {
+        *ret_why = tls_cert_mismatch(leaf, name);
+        return X509_V_ERR_HOSTNAME_MISMATCH;
+    }
+    has_revoked = is_revoked(ctx, leaf);
+    for (int i = 0; i < sk_X509_num(sent); i++)
+        has_revoked = has_revoked || is_revoked(ctx, sk_X509_value(sent, i));
+    if (has_revoked) {
+        *ret_why = xstrdup("certificate is revoked");
+        return X509_V_ERR_CERT_REVOKED;
+    }
+    if (!is_allowed(ctx, leaf)) {
+        *ret_why = xstrdup("client certificate authentication failed");
+        return X509_V_ERR_CERT_REJECTED;
+    }
+    return X509_V_OK;
 }
 
 int tls_verify_peer(X509_STORE_CTX *store, void *arg)
 {
     const struct tls_context *ctx = arg;
-    STACK_OF(X509) *sent = X509_STORE_CTX_get0_untrusted(store);
     X509 *leaf = X509_STORE_CTX_get0_cert(store);
-    const char *name = stream_of(store)->server_name;
+    CLEANUP(freep) char *why = NULL;
+    int code;
 
+    tls_cert_ignore_key_usage(leaf);
     if (ctx->skip_verify)
         return 1;
-    if (X509_verify_cert(store) != 1)
-        return reject_chain(store, ctx);
-    if (name != NULL && !tls_cert_is_for(leaf, name)) {
-        CLEANUP(freep) char *why = tls_cert_mismatch(leaf, name);
-
-        return reject(store, X509_V_ERR_HOSTNAME_MISMATCH, why);
-    }
-    for (int i = 0; i < sk_X509_num(sent); i++) {
-        if (is_revoked(ctx, sk_X509_value(sent, i)))
-            return reject(store, X509_V_ERR_CERT_REVOKED, "certificate is revoked");
-    }
-    if (is_revoked(ctx, leaf))
-        return reject(store, X509_V_ERR_CERT_REVOKED, "certificate is revoked");
-    if (!is_allowed(ctx, leaf))
-        return reject(store, X509_V_ERR_CERT_REJECTED, "client certificate authentication failed");
+    code = verify(ctx, store, ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
+                  stream_of(store)->server_name, &why);
+    if (code != X509_V_OK)
+        return reject(store, code, why);
     if (ctx->trust != NULL) {
-        const char *why;
-        int code = tls_trust_verify(stream_of(store), leaf, &why);
+        const char *distrust;
 
+        code = tls_trust_verify(stream_of(store), leaf, &distrust);
         if (code != X509_V_OK)
-            return reject(store, code, why);
+            return reject(store, code, distrust);
     }
     return 1;
+}
+
+/* ---- without a connection ---- */
+
+static enum tls_verdict verdict_of(int code)
+{
+    switch (code) {
+    case X509_V_OK:
+        return TLS_ACCEPTED;
+    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
+        return TLS_UNKNOWN_CA;
+    case X509_V_ERR_CERT_HAS_EXPIRED:
+    case X509_V_ERR_CERT_NOT_YET_VALID:
+    case X509_V_ERR_CERT_REVOKED:
+        return TLS_DOUBTFUL;
+    default:
+        return TLS_REFUSED;
+    }
+}
+
+enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **ret_why)
+{
+    X509 *own = SSL_CTX_get0_certificate(ctx->ssl);
+    X509_STORE_CTX *store = X509_STORE_CTX_new();
+    STACK_OF(X509) *chain = NULL;
+    int code;
+
+    assert(own != NULL);
+    assert(*ctx->allowed_cn == '\0');
+    assert(*ctx->allowed_hostname == '\0');
+    SSL_CTX_get0_chain_certs(ctx->ssl, &chain);
+    if (store == NULL ||
+        X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(ctx->ssl), own, chain) != 1)
+        PANIC("OpenSSL is out of memory");
+    X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(store),
+                                     SSL_CTX_get_security_level(ctx->ssl));
+    code = verify(ctx, store, ctx->role, NULL, ret_why);
+    X509_STORE_CTX_free(store);
+    return verdict_of(code);
+}
+
+enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
+                                             char **ret_why)
+{
+    X509 *own = SSL_CTX_get0_certificate(ctx->ssl);
+
+    if (tls_cert_is_for(own, name))
+        return TLS_ACCEPTED;
+    *ret_why = tls_cert_mismatch(own, name);
+    return tls_cert_has_names(own) ? TLS_DOUBTFUL : TLS_REFUSED;
+}
+
+enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **ret_why)
+{
+    STACK_OF(X509_OBJECT) *all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx->ssl));
+    CLEANUP(freep) char *first = NULL;
+    bool has_usable = false;
+
+    for (int i = 0; i < sk_X509_OBJECT_num(all); i++) {
+        X509 *ca = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i));
+        CLEANUP(freep) char *why = tls_cert_unusable(ca, SSL_CTX_get_security_level(ctx->ssl));
+        CLEANUP(freep) char *name = tls_subject(ca);
+
+        has_usable = has_usable || why == NULL;
+        if (why != NULL && first == NULL)
+            first = xasprintf("the CA certificate \"%s\" %s", name, why);
+    }
+    if (first == NULL)
+        return TLS_ACCEPTED;
+    *ret_why = TAKE(first);
+    return has_usable ? TLS_DOUBTFUL : TLS_REFUSED;
 }

@@ -1,0 +1,339 @@
+/*
+ * Whether a certificate has a valid chain to a trusted one, by the rules of Go's crypto/x509.
+ *
+ * X509_verify_cert cannot be made to follow them. It picks one issuer by name and key ID and never
+ * tries another, takes a certificate with its issuer's name for a self-signed one, and has its own
+ * idea of key usage. So OpenSSL only decodes, looks up trusted certificates and checks signatures.
+ *
+ * The search tries every chain, and one that passes is enough. It runs from the trusted certificates
+ * down, so a key that a stranger has chosen is never computed with. The rules are applied to complete
+ * chains only, so a refusal names the defect of a chain that would otherwise have been trusted.
+ */
+#include "lib/tls/tls_internal.h"
+
+#include <assert.h>
+#include <openssl/err.h>
+#include <openssl/x509v3.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+
+enum { SIGNATURE_CHECKS_MAX = 100 /* as in Go */, KEY_CERT_SIGN_BIT = 5, KEY_USAGE_BITS = 9 };
+
+struct search {
+    X509_STORE_CTX *store;
+    enum tls_role presenter;
+    int security_level;
+    X509 *leaf;
+    STACK_OF(X509) * sent;  /* the leaf, then the other certificates that came with it */
+    STACK_OF(X509) * chain; /* so far: the lowest first, the trusted one last */
+    unsigned int signature_checks;
+    const char *hint; /* why a trusted certificate that looks like an issuer is none */
+    int code;         /* of the first refusal */
+    char *why;
+};
+
+/* Returns false. Takes `predicate`, which continues a sentence about `cert`. */
+static bool refuse(struct search *s, X509 *cert, int code, char *predicate)
+{
+    CLEANUP(freep) char *name = cert != s->leaf ? tls_subject(cert) : NULL;
+
+    if (s->why == NULL) {
+        s->code = code;
+        s->why = name != NULL ? xasprintf("the CA certificate \"%s\" %s", name, predicate)
+                              : xasprintf("certificate %s", predicate);
+    }
+    free(predicate);
+    return false;
+}
+
+static bool check(struct search *s, X509 *cert, char *defect)
+{
+    return defect == NULL || refuse(s, cert, X509_V_ERR_CERT_REJECTED, defect);
+}
+
+/* ---- the rules ---- */
+
+static bool is_current(struct search *s, X509 *cert)
+{
+    time_t now = time(NULL);
+    struct tm start, end;
+
+    if (ASN1_TIME_to_tm(X509_get0_notBefore(cert), &start) != 1 ||
+        ASN1_TIME_to_tm(X509_get0_notAfter(cert), &end) != 1)
+        return check(s, cert, xstrdup("has a malformed validity period"));
+    if (now < timegm(&start))
+        return refuse(s, cert, X509_V_ERR_CERT_NOT_YET_VALID, xstrdup("is not yet valid"));
+    return now <= timegm(&end) ||
+           refuse(s, cert, X509_V_ERR_CERT_HAS_EXPIRED, xstrdup("has expired"));
+}
+
+/* On a CA, the extension limits all certificates below it. */
+static bool allows_role(struct search *s, X509 *cert)
+{
+    EXTENDED_KEY_USAGE *usages = X509_get_ext_d2i(cert, NID_ext_key_usage, NULL, NULL);
+    bool is_server = s->presenter == TLS_SERVER, allows = sk_ASN1_OBJECT_num(usages) <= 0;
+
+    for (int i = 0; i < sk_ASN1_OBJECT_num(usages); i++) {
+        int nid = OBJ_obj2nid(sk_ASN1_OBJECT_value(usages, i));
+
+        allows = allows || nid == NID_anyExtendedKeyUsage ||
+                 nid == (is_server ? NID_server_auth : NID_client_auth);
+    }
+    EXTENDED_KEY_USAGE_free(usages);
+    return allows ||
+           refuse(s, cert, X509_V_ERR_INVALID_PURPOSE,
+                  xstrdup(is_server ? "is not made for servers (extendedKeyUsage: serverAuth)"
+                                    : "is not made for clients (extendedKeyUsage: clientAuth)"));
+}
+
+static bool has_signing_usage(X509 *ca)
+{
+    ASN1_BIT_STRING *usage = X509_get_ext_d2i(ca, NID_key_usage, NULL, NULL);
+    bool is_limited = false, signs = ASN1_BIT_STRING_get_bit(usage, KEY_CERT_SIGN_BIT);
+
+    for (int i = 0; i < KEY_USAGE_BITS; i++)
+        is_limited = is_limited || ASN1_BIT_STRING_get_bit(usage, i);
+    ASN1_BIT_STRING_free(usage);
+    return signs || !is_limited;
+}
+
+/* A trusted certificate of version 1 may sign, although it cannot say so. */
+static char *signer_defect(X509 *ca, bool is_trusted, int cas_below)
+{
+    BASIC_CONSTRAINTS *basic = X509_get_ext_d2i(ca, NID_basic_constraints, NULL, NULL);
+    bool is_ca =
+        basic != NULL ? basic->ca != 0 : is_trusted && X509_get_version(ca) != X509_VERSION_3;
+    bool is_too_high =
+        basic != NULL && basic->pathlen != NULL && ASN1_INTEGER_get(basic->pathlen) < cas_below;
+
+    BASIC_CONSTRAINTS_free(basic);
+    if (!is_ca)
+        return xstrdup("may not sign certificates (basicConstraints: CA:TRUE)");
+    if (!has_signing_usage(ca))
+        return xstrdup("may not sign certificates (keyUsage: keyCertSign)");
+    return is_too_high ? xstrdup("has too many CAs below it (basicConstraints: pathlen)") : NULL;
+}
+
+static char *name_defect(const struct search *s, int ca_index)
+{
+    for (int i = 0; i < ca_index; i++) {
+        CLEANUP(freep)
+        char *name =
+            tls_forbidden_name(sk_X509_value(s->chain, i), sk_X509_value(s->chain, ca_index));
+
+        if (name != NULL)
+            return xasprintf("does not permit the name %.100s (nameConstraints)", name);
+    }
+    return NULL;
+}
+
+/* No policy is asked for, so only a certificate that demands or maps one can break a chain. */
+static char *policy_defect(const struct search *s)
+{
+    STACK_OF(ASN1_OBJECT) * any;
+    X509_POLICY_TREE *tree = NULL;
+    bool applies = false;
+    int is_explicit, r;
+
+    for (int i = 0; i < sk_X509_num(s->chain) - 1; i++)
+        applies =
+            applies ||
+            X509_get_ext_by_NID(sk_X509_value(s->chain, i), NID_policy_constraints, -1) >= 0 ||
+            X509_get_ext_by_NID(sk_X509_value(s->chain, i), NID_policy_mappings, -1) >= 0;
+    if (!applies)
+        return NULL;
+    any = sk_ASN1_OBJECT_new_null();
+    sk_ASN1_OBJECT_push(any, OBJ_nid2obj(NID_any_policy));
+    r = X509_policy_check(&tree, &is_explicit, s->chain, any, 0);
+    X509_policy_tree_free(tree);
+    sk_ASN1_OBJECT_free(any);
+    return r > 0 ? NULL : xstrdup("has no policy that its chain allows (certificatePolicies)");
+}
+
+/* The leaf's own rules have been applied. Time comes last, as the one defect that may pass. */
+static bool is_valid_chain(struct search *s)
+{
+    int top = sk_X509_num(s->chain) - 1;
+
+    assert(sk_X509_value(s->chain, 0) == s->leaf);
+    for (int i = 1; i <= top; i++) {
+        X509 *child = sk_X509_value(s->chain, i - 1), *ca = sk_X509_value(s->chain, i);
+
+        if (!check(s, ca, tls_cert_unusable(ca, s->security_level)) ||
+            !check(s, child, tls_cert_weak_signature(child)) ||
+            !check(s, ca, signer_defect(ca, i == top, i - 1)) || !allows_role(s, ca) ||
+            !check(s, ca, name_defect(s, i)))
+            return false;
+    }
+    if (!check(s, s->leaf, policy_defect(s)))
+        return false;
+    for (int i = 0; i <= top; i++)
+        if (!is_current(s, sk_X509_value(s->chain, i)))
+            return false;
+    return true;
+}
+
+/* ---- the search ---- */
+
+/* Byte for byte. X509_NAME_cmp ignores case, blanks and the string type. */
+static bool is_same_name(const X509_NAME *a, const X509_NAME *b)
+{
+    const unsigned char *a_der, *b_der;
+    size_t a_len, b_len;
+
+    return X509_NAME_get0_der(a, &a_der, &a_len) == 1 &&
+           X509_NAME_get0_der(b, &b_der, &b_len) == 1 && a_len == b_len &&
+           memcmp(a_der, b_der, a_len) == 0;
+}
+
+static bool has_same_alt_names(X509 *a, X509 *b)
+{
+    int i = X509_get_ext_by_NID(a, NID_subject_alt_name, -1);
+    int k = X509_get_ext_by_NID(b, NID_subject_alt_name, -1);
+
+    if (i < 0 || k < 0)
+        return i < 0 && k < 0;
+    return ASN1_STRING_cmp(X509_EXTENSION_get_data(X509_get_ext(a, i)),
+                           X509_EXTENSION_get_data(X509_get_ext(b, k))) == 0;
+}
+
+/* Also under another issuer, as CAs that have signed each other would otherwise form a loop. */
+static bool is_in_chain(const struct search *s, X509 *cert)
+{
+    for (int i = 0; i < sk_X509_num(s->chain); i++) {
+        X509 *other = sk_X509_value(s->chain, i);
+
+        if (is_same_name(X509_get_subject_name(cert), X509_get_subject_name(other)) &&
+            ASN1_STRING_cmp(X509_get0_pubkey_bitstr(cert), X509_get0_pubkey_bitstr(other)) == 0 &&
+            has_same_alt_names(cert, other))
+            return true;
+    }
+    return false;
+}
+
+static bool has_signed(struct search *s, X509 *ca, X509 *cert)
+{
+    if (!is_same_name(X509_get_subject_name(ca), X509_get_issuer_name(cert))) {
+        if (X509_NAME_cmp(X509_get_subject_name(ca), X509_get_issuer_name(cert)) == 0)
+            s->hint = "; its issuer differs from a CA's subject in case, blanks or string type";
+        return false;
+    }
+    if (is_in_chain(s, cert) || ++s->signature_checks > SIGNATURE_CHECKS_MAX)
+        return false;
+    if (X509_get0_pubkey(ca) != NULL && X509_verify(cert, X509_get0_pubkey(ca)) == 1)
+        return true;
+    s->hint = "; a trusted CA has that name, but another key";
+    return false;
+}
+
+/* Puts `cert` at the bottom of the chain, and tries all ways from there to the leaf. */
+static bool descend(struct search *s, X509 *cert)
+{
+    bool found = false;
+
+    if (sk_X509_unshift(s->chain, cert) <= 0)
+        PANIC("OpenSSL is out of memory");
+    if (cert == s->leaf)
+        found = is_valid_chain(s);
+    for (int i = 0; cert != s->leaf && !found && i < sk_X509_num(s->sent); i++)
+        found =
+            has_signed(s, cert, sk_X509_value(s->sent, i)) && descend(s, sk_X509_value(s->sent, i));
+    (void)sk_X509_shift(s->chain);
+    return found;
+}
+
+static void certs_freep(STACK_OF(X509) * *certs)
+{
+    sk_X509_pop_free(*certs, X509_free);
+}
+
+static bool is_trusted(const struct search *s, X509 *cert)
+{
+    CLEANUP(certs_freep)
+    STACK_OF(X509) *trusted = X509_STORE_CTX_get1_certs(s->store, X509_get_subject_name(cert));
+
+    for (int i = 0; i < sk_X509_num(trusted); i++)
+        if (X509_cmp(sk_X509_value(trusted, i), cert) == 0)
+            return true;
+    return false;
+}
+
+static bool is_first_of_its_issuer(const struct search *s, int index)
+{
+    for (int i = 0; i < index; i++)
+        if (X509_NAME_cmp(X509_get_issuer_name(sk_X509_value(s->sent, i)),
+                          X509_get_issuer_name(sk_X509_value(s->sent, index))) == 0)
+            return false;
+    return true;
+}
+
+/* Every trusted certificate is an anchor, whoever has signed it. */
+static bool find_chain(struct search *s)
+{
+    if (is_trusted(s, s->leaf))
+        return descend(s, s->leaf);
+    for (int i = 0; i < sk_X509_num(s->sent); i++) {
+        const X509_NAME *issuer = X509_get_issuer_name(sk_X509_value(s->sent, i));
+        CLEANUP(certs_freep)
+        STACK_OF(X509) *anchors =
+            is_first_of_its_issuer(s, i) ? X509_STORE_CTX_get1_certs(s->store, issuer) : NULL;
+
+        for (int k = 0; k < sk_X509_num(anchors); k++)
+            if (descend(s, sk_X509_value(anchors, k)))
+                return true;
+    }
+    if (s->signature_checks > SIGNATURE_CHECKS_MAX)
+        s->hint = "; there are too many CAs of one name to try them all";
+    return refuse(s, s->leaf, X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY,
+                  xasprintf("is signed by an authority that is not trusted here%s", s->hint));
+}
+
+/* A malformed certificate is refused even if no chain needs it. */
+static bool collect(struct search *s)
+{
+    STACK_OF(X509) *others = X509_STORE_CTX_get0_untrusted(s->store);
+
+    sk_X509_push(s->sent, s->leaf);
+    for (int i = 0; i < sk_X509_num(others); i++) {
+        X509 *cert = sk_X509_value(others, i);
+
+        if (cert == s->leaf)
+            continue;
+        if (!check(s, cert, tls_cert_malformed(cert)))
+            return false;
+        sk_X509_push(s->sent, cert);
+    }
+    return true;
+}
+
+int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_why)
+{
+    struct search s = {
+        .store = store,
+        .presenter = presenter,
+        .security_level = X509_VERIFY_PARAM_get_auth_level(X509_STORE_CTX_get0_param(store)),
+        .leaf = X509_STORE_CTX_get0_cert(store),
+        .sent = sk_X509_new_null(),
+        .chain = sk_X509_new_null(),
+        .hint = "",
+    };
+    bool is_valid;
+
+    ERR_set_mark();
+    is_valid = check(&s, s.leaf, tls_cert_unusable(s.leaf, s.security_level)) &&
+               allows_role(&s, s.leaf) && collect(&s) && find_chain(&s);
+    ERR_pop_to_mark();
+    sk_X509_free(s.sent);
+    sk_X509_free(s.chain);
+    if (is_valid) {
+        free(s.why);
+        return X509_V_OK;
+    }
+    assert(s.code != X509_V_OK);
+    tls_make_printable(s.why);
+    *ret_why = s.why;
+    return s.code;
+}
