@@ -44,6 +44,11 @@ int config_report(const struct settings_error *error)
     return error->exit_status;
 }
 
+static void warn(const char *text)
+{
+    log_to_stderr(LOG_LEVEL_WARN, "conclave: warning: %s", text);
+}
+
 static int check(const struct settings *s, struct settings_error *e)
 {
     bool is_new = datadir_use_of(settings_text(s, "data-dir")) == DATADIR_UNUSED &&
@@ -53,8 +58,8 @@ static int check(const struct settings *s, struct settings_error *e)
         return settings_check_expiry(s, e);
     for (size_t i = 0; i < s->notice_count; i++)
         if (s->notices[i].warning)
-            log_to_stderr(LOG_LEVEL_WARN, "conclave: warning: %s", s->notices[i].text);
-    if (settings_try_tls(s, e) < 0 || settings_check_expiry(s, e) < 0)
+            warn(s->notices[i].text);
+    if (settings_verify_certificates(s, warn, e) < 0 || settings_check_expiry(s, e) < 0)
         return -1;
     if (audit_log_check_directory(s, &e->text) < 0) {
         e->exit_status = EXIT_FAILURE;

@@ -1,6 +1,7 @@
 #include "supervisor/children/takeover.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
@@ -101,6 +102,22 @@ static void take_line(void *user, const char *line)
     *why = xstrdup(line + sizeof(error) - 1);
 }
 
+static void warn(const char *text)
+{
+    log_warn("%s", text);
+}
+
+/* After the conversion, a member that its peers refuse could not simply run etcd again. */
+static int check_certificates(const char *data_dir, const struct settings *s, char **ret_why)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+
+    if (settings_verify_certificates(s, warn, &error) == 0)
+        return 0;
+    *ret_why = xasprintf("not migrating etcd's data in %s: %s", data_dir, error.text);
+    return -EINVAL;
+}
+
 int takeover_run(const char *data_dir, const struct settings *s, const char *libexec_dir,
                  char **ret_why)
 {
@@ -119,6 +136,8 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *why = NULL;
     int r;
 
+    if (check_certificates(data_dir, s, ret_why) < 0)
+        return -EINVAL;
     notify_manager("STATUS=taking over etcd's data in %s", data_dir);
     r = helper_run(&(struct helper_args){
         .argv = argv, .stdin_fd = -1, .out_fd = STDERR_FILENO, .on_line = take_line, .user = &why});

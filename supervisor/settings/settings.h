@@ -169,6 +169,12 @@ void settings_derive_tls(struct settings *s);
 int settings_prepare_tls(struct settings *s, struct settings_error *ret_error);
 /* Loads the certificate files that are given, and makes none. */
 int settings_try_tls(const struct settings *s, struct settings_error *ret_error);
+/* `kind` is "client" or "peer": it listens with TLS, and not with the certificate of auto-tls. */
+bool settings_serves_given_certificate(const struct settings *s, const char *kind);
+/* As settings_try_tls, and also refuses certificates that peers or clients cannot work with. Calls
+ * `warn` where that is not certain. */
+int settings_verify_certificates(const struct settings *s, void (*warn)(const char *text),
+                                 struct settings_error *ret_error);
 /* Refuses a certificate that has expired, and warns on stderr of one that soon will. */
 int settings_check_expiry(const struct settings *s, struct settings_error *ret_error);
 /* A line in the log for each own certificate that expired or soon will. */

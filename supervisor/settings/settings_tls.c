@@ -274,6 +274,13 @@ int settings_try_tls(const struct settings *s, struct settings_error *e)
     return 0;
 }
 
+bool settings_serves_given_certificate(const struct settings *s, const char *kind)
+{
+    const struct side *side = &sides[strcmp(kind, sides[0].kind) == 0 ? 0 : 1];
+
+    return given(s, side->cert) && !settings_bool(s, side->auto_tls) && has_secure_url(s, side);
+}
+
 void settings_warn_of_certificates(const struct settings *s)
 {
     /* A managed certificate is renewed in time, however short its life. */

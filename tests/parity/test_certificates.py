@@ -1,0 +1,310 @@
+"""Conclave accepts the certificates that etcd accepts and no others, and says beforehand where it is stricter.
+
+CERTIFICATE_SEEDS=FIRST:COUNT chooses the generated chains.
+"""
+
+import contextlib
+import hashlib
+import http.server
+import os
+import pathlib
+import re
+import signal
+import socket
+import ssl
+import subprocess
+import tempfile
+import threading
+
+import chains
+from chains import Case
+from lib import Cluster, Target, expect, options, until
+
+BATCH = 250  # A server names all of its CAs in one handshake message.
+UNTRUSTED = "signed by an authority that is not trusted here"
+
+# The oddities by level, where 0 is the leaf, 1 an intermediate CA and 2 the root; and why a client with them is refused.
+KNOWN = [
+    ({}, None),
+    ({0: "encipherment-only"}, None),
+    ({0: "rsa2048 encipherment-only"}, None),
+    ({0: "any-usage"}, None),
+    ({0: "both-usages netscape-server"}, None),
+    ({1: "named-like-its-ca", 0: "named-like-its-ca"}, None),
+    ({0: "wrong-key-id", 1: "key-ids"}, None),
+    ({0: "no-names dotted-name", 2: "permit-domain"}, None),
+    ({2: "version-1 sha1"}, None),
+    ({0: "policy", 1: "require-policy-0 any-policy"}, None),
+    ({0: "server-only"}, "certificate is not made for clients (extendedKeyUsage"),
+    ({2: "server-only"}, '2" is not made for clients (extendedKeyUsage'),
+    ({1: "signature-only"}, '1" may not sign certificates (keyUsage'),
+    ({1: "version-1"}, '1" may not sign certificates (basicConstraints'),
+    ({2: "no-basic-constraints cert-sign-only"}, '2" may not sign certificates (basicConstraints'),
+    ({2: "pathlen-0"}, '2" has too many CAs below it'),
+    ({1: "expired"}, '1" has expired'),
+    ({0: "future"}, "certificate is not yet valid"),
+    ({0: "sha224"}, "insecure or unsupported algorithm, ecdsa-with-SHA224"),
+    ({0: "critical-netscape"}, "unhandled critical extension, Netscape Cert Type"),
+    ({0: "printable-issuer"}, "differs from a CA's subject in case, blanks or string type"),
+    ({0: "similar-host", 2: "permit-domain"}, "does not permit the name badexample.test"),
+    ({0: "wildcard", 1: "exclude-host"}, "does not permit the name *.example.test"),
+    ({1: "named-ca", 2: "permit-domain"}, "does not permit the name ca.other.test"),
+    ({0: "negative-serial"}, "negative serial number"),
+    ({0: "critical-key-id"}, "must not mark X509v3 Subject Key Identifier as critical"),
+    ({0: "other-policy", 1: "require-policy-0 policy"}, "no policy that its chain allows"),
+    ({2: "rsa1024"}, '2" has a key that is too weak'),
+]
+
+
+def make(label, oddities, depth=1):
+    case = Case(label, depth)
+    for level, names in oddities.items():
+        for name in names.split():
+            case.apply(name, case.line[level])
+    return case
+
+
+def has_current_go():
+    version = subprocess.check_output([Target("etcd").program, "--version"], text=True)
+    return int(re.search(r"Go Version: go1\.(\d+)", version)[1]) >= 26
+
+
+def generated(default_count):
+    first, count = map(int, os.environ.get("CERTIFICATE_SEEDS", f"0:{default_count}").split(":"))
+    avoid = () if has_current_go() else chains.CHANGED_IN_GO
+    return [chains.generate(seed, avoid) for seed in range(first, first + count)]
+
+
+class Files:
+    """A case as files. The CAs of `others` are trusted too."""
+
+    def __init__(self, directory, case, others=()):
+        self.cert, self.key, self.ca = (f"{directory}/{case.label}.{suffix}" for suffix in ("pem", "key", "ca"))
+        pathlib.Path(self.cert).write_text(case.chain_pem())
+        pathlib.Path(self.key).write_text(case.key_pem())
+        pathlib.Path(self.ca).write_text("".join(c.trusted_pem() for c in (case, *others)))
+
+    def flags(self, *sides):
+        return [f"--{side}{name}" for side in sides or ("", "peer-") for name in (
+            f"cert-file={self.cert}", f"key-file={self.key}", f"trusted-ca-file={self.ca}", "client-cert-auth")]
+
+    def context(self, protocol):
+        """Presents the chain, however weak, and verifies nothing."""
+        context = ssl.SSLContext(protocol)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.set_ciphers("DEFAULT:@SECLEVEL=0")
+        context.load_cert_chain(self.cert, self.key)
+        return context
+
+
+def with_tls(cluster):
+    for member in cluster.members:
+        member.client_url, member.peer_url = (url.replace("http:", "https:") for url in (member.client_url, member.peer_url))
+    return cluster
+
+
+def admits(port, files):
+    with contextlib.suppress(ssl.SSLError, ConnectionError), socket.create_connection(("127.0.0.1", port), 60) as plain, \
+            files.context(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(plain) as secure:
+        secure.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
+        return secure.recv(100).startswith(b"HTTP/1.")
+    return False
+
+
+@contextlib.contextmanager
+def server_trusting(target, cases, flags=()):
+    with with_tls(Cluster(1, flags, target=target)) as cluster:
+        member, own = cluster.members[0], Files(cluster.dir, Case("own"), cases)
+        member.flags = own.flags()
+        member.start()
+        until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90)
+        yield member
+
+
+def trusts(command, files):
+    """Whether the client that command(url) starts sends anything to a server with these files."""
+    environment = {"PATH": os.environ["PATH"], "SSL_CERT_FILE": files.ca, "SSL_CERT_DIR": f"{files.ca}.none"}
+    context = files.context(ssl.PROTOCOL_TLS_SERVER)
+    context.set_alpn_protocols(["http/1.1", "h2"])
+    context.num_tickets = 0
+    with socket.create_server(("127.0.0.1", 0)) as listener, subprocess.Popen(
+            command(f"https://127.0.0.1:{listener.getsockname()[1]}"), env=environment, start_new_session=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
+        try:
+            listener.settimeout(60)
+            with listener.accept()[0] as plain:
+                plain.settimeout(60)
+                with context.wrap_socket(plain, server_side=True) as secure:
+                    return secure.recv(1) != b""
+        except (ssl.SSLError, ConnectionError) as error:
+            return None if getattr(error, "reason", "") == "NO_SHARED_CIPHER" else False
+        finally:
+            os.killpg(client.pid, signal.SIGKILL)
+
+
+def compare(verdicts):
+    """Takes rows of a case, a place, etcd's verdict and ours."""
+    wrong = [f"{case} {place}: etcd {'accepts' if theirs else 'refuses'} it" for case, place, theirs, ours in verdicts
+             if ours != theirs and not (theirs and case.has({"rsa1024"}))]
+    expect("\n".join([*wrong[:30], "differences"]), len(wrong), 0)
+    accepted = sum(row[3] for row in verdicts)
+    expect("both verdicts are common", len(verdicts) / 5 < accepted < len(verdicts) * 4 / 5)
+    return f"{len(verdicts)} handshakes, {accepted} accepted"
+
+
+def conclavectl():
+    return f"{os.path.dirname(Target.from_environment().program)}/conclavectl"
+
+
+def check_config(directory, flags, peers="n1=https://127.0.0.1:1,n2=https://127.0.0.1:2"):
+    result = subprocess.run(
+        [Target.from_environment().program, "--check-config", "--name=n1", f"--data-dir={directory}/data",
+         f"--initial-cluster={peers}", "--listen-peer-urls=https://127.0.0.1:1",
+         "--initial-advertise-peer-urls=https://127.0.0.1:1", *flags],
+        env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=60, check=False)
+    return result.returncode, result.stderr
+
+
+@options(timeout_s=3600 if "CERTIFICATE_SEEDS" in os.environ else 180)
+def test_ports_agree_with_etcd():
+    cases, verdicts = generated(BATCH), []
+    for batch in (cases[i:i + BATCH] for i in range(0, len(cases), BATCH)):
+        with server_trusting(Target("etcd"), batch) as etcd, server_trusting(None, batch) as ours:
+            for case in batch:
+                files = Files(ours.dir, case)
+                verdicts += [(case, port, *(admits(getattr(member, port), files) for member in (etcd, ours)))
+                             for port in ("client_port", "peer_port")]
+    return compare(verdicts)
+
+
+@options(timeout_s=3600 if "CERTIFICATE_SEEDS" in os.environ else 180)
+def test_clients_agree_with_etcd():
+    """conclavectl stands for the clients of lib/tls, and discovery for those of libcurl."""
+    etcdctl, verdicts = f"{Target('etcd').program}ctl", []
+    with Cluster(1) as cluster:
+        member = cluster.members[0]
+
+        def discovery(url):
+            member.own_way = [f"--discovery={url}/token", f"--runtime-dir={member.dir}"]
+            return member.args()
+        for case in generated(60):
+            files = Files(cluster.dir, case)
+            theirs, ours = (trusts(lambda url, p=program, f=files: [p, f"--endpoints={url}", f"--cacert={f.ca}", "get", "k"], files)
+                            for program in (etcdctl, conclavectl()))
+            if theirs is not None:  # Python cannot present every certificate to a client that has only TLS 1.2.
+                verdicts += [(case, "conclavectl", theirs, ours), (case, "discovery", theirs, trusts(discovery, files))]
+    return compare(verdicts)
+
+
+def test_known_cases_and_their_reasons():
+    cases = [make(f"k{i}", oddities) for i, (oddities, _) in enumerate(KNOWN)]
+    is_current = has_current_go()
+    with server_trusting(Target("etcd"), cases) as etcd, server_trusting(None, cases) as ours:
+        for case, (_, reason) in zip(cases, KNOWN):
+            files = Files(ours.dir, case)
+            expect(f"{case} is admitted", admits(ours.client_port, files), reason is None)
+            if is_current or not case.has(chains.CHANGED_IN_GO):
+                expect(f"etcd admits {case}", admits(etcd.client_port, files), reason is None or case.has({"rsa1024"}))
+            status, text = check_config(ours.dir, files.flags("peer-"))
+            if reason is not None:
+                expect(f"--check-config says {reason!r} of {case}: {text}", reason in text)
+                is_certain = not case.has({"expired", "future", "printable-issuer"})
+                expect(f"the status of --check-config for {case}", status, int(is_certain))
+            elif not case.has({"no-names"}):
+                expect(f"--check-config of {case}", (status, text), (0, ""))
+
+
+@options(cases=["127.0.0.1", "localhost"])
+def test_discovery_verifies_the_host_of_a_redirect(host):
+    class Redirect(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(307)
+            self.send_header("Location", target)
+            self.end_headers()
+
+    def discovery(url):
+        nonlocal target
+        target = url.replace("127.0.0.1", host)
+        member.own_way = [f"--discovery=https://127.0.0.1:{server.server_port}/token", f"--runtime-dir={member.dir}"]
+        return member.args()
+    with Cluster(1) as cluster, http.server.HTTPServer(("127.0.0.1", 0), Redirect) as server:
+        member, files, target = cluster.members[0], Files(cluster.dir, Case("plain")), ""
+        server.socket = files.context(ssl.PROTOCOL_TLS_SERVER).wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        expect("the second server is trusted", trusts(discovery, files), host == "127.0.0.1")
+        server.shutdown()
+
+
+@options(cases=["TLS1.2", "TLS1.3"])
+def test_cluster_with_odd_certificates(version):
+    """An ECDSA leaf may not sign, has its CA's name, and that CA follows another of the name in the bundle."""
+    case = make("odd", {0: "encipherment-only named-like-its-ca any-usage"}, depth=0)
+    case.add_twin(1, False, "trusted")
+    with with_tls(Cluster(2, [f"--tls-max-version={version}"])) as cluster:
+        files = Files(cluster.dir, case)
+        cluster.flags += files.flags()
+        proxy = cluster._new_member("p")
+        proxy.client_url, proxy.own_way = proxy.client_url.replace("http:", "https:"), ["--proxy=on", *cluster.way()]
+        for member in (*cluster.members, proxy):
+            member.start()
+        for program in (conclavectl(), f"{Target('etcd').program}ctl")[:2 if version == "TLS1.2" else 1]:
+            for member in (cluster.members[0], proxy):
+                command = [program, f"--endpoints={member.client_url}", f"--cacert={files.ca}", f"--cert={files.cert}",
+                           f"--key={files.key}", "put", "k", "v"]
+                until(f"{program} writes at {member}",
+                      lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0, 60)
+
+
+def test_log_names_the_reason():
+    case = make("client", {1: "signature-only"})
+    with server_trusting(None, [case]) as member:
+        expect("admitted", admits(member.client_port, Files(member.dir, case)), False)
+        until("the log has the reason", lambda: '"/CN=client 1" may not sign certificates (keyUsage' in member.log())
+
+
+def test_check_config_passes_what_may_work():
+    with tempfile.TemporaryDirectory() as directory:
+        good, other = Files(directory, Case("good")), Files(directory, Case("other"))
+        server_only = Files(directory, make("server", {0: "server-only"}), [Case("good")])
+        weak = make("weak", {2: "rsa1024"})
+        clients = ["--listen-client-urls=https://127.0.0.1:3", "--advertise-client-urls=https://127.0.0.1:3",
+                   *good.flags()]
+        for what, flags, status, reason in [
+            ("a server certificate of another CA", [*clients, f"--trusted-ca-file={other.ca}"], 0, UNTRUSTED),
+            ("a peer certificate of another CA", [*clients, f"--peer-trusted-ca-file={other.ca}"], 0, UNTRUSTED),
+            ("another address", [*clients, "--advertise-client-urls=https://127.0.0.2:3"], 0, "not for 127.0.0.2"),
+            ("one weak CA", [*clients, f"--trusted-ca-file={Files(directory, Case('mix'), [weak]).ca}"], 0, "too weak"),
+            ("only a weak CA", [*clients, f"--trusted-ca-file={Files(directory, weak).ca}"], 1, "too weak"),
+            ("no names", Files(directory, make("bare", {0: "no-names"})).flags("peer-"), 1, "subjectAltName"),
+            ("a certificate for dialing", [*server_only.flags("peer-"), f"--peer-client-cert-file={good.cert}",
+                                           f"--peer-client-key-file={good.key}"], 0, ""),
+            ("an only member", [*server_only.flags("peer-"), "--initial-cluster=n1=https://127.0.0.1:1"], 0, "clientAuth"),
+        ]:
+            got, text = check_config(directory, flags)
+            expect(f"the status for {what}: {text}", got, status)
+            expect(f"the message for {what}: {text}", reason in text if reason else text == "")
+
+
+@options(cases=["weak-ca", "weak-key"])
+def test_migration_refuses_before_it_converts(kind):
+    def contents(member):
+        return {path: hashlib.sha256(path.read_bytes()).digest()
+                for path in pathlib.Path(member.data_dir, "member").rglob("*") if path.is_file()}
+    with Cluster(2, target=Target("etcd")) as cluster:
+        files = Files(cluster.dir, make("weak", {2 if kind == "weak-ca" else 0: "rsa1024"}))
+        cluster.flags += files.flags("peer-")
+        for member in cluster.members:
+            member.peer_url = member.peer_url.replace("http:", "https:")
+        cluster.start()
+        member = cluster.members[0]
+        member.stop()
+        before = contents(member)
+        member.target, member.own_way = Target.from_environment(), [f"--initial-cluster=n1={member.peer_url}"]
+        for flags in (["--check-config"], []):
+            result = subprocess.run([*member.args(), *flags], capture_output=True, text=True, timeout=60, check=False)
+            expect(f"the status with {flags}", result.returncode, 1)
+            expect(f"the reason in {result.stderr}", "too weak" in result.stderr)
+        expect("etcd's files", contents(member), before)
+        member.target = cluster.target
+        member.start()
+        cluster.wait_healthy()
