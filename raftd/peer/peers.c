@@ -338,7 +338,11 @@ static void on_check(void *user)
             ping(p, peer->id, PEER_PING, loop_clock_ns());
         if (!peer->stats.up && !peer->silence_logged && now - peer->down_since_ms >= SILENCE_MS) {
             peer->silence_logged = true;
-            log_warn("cannot reach member %016" PRIx64 " at %s", peer->id, peer->why);
+            if (peer->why[0] == '\0') /* The first attempt has not ended. */
+                log_warn("cannot reach member %016" PRIx64 " at %s: no response", peer->id,
+                         peer->urls.items[peer->url_at]);
+            else
+                log_warn("cannot reach member %016" PRIx64 " at %s", peer->id, peer->why);
         }
     }
     peers_callers_check(p);

@@ -1,0 +1,21 @@
+"""The log names the URL and a reason when another member cannot be reached."""
+
+import re
+
+from lib import Cluster, expect, until
+
+
+def test_silent_member():
+    # With this interval, the first attempt to connect outlasts the wait for the warning.
+    with Cluster(2, ["--heartbeat-interval", "400", "--election-timeout", "2000"]) as cluster:
+        member, silent = cluster.start().members
+        member.stop()
+        silent.freeze()  # Its kernel still accepts connections.
+        seen = len(member.log())
+        member.start()
+        line = r"cannot reach member \w+ at (.*)\n"
+        until("the warning", lambda: re.search(line, member.log()[seen:]))
+        url, _, reason = re.search(line, member.log()[seen:])[1].partition(": ")
+        expect("the URL", url, silent.peer_url)
+        expect("a reason", reason != "")
+        silent.thaw()
