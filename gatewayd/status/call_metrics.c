@@ -84,13 +84,17 @@ static void count_time(struct call_metrics *m, const struct grpc_call *call)
     const struct server_request *r = call->base.request;
     uint64_t took_ns = loop_now_ns(call->gw->loop) - r->started_ns;
     size_t type = r->method->index;
+    bool success = r->code == GRPC_OK;
 
     if (type == ETCD_METHOD_txn && call->backend.type == BACKEND_READ &&
         call->backend.kind == PROTO_READ_TXN)
         type = READ_ONLY_TXN;
-    metrics_histogram_add(&m->requests[type][r->code == GRPC_OK], took_ns);
     if (type == ETCD_METHOD_range)
-        metrics_histogram_add(&m->ranges[r->code == GRPC_OK], took_ns);
+        metrics_histogram_add(&m->ranges[success], took_ns);
+    else if (type != READ_ONLY_TXN) /* For etcd an entry has succeeded even if it is refused. */
+        success = r->code != GRPC_UNAVAILABLE && r->code != GRPC_DEADLINE_EXCEEDED &&
+                  r->code != GRPC_CANCELED && r->code != GRPC_INTERNAL;
+    metrics_histogram_add(&m->requests[type][success], took_ns);
 }
 
 /* A client that hangs up is no failure. */
