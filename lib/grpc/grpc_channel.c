@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/grpc/grpc_frame.h"
+#include "lib/grpc/proxy_error.h"
 #include "lib/http/http_client.h"
 #include "lib/http/http_endpoint.h"
 #include "lib/loop/loop.h"
@@ -54,6 +55,7 @@ struct grpc_channel {
     char *token, *user, *password;
     const char *user_agent;
     void (*on_unreachable)(const char *endpoint, const char *why);
+    char *reported_refusal;
     bool token_expired, renewing;
     struct list waiting; /* struct grpc_rpc.link */
     struct list started;
@@ -289,6 +291,7 @@ void grpc_channel_free(struct grpc_channel *channel)
     }
     free(channel->endpoints);
     free(channel->tls_name);
+    free(channel->reported_refusal);
     free(channel->token);
     free(channel->user);
     free(channel->password);
@@ -497,11 +500,25 @@ static void on_retry(void *user)
     calls_start(call->channel);
 }
 
-/* The errors of etcd's own list are left out, as etcdctl reports only the deadline for them. */
-static void note_refusal(struct grpc_rpc *call, const char *message)
+/* Retries would hide why a proxy has no member. A call's deadline reports it; a stream, a call
+ * without a deadline and a login on their behalf may never end, so it is reported at once. */
+static void note_refusal(struct grpc_rpc *call, const char *message, bool is_retried)
 {
-    free(call->last_refusal);
-    call->last_refusal = message != NULL ? xstrdup(message) : NULL;
+    struct grpc_channel *channel = call->channel;
+
+    free(TAKE(call->last_refusal));
+    if (message == NULL ||
+        strncmp(message, PROXY_NO_MEMBER_TEXT, strlen(PROXY_NO_MEMBER_TEXT)) != 0)
+        return;
+    call->last_refusal = xstrdup(message);
+    if (!call->stream && !(is_retried && (call->deadline_ns == 0 || channel->renewing)))
+        return;
+    if (channel->on_unreachable == NULL ||
+        (channel->reported_refusal != NULL && strcmp(channel->reported_refusal, message) == 0))
+        return;
+    free(channel->reported_refusal);
+    channel->reported_refusal = xstrdup(message);
+    channel->on_unreachable(call->endpoint->at.text, message);
 }
 
 static void call_again(struct grpc_rpc *call)
@@ -577,8 +594,8 @@ static void on_http_closed(void *user, struct http_call *http, int error)
         may_retry = call->channel->endpoint_count > 1;
     else
         may_retry = code == GRPC_UNAVAILABLE && reads;
+    note_refusal(call, message, may_retry);
     if (may_retry && !call->stream && !call->answered) {
-        note_refusal(call, outcome < 0 && error == 0 ? message : NULL);
         call_again(call);
         return;
     }

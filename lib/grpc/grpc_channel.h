@@ -35,8 +35,8 @@ struct grpc_channel_conf {
     uint64_t request_bytes_max;                  /* of one request; 0: GRPC_REQUEST_BYTES_DEFAULT */
     uint64_t answer_bytes_max;                   /* of one message; 0: INT32_MAX */
     const char *user_agent;                      /* required; borrowed */
-    /* Called for each endpoint that is down when a call reaches its deadline without a connection.
-     * May be NULL. */
+    /* Called for each endpoint that is down when a call reaches its deadline without a connection,
+     * and for a proxy without members that a call keeps waiting for. May be NULL. */
     void (*on_unreachable)(const char *endpoint, const char *why);
 };
 

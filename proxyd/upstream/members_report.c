@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "lib/daemon/daemon.h"
+#include "lib/grpc/proxy_error.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
@@ -91,10 +92,24 @@ const char *members_unavailable_text(struct members *m)
     struct buf *text = &m->unavailable_text;
 
     buf_clear(text);
-    buf_appendf(text, "httpproxy: zero endpoints currently available");
+    buf_appendf(text, PROXY_NO_MEMBER_TEXT);
     each_cause(m, put_for_client, text);
     buf_append_u8(text, '\0');
     return (const char *)text->data;
+}
+
+bool members_are_refused(const struct members *m)
+{
+    bool any = m->poll != NULL && peer_poll_is_refused(m->poll);
+
+    if (m->outage_ticks < OUTAGE_TICKS)
+        return false;
+    FOR_EACH_ENDPOINT(e, m) {
+        if (endpoint_is_usable(e))
+            return false;
+        any |= is_foreign(m, e) || (!e->is_up && pool_has_tls_error(e->pool));
+    }
+    return any;
 }
 
 static void set_status(struct members *m, char *status)

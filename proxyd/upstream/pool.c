@@ -61,6 +61,7 @@ struct connection {
 };
 
 struct pool {
+    bool has_tls_error;
     struct pool_args args;
     char *address;
     struct connection *control; /* NULL: the pool is not open */
@@ -171,6 +172,7 @@ static void on_disconnected(void *user, struct http_client *client, int error)
     struct connection *c = user;
     CLEANUP(freep) char *why = dial_error(client, error, c->pool->args.url, false);
 
+    c->pool->has_tls_error = *http_client_tls_error(client) != '\0';
     fail(c, why);
     connection_free(c);
 }
@@ -361,6 +363,11 @@ size_t pool_call_count(const struct pool *pool)
             count += http_client_call_count(LIST_ENTRY(it, struct connection, link)->client);
     }
     return count;
+}
+
+bool pool_has_tls_error(const struct pool *pool)
+{
+    return pool->has_tls_error;
 }
 
 size_t pool_connection_count(const struct pool *pool)

@@ -43,6 +43,7 @@ void pool_abort_repeatable(struct pool *pool);   /* as http_client_abort_repeata
 void pool_abort_all(struct pool *pool);          /* ends all calls of clients, from the loop */
 size_t pool_call_count(const struct pool *pool); /* without health checks */
 size_t pool_connection_count(const struct pool *pool);
+bool pool_has_tls_error(const struct pool *pool); /* as the end of its last connection */
 /* On the connections that are open, so only a change has a meaning. */
 uint64_t pool_bytes_received(const struct pool *pool);
 
