@@ -1,0 +1,99 @@
+"""Fields, metrics and behavior of the v3 API that etcd 3.4, the release that other tests compare with, lacks or hides."""
+
+import json
+import re
+import socket
+
+from lib import Cluster, error_of, expect, options, pb, until, wire
+
+from protobuf_wire import fields_of, msg
+
+
+def post(server, path, body=None):
+    status, text = server.http(f"/v3/{path}", json.dumps(body or {}))
+    expect(f"the status of {path} ({text})", status, 200)
+    return json.loads(text)
+
+
+def test_versions_and_sizes():
+    with Cluster(1).start() as cluster:
+        member = cluster.members[0]
+        version = until("a storage version", lambda: post(member, "maintenance/status").get("storageVersion"))
+        expect("the label", member.metric(f'etcd_cluster_version{{cluster_version="{version.rpartition(".")[0]}"}}'), 1)
+        for server in member, cluster.add_proxy():
+            status = post(server, "maintenance/status")
+            expect(f"the sizes of an empty store in {status}", 0 < int(status.get("dbSizeInUse", 0)) <= int(status["dbSize"]))
+            lines = server.http("/v3/maintenance/snapshot", "{}")[1].splitlines()
+            expect("the snapshot's versions", {json.loads(line)["result"].get("version") for line in lines}, {version})
+            with server.client() as client:
+                parts = client.channel.unary_stream(wire.SNAPSHOT)(b"", timeout=60)
+                expect("those over gRPC", {fields_of(part)[4][0].decode() for part in parts}, {version})
+
+
+def test_namespace_proxy_passes_single_checks():
+    with Cluster(1).start() as cluster:
+        proxy = cluster.add_proxy(["--proxy-namespace=ns/"])
+        for kind in "livez", "readyz":
+            for name in expect(f"the checks of {kind}", re.findall(r"\[\+](\w+) ok", proxy.http(f"/{kind}?verbose")[1])):
+                expect(f"/{kind}/{name}", proxy.http(f"/{kind}/{name}"), (200, "ok\n"))
+
+
+@options(cases=("member", "proxy"))
+def test_waiter_that_hangs_up_loses_its_turn(way):
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        server = cluster.members[0] if way == "member" else cluster.add_proxy()
+        for path in "lock/lock", "election/campaign":
+            def request(path=path):
+                return wire.http_request("POST", f"/v3/{path}", {"name": wire.b64(path), "lease": client.grant(600)})
+
+            def queue(path=path):
+                return client.range(path, prefix=True, sort_target="CREATE").kvs
+
+            with server.endpoint().send(request()) as holder:
+                holder.shutdown(socket.SHUT_WR)
+                expect(f"{path}: a half-closed client that need not wait", wire.http_response(holder).status, 200)
+            with server.endpoint().send(request()):
+                until("the waiter is in the queue", lambda: len(queue()) == 2)
+                held = queue()[0].key
+            server.http("/version")  # The server has seen the hang-up by the time that it responds.
+            client.call("KV/DeleteRange", pb.DeleteRangeRequest(key=held))
+            until(f"{path}: the waiter's key is withdrawn", lambda: not queue())
+
+
+def test_metrics_count_events():
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        member = cluster.members[0]
+
+        def expect_rise(name, action):
+            before = member.metric(name) or 0
+            action()
+            until(lambda: f"{name} is {before + 1}, not {member.metric(name)}", lambda: member.metric(name) == before + 1)
+
+        def send_garbage(method):
+            with client.stream(method, timeout=20) as stream:
+                stream.send(b"\xff")
+                expect("garbage ends the stream", error_of(next, stream))
+
+        def timed(kind, success="true"):
+            return f'etcd_server_request_duration_seconds_count{{success="{success}",type="{kind}"}}'
+
+        expect_rise(timed("Put"), lambda: client.put("key"))
+        expect_rise(timed("Put"), lambda: error_of(client.put, "key", lease=1))
+        expect_rise(timed("Range", "false"), lambda: error_of(client.range, "key", revision=99))
+        expect_rise(timed("Txn"), lambda: client.call("KV/Txn", msg((2, msg((2, msg((1, "key"))))))))
+        expect_rise(timed("ReadonlyTxn"), lambda: client.call("KV/Txn", msg((2, msg((1, msg((1, "key"))))))))
+        expect_rise('etcd_server_range_duration_seconds_count{success="false"}',
+                    lambda: error_of(client.range, "key", revision=99))
+        for api, method in ("watch", "Watch/Watch"), ("lease-keepalive", "Lease/LeaseKeepAlive"):
+            expect_rise(f'etcd_network_server_stream_failures_total{{API="{api}",Type="receive"}}',
+                        lambda method=method: send_garbage(method))
+
+        learner = cluster.add_member(learner=True)
+        cluster.members.remove(learner)  # It never starts.
+        known = re.findall(r'^etcd_network_known_peers{Local="\w+",Remote="(\w+)"} 1$', member.http("/metrics")[1], re.MULTILINE)
+        expect("the known peers", {int(text, 16) for text in known}, {member.id, learner.id})
+        reason = "etcdserver: can only promote a learner member which is in sync with leader"
+        expect_rise(f'etcd_server_learner_promote_failures{{Reason="{reason}"}}',
+                    lambda: error_of(client.call, "Cluster/MemberPromote", msg((1, learner.id))))
+        expect_rise(f'etcd_debugging_server_alarms{{alarm_type="NOSPACE",server_id="{learner.id:x}"}}',
+                    lambda: client.call("Maintenance/Alarm", msg((1, 1), (2, learner.id), (3, 1))))
