@@ -122,7 +122,7 @@ static void list_open_standbys(const struct secure_host *h, const json_t *hosts,
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
 
         if (field_is(host, "role", "standby") &&
-            probe_get(&h->settings, url, "/v2/config/local/proxy", &body))
+            probe_get(&h->settings, url, "/proxy/metrics", &body))
             add_name(names, field_text(host, "name"));
     }
 }

@@ -1,5 +1,6 @@
 // The frame of the console: header, navigation, and the screen that the address names.
-import {get, identify} from './lib/api.js';
+import {get, identify, listenForInput, revokeToken} from './lib/api.js';
+import {dialog} from './lib/dialog.js';
 import {address, badge, button, empty, fill, h, heading, messageOf, notice, protectClicks} from './lib/dom.js';
 import {listenForShortcuts, showShortcuts} from './lib/keyboard.js';
 import {allowChanges, session, sessionEvents, updateSession} from './lib/session.js';
@@ -47,10 +48,15 @@ function switchTheme() {
   localStorage.setItem(THEME, root.dataset.theme);
 }
 
-function logOut() {
+async function logOut() {
   if (!mayLeave()) return;
   view?.close();
   view = undefined;
+  main.replaceChildren();
+  sessionStorage.clear();
+  const warning = await revokeToken();
+  session.token = '';
+  if (warning) await dialog({title: 'Logged out of this tab only', body: h('p', {}, warning)});
   sessionStorage.clear();
   location.reload();
 }
@@ -128,6 +134,7 @@ async function keepIdentifying() {
 async function start() {
   const theme = localStorage.getItem(THEME);
   if (theme) document.documentElement.dataset.theme = theme;
+  listenForInput();
   updateSession({config: await get('config')});
   drawFrame();
   await Promise.race([keepIdentifying(), new Promise((resolve) => setTimeout(resolve, IDENTIFY_WAIT_MS))]);

@@ -7,6 +7,8 @@
 #include "lib/http/http_path.h"
 #include "lib/json/json_error.h"
 #include "lib/server/call.h"
+#include "lib/server/passive.h"
+#include "proxyd/endpoints_route.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/forward/forward_call.h"
 #include "proxyd/forward/forward_http.h"
@@ -75,6 +77,8 @@ static bool admit_forwarded(const struct proxyd *p, struct server_request *r)
     CLEANUP(buf_fini) struct buf error = BUF_INIT;
 
     if (server_request_path_below_v3(r).data != NULL && server_request_verb_is(r, "OPTIONS"))
+        return true;
+    if (server_request_is_logout(r))
         return true;
     if (has_namespace(p) && !forward_http_is_status(r) && !is_cluster_report(r)) {
         json_error_put(&error, JSON_ERROR_UNARY, GRPC_UNIMPLEMENTED, outside_text);
@@ -194,7 +198,8 @@ static struct server_description describe(void *backend)
     };
 }
 
-static const struct server_front *const fronts[] = {&status_front, &forward_http_front, NULL};
+static const struct server_front *const fronts[] = {&endpoints_front, &status_front,
+                                                    &forward_http_front, NULL};
 
 const struct server_backend proxyd_backend = {
     .admit = admit_request,

@@ -20,6 +20,7 @@
 #include "stored/apply/apply.h"
 #include "stored/apply/report.h"
 #include "stored/auth/auth_service.h"
+#include "stored/auth/token_service.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/store_members.h"
 #include "stored/lease/lease_service.h"
@@ -153,11 +154,17 @@ static int on_barrier_index(struct stored *s, const struct ipc_frame *f)
 
 static int on_forwarded(struct stored *s, const struct ipc_frame *f)
 {
+    struct proto_forwarded m;
+
+    if (proto_forwarded_decode(f->body, &m) == 0 && proto_forward_is_of_tokens(m.body))
+        return token_service_forwarded(stored_auth_tokens(s->auth), f->id, &m);
     return stored_leases_forwarded(s->leases, f->id, f->body);
 }
 
 static int on_forward_result(struct stored *s, const struct ipc_frame *f)
 {
+    if (token_service_awaits(stored_auth_tokens(s->auth), f->id))
+        return token_service_forward_result(stored_auth_tokens(s->auth), f->id, f->body);
     return stored_leases_forward_result(s->leases, f->id, f->body);
 }
 

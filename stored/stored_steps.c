@@ -11,6 +11,7 @@
 #include "stored/apply/apply.h"
 #include "stored/apply/report.h"
 #include "stored/auth/auth_service.h"
+#include "stored/auth/token_service.h"
 #include "stored/lease/lease_service.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads.h"
@@ -63,6 +64,7 @@ void stored_steps_turn(void *user)
     stored_apply_end_leases(s->apply, loop_now_ns(s->args.loop));
     events_left = stored_watch_work(s->watch);
     stored_reads_work(s->reads);
+    token_service_work(stored_auth_tokens(s->auth));
     stored_leases_work(s->leases);
     stored_transfer_work(s->transfer);
     stored_v2_work(s->v2);

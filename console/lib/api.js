@@ -64,11 +64,22 @@ function errorOf(response, text) {
     body.message ?? (text.trim().slice(0, 400) || `HTTP status ${response.status}`));
 }
 
+/** Counts what the user does. Opening the page is the first. */
+let inputCount = 1;
+let reportedInputCount = 0;
+
+/** Only requests that follow the user's input, and changes, keep the login from expiring. */
+export function listenForInput() {
+  for (const type of ['pointerdown', 'keydown', 'wheel', 'input']) addEventListener(type, () => inputCount++, {capture: true, passive: true});
+}
+
 /** @param {string} path @param {object | undefined} body @param {string} token @param {Options} options @returns {Promise<any>} */
 async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes}) {
   const timeout = AbortSignal.timeout(timeoutMs);
   /** @type {Record<string, string>} */
   const headers = token ? {authorization: token} : {};
+  const inputs = inputCount;
+  if (inputs === reportedInputCount) headers['x-conclave-passive'] = '1';
   if (body) headers['content-type'] = 'application/json';
   let response, text;
   try {
@@ -84,6 +95,7 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
     throw new ApiError(Code.UNAVAILABLE, `Cannot reach ${location.host}.`);
   }
   if (!response.ok) throw errorOf(response, text);
+  if (token) reportedInputCount = Math.max(reportedInputCount, inputs);
   return JSON.parse(text);
 }
 
@@ -106,6 +118,7 @@ export const call = (method, body = {}, options = {}) => request(`v3/${method}`,
 /** A v3 call that changes something. @param {string} method @param {object} [body] @param {Options} [options] @returns {Promise<any>} */
 export async function change(method, body = {}, options = {}) {
   requireChanges();
+  inputCount++;
   try {
     return await request(`v3/${method}`, body, options);
   } catch (error) {
@@ -180,6 +193,19 @@ async function askForLogin() {
   });
 }
 
+/** Revokes the token. @returns {Promise<string>} why it may still be valid, or nothing if it is not */
+export async function revokeToken() {
+  try {
+    const {revoked, reason} = await send('conclave/logout', {}, session.token, {});
+    return revoked ? '' : reason;
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    if (error.code === Code.UNAUTHENTICATED || /authentication is not enabled/.test(error.text)) return '';
+    const cause = error.code === Code.NOT_FOUND ? 'The member runs an earlier release.' : error.message;
+    return `The token may not have been revoked, and then is valid until it expires. ${cause}`;
+  }
+}
+
 /** @returns {Promise<boolean>} whether the browser's certificate names a user of the cluster */
 async function identifyByCertificate() {
   const user = session.config.certificate_user;
@@ -196,6 +222,7 @@ async function identifyByCertificate() {
 /** Finds out whether authentication is enabled, logs in if so, and reads the user's permissions. */
 export async function identify() {
   const {enabled} = await call('auth/status').catch((error) => {
+    // Releases up to 0.2.0 tell only root.
     if (!(error instanceof ApiError && /permission denied/.test(error.text))) throw error;
     return {enabled: true};
   });

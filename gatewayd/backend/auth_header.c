@@ -5,7 +5,7 @@
 #include <strings.h>
 #include "gatewayd/backend/auth_cache.h"
 #include "lib/proto/outcome.h"
-#include "lib/server/request.h"
+#include "lib/server/passive.h"
 #include "lib/util/base64.h"
 
 bool auth_read_basic(struct bytes header, struct buf *ret)
@@ -16,6 +16,13 @@ bool auth_read_basic(struct bytes header, struct buf *ret)
     return header.len > len && strncasecmp((const char *)header.data, scheme, len) == 0 &&
            base64_decode(ret, bytes_of(header.data + len, header.len - len)) == 0 && ret->len > 0 &&
            memchr(ret->data, ':', ret->len) != NULL;
+}
+
+struct proto_auth_claim auth_token_claim(const struct server_request *r, struct bytes token)
+{
+    return (struct proto_auth_claim){server_request_is_passive(r) ? PROTO_AUTH_CLAIM_PASSIVE_TOKEN
+                                                                  : PROTO_AUTH_CLAIM_TOKEN,
+                                     token};
 }
 
 static bool identify(struct auth_cache *cache, const struct server_request *r,
@@ -31,7 +38,7 @@ static bool identify(struct auth_cache *cache, const struct server_request *r,
         claim = (struct proto_auth_claim){
             is_v2 ? PROTO_AUTH_CLAIM_V2_PASSWORD : PROTO_AUTH_CLAIM_PASSWORD, buf_bytes(&basic)};
     else if (header.len > 0 && !is_v2)
-        claim = (struct proto_auth_claim){PROTO_AUTH_CLAIM_TOKEN, server_bearer_token(header)};
+        claim = auth_token_claim(r, server_bearer_token(header));
     else if (name != NULL)
         claim = (struct proto_auth_claim){is_v2 ? PROTO_AUTH_CLAIM_V2_COMMON_NAME
                                                 : PROTO_AUTH_CLAIM_COMMON_NAME,

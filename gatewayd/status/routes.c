@@ -11,11 +11,13 @@
 #include "gatewayd/status/guard.h"
 #include "gatewayd/status/hashes.h"
 #include "gatewayd/status/health.h"
+#include "gatewayd/status/logout.h"
 #include "lib/server/request.h"
 #include "gatewayd/status/metrics.h"
 #include "gatewayd/status/probe.h"
 #include "gatewayd/status/view.h"
 #include "lib/http/http_path.h"
+#include "lib/server/passive.h"
 #include "lib/util/macros.h"
 
 static void serve_version(struct gatewayd *gw, struct http_req *req)
@@ -30,24 +32,25 @@ struct route {
     const char *path;
     bool below; /* also path + "/..." */
     bool on_metrics_port;
-    bool any_method; /* else GET alone */
+    const char *verb; /* NULL: any */
     void (*serve)(struct gatewayd *gw, struct http_req *req);
     enum guard guard;
 };
 
 static const struct route routes[] = {
-    {"/version", false, false, false, serve_version, GUARD_NONE},
-    {"/health", false, true, false, health_serve, GUARD_NONE},
-    {"/livez", true, true, false, health_serve_livez, GUARD_NONE},
-    {"/readyz", true, true, false, health_serve_readyz, GUARD_NONE},
-    {"/metrics", false, true, true, metrics_serve, GUARD_NONE},
-    {"/debug/vars", false, false, false, debug_vars_serve, GUARD_NONE},
-    {"/conclave/hashes", false, false, false, hashes_serve, GUARD_V3_ROOT},
-    {"/conclave/samples", false, false, false, cluster_samples_serve, GUARD_USER},
-    {"/conclave/status", false, false, false, cluster_status_serve, GUARD_USER},
-    {"/conclave/view", false, false, false, view_serve, GUARD_USER},
-    {"/conclave/activity", false, false, false, activity_serve, GUARD_ROOT},
-    {"/conclave/space", false, false, false, activity_serve_space, GUARD_ROOT},
+    {"/version", false, false, "GET", serve_version, GUARD_NONE},
+    {"/health", false, true, "GET", health_serve, GUARD_NONE},
+    {"/livez", true, true, "GET", health_serve_livez, GUARD_NONE},
+    {"/readyz", true, true, "GET", health_serve_readyz, GUARD_NONE},
+    {"/metrics", false, true, NULL, metrics_serve, GUARD_NONE},
+    {"/debug/vars", false, false, "GET", debug_vars_serve, GUARD_NONE},
+    {"/conclave/hashes", false, false, "GET", hashes_serve, GUARD_V3_ROOT},
+    {"/conclave/samples", false, false, "GET", cluster_samples_serve, GUARD_USER},
+    {"/conclave/status", false, false, "GET", cluster_status_serve, GUARD_USER},
+    {"/conclave/view", false, false, "GET", view_serve, GUARD_USER},
+    {"/conclave/activity", false, false, "GET", activity_serve, GUARD_ROOT},
+    {"/conclave/space", false, false, "GET", activity_serve_space, GUARD_ROOT},
+    {SERVER_LOGOUT_PATH, false, false, "POST", logout_serve, GUARD_NONE},
 };
 
 static const struct route *find_route(const struct http_req *req)
@@ -76,7 +79,7 @@ static void on_request(void *backend, struct server_request *r)
 {
     const struct route *route = find_route(r->http);
 
-    if (!route->any_method && !server_request_verb_is(r, "GET"))
+    if (route->verb != NULL && !server_request_verb_is(r, route->verb))
         server_respond_text(r->http, 405, BYTES_LIT("Method Not Allowed\n"));
     else
         guard_request(backend, r->http, route->guard, route->serve);

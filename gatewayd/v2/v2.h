@@ -149,7 +149,7 @@ void v2_waits_free(struct v2_waits *ws); /* all requests are closed; NULL is fin
 void v2_waits_end(struct v2_waits *ws);  /* this process stops: clients go elsewhere */
 extern const struct backend_watch_ops v2_wait_backend_ops; /* user: struct gatewayd */
 
-/* Ends the anonymous waits that would be refused now. closed_cause is NULL while the gate is open. */
+/* Ends the waits that would be refused now. closed_cause is NULL while the gate is open. */
 void v2_waits_recheck(struct v2_waits *ws, const char *closed_cause);
 
 /* The request waits from now on, and is no call any more. */

@@ -430,7 +430,7 @@ static void end_closed(struct v2_wait *w, const char *cause)
 
 /* stored checks permissions when a wait is sent. Events that are already on their way are dropped,
  * and come again from the history if the wait is still permitted. */
-static void recheck_guest(struct v2_wait *w)
+static void recheck(struct v2_wait *w)
 {
     const struct v2_waits *ws = w->gw->v2_waits;
 
@@ -460,8 +460,8 @@ void v2_waits_recheck(struct v2_waits *ws, const char *closed_cause)
 
         if (closed_cause != NULL && w->is_anonymous)
             end_closed(w, closed_cause);
-        else if (has_v2_auth && w->identity_len == 0)
-            recheck_guest(w);
+        else if (has_v2_auth)
+            recheck(w);
     }
     free(ids);
 }

@@ -17,11 +17,19 @@
 struct gatewayd;
 struct grpc_call;
 
+/* What a message of a stream needs of the caller's token. */
+enum token_need {
+    TOKEN_NOT_NEEDED,
+    TOKEN_SHOWN, /* It must be valid, but its time runs on. */
+    TOKEN_USED,
+};
+
 /* Only `run` is required, and on_message for a bidirectional stream. */
 struct v3_handler {
     /* Runs once the method's auth rule is met: with the request, or at the start of a stream. */
     void (*run)(struct grpc_call *call);
     void (*on_message)(struct grpc_call *call, struct bytes message); /* borrowed */
+    enum token_need (*token_need)(struct bytes message);              /* NULL: TOKEN_USED */
     void (*on_message_waits)(struct grpc_call *call); /* for stored to check the caller's token */
     void (*on_refreshed)(struct grpc_call *call);     /* ends grpc_auth_refresh */
     void (*on_half_closed)(struct grpc_call *call);
@@ -50,6 +58,8 @@ struct grpc_call {
     void (*auth_resolved)(struct grpc_call *call, int outcome);
     int auth_outcome; /* of a stream: for the current message */
     bool auth_waiting, auth_half_closed;
+    bool auth_is_passive;      /* the lookup is for a message with TOKEN_SHOWN */
+    bool auth_use_waits;       /* a message with TOKEN_USED is queued behind it */
     struct buf auth_queue;     /* messages that wait for the identity */
     struct buf retired_stamps; /* that a backend call in flight may point into */
 

@@ -41,7 +41,9 @@ static bool claim_of(const struct grpc_call *call, struct proto_auth_claim *ret)
     const char *name;
 
     if (token.data != NULL) {
-        *ret = (struct proto_auth_claim){.type = PROTO_AUTH_CLAIM_TOKEN, .value = token};
+        *ret = auth_token_claim(call->base.request, token);
+        if (call->auth_is_passive)
+            ret->type = PROTO_AUTH_CLAIM_PASSIVE_TOKEN;
         return true;
     }
     name = common_name_of(call);
@@ -170,6 +172,11 @@ static void deliver_queue(struct grpc_call *call)
 
 static void on_message_resolved(struct grpc_call *call, int outcome)
 {
+    if (call->auth_is_passive && call->auth_use_waits) {
+        call->auth_is_passive = false;
+        resolve(call, on_message_resolved);
+        return;
+    }
     call->auth_outcome = outcome;
     call->auth_waiting = false;
     deliver_queue(call); /* empty when this is still the call of grpc_auth_message */
@@ -177,8 +184,19 @@ static void on_message_resolved(struct grpc_call *call, int outcome)
 
 void grpc_auth_message(struct grpc_call *call, struct bytes message)
 {
-    if (!call->auth_waiting) {
+    enum token_need need =
+        call->handler->token_need != NULL ? call->handler->token_need(message) : TOKEN_USED;
+
+    if (!call->auth_waiting && need == TOKEN_NOT_NEEDED) {
+        deliver(call, message);
+        return;
+    }
+    if (call->auth_waiting) {
+        call->auth_use_waits |= need == TOKEN_USED;
+    } else {
         call->auth_waiting = true;
+        call->auth_is_passive = need == TOKEN_SHOWN;
+        call->auth_use_waits = false;
         resolve(call, on_message_resolved);
         if (!call->auth_waiting) {
             deliver(call, message);

@@ -19,6 +19,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
+#include "lib/server/passive.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -553,6 +554,18 @@ static void take_cancel(struct watch_call *wc, struct bytes message)
         cancel_asked(wc, id);
 }
 
+/* As in etcd, only a create request looks at the token. */
+static enum token_need token_need(struct bytes message)
+{
+    struct pb_reader r = pb_reader(message);
+    struct pb_field f;
+
+    while (pb_next(&r, &f))
+        if (f.number == PB_WATCH_REQUEST__CREATE_REQUEST)
+            return pb_find_u64(message, SERVER_PASSIVE_WATCH_FIELD) != 0 ? TOKEN_SHOWN : TOKEN_USED;
+    return TOKEN_NOT_NEEDED;
+}
+
 static void on_message(struct grpc_call *call, struct bytes message)
 {
     struct watch_call *wc = call->state;
@@ -609,4 +622,4 @@ static void watch(struct grpc_call *call)
 }
 
 const struct v3_handler v3_watch = {
-    .run = watch, .on_message = on_message, .on_drained = on_drained};
+    .run = watch, .on_message = on_message, .token_need = token_need, .on_drained = on_drained};

@@ -499,7 +499,8 @@ static json_t *parse_part(struct bytes text)
 
     if (!base64_get(text, &json))
         return NULL;
-    return json_loadb((const char *)json.data, json.len, JSON_REJECT_DUPLICATES, NULL);
+    return json_loadb((const char *)json.data, json.len,
+                      JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL, NULL);
 }
 
 static bool header_fits(const struct auth_jwt *j, struct bytes text)
@@ -514,14 +515,15 @@ static bool header_fits(const struct auth_jwt *j, struct bytes text)
 }
 
 /* A number that is one of ours: whole, not negative. */
+/* etcd reads each number as a double, so a larger one is as good as the largest that fits. */
 static bool get_number(const json_t *claims, const char *name, uint64_t *ret)
 {
     const json_t *value = json_object_get(claims, name);
     double number = json_number_value(value);
 
-    if (!json_is_number(value) || !(number >= 0 && number < 9007199254740992.0))
+    if (!json_is_number(value) || number < 0)
         return false;
-    *ret = json_is_integer(value) ? (uint64_t)json_integer_value(value) : (uint64_t)number;
+    *ret = number < 0x1p64 ? (uint64_t)number : UINT64_MAX;
     return true;
 }
 

@@ -11,6 +11,7 @@
 #include "lib/console/login.h"
 #include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
+#include "lib/server/passive.h"
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
 #include "lib/util/url.h"
@@ -142,7 +143,8 @@ bool console_guard_admits(struct server_request *r)
     if (!server_request_verb_reads(r) && !takes_form(r) && !has_json_body(r))
         return refuse(r, 403, "The console accepts only Content-Type: application/json here.");
     /* A v3 call is refused when its message is known (call_run). */
-    if (r->refuses_writes && r->method == NULL && !server_request_verb_reads(r))
+    if (r->refuses_writes && r->method == NULL && !server_request_verb_reads(r) &&
+        !server_request_is_logout(r))
         return refuse(r, 403, SERVER_READ_ONLY_TEXT);
     if (!console_login_is_required(r))
         return true;

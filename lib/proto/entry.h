@@ -35,7 +35,10 @@ enum proto_kind {
     PROTO_KIND_AUTH_KEY = 30, /* from the leader's stored only; body: what signs identities */
     PROTO_KIND_AUTH_ENABLE = 31,
     PROTO_KIND_AUTH_DISABLE = 32,
-    PROTO_KIND_AUTH_TOKEN = 33, /* identity: who logged in; body: SHA-256 of the token's letters */
+    /* A login. Identity: who logged in; body: SHA-256 of the token's letters.
+     * Or the end of tokens. Body: u64: all tokens up to this index, or 0; then such digests. The
+     * outcome is part of the chain hash, so it is OUT_MALFORMED, as in releases up to 0.2.0. */
+    PROTO_KIND_AUTH_TOKEN = 33,
     PROTO_KIND_USER_ADD = 34,
     PROTO_KIND_USER_DELETE = 35,
     PROTO_KIND_USER_CHANGE_PASSWORD = 36,

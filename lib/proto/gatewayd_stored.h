@@ -122,6 +122,7 @@ enum proto_auth_claim_type {
     PROTO_AUTH_CLAIM_V2_PASSWORD = 3,    /* "name:password" */
     PROTO_AUTH_CLAIM_V2_COMMON_NAME = 4, /* a name that no user has is nobody's: an empty stamp */
     PROTO_AUTH_CLAIM_PASSWORD = 5,       /* "name:password" of a v3 user */
+    PROTO_AUTH_CLAIM_PASSIVE_TOKEN = 6,  /* a token, which this does not keep from expiring */
 };
 struct proto_auth_claim {
     enum proto_auth_claim_type type;

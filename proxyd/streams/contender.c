@@ -270,6 +270,7 @@ static void take_txn(struct contender *c, struct bytes answer)
     bool succeeded = pb_find_u64(answer, PB_TXN_RESPONSE__SUCCEEDED) != 0;
 
     if (c->step == ENTER) {
+        c->caller.is_passive = true; /* The client only waits from here on. */
         buf_append_bytes(&c->entered_header, header);
         c->put_revision = watch_header_revision(header);
         c->revision = succeeded ? c->put_revision : 0;
@@ -292,10 +293,12 @@ static void take_txn(struct contender *c, struct bytes answer)
     }
 }
 
-/* A member reports a failed step as UNKNOWN. Clients act on the codes that are kept here. */
+/* A member reports a failed step as UNKNOWN, but checks the token before the first. Clients act on
+ * the codes that are kept here. */
 static void give_up(struct contender *c, int code, struct bytes text)
 {
-    bool is_kept = code == GRPC_UNAVAILABLE || code == GRPC_DEADLINE_EXCEEDED;
+    bool is_kept =
+        code == GRPC_UNAVAILABLE || code == GRPC_DEADLINE_EXCEEDED || code == GRPC_UNAUTHENTICATED;
 
     if (c->client == NULL)
         withdraw(c);

@@ -5,6 +5,7 @@
 
 #include "lib/server/call.h"
 #include "lib/util/shared_bytes.h"
+#include "lib/server/passive.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/forward/forward_headers.h"
 #include "proxyd/forward/namespace.h"
@@ -122,6 +123,7 @@ struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
         call->caller.token = xstrndup((const char *)client->token.data, client->token.len);
     call->caller.forwarded_for = forward_chain_of(client->request);
     call->caller.is_console = server_request_is_from_console(client->request);
+    call->caller.is_passive = server_request_is_passive(client->request);
     call->caller.request = client->request;
     call->caller.requires_leader = client->requires_leader;
     if (client->method->type == GRPC_UNARY && (client->method->flags & METHOD_BLOCKS) == 0)

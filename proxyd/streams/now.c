@@ -20,7 +20,7 @@ enum { AGAIN_MS = 50 };
 struct now {
     struct proxyd *p;
     struct buf request;
-    const struct caller *caller; /* the asker's */
+    struct caller caller; /* borrows from the asker's */
     struct own_call *call;
     struct loop_timer *timer;
     uint64_t tried;
@@ -65,7 +65,7 @@ static void on_timer(void *user)
     n->call = own_call_start(n->p,
                              &(struct own_call_args){.path = etcd_method_range.path,
                                                      .message = buf_bytes(&n->request),
-                                                     .caller = n->caller,
+                                                     .caller = &n->caller,
                                                      .repeatable = true,
                                                      .done = on_answer,
                                                      .user = n},
@@ -80,7 +80,8 @@ struct now *now_ask(struct proxyd *p, struct bytes key, const struct caller *cal
     struct now *n = xcalloc(1, sizeof(*n));
 
     n->p = p;
-    n->caller = caller;
+    n->caller = *caller;
+    n->caller.is_passive = true;
     n->done = done;
     n->user = user;
     pb_put_bytes(&n->request, PB_RANGE_REQUEST__KEY, key);

@@ -38,7 +38,7 @@ struct resumed_stream {
     size_t answered_bytes;   /* at the start of `requests` */
     size_t unconsumed_bytes; /* flow-control credit that the member has not got back */
     struct buf in, last_state;
-    bool half_closed;
+    bool half_closed, has_called;
 };
 
 static void on_drained(void *state)
@@ -120,21 +120,25 @@ static void call_member(void *user)
     struct resumed_stream *s = user;
     struct endpoint *at = members_next(s->p->members, &s->tried);
     enum traffic traffic = s->state_of != NULL ? TRAFFIC_WAIT : TRAFFIC_KEEP_ALIVE;
+    struct caller caller = *local_call_caller(s->client);
 
+    /* Keep-alives are the client's, but an observer's call is repeated without its doing. */
+    caller.is_passive |= s->state_of != NULL && s->has_called;
+    s->has_called |= at != NULL;
     s->called_ms = loop_now_ms(s->p->loop);
     if (at != NULL)
-        s->call = grpc_call_start(endpoint_client_for(at, traffic),
-                                  &(struct grpc_call_args){
-                                      .proxy_id = s->p->id,
-                                      .path = s->path,
-                                      .caller = local_call_caller(s->client),
-                                      .frames = buf_bytes(&s->requests),
-                                      .stays_open = !s->half_closed,
-                                      .repeatable = true,
-                                      .paced = true,
-                                      .handler = &handler,
-                                      .user = s,
-                                  });
+        s->call =
+            grpc_call_start(endpoint_client_for(at, traffic), &(struct grpc_call_args){
+                                                                  .proxy_id = s->p->id,
+                                                                  .path = s->path,
+                                                                  .caller = &caller,
+                                                                  .frames = buf_bytes(&s->requests),
+                                                                  .stays_open = !s->half_closed,
+                                                                  .repeatable = true,
+                                                                  .paced = true,
+                                                                  .handler = &handler,
+                                                                  .user = s,
+                                                              });
     if (s->call == NULL)
         try_again(s, BYTES_LIT("httpproxy: zero endpoints currently available"));
 }

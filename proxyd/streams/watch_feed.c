@@ -20,9 +20,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/api/errors.h"
 #include "lib/api/methods.h"
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/outcome.h"
 #include "lib/server/budget.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
@@ -340,12 +342,21 @@ static void take_created(struct watch_feed *f, const struct watch_response *r)
     }
 }
 
+static bool is_denied(const struct watch_response *r)
+{
+    const char *text = grpc_status_of_outcome(OUT_PERMISSION_DENIED).text;
+
+    return r->cancel_reason.len != 0 &&
+           memmem(r->cancel_reason.data, r->cancel_reason.len, text, strlen(text)) != NULL;
+}
+
 static void take_canceled(struct feed_watch *w, const struct watch_response *r)
 {
     if (r->compact_revision > w->from && r->compact_revision <= w->at.next) {
         w->compacted = r->compact_revision; /* only surplus revisions are gone */
         enqueue(w);
-    } else if (r->compact_revision == 0 && now_ms(w->feed) - w->created_ms >= SERVED_MS) {
+    } else if (r->compact_revision == 0 && !is_denied(r) &&
+               now_ms(w->feed) - w->created_ms >= SERVED_MS) {
         /* The member takes the proxy for a stalled client, as it gets credit in large steps. Any
          * other cause makes it refuse the new watch, or cancel it at once. */
         enqueue(w);
@@ -567,7 +578,8 @@ static void send_creates(struct watch_feed *f)
         w->from = start_at_member(w);
         list_push_back(&f->sent, list_pop_front(&f->queued));
         f->sent_count++;
-        watch_create_put(&requests, bytes_of(w->spec, w->spec_len), w->id, w->from);
+        watch_create_put(&requests, bytes_of(w->spec, w->spec_len), w->id, w->from,
+                         w->at.is_created);
     }
     if (requests.len != 0)
         http_call_data(f->call, buf_bytes(&requests));

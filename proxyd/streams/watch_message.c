@@ -4,6 +4,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/macros.h"
 #include "lib/util/shared_bytes.h"
+#include "lib/server/passive.h"
 #include "lib/wire/pb.h"
 #include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/peek.h"
@@ -163,15 +164,18 @@ static void put_request(struct buf *b, uint32_t field, struct bytes body)
     grpc_frame_put(b, buf_bytes(&message));
 }
 
-void watch_create_put(struct buf *b, struct bytes spec, int64_t id, int64_t start)
+void watch_create_put(struct buf *b, struct bytes spec, int64_t id, int64_t start, bool is_resumed)
 {
     CLEANUP(buf_fini) struct buf create = BUF_INIT;
+    CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
     buf_append_bytes(&create, spec);
     pb_put_i64(&create, PB_WATCH_CREATE_REQUEST__START_REVISION, start);
     pb_put_bool(&create, PB_WATCH_CREATE_REQUEST__PROGRESS_NOTIFY, true);
     pb_put_i64(&create, PB_WATCH_CREATE_REQUEST__WATCH_ID, id);
-    put_request(b, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
+    pb_put_message(&message, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
+    pb_put_bool(&message, SERVER_PASSIVE_WATCH_FIELD, is_resumed);
+    grpc_frame_put(b, buf_bytes(&message));
 }
 
 void watch_cancel_put(struct buf *b, int64_t id)

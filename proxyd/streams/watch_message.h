@@ -42,7 +42,7 @@ bool watch_enter_namespace(const char *prefix, struct bytes *message, struct buf
 bool watch_leave_namespace(const char *prefix, struct bytes *message, struct buf *room);
 
 /* These append a WatchRequest in a gRPC frame. */
-void watch_create_put(struct buf *b, struct bytes spec, int64_t id, int64_t start);
+void watch_create_put(struct buf *b, struct bytes spec, int64_t id, int64_t start, bool is_resumed);
 void watch_cancel_put(struct buf *b, int64_t id);
 void watch_progress_put(struct buf *b);
 

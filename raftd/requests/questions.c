@@ -59,6 +59,11 @@ void questions_on_stored(struct questions *q, uint64_t call_id, struct bytes bod
     uint64_t leader = raft_leader(consensus_raft(q->args.consensus));
     struct buf *b = NULL;
 
+    if (proto_forward_is_of_tokens(body) && peers_is_up(q->args.peers, leader) &&
+        !peers_knows_states(q->args.peers, leader)) {
+        send_result(q, call_id, OUT_UNIMPLEMENTED, BYTES_EMPTY);
+        return;
+    }
     if (leader != 0 && leader != q->args.self->member_id)
         b = peers_begin(q->args.peers, leader, PEER_LANE_MAIN, PEER_FORWARD);
     if (b == NULL) {

@@ -34,6 +34,7 @@
 #include "stored/auth/auth_snapshot.h"
 #include "stored/auth/auth_store.h"
 #include "stored/auth/auth_tokens.h"
+#include "stored/auth/token_service.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_v2.h"
@@ -50,10 +51,8 @@ enum {
     AUTH_JOBS_WAITING_MAX = 1000,
     AUTH_BACKLOG_MS = 500, /* well below the timeouts of clients */
     AUTH_KEY_RETRY_MS = 500,
-    /* How long gatewayd may keep a stamp. gatewayd shows a simple token at least this often, and
-     * each showing counts as a use of the token. Changes of auth are announced at once. */
+    /* How long gatewayd may keep a stamp. Changes of auth are announced at once. */
     IDENTITY_MS_MAX = 60000,
-    SIMPLE_IDENTITY_MS_MAX = 1000,
     PASSWORD_BYTES_KEPT = 4096, /* a longer password matches no user */
 };
 
@@ -94,7 +93,8 @@ struct stored_auth {
     unsigned int cost;
     struct stored_auth_queue passwords, tokens;
     struct list jobs; /* all, by struct stored_auth_job.all */
-    uint64_t told_generation;
+    struct token_service *simple;
+    uint64_t told_generation, told_logouts;
     bool told_v2_in_use;
     uint64_t dropped_total;
     struct loop_timer *key_timer; /* runs after a key was proposed */
@@ -265,11 +265,13 @@ static void drop_jobs(struct stored_auth *auth, const struct stored_gateway *gw,
 void stored_auth_cancel(struct stored_auth *auth, const struct stored_gateway *gw, uint64_t id)
 {
     drop_jobs(auth, gw, &id);
+    token_service_cancel(auth->simple, gw, &id);
 }
 
 void stored_auth_gateway_down(struct stored_auth *auth, const struct stored_gateway *gw)
 {
     drop_jobs(auth, gw, NULL);
+    token_service_cancel(auth->simple, gw, NULL);
 }
 
 void stored_auth_metrics(const struct stored_auth *auth, struct buf *b)
@@ -310,7 +312,7 @@ static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *jo
     if (job->expires_s != 0) {
         if (job->expires_s <= now_s)
             return OUT_INVALID_AUTH_TOKEN;
-        valid_ms = MIN(valid_ms, (job->expires_s - now_s) * 1000);
+        valid_ms = MIN(valid_ms / 1000, job->expires_s - now_s) * 1000;
     }
     return vouch(auth, &identity, valid_ms);
 }
@@ -423,19 +425,35 @@ static void job_done(void *arg)
 
 /* ---- requests ---- */
 
-static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
-                      struct bytes token)
+static void on_token_decided(void *user, struct stored_gateway *gw, uint64_t id, int outcome,
+                             struct bytes name, uint64_t valid_ms)
 {
-    struct auth_tokens *tokens = kv_auth_tokens(kv_of(auth));
-    struct auth_identity identity = {0};
+    struct stored_auth *auth = user;
 
+    buf_clear(auth->args.scratch);
+    if (outcome == OUT_OK && name.len == 0)
+        put_identity(auth->args.scratch, BYTES_EMPTY, valid_ms);
+    else if (outcome == OUT_OK)
+        outcome = vouch(
+            auth,
+            &(struct auth_identity){.name = name, .revision = kv_auth_store(kv_of(auth))->revision},
+            valid_ms);
+    stored_gateway_send_result(gw, id, outcome, buf_bytes(auth->args.scratch));
+}
+
+static bool is_token(const struct proto_auth_claim *claim)
+{
+    return claim->type == PROTO_AUTH_CLAIM_TOKEN || claim->type == PROTO_AUTH_CLAIM_PASSIVE_TOKEN;
+}
+
+static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
+                      const struct proto_auth_claim *claim)
+{
     if (auth->jwt != NULL)
-        return job_submit(auth, job_new(auth, gw, id, JOB_JWT, token));
-    auth_tokens_set_clock(tokens, loop_now_ms(auth->args.loop));
-    if (!auth_tokens_find(tokens, token, &identity.name))
-        return OUT_INVALID_AUTH_TOKEN;
-    identity.revision = kv_auth_store(kv_of(auth))->revision;
-    return vouch(auth, &identity, MIN(auth->ttl_ms / 4, (uint64_t)SIMPLE_IDENTITY_MS_MAX));
+        return job_submit(auth, job_new(auth, gw, id, JOB_JWT, claim->value));
+    token_service_look_up(auth->simple, gw, id, claim->value,
+                          claim->type == PROTO_AUTH_CLAIM_TOKEN);
+    return -EINPROGRESS;
 }
 
 /* Returns NULL if there is no such user, or it has no password. */
@@ -507,8 +525,8 @@ static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, ui
         put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
         return OUT_OK;
     }
-    if (claim.type == PROTO_AUTH_CLAIM_TOKEN)
-        return read_token(auth, gw, id, claim.value);
+    if (is_token(&claim))
+        return read_token(auth, gw, id, &claim);
     if (claim.type == PROTO_AUTH_CLAIM_PASSWORD)
         return read_password(auth, gw, id, JOB_PASSWORD, claim.value);
     /* As in etcd, each operation checks whether this user exists. */
@@ -592,7 +610,7 @@ bool stored_auth_needs_barrier(struct stored_auth *auth, const struct proto_read
     uint64_t index;
 
     if (m->kind != PROTO_READ_AUTH_IDENTITY || auth->jwt != NULL || kv_of(auth) == NULL ||
-        proto_auth_claim_decode(m->body, &claim) != 0 || claim.type != PROTO_AUTH_CLAIM_TOKEN ||
+        proto_auth_claim_decode(m->body, &claim) != 0 || !is_token(&claim) ||
         !auth_token_index(claim.value, &index))
         return false;
     return index > kv_applied_index(kv_of(auth));
@@ -621,12 +639,15 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
 void stored_auth_tell(struct stored_auth *auth)
 {
     uint64_t generation = kv_auth_generation(kv_of(auth));
+    uint64_t logouts = kv_auth_tokens(kv_of(auth))->logout_count;
     bool v2_in_use = v2_store_is_in_use(kv_v2(kv_of(auth)));
 
-    if (LIKELY(generation == auth->told_generation && v2_in_use == auth->told_v2_in_use))
+    if (LIKELY(generation == auth->told_generation && logouts == auth->told_logouts &&
+               v2_in_use == auth->told_v2_in_use))
         return;
     auth->told_v2_in_use = v2_in_use;
     auth->told_generation = generation;
+    auth->told_logouts = logouts;
     auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
                           auth->args.run_dir);
     for (uint64_t i = 0; i < auth->args.gateways->count; i++)
@@ -669,12 +690,17 @@ void stored_auth_propose_key(struct stored_auth *auth)
     loop_timer_start(auth->key_timer, AUTH_KEY_RETRY_MS, 0);
 }
 
+/* ---- life ---- */
+
 void stored_auth_before_apply(struct stored_auth *auth)
 {
-    auth_tokens_set_clock(kv_auth_tokens(kv_of(auth)), loop_now_ms(auth->args.loop));
+    token_service_before_apply(auth->simple);
 }
 
-/* ---- life ---- */
+struct token_service *stored_auth_tokens(const struct stored_auth *auth)
+{
+    return auth->simple;
+}
 
 uint64_t stored_auth_token_ttl_ms(const struct stored_auth *auth)
 {
@@ -695,11 +721,22 @@ int stored_auth_configure(struct stored_auth *auth)
                      AUTH_COST_MAX, AUTH_COST_DEFAULT);
         auth->cost = AUTH_COST_DEFAULT;
     }
-    if (auth_token_parse(spec, &auth->jwt, &error) == 0)
-        return 0;
-    /* The supervisor checked the key files at its start, so they have gone bad since. */
-    stored_turn_fatal(auth->args.turn, error);
-    return -EINVAL;
+    if (auth_token_parse(spec, &auth->jwt, &error) != 0) {
+        /* The supervisor checked the key files at its start, so they have gone bad since. */
+        stored_turn_fatal(auth->args.turn, error);
+        return -EINVAL;
+    }
+    auth->simple = token_service_new(&(struct token_service_args){
+        .loop = auth->args.loop,
+        .turn = auth->args.turn,
+        .state = auth->args.state,
+        .raftd = auth->args.raftd,
+        .ttl_ms = auth->ttl_ms,
+        .is_unused = auth->jwt != NULL,
+        .decided = on_token_decided,
+        .user = auth,
+    });
+    return 0;
 }
 
 struct stored_auth *stored_auth_new(const struct stored_auth_args *args)
@@ -728,6 +765,7 @@ void stored_auth_free(struct stored_auth *auth)
             job_free(job);
         }
     }
+    token_service_free(auth->simple);
     loop_timer_free(auth->key_timer);
     auth_jwt_unref(auth->jwt);
     free(auth);

@@ -1,5 +1,5 @@
 /*
- * The parts of auth that need a worker, a clock or a link: passwords, JWTs, the expiry of simple
+ * The parts of auth that need a worker, a clock or a link: passwords, JWTs, lookups of simple
  * tokens, and the key that signs stamps. README.md in this folder has the design.
  */
 #ifndef CONCLAVE_STORED_AUTH_AUTH_SERVICE_H
@@ -21,6 +21,7 @@ struct stored_gateways;
 struct stored_raftd;
 struct stored_state;
 struct stored_turn;
+struct token_service;
 
 /* Everything here is borrowed and outlives the object. */
 struct stored_auth_args {
@@ -40,6 +41,7 @@ void stored_auth_free(struct stored_auth *auth);
 /* Reads the settings and the keys for JWTs. A failure is fatal and returns -EINVAL. */
 int stored_auth_configure(struct stored_auth *auth);
 uint64_t stored_auth_token_ttl_ms(const struct stored_auth *auth);
+struct token_service *stored_auth_tokens(const struct stored_auth *auth);
 
 /* Whether the read shows a simple token whose entry this member has not executed yet. */
 bool stored_auth_needs_barrier(struct stored_auth *auth, const struct proto_read *m);

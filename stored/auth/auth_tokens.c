@@ -1,3 +1,4 @@
+/* See auth_tokens.h. */
 #include "stored/auth/auth_tokens.h"
 
 #include <openssl/crypto.h>
@@ -5,15 +6,6 @@
 #include <string.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-
-struct auth_token {
-    struct list node;
-    uint8_t digest[AUTH_TOKEN_DIGEST_BYTES];
-    uint64_t index;
-    uint64_t used_ms;
-    size_t user_len;
-    uint8_t user[];
-};
 
 static uint64_t key_of(const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 {
@@ -25,79 +17,37 @@ static uint64_t key_of(const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 
 static void drop(struct auth_tokens *t, struct auth_token *token)
 {
-    hmap_remove(&t->by_digest, key_of(token->digest));
+    hmap_remove(&t->by_digest, key_of(token->id.digest));
     list_remove(&token->node);
     free(token);
+}
+
+static struct auth_token *oldest(const struct auth_tokens *t)
+{
+    return LIST_ENTRY(t->by_change.next, struct auth_token, node);
 }
 
 void auth_tokens_init(struct auth_tokens *t, uint64_t ttl_ms)
 {
     *t = (struct auth_tokens){.by_digest = HMAP_INIT, .ttl_ms = ttl_ms};
-    list_init(&t->by_use);
-}
-
-void auth_tokens_clear(struct auth_tokens *t)
-{
-    while (!list_empty(&t->by_use))
-        drop(t, LIST_ENTRY(t->by_use.next, struct auth_token, node));
+    list_init(&t->by_change);
 }
 
 void auth_tokens_fini(struct auth_tokens *t)
 {
-    auth_tokens_clear(t);
+    while (!list_empty(&t->by_change))
+        drop(t, oldest(t));
     hmap_fini(&t->by_digest);
 }
 
-void auth_tokens_set_clock(struct auth_tokens *t, uint64_t now_ms)
+bool auth_token_index(struct bytes text, uint64_t *ret_index)
 {
-    t->now_ms = now_ms;
-    while (!list_empty(&t->by_use)) {
-        struct auth_token *oldest = LIST_ENTRY(t->by_use.next, struct auth_token, node);
-
-        if (oldest->used_ms + t->ttl_ms > now_ms)
-            return;
-        drop(t, oldest);
-    }
-}
-
-void auth_tokens_add(struct auth_tokens *t, const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES],
-                     uint64_t index, struct bytes user)
-{
-    struct auth_token *token = hmap_get(&t->by_digest, key_of(digest));
-
-    if (token != NULL)
-        drop(t, token);
-    if (t->by_digest.count >= AUTH_TOKENS_MAX)
-        drop(t, LIST_ENTRY(t->by_use.next, struct auth_token, node));
-    token = xmalloc(sizeof(*token) + user.len);
-    memcpy(token->digest, digest, AUTH_TOKEN_DIGEST_BYTES);
-    token->index = index;
-    token->used_ms = t->now_ms;
-    token->user_len = user.len;
-    memcpy(token->user, user.data, user.len);
-    hmap_put(&t->by_digest, key_of(digest), token);
-    list_push_back(&t->by_use, &token->node);
-}
-
-void auth_tokens_drop_user(struct auth_tokens *t, struct bytes user)
-{
-    LIST_FOREACH_SAFE(it, tmp, &t->by_use) {
-        struct auth_token *token = LIST_ENTRY(it, struct auth_token, node);
-
-        if (bytes_eq(bytes_of(token->user, token->user_len), user))
-            drop(t, token);
-    }
-}
-
-bool auth_token_index(struct bytes token, uint64_t *ret_index)
-{
-    const uint8_t *dot = memchr(token.data, '.', token.len);
-    const uint8_t *end = token.data + token.len;
+    const uint8_t *dot = text.len > 0 ? memchr(text.data, '.', text.len) : NULL;
     uint64_t index = 0;
 
-    if (token.len == 0 || dot == NULL || dot == token.data || dot + 1 == end)
+    if (dot == NULL || dot == text.data || dot + 1 == text.data + text.len)
         return false;
-    for (const uint8_t *p = dot + 1; p < end; p++) {
+    for (const uint8_t *p = dot + 1; p < text.data + text.len; p++) {
         uint64_t digit = (uint64_t)*p - '0';
 
         if (*p < '0' || *p > '9' || index > (UINT64_MAX - digit) / 10)
@@ -108,28 +58,111 @@ bool auth_token_index(struct bytes token, uint64_t *ret_index)
     return true;
 }
 
-bool auth_tokens_find(struct auth_tokens *t, struct bytes text, struct bytes *ret_user)
+bool auth_token_id_of(struct bytes text, struct auth_token_id *ret)
 {
-    uint8_t digest[AUTH_TOKEN_DIGEST_BYTES];
-    struct auth_token *token;
-    uint64_t index;
-    size_t letters;
+    const uint8_t *dot;
 
-    if (!auth_token_index(text, &index))
+    if (!auth_token_index(text, &ret->index))
         return false;
-    letters = (size_t)((const uint8_t *)memchr(text.data, '.', text.len) - text.data);
-    sha256_of(bytes_of(text.data, letters), digest);
-    token = hmap_get(&t->by_digest, key_of(digest));
-    if (token == NULL || token->index != index ||
-        CRYPTO_memcmp(token->digest, digest, sizeof(digest)) != 0)
-        return false;
-    if (token->used_ms + t->ttl_ms <= t->now_ms) {
-        drop(t, token);
-        return false;
-    }
-    token->used_ms = t->now_ms;
-    list_remove(&token->node);
-    list_push_back(&t->by_use, &token->node);
-    *ret_user = bytes_of(token->user, token->user_len);
+    dot = memchr(text.data, '.', text.len);
+    sha256_of(bytes_of(text.data, (size_t)(dot - text.data)), ret->digest);
     return true;
+}
+
+static struct auth_token *find_digest(const struct auth_tokens *t,
+                                      const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+{
+    struct auth_token *token = hmap_get(&t->by_digest, key_of(digest));
+
+    if (token == NULL || CRYPTO_memcmp(token->id.digest, digest, AUTH_TOKEN_DIGEST_BYTES) != 0)
+        return NULL;
+    return token;
+}
+
+struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id)
+{
+    struct auth_token *token = find_digest(t, id->digest);
+
+    return token != NULL && token->id.index == id->index ? token : NULL;
+}
+
+void auth_tokens_touch(struct auth_tokens *t, struct auth_token *token)
+{
+    token->change = ++t->last_change;
+    list_remove(&token->node);
+    list_push_back(&t->by_change, &token->node);
+}
+
+struct auth_token *auth_tokens_add(struct auth_tokens *t, const struct auth_token_id *id,
+                                   struct bytes user)
+{
+    struct auth_token *token = auth_tokens_find(t, id);
+
+    if (token != NULL)
+        return token;
+    token = hmap_get(&t->by_digest, key_of(id->digest));
+    if (token != NULL)
+        drop(t, token);
+    if (t->by_digest.count >= 2 * (size_t)AUTH_TOKENS_MAX)
+        drop(t, oldest(t));
+    token = xmalloc(sizeof(*token) + user.len);
+    *token = (struct auth_token){.id = *id, .user_len = user.len};
+    if (user.len > 0)
+        memcpy(token->user, user.data, user.len);
+    list_init(&token->node);
+    hmap_put(&t->by_digest, key_of(id->digest), token);
+    auth_tokens_touch(t, token);
+    return token;
+}
+
+/* ---- entries ---- */
+
+static uint64_t login_ms(const struct auth_login_time *time, uint64_t index, uint64_t term)
+{
+    return index > time->above_index && (time->term == 0 || time->term == term)
+               ? time->not_before_ms
+               : 0;
+}
+
+void auth_tokens_log_in(struct auth_tokens *t, const struct auth_token_id *id, uint64_t term,
+                        struct bytes user)
+{
+    struct auth_token *token = auth_tokens_add(t, id, user);
+
+    token->used_ms = MAX(token->used_ms, login_ms(&t->as_leader, id->index, term));
+    token->used_ms = MAX(token->used_ms, login_ms(&t->as_follower, id->index, term));
+}
+
+void auth_tokens_end_user(struct auth_tokens *t, uint64_t index, struct bytes user)
+{
+    t->end_index = index;
+    LIST_FOREACH_SAFE(it, tmp, &t->by_change) {
+        struct auth_token *token = LIST_ENTRY(it, struct auth_token, node);
+
+        if (token->id.index < index && bytes_eq(auth_token_user(token), user))
+            drop(t, token);
+    }
+}
+
+void auth_tokens_end_up_to(struct auth_tokens *t, uint64_t index, uint64_t last)
+{
+    t->end_index = index;
+    if (t->complete_above <= last)
+        t->complete_above = 0;
+    LIST_FOREACH_SAFE(it, tmp, &t->by_change) {
+        struct auth_token *token = LIST_ENTRY(it, struct auth_token, node);
+
+        if (token->id.index <= last)
+            drop(t, token);
+    }
+}
+
+void auth_tokens_end(struct auth_tokens *t, uint64_t index,
+                     const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+{
+    struct auth_token *token = find_digest(t, digest);
+
+    t->end_index = index;
+    if (token != NULL)
+        drop(t, token);
 }

@@ -1,11 +1,12 @@
 /*
- * Simple tokens: who is known by which, and since when nobody has used it. Entries hand them out,
- * so every member knows every token; but they are no state: they are in no checkpoint, no snapshot
- * and no hash, each member lets them expire by its own clock, and they end with the process (as in
- * etcd: clients log in again).
+ * The table of simple tokens. Entries add and end tokens, so members agree on which ones exist. The
+ * table is in no checkpoint, snapshot or hash: a member that lacks part of it gets that from the
+ * others, together with the times of use (token_page.h).
  *
  * A token is letters, a dot and the index of its entry. The table, like the log, has the SHA-256 of
  * the letters only: who reads either cannot log in with it.
+ *
+ * Times are of this process's clock, and 0 means never or unknown.
  */
 #ifndef CONCLAVE_STORED_AUTH_TOKENS_H
 #define CONCLAVE_STORED_AUTH_TOKENS_H
@@ -20,28 +21,73 @@
 
 enum {
     AUTH_TOKEN_DIGEST_BYTES = SHA256_BYTES,
-    AUTH_TOKENS_MAX = 100000, /* above it the one unused for longest goes */
+    /* Above it the leader ends the tokens that were unused for longest. At twice as many, each
+     * member forgets them by itself. */
+    AUTH_TOKENS_MAX = 100000,
+};
+
+struct auth_token_id {
+    uint8_t digest[AUTH_TOKEN_DIGEST_BYTES];
+    uint64_t index;
+};
+
+struct auth_token {
+    struct list node;
+    struct auth_token_id id;
+    uint64_t change;       /* its place in by_change */
+    uint64_t used_ms;      /* the last use that a leader has counted */
+    uint64_t granted_ms;   /* the last use that this member has accepted */
+    uint64_t tried_ms;     /* the last use that waits for the leader's decision */
+    uint64_t listed_index; /* the leader had the token when it had applied this */
+    size_t user_len;
+    uint8_t user[];
+};
+
+/* An entry has no time, and may be old when it is applied. This tells which logins are recent. */
+struct auth_login_time {
+    uint64_t term; /* 0: any */
+    uint64_t above_index;
+    uint64_t not_before_ms;
 };
 
 struct auth_tokens {
     struct hmap by_digest; /* its first 8 bytes -> struct auth_token */
-    struct list by_use;    /* the one unused for longest first */
+    struct list by_change; /* the one unchanged for longest first */
+    uint64_t last_change;
+    uint64_t complete_above; /* tokens up to this index may be missing */
+    uint64_t end_index;      /* no later entry has ended a token */
+    uint64_t logout_count;
+    struct auth_login_time as_leader, as_follower;
     uint64_t ttl_ms;
-    uint64_t now_ms; /* monotonic; kept up by the owner */
+    bool is_started; /* by the owner, which has set complete_above and end_index */
 };
 
 void auth_tokens_init(struct auth_tokens *t, uint64_t ttl_ms);
 void auth_tokens_fini(struct auth_tokens *t);
-void auth_tokens_clear(struct auth_tokens *t);
-void auth_tokens_set_clock(struct auth_tokens *t, uint64_t now_ms); /* drops what is too old */
 
-/* A digest that is there already is replaced. */
-void auth_tokens_add(struct auth_tokens *t, const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES],
-                     uint64_t index, struct bytes user);
-void auth_tokens_drop_user(struct auth_tokens *t, struct bytes user);
-/* Whose token it is, and counts as a use. *ret_user: borrowed until the next change. */
-bool auth_tokens_find(struct auth_tokens *t, struct bytes token, struct bytes *ret_user);
-/* The entry's index in a token; false: it does not look like one. */
-bool auth_token_index(struct bytes token, uint64_t *ret_index);
+/* False: the text does not look like a simple token. */
+bool auth_token_id_of(struct bytes text, struct auth_token_id *ret);
+bool auth_token_index(struct bytes text, uint64_t *ret_index);
+
+struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id);
+/* Returns the token, which may have been there. One with the same digest and another index goes. */
+struct auth_token *auth_tokens_add(struct auth_tokens *t, const struct auth_token_id *id,
+                                   struct bytes user);
+/* Makes the token part of the next page for other members. */
+void auth_tokens_touch(struct auth_tokens *t, struct auth_token *token);
+
+/* The effects of the entry with that index. A later token, which another member has sent, stays. */
+void auth_tokens_log_in(struct auth_tokens *t, const struct auth_token_id *id, uint64_t term,
+                        struct bytes user);
+void auth_tokens_end_user(struct auth_tokens *t, uint64_t index, struct bytes user);
+/* Ends every token up to `last`, also those that this member does not know. */
+void auth_tokens_end_up_to(struct auth_tokens *t, uint64_t index, uint64_t last);
+void auth_tokens_end(struct auth_tokens *t, uint64_t index,
+                     const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
+
+static inline struct bytes auth_token_user(const struct auth_token *token)
+{
+    return bytes_of(token->user, token->user_len);
+}
 
 #endif

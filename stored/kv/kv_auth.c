@@ -2,6 +2,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <string.h>
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
@@ -78,7 +79,7 @@ static const uint8_t read_needs[PROTO_READ_MAX + 1] = {
     [PROTO_READ_AUTH_LOGIN] = NEED_ANYONE,
     [PROTO_READ_AUTH_HASH] = NEED_ROOT,
     [PROTO_READ_AUTH_NEED] = NEED_CONTENT,
-    [PROTO_READ_AUTH_STATUS] = NEED_ROOT,
+    [PROTO_READ_AUTH_STATUS] = NEED_ANYONE,
     [PROTO_READ_USER_GET] = NEED_OWN,
     [PROTO_READ_USER_LIST] = NEED_ROOT,
     [PROTO_READ_ROLE_GET] = NEED_OWN,
@@ -489,23 +490,46 @@ static int decode_permission(struct bytes message, struct auth_permission_args *
 
 /* ---- entries ---- */
 
+/* A client shows a digest only if it had the token, but only a daemon may end unnamed ones. */
+static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint64_t index)
+{
+    struct wire_reader r = wire_reader(payload->body);
+    uint64_t last = wire_get_u64(&r);
+    struct bytes digests = wire_rest(&r);
+    bool is_logout = payload->origin_generation != 0;
+
+    if (r.bad || digests.len % AUTH_TOKEN_DIGEST_BYTES != 0 || last >= index ||
+        (is_logout && last != 0))
+        return;
+    if (last != 0)
+        auth_tokens_end_up_to(&kv->auth_tokens, index, last);
+    for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES)
+        auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
+    kv->auth_tokens.logout_count += is_logout;
+}
+
 /* The identity logged in with a password that was right at its revision; since then nothing may
  * have changed. */
 static int apply_token(struct kv *kv, const struct proto_payload *payload, uint64_t index)
 {
+    struct auth_token_id id = {.index = index};
     struct auth_identity who;
     int outcome;
 
     if (!kv->auth.enabled)
         return OUT_AUTH_NOT_ENABLED;
-    if (payload->body.len != AUTH_TOKEN_DIGEST_BYTES)
-        return OUT_MALFORMED;
+    if (payload->body.len != AUTH_TOKEN_DIGEST_BYTES) {
+        end_tokens(kv, payload, index);
+        return OUT_MALFORMED; /* See PROTO_KIND_AUTH_TOKEN. */
+    }
     outcome = who_is(kv, payload->identity, &who);
     if (outcome != OUT_OK)
         return outcome;
     if (who.revision != kv->auth.revision)
         return OUT_AUTH_OLD_REVISION;
-    auth_tokens_add(&kv->auth_tokens, payload->body.data, index, who.name);
+    memcpy(id.digest, payload->body.data, sizeof(id.digest));
+    /* A login is never the first entry of its term. */
+    auth_tokens_log_in(&kv->auth_tokens, &id, kv->applied_term, who.name);
     return OUT_OK;
 }
 
@@ -536,7 +560,7 @@ static int apply_user(struct kv *kv, enum proto_kind kind, const struct request 
         PANIC("kind %d is not about users", (int)kind);
     }
     if (outcome == OUT_OK)
-        auth_tokens_drop_user(&kv->auth_tokens, m->first);
+        auth_tokens_end_user(&kv->auth_tokens, kv->applied_index + 1, m->first);
     return outcome;
 }
 
@@ -574,7 +598,7 @@ static int apply_change(struct kv *kv, const struct proto_payload *payload, bool
     case PROTO_KIND_AUTH_ENABLE:
         return auth_store_enable(&kv->auth, ret_changed);
     case PROTO_KIND_AUTH_DISABLE:
-        auth_tokens_clear(&kv->auth_tokens);
+        auth_tokens_end_up_to(&kv->auth_tokens, kv->applied_index + 1, kv->applied_index);
         return auth_store_disable(&kv->auth, ret_changed);
     default:
         break;

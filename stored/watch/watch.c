@@ -330,6 +330,7 @@ static void drop_stream(struct watch_hub *hub, struct watch_stream *s, size_t *m
     hub->unacked_units -= s->sent_units - s->acked_units;
     list_remove(&s->node);
     hmap_remove(&hub->streams, s->number);
+    buf_fini(&s->identity);
     free(s);
     *max -= MIN(*max, 1U);
 }
@@ -445,6 +446,10 @@ void watch_hub_create(struct watch_hub *hub, uint32_t id, const struct proto_wat
     }
     created.at_head = created.next > hub->head;
     s = stream_get(hub, m->stream);
+    if (m->identity.len > 0) {
+        buf_clear(&s->identity);
+        buf_append_bytes(&s->identity, m->identity);
+    }
     c = cohort_for(hub, group_get(hub, m), s, created.next);
     cohort_add(hub, c, id);
     send_created(hub, id, &created);
@@ -492,6 +497,30 @@ void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outc
         s->open_round = 0;
     }
     hub->open_round = 0;
+}
+
+void watch_hub_cancel_refused(struct watch_hub *hub,
+                              int (*check)(void *user, struct bytes identity, struct bytes key,
+                                           struct bytes range_end),
+                              void *user)
+{
+    uint64_t number;
+    void *value;
+
+    for (size_t pos = 0; hmap_next(&hub->streams, &pos, &number, &value);) {
+        struct watch_stream *s = value;
+
+        if (s->identity.len == 0)
+            continue;
+        LIST_FOREACH_SAFE(it, next, &s->cohorts) {
+            struct watch_cohort *c = LIST_ENTRY(it, struct watch_cohort, stream_node);
+            const struct watch_range *range = c->group->range;
+            int outcome = check(user, buf_bytes(&s->identity), range->key, range->range_end);
+
+            if (outcome != OUT_OK)
+                watch_cohort_cancel(hub, c, outcome);
+        }
+    }
 }
 
 void watch_hub_close(struct watch_hub *hub, uint32_t number)

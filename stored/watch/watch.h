@@ -64,6 +64,12 @@ void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream);
 void watch_hub_mark_open(struct watch_hub *hub, uint32_t stream, uint64_t round);
 void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outcome);
 
+/* Ends each watcher of a stream with an identity for which `check` returns a refusal. */
+void watch_hub_cancel_refused(struct watch_hub *hub,
+                              int (*check)(void *user, struct bytes identity, struct bytes key,
+                                           struct bytes range_end),
+                              void *user);
+
 /* After every turn that executed something: events go to those at the head; watchers behind a
  * compaction are canceled. 1: the clock said deadline_ns, call again; 0: that was all, or the link
  * takes no more. */

@@ -37,6 +37,7 @@ struct watch_stream {
     struct list behind;  /* struct watch_cohort.node; the front is served next */
     struct list node;    /* in hub.runnable or hub.waiting, when there is one behind and credit */
     uint64_t open_round; /* watch_hub_mark_open; 0: none */
+    struct buf identity; /* of its last watcher that had one */
     uint64_t sent_units, acked_units;
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
 };

@@ -91,6 +91,22 @@ static int check_rights(struct stored_watch *watch, const struct proto_watch_cre
                                                : kv_auth_check(kv_of(watch), m->identity, &op);
 }
 
+static int check_again(void *kv, struct bytes identity, struct bytes key, struct bytes range_end)
+{
+    return kv_auth_check_again(kv, identity, &(struct auth_op){AUTH_OP_READ, key, range_end});
+}
+
+/* Runs before the events of the same entries are sent, so none follows the loss of a permission. */
+static void end_unpermitted_watchers(struct stored_watch *watch)
+{
+    if (LIKELY(watch->auth_generation == kv_auth_generation(kv_of(watch))))
+        return;
+    watch->auth_generation = kv_auth_generation(kv_of(watch));
+    for (uint64_t i = 0; i < watch->args.gateways->count; i++)
+        if (watch->lanes[i].hub != NULL)
+            watch_hub_cancel_refused(watch->lanes[i].hub, check_again, kv_of(watch));
+}
+
 /*
  * A watch is admitted at once, but this member may not have applied an `auth enable` that clients
  * already know of. A read index, requested afterwards, settles that: if authentication is enabled
@@ -243,6 +259,7 @@ void stored_watch_applied(struct stored_watch *watch)
 {
     uint64_t deadline = end_of_slice(watch, DISPATCH_SLICE_NS);
 
+    end_unpermitted_watchers(watch);
     verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
@@ -272,6 +289,7 @@ bool stored_watch_work(struct stored_watch *watch)
     uint64_t deadline = end_of_slice(watch, WORK_SLICE_NS);
     bool events_left = false;
 
+    end_unpermitted_watchers(watch);
     verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
@@ -315,6 +333,7 @@ static void on_tick(void *user)
 void stored_watch_state_open(struct stored_watch *watch)
 {
     watch_log_attach(watch->log, kv_of(watch));
+    watch->auth_generation = UINT64_MAX; /* Each keyspace counts from zero. */
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         if (watch->lanes[i].hub != NULL)
             watch_hub_restart(watch->lanes[i].hub, loop_now_ms(watch->args.loop));

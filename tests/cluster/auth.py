@@ -162,7 +162,7 @@ def rows(s):
         (MAINT + "Downgrade", msg((1, 9), (2, "1.0")), "root"),
 
         (auth("Authenticate"), msg((1, "nobody"), (2, "x")), None),
-        (auth("AuthStatus"), b"", "root"),
+        (auth("AuthStatus"), b"", "anyone"),
         (auth("AuthEnable"), b"", "root"),
         (auth("UserAdd"), msg((1, "new"), (2, "pw")), "root"),
         (auth("UserGet"), msg((1, "rouser")), ("self", "rouser")),
@@ -297,14 +297,14 @@ def auth_table(target):
                 continue
             for name, caller, refusal in callers:
                 body = make()
-                expect(name, path, body, ask(caller, path, body), refusal if need else None)
+                expect(name, path, body, ask(caller, path, body), refusal if need and (need, name) != ("anyone", "none") else None)
             for user in USERS:
                 if need == "last":
                     if user != "root":
                         expect(user, path, b"", ask(caller_of(user), path, b""), DENIED)
                     continue
                 body = make()
-                want = None if need is None or allowed(user, need) else DENIED
+                want = None if need in (None, "anyone") or allowed(user, need) else DENIED
                 expect(user, path, body, ask(caller_of(user), path, body), want)
         if not target.is_etcd:
             missing = methods_of(member) - seen

@@ -180,6 +180,16 @@ def waits_end(target):
         expect_ended(revoked)
         expect_event(of_root, "secret")
         expect_event(kept + of_v3_user[::2], "2")
+
+        ROOT.must(m, "PUT", "auth/roles/b", {"role": "b", "permissions": {"kv": {"read": ["/b"]}}})
+        for method, change in ("PUT", {"user": "bob", "revoke": ["b"]}), ("DELETE", None):
+            ROOT.must(m, "PUT", "auth/users/bob", {"user": "bob", "grant": ["b"]} if change is None else
+                      {"user": "bob", "password": "b", "roles": ["b"]})
+            of_bob = open_waits(User("bob", "b"), nodes, "b")
+            ROOT.must(m, method, "auth/users/bob", change)
+            ROOT.must(m, "PUT", "keys/b", method)
+            expect_ended(of_bob)
+            expect_event(of_root[::2], method)
         for wait in of_v3_user + kept + of_root:
             wait.close()
         proxies.stop()

@@ -1,6 +1,6 @@
 // The frame around the screens.
 
-import {allowChanges, assert, inspect, login, press, see, test} from './harness.js';
+import {PASSWORD, allowChanges, assert, inspect, login, press, see, test} from './harness.js';
 
 test('frame-login-at-a-member', async (t) => {
   const page = await t.open('#/leases', {at: t.cluster.members[0], user: null});
@@ -10,6 +10,50 @@ test('frame-login-at-a-member', async (t) => {
   await see(page, 'Log out alice');
   await allowChanges(page);
   await see(page, 'Changes allowed');
+});
+
+/** The HTTP status of a read that does not keep the token from expiring. */
+const statusWith = (page, token) => page.evaluate(async (authorization) => (await fetch('v3/kv/range', {
+  method: 'POST', body: '{"key":"aw=="}', headers: {authorization, 'content-type': 'application/json', 'x-conclave-passive': '1'},
+})).status, token);
+const tokenOf = (page) => page.evaluate(async () => (await import('./lib/session.js')).session.token);
+
+async function startWithAuth(t, flags) {
+  const cluster = await t.startCluster({flags: ['--bcrypt-cost=4', ...flags]});
+  await cluster.call('auth/user/add', {name: 'root', password: PASSWORD});
+  await cluster.call('auth/user/grant', {user: 'root', role: 'root'});
+  await cluster.call('auth/enable', {});
+  return cluster;
+}
+
+test('frame-log-out-revokes-the-token', async (t) => {
+  const readOnly = await startWithAuth(t, ['--console=read-only']);
+  for (const at of [t.cluster.proxy, readOnly.members[0]]) {
+    const page = await t.open('#/leases', {at});
+    const token = await tokenOf(page);
+    assert.equal(await statusWith(page, token), 200);
+    await press(page, 'Log out root');
+    await see(page, 'This cluster has authentication enabled.');
+    assert.equal(await statusWith(page, token), 401);
+  }
+});
+
+test('frame-login-expires-unless-somebody-is-there', async (t) => {
+  const cluster = await startWithAuth(t, ['--auth-token-ttl=6']);
+  const at = await cluster.startProxy();
+  const attended = await t.open('#/overview', {at});
+  const token = await tokenOf(attended);
+  let isThere = true;
+  const person = (async () => {
+    for (; isThere; await attended.waitForTimeout(300)) await attended.keyboard.press('Shift');
+  })();
+  try {
+    await see(await t.open('#/overview', {at}), 'Your login has expired');
+    assert.equal(await statusWith(attended, token), 200);
+  } finally {
+    isThere = false;
+    await person;
+  }
 });
 
 test('frame-keyboard', async (t) => {

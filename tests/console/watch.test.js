@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 
-import {assert, go, inspect, login, prefixRange, press, see, test} from './harness.js';
+import {PASSWORD, assert, go, inspect, prefixRange, press, see, test} from './harness.js';
 
 async function exportedEvents(page) {
   const [download] = await Promise.all([page.waitForEvent('download'), press(page, 'Export')]);
@@ -27,13 +27,25 @@ test('watch-resumes-when-its-member-dies', async (t) => {
   await see(direct, 'Reconnecting');
   await write();
   await cluster.heal();
-  // A member forgets its tokens when it restarts.
-  await direct.getByText(/Your login has expired|^Live$/).waitFor();
-  if (await direct.locator('dialog[open]').count()) await login(direct, 'root');
+  await see(direct, /^Live$/);
   await write();
   for (const page of pages) {
     await see(page, /^40 events$/);
     assert.deepEqual((await exportedEvents(page)).map(({revision}) => revision), revisions);
+  }
+});
+
+test('watch-stops-when-its-user-loses-the-permission', async (t) => {
+  const {cluster} = t;
+  const name = 'short-lived';
+  await cluster.call('auth/user/add', {name, password: PASSWORD});
+  await cluster.call('auth/user/grant', {user: name, role: 'root'});
+  const pages = [await t.open('#/watch?prefix=/lost/', {user: name}), await t.open('#/watch?prefix=/lost/', {user: name, at: cluster.members[0]})];
+  for (const page of pages) await see(page, 'Live');
+  await cluster.call('auth/user/delete', {name});
+  for (const page of pages) {
+    await see(page, 'Stopped');
+    await see(page, /permission denied/);
   }
 });
 

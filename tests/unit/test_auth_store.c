@@ -1,5 +1,6 @@
 #include <criterion/criterion.h>
 
+#include <stdio.h>
 #include "lib/etcd/kv_check.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
@@ -8,6 +9,7 @@
 #include "stored/auth/auth_stamp.h"
 #include "stored/auth/auth_store.h"
 #include "stored/auth/auth_tokens.h"
+#include "stored/auth/token_page.h"
 
 static struct auth_store a;
 
@@ -360,35 +362,101 @@ static const uint8_t abc[AUTH_TOKEN_DIGEST_BYTES] = {
     0xba, 0x78, 0x16, 0xbf, 0x8f, 0x01, 0xcf, 0xea, 0x41, 0x41, 0x40, 0xde, 0x5d, 0xae, 0x22, 0x23,
     0xb0, 0x03, 0x61, 0xa3, 0x96, 0x17, 0x7a, 0x9c, 0xb4, 0x10, 0xff, 0x61, 0xf2, 0x00, 0x15, 0xad};
 
+static struct auth_token *find(const struct auth_tokens *t, const char *text)
+{
+    struct auth_token_id id;
+
+    return auth_token_id_of(bytes_str(text), &id) ? auth_tokens_find(t, &id) : NULL;
+}
+
+static struct auth_token *add(struct auth_tokens *t, const char *text, const char *user)
+{
+    struct auth_token_id id;
+
+    cr_assert(auth_token_id_of(bytes_str(text), &id));
+    auth_tokens_log_in(t, &id, 1, bytes_str(user));
+    return find(t, text);
+}
+
 Test(auth_store, a_token_lives_while_it_is_used)
 {
+    struct auth_token *token;
     struct auth_tokens t;
-    struct bytes user;
 
     auth_tokens_init(&t, 1000);
-    auth_tokens_set_clock(&t, 5000);
-    auth_tokens_add(&t, abc, 42, B("alice"));
-    cr_assert(auth_tokens_find(&t, B("abc.42"), &user));
-    cr_expect(bytes_eq(user, B("alice")));
+    t.as_leader = (struct auth_login_time){.term = 1, .above_index = 41, .not_before_ms = 5000};
+    cr_expect(token_is_due(&t, add(&t, "replayed.41", "alice"), 1));
+    token = add(&t, "abc.42", "alice");
+    cr_expect_arr_eq(token->id.digest, abc, sizeof(abc));
+    cr_expect(bytes_eq(auth_token_user(token), B("alice")));
     for (const char *const *wrong =
              (const char *const[]){"abc.43", "abd.42", "abc", "abc.", ".42", "", "abc.42x",
                                    "abc.99999999999999999999999", "abc.-1", NULL};
          *wrong != NULL; wrong++)
-        cr_expect_not(auth_tokens_find(&t, bytes_str(*wrong), &user), "%s", *wrong);
-    auth_tokens_set_clock(&t, 5999);
-    cr_expect(auth_tokens_find(&t, B("abc.42"), &user), "a use counts");
-    auth_tokens_set_clock(&t, 6998);
-    cr_expect(auth_tokens_find(&t, B("abc.42"), &user));
-    auth_tokens_set_clock(&t, 7998);
-    cr_expect_not(auth_tokens_find(&t, B("abc.42"), &user), "its time is over");
-    auth_tokens_add(&t, abc, 43, B("alice"));
-    auth_tokens_add(&t, abc, 44, B("bob"));
-    cr_expect_not(auth_tokens_find(&t, B("abc.43"), &user), "replaced");
-    auth_tokens_drop_user(&t, B("alice"));
-    cr_expect(auth_tokens_find(&t, B("abc.44"), &user));
-    auth_tokens_drop_user(&t, B("bob"));
-    cr_expect_not(auth_tokens_find(&t, B("abc.44"), &user));
+        cr_expect_null(find(&t, *wrong), "%s", *wrong);
+    token_count_uses(&t, token, 0, 5999);
+    token_count_uses(&t, token, 0, 6998);
+    cr_expect_not(token_is_due(&t, token, 7998 + 249), "a use counts");
+    token_count_uses(&t, token, 0, 7998 + 250);
+    cr_expect(token_is_due(&t, token, 7998 + 250), "its time is over");
+    add(&t, "abc.43", "alice");
+    add(&t, "abc.44", "bob");
+    cr_expect_null(find(&t, "abc.43"), "replaced");
+    auth_tokens_end_user(&t, 45, B("alice"));
+    auth_tokens_end_user(&t, 43, B("bob"));
+    cr_expect_not_null(find(&t, "abc.44"));
+    auth_tokens_end_user(&t, 45, B("bob"));
+    cr_expect_null(find(&t, "abc.44"));
     auth_tokens_fini(&t);
+}
+
+/* Returns the number of pages, or 0 if one was not taken. */
+static size_t pass_pages(const struct token_side *from, const struct token_side *to)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    struct token_page page = {0};
+    size_t count = 0;
+
+    for (; !page.is_last; count++) {
+        buf_clear(&b);
+        token_page_write(&b, from, page.last_change);
+        cr_assert_neq(token_page_read(bytes_of(b.data, b.len - 1), &page), 0);
+        cr_assert_eq(token_page_read(buf_bytes(&b), &page), 0);
+        if (!token_page_take(&page, to))
+            return 0;
+    }
+    return count;
+}
+
+Test(auth_store, pages_complete_a_table_and_revive_nothing)
+{
+    enum { COUNT = 10000 };
+    struct auth_tokens full, empty;
+    struct token_side from = {.tokens = &full, .applied_index = COUNT, .shift_ms = -100};
+    struct token_side to = {
+        .tokens = &empty, .applied_index = COUNT + 1, .now_ms = 9000, .leads = true};
+    char text[32];
+
+    auth_tokens_init(&full, 1000);
+    auth_tokens_init(&empty, 1000);
+    full.as_follower.not_before_ms = 5000;
+    for (int i = 1; i <= COUNT; i++) {
+        snprintf(text, sizeof(text), "t%d.%d", i, i);
+        add(&full, text, "alice");
+    }
+    empty.complete_above = empty.end_index = COUNT + 1;
+    cr_expect_eq(pass_pages(&from, &to), 0, "the sender may lack an entry that ended a token");
+    cr_expect_eq(empty.by_digest.count, 0);
+    from.applied_index++;
+    cr_expect_gt(pass_pages(&from, &to), 1);
+    cr_expect_eq(empty.by_digest.count, COUNT);
+    cr_expect_eq(empty.complete_above, 0);
+    cr_expect_eq(find(&empty, "t7.7")->used_ms, 4900);
+    auth_tokens_end(&empty, ++to.applied_index, find(&empty, "t7.7")->id.digest);
+    cr_expect_gt(pass_pages(&from, &to), 1);
+    cr_expect_null(find(&empty, "t7.7"));
+    auth_tokens_fini(&full);
+    auth_tokens_fini(&empty);
 }
 
 Test(auth_store, an_imported_permission_with_an_empty_key_allows_nothing)

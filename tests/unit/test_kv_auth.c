@@ -300,7 +300,7 @@ Test(kv_auth, a_token_is_for_who_logged_in_and_ends_with_the_password)
     CLEANUP(buf_fini) struct buf root = stamp_of(B("root"));
     CLEANUP(freep) char *token = NULL; /* once its index is known */
     uint8_t digest[SHA256_BYTES];
-    struct bytes user;
+    struct auth_token_id id;
 
     sha256_of(bytes_of(letters, 16), digest);
     h.identity = buf_bytes(&alice);
@@ -308,13 +308,13 @@ Test(kv_auth, a_token_is_for_who_logged_in_and_ends_with_the_password)
     cr_assert_eq(harness_apply(&h, PROTO_KIND_AUTH_TOKEN, bytes_of(digest, sizeof(digest))),
                  OUT_OK);
     token = xasprintf("%s.%d", letters, (int)h.index);
-    kv_auth_tokens(h.kv)->ttl_ms = 1000;
-    cr_assert(auth_tokens_find(kv_auth_tokens(h.kv), bytes_str(token), &user));
-    cr_expect(bytes_eq(user, B("alice")));
+    cr_assert(auth_token_id_of(bytes_str(token), &id));
+    cr_assert_not_null(auth_tokens_find(kv_auth_tokens(h.kv), &id));
+    cr_expect(bytes_eq(auth_token_user(auth_tokens_find(kv_auth_tokens(h.kv), &id)), B("alice")));
     h.identity = buf_bytes(&root);
     cr_assert_eq(apply(PROTO_KIND_USER_CHANGE_PASSWORD, B("alice"), BYTES_EMPTY, BYTES_EMPTY),
                  OUT_OK);
-    cr_expect_not(auth_tokens_find(kv_auth_tokens(h.kv), bytes_str(token), &user));
+    cr_expect_null(auth_tokens_find(kv_auth_tokens(h.kv), &id));
     h.identity = buf_bytes(&alice); /* its password was right at an older revision */
     cr_expect_eq(harness_apply(&h, PROTO_KIND_AUTH_TOKEN, bytes_of(digest, sizeof(digest))),
                  OUT_AUTH_OLD_REVISION);

@@ -1,0 +1,226 @@
+"""A simple token has one validity in the whole cluster; and other rules of authentication."""
+
+import base64
+import hmac
+import json
+import os
+import pathlib
+import time
+
+from lib import Cluster, Skip, Target, expect, options, pb, released_build, throughout, until
+from protobuf_wire import fields_of, msg
+from tokens import MARGIN_S, flags, log_in, log_out, show, verdict
+
+TTL_S = 4
+
+
+def start(cluster):
+    if cluster.target.is_etcd:
+        raise Skip("etcd's members expire a token each by itself")
+    cluster.start().enable_auth()
+    return cluster
+
+
+def test_use_anywhere_keeps_it_and_idleness_ends_it():
+    """A watch through a proxy, which polls for progress and moves to other members, is no use."""
+    with Cluster(3, flags(TTL_S)) as cluster:
+        proxy = start(cluster).add_proxy()
+        busy, idle = log_in(proxy), log_in(proxy)
+        follower = cluster.followers()[0]
+        with cluster.client(proxy) as client:
+            client.token = idle
+            with client.watch("k", timeout=60) as watch:
+                expect("the watch starts", next(watch).canceled, False)
+                until("the idle token expires", lambda: expect("the busy token", verdict(follower, busy)) and
+                      show(follower, idle, passive=True) is False, pause_s=0.3)
+                throughout("the token in use is valid", lambda: verdict(follower, busy), 2 * MARGIN_S)
+                for node in [*cluster.members, proxy]:
+                    expect(f"the tokens at {node}", (verdict(node, busy), verdict(node, idle)), (True, False))
+                with cluster.client() as root:
+                    root.put("k", "v")
+                expect("the watch outlives its token", len(next(watch).events), 1)
+
+
+def test_new_watches_count_and_resumed_ones_do_not():
+    with Cluster(1, flags(TTL_S)) as cluster:
+        proxy, member = start(cluster).add_proxy(), cluster.members[0]
+        with cluster.client(proxy) as client, client.watch("k", start_revision=1, timeout=60) as watch:
+            def create():
+                watch.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k", start_revision=1)))
+                return not next(watch).canceled
+            next(watch)
+            throughout("each new watch renews the token", create, TTL_S + 2 * MARGIN_S, pause_s=0.5)
+
+            def resumed_until_expired():
+                member.kill("gatewayd")
+                return verdict(member, client.token, passive=True) is False
+            until("the token expires", resumed_until_expired, pause_s=1.5)
+
+
+def test_reads_make_no_entries():
+    with Cluster(3, flags(8)) as cluster:
+        leader = start(cluster).wait_leader()
+        with cluster.client(leader) as client:
+            client.call("Auth/AuthDisable")  # This ends the tokens of the setup, whose expiry is an entry.
+        with cluster.client(leader, user=None) as client:
+            client.call("Auth/AuthEnable")
+        with cluster.client(leader) as client:
+            before = client.status()
+            throughout("the token is valid", lambda: all(verdict(m, client.token) for m in cluster.members), 2)
+            for made_up in "a.1", f"a.{before.raftIndex}", "a.999999", "a":
+                expect(f"a logout with {made_up}", log_out(leader, made_up)[0], 401)
+            after = client.status()
+        expect("no entries besides those of elections", after.raftTerm != before.raftTerm or
+               after.raftIndex == before.raftIndex)
+
+
+def test_members_that_were_away_agree():
+    """One replays its log, and a new one gets a snapshot."""
+    with Cluster(3, [*flags(600), "--snapshot-count=20", "--snapshot-catchup-entries=5"]) as cluster:
+        leader, away = start(cluster).wait_leader(), cluster.followers()[0]
+        kept, revoked = log_in(away), log_in(away)
+        away.crash()
+        later = log_in(leader)
+        expect("the logout", log_out(leader, revoked), (200, {"revoked": True}))
+        expect("the token, at once", show(leader, revoked), False)
+        away.start()
+        wanted = [False, True, True]
+        expect("after a replay", [verdict(away, t) for t in (revoked, kept, later)], wanted)
+        with cluster.client() as root:
+            for i in range(60):
+                root.put("k", str(i))
+        new = cluster.add_member()
+        new.start()
+        expect("at a new member", [verdict(new, t) for t in (revoked, kept, later)], wanted)
+        cluster.move_leader(new)
+        for member in cluster.members:
+            member.kill("stored")
+            expect(f"after a restart of {member}'s stored", [verdict(member, t) for t in (revoked, kept, later)], wanted)
+
+        for member in cluster.members:
+            member.crash()
+        for member in cluster.members:
+            member.start()
+        for member in cluster.members:
+            expect(f"{member} after a restart of all", [verdict(member, t) for t in (revoked, kept, later)], [False] * 3)
+
+
+def test_refused_token_does_not_return_with_the_only_member_that_knew_it():
+    with Cluster(3, flags(600)) as cluster:
+        keeper = start(cluster).followers()[0]
+        others = [m for m in cluster.members if m is not keeper]
+        token = log_in(keeper)
+        expect("the token", verdict(keeper, token))
+        keeper.freeze()
+        for member in others:
+            member.stop()
+        for member in others:
+            member.start()
+        expect("without that member", verdict(others[0], token), False)
+        keeper.thaw()
+        cluster.move_leader(keeper)
+        expect("with it", [verdict(m, token) for m in cluster.members], [False] * 3)
+
+
+def test_elections_keep_no_token_alive():
+    with Cluster(3, flags(TTL_S)) as cluster:
+        token = log_in(start(cluster).members[0])
+        due = time.monotonic() + TTL_S + 2 * MARGIN_S
+        while time.monotonic() < due:
+            cluster.move_leader(cluster.followers()[0])
+        expect("the token", [verdict(m, token) for m in cluster.members], [False] * 3)
+
+
+@options(network=True)
+def test_cut_off_member_stops_accepting():
+    with Cluster(3, flags(TTL_S)) as cluster:
+        leader, alone = start(cluster).wait_leader(), cluster.followers()[0]
+        token = log_in(alone)
+        expect("the token", verdict(alone, token))
+        cluster.links.cut(alone)
+        until("the others refuse it", lambda: show(alone, token, timeout_s=0.5) is not False and
+              show(leader, token, passive=True) is False, pause_s=0.2)
+        expect("the member that is cut off", show(alone, token, timeout_s=1), None)
+        cluster.heal()
+        expect("when it is back", verdict(alone, token), False)
+
+
+def test_use_counts_while_nothing_commits():
+    with Cluster(3, flags(TTL_S), disks=True) as cluster:
+        followers = start(cluster).followers()
+        token = log_in(followers[0])
+        expect("the token", all(verdict(m, token) for m in followers))
+        for member in followers:
+            member.disk.hang()
+        followers[0].http("/v3/kv/put", '{"key": "aw=="}', 0.5, {"Authorization": token})
+        throughout("the token is valid", lambda: all(verdict(m, token) for m in followers), TTL_S + 2 * MARGIN_S)
+        cluster.heal()
+
+
+def check_uses_count(cluster, member):
+    busy, idle, revoked = (log_in(m) for m in cluster.members)
+    expect("fresh tokens", all(verdict(m, t) for m in cluster.members for t in (busy, idle, revoked)))
+    expect("the logout", log_out(member, revoked), (200, {"revoked": True}))
+    expect("the revoked token", verdict(member, revoked), False)
+    until("the idle token expires", lambda: expect("the busy token", verdict(member, busy)) and
+          show(member, idle, passive=True) is False, pause_s=0.3)
+    expect("the token in use", verdict(member, busy))
+
+
+def test_with_an_earlier_release():
+    """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
+    earlier = Target("conclave", released_build(os.environ.get("TOKEN_RELEASE", "a17ae81")))
+    with Cluster(3, flags(TTL_S)) as cluster:
+        old, new, other = cluster.members
+        old.target = earlier
+        start(cluster)
+        for leader in new, old:
+            cluster.move_leader(leader)
+            check_uses_count(cluster, other)
+        cluster.check_equal()
+        expect("complaints", [m for m in cluster.members if "malformed" in m.log() or "has chain hash" in m.log()], [])
+
+
+def test_logout_through_restricted_proxies():
+    with Cluster(1, flags(600)) as cluster:
+        member = start(cluster).members[0]
+        for setting in "--proxy=readonly", "--proxy-namespace=/shop/":
+            proxy = cluster.add_proxy([setting])
+            token, other = log_in(proxy), log_in(proxy)
+            expect("the list of members, without a login", proxy.http("/v2/config/local/proxy")[0], 401)
+            expect("with one", member.client_url in proxy.http("/v2/config/local/proxy", headers={"Authorization": token})[1])
+            expect("the logout", log_out(proxy, token), (200, {"revoked": True}))
+            expect("the user's tokens", (show(member, token), show(member, other)), (False, True))
+            expect("a second logout", log_out(proxy, token)[0], 401)
+        for node in member, proxy:
+            for call in "lock/lock", "election/campaign":
+                expect(f"{call} at {node}", node.http(f"/v3/{call}", '{"name": "bA=="}', headers={"Authorization": token})[0], 401)
+        expect("a GET", member.http("/conclave/logout", headers={"Authorization": other})[0], 405)
+        expect("without a token", member.http("/conclave/logout", "")[0], 401)
+        with cluster.client(user=None) as nobody:
+            expect("AuthStatus without a login", fields_of(nobody.call("Auth/AuthStatus"))[2], [1])
+
+
+def jwt(key, claims):
+    def part(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+    text = part(b'{"alg":"HS256"}') + b"." + part(claims.encode())
+    return (text + b"." + part(hmac.digest(key, text, "sha256"))).decode()
+
+
+def test_jwts():
+    with Cluster(1, ["--bcrypt-cost=4"]) as cluster:
+        key = pathlib.Path(cluster.dir, "key")
+        key.write_bytes(b"k" * 32)
+        cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={key}")
+        member = start(cluster).members[0]
+        token = log_in(member)
+        status, result = log_out(member, token)
+        expect("the logout", (status, result["revoked"], "JWT" in result["reason"]), (200, False, True))
+        expect("the JWT afterwards", show(member, token))
+        with cluster.client() as root:
+            root.call("Auth/RoleAdd", msg((1, "any")))
+        for number in 2**53, 2**63 - 1, 2**64 - 1, "1e30":
+            claims = f'{{"username": "root", "revision": {number}, "exp": {number}}}'
+            expect(claims, show(member, jwt(key.read_bytes(), claims)))
+        expect("a negative revision", show(member, jwt(key.read_bytes(), json.dumps({"username": "root", "revision": -1}))), False)

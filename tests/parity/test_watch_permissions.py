@@ -1,0 +1,53 @@
+"""A watch ends when its user is deleted or loses the permission, and for no other change of auth."""
+
+from lib import Cluster, Skip, expect, pb
+from protobuf_wire import msg
+from tokens import add_reader, flags
+
+DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
+LOSSES = {
+    "RoleRevokePermission": lambda name: msg((1, name), (2, "a")),
+    "UserRevokeRole": lambda name: msg((1, name), (2, name)),
+    "RoleDelete": lambda name: msg((1, name)),
+    "UserDelete": lambda name: msg((1, name)),
+}
+
+
+def open_watches(cluster, node, user):
+    """One stream, whose watch 0 is on "a" and watch 1 on "b"."""
+    stream = cluster.client(node, user=user).watch("a", timeout=120)
+    stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"b")))
+    expect("the watches start", [(r.watch_id, r.canceled) for r in (next(stream), next(stream))], [(0, False), (1, False)])
+    return stream
+
+
+def news(stream, count):
+    return {r.watch_id: r.cancel_reason if r.canceled else r.events[0].kv.value.decode()
+            for r in (next(stream) for _ in range(count))}
+
+
+def test_v3():
+    with Cluster(3, flags(600)) as cluster:
+        if cluster.target.is_etcd:
+            raise Skip("etcd checks a watch only when it begins")
+        nodes = [cluster.start().followers()[0], cluster.add_proxy()]
+        anonymous = [open_watches(cluster, node, None) for node in nodes * 2]  # Two share a watch at the proxy.
+        for member in cluster.members:  # After a read index, a member knows that they are older than `auth enable`.
+            member.client().get("a")
+        cluster.enable_auth()
+        root = cluster.client()
+        streams = {}
+        for name in LOSSES:
+            user = add_reader(root, name, "a", "b")
+            streams[name] = [open_watches(cluster, node, user) for node in nodes * 2]
+            root.call("Auth/UserChangePassword", msg((1, name), (2, "other")))
+        for name, request in LOSSES.items():
+            root.call(f"Auth/{name}", request(name))
+            root.put("a", name)
+            root.put("b", name)
+            hit = streams.pop(name)
+            for stream in hit:
+                expect(f"after {name}", news(stream, 2), {0: DENIED, 1: name if name == "RoleRevokePermission" else DENIED})
+                stream.close()
+            for stream in anonymous + [s for others in streams.values() for s in others]:
+                expect("the watches of others", news(stream, 2), {0: name, 1: name})
