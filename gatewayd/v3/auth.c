@@ -25,6 +25,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/base64.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
@@ -47,6 +48,7 @@ static void wipe(struct bytes secret)
 struct password_state {
     enum proto_kind kind;
     struct bytes name, password, options;
+    struct bytes hashed; /* the client's own hash, in base64 */
     struct buf proposal;
 };
 
@@ -118,8 +120,26 @@ static bool decode_password_request(struct bytes message, struct password_state 
             p->password = f.bytes;
         else if (f.number == PB_AUTH_USER_ADD_REQUEST__OPTIONS && p->kind == PROTO_KIND_USER_ADD)
             p->options = f.bytes;
+        else if (f.number == (p->kind == PROTO_KIND_USER_ADD
+                                  ? PB_AUTH_USER_ADD_REQUEST__HASHED_PASSWORD
+                                  : PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD))
+            p->hashed = f.bytes;
     }
     return !r.bad;
+}
+
+/* Only bcrypt: libcrypt would also accept weak methods, with which nobody can log in at etcd. */
+static void propose_clients_hash(struct grpc_call *call, struct bytes text)
+{
+    enum { BCRYPT_BYTES = 60 };
+    CLEANUP(buf_fini) struct buf hash = BUF_INIT;
+
+    if (base64_decode(&hash, text) == 0 && hash.len == BCRYPT_BYTES &&
+        memcmp(hash.data, "$2", 2) == 0)
+        propose_hash(call, buf_bytes(&hash));
+    else
+        server_call_end(&call->base, GRPC_INVALID_ARGUMENT,
+                        "etcdserver: hashedPassword is not a bcrypt hash in base64");
 }
 
 static void with_password(struct grpc_call *call, enum proto_kind kind)
@@ -135,7 +155,12 @@ static void with_password(struct grpc_call *call, enum proto_kind kind)
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
     }
-    if (no_password) {
+    if (!no_password && p->password.len == 0 && p->hashed.len != 0) {
+        propose_clients_hash(call, p->hashed);
+        return;
+    }
+    /* As in etcd 3.7, a change to the empty password leaves none that logs in. */
+    if (no_password || (kind == PROTO_KIND_USER_CHANGE_PASSWORD && p->password.len == 0)) {
         propose_hash(call, BYTES_EMPTY);
         return;
     }
