@@ -21,6 +21,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
+#include "proxyd/upstream/members.h"
 #include "proxyd/upstream/own_call.h"
 #include "proxyd/upstream/peek.h"
 #include "proxyd/proxyd.h"
@@ -377,7 +378,7 @@ static void send_step(void *user)
         },
         &c->tried);
     if (c->call == NULL)
-        try_again(c, BYTES_LIT("httpproxy: zero endpoints currently available"));
+        try_again(c, bytes_str(members_unavailable_text(c->p->members)));
 }
 
 /* ---- the client ---- */

@@ -12,6 +12,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/upstream/members.h"
 #include "proxyd/upstream/own_call.h"
 #include "proxyd/upstream/peek.h"
 
@@ -98,7 +99,7 @@ static void send_step(void *user)
         loop_timer_start(s->timer, RETRY_MS, 0);
     else
         local_call_end(s->owner->client, GRPC_UNAVAILABLE,
-                       BYTES_LIT("httpproxy: zero endpoints currently available"));
+                       bytes_str(members_unavailable_text(s->owner->p->members)));
 }
 
 static void start_step(struct step *s, const struct etcd_method *method, struct bytes request,

@@ -140,7 +140,7 @@ static void call_member(void *user)
                                                                   .user = s,
                                                               });
     if (s->call == NULL)
-        try_again(s, BYTES_LIT("httpproxy: zero endpoints currently available"));
+        try_again(s, bytes_str(members_unavailable_text(s->p->members)));
 }
 
 static void on_message(void *state, struct bytes message)
