@@ -165,25 +165,21 @@ static bool asks_own_metrics(const struct proxyd *p, const struct http_req *req)
 
 static bool owns(void *backend, struct server_request *r)
 {
-    return asks_own_metrics(backend, r->http) || is_path(r->http, "/v2/config/local/proxy");
+    return asks_own_metrics(backend, r->http);
 }
 
 static void on_request(void *backend, struct server_request *r)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     const struct proxyd *p = backend;
-    bool is_metrics = asks_own_metrics(p, r->http);
 
-    /* Other origins may not read these, whatever the members' cors says. */
+    /* Other origins may not read this, whatever the members' cors says. */
     r->hides_response = true;
     if (!server_request_verb_is(r, "GET")) {
         server_respond_text(r->http, 405, BYTES_LIT("Method Not Allowed\n"));
-    } else if (is_metrics) {
+    } else {
         put_metrics(p, &body);
         server_respond(r->http, 200, "text/plain; version=0.0.4", buf_bytes(&body));
-    } else {
-        members_json(p->members, &body);
-        server_respond_text(r->http, 200, buf_bytes(&body));
     }
 }
 
