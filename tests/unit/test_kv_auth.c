@@ -205,6 +205,7 @@ Test(kv_auth, reads_need_an_identity_but_for_those_that_tell_nothing)
         PROTO_READ_V2_GET,          PROTO_READ_V2_STATS,     /* API 2 has users of its own */
         PROTO_READ_V2_AUTH,         PROTO_READ_V2_HASH,
         PROTO_READ_SPACE_BY_PREFIX, /* gatewayd checks the role */
+        PROTO_READ_AUTH_STATUS,
     };
     struct kv_header header = harness_header;
 
