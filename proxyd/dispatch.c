@@ -149,6 +149,10 @@ static void run_call(void *backend, struct server_call *base)
         refuse_call(base, read_only_text);
     } else if (base->is_compressed && (has_namespace(p) || services[base->method->index] != NULL)) {
         server_call_fail(base, OUT_REQUEST_TOO_LARGE); /* the proxy would have to read it */
+    } else if (services[base->method->index] != NULL && base->method != &etcd_method_health_watch &&
+               members_are_refused(p->members)) {
+        /* These would wait out an outage, and so never show the cause. */
+        server_call_end(base, GRPC_UNAVAILABLE, members_unavailable_text(p->members));
     } else if (json_check_is_needed(p, base)) {
         server_call_hold(base);
         call->json_check = json_check_new(p, base, on_json_allowed, call);
