@@ -8,7 +8,7 @@
  *   cluster          "clusterVersion" -> text
  *   conclave_v2      the store of API 2 (stored/v2/v2_backup.h), once anything was written there
  *   key              revision -> KeyValue; revision 't' -> KeyValue with the deleted key alone
- *   lease            id (u64) -> leasepb.Lease {1: id, 2: TTL, 3: remaining TTL}
+ *   lease            id (u64) -> leasepb.Lease {1: id, 2: TTL, 3: remaining TTL}, and our fields below
  *   members          id in hex -> JSON          members_removed: id in hex -> "removed"
  *   meta             "consistent_index", "term" -> u64; "confState" -> JSON;
  *                    "scheduledCompactRev", "finishedCompactRev" -> revision
@@ -41,6 +41,13 @@ static const char *const etcd_bucket_names[ETCD_BUCKET_COUNT] = {
     "alarm", "auth",  "authRoles", "authUsers",       "cluster", "conclave_v2",
     "key",   "lease", "members",   "members_removed", "meta",
 };
+
+/*
+ * Without lease checkpoints, etcd never clears a lease's remaining TTL, and every keep-alive then renews
+ * it by that much only. So ours is in a field that etcd skips. An etcd that was restored from the file
+ * keeps the record for the lease's life, so the field holds only as of that consistent_index.
+ */
+enum { ETCD_LEASE_OWN_REMAINING_TTL = 1001, ETCD_LEASE_OWN_INDEX = 1002 };
 
 enum { ETCD_REVISION_BYTES = 17, ETCD_TOMBSTONE_BYTES = 18 };
 #define ETCD_TOMBSTONE_MARK 't'

@@ -9,6 +9,7 @@
  * After an entry that was carried over from etcd's log it begins anew, from index and term alone: members
  * that were taken over begin with the states that etcd had written, each as of another entry.
  */
+#include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
 
 #include <assert.h>
@@ -19,6 +20,7 @@
 #include "lib/etcd/downgrade.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/entry.h"
+#include "lib/proto/freeze.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
@@ -568,20 +570,36 @@ static void put_alarm(struct buf *b, const struct store_alarm *alarm)
     store_alarms_put_list(&one, STORE_ALARM_NONE, b);
 }
 
-static int apply_alarm(struct kv *kv, struct apply *a, struct bytes body)
+static int apply_freeze(struct kv *kv, struct apply *a, uint64_t sender,
+                        const struct alarm_request *m)
+{
+    if (m->action == 1 || m->action == 2)
+        kv_freeze_apply(kv, kv->applied_index + 1, sender, m->action == 1, m->alarm);
+    if (a->message != NULL) {
+        kv_put_header(a->message, a->header, kv->revision);
+        kv_freeze_put_rows(kv, true, a->message);
+    }
+    return OUT_OK;
+}
+
+static int apply_alarm(struct kv *kv, struct apply *a, const struct proto_payload *payload)
 {
     struct alarm_request m;
-    int outcome = decode_alarm(body, &m);
+    int outcome = decode_alarm(payload->body, &m);
     bool answers = true;
 
     if (outcome != OUT_OK)
         return outcome;
-    if (m.action == 1 && m.alarm.type != STORE_ALARM_NONE)
+    if (freeze_is_row(m.alarm.type))
+        return apply_freeze(kv, a, payload->origin_member, &m);
+    if (m.action == 1 && m.alarm.type != STORE_ALARM_NONE) {
         kv->alarms_changed |= store_alarms_add(&kv->alarms, m.alarm);
-    else if (m.action == 2 && store_alarms_remove(&kv->alarms, m.alarm))
+        kv_freeze_cancel(kv);
+    } else if (m.action == 2 && store_alarms_remove(&kv->alarms, m.alarm)) {
         kv->alarms_changed = true;
-    else
+    } else {
         answers = false;
+    }
     if (a->message == NULL)
         return OUT_OK;
     kv_put_header(a->message, a->header, kv->revision);
@@ -641,6 +659,7 @@ static int apply_conf_change(struct kv *kv, struct apply *a, struct bytes body)
         return outcome;
     store_members_apply(&kv->members, &change);
     kv->members_changed = true;
+    kv_freeze_cancel(kv);
     answer_conf_change(kv, a, &change);
     return OUT_OK;
 }
@@ -696,7 +715,9 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     a->is_carried = proto_carried_read(&payload, &a->carried);
     if ((entry->type == PROTO_ENTRY_CONF) != (payload.kind == PROTO_KIND_CONF_CHANGE))
         return OUT_MALFORMED;
-    outcome = kv_auth_admit_entry(kv, &payload);
+    outcome = kv_freeze_admit_entry(kv, payload.kind);
+    if (outcome == OUT_OK)
+        outcome = kv_auth_admit_entry(kv, &payload);
     if (outcome != OUT_OK)
         return outcome;
     switch (payload.kind) {
@@ -709,7 +730,7 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     case PROTO_KIND_COMPACT:
         return apply_compact(kv, a, payload.body);
     case PROTO_KIND_ALARM:
-        return apply_alarm(kv, a, payload.body);
+        return apply_alarm(kv, a, &payload);
     case PROTO_KIND_MEMBER_ATTR:
         return apply_member_attr(kv, payload.body);
     case PROTO_KIND_CLUSTER_VERSION:

@@ -4,6 +4,9 @@
  * moment as long as it lives, as a reference to the tree of API 2 does. Both walks verify the view,
  * the first one before any byte is sent.
  *
+ * A frozen state (kv_freeze.h) gives the same bytes on every member and at any time, so its file lacks
+ * what still moves or differs: the applied index, the time that leases have left, and the v2 history.
+ *
  * The cluster version is that of the release whose format the file has, as an etcd of that release
  * would have written: members of 3.6 and later refuse to start below what they find there.
  */
@@ -17,12 +20,14 @@
 
 #include "lib/bbolt/bbolt_writer.h"
 #include "lib/etcd/fields.h"
+#include "lib/proto/freeze.h"
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/etcd_buckets.h"
+#include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_view.h"
 #include "stored/v2/v2_backup.h"
@@ -37,6 +42,8 @@ struct small_item {
 struct kv_export {
     struct kv_view *versions;
     int64_t revision;
+    bool is_frozen;
+    uint64_t index;
     struct lease_view view;      /* what is not in `leases` yet */
     struct lease_record *leases; /* by id, unsigned; those that end nodes of API 2 too */
     size_t lease_count;
@@ -197,6 +204,8 @@ static void add_alarms(struct kv_export *e, const struct store_alarms *a)
     for (size_t i = 0; i < a->count; i++) {
         CLEANUP(buf_fini) struct buf message = BUF_INIT;
 
+        if (freeze_is_row(a->list[i].type))
+            continue;
         pb_put_u64(&message, PB_ALARM_MEMBER__MEMBER_ID, a->list[i].member_id);
         pb_put_u64(&message, PB_ALARM_MEMBER__ALARM, a->list[i].type);
         add(e, ETCD_ALARM, buf_bytes(&message), BYTES_EMPTY);
@@ -248,8 +257,8 @@ static void add_auth(struct kv_export *e, const struct auth_store *auth)
 
 static void add_meta(struct kv_export *e, const struct kv *kv)
 {
-    add_number(e, ETCD_META, "consistent_index", kv->applied_index);
-    add_number(e, ETCD_META, "term", kv->applied_term);
+    add_number(e, ETCD_META, "consistent_index", e->index);
+    add_number(e, ETCD_META, "term", e->is_frozen ? 1 : kv->applied_term);
     add_conf_state(e, &kv->members);
     if (kv->compact_revision <= 0)
         return;
@@ -276,6 +285,8 @@ struct kv_export *kv_export_new(struct kv *kv)
     assert(!kv->in_turn);
     e->versions = kv_view_new(kv);
     e->revision = kv->revision;
+    e->is_frozen = kv_freeze_index(kv) != 0;
+    e->index = e->is_frozen ? kv_freeze_index(kv) : kv->applied_index;
     add_alarms(e, &kv->alarms);
     for (size_t i = 0; i < kv->members.count; i++)
         add_member(e, &kv->members.list[i]);
@@ -416,7 +427,10 @@ static bool give_lease(struct kv_export *e)
     buf_clear(&e->message);
     pb_put_i64(&e->message, PB_LEASE__ID, l->id);
     pb_put_i64(&e->message, PB_LEASE__TTL, l->ttl);
-    pb_put_i64(&e->message, PB_LEASE__REMAINING_TTL, remaining_ttl(e, l));
+    if (!e->is_frozen && remaining_ttl(e, l) > 0) {
+        pb_put_i64(&e->message, ETCD_LEASE_OWN_REMAINING_TTL, remaining_ttl(e, l));
+        pb_put_u64(&e->message, ETCD_LEASE_OWN_INDEX, e->index);
+    }
     bbolt_writer_add(e->writer, bytes_of(key, sizeof(key)), buf_bytes(&e->message));
     return true;
 }
@@ -442,7 +456,7 @@ static int walk_on(struct kv_export *e)
 
     if (e->bucket == ETCD_BUCKET_COUNT)
         return 0;
-    if (e->bucket == ETCD_CONCLAVE_V2 && v2_state_is_unused(&e->v2.state)) {
+    if (e->bucket == ETCD_CONCLAVE_V2 && (e->is_frozen || v2_state_is_unused(&e->v2.state))) {
         e->bucket++;
         return 1;
     }

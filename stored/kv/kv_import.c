@@ -136,13 +136,24 @@ static int take_alarm(struct kv_import *m, const struct bbolt_item *item, char *
     return 0;
 }
 
+static uint64_t read_number(struct kv_import *m, const char *name)
+{
+    struct bytes value;
+
+    return bbolt_get(&m->buckets[ETCD_META], bytes_str(name), &value) == 0 &&
+                   value.len == sizeof(uint64_t)
+               ? wire_load_be64(value.data)
+               : 0;
+}
+
 /* What is left of a lease runs on from the first start. */
 static int take_lease(struct kv_import *m, const struct bbolt_item *item, char **ret_error)
 {
     struct pb_reader r = pb_reader(item->value);
     struct lease *lease;
     struct pb_field f;
-    int64_t id = 0, ttl = 0, remaining = 0;
+    int64_t id = 0, ttl = 0, remaining = 0, own_remaining = 0;
+    uint64_t own_index = 0;
 
     while (pb_next(&r, &f)) {
         if (f.number == PB_LEASE__ID && f.type == PB_VARINT)
@@ -151,7 +162,13 @@ static int take_lease(struct kv_import *m, const struct bbolt_item *item, char *
             ttl = (int64_t)f.value;
         else if (f.number == PB_LEASE__REMAINING_TTL && f.type == PB_VARINT)
             remaining = (int64_t)f.value;
+        else if (f.number == ETCD_LEASE_OWN_REMAINING_TTL && f.type == PB_VARINT)
+            own_remaining = (int64_t)f.value;
+        else if (f.number == ETCD_LEASE_OWN_INDEX && f.type == PB_VARINT)
+            own_index = f.value;
     }
+    if (own_remaining > 0 && own_index == read_number(m, "consistent_index"))
+        remaining = own_remaining;
     if (r.bad || lease_table_count(&m->leases) >= LEASES_MAX || v2_lease_is(id) ||
         lease_table_grant(&m->leases, id, ttl, 1, &lease) != OUT_OK) {
         *ret_error = xasprintf("snapshot: impossible lease %" PRIx64 " with a TTL of %" PRId64 " s",
@@ -169,16 +186,6 @@ static int take_v2(struct kv_import *m, const struct bbolt_item *item, char **re
     const char *problem = v2_backup_take(&m->v2_reader, item->key, item->value);
 
     return problem != NULL ? refuse_v2(ret_error, problem) : 0;
-}
-
-static uint64_t read_number(struct kv_import *m, const char *name)
-{
-    struct bytes value;
-
-    return bbolt_get(&m->buckets[ETCD_META], bytes_str(name), &value) == 0 &&
-                   value.len == sizeof(uint64_t)
-               ? wire_load_be64(value.data)
-               : 0;
 }
 
 static int read_v2(struct kv_import *m, char **ret_error)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/proto/freeze.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -42,6 +43,11 @@ static bool is_at(const struct store_alarms *a, size_t i, struct store_alarm ala
     return i < a->count && a->list[i].member_id == alarm.member_id && a->list[i].type == alarm.type;
 }
 
+bool store_alarms_has(const struct store_alarms *a, struct store_alarm alarm)
+{
+    return is_at(a, position(a, alarm), alarm);
+}
+
 bool store_alarms_add(struct store_alarms *a, struct store_alarm alarm)
 {
     size_t i = position(a, alarm);
@@ -66,12 +72,23 @@ bool store_alarms_remove(struct store_alarms *a, struct store_alarm alarm)
     return true;
 }
 
+static void encode(struct store_alarm alarm, struct buf *b)
+{
+    wire_put_u64(b, alarm.member_id);
+    wire_put_u32(b, alarm.type);
+}
+
 void store_alarms_encode(const struct store_alarms *a, struct buf *b)
 {
-    for (size_t i = 0; i < a->count; i++) {
-        wire_put_u64(b, a->list[i].member_id);
-        wire_put_u32(b, a->list[i].type);
-    }
+    for (size_t i = 0; i < a->count; i++)
+        encode(a->list[i], b);
+}
+
+void store_alarms_encode_raised(const struct store_alarms *a, struct buf *b)
+{
+    for (size_t i = 0; i < a->count; i++)
+        if (!freeze_is_row(a->list[i].type))
+            encode(a->list[i], b);
 }
 
 /* The list is as long as its sender says, so none is looked for where it goes: it comes last, or the
@@ -104,7 +121,7 @@ int store_alarms_decode(struct store_alarms *a, struct bytes list)
 void store_alarms_put_list(const struct store_alarms *a, uint32_t type, struct buf *b)
 {
     for (size_t i = 0; i < a->count; i++) {
-        if (type != STORE_ALARM_NONE && a->list[i].type != type)
+        if (type == STORE_ALARM_NONE ? freeze_is_row(a->list[i].type) : a->list[i].type != type)
             continue;
 
         size_t at = kv_pb_begin(b, PB_ALARM_RESPONSE__ALARMS);

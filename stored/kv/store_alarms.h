@@ -1,6 +1,7 @@
 /*
  * Active alarms: pairs of member id and type, kept sorted. Replicated state, changed by ALARM
- * entries only (etcd rpc.proto Maintenance.Alarm).
+ * entries (etcd rpc.proto Maintenance.Alarm). The table also holds the rows of kv_freeze.h, which
+ * are no alarms to clients.
  */
 #ifndef CONCLAVE_STORED_STORE_ALARMS_H
 #define CONCLAVE_STORED_STORE_ALARMS_H
@@ -25,14 +26,17 @@ struct store_alarms {
 
 void store_alarms_fini(struct store_alarms *a);
 bool store_alarms_is_active(const struct store_alarms *a, uint32_t type);
+bool store_alarms_has(const struct store_alarms *a, struct store_alarm alarm);
 bool store_alarms_add(struct store_alarms *a, struct store_alarm alarm);    /* false: was there */
 bool store_alarms_remove(struct store_alarms *a, struct store_alarm alarm); /* false: was not */
 
-/* Repeated {u64 member id, u32 type}: batch records and proto_store_status.alarms. */
+/* Repeated {u64 member id, u32 type}: batch records. */
 void store_alarms_encode(const struct store_alarms *a, struct buf *b);
+/* The same of the alarms alone: proto_store_status.alarms. */
+void store_alarms_encode_raised(const struct store_alarms *a, struct buf *b);
 int store_alarms_decode(struct store_alarms *a, struct bytes list); /* replaces; -EBADMSG */
 
-/* AlarmResponse.alarms of one type (NONE: all), without the header. */
+/* AlarmResponse.alarms of one type (NONE: all alarms), without the header. */
 void store_alarms_put_list(const struct store_alarms *a, uint32_t type, struct buf *b);
 
 #endif

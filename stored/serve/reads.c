@@ -30,6 +30,7 @@
 #include "stored/auth/auth_service.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
+#include "stored/kv/kv_freeze.h"
 #include "stored/lease/lease_service.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
@@ -127,14 +128,19 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     }
     if (m.kind == PROTO_READ_LEASE_KEEP_ALIVE || m.kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED ||
         m.kind == PROTO_READ_LEASE_TTL) {
-        int refused = kv_auth_admit_read(kv_of(reads), m.kind, m.identity, m.body);
+        int refused = kv_freeze_admit_read(kv_of(reads), m.kind);
 
+        if (refused == OUT_OK)
+            refused = kv_auth_admit_read(kv_of(reads), m.kind, m.identity, m.body);
         if (refused == OUT_OK)
             refused = stored_leases_read(reads->args.leases, gw, id, m.kind, m.body);
         if (refused != OUT_OK)
             stored_gateway_send_result(gw, id, refused, BYTES_EMPTY);
         return;
     }
+    /* A host has to see that the state is final even after the other members have stopped. */
+    if (m.kind == PROTO_READ_ALARMS && kv_freeze_is_asked(m.body))
+        m.linearizable = false;
     m.linearizable = m.linearizable || stored_auth_needs_barrier(reads->args.auth, &m);
     served_now = !m.linearizable || stored_raftd_needs_no_barrier(reads->args.raftd);
     if (served_now && can_serve(lane) && list_empty(&lane->blocked)) {

@@ -17,6 +17,7 @@
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_txn_view.h"
 #include "stored/kv/kv_auth.h"
+#include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_v2.h"
 #include "stored/kv/store_members.h"
 #include "stored/lease/lease_service.h"
@@ -94,7 +95,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     int r;
 
     buf_clear(out);
-    r = kv_auth_admit_read(kv_of(reads), m->kind, m->identity, body);
+    r = kv_freeze_admit_read(kv_of(reads), m->kind);
+    if (r == OUT_OK)
+        r = kv_auth_admit_read(kv_of(reads), m->kind, m->identity, body);
     if (r != OUT_OK)
         return r;
     switch (m->kind) {
@@ -125,6 +128,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return 0;
     case PROTO_READ_ALARMS:
         kv_alarm_list(kv_of(reads), body, &header, out);
+        if (kv_freeze_is_asked(body))
+            kv_freeze_put_rows(kv_of(reads), stored_raftd_role(reads->args.raftd)->all_upgraded,
+                               out);
         return 0;
     case PROTO_READ_HASH_KV:
         r = decode_hash_kv(body, &revision);

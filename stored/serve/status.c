@@ -122,7 +122,7 @@ void stored_status_encode(struct stored_status *status, struct buf *out)
     engine_leveldb_get_stats(stored_state_engine(status->args.state), &engine);
     kv_get_state(kv_of(status), &state);
     kv_get_stats(kv_of(status), &stats);
-    store_alarms_encode(kv_alarms(kv_of(status)), &alarms);
+    store_alarms_encode_raised(kv_alarms(kv_of(status)), &alarms);
     proto_store_status_encode(
         out, &(struct proto_store_status){
                  .revision = state.revision,

@@ -27,6 +27,7 @@
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_engine.h"
 #include "stored/kv/kv_export.h"
+#include "stored/kv/kv_freeze.h"
 #include "stored/turn/turn.h"
 
 enum {
@@ -99,7 +100,8 @@ static bool has_room(struct stored_export *x)
         x->look_ns = now;
         x->look_index = kv_applied_index(kv_of(x->transfer));
     }
-    if (!x->busy || now >= x->next_ns)
+    /* The writes to a frozen keyspace are refused until this export is done. */
+    if (!x->busy || now >= x->next_ns || kv_freeze_index(kv_of(x->transfer)) != 0)
         return true;
     if (!loop_timer_active(x->pace_timer))
         loop_timer_start(x->pace_timer, (x->next_ns - now) / 1000000 + 1, 0);

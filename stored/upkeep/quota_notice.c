@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "lib/log/log.h"
+#include "lib/proto/freeze.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/upkeep/quota_policy.h"
 
@@ -38,11 +39,18 @@ const char *quota_notice_alarms(struct quota_notice *n, const struct store_alarm
 {
     bool nospace = store_alarms_is_active(alarms, STORE_ALARM_NOSPACE);
     bool corrupt = store_alarms_is_active(alarms, STORE_ALARM_CORRUPT);
+    bool frozen = store_alarms_is_active(alarms, FREEZE_FROZEN);
 
-    if (nospace == n->has_nospace && corrupt == n->has_corrupt)
+    if (nospace == n->has_nospace && corrupt == n->has_corrupt && frozen == n->is_frozen)
         return NULL;
+    if (frozen != n->is_frozen)
+        log_warn("%s", frozen ? "refusing writes: the cluster is returning to etcd"
+                              : "accepting writes again: the return to etcd was interrupted");
+    n->is_frozen = frozen;
     n->has_nospace = nospace;
     n->has_corrupt = corrupt;
+    if (frozen)
+        return "frozen for the return to etcd";
     if (corrupt)
         return nospace ? "alarm CORRUPT, alarm NOSPACE" : "alarm CORRUPT";
     return nospace ? "alarm NOSPACE" : "";

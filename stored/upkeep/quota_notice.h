@@ -12,7 +12,7 @@ struct store_alarms;
 struct quota_notice {
     bool is_high; /* the last line about the usage was the warning */
     uint64_t quiet_until_ms;
-    bool has_nospace, has_corrupt;
+    bool has_nospace, has_corrupt, is_frozen;
 };
 
 enum quota_news { QUOTA_NEWS_NONE, QUOTA_NEWS_HIGH, QUOTA_NEWS_NORMAL };
