@@ -292,7 +292,7 @@ def rest_of_a_lease(target):
         one.start()
         ident = int(ctl(one.members[0], "lease", "grant", "1000").split()[1], 16)
         path = os.path.join(one.dir, "snap")
-        grant = msg((1, ident), (2, 1000)) + b"\x18"
+        grant = msg((1, ident), (2, 1000)) + b"\xc8\x3e"  # field 1001, which etcd skips
 
         def rest():
             """In the file, once the deadline is one that all members know and time has passed."""

@@ -314,7 +314,7 @@ Test(kv_export, leases_and_auth)
     CLEANUP(freep) char *alarms = hex_items(&f, ETCD_ALARM);
     CLEANUP(freep) char *users = hex_items(&f, ETCD_AUTH_USERS);
     CLEANUP(freep) char *roles = hex_items(&f, ETCD_AUTH_ROLES);
-    cr_assert_str_eq(leases, "0000000000000007=0807103c 0000000000000008=0808103c181e "
+    cr_assert_str_eq(leases, "0000000000000007=0807103c 0000000000000008=0808103cc83e1e "
                              "000000000000012c=08ac0210901c ");
     cr_assert_str_eq(alarms, "08f3e2fae1dacfd2dea0011001= ");
     cr_assert_str_eq(users, "7531=0a027531120224321a0272312200 ");
