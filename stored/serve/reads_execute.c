@@ -134,8 +134,10 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return 0;
     case PROTO_READ_HASH_KV:
         r = decode_hash_kv(body, &revision);
-        if (r == 0)
+        if (r == 0 && pb_find_u64(body, PROTO_HASH_KV_FIELD_UNCACHED) != 0)
             r = kv_hash_new(kv_of(reads), revision, &header, &hash);
+        else if (r == 0)
+            r = kv_hash_new_cached(kv_of(reads), revision, &header, &hash);
         if (r != 0)
             return r;
         stored_read_start_parts(lane, id, NULL, hash, NULL);
