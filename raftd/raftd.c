@@ -23,6 +23,7 @@
 #include "raftd/birth/birth.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
+#include "raftd/identity/identity.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
@@ -180,6 +181,9 @@ static void on_born(void *user)
 
     if (disk_wal(r->disk) != NULL)
         peer_logs_start(r->logs);
+    if (disk_wal(r->disk) != NULL && identity_is_migrated(disk_identity(r->disk)) &&
+        peer_logs_knows_none(r->logs))
+        r->first_election.ticks_left = 3 * self_election_ticks(&r->self);
     peers_set_identity(r->peers, r->self.cluster_id, r->self.member_id);
     contacts_sync(r->contacts);
     stored_link_start(r->stored);

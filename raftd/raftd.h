@@ -41,6 +41,10 @@ struct raftd {
     struct healer *healer;
     struct peer_logs *logs;
     struct birth *birth;
+    struct first_election { /* after a migration; see raftd_turn.c */
+        uint64_t ticks_left, wait_ticks;
+        uint64_t term; /* at the last tick */
+    } first_election;
 
     /* state/ */
     struct raftd_state state;

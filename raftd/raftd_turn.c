@@ -100,6 +100,27 @@ static void campaign_if_alone(struct raftd *r, struct raft *raft)
         raft_campaign(raft);
 }
 
+/* The members of a migrated cluster start together while clients wait, and none of them leads. So
+ * they ask for pre-votes at each tick, and hold back only while a real election may be under way.
+ * If that finds no leader in a few election timeouts, the usual rules remain. */
+static void hurry_first_election(struct raftd *r, struct raft *raft)
+{
+    struct first_election *e = &r->first_election;
+
+    if (raft_leader(raft) != 0 || !r->self.conf->pre_vote)
+        e->ticks_left = 0;
+    if (e->ticks_left == 0)
+        return;
+    e->ticks_left--;
+    if (e->term != 0 && e->term != raft_get_term(raft))
+        e->wait_ticks = 2 + (r->self.process >> e->ticks_left % 32) % 3;
+    e->term = raft_get_term(raft);
+    if (e->wait_ticks > 0)
+        e->wait_ticks--;
+    else
+        raft_campaign(raft);
+}
+
 static void tell_role(struct raftd *r)
 {
     /* A waiting membership change would never get its turn if the grant were given again. */
@@ -162,8 +183,10 @@ void raftd_tick(void *user)
     peer_logs_tick(r->logs);
     if (raft == NULL)
         return;
-    if (peer_logs_may_campaign(r->logs))
+    if (peer_logs_may_campaign(r->logs)) {
         raft_tick(raft);
+        hurry_first_election(r, raft);
+    }
     consensus_fetch_again(r->consensus);
     reads_retry(r->reads, false);
     snap_sender_tick(r->snap_sender);

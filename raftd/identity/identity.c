@@ -197,6 +197,11 @@ bool identity_is_restored(const struct identity *id)
     return id->record.origin == ORIGIN_RESTORE;
 }
 
+bool identity_is_migrated(const struct identity *id)
+{
+    return id->record.origin == ORIGIN_MIGRATION;
+}
+
 bool identity_is_in_later_incarnation(const struct identity *id)
 {
     return id->record.incarnation != 0;

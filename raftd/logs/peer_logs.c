@@ -440,6 +440,11 @@ uint64_t peer_logs_refused_count(const struct peer_logs *l)
     return count;
 }
 
+bool peer_logs_knows_none(const struct peer_logs *l)
+{
+    return l->known == NULL || l->known->count == 0;
+}
+
 bool peer_logs_may_campaign(const struct peer_logs *l)
 {
     return (l->args.self->conf->pre_vote || l->met) && !peer_logs_is_out(l);

@@ -56,6 +56,8 @@ const struct log_claim *peer_logs_early_claim(const struct peer_logs *l, uint64_
 bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint64_t connection);
 /* The log by which a member is known, or 0. */
 uint64_t peer_logs_known_log(const struct peer_logs *l, uint64_t id);
+/* Whether this member knows no log of any member, as before its first contact. */
+bool peer_logs_knows_none(const struct peer_logs *l);
 /* Whether a frame on this connection counts. */
 bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
                       const struct peer_frame *f);
