@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
@@ -198,6 +199,35 @@ static const char *read_v2(const struct etcd_entry *e, int64_t now_ns, enum prot
     return NULL;
 }
 
+static uint64_t number_in(struct bytes message, uint32_t field)
+{
+    struct pb_reader r = pb_reader(message);
+    struct pb_field f;
+
+    while (pb_next(&r, &f))
+        if (f.number == field && f.type == PB_VARINT)
+            return f.value;
+    return 0;
+}
+
+uint64_t etcd_entry_note(const struct etcd_entry *e, uint64_t *ret_sender)
+{
+    struct pb_reader r = pb_reader(e->data);
+    uint64_t id = 0, sender = 0;
+    struct pb_field f;
+
+    while (e->type == ETCD_ENTRY_NORMAL && pb_next(&r, &f)) {
+        if (f.number == PB_RAFT_REQUEST__HEADER && f.type == PB_LENGTH)
+            id = number_in(f.bytes, PB_REQUEST_HEADER__ID);
+        else if (f.number == PB_RAFT_REQUEST__ALARM && f.type == PB_LENGTH)
+            sender = number_in(f.bytes, PB_ALARM_REQUEST__MEMBER_ID);
+    }
+    if (sender == 0 || id < ADOPT_NOTE_READY || id > ADOPT_NOTE_SWITCH)
+        return 0;
+    *ret_sender = sender;
+    return id;
+}
+
 bool etcd_entry_may_change_v3(const struct etcd_entry *e)
 {
     struct pb_reader r = pb_reader(e->data);
@@ -205,10 +235,13 @@ bool etcd_entry_may_change_v3(const struct etcd_entry *e)
 
     if (e->type != ETCD_ENTRY_NORMAL || e->data.len == 0 || etcd_entry_is_v2(e->data))
         return false;
-    while (pb_next(&r, &f))
+    while (pb_next(&r, &f)) {
+        if (f.number == PB_RAFT_REQUEST__ALARM && f.type == PB_LENGTH)
+            return number_in(f.bytes, PB_ALARM_REQUEST__ACTION) != 0; /* 0 lists them */
         for (size_t i = 0; i < ARRAY_LEN(requests); i++)
             if (requests[i].field == f.number)
                 return requests[i].kind != PROTO_KIND_NOTHING;
+    }
     return true;
 }
 

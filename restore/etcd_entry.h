@@ -21,5 +21,7 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
                      int64_t lease_ttl_min, struct buf *payload, char **ret_error);
 /* False for membership changes, v2 requests, reads and the like. */
 bool etcd_entry_may_change_v3(const struct etcd_entry *e);
+/* The note that the entry is (lib/etcd/adopt_note.h), or 0. */
+uint64_t etcd_entry_note(const struct etcd_entry *e, uint64_t *ret_sender);
 
 #endif

@@ -41,8 +41,16 @@ struct place {
     size_t at;       /* of the record */
     size_t torn_end; /* of one that did not arrive wholly, which is the last */
     bool is_last;
+    bool is_growing;
     bool has_crc; /* the chain has begun */
     uint32_t crc;
+};
+
+struct etcd_log_live {
+    char *dir;
+    struct place place;
+    uint64_t sequence; /* of its file */
+    int fd;            /* of that file, which stays readable when etcd purges it */
 };
 
 static bool read_fields(struct bytes message, uint64_t numbers[], struct bytes *data, size_t count)
@@ -89,11 +97,14 @@ static const char *take_entry(struct etcd_log *log, struct bytes message)
 static const char *take_snapshot(struct etcd_log *log, struct bytes message)
 {
     uint64_t n[PB_WAL_SNAPSHOT__TERM + 1] = {0};
+    const struct etcd_entry *own;
 
     if (!read_fields(message, n, NULL, ARRAY_LEN(n)))
         return "not a snapshot's place";
     log->snapshot_index = MAX(log->snapshot_index, n[PB_WAL_SNAPSHOT__INDEX]);
-    if (log->count > 0 && n[PB_WAL_SNAPSHOT__INDEX] >= log->entries[0].index + log->count)
+    own = etcd_log_find(log, n[PB_WAL_SNAPSHOT__INDEX]);
+    if ((log->count > 0 && n[PB_WAL_SNAPSHOT__INDEX] >= log->entries[0].index + log->count) ||
+        (own != NULL && log->live != NULL && own->term != n[PB_WAL_SNAPSHOT__TERM]))
         log->count = 0; /* it came from the leader, and what follows begins behind it */
     return NULL;
 }
@@ -151,9 +162,7 @@ static const char *take(struct place *p, const struct record *r)
 
 static bool is_zero(const uint8_t *from, const uint8_t *to)
 {
-    while (from < to && *from == 0)
-        from++;
-    return from == to;
+    return from == to || (*from == 0 && memcmp(from, from + 1, (size_t)(to - from) - 1) == 0);
 }
 
 /* Some sector of the record never arrived on the disk (etcd wal/decoder.go isTornEntry). */
@@ -209,9 +218,9 @@ static int step(struct place *p, const char **ret_what)
         p->at += FRAME_BYTES + len + padding;
         return 1;
     }
-    if (!p->is_last || !is_torn(p, len + padding))
-        return -EBADMSG;
     *p = before;
+    if (!p->is_last || !(p->is_growing || is_torn(p, len + padding)))
+        return -EBADMSG;
     p->torn_end = p->at + FRAME_BYTES + len + padding;
     return 0;
 }
@@ -222,17 +231,17 @@ static int read_file(struct place *p, const char *name, char **ret_error)
     size_t end = p->file.len;
     int r;
 
-    p->at = p->torn_end = 0;
+    p->torn_end = 0;
     while ((r = step(p, &what)) == 1)
         ;
     if (r < 0) {
         *ret_error = xasprintf("%s at offset %zu: %s", name, p->at, what);
         return r;
     }
+    if (p->is_growing || is_zero(p->file.data + p->at, p->file.data + end))
+        return 0;
     while (end > p->at && p->file.data[end - 1] == 0)
         end--;
-    if (end == p->at)
-        return 0;
     if (end > p->torn_end) {
         /* etcd cuts off what is behind, too, and cannot know that it was never acknowledged */
         *ret_error = xasprintf("%s at offset %zu: %s, and there is more behind it", name, p->at,
@@ -258,27 +267,32 @@ bool etcd_log_file_name(const char *name, uint64_t *ret_sequence, uint64_t *ret_
            end == 37 && name[end] == '\0';
 }
 
-static int map_file(struct etcd_log *log, const char *path)
+static int map_file(struct etcd_log *log, int fd)
 {
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
-    struct flock lock = {.l_type = F_WRLCK, .l_whence = SEEK_SET};
     struct stat st;
-    void *map;
+    void *map = NULL;
 
-    if (fd < 0 || fstat(fd, &st) != 0)
+    if (fstat(fd, &st) != 0)
         return -errno;
-    if (fcntl(fd, F_OFD_GETLK, &lock) == 0 && lock.l_type != F_UNLCK)
-        return -EBUSY; /* an etcd writes it, perhaps one whose data directory was copied */
+    if (st.st_size > 0 &&
+        (map = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0)) == MAP_FAILED)
+        return -errno;
     log->files = xreallocarray(log->files, log->file_count + 1, sizeof(log->files[0]));
-    if (st.st_size == 0) {
-        log->files[log->file_count++] = BYTES_EMPTY;
-        return 0;
-    }
-    map = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
-    if (map == MAP_FAILED)
-        return -errno;
-    log->files[log->file_count++] = bytes_of(map, (size_t)st.st_size);
+    log->files[log->file_count++] = map != NULL ? bytes_of(map, (size_t)st.st_size) : BYTES_EMPTY;
     return 0;
+}
+
+static void unmap_file(struct bytes file)
+{
+    if (file.len > 0)
+        munmap((void *)(uintptr_t)file.data, file.len);
+}
+
+static bool is_locked(int fd)
+{
+    struct flock lock = {.l_type = F_WRLCK, .l_whence = SEEK_SET};
+
+    return fcntl(fd, F_OFD_GETLK, &lock) == 0 && lock.l_type != F_UNLCK;
 }
 
 static int is_log_file(const struct dirent *e)
@@ -288,59 +302,120 @@ static int is_log_file(const struct dirent *e)
     return etcd_log_file_name(e->d_name, &sequence, &index);
 }
 
-/* The names, in order, from the file on that holds what comes behind `from`. */
-static int read_files(struct etcd_log *log, const char *dir, struct dirent **names, int count,
-                      uint64_t from, char **ret_error)
+static int fail_file(const char *path, int e, char **ret_error)
 {
-    struct place p = {.log = log};
-    uint64_t sequence, index, before = 0;
+    *ret_error = xasprintf("%s: %s", path, e == -EBUSY ? "an etcd is writing it" : strerror(-e));
+    return e;
+}
+
+/* Reads on in the open file. A file that has grown is mapped again, because entries point into the
+ * old mapping. */
+static int read_on(struct etcd_log *log, struct etcd_log_live *l, const char *path, bool is_last,
+                   bool is_final, char **ret_error)
+{
+    struct place *p = &l->place;
+    struct stat st;
+    int r = fstat(l->fd, &st) == 0 ? 0 : -errno;
+
+    if (r == 0 && is_final && is_locked(l->fd))
+        r = -EBUSY; /* perhaps an etcd whose data directory was copied */
+    if (r == 0 && (size_t)st.st_size > p->file.len && (r = map_file(log, l->fd)) == 0)
+        p->file = log->files[log->file_count - 1];
+    if (r == 0 && (size_t)st.st_size < p->at)
+        r = -ESTALE;
+    if (r != 0)
+        return fail_file(path, r, ret_error);
+    p->file.len = MIN(p->file.len, (size_t)st.st_size);
+    p->log = log;
+    p->is_last = is_last;
+    p->is_growing = is_last && !is_final;
+    return read_file(p, path, ret_error);
+}
+
+/* The names are in order. Without an open file, reading begins at the one that holds what comes
+ * behind `from`. etcd completes a file before it gives the next one its name. */
+static int read_files(struct etcd_log *log, struct etcd_log_live *l, struct dirent **names,
+                      int count, uint64_t from, bool is_final, char **ret_error)
+{
+    uint64_t sequence, index;
     int first = 0, r = 0;
 
-    for (int i = 1; i < count; i++)
-        if (etcd_log_file_name(names[i]->d_name, &sequence, &index) && index <= from)
-            first = i;
+    for (int i = 0; i < count; i++) {
+        etcd_log_file_name(names[i]->d_name, &sequence, &index);
+        if (l->fd >= 0 ? sequence <= l->sequence : index <= from)
+            first = i + (l->fd >= 0);
+    }
+    if (l->fd >= 0) {
+        CLEANUP(freep) char *path = xasprintf("%s/%016" PRIx64 "-*.wal", l->dir, l->sequence);
+
+        r = read_on(log, l, path, first == count, is_final, ret_error);
+    }
     for (int i = first; i < count && r == 0; i++) {
-        CLEANUP(freep) char *path = xasprintf("%s/%s", dir, names[i]->d_name);
+        CLEANUP(freep) char *path = xasprintf("%s/%s", l->dir, names[i]->d_name);
+        int fd;
 
         etcd_log_file_name(names[i]->d_name, &sequence, &index);
-        if (i > first && sequence != before + 1) {
+        if (l->fd >= 0 && sequence != l->sequence + 1) {
             *ret_error = xasprintf("%s: the file before it is missing", path);
             return -EBADMSG;
         }
-        before = sequence;
-        r = map_file(log, path);
-        if (r != 0) {
-            *ret_error =
-                xasprintf("%s: %s", path, r == -EBUSY ? "an etcd is writing it" : strerror(-r));
-            return r;
-        }
-        p.file = log->files[log->file_count - 1];
-        p.is_last = i == count - 1;
-        r = read_file(&p, path, ret_error);
+        fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+        if (fd < 0)
+            return fail_file(path, -errno, ret_error);
+        closep(&l->fd);
+        l->fd = fd;
+        l->sequence = sequence;
+        l->place.file = BYTES_EMPTY;
+        l->place.at = 0;
+        r = read_on(log, l, path, i == count - 1, is_final, ret_error);
     }
     return r;
 }
 
-int etcd_log_open(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error)
+static int read_dir(struct etcd_log *log, struct etcd_log_live *l, uint64_t from, bool is_final,
+                    char **ret_error)
 {
-    struct etcd_log log = {0};
     struct dirent **names = NULL;
-    int count = scandir(dir, &names, is_log_file, alphasort), r;
+    int count = scandir(l->dir, &names, is_log_file, alphasort), r;
 
     if (count <= 0) {
         r = count < 0 ? -errno : -ENOENT;
-        *ret_error = xasprintf("%s: %s", dir, count < 0 ? strerror(-r) : "there is no log in it");
+        *ret_error =
+            xasprintf("%s: %s", l->dir, count < 0 ? strerror(-r) : "there is no log in it");
         free(names);
         return r;
     }
-    r = read_files(&log, dir, names, count, from, ret_error);
-    if (r == 0 && log.member_id == 0) {
-        *ret_error = xasprintf("%s: the log does not say whose it is", dir);
+    r = read_files(log, l, names, count, from, is_final, ret_error);
+    if (r == 0 && log->member_id == 0) {
+        *ret_error = xasprintf("%s: the log does not say whose it is", l->dir);
         r = -EBADMSG;
     }
     while (count > 0)
         free(names[--count]);
     free(names);
+    return r;
+}
+
+static void live_free(struct etcd_log_live *l)
+{
+    if (l == NULL)
+        return;
+    closep(&l->fd);
+    free(l->dir);
+    free(l);
+}
+
+static int open_log(const char *dir, uint64_t from, bool is_live, struct etcd_log *ret,
+                    char **ret_error)
+{
+    struct etcd_log_live *l = xmalloc(sizeof(*l));
+    struct etcd_log log = {.live = is_live ? l : NULL};
+    int r;
+
+    *l = (struct etcd_log_live){.dir = xstrdup(dir), .fd = -1};
+    r = read_dir(&log, l, from, !is_live, ret_error);
+    if (!is_live)
+        live_free(l);
     if (r == 0)
         *ret = log;
     else
@@ -348,11 +423,49 @@ int etcd_log_open(const char *dir, uint64_t from, struct etcd_log *ret, char **r
     return r;
 }
 
+int etcd_log_open(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error)
+{
+    return open_log(dir, from, false, ret, ret_error);
+}
+
+int etcd_log_open_live(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error)
+{
+    return open_log(dir, from, true, ret, ret_error);
+}
+
+int etcd_log_follow(struct etcd_log *log, bool is_final, char **ret_error)
+{
+    return read_dir(log, log->live, 0, is_final, ret_error);
+}
+
+static bool holds(struct bytes file, const uint8_t *p)
+{
+    return (uintptr_t)p - (uintptr_t)file.data < file.len;
+}
+
+void etcd_log_forget_before(struct etcd_log *log, uint64_t index)
+{
+    const struct etcd_entry *kept = etcd_log_find(log, index);
+    size_t dropped = kept != NULL ? (size_t)(kept - log->entries) : 0, i = 0, unused = 0;
+
+    if (dropped <= log->count / 2)
+        return; /* Each entry is then moved only a few times. */
+    log->count -= dropped;
+    memmove(log->entries, kept, log->count * sizeof(*kept));
+    while (i < log->count && log->entries[i].data.len == 0)
+        i++;
+    while (unused + 1 < log->file_count &&
+           (i == log->count || !holds(log->files[unused], log->entries[i].data.data)))
+        unmap_file(log->files[unused++]);
+    log->file_count -= unused;
+    memmove(log->files, log->files + unused, log->file_count * sizeof(log->files[0]));
+}
+
 void etcd_log_close(struct etcd_log *log)
 {
     for (size_t i = 0; i < log->file_count; i++)
-        if (log->files[i].len > 0)
-            munmap((void *)(uintptr_t)log->files[i].data, log->files[i].len);
+        unmap_file(log->files[i]);
+    live_free(log->live);
     free(log->files);
     free(log->entries);
     *log = (struct etcd_log){0};

@@ -32,10 +32,17 @@ struct etcd_log {
     uint64_t torn_bytes;     /* that were left out at the end */
     struct bytes *files;     /* mapped */
     size_t file_count;
+    struct etcd_log_live *live; /* where reading continues; NULL: no etcd writes it */
 };
 
 /* from: the newest entry that need not be there. 0, or negative with *ret_error (free()). */
 int etcd_log_open(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error);
+/* The same for the log of a running etcd, which ends before the first record that is not whole yet. */
+int etcd_log_open_live(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error);
+/* Adds what etcd has written since. `is_final`: it has stopped, and the end is checked as usual. */
+int etcd_log_follow(struct etcd_log *log, bool is_final, char **ret_error);
+/* May drop the entries before this one, and releases their files. */
+void etcd_log_forget_before(struct etcd_log *log, uint64_t index);
 /* One file's bytes, the last one of the log. For tests. */
 int etcd_log_read(struct etcd_log *log, struct bytes file, char **ret_error);
 void etcd_log_close(struct etcd_log *log); /* accepts a zeroed one */

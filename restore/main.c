@@ -8,6 +8,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "restore/follow.h"
 #include "restore/restore.h"
 #include "restore/takeover.h"
 
@@ -25,6 +26,8 @@ enum option_code {
     OPTION_MEMBER_WAL_DIR,
     OPTION_WITHOUT_V3,
     OPTION_TAKE_OVER,
+    OPTION_FOLLOW_INTO,
+    OPTION_NEW_WAL_DIR,
     OPTION_ELECTION_TIMEOUT,
     OPTION_FORCE_NEW_CLUSTER,
     OPTION_MEMORY_MAP, /* etcd's --initial-memory-map-size: nothing here needs it */
@@ -44,6 +47,8 @@ static const struct option options[] = {
     {"member-wal-dir", required_argument, NULL, OPTION_MEMBER_WAL_DIR},
     {"without-v3", no_argument, NULL, OPTION_WITHOUT_V3},
     {"take-over", required_argument, NULL, OPTION_TAKE_OVER},
+    {"follow-into", required_argument, NULL, OPTION_FOLLOW_INTO},
+    {"new-wal-dir", required_argument, NULL, OPTION_NEW_WAL_DIR},
     {"election-timeout", required_argument, NULL, OPTION_ELECTION_TIMEOUT},
     {"force-new-cluster", optional_argument, NULL, OPTION_FORCE_NEW_CLUSTER},
     {"initial-memory-map-size", required_argument, NULL, OPTION_MEMORY_MAP},
@@ -106,6 +111,12 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
     case OPTION_TAKE_OVER:
         take_over->data_dir = value;
         return true;
+    case OPTION_FOLLOW_INTO:
+        take_over->follow_into = value;
+        return true;
+    case OPTION_NEW_WAL_DIR:
+        take_over->new_wal_dir = value;
+        return true;
     case OPTION_ELECTION_TIMEOUT:
         return read_number(value, &take_over->election_ms);
     case OPTION_FORCE_NEW_CLUSTER:
@@ -127,7 +138,7 @@ int main(int argc, char **argv)
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *summary = NULL;
     CLEANUP(freep) char *data_dir = NULL;
-    struct takeover_args take_over = {.election_ms = 1000};
+    struct takeover_args take_over = {.election_ms = 1000, .new_wal_dir = ""};
     int code, at = 0, r;
 
     while ((code = getopt_long(argc, argv, "", options, &at)) != -1) {
@@ -147,6 +158,8 @@ int main(int argc, char **argv)
     if (args.data_dir == NULL || *args.data_dir == '\0')
         args.data_dir = data_dir = xasprintf("%s.etcd", args.name);
     take_over.wal_dir = args.wal_dir;
+    if (take_over.data_dir != NULL && take_over.follow_into != NULL)
+        follow(&take_over);
     r = take_over.data_dir != NULL ? takeover(&take_over, &summary, &error)
                                    : restore_member(&args, &summary, &error);
     if (r != 0) {

@@ -86,6 +86,8 @@ static int import(struct build *b, struct engine_leveldb *engine)
     while ((e = kv_import_step(m, BATCH_BYTES, b->error)) == 1) {
         while (engine_leveldb_is_full(engine))
             loop_run_once(a->loop, WAIT_MS);
+        if (a->on_step != NULL)
+            a->on_step(a->user);
     }
     if (e == 0)
         e = kv_import_finish(m, b->error);
@@ -110,7 +112,7 @@ static int try_state(struct build *b, const char *path)
     return e;
 }
 
-static int write_state(struct build *b)
+static int write_state(struct build *b, bool is_tried)
 {
     struct stored_dir dir;
     struct engine_leveldb *engine = NULL;
@@ -127,7 +129,7 @@ static int write_state(struct build *b)
     if (e == 0)
         e = import(b, engine);
     engine_leveldb_close(engine); /* written and synced */
-    if (e == 0)
+    if (e == 0 && is_tried)
         e = try_state(b, dir.recv);
     if (e == 0) {
         e = stored_dir_recv_stage(&dir);
@@ -192,10 +194,18 @@ static uint64_t restored_incarnation(const struct kv_import_result *i)
     return number != 0 ? number : 1;
 }
 
+static int write_owner(struct build *b, const char *member_dir)
+{
+    const struct wal_metadata *who = &b->args->who;
+    const struct db_id owner = {.cluster_id = who->cluster_id, .member_id = who->member_id};
+    int e = db_id_write(member_dir, &owner, true);
+
+    return e != 0 ? fail(b, e, member_dir) : 0;
+}
+
 static int write_identity(struct build *b, const char *member_dir)
 {
     const struct member_build_args *a = b->args;
-    const struct db_id owner = {.cluster_id = a->who.cluster_id, .member_id = a->who.member_id};
     const struct identity_record record = {
         .cluster_id = a->who.cluster_id,
         .member_id = a->who.member_id,
@@ -207,9 +217,41 @@ static int write_identity(struct build *b, const char *member_dir)
     };
     int e = identity_record_write(member_dir, &record, true);
 
-    if (e == 0)
-        e = db_id_write(member_dir, &owner, true);
     return e != 0 ? fail(b, e, member_dir) : 0;
+}
+
+static int complete(struct build *b, const char *member_dir)
+{
+    int e = write_log(b);
+
+    if (e == 0)
+        e = write_identity(b, member_dir);
+    if (e == 0 && ((e = tree_sync(member_dir)) != 0 || (e = tree_sync(b->args->dir)) != 0))
+        fail(b, e, b->args->dir);
+    return e;
+}
+
+int member_build_keyspace(const struct member_build_args *args, struct member_build_result *ret,
+                          char **ret_error)
+{
+    struct build b = {.args = args, .result = ret, .error = ret_error};
+    CLEANUP(freep) char *member = xasprintf("%s/member", args->dir);
+    int e = write_state(&b, false);
+
+    return e == 0 ? write_owner(&b, member) : e;
+}
+
+int member_build_log(const struct member_build_args *args, struct member_build_result *ret,
+                     char **ret_error)
+{
+    struct build b = {.args = args, .result = ret, .error = ret_error};
+    CLEANUP(freep) char *member = xasprintf("%s/member", args->dir);
+    CLEANUP(freep) char *snap = xasprintf("%s/snap", member);
+    CLEANUP(freep) char *wal = xasprintf("%s/wal", member);
+
+    tree_remove(snap);
+    tree_remove(*args->wal_dir != '\0' ? args->wal_dir : wal);
+    return complete(&b, member);
 }
 
 int member_build(const struct member_build_args *args, struct member_build_result *ret,
@@ -223,12 +265,8 @@ int member_build(const struct member_build_args *args, struct member_build_resul
     e = tree_make_parents(member, 0700);
     if (e != 0)
         return fail(&b, e, args->dir);
-    e = write_state(&b);
+    e = write_state(&b, true);
     if (e == 0)
-        e = write_log(&b);
-    if (e == 0)
-        e = write_identity(&b, member);
-    if (e == 0 && ((e = tree_sync(member)) != 0 || (e = tree_sync(args->dir)) != 0))
-        fail(&b, e, args->dir);
-    return e;
+        e = write_owner(&b, member);
+    return e == 0 ? complete(&b, member) : e;
 }

@@ -33,6 +33,7 @@ struct member_build_args {
                    char **ret_error); /* likewise, with `user` */
     /* What the new log has behind `index`; NULL: nothing. 0, or negative with *ret_error. */
     int (*fill_log)(void *user, struct wal *wal, char **ret_error);
+    void (*on_step)(void *user); /* after each batch of the import; may be NULL */
     void *user;
 };
 
@@ -44,5 +45,11 @@ struct member_build_result {
 /* 0, or negative with *ret_error (free()). The caller removes what is left (scratch.h). */
 int member_build(const struct member_build_args *args, struct member_build_result *ret,
                  char **ret_error);
+/* Its two halves, for a caller that opens the keyspace in between and may advance it. Both leave the
+ * other files in `dir` alone, and the second replaces what an earlier attempt at it has written. */
+int member_build_keyspace(const struct member_build_args *args, struct member_build_result *ret,
+                          char **ret_error);
+int member_build_log(const struct member_build_args *args, struct member_build_result *ret,
+                     char **ret_error);
 
 #endif

@@ -24,30 +24,13 @@
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
 #include "restore/scratch.h"
-#include "restore/takeover_place.h"
+#include "restore/takeover_internal.h"
 #include "lib/util/tree.h"
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv.h"
 #include "stored/lease/lease_table.h"
 
 enum { BATCH_ENTRIES = 1000, BATCH_BYTES = 1 << 20 };
-
-struct takeover {
-    const struct takeover_args *args;
-    struct takeover_place place;
-    char **error;
-    int lock_fd;
-    struct snapshot_file file;
-    struct etcd_snapshot snapshot; /* the newest, of API 2 */
-    struct etcd_log log;
-    uint64_t index, term; /* the last entry that the database has */
-    struct store_members members;
-    struct member_build_result built;
-    int64_t now_ns;
-    struct etcd_tree tree; /* as of the entry that is being carried */
-    struct v2_store keys;
-    uint64_t carried_count;
-};
 
 static int refuse(struct takeover *t, const char *why)
 {
@@ -58,7 +41,7 @@ static int refuse(struct takeover *t, const char *why)
 /* ---- what etcd left ---- */
 
 /* etcd locks the file for as long as it runs. */
-static int lock_db(struct takeover *t, const char *path)
+int takeover_lock_db(struct takeover *t, const char *path)
 {
     int e;
 
@@ -71,7 +54,7 @@ static int lock_db(struct takeover *t, const char *path)
     return e;
 }
 
-static int open_db(struct takeover *t, const char *path)
+int takeover_open_db(struct takeover *t, const char *path)
 {
     CLEANUP(freep) char *why = NULL;
     struct bbolt_bucket root, meta;
@@ -86,6 +69,7 @@ static int open_db(struct takeover *t, const char *path)
         *t->error = xasprintf("%s: %s", path, why != NULL ? why : strerror(-e));
         return e;
     }
+    t->is_3_5_or_later = takeover_db_is_3_5_or_later(&t->file.db);
     root = bbolt_root(&t->file.db);
     if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &meta) == 0 &&
         bbolt_get(&meta, BYTES_LIT("consistent_index"), &value) == 0 &&
@@ -95,7 +79,7 @@ static int open_db(struct takeover *t, const char *path)
 }
 
 /* The cluster's version tells, unless that is still the initial 3.0. Only 3.5 and later store a term. */
-static bool is_of_etcd_3_5_or_later(const struct bbolt *db)
+bool takeover_db_is_3_5_or_later(const struct bbolt *db)
 {
     struct bbolt_bucket root = bbolt_root(db), bucket;
     struct bytes value;
@@ -158,7 +142,9 @@ static int find_place(struct takeover *t)
             t,
             "the member was added but has received nothing yet. Move its directory `member` and its "
             "WAL aside, and start it with --initial-cluster-state existing");
-    if (t->snapshot.index > t->index || log->snapshot_index > MAX(t->index, t->snapshot.index)) {
+    /* A running etcd takes snapshots of its own after its database was copied. */
+    if (t->snapshot.index > t->index ||
+        (log->live == NULL && log->snapshot_index > MAX(t->index, t->snapshot.index))) {
         return refuse(
             t, "etcd was stopped while it received a snapshot from another member: start it once "
                "more and stop it");
@@ -198,7 +184,25 @@ static int open_snapshot_and_log(struct takeover *t)
         below = t->snapshot.index;
     } while (t->log.snapshot_index < t->snapshot.index);
     received = xasprintf("%s/%016" PRIx64 ".snap.db", snap_dir, t->snapshot.index);
-    return access(received, F_OK) == 0 ? open_db(t, received) : 0;
+    return access(received, F_OK) == 0 ? takeover_open_db(t, received) : 0;
+}
+
+int takeover_find_state(struct takeover *t)
+{
+    int e = find_place(t);
+
+    if (e == 0)
+        e = etcd_tree_load(&t->tree, t->snapshot.store, t->error);
+    if (e == 0)
+        e = etcd_members_read(
+            &(struct etcd_members_args){.log = &t->log,
+                                        .snapshot = &t->snapshot,
+                                        .in_snapshot = &t->tree.members,
+                                        .db = &t->file.db,
+                                        .index = t->index,
+                                        .force_new_cluster = t->args->force_new_cluster},
+            &t->members, t->error);
+    return e;
 }
 
 static int open_etcd(struct takeover *t)
@@ -214,25 +218,12 @@ static int open_etcd(struct takeover *t)
             db, t->place.wal, own, own);
         return -EEXIST;
     }
-    e = lock_db(t, db);
+    e = takeover_lock_db(t, db);
     if (e == 0)
-        e = open_db(t, db);
+        e = takeover_open_db(t, db);
     if (e == 0)
         e = open_snapshot_and_log(t);
-    if (e == 0)
-        e = find_place(t);
-    if (e == 0)
-        e = etcd_tree_load(&t->tree, t->snapshot.store, t->error);
-    if (e == 0)
-        e = etcd_members_read(
-            &(struct etcd_members_args){.log = &t->log,
-                                        .snapshot = &t->snapshot,
-                                        .in_snapshot = &t->tree.members,
-                                        .db = &t->file.db,
-                                        .index = t->index,
-                                        .force_new_cluster = t->args->force_new_cluster},
-            &t->members, t->error);
-    return e;
+    return e == 0 ? takeover_find_state(t) : e;
 }
 
 /* ---- what becomes of it ---- */
@@ -242,7 +233,7 @@ static int execute(struct takeover *t, struct etcd_tree *tree, uint64_t index, c
 {
     int r = 0;
 
-    tree->refuses_dir_update = is_of_etcd_3_5_or_later(&t->file.db);
+    tree->refuses_dir_update = t->is_3_5_or_later;
     for (uint64_t i = t->snapshot.index + 1; i <= index && r == 0; i++)
         r = etcd_tree_apply(tree, etcd_log_find(&t->log, i), ret_error);
     return r;
@@ -269,9 +260,14 @@ static int fill_v2(void *user, struct v2_store *store, struct lease_table *lease
     return r;
 }
 
-static int carry_one(struct takeover *t, const struct etcd_entry *e, struct buf *payload,
-                     char **ret_error)
+int takeover_advance_tree(struct takeover *t)
 {
+    return execute(t, &t->tree, t->index, t->error);
+}
+
+int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct buf *payload)
+{
+    char **ret_error = t->error;
     /* one and a half election timeouts, as in etcd */
     int64_t lease_ttl_min = (int64_t)((t->args->election_ms * 3 / 2 + 999) / 1000);
     uint64_t before = t->keys.index;
@@ -297,14 +293,14 @@ static int carry(void *user, struct wal *wal, char **ret_error)
     struct wal_entry entries[BATCH_ENTRIES];
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     size_t ends[BATCH_ENTRIES];
-    int r = execute(t, &t->tree, t->index, ret_error);
+    int r = 0;
 
     while (e != NULL && e < end && r == 0) {
         size_t count = 0;
 
         buf_clear(&data);
         for (; e < end && count < BATCH_ENTRIES && data.len < BATCH_BYTES; e++, count++) {
-            r = carry_one(t, e, &data, ret_error);
+            r = takeover_carry_entry(t, e, &data);
             if (r != 0)
                 return r;
             ends[count] = data.len;
@@ -327,39 +323,47 @@ static bool is_without_v3(const struct takeover *t)
 {
     struct bbolt_bucket root = bbolt_root(&t->file.db), keys;
 
-    return bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_KEY]), &keys) == -ENOENT &&
+    return t->file.map.len > 0 &&
+           bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_KEY]), &keys) == -ENOENT &&
            etcd_members_of_backup(&t->log, &t->file.db);
+}
+
+struct member_build_args takeover_build_args(struct takeover *t,
+                                             const struct store_members *members)
+{
+    const struct etcd_log *log = &t->log;
+
+    buf_clear(&t->encoded_members);
+    store_members_encode(members, &t->encoded_members);
+    return (struct member_build_args){.file = &t->file,
+                                      .who = {log->cluster_id, log->member_id},
+                                      .index = t->index,
+                                      .term = t->term,
+                                      .hard_state = {.term = MAX(log->term, t->term),
+                                                     .vote = log->vote,
+                                                     .commit = MAX(log->commit, t->index)},
+                                      .members = buf_bytes(&t->encoded_members),
+                                      .without_v3 = is_without_v3(t),
+                                      .accepts_inconsistency = true,
+                                      .chain_hash = kv_carried_hash(t->index, t->term),
+                                      .fill_v2 = fill_v2,
+                                      .fill_log = carry,
+                                      .user = t};
 }
 
 static int build(struct takeover *t, struct loop *loop)
 {
-    const struct etcd_log *log = &t->log;
-    CLEANUP(buf_fini) struct buf members = BUF_INIT;
-    int e;
+    struct member_build_args args = takeover_build_args(t, &t->members);
+    int e = takeover_advance_tree(t);
 
     tree_remove(t->place.complete);
     if (*t->place.new_wal != '\0')
         tree_remove(t->place.new_wal);
-    store_members_encode(&t->members, &members);
-    e = member_build(
-        &(struct member_build_args){.loop = loop,
-                                    .file = &t->file,
-                                    .dir = t->place.building,
-                                    .wal_dir = t->place.new_wal,
-                                    .who = {log->cluster_id, log->member_id},
-                                    .index = t->index,
-                                    .term = t->term,
-                                    .hard_state = {.term = MAX(log->term, t->term),
-                                                   .vote = log->vote,
-                                                   .commit = MAX(log->commit, t->index)},
-                                    .members = buf_bytes(&members),
-                                    .without_v3 = is_without_v3(t),
-                                    .accepts_inconsistency = true,
-                                    .chain_hash = kv_carried_hash(t->index, t->term),
-                                    .fill_v2 = fill_v2,
-                                    .fill_log = carry,
-                                    .user = t},
-        &t->built, t->error);
+    args.loop = loop;
+    args.dir = t->place.building;
+    args.wal_dir = t->place.new_wal;
+    if (e == 0)
+        e = member_build(&args, &t->built, t->error);
     if (e != 0 && *t->place.new_wal != '\0')
         tree_remove(t->place.new_wal);
     return e;
@@ -369,9 +373,6 @@ static int build(struct takeover *t, struct loop *loop)
  * file to turn to, so gaps are reported and not refused. */
 static char *describe(const struct takeover *t)
 {
-    static const char incomplete[] =
-        "\nWarning: etcd's history is incomplete, so keys may be missing or outdated. Backups fail "
-        "verification until you compact at the current revision";
     const struct kv_import_result *i = &t->built.imported;
 
     return xasprintf("took over etcd's data in %s: member %" PRIx64 " of cluster %" PRIx64 "\n"
@@ -383,22 +384,47 @@ static char *describe(const struct takeover *t)
                      t->built.imported.key_count, i->version_count, i->lease_count, i->user_count,
                      i->role_count, i->v2_count, t->carried_count, t->place.kept,
                      *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal,
-                     i->inconsistent_count > 0 ? incomplete : "");
+                     i->inconsistent_count > 0 ? "\nWarning: " TAKEOVER_INCOMPLETE : "");
+}
+
+void takeover_read_clock(struct takeover *t)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_REALTIME, &now);
+    t->now_ns = t->tree.now_ns = (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+void takeover_init(struct takeover *t, const struct takeover_args *args, char **error)
+{
+    *t = (struct takeover){.args = args, .error = error, .lock_fd = -1};
+    v2_store_init(&t->keys);
+    etcd_tree_init(&t->tree, &t->keys, 0);
+    takeover_read_clock(t);
+    takeover_place_init(&t->place, args->data_dir, args->wal_dir != NULL ? args->wal_dir : "");
+}
+
+void takeover_fini(struct takeover *t)
+{
+    buf_fini(&t->encoded_members);
+    etcd_tree_fini(&t->tree);
+    v2_store_fini(&t->keys);
+    store_members_fini(&t->members);
+    etcd_log_close(&t->log);
+    etcd_snapshot_close(&t->snapshot);
+    snapshot_file_close(&t->file);
+    closep(&t->lock_fd);
+    takeover_place_fini(&t->place);
 }
 
 int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error)
 {
-    struct takeover t = {.args = args, .error = ret_error, .lock_fd = -1};
+    struct takeover t;
     struct loop *loop = NULL;
-    struct timespec now;
     bool is_new;
     int e = 0;
 
-    clock_gettime(CLOCK_REALTIME, &now);
-    t.now_ns = (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-    v2_store_init(&t.keys);
-    etcd_tree_init(&t.tree, &t.keys, t.now_ns);
-    takeover_place_init(&t.place, args->data_dir, args->wal_dir != NULL ? args->wal_dir : "");
+    takeover_init(&t, args, ret_error);
     is_new = takeover_place_has_etcd(&t.place);
     if (is_new) {
         e = open_etcd(&t);
@@ -419,14 +445,7 @@ int takeover(const struct takeover_args *args, char **ret_summary, char **ret_er
     if (e == 0)
         *ret_summary =
             is_new ? describe(&t) : xasprintf("took over etcd's data in %s", args->data_dir);
-    etcd_tree_fini(&t.tree);
-    v2_store_fini(&t.keys);
-    store_members_fini(&t.members);
-    etcd_log_close(&t.log);
-    etcd_snapshot_close(&t.snapshot);
-    snapshot_file_close(&t.file);
-    closep(&t.lock_fd);
-    takeover_place_fini(&t.place);
+    takeover_fini(&t);
     loop_free(loop);
     return e;
 }

@@ -13,6 +13,8 @@ struct takeover_args {
     const char *wal_dir;  /* NULL or "": in there */
     uint64_t election_ms; /* etcd's election-timeout */
     bool force_new_cluster;
+    /* For follow.h: the new member's directory, which exists, and its WAL's ("": in there). */
+    const char *follow_into, *new_wal_dir;
 };
 
 /* 0 with lines for people in *ret_summary, or negative with *ret_error; free() either. After an error the

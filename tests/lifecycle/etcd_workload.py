@@ -118,11 +118,12 @@ def access(permissions):
 
 
 class Workload:
-    def __init__(self, rng, nodes, is_plain):
+    def __init__(self, rng, nodes, is_plain, has_v2=True):
+        self.has_v2 = has_v2
         self.is_plain = is_plain
         self.rng = rng
         self.nodes = nodes
-        self.uses_v3 = rng.random() < 0.8  # etcd 3.4 records its applied index only with a v3 write
+        self.uses_v3 = rng.random() < 0.8 or not has_v2  # etcd 3.4 records its applied index only with a v3 write
         self.has_auth = self.uses_v3 and rng.random() < 0.4
         self.turn = 0
         self.short_leases = 0
@@ -227,7 +228,8 @@ class Workload:
 
     def write_short_lived(self, ttl, uses_v3=True):
         self.short_leases += 1
-        self.v2("PUT", f"/short/{self.short_leases}", value="v", ttl=ttl)
+        if self.has_v2:
+            self.v2("PUT", f"/short/{self.short_leases}", value="v", ttl=ttl)
         if uses_v3:
             self.call("lease/grant", ID=self.short_leases, TTL=ttl)
             self.call("kv/put", key=b64(f"short/{self.short_leases}"), lease=self.short_leases)
@@ -236,7 +238,7 @@ class Workload:
         self.write_short_lived(self.rng.choice([1, 2]), self.uses_v3)
 
     def steps(self, count):
-        kinds = [self.step_v2] * 5 + [self.step_short_lived]
+        kinds = [self.step_v2] * (5 * self.has_v2) + [self.step_short_lived]
         if self.uses_v3:
             kinds += [self.step_keys] * 5 + [self.step_leases] * 3 + [self.step_auth] * 4
         for _ in range(count):
@@ -244,7 +246,10 @@ class Workload:
 
     def settle(self):
         """Commits one more entry, which decides the requests that timed out, and notes the revision."""
-        self.v2("GET", "/?quorum=true")
+        if self.has_v2:
+            self.v2("GET", "/?quorum=true")
+        else:
+            self.must("maintenance/alarm")
         self.revision = int(self.must("kv/range", key=b64("k"))["header"]["revision"])
 
     # ---- their effects ----
@@ -270,7 +275,7 @@ class Workload:
             "members": sorted((m["ID"], m.get("name"), m["peerURLs"], m.get("clientURLs"), m.get("isLearner", False))
                               for m in api.must("cluster/member/list")["members"]),
             "alarms": api.must("maintenance/alarm").get("alarms", []),
-            "v2 keys": flatten(api.v2("GET", "/?recursive=true&quorum=true")[1]["node"]),
+            "v2 keys": flatten(api.v2("GET", "/?recursive=true&quorum=true")[1]["node"]) if self.has_v2 else None,
         }
 
     def check_noise(self, node):

@@ -4,11 +4,12 @@
 A seed chooses each member's snapshot-count and WAL placement, the requests (etcd_workload.py), the membership
 changes, and when and how each member stops. The oracle is etcd itself, restarted on a copy of the directories.
 The migrated cluster must match it, and must then stay identical while each member in turn leads and expires leases.
+With --live, each member is converted while etcd runs, as by `conclave adopt`, from a seeded moment on and with kills.
 With --upgrade-from, an earlier release migrates and runs until its members disagree, and they must converge once all
 are upgraded. Without options, one such seed runs too if $CONCLAVE_RELEASED has release 6b6ebc0.
 The seed fixes the plan but not the timing, so a failure may need several runs.
 
-    CONCLAVE_PREFIX=build/check-root tests/lifecycle/migrations.py [--seeds 1-200] [--jobs 4] [--etcd PATH]
+    CONCLAVE_PREFIX=build/check-root tests/lifecycle/migrations.py [--seeds 1-200] [--jobs 4] [--live] [--etcd PATH]
 
 The last line is "N passed, M failed", and the status is 1 if any failed.
 """
@@ -29,10 +30,11 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../
 
 import outcomes  # noqa: E402
 from etcd_workload import LONG_TTL, Api, Noise, Unavailable, Workload, b64, retried  # noqa: E402
+from follower import Follower  # noqa: E402
 from harness import Cluster, Failure, Member, Target, until  # noqa: E402
 
-DEFAULT_SEEDS, DEFAULT_UPGRADE_SEED = [1, 2, 4], 1
-FLAGS = ["--enable-v2", "--bcrypt-cost", "4", "--heartbeat-interval", "50", "--election-timeout", "500",
+DEFAULT_SEEDS, DEFAULT_LIVE_SEEDS, DEFAULT_UPGRADE_SEED = [1, 2, 4], [3], 1
+FLAGS = ["--bcrypt-cost", "4", "--heartbeat-interval", "50", "--election-timeout", "500",
          "--strict-reconfig-check=false"]
 PLACEMENTS = ["default", "default", "spelled out", "inside member", "wal-dir", "linked wal", "linked member"]
 
@@ -43,11 +45,13 @@ class Node(Member):
     def __init__(self, cluster, rng, placements):
         super().__init__(cluster, f"n{len(cluster.members) + 1}")
         self.api = Api(self)
+        self.follower = None
         self.placement = rng.choice(placements)
         self.disk = os.path.join(self.dir, "disk")
         self.flags = ["--snapshot-count", str(rng.choice([3, 7, 20, 50, 100000]))]
         wal_dir = {"spelled out": f"{self.data_dir}/member/wal", "inside member": f"{self.data_dir}/member/log",
                    "wal-dir": f"{self.disk}/wal"}.get(self.placement)
+        self.wal_dir = wal_dir or ""
         if wal_dir:
             self.flags += ["--wal-dir", wal_dir]
         os.mkdir(self.disk)
@@ -76,6 +80,17 @@ class Node(Member):
             os.rename(os.path.join(self.data_dir, path), there)
             os.symlink(there, os.path.join(self.data_dir, path))
 
+    def follow(self):
+        if self.follower is None:
+            self.follower = Follower(self, self.wal_dir, 500)
+        else:
+            self.follower.kill()
+            self.follower.start()
+
+    def take_copy(self):
+        self.follower.install()
+        self.placement, self.flags = "default", self.flags[:2]
+
     def check_placement(self):
         wal = {"inside member": f"{self.data_dir}/member/log", "wal-dir": f"{self.disk}/wal",
                "linked wal": f"{self.disk}/wal", "linked member": f"{self.disk}/member/wal"}.get(
@@ -98,6 +113,8 @@ def serves(node):
         if node.proc.poll() is not None:
             raise Failure(f"{node.name} ({node.placement}) exited: {node.log().splitlines()[-1]}")
         try:
+            if "--enable-v2" not in node.cluster.flags:
+                return node.api.must("kv/range", key=b64("k"))
             return node.api.v2("GET", "/?quorum=true")[0] == 200
         except Unavailable:
             return False
@@ -109,13 +126,15 @@ def member_id(node):
 
 
 class Run:
-    def __init__(self, seed, cluster, is_plain):
+    def __init__(self, seed, cluster, is_plain, is_live):
         """is_plain: only what release 6b6ebc0 can migrate."""
-        self.placements = ["default", "wal-dir"] if is_plain else PLACEMENTS
+        self.is_live = is_live
+        self.follow_rng = random.Random(-seed)
+        self.placements = ["default", "wal-dir"] if is_plain or is_live else PLACEMENTS
         self.rng = random.Random(seed)
         self.cluster = cluster
         self.nodes = [Node(cluster, self.rng, self.placements) for _ in range(self.rng.choice([2, 3, 3]))]
-        self.work = Workload(random.Random(self.rng.random()), self.nodes, is_plain)
+        self.work = Workload(random.Random(self.rng.random()), self.nodes, is_plain, "--enable-v2" in cluster.flags)
 
     # ---- under etcd ----
 
@@ -152,6 +171,8 @@ class Run:
     def replace(self, node):
         ident = member_id(node)
         self.nodes.remove(node)
+        if node.follower:
+            node.follower.kill()
         node.halt(signal.SIGKILL)
         self.remove(ident)
         self.join()
@@ -159,11 +180,36 @@ class Run:
     def any_signal(self):
         return self.rng.choice([signal.SIGTERM, signal.SIGKILL])
 
+    def steps(self, count):
+        """Requests, between which conversions begin, are killed, and lose the file that they have read."""
+        rng = self.follow_rng
+        for _ in range(count):
+            self.work.steps(1)
+            node = rng.choice(self.nodes)
+            if self.is_live and rng.random() < 0.08:
+                node.follow()
+            elif self.is_live and rng.random() < 0.02 and node.proc is not None:
+                retried(lambda n=node: n.api.v3("maintenance/defragment"))
+
+    def await_copies(self):
+        for node in self.nodes:
+            if node.follower is None:
+                node.follow()
+        for node in self.nodes:
+            node.follower.await_ready()
+
+    def finish_copies(self):
+        for node in self.nodes:
+            error = node.follower.finish()
+            # A difference from etcd is repaired by converting again, which would hide its cause.
+            if error or any("but the copy has" in remark for remark in node.follower.remarks):
+                raise Failure(f"{node.name}: {error}, after {node.follower.remarks}")
+
     def live_with_etcd(self):
         rng, work = self.rng, self.work
         start(self.nodes)
         work.prepare()
-        work.steps(rng.randrange(60))
+        self.steps(rng.randrange(60))
         if rng.random() < 0.3:
             self.remove(self.add("http://127.0.0.1:1", True))
         if len(self.nodes) == 2:
@@ -173,10 +219,13 @@ class Run:
         elif rng.random() < 0.4:
             node = rng.choice(self.nodes)
             node.halt(self.any_signal())
-            work.steps(rng.randrange(20))
+            self.steps(rng.randrange(20))
             start([node])
-        work.steps(rng.choice([0, 10, 80]))
+        self.steps(rng.choice([0, 10, 80]))
         noise = Noise(work) if work.uses_v3 and rng.random() < 0.6 else None
+        if self.is_live:
+            self.await_copies()
+            work.steps(self.follow_rng.choice([0, 30]))
         first, *others = rng.sample(self.nodes, 3)
         first.halt(self.any_signal())
         work.steps(rng.choice([0, 5, 40]))
@@ -187,6 +236,8 @@ class Run:
             node.halt(self.any_signal())
         if noise:
             noise.stop()
+        if self.is_live:
+            self.finish_copies()
         for node in self.nodes:
             node.link()
 
@@ -210,6 +261,8 @@ class Run:
         self.cluster.target = target
         for node in self.cluster.members:
             os.rename(node.log_path, node.log_path + ".etcd")
+        for node in self.nodes if self.is_live else []:
+            node.take_copy()
         start(self.rng.sample(self.nodes, 3))
 
     def compare(self, wanted):
@@ -292,10 +345,15 @@ class Run:
         print(f"     repaired: {', '.join(self.repaired()) or 'none'}")
 
 
-def run_seed(seed, earlier):
+def has_v2(etcd):
+    return "--enable-v2" in subprocess.run([etcd.program, "--help"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                           text=True, check=False).stdout
+
+
+def run_seed(seed, earlier, is_live):
     target = Target.from_environment()
-    with Cluster(Target("etcd"), 0, FLAGS) as cluster:
-        run = Run(seed, cluster, earlier is not None)
+    with Cluster(Target("etcd"), 0, FLAGS + ["--enable-v2"] * has_v2(Target("etcd"))) as cluster:
+        run = Run(seed, cluster, earlier is not None, is_live)
         try:
             run.live_with_etcd()
             if earlier:
@@ -317,12 +375,14 @@ def run_seed(seed, earlier):
             return False
 
 
-def run_child(seed, earlier):
+def run_child(seed, earlier, is_live):
     began = time.monotonic()
-    child = subprocess.run([sys.executable, __file__, "--child", str(seed), *(["--upgrade-from", earlier] if earlier else [])],
+    child = subprocess.run([sys.executable, __file__, "--child", str(seed), *["--live"] * is_live,
+                            *(["--upgrade-from", earlier] if earlier else [])],
                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     verdict = "ok  " if child.returncode == 0 else "FAIL"
-    print(f"{verdict} {'upgrade' if earlier else 'migration'} seed {seed} ({time.monotonic() - began:.0f} s)\n{child.stdout}",
+    kind = "upgrade" if earlier else "live migration" if is_live else "migration"
+    print(f"{verdict} {kind} seed {seed} ({time.monotonic() - began:.0f} s)\n{child.stdout}",
           end="", flush=True)
     return child.returncode == 0
 
@@ -338,17 +398,19 @@ def main():
     parser.add_argument("--jobs", type=int, default=2, help="seeds that run at the same time")
     parser.add_argument("--etcd", help="the etcd binary (default: $CLUSTER_ETCD or /usr/bin/etcd)")
     parser.add_argument("--upgrade-from", type=os.path.abspath, help="the prefix of an earlier release that migrates")
+    parser.add_argument("--live", action="store_true", help="convert while etcd runs")
     parser.add_argument("--child", type=int, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.etcd:
         os.environ["CLUSTER_ETCD"] = os.path.abspath(options.etcd)
     if options.child is not None:
-        return 0 if run_seed(options.child, options.upgrade_from) else 1
-    runs = [(seed, options.upgrade_from) for seed in options.seeds or DEFAULT_SEEDS]
+        return 0 if run_seed(options.child, options.upgrade_from, options.live) else 1
+    runs = [(seed, options.upgrade_from, options.live) for seed in options.seeds or DEFAULT_SEEDS]
     results = []
-    if not options.seeds and not options.upgrade_from:
+    if not options.seeds and not options.upgrade_from and not options.live:
+        runs += [(seed, None, True) for seed in DEFAULT_LIVE_SEEDS]
         try:
-            runs.insert(0, (DEFAULT_UPGRADE_SEED, outcomes.released_build("6b6ebc0")))
+            runs.insert(0, (DEFAULT_UPGRADE_SEED, outcomes.released_build("6b6ebc0"), False))
         except outcomes.Skip as e:
             results.append(outcomes.skip(f"seed {DEFAULT_UPGRADE_SEED}", e))
     with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:

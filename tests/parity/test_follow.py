@@ -1,0 +1,158 @@
+"""The conversion of a running etcd (restore/follow.h), when etcd does more than append to its log.
+
+tests/lifecycle/migrations.py --live is the seeded search, and tests/hosts/adopt.py runs the command.
+"""
+
+import concurrent.futures
+import glob
+import json
+import os
+import re
+import sys
+import threading
+
+from lib import TESTS, Cluster, Target, error_of, expect, options, pb, until
+from protobuf_wire import msg
+
+sys.path.append(os.path.join(TESTS, "lifecycle"))
+from follower import Follower  # noqa: E402
+
+
+def etcd(size, *flags):
+    return Cluster(size, ["--bcrypt-cost", "4", *flags], target=Target("etcd"))
+
+
+def contents(member):
+    with member.client() as client:
+        revision = client.get("any")[1]
+        hashed = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), pb.HashKVResponse)
+        return revision, hashed.hash, hashed.compact_revision
+
+
+def switch(cluster, followers):
+    """Conclave must have what etcd had, and start from a checkpoint with a short log."""
+    wanted = contents(cluster.wait_leader())
+    for follower in followers:
+        follower.await_ready()
+    for member in cluster.members:
+        member.crash()
+    for follower in followers:
+        expect("the error of the last step", follower.finish(), None)
+        follower.install()
+        expect("a checkpoint", os.path.exists(f"{follower.member.data_dir}/member/db/checkpoint"))
+    cluster.target = Target.from_environment()
+    for member in cluster.members:
+        member.target = cluster.target
+    cluster.start()
+    for member in cluster.members:
+        expect(f"the contents of {member}", contents(member), wanted)
+        expect("no repair, which would hide a faulty conversion", "repairing" not in member.log())
+
+
+def put_many(client, count, value):
+    with concurrent.futures.ThreadPoolExecutor(32) as pool:
+        list(pool.map(lambda i: client.put(f"k{i % 500}", value), range(count)))
+
+
+def test_copies_are_consistent_under_writes_and_compactions():
+    with etcd(1) as cluster, cluster.start().client() as client:
+        member, stopped = cluster.members[0], threading.Event()
+
+        def churn():
+            while not stopped.is_set():
+                lease = client.grant(600)
+                for i in range(40):
+                    revision = client.put(f"k{i}", os.urandom(3000), lease * (i % 2)).header.revision
+                client.call("Lease/LeaseRevoke", msg((1, lease)))
+                if revision % 5 == 0:
+                    client.call("KV/Compact", msg((1, revision)))
+
+        put_many(client, 1000, "x" * 4000)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            churning = pool.submit(churn)
+            try:
+                for _ in range(5):
+                    follower = Follower(member)
+                    follower.await_ready()
+                    follower.kill()
+                    os.remove(f"{follower.dir}/member/db.id")  # The next one must copy again.
+                    expect(f"no difference in {follower.remarks}", not re.search("entry|page", str(follower.remarks)))
+                follower = Follower(member)
+                follower.await_ready()
+            finally:
+                stopped.set()
+            churning.result()
+        switch(cluster, [follower])
+
+
+@options(cases=["held", "missed"])
+def test_purged_segments(case):
+    """A follower that keeps up needs no old segment, and one that has missed one converts again."""
+    with etcd(1, "--snapshot-count", "5", "--max-wals", "1") as cluster, cluster.start().client() as client:
+        member = cluster.members[0]
+        follower = Follower(member)
+        follower.await_ready()
+        if case == "missed":
+            follower.pause()
+        for _ in range(135):
+            client.call("KV/DeleteRange", msg((1, b"x" * 1000000)))  # This fills the log alone.
+            client.put("key", "value")
+        if case == "held":
+            follower.pause()
+            follower.resume()
+            follower.await_ready()
+        member.crash()
+        member.start()  # etcd purges at its start, and then only twice a minute.
+        until("two segments are purged", lambda: not glob.glob(f"{member.data_dir}/member/wal/000000000000000[01]-*"), 90)
+        member.wait_healthy()
+        if case == "missed":
+            follower.resume()
+        switch(cluster, [follower])
+        expect(f"a second conversion in {follower.remarks}", "Converting again" in str(follower.remarks), case == "missed")
+
+
+def test_snapshot_from_the_leader():
+    with etcd(3, "--snapshot-count", "500") as cluster:
+        cluster.start()
+        leader, lagging = cluster.wait_leader(), cluster.followers()[0]
+        followers = [Follower(member) for member in cluster.members]
+        for follower in followers:
+            follower.await_ready()
+        lagging.crash()
+        with leader.client() as client:
+            put_many(client, 6000, "value")  # etcd keeps 5,000 entries for a member that lags.
+        lagging.start()
+        lagging.wait_healthy()
+        until("the copy is made again", lambda: followers[cluster.members.index(lagging)].remarks)
+        switch(cluster, followers)
+
+
+def test_token_of_etcd_makes_its_client_log_in_again():
+    with etcd(1) as cluster:
+        member = cluster.start().members[0]
+        cluster.enable_auth()
+        login = member.http("/v3/auth/authenticate", json.dumps(dict(zip(("name", "password"), cluster.user))))
+        switch(cluster, [Follower(member)])
+        status, text = member.http("/v3/kv/range", '{"key": "YQ=="}', headers={"Authorization": json.loads(login[1])["token"]})
+        expect("the refusal", (status, json.loads(text)["message"]), (401, "etcdserver: invalid auth token"))
+
+
+def test_entry_with_another_effect_is_noticed():
+    """Conclave refuses a txn that returns a value which its user may not read. Some etcd releases apply it."""
+    with etcd(1) as cluster:
+        member = cluster.start().members[0]
+        cluster.enable_auth()
+        with cluster.client() as root:
+            root.call("Auth/UserAdd", msg((1, "writer"), (2, "secret")))
+            root.call("Auth/RoleAdd", msg((1, "writer")))
+            root.call("Auth/UserGrantRole", msg((1, "writer"), (2, "writer")))
+            root.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 1), (2, "key")))))
+        follower = Follower(member)
+        follower.await_ready()
+        with cluster.client(user=("writer", "secret")) as writer:
+            put = pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=b"value", prev_kv=True))
+            is_applied = error_of(writer.call, "KV/Txn", pb.TxnRequest(success=[put])) is None
+        if is_applied:
+            until("the difference is noticed", lambda: "but the copy has" in str(follower.remarks))
+        switch(cluster, [follower])
+        return None if is_applied else "this etcd refuses it too"
