@@ -34,6 +34,7 @@ static char *dir_flag(const struct ctl_args *args, const char *name)
 static char *describe_steps(const struct adoption *a)
 {
     struct buf b = BUF_INIT;
+    bool is_serving = a->is_live && a->step == ADOPT_COPY;
     const char *key;
     json_t *value;
 
@@ -41,18 +42,26 @@ static char *describe_steps(const struct adoption *a)
         json_object_foreach(a->copies, key, value) {
             buf_appendf(&b, "- Copy %s to %s.\n", key, json_string_value(value));
         }
-        buf_appendf(&b, "- Stop %s, and keep it from starting again.\n", a->unit);
+        if (!a->is_live)
+            buf_appendf(&b, "- Stop %s, and keep it from starting again.\n", a->unit);
         buf_appendf(&b, "- Copy the data in %s to %s%s. The original stays as it is.\n",
-                    a->old_data_dir, a->data_dir, a->is_converted ? "" : ", and convert it");
+                    a->old_data_dir, a->data_dir,
+                    a->is_converted ? ""
+                    : a->is_live    ? ", and convert it while etcd serves"
+                                    : ", and convert it");
         if (*a->wal_dir != '\0')
             buf_appendf(&b, "- Keep the WAL in %s.\n", a->wal_dir);
     }
     if (a->step <= ADOPT_AWAIT_ETCD && !a->is_converted && json_object_size(a->members) != 1) {
-        buf_appendf(&b, "- Wait until etcd has stopped on every member's host.\n");
+        buf_appendf(&b, "- Wait until %s on every member's host.\n",
+                    is_serving ? "that is done" : "etcd has stopped");
         json_object_foreach(a->members, key, value) {
             buf_appendf(&b, "    %s (%s)\n", json_string_value(value), key);
         }
     }
+    if (is_serving)
+        buf_appendf(&b, "- Stop %s, keep it from starting again, and carry its last writes over.\n",
+                    a->unit);
     buf_appendf(&b, "- Write %s, and start " UNIT_MEMBER " and the daily backups.",
                 admin_path(ADMIN_CONFIG));
     buf_append_u8(&b, '\0');
@@ -94,8 +103,10 @@ static int begin(const struct ctl_args *args, struct adoption *a)
     steps = describe_steps(a);
     if (admin_confirm(ctl_args_bool(args, "yes"), "%s\n%s", steps,
                       a->is_converted ? "This restarts the member, so do one host at a time."
-                                      : "The cluster is unavailable from when it loses its "
-                                        "majority until the last host is done.") < 0 ||
+                      : a->is_live ? "Clients are interrupted briefly, when the last host is ready."
+                                   : "The cluster is unavailable from when it loses its "
+                                     "majority until the last host is done, so " ADOPT_LONG_PAUSE
+                                     ".") < 0 ||
         adoption_save(a, ADOPT_COPY) < 0)
         return -1;
     return adopt_continue(a, wait_of(args));
@@ -284,7 +295,7 @@ static const struct ctl_flag flags[] = {
     {.name = "skip-wait",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "start without waiting for the other members to stop"},
+     .usage = "start without waiting for the other members"},
     {.name = "resume", .type = CTL_FLAG_BOOL, .initial = "false", .usage = "", .hidden = true},
     ADMIN_FLAG_YES,
     {0},
@@ -292,11 +303,13 @@ static const struct ctl_flag flags[] = {
 
 /* It takes the host's lock itself, because a dry run needs none and its own unit may hold it. */
 const struct admin_command admin_adopt = {
-    .cli = {.use = "adopt",
-            .summary = "Move this host's etcd, with its settings and data, to Conclave",
-            .description = "Run it on the host of every member, in any order or at once. Conclave "
-                           "starts when no member\nruns etcd any more. etcd's files are not "
-                           "changed, and can be purged afterwards.",
-            .flags = flags},
+    .cli =
+        {.use = "adopt",
+         .summary = "Move this host's etcd, with its settings and data, to Conclave",
+         .description =
+             "Run it on the host of every member, in any order or at once. etcd serves while its "
+             "data is\nconverted, and all hosts switch together when the last one is ready. etcd's files are not\n"
+             "changed, and can be purged afterwards.",
+         .flags = flags},
     .run = run,
 };

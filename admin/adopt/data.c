@@ -264,14 +264,31 @@ static int convert(const struct adoption *a, const char *staging, const char *wa
     return 0;
 }
 
+static int sync_file_system(const char *dir)
+{
+    CLEANUP(closep) int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    return fd < 0 || syncfs(fd) < 0 ? admin_fail_path(dir, errno) : 0;
+}
+
+static int give_to_service(const char *staging)
+{
+    CLEANUP(freep) char *owner = NULL;
+    uid_t uid;
+    gid_t gid;
+
+    admin_service_user(&uid, &gid);
+    owner = xasprintf("+%u:+%u", uid, gid);
+    if (admin_run(&(struct admin_run){
+            .argv = (const char *[]){"chown", "-hR", owner, staging, NULL}}) != 0)
+        return admin_fail("cannot give %s to the user conclave", staging);
+    return 0;
+}
+
 /* Removes the second copy of etcd's files, and gives the rest to the service, durably. */
 static int finish_copy(const char *staging)
 {
-    CLEANUP(closep) int fd = open(staging, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    CLEANUP(freep) char *owner = NULL;
     DIR *dir = opendir(staging);
-    uid_t uid;
-    gid_t gid;
 
     for (const struct dirent *entry; dir != NULL && (entry = readdir(dir)) != NULL;)
         if (fnmatch(ETCD_FILES, entry->d_name, 0) == 0) {
@@ -281,12 +298,7 @@ static int finish_copy(const char *staging)
         }
     if (dir != NULL)
         closedir(dir);
-    admin_service_user(&uid, &gid);
-    owner = xasprintf("+%u:+%u", uid, gid);
-    if (admin_run(&(struct admin_run){
-            .argv = (const char *[]){"chown", "-hR", owner, staging, NULL}}) != 0)
-        return admin_fail("cannot give %s to the user conclave", staging);
-    return syncfs(fd) < 0 ? admin_fail_path(staging, errno) : 0;
+    return give_to_service(staging) < 0 ? -1 : sync_file_system(staging);
 }
 
 void adopt_data_discard_copy(const struct adoption *a)
@@ -319,6 +331,41 @@ int adopt_data_copy(const struct adoption *a)
         (!a->is_converted && convert(a, staging, has_wal_dir ? wal : "") < 0))
         return -1;
     return has_wal_dir && finish_copy(wal) < 0 ? -1 : finish_copy(staging);
+}
+
+char *adopt_data_staging(const char *dir)
+{
+    return in(dir, STAGING);
+}
+
+int adopt_data_begin_live(const struct adoption *a)
+{
+    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
+    CLEANUP(freep) char *fixtures = in(staging, "fixtures");
+
+    if (!adopt_data_has_original(a))
+        return admin_fail("the data in %s is gone", a->old_data_dir);
+    if (admin_make_dir(a->data_dir, 0700) < 0 ||
+        (*a->wal_dir != '\0' && admin_make_dir(a->wal_dir, 0700) < 0))
+        return -1;
+    if (mkdir(staging, 0700) < 0 && errno != EEXIST)
+        return admin_fail_path(staging, errno);
+    tree_remove(fixtures);
+    return copy_entry(a, staging, "fixtures") < 0 ? -1 : sync_file_system(staging);
+}
+
+int adopt_data_end_live(const struct adoption *a)
+{
+    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
+    CLEANUP(freep) char *wal = in(a->wal_dir, STAGING);
+
+    return *a->wal_dir != '\0' && give_to_service(wal) < 0 ? -1 : give_to_service(staging);
+}
+
+int adopt_data_sync(const struct adoption *a)
+{
+    return *a->wal_dir != '\0' && sync_file_system(a->wal_dir) < 0 ? -1
+                                                                   : sync_file_system(a->data_dir);
 }
 
 /* ---- renaming ---- */

@@ -14,6 +14,14 @@ struct adoption;
 int adopt_data_check(struct adoption *a, bool is_dir_chosen);
 bool adopt_data_has_original(const struct adoption *a);
 
+/* `adopting` in a directory; free(). */
+char *adopt_data_staging(const char *dir);
+/* Before and after a follower fills that. What an earlier one has left stays. */
+int adopt_data_begin_live(const struct adoption *a);
+int adopt_data_end_live(const struct adoption *a);
+/* Makes the new owner of the installed files durable, which adopt_data_end_live has no time for. */
+int adopt_data_sync(const struct adoption *a);
+
 /* etcd has to be stopped. Each of these can be repeated after a crash. */
 int adopt_data_copy(const struct adoption *a);
 int adopt_data_install(const struct adoption *a);

@@ -6,15 +6,23 @@
 
 #include <curl/curl.h>
 #include <errno.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include "admin/adopt/record.h"
+#include "admin/system.h"
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/etcd/fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 
-enum { TIMEOUT_MS = 3000, RESPONSE_BYTES_MAX = 1 << 20 };
+enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000, RESPONSE_BYTES_MAX = 1 << 20 };
+enum { RAFT_MSG_PROP = 2 }; /* raftpb.MessageType */
 
 static size_t collect(char *data, size_t size, size_t count, void *user)
 {
@@ -37,15 +45,11 @@ static const char *existing_file(const struct adoption *a, const char *path)
     return access(path, F_OK) == 0 ? path : NULL;
 }
 
-static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body)
+static CURL *peer_request_new(const struct adoption *a, const char *peer_url, const char *path,
+                              struct buf *body)
 {
-    CLEANUP(freep) char *url = xasprintf("%s/members", peer_url);
+    CLEANUP(freep) char *url = xasprintf("%s%s", peer_url, path);
     CURL *curl = curl_easy_init();
-    struct curl_header *header;
-    enum member_state state;
-    long status = 0, error = 0;
-    curl_off_t connected_us = 0;
-    CURLcode code;
 
     curl_easy_setopt(curl, CURLOPT_URL, url);
     curl_easy_setopt(curl, CURLOPT_PROXY, "");
@@ -59,7 +63,18 @@ static enum member_state request(const struct adoption *a, const char *peer_url,
      * decides how long to wait. */
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, 0L);
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYHOST, 0L);
-    code = curl_easy_perform(curl);
+    return curl;
+}
+
+static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body)
+{
+    CURL *curl = peer_request_new(a, peer_url, "/members", body);
+    struct curl_header *header;
+    enum member_state state;
+    long status = 0, error = 0;
+    curl_off_t connected_us = 0;
+    CURLcode code = curl_easy_perform(curl);
+
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
     curl_easy_getinfo(curl, CURLINFO_OS_ERRNO, &error);
     curl_easy_getinfo(curl, CURLINFO_CONNECT_TIME_T, &connected_us);
@@ -154,6 +169,12 @@ static const char *state_name(enum member_state state)
     return "unreachable";
 }
 
+json_t *adopt_member_json(const char *name, const char *peer_url, enum member_state state)
+{
+    return json_pack("{s:s, s:s, s:s}", "name", name, "peer_url", peer_url, "state",
+                     state_name(state));
+}
+
 json_t *adopt_members_in(const struct adoption *a, unsigned int states)
 {
     json_t *found = json_array(), *name;
@@ -164,8 +185,7 @@ json_t *adopt_members_in(const struct adoption *a, unsigned int states)
         enum member_state state = request(a, url, &body);
 
         if ((state & states) != 0)
-            json_array_append_new(found, json_pack("{s:O, s:s, s:s}", "name", name, "peer_url", url,
-                                                   "state", state_name(state)));
+            json_array_append_new(found, adopt_member_json(json_string_value(name), url, state));
     }
     return found;
 }
@@ -184,4 +204,112 @@ char *adopt_members_describe(const json_t *members)
     }
     buf_append_u8(&text, '\0');
     return (char *)text.data;
+}
+
+/* ---- while etcd serves ---- */
+
+NORETURN static void run_probe(const struct adoption *a, int fd)
+{
+    json_t *states = json_object(), *name;
+    const char *url;
+
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    admin_unlock_host();
+    json_object_foreach(a->members, url, name) {
+        CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+        json_object_set_new(states, url, json_integer(request(a, url, &body)));
+    }
+    _exit(json_dumpfd(states, fd, 0) != 0);
+}
+
+void members_probe_start(struct members_probe *p, const struct adoption *a)
+{
+    p->fd = memfd_create("states", MFD_CLOEXEC);
+    p->pid = p->fd >= 0 ? fork() : -1;
+    if (p->pid == 0)
+        run_probe(a, p->fd);
+    if (p->pid < 0) { /* The caller tries again. */
+        p->pid = 0;
+        closep(&p->fd);
+    }
+}
+
+json_t *members_probe_take(struct members_probe *p)
+{
+    json_t *states;
+
+    if (p->pid == 0 || waitpid(p->pid, NULL, WNOHANG) == 0)
+        return NULL;
+    p->pid = 0;
+    states = lseek(p->fd, 0, SEEK_SET) == 0 ? json_loadfd(p->fd, 0, NULL) : NULL;
+    closep(&p->fd);
+    return states;
+}
+
+void members_probe_cancel(struct members_probe *p)
+{
+    if (p->pid == 0)
+        return;
+    kill(p->pid, SIGKILL);
+    (void)waitpid(p->pid, NULL, 0);
+    p->pid = 0;
+    closep(&p->fd);
+}
+
+char *adopt_members_own_version(const struct adoption *a)
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CURL *curl = peer_request_new(a, a->peer_url, "/version", &body);
+    json_auto_t *response = curl_easy_perform(curl) == CURLE_OK ? parse(buf_bytes(&body)) : NULL;
+    const char *version = json_string_value(json_object_get(response, "etcdserver"));
+
+    curl_easy_cleanup(curl);
+    return xstrdup(version != NULL ? version : "");
+}
+
+static void encode_note(const struct members_note *n, struct buf *message)
+{
+    CLEANUP(buf_fini) struct buf part = BUF_INIT;
+    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+
+    pb_put_u64(&part, PB_REQUEST_HEADER__ID, n->note);
+    pb_put_message(&request, PB_RAFT_REQUEST__HEADER, buf_bytes(&part));
+    buf_clear(&part);
+    pb_put_u64(&part, PB_ALARM_REQUEST__MEMBER_ID, n->member_id);
+    pb_put_message(&request, PB_RAFT_REQUEST__ALARM, buf_bytes(&part));
+    buf_clear(&part);
+    pb_put_bytes(&part, PB_RAFT_ENTRY__DATA, buf_bytes(&request));
+    pb_put_u64(message, PB_RAFT_MESSAGE__TYPE, RAFT_MSG_PROP);
+    pb_put_u64(message, PB_RAFT_MESSAGE__TO, n->member_id);
+    pb_put_u64(message, PB_RAFT_MESSAGE__FROM, n->member_id);
+    pb_put_message(message, PB_RAFT_MESSAGE__ENTRIES, buf_bytes(&part));
+}
+
+char *adopt_members_propose(const struct adoption *a, const struct members_note *n)
+{
+    CLEANUP(buf_fini) struct buf message = BUF_INIT;
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(freep) char *cluster = xasprintf("X-Etcd-Cluster-ID: %s", n->cluster);
+    const char *const lines[] = {cluster, "Content-Type: application/protobuf",
+                                 "X-Server-Version: 3.4.0", "X-Min-Cluster-Version: 3.0.0"};
+    CURL *curl = peer_request_new(a, n->peer_url, "/raft", &body);
+    struct curl_slist *headers = NULL;
+    long status = 0;
+    CURLcode code;
+
+    encode_note(n, &message);
+    for (size_t i = 0; i < ARRAY_LEN(lines); i++)
+        headers = curl_slist_append(headers, lines[i]);
+    curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
+    curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE, (long)message.len);
+    curl_easy_setopt(curl, CURLOPT_POSTFIELDS, message.data);
+    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)NOTE_TIMEOUT_MS);
+    code = curl_easy_perform(curl);
+    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
+    curl_easy_cleanup(curl);
+    curl_slist_free_all(headers);
+    if (code != CURLE_OK)
+        return xasprintf("%s: %s", n->peer_url, curl_easy_strerror(code));
+    return status / 100 == 2 ? NULL : xasprintf("%s responds with status %ld", n->peer_url, status);
 }

@@ -4,6 +4,8 @@
 
 #include <jansson.h>
 #include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
 
 struct adoption;
 
@@ -23,7 +25,31 @@ void adopt_members_read(struct adoption *a);
 
 /* Asks each member at its peer URL. Returns [{name, peer_url, state}] for those in `states`. */
 json_t *adopt_members_in(const struct adoption *a, unsigned int states);
+json_t *adopt_member_json(const char *name, const char *peer_url, enum member_state state);
 /* Such an array for people; free(). */
 char *adopt_members_describe(const json_t *members);
+
+/* Asks all of a->members in another process, because an unreachable one takes seconds. Begin with
+ * zeros. members_probe_take returns {peer URL: enum member_state} once, or NULL. */
+struct members_probe {
+    pid_t pid; /* 0: none is running. */
+    int fd;
+};
+void members_probe_start(struct members_probe *p, const struct adoption *a);
+json_t *members_probe_take(struct members_probe *p);
+void members_probe_cancel(struct members_probe *p);
+
+/* The release of this host's running etcd, or ""; free(). */
+char *adopt_members_own_version(const struct adoption *a);
+
+struct members_note {
+    uint64_t note; /* lib/etcd/adopt_note.h */
+    uint64_t member_id;
+    const char *cluster; /* its ID in hexadecimal */
+    const char *peer_url;
+};
+/* Hands a proposal to this host's etcd, as a follower does to its leader. Reports nothing; returns
+ * NULL, or why etcd has not taken it (free()). */
+char *adopt_members_propose(const struct adoption *a, const struct members_note *n);
 
 #endif

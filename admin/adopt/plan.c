@@ -527,6 +527,19 @@ static void warn_of_dependents(const char *unit)
     }
 }
 
+/* These releases can record an entry as applied before they have stored its effect. */
+static bool can_convert_live(const struct adoption *a)
+{
+    CLEANUP(freep) char *version = adopt_members_own_version(a);
+
+    if (!starts_with(version, "3.5.") || strtol(version + strlen("3.5."), NULL, 10) > 2)
+        return true;
+    admin_warn("the database of etcd %s is consistent only after a clean stop, so " ADOPT_LONG_PAUSE
+               "; upgrade etcd first to avoid that",
+               version);
+    return false;
+}
+
 int adopt_plan(const struct adopt_request *request, struct adoption *ret)
 {
     CLEANUP(planner_fini) struct planner p = {.adoption = ret};
@@ -560,6 +573,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
     ret->peer_key = peer_file(&p, "key");
     if (!ret->was_running || !adopt_members_ask(ret))
         adopt_members_read(ret);
+    ret->is_live = ret->was_running && !ret->is_converted && can_convert_live(ret);
     warn_of_dependents(ret->unit);
     return ret->is_converted ? 0 : check_not_undone_alone(ret);
 }

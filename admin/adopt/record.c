@@ -53,6 +53,7 @@ static bool decode(json_t *json, struct adoption *a)
         return false;
     a->was_running = was_running;
     a->is_converted = is_converted;
+    a->is_live = json_is_true(json_object_get(json, "is_live"));
     a->copies = json_incref(copies);
     a->members = json_incref(members);
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
@@ -96,6 +97,7 @@ int adoption_save(struct adoption *a, enum adopt_step step)
 
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)
         r |= json_object_set_new(json, texts[i].name, json_string(*text_at(a, i)));
+    r |= json_object_set_new(json, "is_live", json_boolean(a->is_live));
     text = json_dumps(json, JSON_INDENT(2));
     json_decref(json);
     if (r != 0 || text == NULL)

@@ -15,10 +15,13 @@
 /* Exists from when the way back discards a log that Conclave has used until Conclave starts again. */
 #define ADOPT_UNDONE "/etc/conclave/adoption-undone"
 #define ADOPT_FILES_DIR "/etc/conclave/adopted"
+#define ADOPT_LONG_PAUSE "the pause grows with the size of the data"
 /* Purging Debian's etcd-server deletes it, across mount points. */
 #define ADOPT_PURGED_DIR "/var/lib/etcd"
 
 /*
+ * With is_live, etcd serves for most of COPY, which includes the wait for the other hosts.
+ *
  *   COPY -> INSTALL -> AWAIT_ETCD -> START -> DONE
  *     |        |           |          ^  |     |      --undo
  *     |        |           |          |  v     v
@@ -40,6 +43,7 @@ struct adoption {
     char *unit;
     bool was_running;
     bool is_converted; /* The unit has already run Conclave on this data. */
+    bool is_live;      /* The data is converted while etcd serves. */
     char *old_data_dir, *old_wal_dir;
     char *data_dir, *wal_dir; /* wal_dir is "" if the WAL is in the data directory. */
     char *config, *drop_in;   /* The texts; drop_in may be "". */

@@ -5,7 +5,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/agree.h"
 #include "admin/adopt/data.h"
+#include "admin/adopt/follower.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/unit.h"
@@ -24,6 +26,7 @@ enum {
     LEADER_TIMEOUT_MS = 60000,
     /* Waiting members need this long to notice that the last etcd has stopped, and to start. */
     MAJORITY_TIMEOUT_MS = 10000,
+    FIRST_LEADER_MS = 3000,
     DEFERRED = 1,
 };
 
@@ -178,18 +181,83 @@ static int hand_back(const struct adoption *a, bool start)
     return remove_record();
 }
 
-static int stop_and_copy(struct adoption *a)
+static int stop_and_copy(const struct adoption *a)
 {
-    int r = copy_files(a);
+    if (copy_files(a) < 0)
+        return -1;
+    admin_progress("Stopping %s.", a->unit);
+    if (etcd_unit_block(a->unit) < 0)
+        return -1;
+    admin_progress("Copying %s to %s.", a->old_data_dir, a->data_dir);
+    return adopt_data_copy(a);
+}
 
-    if (r == 0) {
-        admin_progress("Stopping %s.", a->unit);
-        r = etcd_unit_block(a->unit);
+static int write_drop_in(const struct adoption *a)
+{
+    return *a->drop_in != '\0' ? admin_write_file(admin_path(DROP_IN), bytes_str(a->drop_in), 0644)
+                               : 0;
+}
+
+static int defer_switch(const struct adoption *a, json_t *pending)
+{
+    CLEANUP(freep) char *names = adopt_members_describe(pending);
+
+    if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
+        return -1;
+    admin_result(result(a, "waiting", pending),
+                 "This host is ready, and waits for %s.\n"
+                 "etcd serves meanwhile, and " UNIT_ADOPT
+                 " switches to Conclave together with the other hosts.",
+                 *names != '\0' ? names : "etcd to pass that on");
+    return DEFERRED;
+}
+
+/* All that is slow comes before the pause, such as the reload of systemd. *wait becomes
+ * ADOPT_WAIT_NOT if the other members stop at the same moment. */
+static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_wait *wait)
+{
+    bool is_decided = etcd_unit_is_blocked(a->unit);
+    json_auto_t *pending = NULL;
+    CLEANUP(freep) char *why = NULL;
+    int agreement;
+
+    if (copy_files(a) < 0 || adopt_data_begin_live(a) < 0 || write_drop_in(a) < 0 ||
+        etcd_unit_prepare_kill(a->unit) < 0)
+        return -1;
+    if (is_decided)
+        admin_warn("the switch was interrupted, and this member is down until its copy is ready");
+    admin_progress("Converting %s to %s.", a->old_data_dir, a->data_dir);
+    agreement = adopt_agree(a, f, is_decided ? ADOPT_WAIT_NOT : *wait, &pending);
+    if (agreement == AGREED_NOT_YET) {
+        follower_stop(f);
+        return defer_switch(a, pending);
     }
-    if (r == 0) {
-        admin_progress("Copying %s to %s.", a->old_data_dir, a->data_dir);
-        r = adopt_data_copy(a);
-    }
+    if (agreement < 0 || copy_files(a) < 0) /* They may have been renewed. */
+        return -1;
+    admin_progress("Switching from %s to Conclave.", a->unit);
+    if (etcd_unit_kill(a->unit) < 0)
+        return -1;
+    if (agreement == AGREED && !is_decided)
+        *wait = ADOPT_WAIT_NOT;
+    why = follower_finish(f);
+    if (why == NULL)
+        return adopt_data_end_live(a);
+    admin_warn(
+        "the prepared copy is of no use: %s. All data is converted again, so for this member " ADOPT_LONG_PAUSE,
+        why);
+    follower_stop(f);
+    a->is_live = false; /* A follower must not continue with the remains of that. */
+    return adoption_save(a, ADOPT_COPY) < 0 ? -1 : adopt_data_copy(a);
+}
+
+static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait *wait)
+{
+    int r = a->is_live ? follow_and_switch(a, f, wait) : stop_and_copy(a);
+
+    if (r == DEFERRED)
+        return r;
+    if (r < 0)
+        follower_stop(f);
     if (r < 0 && adopt_is_stranded(a))
         return admin_fail("what was copied to %s may be the last copy, and is kept. Bring etcd's "
                           "data back and repeat this command, or give up with "
@@ -206,31 +274,36 @@ static int stop_and_copy(struct adoption *a)
 }
 
 /* The package enables conclave.service, so the file is what lets it start. */
-static int start_conclave(struct adoption *a)
+static int start_conclave(struct adoption *a, bool has_drop_in)
 {
-    if (*a->drop_in != '\0' &&
-        (admin_write_file(admin_path(DROP_IN), bytes_str(a->drop_in), 0644) < 0 ||
-         admin_systemctl("daemon-reload") < 0))
+    if (!has_drop_in && *a->drop_in != '\0' &&
+        (write_drop_in(a) < 0 || admin_systemctl("daemon-reload") < 0))
         return -1;
     (void)unlink(admin_path(ADOPT_UNDONE));
     if (!admin_config_exists() && admin_config_write(a->config) < 0)
         return -1;
     admin_progress("Starting " UNIT_MEMBER ".");
-    if (admin_systemctl("enable", "--now", UNIT_MEMBER) < 0)
+    if (admin_systemctl("start", UNIT_MEMBER) < 0)
         return admin_fail("see `journalctl -u conclave`; then repeat this command, or go back "
                           "with `conclave adopt --undo`");
-    if (admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER) < 0)
+    /* The rest would compete with the member for the CPU and the disk while clients wait. */
+    for (uint64_t began_ms = admin_now_ms();
+         !has_leader() && admin_now_ms() - began_ms < FIRST_LEADER_MS;)
+        admin_sleep_ms(POLL_MS);
+    if (adopt_data_sync(a) < 0 || admin_systemctl("enable", "--now", UNIT_MEMBER) < 0 ||
+        admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER) < 0)
         return -1;
     return adoption_save(a, ADOPT_DONE);
 }
 
 static int go_forward(struct adoption *a, enum adopt_wait wait)
 {
-    bool is_new = a->step != ADOPT_DONE;
-    int r = 0;
+    CLEANUP(follower_stop) struct follower follower = {0};
+    bool is_new = a->step != ADOPT_DONE, is_switch = a->step == ADOPT_COPY && a->is_live;
+    int r = a->step == ADOPT_COPY ? copy_data(a, &follower, &wait) : 0;
 
-    if (a->step == ADOPT_COPY && stop_and_copy(a) < 0)
-        return -1;
+    if (r != 0)
+        return r == DEFERRED ? 0 : -1;
     /* If etcd has run since the copy, it may have acknowledged writes that the copy lacks. */
     if (a->step < ADOPT_DONE && !etcd_unit_is_blocked(a->unit))
         return admin_fail("%s is no longer kept from starting, so the copy of its data may be out "
@@ -240,13 +313,15 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
         (adopt_data_install(a) < 0 || adoption_save(a, ADOPT_AWAIT_ETCD) < 0))
         return -1;
     if (a->step == ADOPT_AWAIT_ETCD) {
-        r = a->is_converted ? 0 : await_others(a, wait);
+        r = a->is_converted || (is_switch && wait == ADOPT_WAIT_NOT) ? 0 : await_others(a, wait);
         if (r != 0 || adoption_save(a, ADOPT_START) < 0)
             return r == DEFERRED ? 0 : -1;
     }
-    if ((a->step == ADOPT_START && start_conclave(a) < 0) ||
+    if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) ||
         admin_systemctl("disable", UNIT_ADOPT) < 0)
         return -1;
+    if (is_switch && wait == ADOPT_WAIT_NOT)
+        warn_of_unreachable(a);
     return report_adopted(a, is_new);
 }
 

@@ -210,7 +210,7 @@ char *etcd_unit_block_path(const char *name)
 
 /* A mask is impossible for a unit whose file is in /etc, and disabling does not prevent the restart
  * by a package upgrade. A condition does both, and lets units that require this one start. */
-int etcd_unit_block(const char *name)
+static int write_block(const char *name)
 {
     static const char text[] =
         "# Conclave has adopted this member, and etcd's data is out of date.\n"
@@ -219,7 +219,59 @@ int etcd_unit_block(const char *name)
         "ConditionPathExists=!/\n";
     CLEANUP(freep) char *path = etcd_unit_block_path(name);
 
-    if (admin_write_file(path, bytes_str(text), 0644) < 0 || admin_systemctl("daemon-reload") < 0)
+    return admin_write_file(path, bytes_str(text), 0644);
+}
+
+static char *guard_path(const char *name)
+{
+    return xasprintf("%s/%s.d/zz-conclave-adopting.conf", admin_path("/run/systemd/system"), name);
+}
+
+static void remove_guard(const char *name)
+{
+    CLEANUP(freep) char *path = guard_path(name);
+
+    (void)unlink(path);
+    (void)rmdir(dirname(path));
+}
+
+/* The condition is the existence of the other drop-in, which then acts before it is loaded. */
+int etcd_unit_prepare_kill(const char *name)
+{
+    CLEANUP(freep) char *path = guard_path(name);
+    CLEANUP(freep) char *block = etcd_unit_block_path(name);
+    CLEANUP(freep) char *text = xasprintf("[Unit]\nConditionPathExists=!%s\n", block);
+
+    return admin_write_file(path, bytes_str(text), 0644) < 0 ? -1
+                                                             : admin_systemctl("daemon-reload");
+}
+
+static void try_systemctl(const char *verb, const char *option, const char *name)
+{
+    CLEANUP(buf_fini) struct buf ignored = BUF_INIT;
+
+    (void)admin_run(&(struct admin_run){
+        .argv = (const char *[]){"systemctl", verb, option, name, NULL}, .err = &ignored});
+}
+
+/* etcd can take seconds to stop, during which it serves nobody. The job comes first, or systemd
+ * would restart the unit and those that require it. */
+int etcd_unit_kill(const char *name)
+{
+    if (write_block(name) < 0 ||
+        admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
+        return -1;
+    remove_guard(name);
+    try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
+    if (admin_systemctl("stop", "--job-mode=ignore-requirements", name) < 0)
+        return -1;
+    try_systemctl("reset-failed", "--quiet", name);
+    return 0;
+}
+
+int etcd_unit_block(const char *name)
+{
+    if (write_block(name) < 0 || admin_systemctl("daemon-reload") < 0)
         return -1;
     /* Units that require etcd keep running, as its other clients do. */
     return admin_unit_is_running(name)
@@ -241,5 +293,6 @@ int etcd_unit_unblock(const char *name)
     if (unlink(path) < 0 && errno != ENOENT)
         return admin_fail_path(path, errno);
     (void)rmdir(dirname(path));
+    remove_guard(name);
     return admin_systemctl("daemon-reload");
 }

@@ -23,6 +23,10 @@ const char *words_next(const struct buf *words, const char *word);
 
 /* Stops the unit, and keeps reboots, package upgrades and people from starting it. */
 int etcd_unit_block(const char *name);
+/* The same in two parts, of which the second is quick: it needs no reload of systemd, and ends etcd
+ * with SIGKILL. The first leaves the unit free to run and restart, and lasts until a reboot. */
+int etcd_unit_prepare_kill(const char *name);
+int etcd_unit_kill(const char *name);
 /* The drop-in that does so; free(). */
 char *etcd_unit_block_path(const char *name);
 bool etcd_unit_is_blocked(const char *name);

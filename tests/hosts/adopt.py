@@ -201,19 +201,24 @@ def hosts_are_adopted_one_by_one_under_load(s):
         writer.await_more()
         expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
         expect_in("the move from etcd is not finished", s.n1.sh("conclave doctor --timeout=1s", status=2))
-        untouched = s.n1.sh(ETCD_DATA)
         s.n1.power_off()
         s.n1.boot()
-        writer.await_more()  # n1's copy lacks these.
+        writer.await_more()
         expect(waits_for(adopt(s.n2)) == ["n3"], "the forgotten member")
         s.n1.wait("journalctl -b -u conclave-adopt | grep 'Waiting for n3 (https://10.0.0.3:2380, runs etcd)'")
+        writer.await_more()  # Both copies have to follow these.
         for host in (s.n1, s.n2):
-            host.sh("! systemctl is-active conclave && ! systemctl is-active etcd")
+            host.sh("! systemctl is-active conclave && systemctl is-active etcd")
         adopt(s.n3)
+        for host in s.hosts:
+            host.wait("systemctl is-active conclave")
+        untouched = s.n1.sh(ETCD_DATA)
         writer.await_more()
     s.acknowledged = writer.keys
     s.expect_everything("conclave")
     expect(s.n1.sh(ETCD_DATA) == untouched, "etcd's data has changed")
+    for host in s.hosts:
+        host.sh("! journalctl -b -u conclave-adopt | cat - log | grep 'the pause grows' && ! systemctl is-failed etcd")
     pid = s.n1.show("MainPID")
     expect(adopt(s.n1)["state"] == "adopted" and s.n1.show("MainPID") == pid, "a repetition")
     return f"{len(writer.keys)} writes"

@@ -1,0 +1,239 @@
+#include "admin/adopt/agree.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include "admin/adopt/follower.h"
+#include "admin/adopt/members.h"
+#include "admin/adopt/record.h"
+#include "admin/output.h"
+#include "admin/system.h"
+#include "lib/etcd/adopt_note.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    POLL_MS = 25,
+    NOTE_EVERY_MS = 1000,
+    PROBE_EVERY_MS = 500,
+    /* The leader's etcd must live until it has sent SWITCH to all. */
+    SPREAD_MS = 250,
+    /* A member whose etcd restarts, or whose link is cut for a moment, is still waited for. */
+    ABSENCE_MS = 10000,
+    /* The command waits so long for the others, and twice as long for their SWITCH. */
+    PATIENCE_MS = 3000,
+    UNDECIDED = AGREED_NOT_YET + 1,
+};
+
+struct round {
+    struct adoption *a;
+    struct follower *follower;
+    struct members_probe probe;
+    json_t *states;  /* {peer URL: enum member_state}, from the last probe */
+    json_t *seen_ms; /* {peer URL: when it last ran etcd without being ready} */
+    uint64_t probed_ms, ready_sent_ms, switch_sent_ms;
+    char *note_error;
+};
+
+/* What the members are doing. */
+struct tally {
+    json_t *pending;
+    bool is_complete; /* All have been probed. */
+    size_t voters, etcd_voters, other_etcds;
+    bool is_own_note_seen;
+};
+
+static void round_fini(struct round *r)
+{
+    members_probe_cancel(&r->probe);
+    json_decref(r->states);
+    json_decref(r->seen_ms);
+    free(r->note_error);
+}
+
+static void tally_fini(struct tally *t)
+{
+    json_decref(t->pending);
+}
+
+static const char *text_in(const json_t *object, const char *key)
+{
+    const char *text = json_string_value(json_object_get(object, key));
+
+    return text != NULL ? text : "";
+}
+
+static bool is_set(const json_t *object, const char *key)
+{
+    return json_is_true(json_object_get(object, key));
+}
+
+static bool is_own(const struct round *r, const json_t *member)
+{
+    return strcmp(text_in(member, "id"), text_in(r->follower->status, "member")) == 0;
+}
+
+static void send_note(struct round *r, uint64_t note)
+{
+    const json_t *status = r->follower->status, *member;
+    struct members_note n = {.note = note,
+                             .peer_url = r->a->peer_url,
+                             .cluster = text_in(status, "cluster"),
+                             .member_id = strtoull(text_in(status, "member"), NULL, 16)};
+    size_t i;
+
+    json_array_foreach(json_object_get(status, "members"), i, member) {
+        if (is_own(r, member))
+            n.peer_url = text_in(member, "peer_url");
+    }
+    free(r->note_error);
+    r->note_error = adopt_members_propose(r->a, &n);
+}
+
+static void probe(struct round *r)
+{
+    json_t *states = members_probe_take(&r->probe), *member;
+    size_t i;
+
+    if (states != NULL) {
+        json_decref(r->states);
+        r->states = states;
+        r->probed_ms = admin_now_ms();
+    }
+    if (r->probe.pid != 0 || admin_now_ms() - r->probed_ms < PROBE_EVERY_MS)
+        return;
+    json_object_clear(r->a->members);
+    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
+        json_object_set(r->a->members, text_in(member, "peer_url"),
+                        json_object_get(member, "name"));
+    }
+    members_probe_start(&r->probe, r->a);
+}
+
+static bool runs_etcd(struct round *r, const json_t *member, enum member_state state)
+{
+    const char *url = text_in(member, "peer_url");
+    bool runs = (state & (MEMBER_RUNS_ETCD | MEMBER_RUNS_UNKNOWN)) != 0;
+    const json_t *seen;
+
+    if (is_set(member, "ready") || state == MEMBER_RUNS_CONCLAVE)
+        json_object_del(r->seen_ms, url);
+    else if (runs)
+        json_object_set_new(r->seen_ms, url, json_integer((json_int_t)admin_now_ms()));
+    seen = json_object_get(r->seen_ms, url);
+    return runs ||
+           (seen != NULL && admin_now_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
+}
+
+static struct tally count(struct round *r)
+{
+    struct tally t = {.pending = json_array(), .is_complete = true};
+    const json_t *member;
+    size_t i;
+
+    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
+        const char *url = text_in(member, "peer_url");
+        enum member_state state =
+            (enum member_state)json_integer_value(json_object_get(r->states, url));
+        bool runs = is_own(r, member) || runs_etcd(r, member, state);
+
+        t.voters += is_set(member, "voter");
+        t.etcd_voters += runs && is_set(member, "voter");
+        if (is_own(r, member)) {
+            t.is_own_note_seen = is_set(member, "ready");
+            continue;
+        }
+        t.is_complete = t.is_complete && state != 0;
+        t.other_etcds += runs;
+        if (runs && !is_set(member, "ready"))
+            json_array_append_new(t.pending,
+                                  adopt_member_json(text_in(member, "name"), url, state));
+    }
+    return t;
+}
+
+static void tell_waiting(const struct round *r, const struct tally *t)
+{
+    CLEANUP(freep) char *names = adopt_members_describe(t->pending);
+
+    if (r->note_error != NULL)
+        admin_waiting("Cannot tell the other hosts that this one is ready: %s.", r->note_error);
+    else if (json_array_size(t->pending) > 0)
+        admin_waiting("Waiting for %s.", names);
+}
+
+static bool is_due(uint64_t *last_ms)
+{
+    if (admin_now_ms() - *last_ms < NOTE_EVERY_MS)
+        return false;
+    *last_ms = admin_now_ms();
+    return true;
+}
+
+static int decide(struct round *r, const struct tally *t)
+{
+    if (!t->is_complete)
+        return UNDECIDED;
+    if (t->other_etcds == 0)
+        return AGREED;
+    if (t->etcd_voters <= t->voters / 2)
+        return AGREED_TO_STOP;
+    if (is_due(&r->ready_sent_ms))
+        send_note(r, ADOPT_NOTE_READY);
+    if (json_array_size(t->pending) == 0 && t->is_own_note_seen && is_due(&r->switch_sent_ms))
+        send_note(r, ADOPT_NOTE_SWITCH);
+    return UNDECIDED;
+}
+
+static int advance(struct round *r)
+{
+    if (!is_set(r->follower->status, "busy") && r->follower->status != NULL)
+        admin_sleep_ms(POLL_MS);
+    return follower_advance(r->follower, r->a);
+}
+
+static int keep_current(struct round *r, uint64_t ms)
+{
+    for (uint64_t began_ms = admin_now_ms(); admin_now_ms() - began_ms < ms;)
+        if (advance(r) < 0)
+            return -1;
+    return 0;
+}
+
+/* The others must not count on this host while the unit takes over from the command. */
+static int withdraw(struct round *r)
+{
+    send_note(r, ADOPT_NOTE_WITHDRAW);
+    if (keep_current(r, SPREAD_MS) < 0)
+        return -1;
+    return is_set(r->follower->status, "switch") ? AGREED : AGREED_NOT_YET;
+}
+
+int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
+{
+    CLEANUP(round_fini) struct round r = {.a = a, .follower = f, .seen_ms = json_object()};
+    uint64_t began_ms = 0;
+    int result = UNDECIDED;
+
+    while (result == UNDECIDED) {
+        CLEANUP(tally_fini) struct tally t = {0};
+
+        if (advance(&r) < 0)
+            return -1;
+        if (is_set(f->status, "switch"))
+            return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;
+        probe(&r);
+        if (!is_set(f->status, "ready"))
+            continue;
+        t = count(&r);
+        result = wait == ADOPT_WAIT_NOT ? AGREED : decide(&r, &t);
+        if (result != UNDECIDED || !t.is_complete)
+            continue;
+        began_ms = began_ms != 0 ? began_ms : admin_now_ms();
+        tell_waiting(&r, &t);
+        if (wait == ADOPT_WAIT_IN_UNIT &&
+            admin_now_ms() - began_ms > (json_array_size(t.pending) > 0 ? 1U : 2U) * PATIENCE_MS) {
+            result = withdraw(&r);
+            *ret_pending = json_incref(t.pending);
+        }
+    }
+    return result;
+}

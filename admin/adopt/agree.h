@@ -1,0 +1,27 @@
+/*
+ * Finds the moment at which all hosts switch, while this host's copy is kept current.
+ *
+ * A prepared host proposes READY to its own etcd each second (lib/etcd/adopt_note.h), which takes
+ * the member's peer certificate and no login. A host that sees a recent READY of every member that
+ * runs etcd proposes SWITCH, and each host switches when that entry reaches its WAL.
+ *
+ * This only keeps the pause short. Switching at any other moment is as safe (steps.h).
+ */
+#ifndef CONCLAVE_ADMIN_ADOPT_AGREE_H
+#define CONCLAVE_ADMIN_ADOPT_AGREE_H
+
+#include <jansson.h>
+#include "admin/adopt/steps.h"
+
+struct follower;
+
+enum agreement {
+    AGREED,         /* No other member will go on running etcd, or `wait` says not to care. */
+    AGREED_TO_STOP, /* Others still run etcd, but without a quorum, so nobody is served. */
+    AGREED_NOT_YET, /* Only with ADOPT_WAIT_IN_UNIT. *ret_pending is as from adopt_members_in. */
+};
+
+/* Returns an enum agreement, or -1. Keeps a->members current. */
+int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending);
+
+#endif
