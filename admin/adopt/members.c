@@ -17,6 +17,7 @@
 #include "admin/system.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
+#include "lib/tls/tls_curl.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -46,7 +47,7 @@ static const char *existing_file(const struct adoption *a, const char *path)
 }
 
 static CURL *peer_request_new(const struct adoption *a, const char *peer_url, const char *path,
-                              struct buf *body)
+                              struct buf *body, struct tls_curl *tls)
 {
     CLEANUP(freep) char *url = xasprintf("%s%s", peer_url, path);
     CURL *curl = curl_easy_init();
@@ -62,13 +63,14 @@ static CURL *peer_request_new(const struct adoption *a, const char *peer_url, co
     /* peer-auto-tls leaves nothing to verify. The request has no secret, and the response only
      * decides how long to wait. */
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, 0L);
-    curl_easy_setopt(curl, CURLOPT_SSL_VERIFYHOST, 0L);
+    tls_curl_set_up(tls, curl);
     return curl;
 }
 
 static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body)
 {
-    CURL *curl = peer_request_new(a, peer_url, "/members", body);
+    struct tls_curl tls = {0};
+    CURL *curl = peer_request_new(a, peer_url, "/members", body, &tls);
     struct curl_header *header;
     enum member_state state;
     long status = 0, error = 0;
@@ -260,7 +262,8 @@ void members_probe_cancel(struct members_probe *p)
 char *adopt_members_own_version(const struct adoption *a)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    CURL *curl = peer_request_new(a, a->peer_url, "/version", &body);
+    struct tls_curl tls = {0};
+    CURL *curl = peer_request_new(a, a->peer_url, "/version", &body, &tls);
     json_auto_t *response = curl_easy_perform(curl) == CURLE_OK ? parse(buf_bytes(&body)) : NULL;
     const char *version = json_string_value(json_object_get(response, "etcdserver"));
 
@@ -293,7 +296,8 @@ char *adopt_members_propose(const struct adoption *a, const struct members_note 
     CLEANUP(freep) char *cluster = xasprintf("X-Etcd-Cluster-ID: %s", n->cluster);
     const char *const lines[] = {cluster, "Content-Type: application/protobuf",
                                  "X-Server-Version: 3.4.0", "X-Min-Cluster-Version: 3.0.0"};
-    CURL *curl = peer_request_new(a, n->peer_url, "/raft", &body);
+    struct tls_curl tls = {0};
+    CURL *curl = peer_request_new(a, n->peer_url, "/raft", &body, &tls);
     struct curl_slist *headers = NULL;
     long status = 0;
     CURLcode code;
