@@ -3,8 +3,10 @@
 import json
 import os
 import shutil
+import subprocess
+import tempfile
 
-from commands import ctl, must, refused
+from commands import command_line, ctl, must, refused
 
 from lib import Cluster, error_of, expect, until
 from lib.cluster import Member
@@ -40,6 +42,13 @@ def expect_cause(proxy, cause, member):
     refused(ctl(proxy, "put", "a", "b"), 1, cause)
     refused(ctl(proxy, "--command-timeout=2s", "get", "a"), 1, cause)
     refused(ctl(proxy, "get", "a", api=2), 4, cause)
+    for words in (["watch", "a"], ["lease", "keep-alive", "--once", "1"], ["snapshot", "save", f"{proxy.dir}/snapshot"]):
+        with tempfile.TemporaryFile() as errors, subprocess.Popen(command_line(proxy, *words), stderr=errors) as waiting:
+            try:
+                until(f"{words} names the cause", lambda f=errors: cause.encode() in os.pread(f.fileno(), 10000, 0))
+            finally:
+                waiting.kill()
+    expect("the error of a JSON watch names the cause", cause in proxy.http("/v3/watch", '{"create_request":{"key":"YQ=="}}')[1])
 
 
 def test_recreated_cluster():
