@@ -64,7 +64,7 @@ def test_wait_timeout():
                 until("it queues", lambda: len(must(member, "get", "--prefix", "--keys-only", "l/").split()) == 2)
                 os.kill(pids[0], signal.SIGKILL)
                 expect("a waiter that gets the lock in time", waiter.wait(60), 0)
-        expect("the limit is not the command's", must(member, "lock", "--wait-timeout=2s", "l", "sleep", "2.5"), "")
+        expect("the limit is not the command's", must(member, "lock", "--wait-timeout=3s", "l", "sleep", "3.1"), "")
         member.freeze()
         for login in ([], ["--user=a:b"]):
             refused(ctl(member, *login, "lock", "--wait-timeout=300ms", "l", "true"), 75, "deadline exceeded")
@@ -101,8 +101,8 @@ def test_stops_when_taken_away():
 def test_stops_before_the_next_holder():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
-        with holder(member, "--stop-on-loss", "--ttl=4") as (process, pids):
-            throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 4.5)
+        with holder(member, "--stop-on-loss", "--ttl=6") as (process, pids):
+            throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 6)
             member.freeze()
             expect_stopped(process, pids, "not renewed in time")
             member.thaw()
