@@ -70,6 +70,8 @@ MASKS = [
                 re.M), r"\1, SIZE, \2, \3, N, N, N,"),
     (re.compile(r"^(CLIENT-URL), \d+$", re.M), r"\1, HASH"),
     (re.compile(r"^[0-9a-f]+, (\d+), (\d+), [0-9.]+ [kM]?B$", re.M), r"HASH, \1, \2, SIZE"),
+    # etcdctl prints this line from 3.6 on, if the server names its version
+    (re.compile(r"^(Snapshot saved at .*\n)Server version 3\.7\.0\n", re.M), r"\1"),
     (re.compile(r'"totalSize":\d+'), '"totalSize":N'),
     (re.compile(r"^(NAME:\n\t[^\n]*?) - .*\Z", re.M | re.S), r"\1 USAGE"),  # the wording of help is our own
     (re.compile(r"^\+[-+]+\+$", re.M), "RULE"),
