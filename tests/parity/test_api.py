@@ -8,11 +8,38 @@ from lib import Cluster, error_of, expect, options, pb, until, wire
 
 from protobuf_wire import fields_of, msg
 
+COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+
 
 def post(server, path, body=None):
     status, text = server.http(f"/v3/{path}", json.dumps(body or {}))
     expect(f"the status of {path} ({text})", status, 200)
     return json.loads(text)
+
+
+def test_hash_outlasts_its_compaction():
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        member = cluster.members[0]
+
+        def hash_at(revision):
+            response = post(member, "maintenance/hashkv", {"revision": revision})
+            return response["hash"], int(response["compact_revision"]), int(response["hash_revision"])
+
+        noted = {}
+        for i in range(12):
+            revision = [client.put("key", f"{i}.{n}").header.revision for n in range(3)][-1]
+            hash_at(revision - 1)
+            noted[revision] = hash_at(revision if i % 2 else 0)
+            client.call("KV/Compact", pb.CompactionRequest(revision=revision, physical=i % 3 == 0 or cluster.target.is_etcd))
+            expect(f"the hash after compacting at {revision}", hash_at(revision), noted[revision])
+        for at in list(noted)[-10:]:
+            expect(f"the hash at {at}, after later compactions", hash_at(at), noted[at])
+        for at in min(noted), revision - 1:
+            expect(f"the hash at {at}", error_of(client.call, "Maintenance/HashKV", msg((1, at))), COMPACTED)
+        expect("the compact revision of the current hash", hash_at(0)[1], revision)
+        if not cluster.target.is_etcd:
+            compared = json.loads(member.http("/conclave/hashes")[1])["members"][0]
+            expect("a comparison of members hashes again", (compared["hash"], int(compared["compact_revision"])), hash_at(0)[:2])
 
 
 def test_versions_and_sizes():
@@ -28,6 +55,30 @@ def test_versions_and_sizes():
             with server.client() as client:
                 parts = client.channel.unary_stream(wire.SNAPSHOT)(b"", timeout=60)
                 expect("those over gRPC", {fields_of(part)[4][0].decode() for part in parts}, {version})
+
+
+def test_password_is_changed_by_its_hash():
+    hashed = wire.b64("$2a$04$abcdefghijklmnopqrstuu369LYjJlegQeGD0CWsjs58fASePKjWq")  # of "hashed"
+    with Cluster(1, ["--bcrypt-cost=4"]).start() as cluster:
+        cluster.enable_auth()
+        with cluster.client() as root, cluster.client(user=None) as anyone:
+            def working(name):
+                return [word for word in ("", "old", "hashed")
+                        if not error_of(anyone.call, "Auth/Authenticate", msg((1, name), (2, word)))]
+
+            root.call("Auth/UserAdd", msg((1, "ann"), (2, "old")))
+            change = msg((1, "ann"), (3, hashed))
+            expect("an anonymous change fails", error_of(anyone.call, "Auth/UserChangePassword", change))
+            expect("what is not base64 is refused", error_of(root.call, "Auth/UserChangePassword", msg((1, "ann"), (3, "!"))))
+            expect("the passwords after those", working("ann"), ["old"])
+            root.call("Auth/UserChangePassword", change)
+            expect("the passwords after a change by hash", working("ann"), ["hashed"])
+            root.call("Auth/UserChangePassword", msg((1, "ann")))
+            expect("the passwords after a change to nothing", working("ann"), [])
+            if not cluster.target.is_etcd:  # It ignores the hash, and sets the empty password.
+                expect("a DES hash is refused", error_of(root.call, "Auth/UserAdd", msg((1, "bob"), (4, wire.b64("abJnggxhB/yWI")))))
+                root.call("Auth/UserAdd", msg((1, "bob"), (4, hashed)))
+                expect("the passwords of a user added by hash", working("bob"), ["hashed"])
 
 
 def test_namespace_proxy_passes_single_checks():
