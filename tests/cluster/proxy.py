@@ -381,7 +381,7 @@ def watches_apart(target):
 
 @test("proxy-watch-of-an-old-token", 5)
 def old_token(target):
-    """Who may no longer watch is told as a member tells it; who already does goes on, as at a member."""
+    """A token that has ended is refused as at a member; a watch that it has begun goes on, as at a member."""
     if target.is_etcd:
         return "skipped: its proxy speaks API 2 alone"
     with Cluster(target, 1) as cluster, Cluster(target, 1) as proxies:
@@ -398,7 +398,7 @@ def old_token(target):
         admin.must(auth("AuthEnable"), b"")
         root, token = Caller(proxy, login(admin, "root", "pw")), login(admin, "u", "pw")
         seen = Watch(proxy, b"w", token=token)
-        root.must(auth("UserDelete"), msg((1, "u")))
+        root.must(auth("UserChangePassword"), msg((1, "u"), (2, "other")))  # ends the token, not the permission
         for start in (0, 99):  # now; or after nothing that has happened
             request = msg((1, msg((1, "w"), (3, start))))
             here, there = (Caller(m, token).first_of_stream("/etcdserverpb.Watch/Watch", request)

@@ -38,22 +38,20 @@ test('frame-log-out-revokes-the-token', async (t) => {
   }
 });
 
-test('frame-login-expires-unless-somebody-is-there', async (t) => {
-  const cluster = await startWithAuth(t, ['--auth-token-ttl=6']);
-  const at = await cluster.startProxy();
-  const attended = await t.open('#/overview', {at});
-  const token = await tokenOf(attended);
-  let isThere = true;
-  const person = (async () => {
-    for (; isThere; await attended.waitForTimeout(300)) await attended.keyboard.press('Shift');
-  })();
-  try {
-    await see(await t.open('#/overview', {at}), 'Your login has expired');
-    assert.equal(await statusWith(attended, token), 200);
-  } finally {
-    isThere = false;
-    await person;
-  }
+test('frame-login-expires-when-nobody-is-there', async (t) => {
+  const cluster = await startWithAuth(t, ['--auth-token-ttl=8']);
+  await see(await t.open('#/overview', {at: await cluster.startProxy()}), 'Your login has expired');
+});
+
+test('frame-input-extends-the-login', async (t) => {
+  const page = await t.open('#/overview');
+  const isPassive = (request) => 'x-conclave-passive' in request.headers();
+  await page.waitForRequest(isPassive);
+  await Promise.all([
+    page.waitForRequest((request) => 'authorization' in request.headers() && !isPassive(request)),
+    page.keyboard.press('Shift'),
+  ]);
+  await page.waitForRequest(isPassive);
 });
 
 test('frame-keyboard', async (t) => {
