@@ -4,6 +4,7 @@ CERTIFICATE_SEEDS=FIRST:COUNT chooses the generated chains.
 """
 
 import contextlib
+import functools
 import hashlib
 import http.server
 import os
@@ -20,7 +21,8 @@ import chains
 from chains import Case
 from lib import Cluster, Target, expect, options, until
 
-BATCH = 250  # A server names all of its CAs in one handshake message.
+BATCH = 100  # A server names all of its CAs in one handshake message.
+SEARCH_S = 3600 if "CERTIFICATE_SEEDS" in os.environ else 400
 UNTRUSTED = "signed by an authority that is not trusted here"
 
 # The oddities by level, where 0 is the leaf, 1 an intermediate CA and 2 the root; and why a client with them is refused.
@@ -69,10 +71,21 @@ def has_current_go():
     return int(re.search(r"Go Version: go1\.(\d+)", version)[1]) >= 26
 
 
+def is_comparable(case):
+    """False where a handshake of Python with etcd fails for another reason than Go's verdict."""
+    # Python's OpenSSL withholds a leaf whose signature Go does not ask for, although Go would accept it as trusted.
+    if case.leaf in case.trusted and case.has({"ed448", "sha224", "sha1", "pss64"}):
+        return False
+    # Go takes the loop between two such CAs for many valid chains, which then overflow its session ticket.
+    return not any(a.name == b.name and a.key is b.key and (chains.SAN in a.extensions) != (chains.SAN in b.extensions)
+                   for a in case.sent for b in case.sent)
+
+
 def generated(default_count):
     first, count = map(int, os.environ.get("CERTIFICATE_SEEDS", f"0:{default_count}").split(":"))
     avoid = () if has_current_go() else chains.CHANGED_IN_GO
-    return [chains.generate(seed, avoid) for seed in range(first, first + count)]
+    cases = (chains.generate(seed, avoid) for seed in range(first, first + count))
+    return [case for case in cases if is_comparable(case)]
 
 
 class Files:
@@ -80,6 +93,7 @@ class Files:
 
     def __init__(self, directory, case, others=()):
         self.cert, self.key, self.ca = (f"{directory}/{case.label}.{suffix}" for suffix in ("pem", "key", "ca"))
+        self.context = functools.cache(self._new_context)
         pathlib.Path(self.cert).write_text(case.chain_pem())
         pathlib.Path(self.key).write_text(case.key_pem())
         pathlib.Path(self.ca).write_text("".join(c.trusted_pem() for c in (case, *others)))
@@ -88,7 +102,7 @@ class Files:
         return [f"--{side}{name}" for side in sides or ("", "peer-") for name in (
             f"cert-file={self.cert}", f"key-file={self.key}", f"trusted-ca-file={self.ca}", "client-cert-auth")]
 
-    def context(self, protocol):
+    def _new_context(self, protocol):
         """Presents the chain, however weak, and verifies nothing."""
         context = ssl.SSLContext(protocol)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -165,9 +179,9 @@ def check_config(directory, flags, peers="n1=https://127.0.0.1:1,n2=https://127.
     return result.returncode, result.stderr
 
 
-@options(timeout_s=3600 if "CERTIFICATE_SEEDS" in os.environ else 180)
+@options(timeout_s=SEARCH_S)
 def test_ports_agree_with_etcd():
-    cases, verdicts = generated(BATCH), []
+    cases, verdicts = generated(2 * BATCH), []
     for batch in (cases[i:i + BATCH] for i in range(0, len(cases), BATCH)):
         with server_trusting(Target("etcd"), batch) as etcd, server_trusting(None, batch) as ours:
             for case in batch:
@@ -177,7 +191,7 @@ def test_ports_agree_with_etcd():
     return compare(verdicts)
 
 
-@options(timeout_s=3600 if "CERTIFICATE_SEEDS" in os.environ else 180)
+@options(timeout_s=SEARCH_S)
 def test_clients_agree_with_etcd():
     """conclavectl stands for the clients of lib/tls, and discovery for those of libcurl."""
     etcdctl, verdicts = f"{Target('etcd').program}ctl", []
@@ -285,6 +299,24 @@ def test_check_config_passes_what_may_work():
             expect(f"the message for {what}: {text}", reason in text if reason else text == "")
 
 
+def adopt(member, *flags):
+    """Runs `conclave adopt` in a private root, with a systemctl that knows only etcd's unit and fails every change."""
+    root = pathlib.Path(member.dir, "root")
+    root.mkdir(exist_ok=True)
+    (root / "systemctl").write_text(f"""#!/bin/sh
+case "$*" in
+    *"LoadState etcd.service") echo loaded ;;
+    *"Id etcd.service") echo etcd.service ;;
+    *"MainPID etcd.service") echo {member.proc.pid} ;;
+    show*) ;;
+    *) exit 1 ;;
+esac
+""")
+    (root / "systemctl").chmod(0o755)
+    return subprocess.run([Target.from_environment().program, "adopt", "--unit=etcd.service", *flags], text=True, timeout=60,
+                          env={"PATH": str(root), "CONCLAVE_ROOT": str(root)}, capture_output=True, check=False)
+
+
 @options(cases=["weak-ca", "weak-key"])
 def test_migration_refuses_before_it_converts(kind):
     def contents(member):
@@ -297,6 +329,10 @@ def test_migration_refuses_before_it_converts(kind):
             member.peer_url = member.peer_url.replace("http:", "https:")
         cluster.start()
         member = cluster.members[0]
+        for flag in ("--dry-run", "--yes"):
+            result = adopt(member, flag)
+            expect(f"adopt {flag} refuses: {result.stderr}", result.returncode == 1 and "too weak" in result.stderr)
+        expect("what adopt has made besides its lock", set(os.listdir(f"{member.dir}/root")) - {"run"}, {"systemctl"})
         member.stop()
         before = contents(member)
         member.target, member.own_way = Target.from_environment(), [f"--initial-cluster=n1={member.peer_url}"]

@@ -894,6 +894,7 @@ Test(tls, a_corrupt_self_signed_key_is_replaced)
     char *error = NULL, c;
     int fd;
 
+    make_certs();
     cr_assert_eq(tls_make_self_signed(file("fixtures/y"), "127.0.0.1", 1, &error), 0);
     fd = open(file("fixtures/y/key.pem"), O_RDWR);
     cr_assert_eq(pread(fd, &c, 1, IN_PRIVATE_KEY), 1);
