@@ -57,7 +57,7 @@ def failures_are_logged(target, proxy) -> None:
                              "--discovery-proxy", f"http://127.0.0.1:{proxy.server_address[1]}"]
         member = cluster.members[0]
         member.start()
-        until(member.log, lambda: "response 403" in member.log() and "name 'other.invalid'" in member.log())
+        until(member.log, lambda: "response 403" in member.log() and "not for other.invalid" in member.log())
 
 
 @test("birth-through-a-proxy", 6)

@@ -249,6 +249,16 @@ def test_discovery_verifies_the_host_of_a_redirect(host):
         server.shutdown()
 
 
+def test_discovery_verifies_its_proxy():
+    def discovery(url):
+        member.own_way = ["--discovery=https://127.0.0.2:1/token", f"--discovery-proxy={url}", f"--runtime-dir={member.dir}"]
+        return member.args()
+    with Cluster(1) as cluster:
+        member = cluster.members[0]
+        for oddities, wanted in [("encipherment-only", True), ("other-address", False), ("no-names address-as-name", False)]:
+            expect(f"a proxy with {oddities}", trusts(discovery, Files(cluster.dir, make("proxy", {0: oddities}))), wanted)
+
+
 @options(cases=["TLS1.2", "TLS1.3"])
 def test_cluster_with_odd_certificates(version):
     """An ECDSA leaf may not sign, has its CA's name, and that CA follows another of the name in the bundle."""
