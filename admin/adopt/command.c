@@ -7,6 +7,7 @@
 #include "admin/adopt/members.h"
 #include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"
+#include "admin/adopt/return.h"
 #include "admin/adopt/steps.h"
 #include "admin/adopt/unit.h"
 #include "admin/config.h"
@@ -216,6 +217,59 @@ static int undo(const struct ctl_args *args, struct adoption *a)
     return adopt_undo(a, wait_of(args));
 }
 
+static int check_can_keep(const struct adoption *a)
+{
+    if (a->is_converted)
+        return admin_fail("there is no etcd to go back to: %s already ran Conclave", a->unit);
+    if (a->keeping == NULL && a->step != ADOPT_DONE)
+        return admin_fail("--keep-writes needs a running Conclave, and %s", adoption_unfinished());
+    return 0;
+}
+
+static int keep_writes(const struct ctl_args *args, struct adoption *a)
+{
+    const struct return_request request = {.wait = wait_of(args),
+                                           .is_dry = ctl_args_bool(args, "dry-run"),
+                                           .from = ctl_args_string(args, "from")};
+
+    if (check_can_keep(a) < 0)
+        return -1;
+    if (a->keeping != NULL && request.is_dry)
+        return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,
+                                      "loses_writes", false),
+                            "This would continue the way back to %s.\nNothing was changed.",
+                            a->unit);
+    if (a->keeping == NULL && !request.is_dry &&
+        admin_confirm(ctl_args_bool(args, "yes"),
+                      "This returns to %s with all writes, as a cluster with new IDs. Once every "
+                      "member's host is ready, writes pause until etcd runs. etcd's old files and "
+                      "Conclave's are kept.",
+                      a->unit) < 0)
+        return -1;
+    return take_over(a) < 0 || check_can_keep(a) < 0 ? -1 : return_continue(a, &request);
+}
+
+/* Any command on a host that is on its way back with the writes, or is asked to begin it. */
+static int run_keeping(const struct ctl_args *args, struct adoption *a)
+{
+    bool was_waiting = admin_unit_is_running(UNIT_ADOPT);
+    int r;
+
+    if (ctl_args_bool(args, "keep-writes"))
+        r = keep_writes(args, a);
+    else if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
+        return admin_fail("this host is returning to etcd with its writes: continue with `conclave "
+                          "adopt --undo --keep-writes`, or cancel with `conclave adopt`");
+    else if (take_over(a) < 0 || (a->keeping != NULL && return_cancel(a) < 0))
+        r = -1;
+    else
+        return adopt_continue(a, wait_of(args));
+    /* The other hosts may count on the unit that this command has stopped. */
+    if (r < 0 && was_waiting && a->keeping != NULL)
+        (void)admin_systemctl("start", "--no-block", UNIT_ADOPT);
+    return r;
+}
+
 /* The record outlasts `conclave leave`, and must not be applied to the host's next cluster. */
 static int check_still_adopted(const struct adoption *a)
 {
@@ -251,6 +305,10 @@ static int run(const struct ctl_args *args)
     bool is_unit = ctl_args_bool(args, "resume");
     int found;
 
+    if (ctl_args_bool(args, "keep-writes") && !ctl_args_bool(args, "undo"))
+        return admin_fail_usage("--keep-writes needs --undo");
+    if (ctl_args_given(args, "from") && !ctl_args_bool(args, "keep-writes"))
+        return admin_fail_usage("--from needs --undo --keep-writes");
     if (geteuid() != 0 && *admin_path("") == '\0')
         return admin_fail("run this command as root");
     if (is_unit && admin_lock_host() < 0)
@@ -267,10 +325,15 @@ static int run(const struct ctl_args *args)
         !(a.step == ADOPT_COPY && ctl_args_bool(args, "undo")))
         return admin_fail("%s was written since the adoption began: move it aside first",
                           admin_path(ADMIN_CONFIG));
+    if (is_unit && a.keeping != NULL)
+        return return_continue(&a, &(struct return_request){.wait = ADOPT_WAIT_HERE, .from = ""});
     if (is_unit)
         return adopt_continue(&a, ADOPT_WAIT_HERE);
-    if (check_same_request(args, &a) < 0 || (a.step == ADOPT_DONE && check_still_adopted(&a) < 0))
+    if (check_same_request(args, &a) < 0 ||
+        (a.step == ADOPT_DONE && !return_is_decided(&a) && check_still_adopted(&a) < 0))
         return -1;
+    if (a.keeping != NULL || ctl_args_bool(args, "keep-writes"))
+        return run_keeping(args, &a);
     return ctl_args_bool(args, "undo") ? undo(args, &a) : repeat(args, &a);
 }
 
@@ -292,6 +355,14 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "return to etcd, without the writes since the adoption"},
+    {.name = "keep-writes",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "with --undo: give etcd all keys, history, leases and users as they are by then"},
+    {.name = "from",
+     .type = CTL_FLAG_STRING,
+     .initial = "",
+     .usage = "with --keep-writes, on a host that was down: another host's for-etcd.db"},
     {.name = "skip-wait",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

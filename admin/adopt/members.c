@@ -67,7 +67,9 @@ static CURL *peer_request_new(const struct adoption *a, const char *peer_url, co
     return curl;
 }
 
-static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body)
+/* `ret_cluster_id` may be NULL. */
+static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body,
+                                 uint64_t *ret_cluster_id)
 {
     struct tls_curl tls = {0};
     CURL *curl = peer_request_new(a, peer_url, "/members", body, &tls);
@@ -90,6 +92,9 @@ static enum member_state request(const struct adoption *a, const char *peer_url,
         state = error == ECONNREFUSED ? MEMBER_STOPPED : MEMBER_UNREACHABLE;
     else
         state = MEMBER_RUNS_UNKNOWN;
+    if (ret_cluster_id != NULL &&
+        curl_easy_header(curl, "X-Etcd-Cluster-ID", 0, CURLH_HEADER, -1, &header) == CURLHE_OK)
+        *ret_cluster_id = strtoull(header->value, NULL, 16);
     curl_easy_cleanup(curl);
     return state;
 }
@@ -114,7 +119,7 @@ static json_t *list_at(const struct adoption *a, const char *peer_url, unsigned 
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
 
-    return (request(a, peer_url, &body) & states) != 0 ? parse(buf_bytes(&body)) : NULL;
+    return (request(a, peer_url, &body, NULL) & states) != 0 ? parse(buf_bytes(&body)) : NULL;
 }
 
 bool adopt_members_ask(struct adoption *a)
@@ -184,12 +189,27 @@ json_t *adopt_members_in(const struct adoption *a, unsigned int states)
 
     json_object_foreach(a->members, url, name) {
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
-        enum member_state state = request(a, url, &body);
+        enum member_state state = request(a, url, &body, NULL);
 
         if ((state & states) != 0)
             json_array_append_new(found, adopt_member_json(json_string_value(name), url, state));
     }
     return found;
+}
+
+bool adopt_members_run_etcd(const struct adoption *a, uint64_t cluster_id)
+{
+    const char *url;
+    json_t *name;
+
+    json_object_foreach(a->members, url, name) {
+        CLEANUP(buf_fini) struct buf body = BUF_INIT;
+        uint64_t id = 0;
+
+        if (request(a, url, &body, &id) == MEMBER_RUNS_ETCD && id == cluster_id)
+            return true;
+    }
+    return false;
 }
 
 char *adopt_members_describe(const json_t *members)
@@ -220,7 +240,7 @@ NORETURN static void run_probe(const struct adoption *a, int fd)
     json_object_foreach(a->members, url, name) {
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
 
-        json_object_set_new(states, url, json_integer(request(a, url, &body)));
+        json_object_set_new(states, url, json_integer(request(a, url, &body, NULL)));
     }
     _exit(json_dumpfd(states, fd, 0) != 0);
 }

@@ -26,6 +26,8 @@ void adopt_members_read(struct adoption *a);
 /* Asks each member at its peer URL. Returns [{name, peer_url, state}] for those in `states`. */
 json_t *adopt_members_in(const struct adoption *a, unsigned int states);
 json_t *adopt_member_json(const char *name, const char *peer_url, enum member_state state);
+/* Whether any member runs an etcd of this cluster. */
+bool adopt_members_run_etcd(const struct adoption *a, uint64_t cluster_id);
 /* Such an array for people; free(). */
 char *adopt_members_describe(const json_t *members);
 

@@ -156,6 +156,20 @@ static int check_settings(const struct planner *p)
     return 0;
 }
 
+int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret_data_dir,
+                        char **ret_wal_dir)
+{
+    CLEANUP(planner_fini) struct planner p = {0};
+
+    if (etcd_unit_read(unit, &p.unit) < 0 || load_settings(&p) < 0 || check_settings(&p) < 0)
+        return -1;
+    *ret_data_dir = absolute(&p, setting(&p, "data-dir"));
+    *ret_wal_dir = *setting(&p, "wal-dir") != '\0' ? absolute(&p, setting(&p, "wal-dir"))
+                                                   : xasprintf("%s/member/wal", *ret_data_dir);
+    ret->json = TAKE(p.settings.json);
+    return 0;
+}
+
 static int check_listeners(const struct planner *p, const char *name)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0};

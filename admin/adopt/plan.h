@@ -2,6 +2,7 @@
 #ifndef CONCLAVE_ADMIN_ADOPT_PLAN_H
 #define CONCLAVE_ADMIN_ADOPT_PLAN_H
 
+struct admin_settings;
 struct adoption;
 
 struct adopt_request {
@@ -11,5 +12,8 @@ struct adopt_request {
 
 /* Warns of each setting that does not carry over as it is. */
 int adopt_plan(const struct adopt_request *request, struct adoption *ret);
+/* The settings that the unit has now, if they pass --check-config, and its directories (free()). */
+int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret_data_dir,
+                        char **ret_wal_dir);
 
 #endif

@@ -39,6 +39,7 @@ void adoption_fini(struct adoption *a)
         free(*text_at(a, i));
     json_decref(a->copies);
     json_decref(a->members);
+    json_decref(a->keeping);
     *a = (struct adoption){0};
 }
 
@@ -56,6 +57,7 @@ static bool decode(json_t *json, struct adoption *a)
     a->is_live = json_is_true(json_object_get(json, "is_live"));
     a->copies = json_incref(copies);
     a->members = json_incref(members);
+    a->keeping = json_incref(json_object_get(json, "keeping"));
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
         const char *text = json_string_value(json_object_get(json, texts[i].name));
 
@@ -98,6 +100,8 @@ int adoption_save(struct adoption *a, enum adopt_step step)
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)
         r |= json_object_set_new(json, texts[i].name, json_string(*text_at(a, i)));
     r |= json_object_set_new(json, "is_live", json_boolean(a->is_live));
+    if (a->keeping != NULL)
+        json_object_set(json, "keeping", a->keeping);
     text = json_dumps(json, JSON_INDENT(2));
     json_decref(json);
     if (r != 0 || text == NULL)
@@ -111,8 +115,11 @@ const char *adoption_unfinished(void)
     json_auto_t *json = json_load_file(admin_path(ADOPT_RECORD), 0, NULL);
     CLEANUP(adoption_fini) struct adoption a = {0};
 
-    if (json == NULL || !decode(json, &a) || a.step == ADOPT_DONE)
+    if (json == NULL || !decode(json, &a) || (a.step == ADOPT_DONE && a.keeping == NULL))
         return NULL;
+    if (a.keeping != NULL)
+        return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes` "
+               "again";
     return a.step < ADOPT_DONE
                ? "the move from etcd is not finished. Run `conclave adopt` again"
                : "the move back to etcd is not finished. Run `conclave adopt --undo` again";

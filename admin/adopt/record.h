@@ -51,6 +51,7 @@ struct adoption {
     char *peer_url, *peer_cert, *peer_key; /* For requests to peer ports; the files may be "". */
     json_t *copies;                        /* {original: copy} */
     json_t *members;                       /* {first peer URL: name} */
+    json_t *keeping; /* The progress of a way back that keeps the writes (return.h), or NULL. */
 };
 
 void adoption_fini(struct adoption *a);

@@ -328,11 +328,17 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
 /* ---- back ---- */
 
 /* Without its file, the unit stays stopped across a reboot. */
-static int stop_conclave(void)
+int adopt_stop_conclave(void)
 {
-    if (admin_config_retire() < 0 || admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0)
+    if (admin_config_retire() < 0 ||
+        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0)
         return -1;
-    return admin_systemctl("stop", UNIT_MEMBER);
+    return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
+}
+
+json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending)
+{
+    return result(a, state, pending);
 }
 
 bool adopt_is_stranded(const struct adoption *a)
@@ -352,10 +358,20 @@ static int abandon(const struct adoption *a)
                         a->old_data_dir, a->data_dir);
 }
 
+int adopt_finish_undo(const struct adoption *a)
+{
+    if (adopt_is_stranded(a))
+        return abandon(a);
+    if (adopt_data_set_aside(a) < 0 || hand_back(a, true) < 0)
+        return -1;
+    return admin_result(result(a, "undone", NULL), "%s is starting again on its data in %s.",
+                        a->unit, a->old_data_dir);
+}
+
 static int go_back(struct adoption *a, enum adopt_wait wait)
 {
     if (a->step == ADOPT_AWAIT_CONCLAVE) {
-        int r = stop_conclave();
+        int r = adopt_stop_conclave();
 
         if (r == 0 && adopt_data_was_used(a))
             r = await_others(a, wait);
@@ -372,12 +388,7 @@ static int go_back(struct adoption *a, enum adopt_wait wait)
         if (adoption_save(a, ADOPT_RETURN) < 0)
             return -1;
     }
-    if (adopt_is_stranded(a))
-        return abandon(a);
-    if (adopt_data_set_aside(a) < 0 || hand_back(a, true) < 0)
-        return -1;
-    return admin_result(result(a, "undone", NULL), "%s is starting again on its data in %s.",
-                        a->unit, a->old_data_dir);
+    return adopt_finish_undo(a);
 }
 
 int adopt_continue(struct adoption *a, enum adopt_wait wait)

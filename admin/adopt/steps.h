@@ -12,6 +12,7 @@
 #ifndef CONCLAVE_ADMIN_ADOPT_STEPS_H
 #define CONCLAVE_ADMIN_ADOPT_STEPS_H
 
+#include <jansson.h>
 #include <stdbool.h>
 
 struct adoption;
@@ -32,5 +33,10 @@ int adopt_check_members(struct adoption *a, enum adopt_wait wait);
 bool adopt_is_stranded(const struct adoption *a);
 /* Turns an adoption at any step into the way back, and continues with that. */
 int adopt_undo(struct adoption *a, enum adopt_wait wait);
+
+/* For return.h: the JSON result; keeping Conclave stopped; and the step ADOPT_RETURN. */
+json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending);
+int adopt_stop_conclave(void);
+int adopt_finish_undo(const struct adoption *a);
 
 #endif

@@ -153,6 +153,15 @@ static bool is_server_file(const char *path, bool *ret_conclave)
     return (target != NULL && is_server(target, ret_conclave)) || is_server(path, ret_conclave);
 }
 
+char *etcd_unit_server(const char *name)
+{
+    json_auto_t *commands = service_property(name, "ExecStart");
+    const char *program = json_string_value(json_array_get(json_array_get(commands, 0), 0));
+    bool is_conclave;
+
+    return program != NULL && is_server_file(program, &is_conclave) ? xstrdup(program) : NULL;
+}
+
 static int read_definition(struct etcd_unit *u)
 {
     json_auto_t *variables = service_property(u->name, "Environment");

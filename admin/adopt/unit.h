@@ -18,6 +18,8 @@ struct etcd_unit {
  * it its settings. For a stopped one, systemd itself expands the unit's variables. */
 int etcd_unit_read(const char *name, struct etcd_unit *ret);
 void etcd_unit_fini(struct etcd_unit *u);
+/* The server that the unit starts (free()), or NULL if it starts a script. Reports nothing. */
+char *etcd_unit_server(const char *name);
 /* The word after `word`, or the first one for NULL. Returns NULL after the last. */
 const char *words_next(const struct buf *words, const char *word);
 

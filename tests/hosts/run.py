@@ -29,6 +29,7 @@ SCENARIOS = [
     "status",
     "adopt",
     "adopt_units",
+    "adopt_return",
     "interrupt",
     "commands",
     "commands:STEPS_AFTER_SETUP",

@@ -1,0 +1,552 @@
+#include "admin/adopt/return.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "admin/adopt/members.h"
+#include "admin/adopt/record.h"
+#include "admin/adopt/return_check.h"
+#include "admin/adopt/return_data.h"
+#include "admin/adopt/return_vote.h"
+#include "admin/config.h"
+#include "admin/output.h"
+#include "admin/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/advice.h"
+#include "lib/util/xmalloc.h"
+
+#define COMMAND "`conclave adopt --undo --keep-writes`"
+
+enum {
+    POLL_MS = 100,
+    FROZEN_POLL_MS = 20,
+    /* Asking the peers may block for seconds, so a frozen host does it rarely. */
+    PEERS_POLL_MS = 2000,
+    /* How long the command waits for its own member before it leaves that to the unit. */
+    MEMBER_TIMEOUT_MS = 15000,
+    /* The others may take this long for their exports, or a multiple of this host's rehearsal. */
+    EXPORT_TIMEOUT_MS = 30000,
+    EXPORT_TIMEOUT_REHEARSALS = 3,
+    /* A member that restarts meanwhile is no reason to give up. */
+    EXPORT_ATTEMPTS = 3,
+    EXPORT_RETRY_MS = 1000,
+};
+
+/* What a step leads to, if it does not fail. */
+enum next { NEXT_AGAIN, NEXT_WAIT, NEXT_SWITCH, NEXT_CANCELED };
+
+/*
+ * a->keeping has the fields of return_check_etcd, and:
+ *   export_timeout_ms, skips
+ *   receipt, cluster_id   only while etcd's new files are complete
+ *   aside                 once the state is known to be final: the name for etcd's old files
+ *   is_set_aside
+ */
+struct job {
+    struct adoption *a;
+    const struct return_request *request;
+    struct admin_settings settings;
+    struct vote vote;
+    bool must_join;  /* The operator has asked, and the cluster has yet to hear of it. */
+    json_t *pending; /* for NEXT_WAIT */
+    unsigned int export_failures;
+    uint64_t served_ms, exported_ms, peers_asked_ms;
+};
+
+static void job_fini(struct job *j)
+{
+    admin_settings_fini(&j->settings);
+    vote_fini(&j->vote);
+    json_decref(j->pending);
+}
+
+/* A file that does not parse may be the very reason to go back. */
+static void job_init(struct job *j, struct adoption *a)
+{
+    CLEANUP(freep) char *why = NULL;
+
+    *j = (struct job){.a = a, .served_ms = admin_now_ms()};
+    j->vote.socket = admin_config_exists() && admin_settings_try(NULL, &j->settings, &why) == 0
+                         ? admin_socket(&j->settings)
+                         : admin_path(ADMIN_SOCKET);
+}
+
+static uint64_t kept(const struct job *j, const char *name)
+{
+    return vote_field(j->a->keeping, name);
+}
+
+static void keep(struct job *j, const char *name, uint64_t value)
+{
+    json_object_set_new(j->a->keeping, name, json_sprintf("%" PRIu64, value));
+}
+
+bool return_is_decided(const struct adoption *a)
+{
+    return *field_text(a->keeping, "aside") != '\0';
+}
+
+static bool is_final(const struct job *j)
+{
+    return vote_has_any(&j->vote, FREEZE_FINAL);
+}
+
+static json_t *list_members(struct job *j)
+{
+    json_auto_t *response = vote_call(&j->vote, "/v3/cluster/member/list");
+
+    return json_incref(json_object_get(response, "members"));
+}
+
+/* ---- etcd's new files ---- */
+
+static int forget_export(struct job *j)
+{
+    if (kept(j, "cluster_id") == 0)
+        return 0;
+    keep(j, "receipt", 0);
+    keep(j, "cluster_id", 0);
+    return adoption_save(j->a, ADOPT_DONE);
+}
+
+static int note_export(struct job *j, const struct return_data *data)
+{
+    keep(j, "receipt", freeze_receipt(data->index, data->digest));
+    keep(j, "cluster_id", data->cluster_id);
+    return adoption_save(j->a, ADOPT_DONE);
+}
+
+static bool has_export(const struct job *j)
+{
+    uint64_t receipt = kept(j, "receipt");
+
+    return receipt != 0 &&
+           receipt == freeze_receipt(vote_number(&j->vote, FREEZE_FROZEN), (uint32_t)receipt);
+}
+
+/* If the state thaws meanwhile, the snapshot has another index, and has_export stays false. */
+static int export(struct job *j)
+{
+    struct return_data data;
+
+    admin_progress("Writes are paused. Restoring the last state for %s.", j->a->unit);
+    if (forget_export(j) < 0 || return_check_unit(j->a) < 0 ||
+        return_data_build(j->a, j->vote.socket, "", &data) < 0)
+        return -1;
+    return note_export(j, &data);
+}
+
+/* ---- leaving the agreement ---- */
+
+static int forget(struct adoption *a)
+{
+    return_data_discard(a);
+    json_decref(TAKE(a->keeping));
+    return adoption_save(a, ADOPT_DONE) < 0 ? -1 : admin_systemctl("disable", UNIT_ADOPT);
+}
+
+static int cancel(struct job *j)
+{
+    bool is_decided = return_is_decided(j->a);
+    bool is_heard = !is_decided && vote_read(&j->vote) &&
+                    (is_final(j) || vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_STATE, 0));
+
+    if (is_decided || is_final(j))
+        return admin_fail(
+            "Conclave has stopped serving for good: finish the way back with " COMMAND);
+    /* Without its receipt, the others cannot have counted on this host. */
+    if (!is_heard && kept(j, "receipt") != 0)
+        return admin_fail("cannot cancel the way back without a quorum (%s); " COMMAND
+                          " continues it",
+                          j->vote.error.text);
+    if (!is_heard)
+        admin_warn("the other hosts were not told (%s): run `conclave adopt` there too",
+                   j->vote.error.text);
+    return forget_export(j) < 0 ? -1 : forget(j->a);
+}
+
+int return_cancel(struct adoption *a)
+{
+    CLEANUP(job_fini) struct job j;
+
+    job_init(&j, a);
+    return cancel(&j);
+}
+
+/* After a failure that has been reported. */
+static int give_up(struct job *j)
+{
+    return cancel(j) < 0 ? -1
+                         : admin_fail("the way back is canceled, and Conclave serves as before");
+}
+
+/* ---- the agreement ---- */
+
+/* Sets j->pending to the members that lack the row or are down. An entry has its member's ID and
+ * these two facts besides the fields of adopt_members_in. Returns the number of members, or 0. */
+static size_t find_pending(struct job *j, enum freeze_row row)
+{
+    json_auto_t *members = list_members(j);
+    json_auto_t *peers = adopt_members_in(j->a, ~0U);
+    json_t *member, *peer;
+    size_t i, k;
+
+    json_decref(j->pending);
+    j->pending = json_array();
+    json_array_foreach(members, i, member) {
+        const json_t *url = json_array_get(json_object_get(member, "peerURLs"), 0);
+        bool has_row = vote_has(&j->vote, row, vote_field(member, "ID"));
+
+        json_array_foreach(peers, k, peer) {
+            bool is_down =
+                field_is(peer, "state", "stopped") || field_is(peer, "state", "unreachable");
+
+            if (!json_equal(url, json_object_get(peer, "peer_url")) || (has_row && !is_down))
+                continue;
+            json_object_set(peer, "id", json_object_get(member, "ID"));
+            json_object_set_new(peer, "is_down", json_boolean(is_down));
+            json_array_append(j->pending, peer);
+        }
+    }
+    return json_array_size(members);
+}
+
+static void withdraw(struct job *j, const json_t *member)
+{
+    uint64_t id = vote_field(member, "id");
+
+    if (vote_has(&j->vote, FREEZE_READY, id))
+        (void)vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_READY, id);
+}
+
+static size_t count_down(const json_t *pending)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < json_array_size(pending); i++)
+        count += field_flag(json_array_get(pending, i), "is_down");
+    return count;
+}
+
+static int step_open(struct job *j)
+{
+    uint64_t obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
+    size_t members, missing;
+
+    if (forget_export(j) < 0)
+        return -1;
+    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE) {
+        return_refuse((enum freeze_obstacle)obstacle);
+        return give_up(j);
+    }
+    members = find_pending(j, FREEZE_READY);
+    missing = json_array_size(j->pending);
+    if (members == 0)
+        return NEXT_AGAIN;
+    /* A member that is ready runs this release, and one that is left out must not run at all. */
+    if (missing > 0 && !(field_flag(j->a->keeping, "skips") && count_down(j->pending) == missing &&
+                         2 * missing < members))
+        return NEXT_WAIT;
+    for (size_t i = 0; i < missing; i++)
+        withdraw(j, json_array_get(j->pending, i));
+    if (missing > 0) {
+        CLEANUP(freep) char *names = adopt_members_describe(j->pending);
+
+        admin_warn("continuing without %s; that host will need --from", names);
+    }
+    (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_FROZEN, missing > 0 ? FREEZE_BY_MAJORITY : 0);
+    return NEXT_AGAIN;
+}
+
+/* Writes must not stay paused for a host that has stopped working. It joins again when it is back. */
+static void withdraw_laggards(struct job *j)
+{
+    uint64_t timeout_ms = kept(j, "export_timeout_ms");
+    bool is_late = admin_now_ms() > j->exported_ms + timeout_ms;
+
+    find_pending(j, FREEZE_EXPORTED);
+    for (size_t i = 0; i < json_array_size(j->pending); i++) {
+        const json_t *member = json_array_get(j->pending, i);
+        uint64_t id = vote_field(member, "id");
+
+        if (!vote_has(&j->vote, FREEZE_READY, id) || vote_has(&j->vote, FREEZE_EXPORTED, id) ||
+            !(is_late || field_flag(member, "is_down")))
+            continue;
+        admin_warn("%s has not restored the last state, so writes continue until it is ready again",
+                   field_text(member, "name"));
+        withdraw(j, member);
+    }
+    if (is_late) /* It may just be a slower host. */
+        keep(j, "export_timeout_ms", 2 * timeout_ms);
+    j->peers_asked_ms = admin_now_ms();
+}
+
+static int step_frozen(struct job *j)
+{
+    if (!has_export(j)) {
+        j->exported_ms = 0;
+        if (export(j) == 0)
+            return NEXT_AGAIN;
+        if (++j->export_failures == EXPORT_ATTEMPTS)
+            return give_up(j);
+        admin_sleep_ms(EXPORT_RETRY_MS);
+        return NEXT_AGAIN;
+    }
+    if (vote_has_any(&j->vote, FREEZE_RECEIPT) &&
+        !vote_has(&j->vote, FREEZE_RECEIPT, kept(j, "receipt"))) {
+        admin_fail("this member's last state differs from another's: see `conclave doctor`");
+        return give_up(j);
+    }
+    if (is_final(j))
+        return NEXT_SWITCH;
+    if (j->exported_ms == 0)
+        j->exported_ms = j->peers_asked_ms = admin_now_ms();
+    if (!vote_has(&j->vote, FREEZE_EXPORTED, j->vote.member_id))
+        (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_EXPORTED, kept(j, "receipt"));
+    else if (admin_now_ms() > j->peers_asked_ms + PEERS_POLL_MS)
+        withdraw_laggards(j);
+    return NEXT_AGAIN;
+}
+
+static int refuse_if_left_behind(const struct job *j)
+{
+    json_auto_t *returned = adopt_members_in(j->a, MEMBER_RUNS_ETCD);
+    CLEANUP(freep) char *names = adopt_members_describe(returned);
+
+    if (json_array_size(returned) == 0)
+        return 0;
+    return admin_fail("other members have gone back, namely %s, and this host lacks their last "
+                      "state: copy " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT " from Conclave's data "
+                      "directory there, and add --from FILE",
+                      names);
+}
+
+/* The others may have stopped before this member heard that the state is final. */
+static int step_without_leader(struct job *j)
+{
+    uint64_t cluster_id = kept(j, "cluster_id");
+
+    if (cluster_id != 0 && adopt_members_run_etcd(j->a, cluster_id))
+        return NEXT_SWITCH;
+    if (admin_now_ms() < j->served_ms + MEMBER_TIMEOUT_MS)
+        return NEXT_AGAIN;
+    if (refuse_if_left_behind(j) < 0)
+        return -1;
+    json_decref(j->pending);
+    j->pending = adopt_members_in(j->a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
+    return NEXT_WAIT;
+}
+
+static bool has_leader(struct job *j)
+{
+    json_auto_t *status = vote_call(&j->vote, "/v3/maintenance/status");
+
+    return vote_field(status, "leader") != 0;
+}
+
+static int step(struct job *j)
+{
+    if (!vote_read(&j->vote) || !(is_final(j) || has_leader(j)))
+        return step_without_leader(j);
+    j->served_ms = admin_now_ms();
+    if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
+        if (!j->must_join && !vote_has_any(&j->vote, FREEZE_READY))
+            return NEXT_CANCELED;
+        (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_READY, 0);
+        return NEXT_AGAIN;
+    }
+    j->must_join = false;
+    return vote_has_any(&j->vote, FREEZE_FROZEN) ? step_frozen(j) : step_open(j);
+}
+
+/* ---- the switch ---- */
+
+static int switch_to_etcd(struct job *j)
+{
+    struct adoption *a = j->a;
+
+    assert(kept(j, "cluster_id") != 0);
+    if (!return_is_decided(a)) {
+        json_object_set_new(a->keeping, "aside",
+                            json_sprintf(ADVICE_SET_ASIDE "%" PRIx64, kept(j, "cluster_id")));
+        if (adoption_save(a, ADOPT_DONE) < 0)
+            return -1;
+    }
+    admin_progress("Stopping " UNIT_MEMBER ".");
+    if (adopt_stop_conclave() < 0)
+        return -1;
+    if (!field_flag(a->keeping, "is_set_aside")) {
+        if (return_data_set_old_aside(a, field_text(a->keeping, "aside")) < 0)
+            return -1;
+        json_object_set_new(a->keeping, "is_set_aside", json_true());
+        if (adoption_save(a, ADOPT_DONE) < 0)
+            return -1;
+    }
+    if (return_data_install(a) < 0 || adoption_save(a, ADOPT_RETURN) < 0)
+        return -1;
+    return adopt_finish_undo(a);
+}
+
+static int leave_to_unit(struct job *j)
+{
+    CLEANUP(freep) char *names = adopt_members_describe(j->pending);
+
+    if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
+        return -1;
+    return admin_result(adopt_result(j->a, "waiting", j->pending),
+                        "This host is ready, and waits for %s.\n"
+                        "Run " COMMAND " there. " UNIT_ADOPT " then starts etcd here.\n"
+                        "Conclave serves until then, and `conclave adopt` cancels.",
+                        *names != '\0' ? names : "a leader");
+}
+
+static int agree(struct job *j)
+{
+    for (;;) {
+        CLEANUP(freep) char *names = NULL;
+        int next = step(j);
+
+        if (next < 0)
+            return -1;
+        if (next == NEXT_SWITCH)
+            return switch_to_etcd(j);
+        if (next == NEXT_CANCELED)
+            return forget_export(j) < 0 || forget(j->a) < 0
+                       ? -1
+                       : admin_fail("the way back was canceled by another host, an alarm or a "
+                                    "change of members, and Conclave serves as before");
+        if (next == NEXT_WAIT && j->request->wait != ADOPT_WAIT_HERE)
+            return leave_to_unit(j);
+        if (next == NEXT_WAIT) {
+            names = adopt_members_describe(j->pending);
+            admin_waiting("Waiting for %s.", *names != '\0' ? names : "a leader");
+        }
+        admin_sleep_ms(next == NEXT_WAIT ? POLL_MS : FROZEN_POLL_MS);
+    }
+}
+
+/* ---- before anything changes ---- */
+
+static int check_cluster(struct job *j)
+{
+    json_auto_t *members = NULL;
+    json_auto_t *down = NULL;
+    uint64_t obstacle;
+
+    if (!vote_read(&j->vote) || (members = list_members(j)) == NULL)
+        return refuse_if_left_behind(j) < 0
+                   ? -1
+                   : admin_fail("the way back needs this host's member: %s", j->vote.error.text);
+    if (is_final(j))
+        return 0;
+    if (!has_leader(j))
+        return refuse_if_left_behind(j) < 0
+                   ? -1
+                   : admin_fail("the cluster has no leader, so its last writes are unknown");
+    obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
+    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE)
+        return return_refuse((enum freeze_obstacle)obstacle);
+    if (return_check_members(j->a, members) < 0)
+        return -1;
+    if (obstacle == FREEZE_OBSTACLE_NONE)
+        return 0;
+    down = adopt_members_in(j->a, MEMBER_STOPPED | MEMBER_UNREACHABLE);
+    return j->request->wait == ADOPT_WAIT_NOT && json_array_size(down) > 0
+               ? 0
+               : return_refuse(FREEZE_OBSTACLE_RELEASE);
+}
+
+/* Only an export and a restore show that both work, and how large etcd's database is. */
+static int rehearse(struct job *j)
+{
+    json_auto_t *status = vote_call(&j->vote, "/v3/maintenance/status");
+    uint64_t began_ms = admin_now_ms(), took_ms;
+    struct return_data data;
+    int r;
+
+    return_data_discard(j->a);
+    if (status == NULL)
+        return admin_fail("the way back needs this host's member: %s", j->vote.error.text);
+    if (return_data_check(j->a, vote_field(status, "dbSizeInUse")) < 0)
+        return -1;
+    admin_progress("Rehearsing the export and the restore.");
+    r = return_data_build(j->a, j->vote.socket, "", &data);
+    took_ms = admin_now_ms() - began_ms;
+    return_data_discard(j->a);
+    keep(j, "rehearsal_ms", took_ms);
+    keep(j, "export_timeout_ms",
+         MAX((uint64_t)EXPORT_TIMEOUT_MS, EXPORT_TIMEOUT_REHEARSALS * took_ms));
+    return r;
+}
+
+static int show_plan(const struct job *j)
+{
+    uint64_t ms = kept(j, "rehearsal_ms");
+
+    return admin_result(json_pack("{s:s, s:s, s:b, s:s, s:I, s:O}", "state", "planned", "unit",
+                                  j->a->unit, "loses_writes", false, "restore_tool",
+                                  field_text(j->a->keeping, "tool"), "rehearsal_ms", (json_int_t)ms,
+                                  "members", j->a->members),
+                        "This host can return to %s with all writes. Its export and restore took "
+                        "%.1f s, for which writes would be paused.\nNothing was changed.",
+                        j->a->unit, (double)ms / 1000);
+}
+
+/* The cluster ID derives from the file, so it proves that the others started from the same one. */
+static int follow_others(struct job *j)
+{
+    struct adoption *a = j->a;
+    json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD);
+    uint64_t began_ms = admin_now_ms();
+    struct return_data data;
+    int r;
+
+    if (json_array_size(returned) == 0)
+        return admin_fail("--from is for a host that was left behind, and no member runs etcd");
+    if (forget_export(j) < 0 || return_data_check(a, 0) < 0)
+        return -1;
+    r = return_data_build(a, j->vote.socket, j->request->from, &data);
+    if (r == 0 && !adopt_members_run_etcd(a, data.cluster_id))
+        r = admin_fail("no member runs an etcd that was restored from %s", j->request->from);
+    if (r < 0 || j->request->is_dry) {
+        return_data_discard_restored(a);
+        keep(j, "rehearsal_ms", admin_now_ms() - began_ms);
+        return r < 0 ? -1 : show_plan(j);
+    }
+    if (admin_systemctl("enable", UNIT_ADOPT) < 0 || note_export(j, &data) < 0)
+        return -1;
+    return switch_to_etcd(j);
+}
+
+int return_continue(struct adoption *a, const struct return_request *request)
+{
+    CLEANUP(job_fini) struct job j;
+    bool is_new = a->keeping == NULL;
+
+    job_init(&j, a);
+    j.request = request;
+    j.must_join = request->wait != ADOPT_WAIT_HERE;
+    if (a->step == ADOPT_RETURN)
+        return adopt_finish_undo(a);
+    if (return_is_decided(a))
+        return switch_to_etcd(&j);
+    if (is_new && (a->keeping = return_check_etcd(a)) == NULL)
+        return -1;
+    /* A host that has exported for the running etcd needs no file. */
+    if (*request->from != '\0' &&
+        !(kept(&j, "cluster_id") != 0 && adopt_members_run_etcd(a, kept(&j, "cluster_id"))))
+        return follow_others(&j);
+    /* The cluster is checked again, because a rehearsal can take minutes. */
+    if (is_new && (check_cluster(&j) < 0 || rehearse(&j) < 0 || check_cluster(&j) < 0))
+        return -1;
+    if (request->is_dry)
+        return show_plan(&j);
+    if (request->wait != ADOPT_WAIT_HERE) {
+        json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
+        /* A reboot resumes from here on. */
+        if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0)
+            return -1;
+    }
+    return agree(&j);
+}

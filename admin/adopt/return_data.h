@@ -1,0 +1,37 @@
+/*
+ * etcd's new files: a snapshot of the local member, restored by etcd's own tool.
+ *
+ * They are built in `returning.tmp` inside etcd's `member` and WAL directories, which may be links or
+ * mount points and are never renamed. Nothing but those and the snapshot is ever deleted.
+ */
+#ifndef CONCLAVE_ADMIN_ADOPT_RETURN_DATA_H
+#define CONCLAVE_ADMIN_ADOPT_RETURN_DATA_H
+
+#include <stdint.h>
+
+struct adoption;
+
+/* In Conclave's data directory, with which it is set aside. A host that was down needs it. */
+#define RETURN_SNAPSHOT "for-etcd.db"
+
+struct return_data {
+    uint64_t index;  /* The snapshot's consistent index. */
+    uint32_t digest; /* The start of its hash. */
+    uint64_t
+        cluster_id; /* It derives from the hash, so different states cannot form one cluster. */
+};
+
+/* Checks etcd's directories, and the room for a snapshot of a keyspace of this size. */
+int return_data_check(const struct adoption *a, uint64_t keyspace_bytes);
+/* Restores the file `from`, or for "" a new snapshot. It refuses what this etcd cannot hold, by the
+ * fields of return_check_etcd in a->keeping. The result is durable. */
+int return_data_build(const struct adoption *a, const char *socket, const char *from,
+                      struct return_data *ret);
+void return_data_discard_restored(const struct adoption *a);
+void return_data_discard(const struct adoption *a); /* The snapshot too. */
+
+/* Each can be repeated after a crash, until the next has begun. `name` is a new subdirectory. */
+int return_data_set_old_aside(const struct adoption *a, const char *name);
+int return_data_install(const struct adoption *a);
+
+#endif

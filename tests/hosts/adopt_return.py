@@ -1,0 +1,266 @@
+"""`conclave adopt --undo --keep-writes`: its refusals, cancellation, kills and a lost host, on three adopted members.
+
+n2 has a WAL directory of its own. If CLUSTER_ETCD names another etcd, the last return is to that one.
+"""
+
+import json
+import os
+import re
+import threading
+from pathlib import Path
+
+import machines
+from adopt import adopt, waits_for
+from machines import at_once, expect, expect_in, kill_before, wait_for
+from packages import Failure, run
+
+BACK = "--undo --keep-writes"
+COMMAND = f"conclave adopt --yes {BACK}"
+MEMBER = "/var/lib/etcd/default/member"
+ADMIN = "conclavectl --endpoints unix:///run/conclave/admin.sock"
+FILES = "find /etc/conclave /etc/systemd /var/lib/etcd /srv /var/lib/conclave/for-etcd* -type f -printf '%p %s %T@\\n' 2>&1 | sort"
+
+DEBIAN_ETCD = """
+    ln -s /dev/null /run/systemd/system/etcd.service; dpkg -i /opt/etcd/*.deb; rm /run/systemd/system/etcd.service
+    install -d -o etcd -g etcd /srv/etcd
+    cat >/etc/default/etcd <<EOF
+ETCD_LISTEN_CLIENT_URLS=http://{address}:2379
+ETCD_ADVERTISE_CLIENT_URLS=http://{address}:2379
+ETCD_LISTEN_PEER_URLS=http://{address}:2380
+ETCD_INITIAL_ADVERTISE_PEER_URLS=http://{address}:2380
+ETCD_INITIAL_CLUSTER=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+ETCD_ENABLE_V2=true
+ETCD_BCRYPT_COST=4
+{more}
+EOF
+    systemctl daemon-reload; systemctl enable etcd; systemctl start --no-block etcd"""
+
+
+def ctl(hosts, *words, user="root:secret"):
+    output = run(["etcdctl", f"--endpoints={','.join(f'{host.address}:2379' for host in hosts)}", "--command-timeout=5s",
+                  *([f"--user={user}"] if user else []), *words])
+    return re.sub(r'^{"level":"warn".*\n', "", output, flags=re.M)  # It logs its retries.
+
+
+class Writer(threading.Thread):
+    def __init__(self, site):
+        super().__init__(daemon=True)
+        self.site, self.ending = site, threading.Event()
+
+    def __enter__(self):
+        self.start()
+        self.site.await_write()
+        return self
+
+    def __exit__(self, *_):
+        self.ending.set()
+        self.join()
+
+    def run(self):
+        while not self.ending.wait(0.1):
+            try:
+                self.site.write()
+            except Failure:
+                pass  # Writes pause during the move.
+
+
+class Site(machines.Site):
+    def __init__(self, groups):
+        super().__init__(groups, ["n1", "n2", "n3"])
+        self.attempts, self.acknowledged, self.state, self.cluster_ids = 0, [], None, set()
+
+    def write(self):
+        self.attempts += 1
+        key = f"load/{self.attempts}"
+        ctl(self.hosts, "put", key, "x")
+        self.acknowledged.append(key)
+
+    def await_write(self):
+        count = len(self.acknowledged)
+        wait_for("an acknowledged write", lambda: len(self.acknowledged) > count)
+
+    def read_state(self, host):
+        return [json.loads(ctl([host], "get", "--prefix", "app/", "-w", "json"))["kvs"],
+                ctl([host], "get", "app/a", "--rev=2"), sorted(ctl([host], "lease", "list").split()),
+                ctl([host], "user", "list"), ctl([host], "get", "app/a", user="alice:secret")]
+
+    def expect_everything(self, unit, hosts=None):
+        def check(host):
+            other = "etcd" if unit == "conclave" else "conclave"
+            host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
+                      "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
+            wait_for(f"the data on {host.name}", lambda: expect(self.read_state(host) == self.state, "another state"))
+            keys = ctl([host], "get", "--prefix", "load/", "--keys-only").split()
+            expect(set(self.acknowledged) <= set(keys), f"{host.name} has lost acknowledged writes")
+            host.sh("test -z \"$(find /var/lib/etcd /srv -name returning.tmp)\"")
+        at_once(hosts or self.hosts, check)
+
+    def expect_new_cluster(self):
+        cluster_id = json.loads(ctl(self.hosts, "get", "app/a", "-w", "json"))["header"]["cluster_id"]
+        expect(cluster_id not in self.cluster_ids, "the cluster ID was used before")
+        self.cluster_ids.add(cluster_id)
+
+    def adopt_all(self):
+        at_once(self.hosts, lambda host: adopt(host, "--data-dir /var/lib/conclave"))
+        self.expect_everything("conclave")
+        self.write()
+
+
+def cluster_is_adopted_and_changed(s):
+    def prepare(host):
+        host.boot()
+        host.install()
+        host.sh(DEBIAN_ETCD.format(address=host.address, more="ETCD_WAL_DIR=/srv/etcd/wal" if host is s.n2 else ""))
+
+    at_once(s.hosts, prepare)
+    wait_for("etcd", lambda: ctl(s.hosts, "put", "app/a", "1", user=None))
+    at_once(s.hosts, lambda host: adopt(host, "--data-dir /var/lib/conclave"))
+    wait_for("Conclave", lambda: ctl(s.hosts, "endpoint", "health", user=None))
+    lease = ctl(s.hosts, "lease", "grant", "3600", user=None).split()[1]
+    for words in ("put app/a 2", f"put app/b 3 --lease={lease}", "user add root:secret", "user grant-role root root",
+                  "user add alice:secret", "role add app", "user grant-role alice app",
+                  "role grant-permission app --prefix readwrite app/", "auth enable"):
+        ctl(s.hosts, *words.split(), user=None)
+    s.state = s.read_state(s.n1)
+    s.expect_everything("conclave")
+    s.expect_new_cluster()
+
+
+def refusals_change_nothing(s):
+    def setting(line):
+        return f"cp -p /etc/default/etcd /root; echo {line} >>/etc/default/etcd", "cp -p /root/etcd /etc/default"
+
+    def moved(path):
+        return f"mv {path} /root/moved", f"mv /root/moved {path}"
+
+    v2 = "curl -sSf http://10.0.0.1:2379/v2/keys/old -X"
+    post = "curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3"
+    own_id = json.loads(ctl([s.n1], "get", "app/a", "-w", "json"))["header"]["member_id"]
+    before = s.n1.sh(FILES)
+    for text, (cause, cure) in {
+        "of the v2 API": (f"{v2} PUT -d value=x", f"{v2} DELETE"),
+        "has an alarm": (f"""{post}/maintenance/alarm -d '{{"action":1,"alarm":1,"memberID":1}}'""", f"{ADMIN} alarm disarm"),
+        "has joined or changed": tuple(f"{ADMIN} member update {own_id:x} --peer-urls=http://10.0.0.1:2380{more}"
+                                       for more in (",http://10.0.0.1:2", "")),
+        "no etcdutl or etcdctl of etcd 3.4": moved("/usr/bin/etcdctl"),
+        "install etcd again": moved("/usr/bin/etcd"),
+        "mount its disk": moved(MEMBER),
+        "no longer kept from starting": moved("/etc/systemd/system/etcd.service.d/zz-conclave-adopted.conf"),
+        "of its quota": setting("ETCD_QUOTA_BACKEND_BYTES=10000"),
+        "would split the cluster": setting("ETCD_FORCE_NEW_CLUSTER=true"),
+        "now has its data in /srv/other": setting("ETCD_DATA_DIR=/srv/other"),
+        "not enough disk space": (f"mount -t tmpfs -o size=50m none {MEMBER}", f"umount {MEMBER}"),
+    }.items():
+        s.n1.wait(cause)
+        expect_in(text, s.n1.sh(COMMAND, status=1))
+        s.n1.wait(cure)
+        expect(s.n1.sh(FILES) == before, f"the refusal {text!r} has changed something")
+    expect_in("needs --undo", s.n1.sh("conclave adopt --keep-writes", status=2))
+    expect_in("add --yes", s.n1.sh(f"conclave adopt {BACK}", status=1))
+    expect_in("no member runs etcd", s.n1.sh(f"{COMMAND} --from /etc/passwd", status=1))
+    plan = adopt(s.n1, f"{BACK} --dry-run")
+    expect((plan["state"], plan["loses_writes"]) == ("planned", False), plan)
+    expect(s.n1.sh(FILES) == before, "the dry run has changed something")
+
+
+def waiting_hosts_serve_and_can_cancel(s):
+    expect(waits_for(adopt(s.n1, BACK)) == ["n2", "n3"], "the members to wait for")
+    expect(waits_for(adopt(s.n2, BACK)) == ["n3"], "the member to wait for")
+    s.write()
+    s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
+    expect_in("--undo --keep-writes` again", s.n1.sh("conclave doctor --sample=0", status=None))
+    expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
+    expect(adopt(s.n2)["state"] == "adopted", "the cancellation")
+    s.expect_everything("conclave")
+
+
+def failed_restore_cancels_for_all(s):
+    s.n1.sh("""cp /usr/bin/etcdctl /root/etcdctl
+               printf '#!/bin/sh\\ntest -e /root/broken && { echo out of order >&2; exit 1; }\\nexec /root/etcdctl "$@"' \\
+                   >/usr/bin/etcdctl""")
+    at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+    s.n1.sh("touch /root/broken")
+    expect_in("canceled by another host", s.n3.sh(COMMAND, status=1))
+    s.n1.wait("journalctl -u conclave-adopt | grep 'out of order'")
+    s.n1.sh("mv /root/etcdctl /usr/bin")
+    s.expect_everything("conclave")
+    s.write()
+
+
+def return_survives_kills_and_reboots(s):
+    old = f"cd {MEMBER}; sha256sum <$(ls -d snap/db set-aside-*/snap/db 2>/dev/null | head -1)"
+    before = s.n1.sh(old)
+    with Writer(s):
+        at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+        s.n1.power_off()
+        s.n1.boot()
+        # The first chown is the rehearsal's. The others resume writes without the killed command.
+        kill_before(s.n3, "chown", "*", COMMAND, "! mkdir /root/rehearsed")
+        s.n1.wait("journalctl -b -u conclave-adopt | grep 'Writes are paused'")
+        s.n3.wait("journalctl -u conclave | grep 'refusing writes' | wc -l | grep -x 2")
+        ctl(s.hosts, "get", "app/a")
+        s.await_write()
+        kill_before(s.n3, "systemctl", "stop*conclave.service", COMMAND)
+        expect_in("for good", s.n3.sh("conclave adopt --yes", status=1))
+        kill_before(s.n3, "systemctl", "daemon-reload", COMMAND)
+        s.n3.power_off()
+        s.n3.boot()
+        s.await_write()
+    s.expect_everything("etcd")
+    s.expect_new_cluster()
+    expect(adopt(s.n3, BACK)["state"] == "undone", "a repetition")
+    expect(s.n1.sh(old) == before, "etcd's old database is not kept")
+    s.n2.sh("ls /srv/etcd/wal/*.wal /srv/etcd/wal/set-aside-*/*.wal /var/lib/conclave/set-aside-*/member/db")
+    for host in s.hosts:
+        wrong = host.sh(f"find {MEMBER} /srv/etcd/* -name 'set-aside-*' -prune -o \\( ! -user etcd -o -perm /077 \\) -print "
+                        "2>/dev/null | grep -v '\\.snap$' || true")
+        expect(wrong == "", f"owners or modes: {wrong}")
+    return f"{len(s.acknowledged)} writes"
+
+
+def lost_host_follows_later(s):
+    s.adopt_all()
+    s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
+    s.n3.power_off()
+    s.write()
+    for host in s.hosts[:2]:
+        expect_in("n3", waits_for(adopt(host, BACK)))
+    wait_for("a write", s.write)
+    expect(adopt(s.n1, f"{BACK} --skip-wait")["state"] == "undone", "the result")
+    s.expect_everything("etcd", s.hosts[:2])
+    s.expect_new_cluster()
+    s.write()
+    s.n3.boot()
+    s.n3.wait(f"{COMMAND} 2>&1 | grep 'add --from FILE'")
+    expect_in("no member runs an etcd that was restored from", s.n3.sh(f"{COMMAND} --from older.db", status=1))
+    last = max((s.n1.root / "var/lib/conclave").glob("set-aside-*/for-etcd.db"), key=os.path.getmtime)
+    s.n3.receive(last, "/root")
+    expect(adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone", "the result")
+    s.expect_everything("etcd")
+
+
+def all_return_at_once(s):
+    s.adopt_all()
+    if "CLUSTER_ETCD" in os.environ:
+        for host in s.hosts:
+            for name in ("etcd", "etcdutl"):
+                host.receive(Path(os.environ["CLUSTER_ETCD"]).with_name(name), "/usr/bin")
+            host.sh("sed -i /ENABLE_V2/d /etc/default/etcd")
+    with Writer(s):
+        at_once(s.hosts, lambda host: adopt(host, BACK))
+        at_once(s.hosts, lambda host: host.wait("systemctl is-active etcd"))
+        s.await_write()
+    s.expect_everything("etcd")
+    s.expect_new_cluster()
+    return s.n1.sh("etcd --version").splitlines()[0]
+
+
+STEPS = [
+    cluster_is_adopted_and_changed,
+    refusals_change_nothing,
+    waiting_hosts_serve_and_can_cancel,
+    failed_restore_cancels_for_all,
+    return_survives_kills_and_reboots,
+    lost_host_follows_later,
+    all_return_at_once,
+]
