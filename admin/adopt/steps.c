@@ -19,6 +19,7 @@
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/adopted.conf"
+#define QUICK_DROP_IN "/run/systemd/system/conclave.service.d/00-adopting.conf"
 
 enum {
     POLL_MS = 250,
@@ -165,15 +166,21 @@ static int remove_record(void)
     return admin_systemctl("disable", UNIT_ADOPT);
 }
 
+static void remove_drop_in(const char *path)
+{
+    CLEANUP(freep) char *copy = xstrdup(admin_path(path));
+
+    (void)unlink(copy);
+    (void)rmdir(dirname(copy));
+}
+
 /* The last step of the way back. The record goes last, so that a crash resumes here. */
 static int hand_back(const struct adoption *a, bool start)
 {
-    CLEANUP(freep) char *drop_in = xstrdup(admin_path(DROP_IN));
-
     adopt_data_discard_copy(a);
     tree_remove(admin_path(ADOPT_FILES_DIR));
-    (void)unlink(drop_in);
-    (void)rmdir(dirname(drop_in));
+    remove_drop_in(DROP_IN);
+    remove_drop_in(QUICK_DROP_IN);
     /* etcd's start only ends when it has a quorum. */
     if (etcd_unit_unblock(a->unit) < 0 ||
         (start && admin_systemctl("start", "--no-block", a->unit) < 0))
@@ -196,6 +203,16 @@ static int write_drop_in(const struct adoption *a)
 {
     return *a->drop_in != '\0' ? admin_write_file(admin_path(DROP_IN), bytes_str(a->drop_in), 0644)
                                : 0;
+}
+
+/* systemd sets the sandbox up for each command of the unit, while clients wait. The condition holds
+ * for every file without a cluster block. */
+static int write_quick_drop_in(void)
+{
+    static const char text[] = "[Service]\nExecCondition=\nExecStartPre=\n"
+                               "ExecStartPost=-/bin/cp " ADMIN_CONFIG " " ADMIN_STARTED_CONFIG "\n";
+
+    return admin_write_file(admin_path(QUICK_DROP_IN), bytes_str(text), 0644);
 }
 
 static int defer_switch(const struct adoption *a, json_t *pending)
@@ -222,7 +239,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     int agreement;
 
     if (copy_files(a) < 0 || adopt_data_begin_live(a) < 0 || write_drop_in(a) < 0 ||
-        etcd_unit_prepare_kill(a->unit) < 0)
+        write_quick_drop_in() < 0 || etcd_unit_prepare_kill(a->unit) < 0)
         return -1;
     if (is_decided)
         admin_warn("the switch was interrupted, and this member is down until its copy is ready");
@@ -283,6 +300,7 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
     if (!admin_config_exists() && admin_config_write(a->config) < 0)
         return -1;
     admin_progress("Starting " UNIT_MEMBER ".");
+    remove_drop_in(QUICK_DROP_IN); /* It stays in effect until the next reload. */
     if (admin_systemctl("start", UNIT_MEMBER) < 0)
         return admin_fail("see `journalctl -u conclave`; then repeat this command, or go back "
                           "with `conclave adopt --undo`");
@@ -290,6 +308,7 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
     for (uint64_t began_ms = admin_now_ms();
          !has_leader() && admin_now_ms() - began_ms < FIRST_LEADER_MS;)
         admin_sleep_ms(POLL_MS);
+    etcd_unit_forget_kill(a->unit);
     if (adopt_data_sync(a) < 0 || admin_systemctl("enable", "--now", UNIT_MEMBER) < 0 ||
         admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER) < 0)
         return -1;

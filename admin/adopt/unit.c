@@ -272,10 +272,12 @@ int etcd_unit_kill(const char *name)
         return -1;
     remove_guard(name);
     try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
-    if (admin_systemctl("stop", "--job-mode=ignore-requirements", name) < 0)
-        return -1;
+    return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
+}
+
+void etcd_unit_forget_kill(const char *name)
+{
     try_systemctl("reset-failed", "--quiet", name);
-    return 0;
 }
 
 int etcd_unit_block(const char *name)

@@ -29,6 +29,8 @@ int etcd_unit_block(const char *name);
  * with SIGKILL. The first leaves the unit free to run and restart, and lasts until a reboot. */
 int etcd_unit_prepare_kill(const char *name);
 int etcd_unit_kill(const char *name);
+/* Clears the failure that systemd has noted for that. */
+void etcd_unit_forget_kill(const char *name);
 /* The drop-in that does so; free(). */
 char *etcd_unit_block_path(const char *name);
 bool etcd_unit_is_blocked(const char *name);
