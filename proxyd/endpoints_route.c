@@ -1,4 +1,4 @@
-/* See endpoints_route.h. A member decides, by a MemberList call in the client's name. */
+/* See endpoints_route.h. The first member to respond decides, by a MemberList call in the client's name. */
 #include "proxyd/endpoints_route.h"
 
 #include <stdlib.h>
@@ -14,54 +14,79 @@
 #include "proxyd/upstream/members.h"
 #include "proxyd/upstream/own_call.h"
 
+enum { QUESTIONS_MAX = 8 };
+
+struct question {
+    struct listing *listing;
+    struct own_call *call; /* NULL: it is over */
+};
+
 struct listing {
     struct proxyd *p;
     struct caller caller;
-    struct own_call *call;
-    uint64_t tried;
+    struct question questions[QUESTIONS_MAX];
+    size_t open_count;
 };
 
-static void ask(struct listing *l);
+static void forget_questions(struct listing *l)
+{
+    for (size_t i = 0; i < QUESTIONS_MAX; i++)
+        own_call_forget(TAKE(l->questions[i].call));
+}
 
-static void respond_with_list(const struct listing *l)
+static void respond(struct listing *l, bool is_permitted)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    struct http_req *req = l->caller.request->http;
 
-    members_json(l->p->members, &body);
-    server_respond_text(l->caller.request->http, 200, buf_bytes(&body));
+    if (!is_permitted && members_pick(l->p->members, 0) != NULL) {
+        server_respond_text(req, 503,
+                            BYTES_LIT("No member can tell whether you may read this list.\n"));
+        return;
+    }
+    members_json(l->p->members, &body); /* An empty list reveals nothing. */
+    server_respond_text(req, 200, buf_bytes(&body));
 }
 
 static void on_response(void *user, int code, struct bytes message)
 {
-    struct listing *l = user;
+    struct question *q = user;
+    struct listing *l = q->listing;
+    bool is_refused = code == GRPC_UNAUTHENTICATED || code == GRPC_PERMISSION_DENIED ||
+                      (code != GRPC_OK && grpc_outcome_of_text(message) == OUT_USER_EMPTY);
 
-    l->call = NULL;
-    if (code == GRPC_OK)
-        respond_with_list(l);
-    else if (code == GRPC_UNAUTHENTICATED || code == GRPC_PERMISSION_DENIED ||
-             grpc_outcome_of_text(message) == OUT_USER_EMPTY)
+    q->call = NULL;
+    if (--l->open_count > 0 && code != GRPC_OK && !is_refused)
+        return;
+    forget_questions(l);
+    if (is_refused)
         server_respond_text(l->caller.request->http, 401,
                             BYTES_LIT("Authentication is enabled: send a valid token.\n"));
     else
-        ask(l);
+        respond(l, code == GRPC_OK);
 }
 
+/* The list is wanted most when a member is silent, so all are asked at once. */
 static void ask(struct listing *l)
 {
-    l->call = own_call_start(l->p,
-                             &(struct own_call_args){.path = etcd_method_member_list.path,
-                                                     .caller = &l->caller,
-                                                     .repeatable = true,
-                                                     .done = on_response,
-                                                     .user = l},
-                             &l->tried);
-    if (l->call != NULL)
-        return;
-    if (members_pick(l->p->members, 0) == NULL)
-        respond_with_list(l); /* It is empty. */
-    else
-        server_respond_text(l->caller.request->http, 503,
-                            BYTES_LIT("No member can tell whether you may read this list.\n"));
+    uint64_t tried = 0;
+
+    for (; l->open_count < QUESTIONS_MAX; l->open_count++) {
+        struct question *q = &l->questions[l->open_count];
+
+        q->listing = l;
+        q->call = own_call_start(l->p,
+                                 &(struct own_call_args){.path = etcd_method_member_list.path,
+                                                         .caller = &l->caller,
+                                                         .repeatable = true,
+                                                         .done = on_response,
+                                                         .user = q},
+                                 &tried);
+        if (q->call == NULL)
+            break;
+    }
+    if (l->open_count == 0)
+        respond(l, false);
 }
 
 static bool owns(void *backend, struct server_request *r)
@@ -96,7 +121,7 @@ static void on_closed(void *backend, struct server_request *r)
 {
     struct listing *l = r->state;
 
-    own_call_forget(l->call);
+    forget_questions(l);
     caller_fini(&l->caller);
     free(l);
 }
