@@ -1,11 +1,13 @@
 /* See endpoints_route.h. The first member to respond decides, by a MemberList call in the client's name. */
 #include "proxyd/endpoints_route.h"
 
+#include <errno.h>
 #include <stdlib.h>
 
 #include "lib/api/errors.h"
 #include "lib/http/http_path.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/client.h"
 #include "lib/server/passive.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/forward/forward_headers.h"
@@ -26,6 +28,7 @@ struct listing {
     struct caller caller;
     struct question questions[QUESTIONS_MAX];
     size_t open_count;
+    struct http_call *json_call;
 };
 
 static void forget_questions(struct listing *l)
@@ -48,6 +51,62 @@ static void respond(struct listing *l, bool is_permitted)
     server_respond_text(req, 200, buf_bytes(&body));
 }
 
+static void refuse(struct listing *l)
+{
+    server_respond_text(l->caller.request->http, 401,
+                        BYTES_LIT("Authentication is enabled: send a valid token.\n"));
+}
+
+static void on_json_response(void *user, struct http_call *call, int error)
+{
+    struct listing *l = user;
+    int status = http_call_status(call);
+
+    if (error == -ECANCELED)
+        return;
+    l->json_call = NULL;
+    if (status == 400 || status == 401)
+        refuse(l);
+    else
+        respond(l, status == 200);
+}
+
+/* The endpoints may be ports without gRPC (listen-client-http-urls). */
+static void ask_with_json(struct listing *l)
+{
+    static const struct http_call_handler handler = {.on_closed = on_json_response};
+    const struct bytes body = BYTES_LIT("{}");
+    struct endpoint *e = members_pick(l->p->members, 0);
+    struct http_header headers[5] = {
+        HTTP_HEADER("grpcgateway-accept", "application/json"), /* See grpc_call_start. */
+        HTTP_HEADER(SERVER_PASSIVE_FIELD, "1"),
+        {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(l->p->id)},
+    };
+    size_t count = 3;
+
+    if (l->caller.forwarded_for != NULL)
+        headers[count++] = (struct http_header){BYTES_LIT(SERVER_FORWARDED_FIELD),
+                                                bytes_str(l->caller.forwarded_for)};
+    if (l->caller.token != NULL)
+        headers[count++] =
+            (struct http_header){BYTES_LIT("authorization"), bytes_str(l->caller.token)};
+    if (e != NULL)
+        l->json_call =
+            http_call_start(endpoint_client(e), &(struct http_call_args){
+                                                    .method = BYTES_LIT("POST"),
+                                                    .path = BYTES_LIT("/v3/cluster/member/list"),
+                                                    .headers = headers,
+                                                    .header_count = count,
+                                                    .body = &body,
+                                                    .body_count = 1,
+                                                    .repeatable = true,
+                                                    .handler = &handler,
+                                                    .user = l,
+                                                });
+    if (l->json_call == NULL)
+        respond(l, false);
+}
+
 static void on_response(void *user, int code, struct bytes message)
 {
     struct question *q = user;
@@ -60,10 +119,11 @@ static void on_response(void *user, int code, struct bytes message)
         return;
     forget_questions(l);
     if (is_refused)
-        server_respond_text(l->caller.request->http, 401,
-                            BYTES_LIT("Authentication is enabled: send a valid token.\n"));
+        refuse(l);
+    else if (code == GRPC_OK)
+        respond(l, true);
     else
-        respond(l, code == GRPC_OK);
+        ask_with_json(l);
 }
 
 /* The list is wanted most when a member is silent, so all are asked at once. */
@@ -122,6 +182,8 @@ static void on_closed(void *backend, struct server_request *r)
     struct listing *l = r->state;
 
     forget_questions(l);
+    if (l->json_call != NULL)
+        http_call_cancel(l->json_call);
     caller_fini(&l->caller);
     free(l);
 }

@@ -57,10 +57,13 @@ def ask(member, path, method="GET", body=None):
         return e.code, e.read().decode()
 
 
-def endpoints(proxy):
+def endpoints(proxy, token=None):
     """The members it is connected to; none while it starts."""
     try:
-        return json.loads(ask(proxy, "/v2/config/local/proxy")[1])["endpoints"]
+        request = urllib.request.Request(proxy.client_url + "/v2/config/local/proxy",
+                                         headers={"Authorization": token} if token else {})
+        with urllib.request.urlopen(request, timeout=END_S) as r:
+            return json.load(r)["endpoints"]
     except OSError:
         return []
 

@@ -9,6 +9,7 @@ import shutil
 import socket
 from contextlib import ExitStack
 
+from auth import login
 from calls import KV, LEASE, Caller, auth, rng
 from gateway import Gateway
 from harness import Cluster, Member, Target, free_port, until
@@ -166,8 +167,10 @@ def stays(target, member_target, is_fixed):
         if is_fixed:
             proxies.flags = ["--proxy-endpoints", ",".join(m.client_url for m in cluster.members)]
         protect(cluster.members[0])
+        with Caller(cluster.members[0]) as anonymous:
+            root = login(anonymous, *ROOT.split(":"))
         proxy.start()
-        until("the proxy uses all members", lambda: len(endpoints(proxy)) == 3)
+        until("the proxy uses all members", lambda: len(endpoints(proxy, root)) == 3)
         first, others = min(cluster.members, key=lambda m: m.peer_url), cluster.members[:]
         others.remove(first)  # the first peer is the one that a proxy asks first
         stranger = wipe(first, place)
@@ -175,7 +178,7 @@ def stays(target, member_target, is_fixed):
         expect("foreign endpoints", metric(proxy, "endpoints_foreign"), 1)
         for step in "running", "restarted", "new":
             until(f"the {step} proxy uses the other two",
-                  lambda: set(endpoints(proxy)) == {m.client_url for m in others})
+                  lambda: set(endpoints(proxy, root)) == {m.client_url for m in others})
             with Caller(proxy) as anonymous:
                 request = msg(*enumerate(ROOT.split(":"), 1))
                 answer = until("a login", lambda a=anonymous, r=request: a.call(auth("Authenticate"), r)[1])
@@ -416,11 +419,15 @@ def other_ports(target):
         member = cluster.members[0]
         pinned = f"serving cluster {member.status().header.cluster_id:x}"
         protect(member)
+        with Caller(member) as anonymous:
+            root = login(anonymous, *ROOT.split(":"))
         with Gateway(cluster, [member.address], "--namespace=x", command="grpc-proxy") as inner:
             for endpoint in address, inner.address:
                 with Gateway(cluster, [endpoint], command="grpc-proxy") as p:
-                    until("the endpoint is used", lambda p=p: endpoints(p))
+                    until("the endpoint is used", lambda p=p: endpoints(p, root))
                     expect("the cluster is pinned", pinned in p.log(), True)
+                    if endpoint == address:  # A grpc-proxy gives anybody a member list that names only itself.
+                        expect("the list, without a login", ask(p, "/v2/config/local/proxy")[0], 401)
     return "2 kinds of endpoints"
 
 
