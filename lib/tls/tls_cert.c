@@ -15,7 +15,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { RSA_BITS_MAX = 8192, RSA_EXPONENT_BITS_MAX = 31, OID_CHARS_MAX = 80 };
+enum { RSA_EXPONENT_BITS_MAX = 31, OID_CHARS_MAX = 80 };
 
 static char *oid_text(const ASN1_OBJECT *oid, char text[OID_CHARS_MAX])
 {
@@ -65,10 +65,7 @@ static const char *key_encoding_defect(X509 *cert)
     X509_PUBKEY_get0_param(&algorithm, &point, &len, &identifier, X509_get_X509_PUBKEY(cert));
     X509_ALGOR_get0(NULL, &type, &parameter, identifier);
     if (OBJ_obj2nid(algorithm) == NID_rsaEncryption)
-        return type != V_ASN1_NULL ? "has an RSA key without the NULL parameter"
-               : EVP_PKEY_get_bits(X509_get0_pubkey(cert)) > RSA_BITS_MAX
-                   ? "has an RSA key of more than 8192 bits"
-                   : NULL;
+        return type != V_ASN1_NULL ? "has an RSA key without the NULL parameter" : NULL;
     if (OBJ_obj2nid(algorithm) != NID_X9_62_id_ecPublicKey)
         return NULL;
     curve = type == V_ASN1_OBJECT ? OBJ_obj2nid(parameter) : NID_undef;
@@ -79,14 +76,49 @@ static const char *key_encoding_defect(X509 *cert)
                                                                 : "has a key in compressed form";
 }
 
+static int compare_oids(const ASN1_OBJECT *const *a, const ASN1_OBJECT *const *b)
+{
+    return OBJ_cmp(*a, *b);
+}
+
+/* Frees the list, which borrows its OIDs. It is sorted because a stranger can send over 10,000. */
+static const ASN1_OBJECT *take_duplicate(STACK_OF(ASN1_OBJECT) * oids)
+{
+    const ASN1_OBJECT *duplicate = NULL;
+
+    sk_ASN1_OBJECT_sort(oids);
+    for (int i = 1; duplicate == NULL && i < sk_ASN1_OBJECT_num(oids); i++)
+        if (OBJ_cmp(sk_ASN1_OBJECT_value(oids, i - 1), sk_ASN1_OBJECT_value(oids, i)) == 0)
+            duplicate = sk_ASN1_OBJECT_value(oids, i);
+    sk_ASN1_OBJECT_free(oids);
+    return duplicate;
+}
+
+static void add_oid(STACK_OF(ASN1_OBJECT) * oids, ASN1_OBJECT *oid)
+{
+    if (sk_ASN1_OBJECT_push(oids, oid) <= 0)
+        PANIC("OpenSSL is out of memory");
+}
+
 static bool has_unique_policies(const CERTIFICATEPOLICIES *policies)
 {
+    STACK_OF(ASN1_OBJECT) *oids = sk_ASN1_OBJECT_new(compare_oids);
+
     for (int i = 0; i < sk_POLICYINFO_num(policies); i++)
-        for (int k = 0; k < i; k++)
-            if (OBJ_cmp(sk_POLICYINFO_value(policies, i)->policyid,
-                        sk_POLICYINFO_value(policies, k)->policyid) == 0)
-                return false;
-    return true;
+        add_oid(oids, sk_POLICYINFO_value(policies, i)->policyid);
+    return take_duplicate(oids) == NULL;
+}
+
+static char *repeated_extension(X509 *cert)
+{
+    STACK_OF(ASN1_OBJECT) *oids = sk_ASN1_OBJECT_new(compare_oids);
+    const ASN1_OBJECT *oid;
+    char name[OID_CHARS_MAX];
+
+    for (int i = 0; i < X509_get_ext_count(cert); i++)
+        add_oid(oids, X509_EXTENSION_get_object(X509_get_ext(cert, i)));
+    oid = take_duplicate(oids);
+    return oid != NULL ? xasprintf("has the extension %s twice", oid_text(oid, name)) : NULL;
 }
 
 static bool has_full_names(const CRL_DIST_POINTS *points)
@@ -162,8 +194,6 @@ static char *extension_defect(X509 *cert, int index)
     int nid = OBJ_obj2nid(oid);
     char name[OID_CHARS_MAX];
 
-    if (X509_get_ext_by_OBJ(cert, oid, index) >= 0)
-        return xasprintf("has the extension %s twice", oid_text(oid, name));
     if (support_of(nid) == NOT_CRITICAL && X509_EXTENSION_get_critical(extension))
         return xasprintf("must not mark %s as critical", oid_text(oid, name));
     if (support_of(nid) != UNKNOWN && !is_well_formed(extension, nid))
@@ -176,7 +206,7 @@ char *tls_cert_malformed(X509 *cert)
     const char *defect = key_encoding_defect(cert);
     long version = X509_get_version(cert);
     const X509_ALGOR *outer;
-    char *why = NULL;
+    char *why;
 
     X509_get0_signature(NULL, &outer, cert);
     if (defect != NULL)
@@ -190,6 +220,7 @@ char *tls_cert_malformed(X509 *cert)
         return xstrdup("names two different signature algorithms");
     if (!is_valid_name(X509_get_subject_name(cert)) || !is_valid_name(X509_get_issuer_name(cert)))
         return xstrdup("has a subject or issuer with characters that its string type forbids");
+    why = repeated_extension(cert);
     for (int i = 0; why == NULL && i < X509_get_ext_count(cert); i++)
         why = extension_defect(cert, i);
     return why;

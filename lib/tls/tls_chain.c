@@ -20,16 +20,24 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { SIGNATURE_CHECKS_MAX = 100 /* as in Go */, KEY_CERT_SIGN_BIT = 5, KEY_USAGE_BITS = 9 };
+enum {
+    SIGNATURE_CHECKS_MAX = 100, /* as in Go */
+    SENT_RSA_BITS_MAX = 8192,   /* as in Go, which has no limit for a trusted certificate */
+    PAIRING_WORK_MAX = 1 << 24, /* about 4 KiB of names against 4 KiB of constraints */
+    PAIRING_BASE_BYTES = 64,    /* so that decoding a long list counts even against an empty one */
+    KEY_CERT_SIGN_BIT = 5,
+    KEY_USAGE_BITS = 9,
+};
 
 struct search {
     X509_STORE_CTX *store;
     enum tls_role presenter;
     int security_level;
     X509 *leaf;
-    STACK_OF(X509) * sent;  /* the leaf, then the other certificates that came with it */
+    STACK_OF(X509) * sent;  /* the leaf and the certificates that came with it, by issuer */
     STACK_OF(X509) * chain; /* so far: the lowest first, the trusted one last */
     unsigned int signature_checks;
+    uint64_t pairing_work;
     const char *hint; /* why a trusted certificate that looks like an issuer is none */
     int code;         /* of the first refusal */
     char *why;
@@ -117,13 +125,35 @@ static char *signer_defect(X509 *ca, bool is_trusted, int cas_below)
     return is_too_high ? xstrdup("has too many CAs below it (basicConstraints: pathlen)") : NULL;
 }
 
-static char *name_defect(const struct search *s, int ca_index)
+static uint64_t extension_bytes(X509 *cert, int nid)
 {
-    for (int i = 0; i < ca_index; i++) {
-        CLEANUP(freep)
-        char *name =
-            tls_forbidden_name(sk_X509_value(s->chain, i), sk_X509_value(s->chain, ca_index));
+    int index = X509_get_ext_by_NID(cert, nid, -1);
 
+    if (index < 0)
+        return 0;
+    return (uint64_t)ASN1_STRING_length(X509_EXTENSION_get_data(X509_get_ext(cert, index)));
+}
+
+/* Name constraints and policies compare each entry of one list with each of another. All chains of a
+ * search share one budget for that. */
+static bool may_pair(struct search *s, uint64_t a_bytes, uint64_t b_bytes)
+{
+    s->pairing_work += (a_bytes + PAIRING_BASE_BYTES) * (b_bytes + PAIRING_BASE_BYTES);
+    return s->pairing_work <= PAIRING_WORK_MAX;
+}
+
+static char *name_defect(struct search *s, int ca_index)
+{
+    X509 *ca = sk_X509_value(s->chain, ca_index);
+    uint64_t constraint_bytes = extension_bytes(ca, NID_name_constraints);
+
+    for (int i = 0; constraint_bytes > 0 && i < ca_index; i++) {
+        X509 *cert = sk_X509_value(s->chain, i);
+        CLEANUP(freep) char *name = NULL;
+
+        if (!may_pair(s, constraint_bytes, extension_bytes(cert, NID_subject_alt_name)))
+            return xstrdup("has too many constraints for so many names (nameConstraints)");
+        name = tls_forbidden_name(cert, ca);
         if (name != NULL)
             return xasprintf("does not permit the name %.100s (nameConstraints)", name);
     }
@@ -131,11 +161,12 @@ static char *name_defect(const struct search *s, int ca_index)
 }
 
 /* No policy is asked for, so only a certificate that demands or maps one can break a chain. */
-static char *policy_defect(const struct search *s)
+static char *policy_defect(struct search *s)
 {
     STACK_OF(ASN1_OBJECT) * any;
     X509_POLICY_TREE *tree = NULL;
     bool applies = false;
+    uint64_t bytes = 0;
     int is_explicit, r;
 
     for (int i = 0; i < sk_X509_num(s->chain) - 1; i++)
@@ -145,6 +176,11 @@ static char *policy_defect(const struct search *s)
             X509_get_ext_by_NID(sk_X509_value(s->chain, i), NID_policy_mappings, -1) >= 0;
     if (!applies)
         return NULL;
+    for (int i = 0; i < sk_X509_num(s->chain); i++)
+        bytes += extension_bytes(sk_X509_value(s->chain, i), NID_certificate_policies) +
+                 extension_bytes(sk_X509_value(s->chain, i), NID_policy_mappings);
+    if (!may_pair(s, bytes, bytes))
+        return xstrdup("has too many policies in its chain (certificatePolicies)");
     any = sk_ASN1_OBJECT_new_null();
     sk_ASN1_OBJECT_push(any, OBJ_nid2obj(NID_any_policy));
     r = X509_policy_check(&tree, &is_explicit, s->chain, any, 0);
@@ -153,13 +189,14 @@ static char *policy_defect(const struct search *s)
     return r > 0 ? NULL : xstrdup("has no policy that its chain allows (certificatePolicies)");
 }
 
-/* The leaf's own rules have been applied. Time comes last, as the one defect that may pass. */
+/* The leaf's own rules have been applied. The CAs are checked from the top, so no work is spent on one
+ * whose issuer may not sign. Time comes last, as the one defect that may pass. */
 static bool is_valid_chain(struct search *s)
 {
     int top = sk_X509_num(s->chain) - 1;
 
     assert(sk_X509_value(s->chain, 0) == s->leaf);
-    for (int i = 1; i <= top; i++) {
+    for (int i = top; i >= 1; i--) {
         X509 *child = sk_X509_value(s->chain, i - 1), *ca = sk_X509_value(s->chain, i);
 
         if (!check(s, ca, tls_cert_unusable(ca, s->security_level)) ||
@@ -261,13 +298,9 @@ static bool is_trusted(const struct search *s, X509 *cert)
     return false;
 }
 
-static bool is_first_of_its_issuer(const struct search *s, int index)
+static int compare_issuers(const X509 *const *a, const X509 *const *b)
 {
-    for (int i = 0; i < index; i++)
-        if (X509_NAME_cmp(X509_get_issuer_name(sk_X509_value(s->sent, i)),
-                          X509_get_issuer_name(sk_X509_value(s->sent, index))) == 0)
-            return false;
-    return true;
+    return X509_issuer_name_cmp(*a, *b);
 }
 
 /* Every trusted certificate is an anchor, whoever has signed it. */
@@ -275,12 +308,14 @@ static bool find_chain(struct search *s)
 {
     if (is_trusted(s, s->leaf))
         return descend(s, s->leaf);
+    sk_X509_sort(s->sent);
     for (int i = 0; i < sk_X509_num(s->sent); i++) {
-        const X509_NAME *issuer = X509_get_issuer_name(sk_X509_value(s->sent, i));
-        CLEANUP(certs_freep)
-        STACK_OF(X509) *anchors =
-            is_first_of_its_issuer(s, i) ? X509_STORE_CTX_get1_certs(s->store, issuer) : NULL;
+        X509 *cert = sk_X509_value(s->sent, i);
+        CLEANUP(certs_freep) STACK_OF(X509) *anchors = NULL;
 
+        if (i > 0 && X509_issuer_name_cmp(sk_X509_value(s->sent, i - 1), cert) == 0)
+            continue;
+        anchors = X509_STORE_CTX_get1_certs(s->store, X509_get_issuer_name(cert));
         for (int k = 0; k < sk_X509_num(anchors); k++)
             if (descend(s, sk_X509_value(anchors, k)))
                 return true;
@@ -291,20 +326,30 @@ static bool find_chain(struct search *s)
                   xasprintf("is signed by an authority that is not trusted here%s", s->hint));
 }
 
+static bool add_sent(struct search *s, X509 *cert)
+{
+    const EVP_PKEY *key = X509_get0_pubkey(cert);
+
+    if (key != NULL && EVP_PKEY_get_base_id(key) == EVP_PKEY_RSA &&
+        EVP_PKEY_get_bits(key) > SENT_RSA_BITS_MAX)
+        return check(s, cert, xasprintf("has an RSA key of more than %d bits", SENT_RSA_BITS_MAX));
+    if (sk_X509_push(s->sent, cert) <= 0)
+        PANIC("OpenSSL is out of memory");
+    return true;
+}
+
 /* A malformed certificate is refused even if no chain needs it. */
 static bool collect(struct search *s)
 {
     STACK_OF(X509) *others = X509_STORE_CTX_get0_untrusted(s->store);
 
-    sk_X509_push(s->sent, s->leaf);
     for (int i = 0; i < sk_X509_num(others); i++) {
         X509 *cert = sk_X509_value(others, i);
 
         if (cert == s->leaf)
             continue;
-        if (!check(s, cert, tls_cert_malformed(cert)))
+        if (!check(s, cert, tls_cert_malformed(cert)) || !add_sent(s, cert))
             return false;
-        sk_X509_push(s->sent, cert);
     }
     return true;
 }
@@ -316,7 +361,7 @@ int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_
         .presenter = presenter,
         .security_level = X509_VERIFY_PARAM_get_auth_level(X509_STORE_CTX_get0_param(store)),
         .leaf = X509_STORE_CTX_get0_cert(store),
-        .sent = sk_X509_new_null(),
+        .sent = sk_X509_new(compare_issuers),
         .chain = sk_X509_new_null(),
         .hint = "",
     };
@@ -324,7 +369,7 @@ int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_
 
     ERR_set_mark();
     is_valid = check(&s, s.leaf, tls_cert_unusable(s.leaf, s.security_level)) &&
-               allows_role(&s, s.leaf) && collect(&s) && find_chain(&s);
+               allows_role(&s, s.leaf) && add_sent(&s, s.leaf) && collect(&s) && find_chain(&s);
     ERR_pop_to_mark();
     sk_X509_free(s.sent);
     sk_X509_free(s.chain);

@@ -3,6 +3,7 @@
 import functools
 import hashlib
 import ipaddress
+import math
 import random
 import ssl
 import time
@@ -15,7 +16,7 @@ DAY_S = 86400
 
 def der(tag, *parts):
     body = b"".join(parts)
-    size = len(body).to_bytes(2, "big").lstrip(b"\0")
+    size = len(body).to_bytes(4, "big").lstrip(b"\0")
     return bytes([tag]) + (bytes([len(body)]) if len(body) < 128 else bytes([0x80 | len(size)]) + size) + body
 
 
@@ -57,8 +58,30 @@ def general_name(text):
     return der({"EMAIL": 0x81, "DNS": 0x82, "URI": 0x86}[kind], value.encode())
 
 
+@rsa.RSAPrivateKey.register
+class HugeKey:
+    """RSA with about 10,240 bits. It has ten primes, because finding two takes minutes. It signs only with SHA-256."""
+
+    def __init__(self):
+        halves = [key_of("rsa2048", number).private_numbers() for number in range(5)]
+        self.primes = [prime for half in halves for prime in (half.p, half.q)]
+        self.modulus = math.prod(self.primes)
+
+    def public_key(self):
+        return rsa.RSAPublicNumbers(65537, self.modulus).public_key()
+
+    def sign(self, data, *_):
+        size = (self.modulus.bit_length() + 7) // 8
+        digest = seq(seq(oid("2.16.840.1.101.3.4.2.1"), NULL), der(4, hashlib.sha256(data).digest()))
+        padded = int.from_bytes(b"\1" + (b"\0" + digest).rjust(size - 2, b"\xff"), "big")
+        parts = (pow(padded, pow(65537, -1, p - 1), p) * (self.modulus // p) * pow(self.modulus // p, -1, p) for p in self.primes)
+        return (sum(parts) % self.modulus).to_bytes(size, "big")
+
+
 @functools.cache
 def key_of(kind, _number=0):
+    if kind == "huge":
+        return HugeKey()
     if kind.startswith("rsa"):
         return rsa.generate_private_key(65537, int(kind[3:]))
     if kind.startswith("ed"):

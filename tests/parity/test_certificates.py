@@ -10,6 +10,7 @@ import http.server
 import os
 import pathlib
 import re
+import resource
 import signal
 import socket
 import ssl
@@ -226,6 +227,57 @@ def test_known_cases_and_their_reasons():
                 expect(f"the status of --check-config for {case}", status, int(is_certain))
             elif not case.has({"no-names"}):
                 expect(f"--check-config of {case}", (status, text), (0, ""))
+
+
+@options(cases=["policies", "extensions"])
+def test_long_lists_are_not_compared_in_pairs(kind):
+    """A list of 16 times the length takes up to 16 times the CPU time, and comparing all pairs would take up to 256 times."""
+    def cpu_s_for(numbers, reason=""):
+        case, names = Case("long"), [f"1.2.{number}" for number in numbers]
+        if kind == "policies":
+            chains.policies(*names)(case.leaf)
+        else:
+            case.leaf.extra = [(name, (False, b"")) for name in names]
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        status, text = check_config(directory, Files(directory, case).flags("peer-"))
+        expect(f"the verdict on {len(names)} {kind}: {text}", (status, reason in text), (int(reason != ""), True))
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+    with tempfile.TemporaryDirectory() as directory:
+        cpu_s_for([*range(1000), 500], "malformed" if kind == "policies" else "twice")
+        growth = cpu_s_for(range(40000)) / cpu_s_for(range(2500))
+        expect(f"the work grows like the list, not {growth:.0f} times", growth < 48)
+        return f"{growth:.0f} times"
+
+
+def test_limits_of_a_chain():
+    def constrained(label, count, oddities):
+        case, hosts = make(label, oddities, depth=2), [f"DNS:n{number}.example.test" for number in range(count)]
+        chains.alt_names(chains.HERE, *hosts)(case.leaf)
+        chains.constraints(hosts)(case.line[1])
+        return case
+
+    def with_policies(label, count):
+        case = make(label, {1: "require-policy-0 any-policy"})
+        chains.policies(*(f"1.2.{number}" for number in range(count)))(case.leaf)
+        return case
+
+    def with_huge_key(label, level):
+        case = Case(label, 1)
+        case.line[level].kind = "huge"
+        return case
+    rows = [(constrained("names", 150, {}), None),
+            (constrained("more-names", 1500, {}), "too many constraints"),
+            (constrained("no-ca", 1500, {2: "not-a-ca"}), '2" may not sign certificates'),
+            (with_policies("policies", 300), None),
+            (with_policies("more-policies", 3000), "too many policies"),
+            (with_huge_key("huge-root", 2), None),
+            (with_huge_key("huge-sent", 1), "more than 8192 bits")]
+    with server_trusting(None, [case for case, _ in rows]) as member:
+        for case, reason in rows:
+            expect(f"{case} is admitted", admits(member.client_port, Files(member.dir, case)), reason is None)
+            if reason is not None:
+                status, text = check_config(member.dir, Files(member.dir, case).flags("peer-"))
+                expect(f"--check-config of {case}: {text}", (status, reason in text), (1, True))
 
 
 @options(cases=["127.0.0.1", "localhost"])
