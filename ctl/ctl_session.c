@@ -79,6 +79,9 @@ static void *ask(struct ctl_session *s, const struct etcd_method *method, const 
     if (error.code == GRPC_DEADLINE_EXCEEDED && s->deadline_ns != 0 &&
         time_left_ns(s, 0) < UINT64_C(10000000)) /* Timers count in milliseconds. */
         time_out(s, error.message);
+    if (s->deadline_ns != 0 && s->lease != 0 &&
+        (s->lost || error.code == GRPC_DEADLINE_EXCEEDED || error.code == GRPC_UNAVAILABLE))
+        time_out(s, error.message); /* The cluster has gone away during the wait. */
     ctl_die(CTL_EXIT_ERROR, "%s", error.message);
 }
 
@@ -305,6 +308,8 @@ int ctl_session_enter(struct ctl_session *s, const char *name, const char *value
     *ret = (struct ctl_place){.key = xasprintf("%s%" PRIx64, prefix, (uint64_t)s->lease)};
     if (!place_take(s, prefix, value, ret))
         r = wait_older(s, prefix, ret, &ret->header_revision);
+    if (r == -ESTALE && s->deadline_ns != 0)
+        time_out(s, "session expired");
     if (r != 0)
         ctl_session_leave(s, ret);
     return r;

@@ -10,7 +10,7 @@ import time
 
 from commands import command_line, ctl, must, refused
 
-from lib import Cluster, expect, pb, throughout, until
+from lib import Cluster, expect, options, pb, throughout, until
 
 # The leader notes SIGTERM and goes on, and its child ignores it: only SIGKILL for the group ends both.
 STUBBORN = "(trap '' TERM; exec sleep 300) & trap 'echo TERM' TERM; echo $$ $!; while :; do wait; done"
@@ -74,6 +74,20 @@ def test_wait_timeout():
             refused(ctl(member, "lock", "l", *words), 128, "--")
 
 
+def test_wait_timeout_in_an_outage():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        with holder(member, "--ttl=600", script="echo $$; exec sleep 300"), subprocess.Popen(
+                command_line(member, "lock", "--ttl=8", "--wait-timeout=600s", "l", "true"), stderr=subprocess.PIPE) as waiter:
+            try:
+                until("it queues", lambda: len(must(member, "get", "--prefix", "--keys-only", "l/").split()) == 2)
+                member.stop()
+                errors = waiter.communicate(timeout=60)[1]
+                expect(f"the exit status, with {errors}", waiter.returncode, 75)
+            finally:
+                waiter.kill()
+
+
 def test_stops_when_taken_away():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
@@ -92,7 +106,7 @@ def test_stops_when_taken_away():
                 client.call("KV/Compact", pb.CompactionRequest(revision=client.put("k", "v").header.revision))
             process.send_signal(signal.SIGCONT)
             expect_stopped(process, pids, "was deleted")
-        with holder(member, "--ttl=2") as (process, pids):
+        with holder(member, "--ttl=9") as (process, pids):
             must(member, "lease", "revoke", *leases(member))
             expect("the default reports the loss", "session expired" in process.stderr.readline())
             throughout("the default leaves the command running", lambda: all(map(is_alive, pids)), 1)
@@ -101,19 +115,24 @@ def test_stops_when_taken_away():
 def test_stops_before_the_next_holder():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
-        with holder(member, "--stop-on-loss", "--ttl=6") as (process, pids):
-            throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 6)
+        with holder(member, "--stop-on-loss", "--ttl=12", "--stop-grace=1s") as (process, pids):
+            throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 12)
             member.freeze()
             expect_stopped(process, pids, "not renewed in time")
             member.thaw()
-        for number in (signal.SIGSTOP, signal.SIGKILL):
-            with holder(member, "--stop-on-loss", "--ttl=3") as (process, pids):
-                process.send_signal(number)
-                states = must(member, "lock", "l", "--", "sh", "-c", f"ps -o stat= -p {pids[0]},{pids[1]}; true")
-                expect("what the next holder finds running", [s for s in states.split() if s[0] != "Z"], [])
-                if number == signal.SIGSTOP:
-                    process.send_signal(signal.SIGCONT)
-                    expect_stopped(process, pids, "not renewed in time")
+
+
+@options(cases=["SIGSTOP", "SIGKILL"])
+def test_stops_without_conclavectl(name):
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        with holder(member, "--stop-on-loss", "--ttl=15") as (process, pids):
+            process.send_signal(signal.Signals[name])
+            states = must(member, "lock", "l", "--", "sh", "-c", f"ps -o stat= -p {pids[0]},{pids[1]}; true")
+            expect("what the next holder finds running", [s for s in states.split() if s[0] != "Z"], [])
+            if name == "SIGSTOP":
+                process.send_signal(signal.SIGCONT)
+                expect_stopped(process, pids, "not renewed in time")
 
 
 def test_signals_status_and_terminal():
