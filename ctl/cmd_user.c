@@ -8,8 +8,8 @@
 #include "lib/cli/password.h"
 #include "lib/util/xmalloc.h"
 
-/* Asks twice on the terminal, or takes one line of standard input. */
-static char *ask_password(const char *name, bool interactive)
+/* Asks twice on the terminal, or takes one line of standard input. `if_empty` ends a warning. */
+static char *ask_password(const char *name, bool interactive, const char *if_empty)
 {
     CLEANUP(freep) char *first_prompt = xasprintf("Password of %s: ", name);
     CLEANUP(freep)
@@ -19,7 +19,7 @@ static char *ask_password(const char *name, bool interactive)
     if (!interactive) {
         first = ctl_read_password(NULL);
         if (first == NULL || *first == '\0') /* Scripts for etcdctl rely on its being accepted. */
-            fputs("Warning: the password is empty\n", stderr);
+            fprintf(stderr, "Warning: the password is empty%s\n", if_empty);
         return first != NULL ? first : xstrdup("");
     }
     first = ctl_read_password(first_prompt);
@@ -60,7 +60,7 @@ static int run_add(struct ctl *c, struct ctl_args *a)
         colon = strchr(a->argv[0], ':');
         if (colon == NULL) {
             ctl_connect(c);
-            request.password = ask_password(a->argv[0], ctl_args_bool(a, "interactive"));
+            request.password = ask_password(a->argv[0], ctl_args_bool(a, "interactive"), "");
         } else {
             request.name = xstrndup(a->argv[0], (size_t)(colon - a->argv[0]));
             request.password = ctl_string(colon + 1);
@@ -172,7 +172,8 @@ static int run_passwd(struct ctl *c, struct ctl_args *a)
     const char *name = ctl_only_arg(a, "user passwd command requires user name as its argument");
 
     request.name = ctl_string(name);
-    request.password = ask_password(name, ctl_args_bool(a, "interactive"));
+    request.password = ask_password(name, ctl_args_bool(a, "interactive"),
+                                    ", so no password will log in as this user");
     check_password(request.password);
     print_done(c, ctl_ask(c, &etcd_method_user_passwd, &request), "Password updated");
     return CTL_EXIT_SUCCESS;

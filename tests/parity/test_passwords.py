@@ -56,6 +56,8 @@ def test_v3():
         expect("the last password still logs in", logs_in(member, "u", passwords[-1]))
         refused(ctl(member, *root, "get", "k", input=b"root word\0more\n"), 1, "NUL")
         refused(ctl(member, *root, "user", "add", "e", "--interactive=false", input=b"root word\n\n"), 0, "is empty")
+        refused(ctl(member, "--user=root:root word", "user", "passwd", "e", "--interactive=false", input=b"\n"), 0,
+                "is empty, so no password will log in")
 
         must(member, *root, "put", "k", input=b"root word\nthe value")
         expect("the value after the password", must(member, *root, "get", "k", input=b"root word\n"),
