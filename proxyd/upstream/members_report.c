@@ -78,9 +78,23 @@ static void put_for_operator(struct buf *out, bool is_peer, const char *url, con
     buf_appendf(out, "; %s%s: %s", is_peer ? "peer " : "", url, cause);
 }
 
+/* A TLS error quotes the names in the member's certificate, and the host that was dialed. free() */
+static char *without_names(const char *cause)
+{
+    const char *common_name = strstr(cause, " (common name ");
+
+    if (strstr(cause, "certificate is valid for ") != NULL ||
+        strstr(cause, "certificate has no host or address") != NULL)
+        return xstrdup("certificate is not valid for the host in its URL");
+    if (strstr(cause, "the CA certificate \"") != NULL)
+        return xstrdup("certificate verify failed: a CA of its chain is refused");
+    return common_name != NULL ? xstrndup(cause, (size_t)(common_name - cause)) : xstrdup(cause);
+}
+
 static void put_for_client(struct buf *out, bool is_peer, const char *url, const char *cause)
 {
-    CLEANUP(freep) char *text = xasprintf("; %s: %s", is_peer ? "peer" : "member", cause);
+    CLEANUP(freep) char *public = without_names(cause);
+    CLEANUP(freep) char *text = xasprintf("; %s: %s", is_peer ? "peer" : "member", public);
     size_t len = strlen(text);
 
     if (out->len + len <= CLIENT_TEXT_BYTES_MAX && memmem(out->data, out->len, text, len) == NULL)
@@ -100,16 +114,13 @@ const char *members_unavailable_text(struct members *m)
 
 bool members_are_refused(const struct members *m)
 {
-    bool any = m->poll != NULL && peer_poll_is_refused(m->poll);
-
     if (m->outage_ticks < OUTAGE_TICKS)
         return false;
     FOR_EACH_ENDPOINT(e, m) {
-        if (endpoint_is_usable(e))
+        if (!is_foreign(m, e) && (e->is_up || !pool_has_tls_error(e->pool)))
             return false;
-        any |= is_foreign(m, e) || (!e->is_up && pool_has_tls_error(e->pool));
     }
-    return any;
+    return members_endpoint_count(m) > 0 || (m->poll != NULL && peer_poll_is_refused(m->poll));
 }
 
 static void set_status(struct members *m, char *status)

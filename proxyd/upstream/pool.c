@@ -89,6 +89,7 @@ static void lose(struct pool *pool, const char *why, bool is_loop)
 {
     struct connection *control = TAKE(pool->control);
 
+    pool->has_tls_error = *http_client_tls_error(control->client) != '\0';
     drain(control);
     http_client_close(control->client);
     for (size_t i = 0; i < TRAFFIC_COUNT; i++)
@@ -172,7 +173,6 @@ static void on_disconnected(void *user, struct http_client *client, int error)
     struct connection *c = user;
     CLEANUP(freep) char *why = dial_error(client, error, c->pool->args.url, false);
 
-    c->pool->has_tls_error = *http_client_tls_error(client) != '\0';
     fail(c, why);
     connection_free(c);
 }

@@ -2,13 +2,16 @@
 
 import json
 import os
+import pathlib
 import shutil
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 
+import chains
 from commands import command_line, ctl, must, refused
 
-from lib import Cluster, error_of, expect, until
+from lib import Cluster, error_of, expect, pb, throughout, until
 from lib.cluster import Member
 
 
@@ -96,3 +99,43 @@ def test_untrusted_certificate():
                 expect_cause(proxy, "certificate", member)
         finally:
             cluster.tls = certificates
+
+
+def certify(cluster, label, name):
+    """Gives the member a certificate for `name`, and returns the file of its CA."""
+    case, member = chains.Case(label), cluster.members[0]
+    chains.alt_names(name)(case.leaf)
+    for file, text in (("cert", case.chain_pem()), ("key", case.key_pem()), ("ca", case.trusted_pem())):
+        pathlib.Path(cluster.dir, file).write_text(text)
+    member.client_url = member.client_url.replace("http:", "https:")
+    member.flags += [f"--cert-file={cluster.dir}/cert", f"--key-file={cluster.dir}/key"]
+    return f"{cluster.dir}/ca"
+
+
+def test_names_of_a_certificate_stay_hidden():
+    with Cluster(1) as cluster:
+        ca = certify(cluster, "hidden", "DNS:hidden.example.test")
+        cluster.members[0].start()
+        for proxy, cause, logged in ((grpc_proxy(cluster, "trusting", "--cacert", ca), "not valid for the host", "hidden.example"),
+                                     (grpc_proxy(cluster, "distrusting"), "not trusted", "common name hidden")):
+            proxy.start()
+            until("the log has the names", lambda p=proxy, text=logged: text in p.log())
+            text = proxy.http("/v2/keys/a")[1]
+            expect(f"{text} has the cause and no name", (cause in text, "hidden" in text, "127.0.0" in text), (True, False, False))
+
+
+def test_one_refused_endpoint_leaves_an_outage_an_outage():
+    with Cluster(1) as cluster, Cluster(1) as other:
+        member, ca = cluster.members[0], certify(cluster, "good", chains.HERE)
+        certify(other, "other", chains.HERE)
+        other.members[0].start()
+        proxy = Proxy(cluster, "p", "grpc-proxy", "start", "--listen-addr={}", "--cacert", ca,
+                      f"--endpoints={member.client_url},{other.members[0].client_url}")
+        proxy.start()
+        until("the proxy reports the outage", lambda: "no member is available" in proxy.log() and "not trusted" in proxy.log())
+        with proxy.client() as client, ThreadPoolExecutor() as pool:
+            created = pool.submit(lambda: next(client.channel.stream_stream("/etcdserverpb.Watch/Watch")(
+                iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()]), timeout=60)))
+            throughout("a new watch waits", lambda: not created.done(), 2)
+            member.start()
+            expect("the watch is created", pb.WatchResponse.FromString(created.result()).created)
