@@ -74,6 +74,8 @@ static struct bytes page_request(struct range_stream *s)
     pb_put_i64(&s->body, PB_RANGE_REQUEST__REVISION,
                s->revision != 0 ? s->revision : s->request.revision);
     pb_put_bool(&s->body, PB_RANGE_REQUEST__KEYS_ONLY, s->request.keys_only);
+    /* Counting at an old revision walks the whole rest of the range. */
+    pb_put_bool(&s->body, KV_RANGE_FIELD_SKIP_COUNT, s->revision != 0);
     return buf_bytes(&s->body);
 }
 

@@ -32,7 +32,11 @@ struct kv_range_request {
     int32_t sort_order, sort_target; /* enum kv_sort_*; unchecked until kv_check_range */
     bool serializable, keys_only, count_only;
     int64_t min_mod_revision, max_mod_revision, min_create_revision, max_create_revision;
+    bool skips_count; /* the count may be too low; never set by kv_decode_range */
 };
+
+/* A bool that gatewayd may add to a RangeRequest with a limit and a revision: sets skips_count. */
+enum { KV_RANGE_FIELD_SKIP_COUNT = 1000 };
 
 struct kv_put_request {
     struct bytes key, value;

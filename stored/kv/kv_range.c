@@ -221,7 +221,7 @@ static bool walk(struct kv_range *g, size_t max)
 
     for (seek(g, &it); (e = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
         if (kv_bounds_past(&g->bounds, kv_entry_key(e)) ||
-            (g->counted && g->measured == g->answered))
+            (g->counted && g->measured == g->answered) || (g->m.skips_count && g->more))
             return true;
         if (max-- == 0) {
             keep_cursor(g, kv_entry_key(e));
