@@ -103,6 +103,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     switch (m->kind) {
     case PROTO_READ_RANGE:
         r = kv_decode_range(body, &range_request);
+        range_request.skips_count = range_request.limit > 0 && range_request.revision > 0 &&
+                                    pb_find_u64(body, KV_RANGE_FIELD_SKIP_COUNT) != 0;
         if (r == OUT_OK)
             r = kv_check_range(&range_request);
         if (r != OUT_OK)

@@ -178,3 +178,14 @@ def test_chunks_stay_small_where_values_grow():
         chunks = list(chunks_of(client.channel, request))
         expect_equal("all keys", merge(chunks), client.call("KV/Range", request, pb.RangeResponse))
         expect("chunks above gRPC's default limit", [c.ByteSize() for c in chunks if c.ByteSize() > 4 << 20], [])
+
+
+def test_a_later_page_ends_its_walk_at_the_limit():
+    """The count shows how far stored has walked. Field 1000 is what the gateway adds to such a page."""
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        revision = [client.put(f"k{i:02}").header.revision for i in range(30)][-1]
+        client.put("other")
+        request = pb.RangeRequest(key=b"k", range_end=b"l", limit=5, revision=revision).SerializeToString()
+        whole, page = (client.call("KV/Range", request + extra, pb.RangeResponse) for extra in (b"", msg((1000, 1))))
+        expect("the page", (page.kvs, page.more), (whole.kvs, True))
+        expect("the keys that were visited", (whole.count, page.count), (30, 6))
