@@ -3,9 +3,11 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
+#include "lib/etcd/txn_checks.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/base64.h"
@@ -245,8 +247,29 @@ bool etcd_entry_may_change_v3(const struct etcd_entry *e)
     return true;
 }
 
+uint64_t etcd_omitted_txn_checks(const char *version)
+{
+    /* The first patch release with each check: GHSA-rfx7-8w68-q57q and GHSA-x35m-3gp4-4fh5. */
+    static const struct {
+        const char *series;
+        long nested, put_options;
+    } fixes[] = {{"3.4.", 42, 44}, {"3.5.", 28, 30}, {"3.6.", 9, 11}};
+
+    for (size_t i = 0; version != NULL && i < ARRAY_LEN(fixes); i++) {
+        size_t len = strlen(fixes[i].series);
+        long patch;
+
+        if (strncmp(version, fixes[i].series, len) != 0)
+            continue;
+        patch = strtol(version + len, NULL, 10);
+        return (patch < fixes[i].nested ? TXN_CHECK_NESTED : 0U) |
+               (patch < fixes[i].put_options ? TXN_CHECK_PUT_OPTIONS : 0U);
+    }
+    return 0;
+}
+
 int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2,
-                     int64_t lease_ttl_min, struct buf *payload, char **ret_error)
+                     struct etcd_rules rules, struct buf *payload, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     CLEANUP(buf_fini) struct buf identity = BUF_INIT;
@@ -269,10 +292,12 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
     } else if (etcd_entry_is_v2(e->data)) {
         why = v2->is_any ? read_v2(e, v2->now_ns, &p.kind, &body) : NULL;
     } else {
-        why = read_request(e->data, lease_ttl_min, &who, &p.kind, &body);
+        why = read_request(e->data, rules.lease_ttl_min, &who, &p.kind, &body);
     }
     if (why != NULL)
         return refuse(e, why, ret_error);
+    if (p.kind == PROTO_KIND_TXN)
+        p.request_id = rules.omitted_txn_checks;
     proto_carried_encode(&identity, &who);
     p.identity = buf_bytes(&identity);
     p.body = buf_bytes(&body);

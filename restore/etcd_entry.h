@@ -15,10 +15,16 @@ struct etcd_v2_effect {
     uint64_t index; /* after it */
     int64_t now_ns; /* what is left of TTLs is counted from */
 };
-/* Appends the payload. lease_ttl_min: the seconds to which etcd raises a lease's TTL.
- * 0, or -EBADMSG with *ret_error (free()): nobody knows what it would do. */
+/* How the etcd that wrote the log applies an entry. */
+struct etcd_rules {
+    int64_t lease_ttl_min; /* the seconds to which it raises a lease's TTL */
+    uint64_t omitted_txn_checks;
+};
+/* Those of lib/etcd/txn_checks.h that a release such as "3.5.16" lacks; 0 for NULL or another text. */
+uint64_t etcd_omitted_txn_checks(const char *version);
+/* Appends the payload. 0, or -EBADMSG with *ret_error (free()): nobody knows what it would do. */
 int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2,
-                     int64_t lease_ttl_min, struct buf *payload, char **ret_error);
+                     struct etcd_rules rules, struct buf *payload, char **ret_error);
 /* False for membership changes, v2 requests, reads and the like. */
 bool etcd_entry_may_change_v3(const struct etcd_entry *e);
 /* The note that the entry is (lib/etcd/adopt_note.h), or 0. */

@@ -21,6 +21,7 @@
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_entry.h"
 #include "restore/etcd_live_db.h"
+#include "restore/log_tail.h"
 #include "restore/replica.h"
 #include "restore/takeover_internal.h"
 #include "stored/kv/kv.h"
@@ -53,13 +54,15 @@ struct follower {
     unsigned int failures;
     struct takeover t;       /* index, term and tree are those of the replica */
     struct replica *replica; /* NULL: there is none yet */
+    struct log_tail tail;    /* up to t.index */
     struct buf facts;        /* as of each entry from facts_index to t.index */
     uint64_t facts_index;
     uint64_t etcd_index, etcd_bytes; /* of etcd's database */
     uint64_t viewed_ns;
     bool is_compared;
     uint64_t noted_index; /* Notes up to this entry are old, or were taken. */
-    struct omap ready_ns; /* by member ID: a uint64_t, the time of its READY; 0: withdrawn */
+    uint64_t noted_ns;    /* when they were last taken; 0: never */
+    struct omap ready_ns; /* by member ID: a uint64_t, a time before its READY; 0: none */
     bool is_switch_noted;
 };
 
@@ -169,6 +172,7 @@ static int open_log(struct follower *f, uint64_t below)
 
 static void begin_following(struct follower *f)
 {
+    log_tail_clear(&f->tail);
     buf_clear(&f->facts);
     f->facts_index = f->t.index;
     note_facts(f);
@@ -316,8 +320,10 @@ static void take_notes(struct follower *f)
         time = omap_get(&f->ready_ns, sender);
         if (time == NULL)
             omap_add(&f->ready_ns, sender, time = xmalloc(sizeof(*time)));
-        *time = note == ADOPT_NOTE_READY ? loop_clock_ns() : 0;
+        /* A note has no time, and may have waited here for the whole of a conversion. */
+        *time = note == ADOPT_NOTE_READY ? f->noted_ns : 0;
     }
+    f->noted_ns = loop_clock_ns();
 }
 
 /* etcd writes its commit index late, but what its database has is committed too. */
@@ -336,22 +342,29 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
     takeover_read_clock(t);
     while (t->index < committed_index(f) && loop_clock_ns() < deadline_ns) {
         const struct etcd_entry *e = etcd_log_find(&t->log, t->index + 1);
+        struct wal_entry own;
         int r;
 
         assert(e != NULL);
         buf_clear(&payload);
         r = takeover_carry_entry(t, e, &payload);
-        if (r == 0)
-            r = replica_apply(f->replica,
-                              &(struct proto_entry){.index = e->index,
-                                                    .term = e->term,
-                                                    .type = e->type == ETCD_ENTRY_NORMAL
-                                                                ? PROTO_ENTRY_NORMAL
-                                                                : PROTO_ENTRY_CONF,
-                                                    .data = buf_bytes(&payload)},
-                              &f->error);
         if (r != 0)
             return r;
+        own = (struct wal_entry){.index = e->index,
+                                 .term = e->term,
+                                 .type = e->type == ETCD_ENTRY_NORMAL ? PROTO_ENTRY_NORMAL
+                                                                      : PROTO_ENTRY_CONF,
+                                 .data = buf_bytes(&payload)};
+        r = replica_apply(
+            f->replica,
+            &(struct proto_entry){
+                .index = own.index, .term = own.term, .type = own.type, .data = own.data},
+            &f->error);
+        if (r != 0)
+            return r;
+        if (own.type == PROTO_ENTRY_CONF)
+            log_tail_clear(&f->tail);
+        log_tail_add(&f->tail, &own);
         t->index = e->index;
         t->term = e->term;
         note_facts(f);
@@ -479,6 +492,8 @@ static int finish(struct follower *f)
     args = takeover_build_args(t, kv_members(replica_kv(f->replica)));
     args.dir = f->dir;
     args.wal_dir = f->etcd->new_wal_dir;
+    args.applied_count = f->tail.end - f->tail.first;
+    args.applied = args.applied_count > 0 ? f->tail.entries + f->tail.first : NULL;
     replica_close(f->replica);
     e = member_build_log(&args, &t->built, &f->error);
     if (e == 0)

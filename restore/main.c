@@ -29,6 +29,7 @@ enum option_code {
     OPTION_FOLLOW_INTO,
     OPTION_NEW_WAL_DIR,
     OPTION_ELECTION_TIMEOUT,
+    OPTION_ETCD_VERSION,
     OPTION_FORCE_NEW_CLUSTER,
     OPTION_MEMORY_MAP, /* etcd's --initial-memory-map-size: nothing here needs it */
 };
@@ -50,6 +51,7 @@ static const struct option options[] = {
     {"follow-into", required_argument, NULL, OPTION_FOLLOW_INTO},
     {"new-wal-dir", required_argument, NULL, OPTION_NEW_WAL_DIR},
     {"election-timeout", required_argument, NULL, OPTION_ELECTION_TIMEOUT},
+    {"etcd-version", required_argument, NULL, OPTION_ETCD_VERSION},
     {"force-new-cluster", optional_argument, NULL, OPTION_FORCE_NEW_CLUSTER},
     {"initial-memory-map-size", required_argument, NULL, OPTION_MEMORY_MAP},
     {NULL, 0, NULL, 0},
@@ -116,6 +118,9 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return true;
     case OPTION_NEW_WAL_DIR:
         take_over->new_wal_dir = value;
+        return true;
+    case OPTION_ETCD_VERSION:
+        take_over->etcd_version = value;
         return true;
     case OPTION_ELECTION_TIMEOUT:
         return read_number(value, &take_over->election_ms);

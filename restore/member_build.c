@@ -1,5 +1,6 @@
 #include "restore/member_build.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -154,6 +155,7 @@ static int write_log(struct build *b)
     struct wal_hard_state begin = {
         .term = a->hard_state.term, .vote = a->hard_state.vote, .commit = a->index};
     struct wal_batch first = {.snapshot = &marker, .hard_state = &begin};
+    struct wal_snapshot earlier = marker;
     struct wal_batch last = {.hard_state = &a->hard_state};
     struct wal_options options = {.wal_dir = wal_dir, .snap_dir = snap_dir};
     struct wal_error why = {.text = ""};
@@ -161,8 +163,18 @@ static int write_log(struct build *b)
     int e = mkdir(snap_dir, 0700) == 0 ? tree_make_parents(wal_dir, 0700) : -errno;
 
     b->result->has_made_wal_dir = e == 0 && *a->wal_dir != '\0' && access(wal_dir, F_OK) != 0;
+    if (a->applied_count > 1) {
+        assert(a->applied[a->applied_count - 1].index == a->index);
+        earlier.index = a->applied[0].index;
+        earlier.term = a->applied[0].term;
+        first.snapshot = &earlier;
+        first.entries = a->applied + 1;
+        first.entry_count = a->applied_count - 1;
+    }
     if (e == 0)
         e = wal_create(&options, &a->who, &first, &wal, &why);
+    if (e == 0 && first.entry_count > 0)
+        e = wal_append(wal, &(struct wal_batch){.snapshot = &marker}, a->fill_log == NULL);
     if (e == 0 && a->fill_log != NULL) {
         e = a->fill_log(a->user, wal, b->error);
         if (e == 0)

@@ -31,6 +31,10 @@ struct member_build_args {
     uint64_t chain_hash;        /* as in kv_import_args */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,
                    char **ret_error); /* likewise, with `user` */
+    /* Applied entries that end at `index`, with no membership change after the first. The log keeps
+     * them for members that lag. */
+    const struct wal_entry *applied;
+    size_t applied_count;
     /* What the new log has behind `index`; NULL: nothing. 0, or negative with *ret_error. */
     int (*fill_log)(void *user, struct wal *wal, char **ret_error);
     void (*on_step)(void *user); /* after each batch of the import; may be NULL */

@@ -234,8 +234,15 @@ static int execute(struct takeover *t, struct etcd_tree *tree, uint64_t index, c
     int r = 0;
 
     tree->refuses_dir_update = t->is_3_5_or_later;
-    for (uint64_t i = t->snapshot.index + 1; i <= index && r == 0; i++)
-        r = etcd_tree_apply(tree, etcd_log_find(&t->log, i), ret_error);
+    for (uint64_t i = t->snapshot.index + 1; i <= index && r == 0; i++) {
+        const struct etcd_entry *e = etcd_log_find(&t->log, i);
+
+        if (e == NULL) { /* A running etcd has replaced its log with a leader's snapshot. */
+            *ret_error = xasprintf("etcd's log no longer has entry %" PRIu64, i);
+            return -EBADMSG;
+        }
+        r = etcd_tree_apply(tree, e, ret_error);
+    }
     return r;
 }
 
@@ -268,8 +275,11 @@ int takeover_advance_tree(struct takeover *t)
 int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct buf *payload)
 {
     char **ret_error = t->error;
-    /* one and a half election timeouts, as in etcd */
-    int64_t lease_ttl_min = (int64_t)((t->args->election_ms * 3 / 2 + 999) / 1000);
+    struct etcd_rules rules = {
+        /* one and a half election timeouts, as in etcd */
+        .lease_ttl_min = (int64_t)((t->args->election_ms * 3 / 2 + 999) / 1000),
+        .omitted_txn_checks = etcd_omitted_txn_checks(t->args->etcd_version),
+    };
     uint64_t before = t->keys.index;
     int r = etcd_tree_apply(&t->tree, e, ret_error);
     struct etcd_v2_effect v2 = {t->keys.index != before, t->keys.index, t->now_ns};
@@ -280,7 +290,7 @@ int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct 
             "any key by API 3, and stop it");
         r = -EBADMSG;
     }
-    return r == 0 ? etcd_entry_carry(e, &v2, lease_ttl_min, payload, ret_error) : r;
+    return r == 0 ? etcd_entry_carry(e, &v2, rules, payload, ret_error) : r;
 }
 
 /* What the database does not have yet goes into the new log as it is in the old one, committed or not: raft

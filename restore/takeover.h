@@ -10,8 +10,9 @@
 
 struct takeover_args {
     const char *data_dir;
-    const char *wal_dir;  /* NULL or "": in there */
-    uint64_t election_ms; /* etcd's election-timeout */
+    const char *wal_dir;      /* NULL or "": in there */
+    uint64_t election_ms;     /* etcd's election-timeout */
+    const char *etcd_version; /* NULL or "": unknown */
     bool force_new_cluster;
     /* For follow.h: the new member's directory, which exists, and its WAL's ("": in there). */
     const char *follow_into, *new_wal_dir;

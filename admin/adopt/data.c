@@ -250,6 +250,8 @@ static int convert(const struct adoption *a, const char *staging, const char *wa
                           wal_dir,
                           "--election-timeout",
                           a->election_ms,
+                          "--etcd-version",
+                          a->etcd_version,
                           NULL};
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
     const char *warning;

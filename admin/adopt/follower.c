@@ -30,8 +30,8 @@ static int start(struct follower *f, const struct adoption *a)
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         if (dup2(ends[1], STDIN_FILENO) >= 0 && dup2(ends[1], STDOUT_FILENO) >= 0)
             execl(program, program, "--take-over", a->old_data_dir, "--wal-dir", a->old_wal_dir,
-                  "--election-timeout", a->election_ms, "--follow-into", dir, "--new-wal-dir", wal,
-                  NULL);
+                  "--election-timeout", a->election_ms, "--etcd-version", a->etcd_version,
+                  "--follow-into", dir, "--new-wal-dir", wal, NULL);
         dprintf(STDERR_FILENO, "cannot run %s: %s\n", program, strerror(errno));
         _exit(1);
     }

@@ -1,6 +1,7 @@
 #include "admin/adopt/record.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -47,11 +48,13 @@ static bool decode(json_t *json, struct adoption *a)
 {
     int was_running, is_converted;
     json_t *copies, *members;
-    const char *step;
+    const char *step, *version = "";
 
-    if (json_unpack(json, "{s:s, s:b, s:b, s:o, s:o}", "step", &step, "was_running", &was_running,
-                    "is_converted", &is_converted, "copies", &copies, "members", &members) < 0)
+    if (json_unpack(json, "{s:s, s:b, s:b, s:o, s:o, s?s}", "step", &step, "was_running",
+                    &was_running, "is_converted", &is_converted, "copies", &copies, "members",
+                    &members, "etcd_version", &version) < 0)
         return false;
+    snprintf(a->etcd_version, sizeof(a->etcd_version), "%s", version);
     a->was_running = was_running;
     a->is_converted = is_converted;
     a->is_live = json_is_true(json_object_get(json, "is_live"));
@@ -100,6 +103,7 @@ int adoption_save(struct adoption *a, enum adopt_step step)
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)
         r |= json_object_set_new(json, texts[i].name, json_string(*text_at(a, i)));
     r |= json_object_set_new(json, "is_live", json_boolean(a->is_live));
+    r |= json_object_set_new(json, "etcd_version", json_string(a->etcd_version));
     if (a->keeping != NULL)
         json_object_set(json, "keeping", a->keeping);
     text = json_dumps(json, JSON_INDENT(2));

@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <libgen.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -267,10 +268,23 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     return adoption_save(a, ADOPT_COPY) < 0 ? -1 : adopt_data_copy(a);
 }
 
+/* The conversion needs it also if a crash comes after etcd has been killed. */
+static int record_version(struct adoption *a)
+{
+    CLEANUP(freep) char *version = adopt_members_own_version(a);
+
+    if (*version == '\0')
+        return 0;
+    snprintf(a->etcd_version, sizeof(a->etcd_version), "%s", version);
+    return adoption_save(a, ADOPT_COPY);
+}
+
 static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait *wait)
 {
-    int r = a->is_live ? follow_and_switch(a, f, wait) : stop_and_copy(a);
+    int r = a->was_running ? record_version(a) : 0;
 
+    if (r == 0)
+        r = a->is_live ? follow_and_switch(a, f, wait) : stop_and_copy(a);
     if (r == DEFERRED)
         return r;
     if (r < 0)

@@ -2,6 +2,7 @@
 
 #include <stddef.h>
 #include "lib/etcd/kv_check.h"
+#include "lib/etcd/txn_checks.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
 #include "stored/auth/auth_store.h"
@@ -107,7 +108,8 @@ int auth_check_delete(const struct auth_store *a, const struct auth_identity *wh
 }
 
 static int check_ops(const struct auth_store *a, const struct auth_identity *who,
-                     const struct kv_op *ops, size_t count, const struct auth_lease_keys *leases)
+                     const struct kv_op *ops, size_t count, const struct auth_lease_keys *leases,
+                     uint64_t omitted)
 {
     struct kv_range_request range;
     struct kv_put_request put;
@@ -124,7 +126,9 @@ static int check_ops(const struct auth_store *a, const struct auth_identity *who
         case KV_OP_PUT:
             outcome = kv_decode_put(ops[i].request, &put);
             if (outcome == OUT_OK)
-                outcome = auth_check_put(a, who, &put, leases);
+                outcome = omitted & TXN_CHECK_PUT_OPTIONS
+                              ? check_write(a, who, put.key, BYTES_EMPTY)
+                              : auth_check_put(a, who, &put, leases);
             break;
         case KV_OP_DELETE:
             outcome = kv_decode_delete(ops[i].request, &delete_range);
@@ -132,7 +136,8 @@ static int check_ops(const struct auth_store *a, const struct auth_identity *who
                 outcome = auth_check_delete(a, who, &delete_range);
             break;
         case KV_OP_TXN:
-            outcome = auth_check_txn(a, who, ops[i].txn, leases);
+            if (!(omitted & TXN_CHECK_NESTED))
+                outcome = auth_check_txn_content(a, who, ops[i].txn, leases, omitted);
             break;
         case KV_OP_NONE:
             outcome = OUT_PERMISSION_DENIED;
@@ -145,20 +150,27 @@ static int check_ops(const struct auth_store *a, const struct auth_identity *who
 int auth_check_txn(const struct auth_store *a, const struct auth_identity *who,
                    const struct kv_txn_request *m, const struct auth_lease_keys *leases)
 {
-    struct kv_compare compare;
     /* one without any operation still tells the revision */
     int outcome = auth_check(a, who, &(struct auth_op){.type = AUTH_OP_USER});
 
-    if (!a->enabled)
-        return outcome;
+    return outcome == OUT_OK && a->enabled ? auth_check_txn_content(a, who, m, leases, 0) : outcome;
+}
+
+int auth_check_txn_content(const struct auth_store *a, const struct auth_identity *who,
+                           const struct kv_txn_request *m, const struct auth_lease_keys *leases,
+                           uint64_t omitted)
+{
+    struct kv_compare compare;
+    int outcome = OUT_OK;
+
     for (size_t i = 0; i < m->compare_count && outcome == OUT_OK; i++) {
         outcome = kv_decode_compare(m->compares[i], &compare);
         if (outcome == OUT_OK)
             outcome = check_read(a, who, compare.key, compare.range_end);
     }
     if (outcome == OUT_OK)
-        outcome = check_ops(a, who, m->success, m->success_count, leases);
+        outcome = check_ops(a, who, m->success, m->success_count, leases, omitted);
     if (outcome == OUT_OK)
-        outcome = check_ops(a, who, m->failure, m->failure_count, leases);
+        outcome = check_ops(a, who, m->failure, m->failure_count, leases, omitted);
     return outcome;
 }

@@ -61,6 +61,10 @@ int auth_check_delete(const struct auth_store *a, const struct auth_identity *wh
                       const struct kv_delete_request *m);
 int auth_check_txn(const struct auth_store *a, const struct auth_identity *who,
                    const struct kv_txn_request *m, const struct auth_lease_keys *leases);
+/* Without the checks in `omitted` (lib/etcd/txn_checks.h), which is 0 for a client's request. */
+int auth_check_txn_content(const struct auth_store *a, const struct auth_identity *who,
+                           const struct kv_txn_request *m, const struct auth_lease_keys *leases,
+                           uint64_t omitted);
 /* Every key attached to the lease may be read / written. */
 int auth_check_lease(const struct auth_store *a, const struct auth_identity *who, int64_t lease,
                      enum auth_op_type type, const struct auth_lease_keys *leases);

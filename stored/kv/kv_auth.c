@@ -192,7 +192,8 @@ int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint
     return outcome;
 }
 
-static int check_txn(struct kv *kv, const struct auth_identity *who, struct bytes body)
+static int check_txn(struct kv *kv, const struct auth_identity *who, struct bytes body,
+                     uint64_t omitted)
 {
     struct auth_lease_keys keys = lease_keys(kv);
     struct kv_txn_request m;
@@ -200,7 +201,10 @@ static int check_txn(struct kv *kv, const struct auth_identity *who, struct byte
 
     arena_reset(&kv->arena);
     outcome = kv_decode_txn(body, SIZE_MAX, &kv->arena, &m);
-    return outcome != OUT_OK ? outcome : auth_check_txn(&kv->auth, who, &m, &keys);
+    if (outcome != OUT_OK)
+        return outcome;
+    return omitted != 0 ? auth_check_txn_content(&kv->auth, who, &m, &keys, omitted)
+                        : auth_check_txn(&kv->auth, who, &m, &keys);
 }
 
 static int check_put(struct kv *kv, const struct auth_identity *who, struct bytes body)
@@ -282,7 +286,7 @@ static int check_entry_content(struct kv *kv, const struct auth_identity *who,
     case PROTO_KIND_DELETE_RANGE:
         return check_delete(kv, who, payload->body);
     case PROTO_KIND_TXN:
-        return check_txn(kv, who, payload->body);
+        return check_txn(kv, who, payload->body, 0);
     case PROTO_KIND_LEASE_REVOKE:
         return check_lease(kv, who, payload->body, AUTH_OP_WRITE);
     default:
@@ -308,7 +312,7 @@ static int check_read_content(struct kv *kv, const struct auth_identity *who,
     case PROTO_READ_RANGE:
         return check_range(kv, who, body);
     case PROTO_READ_TXN:
-        return check_txn(kv, who, body);
+        return check_txn(kv, who, body, 0);
     case PROTO_READ_LEASE_KEEP_ALIVE:
     case PROTO_READ_LEASE_KEEP_ALIVE_SHARED:
         return check_renewals(kv, who, body);
@@ -372,6 +376,8 @@ int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload)
         who = (struct auth_identity){.name = carried.user, .revision = carried.auth_revision};
     else
         outcome = who_is(kv, payload->identity, &who);
+    if (is_carried && payload->kind == PROTO_KIND_TXN) /* lib/etcd/txn_checks.h */
+        return check_txn(kv, &who, payload->body, payload->request_id);
     if (outcome == OUT_OK)
         outcome = check_kind(kv, &who, need);
     if (outcome == OUT_OK && need == NEED_CONTENT)

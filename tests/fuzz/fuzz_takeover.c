@@ -54,8 +54,8 @@ static int take_entry(struct etcd_tree *tree, const struct etcd_entry *e)
     assert((r == 0) == (why == NULL));
     if (r != 0 || has_password(e->data))
         return r;
-    r = etcd_entry_carry(e, &(struct etcd_v2_effect){true, tree->keys->index, now_ns}, 2, &payload,
-                         &why);
+    r = etcd_entry_carry(e, &(struct etcd_v2_effect){true, tree->keys->index, now_ns},
+                         (struct etcd_rules){.lease_ttl_min = 2}, &payload, &why);
     assert((r == 0) == (why == NULL));
     if (r != 0)
         return r;

@@ -12,12 +12,12 @@ from harness import Failure, until
 class Follower:
     """Keeps a converted copy current from a thread of its own, until `finish` or `kill`."""
 
-    def __init__(self, member, wal_dir="", election_ms=1000):
-        self.member, self.dir = member, os.path.join(member.dir, "adopting")
+    def __init__(self, member, wal_dir="", election_ms=1000, etcd_version="", dir_name="adopting"):
+        self.member, self.dir = member, os.path.join(member.dir, dir_name)
         os.makedirs(self.dir, exist_ok=True)
         program = os.path.join(os.environ["CONCLAVE_PREFIX"], "libexec/conclave/conclave-restore")
         self.argv = [program, "--take-over", member.data_dir, "--wal-dir", wal_dir, "--follow-into", self.dir,
-                     "--election-timeout", str(election_ms)]
+                     "--election-timeout", str(election_ms), "--etcd-version", etcd_version]
         self.remarks = []
         self.start()
 

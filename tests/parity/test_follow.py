@@ -8,8 +8,11 @@ import glob
 import json
 import os
 import re
+import signal
 import sys
 import threading
+import time
+import urllib.request
 
 from lib import TESTS, Cluster, Target, error_of, expect, options, pb, until
 from protobuf_wire import msg
@@ -112,19 +115,47 @@ def test_purged_segments(case):
 
 
 def test_snapshot_from_the_leader():
+    """It arrives while one process follows the log, and while another is in the middle of its conversion."""
     with etcd(3, "--snapshot-count", "500") as cluster:
         cluster.start()
         leader, lagging = cluster.wait_leader(), cluster.followers()[0]
+        with leader.client() as client:
+            put_many(client, 30, "x" * 100000)  # The conversion takes several steps.
+        contents(lagging)
         followers = [Follower(member) for member in cluster.members]
         for follower in followers:
             follower.await_ready()
+        converting = Follower(lagging, dir_name="second")
+        while not os.path.exists(f"{converting.dir}/member/db") and not converting.status:
+            time.sleep(0.001)
+        converting.proc.send_signal(signal.SIGSTOP)
         lagging.crash()
         with leader.client() as client:
             put_many(client, 6000, "value")  # etcd keeps 5,000 entries for a member that lags.
         lagging.start()
         lagging.wait_healthy()
+        converting.proc.send_signal(signal.SIGCONT)
         until("the copy is made again", lambda: followers[cluster.members.index(lagging)].remarks)
+        converting.await_ready()
+        converting.kill()
         switch(cluster, followers)
+
+
+def test_member_that_stopped_earlier_is_sent_entries():
+    with etcd(3) as cluster:
+        cluster.start()
+        leader, lagging = cluster.wait_leader(), cluster.followers()[0]
+        followers = [Follower(member) for member in cluster.members]
+        for follower in followers:
+            follower.await_ready()
+        with leader.client() as client:
+            put_many(client, 70, "x" * 100000)  # more than is kept
+            contents(lagging)
+            lagging.crash()
+            put_many(client, 200, "value")
+            client.put("leased", "value", client.grant(600))
+        switch(cluster, followers)
+        expect("no snapshot", "receiving the keyspace" not in lagging.log())
 
 
 def test_token_of_etcd_makes_its_client_log_in_again():
@@ -137,16 +168,21 @@ def test_token_of_etcd_makes_its_client_log_in_again():
         expect("the refusal", (status, json.loads(text)["message"]), (401, "etcdserver: invalid auth token"))
 
 
+def add_writer(cluster):
+    """The user may write "key", and nothing else."""
+    cluster.enable_auth()
+    with cluster.client() as root:
+        root.call("Auth/UserAdd", msg((1, "writer"), (2, "secret")))
+        root.call("Auth/RoleAdd", msg((1, "writer")))
+        root.call("Auth/UserGrantRole", msg((1, "writer"), (2, "writer")))
+        root.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 1), (2, "key")))))
+
+
 def test_entry_with_another_effect_is_noticed():
-    """Conclave refuses a txn that returns a value which its user may not read. Some etcd releases apply it."""
+    """Some etcd releases apply a txn that returns a value which its user may not read. This one's is not given."""
     with etcd(1) as cluster:
         member = cluster.start().members[0]
-        cluster.enable_auth()
-        with cluster.client() as root:
-            root.call("Auth/UserAdd", msg((1, "writer"), (2, "secret")))
-            root.call("Auth/RoleAdd", msg((1, "writer")))
-            root.call("Auth/UserGrantRole", msg((1, "writer"), (2, "writer")))
-            root.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 1), (2, "key")))))
+        add_writer(cluster)
         follower = Follower(member)
         follower.await_ready()
         with cluster.client(user=("writer", "secret")) as writer:
@@ -156,3 +192,62 @@ def test_entry_with_another_effect_is_noticed():
             until("the difference is noticed", lambda: "but the copy has" in str(follower.remarks))
         switch(cluster, [follower])
         return None if is_applied else "this etcd refuses it too"
+
+
+def test_last_txns_have_the_effect_that_they_had_in_etcd():
+    """etcd is killed before its database has them, so no comparison can show a difference."""
+    def put(key, **more):
+        return pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"value", **more))])
+
+    def state():
+        with cluster.client() as root:
+            found = root.call("KV/Range", pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse)
+            return found.header.revision, [(kv.key, kv.version, kv.mod_revision, kv.lease) for kv in found.kvs]
+
+    with etcd(1, "--backend-batch-interval", "1h") as cluster:
+        member = cluster.start().members[0]
+        with cluster.client() as client:
+            lease = client.grant(600)
+            client.put("leased", "value", lease)
+        add_writer(cluster)
+        follower = Follower(member, etcd_version=json.loads(member.http("/version")[1])["etcdserver"])
+        follower.await_ready()
+        txns = [put(b"key", prev_kv=True), put(b"key", lease=lease),
+                pb.TxnRequest(success=[pb.RequestOp(request_txn=put(b"nested"))]), put(b"forbidden"), put(b"key")]
+        with cluster.client(user=("writer", "secret")) as writer:
+            applied = [error_of(writer.call, "KV/Txn", txn) is None for txn in txns]
+        expect("what all releases do", applied[-2:], [False, True])
+        wanted = state()
+        member.crash()
+        expect("the error of the last step", follower.finish(), None)
+        follower.install()
+        cluster.target = member.target = Target.from_environment()
+        cluster.start()
+        expect("the keys", state(), wanted)
+        expect("the remarks", follower.remarks, [])
+        with cluster.client(user=("writer", "secret")) as writer:
+            expect("new txns are checked in full", all(error_of(writer.call, "KV/Txn", txn) for txn in txns[:-1]))
+        return f"etcd has applied {sum(applied)} of {len(txns)}"
+
+
+def test_note_that_is_read_late_does_not_count():
+    with etcd(1) as cluster, cluster.start().client() as client:
+        member = cluster.members[0]
+        follower = Follower(member)
+        follower.await_ready()
+        sender = int(follower.status["member"], 16)
+        note = msg((100, msg((1, 0x636f000000000001))), (10, msg((2, sender))))  # lib/etcd/adopt_note.h
+        request = urllib.request.Request(
+            f"{member.peer_url}/raft", msg((1, 2), (2, sender), (3, sender), (7, msg((4, note)))),
+            {"X-Etcd-Cluster-ID": follower.status["cluster"], "X-Server-Version": "3.4.0", "X-Min-Cluster-Version": "3.0.0"})
+
+        def is_ready_after(seconds):
+            urllib.request.urlopen(request, timeout=30).close()
+            client.put("key", "value")  # The note is in the WAL before this.
+            time.sleep(seconds)
+            return follower.ask(b"a")["members"][0]["ready"]
+
+        follower.pause()
+        expect("a note that is older than its life of 3 s", is_ready_after(3.1), False)
+        until("a recent note counts", lambda: is_ready_after(0))
+        follower.kill()

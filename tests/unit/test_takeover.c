@@ -13,6 +13,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
+#include "lib/etcd/txn_checks.h"
 #include "restore/etcd_entry.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
@@ -221,7 +222,7 @@ static struct proto_payload carried(uint32_t number, struct bytes request, struc
     pb_put_message(&data, 100, buf_bytes(&header));
     pb_put_message(&data, number, request);
     cr_assert_eq(etcd_entry_carry(&(struct etcd_entry){.index = 1, .data = buf_bytes(&data)},
-                                  &no_effect, 2, room, &why),
+                                  &no_effect, (struct etcd_rules){.lease_ttl_min = 2}, room, &why),
                  0, "%s", why);
     cr_assert_eq(proto_payload_decode(buf_bytes(room), &payload), 0);
     return payload;
@@ -271,7 +272,7 @@ Test(takeover, a_lease_gets_the_minimum_ttl_of_the_election_timeout)
 
     cr_assert_eq(
         etcd_entry_carry(&(struct etcd_entry){.data = BYTES_LIT("\x42\x04\x08\x01\x10\x07")},
-                         &no_effect, 8, &room, &why),
+                         &no_effect, (struct etcd_rules){.lease_ttl_min = 8}, &room, &why),
         0);
     cr_assert_eq(proto_payload_decode(buf_bytes(&room), &p), 0);
     cr_assert_eq(proto_lease_grant_decode(p.body, &grant), 0);
@@ -310,7 +311,8 @@ Test(takeover, what_nobody_knows_is_refused)
         char *why = NULL;
 
         cr_assert_lt(etcd_entry_carry(&(struct etcd_entry){.index = 12, .data = rows[i].data},
-                                      &no_effect, 2, &room, &why),
+                                      &no_effect, (struct etcd_rules){.lease_ttl_min = 2}, &room,
+                                      &why),
                      0, "%s", rows[i].why);
         cr_expect(strstr(why, rows[i].why) != NULL && strstr(why, "entry 12") != NULL, "%s", why);
         free(why);
@@ -561,4 +563,27 @@ Test(takeover, a_crash_is_not_gone_on_from_without_the_new_log)
     cr_expect(is_there(dir, "taken-over/member/db"));
     takeover_place_fini(&p);
     tree_remove(dir);
+}
+
+Test(takeover, only_releases_before_a_fix_omit_its_txn_check)
+{
+    static const struct {
+        const char *version;
+        uint64_t omitted;
+    } rows[] = {
+        {"3.4.41", TXN_CHECK_NESTED | TXN_CHECK_PUT_OPTIONS},
+        {"3.4.42", TXN_CHECK_PUT_OPTIONS},
+        {"3.5.29", TXN_CHECK_PUT_OPTIONS},
+        {"3.5.30", 0},
+        {"3.6.0-rc.1", TXN_CHECK_NESTED | TXN_CHECK_PUT_OPTIONS},
+        {"3.6.11", 0},
+        {"3.7.0", 0},
+        {"3.40.1", 0},
+        {"", 0},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++)
+        cr_expect_eq(etcd_omitted_txn_checks(rows[i].version), rows[i].omitted, "%s",
+                     rows[i].version);
+    cr_expect_eq(etcd_omitted_txn_checks(NULL), 0);
 }
