@@ -315,6 +315,8 @@ static int take_frame(struct caller *c, const struct peer_frame *f)
             return 0; /* we are asking who we are: they are told soon, and send it again */
         if ((!ours || !names_us(c)) && peers_is_asking(p))
             return 0; /* The member list may follow on this connection. */
+        if (c->header.cluster_id == 0)
+            return -EACCES; /* A joining member dials again once it knows its cluster. */
         if (!ours)
             return refuse(
                 c,

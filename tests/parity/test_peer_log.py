@@ -1,4 +1,4 @@
-"""The log names the URL and a reason when another member cannot be reached."""
+"""What the log says about the connections between members."""
 
 import re
 
@@ -19,3 +19,13 @@ def test_silent_member():
         expect("the URL", url, silent.peer_url)
         expect("a reason", reason != "")
         silent.thaw()
+
+
+def test_join_is_no_mismatch():
+    with Cluster(1) as cluster:
+        cluster.start()
+        for _ in range(2):
+            new = cluster.add_member()
+            new.start()
+            new.wait_healthy()
+        expect("members that report a mismatch", [m for m in cluster.members if "id mismatch" in m.log()], [])
