@@ -541,11 +541,50 @@ static void warn_of_dependents(const char *unit)
     }
 }
 
-/* These releases can record an entry as applied before they have stored its effect. */
-static bool can_convert_live(const struct adoption *a)
+/* That of the running member, else that of the unit's program, else "". */
+static char *etcd_version(const struct adoption *a)
 {
-    CLEANUP(freep) char *version = adopt_members_own_version(a);
+    static const char label[] = "etcd Version: ";
+    CLEANUP(freep) char *running = a->was_running ? adopt_members_own_version(a) : xstrdup("");
+    CLEANUP(freep) char *program = *running == '\0' ? etcd_unit_server(a->unit) : NULL;
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    const char *text;
 
+    if (program == NULL ||
+        admin_run(&(struct admin_run){.argv = (const char *[]){program, "--version", NULL},
+                                      .out = &out}) != 0 ||
+        !starts_with((const char *)out.data, label))
+        return TAKE(running);
+    text = (const char *)out.data + strlen(label);
+    return xstrndup(text, strcspn(text, "\n"));
+}
+
+/* Clients of earlier releases, such as Patroni 3.0, ask for the members before they log in. */
+static void carry_open_member_list(struct adoption *a, const char *version)
+{
+    static const struct {
+        const char *series;
+        long first_closed;
+    } releases[] = {{"3.4.", 42}, {"3.5.", 28}, {"3.6.", 9}};
+    CLEANUP(freep) char *config = NULL;
+
+    if (*version == '\0')
+        admin_warn("etcd's version is unknown. With authentication, clients that list the members "
+                   "before they log in need auth-open-cluster-info: true");
+    for (size_t i = 0; i < ARRAY_LEN(releases); i++) {
+        if (!starts_with(version, releases[i].series) ||
+            strtol(version + strlen(releases[i].series), NULL, 10) >= releases[i].first_closed)
+            continue;
+        config = a->config;
+        a->config = xasprintf("%s# As in etcd %s, the member list and the status need no login.\n"
+                              "auth-open-cluster-info: true\n",
+                              config, version);
+    }
+}
+
+/* These releases can record an entry as applied before they have stored its effect. */
+static bool can_convert_live(const char *version)
+{
     if (!starts_with(version, "3.5.") || strtol(version + strlen("3.5."), NULL, 10) > 2)
         return true;
     admin_warn("the database of etcd %s is consistent only after a clean stop, so " ADOPT_LONG_PAUSE
@@ -557,6 +596,7 @@ static bool can_convert_live(const struct adoption *a)
 int adopt_plan(const struct adopt_request *request, struct adoption *ret)
 {
     CLEANUP(planner_fini) struct planner p = {.adoption = ret};
+    CLEANUP(freep) char *version = NULL;
     const char *wal_dir, *peer_urls;
 
     if (check_unit(request->unit) < 0 || etcd_unit_read(request->unit, &p.unit) < 0 ||
@@ -587,7 +627,11 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
     ret->peer_key = peer_file(&p, "key");
     if (!ret->was_running || !adopt_members_ask(ret))
         adopt_members_read(ret);
-    ret->is_live = ret->was_running && !ret->is_converted && can_convert_live(ret);
+    if (!ret->is_converted) {
+        version = etcd_version(ret);
+        carry_open_member_list(ret, version);
+        ret->is_live = ret->was_running && can_convert_live(version);
+    }
     warn_of_dependents(ret->unit);
     return ret->is_converted ? 0 : check_not_undone_alone(ret);
 }
