@@ -27,8 +27,10 @@ struct round {
     struct adoption *a;
     struct follower *follower;
     struct members_probe probe;
-    json_t *states;  /* {peer URL: enum member_state}, from the last probe */
-    json_t *seen_ms; /* {peer URL: when it last ran etcd without being ready} */
+    json_t *states;      /* {peer URL: enum member_state}, from the last probe */
+    json_t *seen_ms;     /* {peer URL: when it last ran etcd without being ready} */
+    json_t *refusing_ms; /* {peer URL: since when it refuses connections} */
+    uint64_t refusal_min_ms;
     uint64_t probed_ms, ready_sent_ms, switch_sent_ms;
     char *note_error;
 };
@@ -36,8 +38,10 @@ struct round {
 /* What the members are doing. */
 struct tally {
     json_t *pending;
+    json_t *unsure;   /* the others that are not known to have left etcd */
     bool is_complete; /* All have been probed. */
     size_t voters, etcd_voters, other_etcds;
+    size_t leaving_voters; /* this one, and those that have left etcd */
     bool is_own_note_seen;
 };
 
@@ -46,12 +50,14 @@ static void round_fini(struct round *r)
     members_probe_cancel(&r->probe);
     json_decref(r->states);
     json_decref(r->seen_ms);
+    json_decref(r->refusing_ms);
     free(r->note_error);
 }
 
 static void tally_fini(struct tally *t)
 {
     json_decref(t->pending);
+    json_decref(t->unsure);
 }
 
 static const char *text_in(const json_t *object, const char *key)
@@ -123,9 +129,27 @@ static bool runs_etcd(struct round *r, const json_t *member, enum member_state s
            (seen != NULL && admin_now_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
 }
 
+/* An unreachable member may be serving beyond a cut link, and one that refuses may be booting. */
+static bool has_left_etcd(struct round *r, const char *url, enum member_state state)
+{
+    if (state != MEMBER_STOPPED) {
+        json_object_del(r->refusing_ms, url);
+        return state == MEMBER_RUNS_CONCLAVE;
+    }
+    if (json_object_get(r->refusing_ms, url) == NULL)
+        json_object_set_new(r->refusing_ms, url, json_integer((json_int_t)admin_now_ms()));
+    return admin_now_ms() - (uint64_t)json_integer_value(json_object_get(r->refusing_ms, url)) >=
+           r->refusal_min_ms;
+}
+
+static bool has_etcd_quorum(const struct tally *t)
+{
+    return t->etcd_voters > t->voters / 2;
+}
+
 static struct tally count(struct round *r)
 {
-    struct tally t = {.pending = json_array(), .is_complete = true};
+    struct tally t = {.pending = json_array(), .unsure = json_array(), .is_complete = true};
     const json_t *member;
     size_t i;
 
@@ -134,9 +158,11 @@ static struct tally count(struct round *r)
         enum member_state state =
             (enum member_state)json_integer_value(json_object_get(r->states, url));
         bool runs = is_own(r, member) || runs_etcd(r, member, state);
+        bool leaves = is_own(r, member) || has_left_etcd(r, url, state);
 
         t.voters += is_set(member, "voter");
         t.etcd_voters += runs && is_set(member, "voter");
+        t.leaving_voters += leaves && is_set(member, "voter");
         if (is_own(r, member)) {
             t.is_own_note_seen = is_set(member, "ready");
             continue;
@@ -146,6 +172,12 @@ static struct tally count(struct round *r)
         if (runs && !is_set(member, "ready"))
             json_array_append_new(t.pending,
                                   adopt_member_json(text_in(member, "name"), url, state));
+        if (!leaves)
+            json_array_append_new(t.unsure, adopt_member_json(text_in(member, "name"), url, state));
+    }
+    if (!has_etcd_quorum(&t)) {
+        json_decref(t.pending);
+        t.pending = json_incref(t.unsure);
     }
     return t;
 }
@@ -154,7 +186,10 @@ static void tell_waiting(const struct round *r, const struct tally *t)
 {
     CLEANUP(freep) char *names = adopt_members_describe(t->pending);
 
-    if (r->note_error != NULL)
+    if (!has_etcd_quorum(t))
+        admin_waiting(
+            "Waiting for a majority: %s. `conclave adopt --skip-wait` switches without it.", names);
+    else if (r->note_error != NULL)
         admin_waiting("Cannot tell the other hosts that this one is ready: %s.", r->note_error);
     else if (json_array_size(t->pending) > 0)
         admin_waiting("Waiting for %s.", names);
@@ -172,10 +207,10 @@ static int decide(struct round *r, const struct tally *t)
 {
     if (!t->is_complete)
         return UNDECIDED;
-    if (t->other_etcds == 0)
+    if (t->other_etcds == 0 && t->leaving_voters > t->voters / 2)
         return AGREED;
-    if (t->etcd_voters <= t->voters / 2)
-        return AGREED_TO_STOP;
+    if (!has_etcd_quorum(t))
+        return t->leaving_voters > t->voters / 2 ? AGREED_TO_STOP : UNDECIDED;
     if (is_due(&r->ready_sent_ms))
         send_note(r, ADOPT_NOTE_READY);
     if (json_array_size(t->pending) == 0 && t->is_own_note_seen && is_due(&r->switch_sent_ms))
@@ -209,7 +244,12 @@ static int withdraw(struct round *r)
 
 int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
 {
-    CLEANUP(round_fini) struct round r = {.a = a, .follower = f, .seen_ms = json_object()};
+    CLEANUP(round_fini) struct round r = {.a = a,
+                                          .follower = f,
+                                          .seen_ms = json_object(),
+                                          .refusing_ms = json_object(),
+                                          .refusal_min_ms =
+                                              wait == ADOPT_WAIT_HERE ? ABSENCE_MS : 0};
     uint64_t began_ms = 0;
     int result = UNDECIDED;
 

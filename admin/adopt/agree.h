@@ -3,7 +3,8 @@
  *
  * A prepared host proposes READY to its own etcd each second (lib/etcd/adopt_note.h), which takes
  * the member's peer certificate and no login. A host that sees a recent READY of every member that
- * runs etcd proposes SWITCH, and each host switches when that entry reaches its WAL.
+ * runs etcd proposes SWITCH, and each host switches when that entry reaches its WAL. Without that entry,
+ * a host leaves etcd only if that makes a majority with the members that are seen to have left it.
  *
  * This only keeps the pause short. Switching at any other moment is as safe (steps.h).
  */

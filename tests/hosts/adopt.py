@@ -196,6 +196,19 @@ def majority_can_leave_a_host_behind(s):
     s.expect_everything("etcd")
 
 
+def waiting_host_that_is_cut_off_keeps_etcd(s):
+    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+    pid = s.n1.show("MainPID", "etcd")
+    s.n1.wait("journalctl -b -u conclave-adopt | grep 'Waiting for n2 .*runs etcd'")
+    shell("ip link set n1 nomaster")
+    s.n1.wait("systemctl is-active conclave || journalctl -b -u conclave-adopt | grep 'Waiting for a majority'")
+    expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
+    shell("ip link set n1 master lan")
+    adopt(s.n1, "--undo")
+    s.expect_everything("etcd")
+    expect(s.n1.show("MainPID", "etcd") == pid, "etcd was interrupted")
+
+
 def hosts_are_adopted_one_by_one_under_load(s):
     with Writer() as writer:
         writer.await_more()
@@ -279,6 +292,7 @@ STEPS = [
     all_are_adopted_at_once,
     undo_returns_to_etcd,
     majority_can_leave_a_host_behind,
+    waiting_host_that_is_cut_off_keeps_etcd,
     hosts_are_adopted_one_by_one_under_load,
     etcd_is_upgraded_and_purged,
     adopted_cluster_is_looked_after,
