@@ -112,7 +112,7 @@ static int forget_export(struct job *j)
 
 static int note_export(struct job *j, const struct return_data *data)
 {
-    keep(j, "receipt", freeze_receipt(data->index, data->digest));
+    keep(j, "receipt", freeze_receipt(data->index, (uint32_t)data->cluster_id));
     keep(j, "cluster_id", data->cluster_id);
     return adoption_save(j->a, ADOPT_DONE);
 }
@@ -493,7 +493,7 @@ static int show_plan(const struct job *j)
                         j->a->unit, (double)ms / 1000);
 }
 
-/* The cluster ID derives from the file, so it proves that the others started from the same one. */
+/* The cluster ID derives from the state, so it proves that the others started from the same one. */
 static int follow_others(struct job *j)
 {
     struct adoption *a = j->a;

@@ -11,6 +11,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/adopt/record.h"
+#include "admin/adopt/return_digest.h"
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/bbolt/snapshot_file.h"
@@ -167,15 +168,18 @@ static int read_cluster(const struct adoption *a, const struct snapshot_file *fi
     struct bbolt_cursor cursor;
     struct bbolt_item item;
     struct db_id self;
+    uint8_t digest[SHA256_BYTES];
     int r = db_id_read(member_dir, &self);
 
     if (r < 0)
         return admin_fail("cannot read the member's ID in %s: %s", member_dir, strerror(-r));
     if (find_bucket(file, "members", &members) < 0)
         return -1;
+    if (return_digest(file, digest) < 0)
+        return admin_fail("a bucket of the snapshot is missing or damaged");
     /* Under the old cluster ID, clients such as Patroni would reject etcd's lower term. */
-    c->token = xasprintf("conclave-%016" PRIx64 "%016" PRIx64, wire_load_be64(file->hash),
-                         wire_load_be64(file->hash + sizeof(uint64_t)));
+    c->token = xasprintf("conclave-%016" PRIx64 "%016" PRIx64, wire_load_be64(digest),
+                         wire_load_be64(digest + sizeof(uint64_t)));
     c->own_name = xasprintf("%" PRIx64, self.member_id);
     bbolt_cursor_init(&cursor, &members);
     while (bbolt_cursor_next(&cursor, &item) == 1)
@@ -301,7 +305,6 @@ int return_data_build(const struct adoption *a, const char *socket, const char *
         return -1;
     *ret = (struct return_data){
         .index = wire_load_be64(index.data),
-        .digest = (uint32_t)(wire_load_be64(file.hash) >> 32),
         .cluster_id = cluster_id_derive((const uint64_t *)(const void *)cluster.ids.data,
                                         cluster.ids.len / sizeof(uint64_t))};
     return 0;

@@ -15,10 +15,9 @@ struct adoption;
 #define RETURN_SNAPSHOT "for-etcd.db"
 
 struct return_data {
-    uint64_t index;  /* The snapshot's consistent index. */
-    uint32_t digest; /* The start of its hash. */
-    uint64_t
-        cluster_id; /* It derives from the hash, so different states cannot form one cluster. */
+    uint64_t index; /* The snapshot's consistent index. */
+    /* From return_digest and the peer URLs, so different states cannot form one cluster. */
+    uint64_t cluster_id;
 };
 
 /* Checks etcd's directories, and the room for a snapshot of a keyspace of this size. */

@@ -4,8 +4,8 @@
  * moment as long as it lives, as a reference to the tree of API 2 does. Both walks verify the view,
  * the first one before any byte is sent.
  *
- * A frozen state (kv_freeze.h) gives the same bytes on every member and at any time, so its file lacks
- * what still moves or differs: the applied index, the time that leases have left, and the v2 history.
+ * A frozen state (kv_freeze.h) has to compare equal between members and at any time, so its file lacks
+ * what still moves: the applied index, the time that leases have left, and the v2 history.
  *
  * The cluster version is that of the release whose format the file has, as an etcd of that release
  * would have written: members of 3.6 and later refuse to start below what they find there.
