@@ -236,7 +236,8 @@ static int step_open(struct job *j)
 
     if (forget_export(j) < 0)
         return -1;
-    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE) {
+    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE &&
+        obstacle != FREEZE_OBSTACLE_UNSEEN) {
         return_refuse((enum freeze_obstacle)obstacle);
         return give_up(j);
     }
@@ -345,9 +346,19 @@ static bool has_leader(struct job *j)
     return vote_field(status, "leader") != 0;
 }
 
+/* A member that replays its log has outdated rows, and the others may count on this host's export.
+ * So rows that would end its part are read again, by a request that goes through the log. */
+static bool confirm_rows(struct job *j)
+{
+    bool is_intact = vote_has(&j->vote, FREEZE_READY, j->vote.member_id) &&
+                     (kept(j, "receipt") == 0 || has_export(j));
+
+    return is_intact || vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_STATE, 0);
+}
+
 static int step(struct job *j)
 {
-    if (!vote_read(&j->vote) || !(is_final(j) || has_leader(j)))
+    if (!vote_read(&j->vote) || !(is_final(j) || (has_leader(j) && confirm_rows(j))))
         return step_without_leader(j);
     j->served_ms = admin_now_ms();
     if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
@@ -392,8 +403,6 @@ static int leave_to_unit(struct job *j)
 {
     CLEANUP(freep) char *names = adopt_members_describe(j->pending);
 
-    if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
-        return -1;
     return admin_result(adopt_result(j->a, "waiting", j->pending),
                         "This host is ready, and waits for %s.\n"
                         "Run " COMMAND " there. " UNIT_ADOPT " then starts etcd here.\n"
@@ -445,7 +454,7 @@ static int check_cluster(struct job *j)
                    ? -1
                    : admin_fail("the cluster has no leader, so its last writes are unknown");
     obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
-    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE)
+    if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_UNSEEN)
         return return_refuse((enum freeze_obstacle)obstacle);
     if (return_check_members(j->a, members) < 0)
         return -1;
@@ -454,7 +463,7 @@ static int check_cluster(struct job *j)
     down = adopt_members_in(j->a, MEMBER_STOPPED | MEMBER_UNREACHABLE);
     return j->request->wait == ADOPT_WAIT_NOT && json_array_size(down) > 0
                ? 0
-               : return_refuse(FREEZE_OBSTACLE_RELEASE);
+               : return_refuse(FREEZE_OBSTACLE_UNSEEN);
 }
 
 /* Only an export and a restore show that both work, and how large etcd's database is. */
@@ -544,8 +553,9 @@ int return_continue(struct adoption *a, const struct return_request *request)
         return show_plan(&j);
     if (request->wait != ADOPT_WAIT_HERE) {
         json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
-        /* A reboot resumes from here on. */
-        if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0)
+        /* The unit waits for the host's lock, so it continues however this command ends. */
+        if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0 ||
+            admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
             return -1;
     }
     return agree(&j);

@@ -5,6 +5,7 @@
 #include "gatewayd/v3/relay.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/proto/freeze.h"
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
 
@@ -12,15 +13,20 @@ static void alarm_request(struct grpc_call *call)
 {
     Etcdserverpb__AlarmRequest *request =
         etcdserverpb__alarm_request__unpack(NULL, call->base.message.len, call->base.message.data);
-    bool get;
+    bool get, advances_freeze;
 
     if (request == NULL) {
         grpc_fail_outcome(call, OUT_MALFORMED);
         return;
     }
     get = request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__GET;
+    advances_freeze = request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE &&
+                      freeze_is_row((uint32_t)request->alarm);
     etcdserverpb__alarm_request__free_unpacked(request, NULL);
-    if (get)
+    /* A freeze can end the service for good, so only the member's own host may advance one. */
+    if (advances_freeze && !server_request_is_admin(call->base.request))
+        grpc_fail_outcome(call, OUT_PERMISSION_DENIED);
+    else if (get)
         grpc_forward_read(call, PROTO_READ_ALARMS, true);
     else
         grpc_forward_proposal(call, PROTO_KIND_ALARM);

@@ -4,6 +4,7 @@
  * Its requests are AlarmRequests, and its state is rows of the alarm table, with types that etcd does
  * not have. So it needs no kind of entry or record of its own. The numbers stay in logs and keyspaces.
  * Every request gets all rows as its response. One that does not fit the state changes nothing.
+ * ACTIVATE is accepted only on the admin socket.
  */
 #ifndef CONCLAVE_PROTO_FREEZE_H
 #define CONCLAVE_PROTO_FREEZE_H
@@ -13,8 +14,9 @@
 
 /* "The sender" is the member that received the request; "the number" is the field memberID. */
 enum freeze_row {
-    /* GET reads the member's own rows, without a quorum. DEACTIVATE cancels everything. Each
-     * response has this row, by which it differs from that of an earlier release. */
+    /* GET reads the member's own rows, without a quorum, and ACTIVATE reads them through the log.
+     * DEACTIVATE cancels everything. Each response has this row, by which it differs from that of
+     * an earlier release. */
     FREEZE_STATE = 0x46520000,
     /* A row for each member whose host is ready. ACTIVATE adds the sender. DEACTIVATE removes the
      * member with that number, and thaws the state. */
@@ -41,9 +43,9 @@ enum freeze_obstacle {
     FREEZE_OBSTACLE_V2_KEYS,
     FREEZE_OBSTACLE_V2_AUTH,
     FREEZE_OBSTACLE_LONG_NAME, /* of a user or role, for a key of etcd's database */
-    /* A member is not known to run a release that has this agreement. Only a GET reports it, because
-     * it is no replicated state, and the caller has to heed it. */
-    FREEZE_OBSTACLE_RELEASE,
+    /* Only a GET reports these two, because they are no replicated state. The caller has to heed them. */
+    FREEZE_OBSTACLE_RELEASE, /* A running member's release lacks this agreement. */
+    FREEZE_OBSTACLE_UNSEEN,  /* A member that is down is not known to have it. */
 };
 
 static inline bool freeze_is_row(uint32_t type)

@@ -75,6 +75,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->is_removed = roster_is_removed(ro->args.roster);
     ret->local_reads = ro->granted;
     ret->all_upgraded = states_all_upgraded(ro->args.states);
+    ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -114,7 +115,9 @@ bool role_push(struct role *ro, bool grant)
         told->member_state == states_own(ro->args.states)->state &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
         told->is_removed == roster_is_removed(ro->args.roster) &&
-        told->all_upgraded == states_all_upgraded(ro->args.states) && grant == ro->granted)
+        told->all_upgraded == states_all_upgraded(ro->args.states) &&
+        told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
+        grant == ro->granted)
         return false;
     role_get_status(ro, &now);
     now.local_reads = grant;

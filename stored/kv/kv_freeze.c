@@ -5,6 +5,7 @@
 #include "lib/bbolt/bbolt_writer.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/freeze.h"
+#include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv_internal.h"
@@ -20,6 +21,17 @@ static size_t count_rows(const struct kv *kv, enum freeze_row type)
 
     for (size_t i = 0; i < kv->alarms.count; i++)
         count += kv->alarms.list[i].type == type;
+    return count;
+}
+
+/* An earlier release has stored these requests as alarms, whose numbers name no member. */
+static size_t count_members_with(const struct kv *kv, enum freeze_row type)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < kv->members.count; i++)
+        count += !kv->members.list[i].removed &&
+                 store_alarms_has(&kv->alarms, (struct store_alarm){kv->members.list[i].id, type});
     return count;
 }
 
@@ -151,11 +163,10 @@ static void withdraw(struct kv *kv, uint64_t member_id)
 
 static void freeze(struct kv *kv, uint64_t index, bool by_majority)
 {
-    size_t ready = count_rows(kv, FREEZE_READY), members = 0;
+    size_t ready = count_members_with(kv, FREEZE_READY), members = 0;
 
     for (size_t i = 0; i < kv->members.count; i++)
         members += !kv->members.list[i].removed;
-    assert(ready <= members);
     if (kv_freeze_index(kv) == 0 && ready >= (by_majority ? members / 2 + 1 : members) &&
         find_obstacle(kv) == FREEZE_OBSTACLE_NONE)
         add_row(kv, FREEZE_FROZEN, index);
@@ -171,7 +182,7 @@ static void note_export(struct kv *kv, uint64_t sender, uint64_t receipt)
         return;
     add_row(kv, FREEZE_RECEIPT, receipt);
     add_row(kv, FREEZE_EXPORTED, sender);
-    if (count_rows(kv, FREEZE_EXPORTED) == count_rows(kv, FREEZE_READY))
+    if (count_members_with(kv, FREEZE_EXPORTED) == count_members_with(kv, FREEZE_READY))
         add_row(kv, FREEZE_FINAL, 0);
 }
 
@@ -213,12 +224,13 @@ static void put_row(struct buf *message, struct store_alarm row)
     store_alarms_put_list(&(struct store_alarms){.list = &row, .count = 1}, row.type, message);
 }
 
-void kv_freeze_put_rows(const struct kv *kv, bool all_upgraded, struct buf *message)
+void kv_freeze_put_rows(const struct kv *kv, const struct proto_raft_status *role,
+                        struct buf *message)
 {
     enum freeze_obstacle obstacle = find_obstacle(kv);
 
-    if (obstacle == FREEZE_OBSTACLE_NONE && !all_upgraded)
-        obstacle = FREEZE_OBSTACLE_RELEASE;
+    if (obstacle == FREEZE_OBSTACLE_NONE && role != NULL && !role->all_upgraded)
+        obstacle = role->reaches_earlier_release ? FREEZE_OBSTACLE_RELEASE : FREEZE_OBSTACLE_UNSEEN;
     put_row(message, (struct store_alarm){0, FREEZE_STATE});
     if (obstacle != FREEZE_OBSTACLE_NONE)
         put_row(message, (struct store_alarm){obstacle, FREEZE_OBSTACLE});

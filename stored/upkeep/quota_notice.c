@@ -44,8 +44,11 @@ const char *quota_notice_alarms(struct quota_notice *n, const struct store_alarm
     if (nospace == n->has_nospace && corrupt == n->has_corrupt && frozen == n->is_frozen)
         return NULL;
     if (frozen != n->is_frozen)
-        log_warn("%s", frozen ? "refusing writes: the cluster is returning to etcd"
-                              : "accepting writes again: the return to etcd was interrupted");
+        log_warn("%s",
+                 frozen
+                     ? "refusing writes: the cluster is returning to etcd; `conclave adopt --undo "
+                       "--keep-writes` continues that, and `conclave adopt` cancels it"
+                     : "accepting writes again: the return to etcd was interrupted");
     n->is_frozen = frozen;
     n->has_nospace = nospace;
     n->has_corrupt = corrupt;

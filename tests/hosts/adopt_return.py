@@ -114,12 +114,13 @@ def cluster_is_adopted_and_changed(s):
 
     at_once(s.hosts, prepare)
     wait_for("etcd", lambda: ctl(s.hosts, "put", "app/a", "1", user=None))
+    for words in ("user add root:secret", "user grant-role root root"):  # Each member of 3.4 has its own salt.
+        ctl(s.hosts, *words.split(), user=None)
     at_once(s.hosts, lambda host: adopt(host, "--data-dir /var/lib/conclave"))
     wait_for("Conclave", lambda: ctl(s.hosts, "endpoint", "health", user=None))
     lease = ctl(s.hosts, "lease", "grant", "3600", user=None).split()[1]
-    for words in ("put app/a 2", f"put app/b 3 --lease={lease}", "user add root:secret", "user grant-role root root",
-                  "user add alice:secret", "role add app", "user grant-role alice app",
-                  "role grant-permission app --prefix readwrite app/", "auth enable"):
+    for words in ("put app/a 2", f"put app/b 3 --lease={lease}", "user add alice:secret", "role add app",
+                  "user grant-role alice app", "role grant-permission app --prefix readwrite app/", "auth enable"):
         ctl(s.hosts, *words.split(), user=None)
     s.state = s.read_state(s.n1)
     s.expect_everything("conclave")
@@ -187,6 +188,11 @@ def failed_restore_cancels_for_all(s):
     s.write()
 
 
+def kill_while_frozen(host):
+    """The first restore is the rehearsal."""
+    kill_before(host, "chown", "*member/returning.tmp", COMMAND, "! mkdir /run/rehearsed")
+
+
 def return_survives_kills_and_reboots(s):
     old = f"cd {MEMBER}; sha256sum <$(ls -d snap/db set-aside-*/snap/db 2>/dev/null | head -1)"
     before = s.n1.sh(old)
@@ -194,8 +200,10 @@ def return_survives_kills_and_reboots(s):
         at_once(s.hosts[:2], lambda host: adopt(host, BACK))
         s.n1.power_off()
         s.n1.boot()
-        # The first chown is the rehearsal's. The others resume writes without the killed command.
-        kill_before(s.n3, "chown", "*", COMMAND, "! mkdir /root/rehearsed")
+        # Until its reboot, n3 has no unit to continue for the killed command. The others resume writes without it.
+        s.n3.sh("""cd /run/systemd/system; mkdir conclave-adopt.service.d
+                   printf '[Unit]\\nConditionPathExists=/absent' >conclave-adopt.service.d/off.conf; systemctl daemon-reload""")
+        kill_while_frozen(s.n3)
         s.n1.wait("journalctl -b -u conclave-adopt | grep 'Writes are paused'")
         s.n3.wait("journalctl -u conclave | grep 'refusing writes' | wc -l | grep -x 2")
         ctl(s.hosts, "get", "app/a")
@@ -239,7 +247,7 @@ def lost_host_follows_later(s):
     s.expect_everything("etcd")
 
 
-def all_return_at_once(s):
+def all_return_at_once_and_lose_their_commands(s):
     s.adopt_all()
     if "CLUSTER_ETCD" in os.environ:
         for host in s.hosts:
@@ -247,7 +255,7 @@ def all_return_at_once(s):
                 host.receive(Path(os.environ["CLUSTER_ETCD"]).with_name(name), "/usr/bin")
             host.sh("sed -i /ENABLE_V2/d /etc/default/etcd")
     with Writer(s):
-        at_once(s.hosts, lambda host: adopt(host, BACK))
+        at_once(s.hosts, kill_while_frozen)
         at_once(s.hosts, lambda host: host.wait("systemctl is-active etcd"))
         s.await_write()
     s.expect_everything("etcd")
@@ -262,5 +270,5 @@ STEPS = [
     failed_restore_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
-    all_return_at_once,
+    all_return_at_once_and_lose_their_commands,
 ]

@@ -12,12 +12,12 @@ import subprocess
 import threading
 import time
 
-from lib import Cluster, RpcError, Target, error_of, expect, options, pb, released_build, throughout, until
+from lib import Cluster, Target, error_of, expect, options, pb, released_build, throughout, until
 from protobuf_wire import msg
 
 STATE, READY, FROZEN, EXPORTED, RECEIPT, FINAL, OBSTACLE = range(0x46520000, 0x46520007)
 GET, ACTIVATE, DEACTIVATE = range(3)
-ALARM, LEARNER, V2_KEYS, V2_AUTH, LONG_NAME, RELEASE = range(1, 7)
+ALARM, LEARNER, V2_KEYS, V2_AUTH, LONG_NAME, RELEASE, UNSEEN = range(1, 8)
 REFUSAL = "etcdserver: no leader"
 UNUSUAL_LEASES = (-5, 2**63 - 1)
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -26,14 +26,14 @@ EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 def vote(member, action=GET, row=STATE, number=0):
     """Returns {row: [numbers]}. Requests can be repeated, so this does until one gets a response."""
     def attempt():
-        with member.client() as client:
-            try:
-                return [client.call("Maintenance/Alarm", msg((1, action), (2, number), (3, row)), pb.AlarmResponse)]
-            except RpcError:
-                return None
+        done = subprocess.run(["curl", "-sf", "-m10", "--noproxy", "*", "--unix-socket", f"{member.dir}/admin.sock",
+                               "http://localhost/v3/maintenance/alarm", "-d",
+                               json.dumps({"action": action, "alarm": row, "memberID": str(number)})],
+                              capture_output=True, check=False)
+        return done.returncode == 0 and json.loads(done.stdout)
     rows = {}
-    for alarm in until(f"{member} responds", attempt)[0].alarms:
-        rows.setdefault(alarm.alarm, []).append(alarm.memberID)
+    for alarm in until(f"{member} responds", attempt).get("alarms", []):
+        rows.setdefault(alarm["alarm"], []).append(int(alarm.get("memberID", 0)))
     return rows
 
 
@@ -243,6 +243,7 @@ def test_agreement_needs_all_hosts_and_one_state():
         a, b, c = cluster.start().members
         cluster.enable_auth()
         with cluster.client() as client:
+            expect("a read through the log changes nothing", vote(a, ACTIVATE, STATE), {STATE: [0]})
             vote(a, ACTIVATE, READY)
             expect("a minority freezes nothing", FROZEN not in vote(a, ACTIVATE, FROZEN, 1))
             vote(b, ACTIVATE, READY)
@@ -319,7 +320,10 @@ def test_earlier_release_is_an_obstacle():
         cluster.start()
         expect("the old member's response", vote(old), {})
         expect("the new member's obstacle", vote(new)[OBSTACLE], [RELEASE])
+        vote(new, ACTIVATE, READY)
+        until("the old member has taken it for an alarm", lambda: vote(old, GET, READY).get(READY) == [0])
         old.stop()
+        until("a member that is down is another obstacle", lambda: vote(new)[OBSTACLE] == [UNSEEN])
         old.target = cluster.target
         old.start()
         cluster.wait_healthy()
@@ -328,3 +332,11 @@ def test_earlier_release_is_an_obstacle():
         for member in cluster.members:
             rows = vote(member, ACTIVATE, EXPORTED, index << 32 | digest(snapshot(member)))
         expect("the upgraded member has the same state", FINAL in rows)
+
+
+def test_client_port_cannot_advance_the_agreement():
+    with Cluster(1) as cluster, cluster.start().client() as client:
+        for row in (READY, FROZEN, EXPORTED):
+            expect("the response", error_of(client.call, "Maintenance/Alarm", msg((1, ACTIVATE), (3, row))),
+                   "etcdserver: permission denied")
+        expect("the rows", list(vote(cluster.members[0])), [STATE])
