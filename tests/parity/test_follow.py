@@ -126,7 +126,7 @@ def test_snapshot_from_the_leader():
         for follower in followers:
             follower.await_ready()
         converting = Follower(lagging, dir_name="second")
-        while not os.path.exists(f"{converting.dir}/member/db") and not converting.status:
+        while not glob.glob(f"{converting.dir}/member/*/CURRENT") and not converting.status:
             time.sleep(0.001)
         converting.proc.send_signal(signal.SIGSTOP)
         lagging.crash()
@@ -134,8 +134,8 @@ def test_snapshot_from_the_leader():
             put_many(client, 6000, "value")  # etcd keeps 5,000 entries for a member that lags.
         lagging.start()
         lagging.wait_healthy()
-        converting.proc.send_signal(signal.SIGCONT)
         until("the copy is made again", lambda: followers[cluster.members.index(lagging)].remarks)
+        converting.proc.send_signal(signal.SIGCONT)
         converting.await_ready()
         converting.kill()
         switch(cluster, followers)
