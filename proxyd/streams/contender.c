@@ -4,6 +4,8 @@
  *   [GRANT] -> ENTER -> LOOK <-> (watches the key ahead)
  *                        +-> answered
  *   the client leaves before the answer -> WITHDRAW
+ *
+ * Every step needs the client's token, so a contender keeps that in use while it waits.
  */
 #include "proxyd/streams/contender.h"
 
@@ -16,6 +18,7 @@
 #include "lib/etcd/v3election.pb-c.h"
 #include "lib/etcd/v3lock.pb-c.h"
 #include "lib/http/http_server.h"
+#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
@@ -32,6 +35,7 @@ enum {
     SESSION_TTL_S = 60, /* etcd concurrency/session.go */
     AGAIN_MS = 50,
     STEP_MS_MAX = 10000, /* of a write that no member takes */
+    RENEW_MS = 1000,     /* the shortest TTL of a token; a proxy does not know the members' */
 };
 
 enum step { GRANT, ENTER, LOOK, WITHDRAW };
@@ -53,6 +57,9 @@ struct contender {
     struct loop_timer *timer; /* sends the step */
     struct watch_feed *feed;
     struct feed_watch *ahead; /* of the key ahead */
+    struct loop_timer *renew_timer;
+    struct own_call *renewal;
+    uint64_t renewal_tried;
 };
 
 static void contender_free(struct contender *c)
@@ -60,6 +67,8 @@ static void contender_free(struct contender *c)
     list_remove(&c->leaving);
     own_call_forget(c->call);
     loop_timer_free(c->timer);
+    own_call_forget(c->renewal);
+    loop_timer_free(c->renew_timer);
     caller_fini(&c->caller);
     buf_fini(&c->name);
     buf_fini(&c->key);
@@ -212,6 +221,40 @@ static void watch_ahead(struct contender *c, struct bytes kv, int64_t revision)
                               &(struct watch_position){.start = revision + 1}, &ops, c);
 }
 
+/* ---- the token ---- */
+
+static void on_renewed(void *user, int code, struct bytes message)
+{
+    struct contender *c = user;
+
+    c->renewal = NULL;
+    if (code == GRPC_OK)
+        c->renewal_tried = 0;
+    else if (code == GRPC_UNAUTHENTICATED)
+        loop_timer_stop(c->renew_timer);
+}
+
+/* Any request is a use of the token, and this one is the cheapest: it needs no other member. */
+static void renew_token(void *user)
+{
+    CLEANUP(buf_fini) struct buf range = BUF_INIT;
+    struct contender *c = user;
+
+    pb_put_bytes(&range, PB_RANGE_REQUEST__KEY, buf_bytes(&c->key));
+    pb_put_bool(&range, PB_RANGE_REQUEST__SERIALIZABLE, true);
+    pb_put_bool(&range, PB_RANGE_REQUEST__COUNT_ONLY, true);
+    own_call_forget(c->renewal);
+    c->renewal = own_call_start(c->p,
+                                &(struct own_call_args){.path = etcd_method_range.path,
+                                                        .message = buf_bytes(&range),
+                                                        .caller = &c->caller,
+                                                        .repeatable = true,
+                                                        .done = on_renewed,
+                                                        .user = c},
+                                &c->renewal_tried);
+    loop_timer_start(c->renew_timer, c->renewal != NULL ? RENEW_MS : AGAIN_MS, 0);
+}
+
 /* ---- answers ---- */
 
 static void win(struct contender *c, struct bytes header)
@@ -242,6 +285,8 @@ static void enter(struct contender *c)
     buf_appendf(&c->key, "/%s%" PRIx64, c->lease < 0 ? "-" : "",
                 c->lease < 0 ? -(uint64_t)c->lease : (uint64_t)c->lease);
     begin_step(c, ENTER);
+    if (c->caller.token != NULL)
+        loop_timer_start(c->renew_timer, RENEW_MS, 0);
 }
 
 static void withdraw(struct contender *c)
@@ -271,7 +316,6 @@ static void take_txn(struct contender *c, struct bytes answer)
     bool succeeded = pb_find_u64(answer, PB_TXN_RESPONSE__SUCCEEDED) != 0;
 
     if (c->step == ENTER) {
-        c->caller.is_passive = true; /* The client only waits from here on. */
         buf_append_bytes(&c->entered_header, header);
         c->put_revision = watch_header_revision(header);
         c->revision = succeeded ? c->put_revision : 0;
@@ -301,6 +345,10 @@ static void give_up(struct contender *c, int code, struct bytes text)
     bool is_kept =
         code == GRPC_UNAVAILABLE || code == GRPC_DEADLINE_EXCEEDED || code == GRPC_UNAUTHENTICATED;
 
+    if (c->step == WITHDRAW)
+        log_warn("cannot withdraw a lock or election waiter: %.*s; its key stays in the queue "
+                 "until lease %" PRIx64 " ends",
+                 (int)text.len, (const char *)text.data, (uint64_t)c->lease);
     if (c->client == NULL)
         withdraw(c);
     else
@@ -414,6 +462,7 @@ static void *open_lock(struct proxyd *p, struct local_call *client)
     c->caller = caller_copy(local_call_caller(client));
     c->caller.request = local_call_caller(client)->request;
     c->timer = loop_timer_new(p->loop, "contender", send_step, c);
+    c->renew_timer = loop_timer_new(p->loop, "contender's token", renew_token, c);
     list_init(&c->leaving);
     return c;
 }

@@ -17,8 +17,12 @@
 
 enum { AGAIN_MS = 50 };
 
+static_assert(PB_RANGE_RESPONSE__HEADER == PB_AUTH_STATUS_RESPONSE__HEADER,
+              "one reader serves both");
+
 struct now {
     struct proxyd *p;
+    const char *path;
     struct buf request;
     struct caller caller; /* borrows from the asker's */
     struct own_call *call;
@@ -47,6 +51,16 @@ static void end(struct now *n, struct bytes header)
     done(user, header, watch_header_revision(header));
 }
 
+/* A watch outlives its token. AuthStatus is linearizable too, and needs no login. */
+static void ask_without_token(struct now *n)
+{
+    n->path = etcd_method_auth_status.path;
+    n->caller.token = NULL;
+    n->tried = 0;
+    buf_clear(&n->request);
+    loop_timer_start(n->timer, 0, 0);
+}
+
 static void on_answer(void *user, int code, struct bytes message)
 {
     struct now *n = user;
@@ -54,6 +68,8 @@ static void on_answer(void *user, int code, struct bytes message)
     n->call = NULL;
     if (refusal_is_temporary(code, message) || code == GRPC_DEADLINE_EXCEEDED)
         loop_timer_start(n->timer, AGAIN_MS, 0);
+    else if (code != GRPC_OK && n->caller.token != NULL)
+        ask_without_token(n);
     else
         end(n, code == 0 ? peek_field(message, PB_RANGE_RESPONSE__HEADER) : BYTES_EMPTY);
 }
@@ -63,7 +79,7 @@ static void on_timer(void *user)
     struct now *n = user;
 
     n->call = own_call_start(n->p,
-                             &(struct own_call_args){.path = etcd_method_range.path,
+                             &(struct own_call_args){.path = n->path,
                                                      .message = buf_bytes(&n->request),
                                                      .caller = &n->caller,
                                                      .repeatable = true,
@@ -80,6 +96,7 @@ struct now *now_ask(struct proxyd *p, struct bytes key, const struct caller *cal
     struct now *n = xcalloc(1, sizeof(*n));
 
     n->p = p;
+    n->path = etcd_method_range.path;
     n->caller = *caller;
     n->caller.is_passive = true;
     n->done = done;
