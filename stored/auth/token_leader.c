@@ -14,13 +14,14 @@
 
 enum {
     GRACE_ELECTIONS = 2,
+    GRACE_MS_MIN = 2000, /* A follower may lose a request, and then has to learn the epoch. */
     PROPOSE_AGAIN_MS = 3000,
     ENDS_MAX = 1024, /* tokens in one entry */
 };
 
 static uint64_t grace_ms(const struct token_service *s)
 {
-    return GRACE_ELECTIONS * stored_raftd_election_ms(s->args.raftd);
+    return MAX(GRACE_ELECTIONS * stored_raftd_election_ms(s->args.raftd), (uint64_t)GRACE_MS_MIN);
 }
 
 static void begin_grace(struct token_service *s)
@@ -134,8 +135,12 @@ static uint64_t take_page(struct token_service *s, uint64_t member_id,
     s->has_news = true;
     if (!token_page_take(page, &side))
         return 0;
-    if (page->is_last && s->now_ms < s->leader.grace_end_ms)
+    if (s->now_ms >= s->leader.grace_end_ms || hmap_get(&s->leader.reported, member_id) != NULL)
+        return page->last_change;
+    if (page->is_last)
         hmap_put(&s->leader.reported, member_id, s);
+    else /* The tokens in use come last. */
+        s->leader.grace_end_ms = s->now_ms + grace_ms(s);
     return page->last_change;
 }
 

@@ -174,8 +174,11 @@ void token_service_cancel(struct token_service *s, const struct stored_gateway *
     LIST_FOREACH_SAFE(it, tmp, &s->waiters) {
         struct lookup *l = LIST_ENTRY(it, struct lookup, node);
 
-        if (l->gw == gw && (id == NULL || l->id == *id))
-            waiter_free(s, l);
+        if (l->gw != gw || (id != NULL && l->id != *id))
+            continue;
+        waiter_free(s, l);
+        if (id != NULL)
+            return; /* Timeouts come in the order of the list, so this was near its head. */
     }
 }
 

@@ -11,6 +11,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/auth/auth_tokens.h"
+#include "stored/auth/token_internal.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads_internal.h"
 
@@ -529,4 +531,47 @@ Test(stored, a_second_process_waits_for_the_lock)
     side_stored_down(&one);
     cr_assert_eq(stored_dir_lock(&other), 0);
     stored_dir_close(&other);
+}
+
+/* ---- tokens ---- */
+
+static void send_token_page(struct token_service *s, uint64_t member_id, bool is_last)
+{
+    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+    CLEANUP(buf_fini) struct buf response = BUF_INIT;
+
+    wire_put_u8(&request, PROTO_FORWARD_TOKENS);
+    wire_put_u64(&request, s->leader.epoch);
+    for (int i = 0; i < 6; i++) /* the rest of the request, and the numbers of the page */
+        wire_put_u64(&request, 0);
+    wire_put_u8(&request, is_last);
+    cr_assert_eq(token_leader_respond(s, member_id, buf_bytes(&request), &response), OUT_OK);
+}
+
+Test(stored, a_new_leader_waits_while_tables_of_tokens_arrive)
+{
+    struct auth_tokens tokens;
+    struct token_service s = {
+        .args = {.raftd = one.s.raftd, .ttl_ms = 300000}, .tokens = &tokens, .now_ms = 1};
+
+    proto_raft_status_encode(ipc_link_begin(one.raftd, PROTO_ROLE, 1),
+                             &(struct proto_raft_status){.cluster_id = CLUSTER,
+                                                         .member_id = MEMBER,
+                                                         .leader_id = MEMBER,
+                                                         .term = TERM,
+                                                         .state = PROTO_RAFT_LEADER,
+                                                         .election_timeout_ms = 100});
+    ipc_link_end(one.raftd);
+    until(stored_raftd_election_ms(one.s.raftd) == 100);
+    auth_tokens_init(&tokens, s.args.ttl_ms);
+    token_leader_start(&s, TERM);
+    for (int page = 0; page <= 10; page++) {
+        s.now_ms += 1500; /* a lost request, and a pause */
+        cr_assert_lt(s.now_ms, s.leader.grace_end_ms, "page %d", page);
+        send_token_page(&s, 2, page == 10);
+    }
+    send_token_page(&s, 2, false);
+    cr_assert_leq(s.leader.grace_end_ms, s.now_ms + 500, "later changes prolong nothing");
+    token_leader_stop(&s);
+    auth_tokens_fini(&tokens);
 }
