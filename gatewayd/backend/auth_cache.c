@@ -65,6 +65,8 @@ static struct auth_stamp *stamp_new(struct bytes data)
     return s;
 }
 
+static void on_logout(void *user);
+
 struct auth_cache *auth_cache_new(struct loop *loop, struct backend *backend)
 {
     struct auth_cache *c = xcalloc(1, sizeof(*c));
@@ -76,6 +78,7 @@ struct auth_cache *auth_cache_new(struct loop *loop, struct backend *backend)
     list_init(&c->asking);
     if (getrandom(c->digest_key, sizeof(c->digest_key), 0) != (ssize_t)sizeof(c->digest_key))
         PANIC("there is no randomness");
+    backend_on_logout(backend, on_logout, c);
     return c;
 }
 
@@ -107,10 +110,24 @@ void auth_cache_clear(struct auth_cache *c)
     free_list(&c->by_use);
 }
 
+/* Any user can log out, so that must not cost the others a hash of their passwords. */
+static void on_logout(void *user)
+{
+    struct auth_cache *c = user;
+
+    LIST_FOREACH_SAFE(it, tmp, &c->by_use) {
+        struct auth_entry *e = LIST_ENTRY(it, struct auth_entry, node);
+
+        if (e->login.len == 0)
+            entry_free(e);
+    }
+}
+
 void auth_cache_free(struct auth_cache *c)
 {
     if (c == NULL)
         return;
+    backend_on_logout(c->backend, NULL, NULL);
     free_list(&c->by_use);
     free_list(&c->asking);
     hmap_fini(&c->by_hash);

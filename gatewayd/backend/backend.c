@@ -46,6 +46,8 @@ struct backend {
     bool is_stopping;
     struct proto_raft_status status;
     struct proto_auth_state auth;
+    void (*on_logout)(void *user);
+    void *logout_user;
     bool auth_known; /* since the link to stored is up */
     struct proto_space space;
 };
@@ -542,8 +544,19 @@ static void on_space(struct backend *b, const struct ipc_frame *frame)
         b->args.on_change(b->args.user);
 }
 
+void backend_on_logout(struct backend *b, void (*on_logout)(void *user), void *user)
+{
+    b->on_logout = on_logout;
+    b->logout_user = user;
+}
+
 static void on_auth_changed(struct backend *b, const struct ipc_frame *frame)
 {
+    if (frame->body.len == 0) {
+        if (b->on_logout != NULL)
+            b->on_logout(b->logout_user);
+        return;
+    }
     if (proto_auth_state_decode(frame->body, &b->auth) != 0)
         return;
     b->auth_known = true;

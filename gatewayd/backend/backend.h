@@ -144,6 +144,8 @@ uint64_t backend_stored_generation(const struct backend *b); /* of the last one 
 bool backend_auth_is_off(const struct backend *b);
 /* What stored announced last, also while it is down; all zero before that. */
 const struct proto_auth_state *backend_auth_state(const struct backend *b);
+/* Sets whom to tell that a token was revoked while nothing else changed. NULL: nobody. */
+void backend_on_logout(struct backend *b, void (*on_logout)(void *user), void *user);
 bool backend_v2_auth_is_off(const struct backend *b); /* of API 2, which has users of its own */
 
 uint64_t backend_election_ms(const struct backend *b); /* the default until raftd reports it */

@@ -641,18 +641,24 @@ void stored_auth_tell(struct stored_auth *auth)
     uint64_t generation = kv_auth_generation(kv_of(auth));
     uint64_t logouts = kv_auth_tokens(kv_of(auth))->logout_count;
     bool v2_in_use = v2_store_is_in_use(kv_v2(kv_of(auth)));
+    bool has_changed = generation != auth->told_generation || v2_in_use != auth->told_v2_in_use;
 
-    if (LIKELY(generation == auth->told_generation && logouts == auth->told_logouts &&
-               v2_in_use == auth->told_v2_in_use))
+    if (LIKELY(!has_changed && logouts == auth->told_logouts))
         return;
     auth->told_v2_in_use = v2_in_use;
     auth->told_generation = generation;
     auth->told_logouts = logouts;
-    auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
-                          auth->args.run_dir);
-    for (uint64_t i = 0; i < auth->args.gateways->count; i++)
-        if (auth->args.gateways->items[i].generation != 0)
-            tell(auth, &auth->args.gateways->items[i]);
+    if (has_changed)
+        auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
+                              auth->args.run_dir);
+    for (uint64_t i = 0; i < auth->args.gateways->count; i++) {
+        struct stored_gateway *gw = &auth->args.gateways->items[i];
+
+        if (gw->generation != 0 && has_changed)
+            tell(auth, gw);
+        else if (gw->generation != 0) /* Without a body, it announces only a logout. */
+            ipc_link_send(gw->link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
+    }
 }
 
 void stored_auth_state_replaced(struct stored_auth *auth)

@@ -11,6 +11,7 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 #include "gatewayd/availability.h"
+#include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
 #include "gatewayd/gatewayd.h"
@@ -649,4 +650,52 @@ Test(v2_http, a_history_that_is_gone)
     WAIT(gw.loop, (heard(&c), c.closed));
     cr_expect(!has(&c, "401") && !has(&c, "\r\n0\r\n"));
     hang_up(&c);
+}
+
+static void on_identity(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)
+{
+    cr_expect_eq(outcome, OUT_OK);
+    auth_stamp_unref(stamp);
+}
+
+static void cache_identity(struct auth_cache *cache, const struct proto_auth_claim *claim)
+{
+    CLEANUP(buf_fini) struct buf identity = BUF_INIT;
+    struct auth_waiter w = {.done = on_identity};
+    uint64_t count = last.count;
+
+    cr_assert_null(auth_cache_find(cache, claim, NULL, &w));
+    WAIT(gw.loop, last.count > count && last.type == PROTO_READ);
+    proto_auth_identity_encode(&identity, &(struct proto_auth_identity){.valid_ms = 600000});
+    proto_result_encode(
+        ipc_link_begin(stored.link, PROTO_RESULT, last.id),
+        &(struct proto_result){.total_bytes = identity.len, .part = buf_bytes(&identity)});
+    ipc_link_end(stored.link);
+    WAIT(gw.loop, w.entry == NULL);
+}
+
+static bool is_cached(struct auth_cache *cache, const struct proto_auth_claim *claim)
+{
+    struct auth_waiter w = {.done = on_identity};
+    struct auth_stamp *stamp = auth_cache_find(cache, claim, NULL, &w);
+    bool is_found = stamp != NULL;
+
+    auth_cache_cancel(&w);
+    auth_stamp_unref(stamp);
+    return is_found;
+}
+
+Test(v2_http, a_logout_drops_tokens_and_keeps_passwords)
+{
+    const struct proto_auth_claim token = {PROTO_AUTH_CLAIM_TOKEN, BYTES_LIT("a.1")};
+    const struct proto_auth_claim password = {PROTO_AUTH_CLAIM_V2_PASSWORD, BYTES_LIT("u:pw")};
+    struct auth_cache *cache = auth_cache_new(gw.loop, gw.backend);
+
+    cache_identity(cache, &token);
+    cache_identity(cache, &password);
+    cr_assert(is_cached(cache, &token));
+    ipc_link_send(stored.link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
+    WAIT(gw.loop, !is_cached(cache, &token));
+    cr_assert(is_cached(cache, &password));
+    auth_cache_free(cache);
 }
