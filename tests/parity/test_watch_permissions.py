@@ -1,5 +1,8 @@
 """A watch ends when its user is deleted or loses the permission, and for no other change of auth."""
 
+import os
+import signal
+
 from lib import Cluster, Skip, expect, pb
 from protobuf_wire import msg
 from tokens import add_reader, flags
@@ -51,3 +54,25 @@ def test_v3():
                 stream.close()
             for stream in anonymous + [s for others in streams.values() for s in others]:
                 expect("the watches of others", news(stream, 2), {0: name, 1: name})
+
+
+def test_user_replaced_while_the_member_is_behind():
+    """The member gets the deletion, the new user and its role together."""
+    with Cluster(3, flags(600)) as cluster:
+        if cluster.target.is_etcd:
+            raise Skip("etcd checks a watch only when it begins")
+        cluster.start().enable_auth()
+        behind = cluster.followers()[0]
+        root = cluster.client(*(m for m in cluster.members if m is not behind))
+        stream = open_watches(cluster, behind, add_reader(root, "u", "a", "b"))
+        stored = behind.pid("stored")
+        os.kill(stored, signal.SIGSTOP)
+        try:
+            root.call("Auth/UserDelete", msg((1, "u")))
+            root.call("Auth/UserAdd", msg((1, "u"), (2, "other")))
+            root.call("Auth/UserGrantRole", msg((1, "u"), (2, "u")))
+            root.put("a", "secret")
+            root.put("b", "secret")
+        finally:
+            os.kill(stored, signal.SIGCONT)
+        expect("the watches of the deleted user", news(stream, 2), {0: DENIED, 1: DENIED})
