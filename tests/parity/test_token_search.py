@@ -10,8 +10,8 @@ import random
 import threading
 import time
 
-from lib import Cluster, Skip, expect, options
-from tokens import MARGIN_S, flags, log_in, log_out, show, verdict
+from lib import Cluster, Skip, expect
+from tokens import MARGIN_S, flags, log_in, log_out, paced, show, verdict
 
 SEEDS = os.environ.get("TOKEN_SEEDS", "1").split(",")
 FAULTS = int(os.environ.get("TOKEN_FAULTS", "3"))
@@ -27,7 +27,7 @@ class Model:
     def __init__(self, search, node):
         self.search, self.uses = search, [now()]
         self.token = log_in(node)
-        self.last_use = now() + SLACK_S
+        self.last_use = now() + self.search.slack_s
         self.refused, self.revoked = math.inf, math.inf
         self.may_be_revoked = False
         self.history = [(self.uses[0], node, "login")]
@@ -35,19 +35,19 @@ class Model:
     def surely_valid_until(self):
         if self.may_be_revoked or any(self.uses[0] < end for end in self.search.blackouts):
             return -math.inf
-        kept = [t for t in self.uses if not any(t < failed < t + SPREAD_S for failed in self.search.failures)]
-        return max(kept, default=-math.inf) + TTL_S
+        kept = [t for t in self.uses if not any(t < failed < t + self.search.spread_s for failed in self.search.failures)]
+        return max(kept, default=-math.inf) + self.search.ttl_s
 
     def judge(self, node, is_use, start, is_accepted):
         end = now()
         self.history.append((start, node, f"{'use' if is_use else 'look'} for {end - start:.2f} s: {is_accepted}"))
         self.search.counts[is_accepted] += 1
         if is_accepted:
-            self.check("an idle token has expired", start < self.last_use + TTL_S + MARGIN_S)
+            self.check("an idle token has expired", start < self.last_use + self.search.ttl_s + MARGIN_S)
             # A member that wakes up decides by what it knew, as it does about permissions.
             if start > self.search.awake.get(node, 0):
                 self.check("a refused token stays invalid", start < self.refused or self.may_be_revoked)
-                self.check("a revoked token is invalid", start < self.revoked + SLACK_S)
+                self.check("a revoked token is invalid", start < self.revoked + self.search.slack_s)
         elif is_accepted is False:
             self.check("a token in use is valid", end > self.surely_valid_until())
             self.refused = min(self.refused, end)
@@ -74,7 +74,8 @@ class Model:
 
 
 class Search:
-    def __init__(self, cluster, seed):
+    def __init__(self, cluster, seed, scale):
+        self.ttl_s, self.spread_s, self.slack_s = TTL_S * scale, SPREAD_S * scale, SLACK_S * scale
         self.cluster, self.random, self.began = cluster, random.Random(seed), now()
         self.proxy = cluster.add_proxy()
         self.nodes = [*cluster.members, self.proxy]
@@ -89,7 +90,7 @@ class Search:
             model = Model(self, self.proxy)
             self.models.append(model)
             home = rng.choice([None, rng.choice(self.nodes)])
-            idle_at, pause_s = now() + rng.uniform(0, 3 * TTL_S), rng.uniform(0.2, TTL_S / 2)
+            idle_at, pause_s = now() + rng.uniform(0, 3 * self.ttl_s), rng.uniform(0.2, self.ttl_s / 2)
             revokes = rng.random() < 0.3
             while model.refused == math.inf and not self.done.is_set():
                 if now() < idle_at and now() > model.uses[-1] + pause_s:
@@ -105,7 +106,7 @@ class Search:
     def restart(self, member):
         self.random.choice([member.crash, member.stop])()
         self.failures.append(now())
-        self.done.wait(self.random.choice([0, 1, TTL_S + 2]))
+        self.done.wait(self.random.choice([0, 1, self.ttl_s + 2]))
         member.start()
 
     def kill_stored(self, member):
@@ -117,7 +118,7 @@ class Search:
     def freeze(self, member):
         self.awake[member] = self.awake[self.proxy] = math.inf
         member.freeze()
-        self.done.wait(self.random.choice([1, TTL_S + 2]))
+        self.done.wait(self.random.choice([1, self.ttl_s + 2]))
         member.thaw()
         member.wait_healthy()
         self.awake[member] = self.awake[self.proxy] = now()
@@ -139,7 +140,7 @@ class Search:
             clients = [pool.submit(self.client, self.random.random()) for _ in range(6)]
             try:
                 for _ in range(FAULTS):
-                    self.done.wait(self.random.uniform(SPREAD_S, 2 * SPREAD_S))
+                    self.done.wait(self.random.uniform(self.spread_s, 2 * self.spread_s))
                     if any(client.done() for client in clients):
                         break
                     fault, member = self.random.choice(faults), self.random.choice(self.cluster.members)
@@ -159,10 +160,10 @@ class Search:
         return f"{len(self.models)} tokens; accepted, refused, undecided: {list(self.counts.values())}"
 
 
-@options(cases=SEEDS, timeout_s=120 + 30 * FAULTS)
-def test_seed(seed):
-    with Cluster(3, flags(TTL_S)) as cluster:
+@paced(cases=SEEDS, timeout_s=600 + 200 * FAULTS)
+def test_seed(seed, scale):
+    with Cluster(3, flags(TTL_S, scale)) as cluster:
         if cluster.target.is_etcd:
             raise Skip("etcd's members expire a token each by itself")
         cluster.start().enable_auth()
-        return Search(cluster, seed).run()
+        return Search(cluster, seed, scale).run()

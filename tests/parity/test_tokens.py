@@ -7,9 +7,9 @@ import os
 import pathlib
 import time
 
-from lib import Cluster, Skip, Target, expect, options, pb, released_build, throughout, until
+from lib import Cluster, Skip, Target, expect, pb, released_build, throughout, until
 from protobuf_wire import fields_of, msg
-from tokens import MARGIN_S, flags, log_in, log_out, show, verdict
+from tokens import MARGIN_S, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 4
 
@@ -21,18 +21,19 @@ def start(cluster):
     return cluster
 
 
-def test_use_anywhere_keeps_it_and_idleness_ends_it():
+@paced()
+def test_use_anywhere_keeps_it_and_idleness_ends_it(scale):
     """A watch through a proxy, which polls for progress and moves to other members, is no use."""
-    with Cluster(3, flags(TTL_S)) as cluster:
+    with Cluster(3, flags(TTL_S, scale)) as cluster:
         proxy = start(cluster).add_proxy()
         busy, idle = log_in(proxy), log_in(proxy)
         follower = cluster.followers()[0]
         with cluster.client(proxy) as client:
             client.token = idle
-            with client.watch("k", timeout=60) as watch:
+            with client.watch("k", timeout=60 * scale) as watch:
                 expect("the watch starts", next(watch).canceled, False)
                 until("the idle token expires", lambda: expect("the busy token", verdict(follower, busy)) and
-                      show(follower, idle, passive=True) is False, pause_s=0.3)
+                      show(follower, idle, passive=True) is False, 30 * scale, pause_s=0.3)
                 throughout("the token in use is valid", lambda: verdict(follower, busy), 2 * MARGIN_S)
                 for node in [*cluster.members, proxy]:
                     expect(f"the tokens at {node}", (verdict(node, busy), verdict(node, idle)), (True, False))
@@ -41,24 +42,73 @@ def test_use_anywhere_keeps_it_and_idleness_ends_it():
                 expect("the watch outlives its token", len(next(watch).events), 1)
 
 
-def test_new_watches_count_and_resumed_ones_do_not():
-    with Cluster(1, flags(TTL_S)) as cluster:
+@paced()
+def test_new_watches_count_and_resumed_ones_do_not(scale):
+    with Cluster(1, flags(TTL_S, scale)) as cluster:
         proxy, member = start(cluster).add_proxy(), cluster.members[0]
-        with cluster.client(proxy) as client, client.watch("k", start_revision=1, timeout=60) as watch:
+        with cluster.client(proxy) as client, client.watch("k", start_revision=1, timeout=120 * scale) as watch:
             def create():
                 watch.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k", start_revision=1)))
                 return not next(watch).canceled
             next(watch)
-            throughout("each new watch renews the token", create, TTL_S + 2 * MARGIN_S, pause_s=0.5)
+            throughout("each new watch renews the token", create, TTL_S * scale + 2 * MARGIN_S, pause_s=0.5)
 
             def resumed_until_expired():
                 member.kill("gatewayd")
                 return verdict(member, client.token, passive=True) is False
-            until("the token expires", resumed_until_expired, pause_s=1.5)
+            until("the token expires", resumed_until_expired, 60 * scale, pause_s=1.5)
 
 
-def test_reads_make_no_entries():
-    with Cluster(3, flags(8)) as cluster:
+@paced()
+def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
+    """Each waiter has a token that nothing else uses. The first of each queue leaves, and the second wins."""
+    with Cluster(1, flags(TTL_S, scale)) as cluster:
+        proxy, member = start(cluster).add_proxy(), cluster.members[0]
+        root, leases, queues = cluster.client(), iter(range(1, 7)), {}
+
+        def contend(method, name):
+            lease = next(leases)
+            root.call("Lease/LeaseGrant", msg((1, 3600), (2, lease)))
+            count = root.range(name, prefix=True).count
+            call = cluster.client(proxy).channel.unary_unary(method).future(
+                msg((1, name), (2, lease)), metadata=[("token", log_in(proxy))], wait_for_ready=True)
+            until("it is in the queue", lambda: root.range(name, prefix=True).count > count)
+            return lease, call
+
+        for name, method in ("l", "/v3lockpb.Lock/Lock"), ("e", "/v3electionpb.Election/Campaign"):
+            queues[name] = [contend(method, name) for _ in range(3)]
+        idle = log_in(proxy)
+        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 30 * scale)
+        for name, ((holder, _), (_, leaver), (_, winner)) in queues.items():
+            leaver.cancel()
+            until("the waiter is withdrawn", lambda name=name: root.range(name, prefix=True).count == 2)
+            root.call("Lease/LeaseRevoke", msg((1, holder)))
+            expect("the error of the next waiter", winner.exception(60), None)
+
+
+@paced()
+def test_progress_behind_a_proxy_needs_no_token(scale):
+    """Followers whose disks hang do not apply the write, and the streams are spread over the members."""
+    with Cluster(3, flags(600, scale), disks=True) as cluster:
+        proxy, leader = start(cluster).add_proxy(), cluster.wait_leader()
+        client, root = cluster.client(proxy), cluster.client(leader)
+        watches = [client.watch("quiet", timeout=120 * scale) for _ in range(6)]
+        expect("the watches start", [next(watch).canceled for watch in watches], [False] * 6)
+        expect("the logout", log_out(leader, client.token)[0], 200)
+        until("all refuse the token", lambda: all(show(m, client.token) is False for m in cluster.members))
+        for follower in cluster.followers():
+            follower.disk.hang()
+            revision = [root.put("k").header.revision for _ in range(3)][-1]
+            for watch in watches:
+                watch.send(msg((3, b"")))  # a progress request
+            time.sleep(0.5)  # for a response that comes too early
+            follower.disk.heal()
+            expect("the progress", [next(watch).header.revision for watch in watches], [revision] * 6)
+
+
+@paced()
+def test_reads_make_no_entries(scale):
+    with Cluster(3, flags(8, scale)) as cluster:
         leader = start(cluster).wait_leader()
         with cluster.client(leader) as client:
             client.call("Auth/AuthDisable")  # This ends the tokens of the setup, whose expiry is an entry.
@@ -74,9 +124,10 @@ def test_reads_make_no_entries():
                after.raftIndex == before.raftIndex)
 
 
-def test_members_that_were_away_agree():
+@paced()
+def test_members_that_were_away_agree(scale):
     """One replays its log, and a new one gets a snapshot."""
-    with Cluster(3, [*flags(600), "--snapshot-count=20", "--snapshot-catchup-entries=5"]) as cluster:
+    with Cluster(3, [*flags(600, scale), "--snapshot-count=20", "--snapshot-catchup-entries=5"]) as cluster:
         leader, away = start(cluster).wait_leader(), cluster.followers()[0]
         kept, revoked = log_in(away), log_in(away)
         away.crash()
@@ -105,8 +156,9 @@ def test_members_that_were_away_agree():
             expect(f"{member} after a restart of all", [verdict(member, t) for t in (revoked, kept, later)], [False] * 3)
 
 
-def test_refused_token_does_not_return_with_the_only_member_that_knew_it():
-    with Cluster(3, flags(600)) as cluster:
+@paced()
+def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale):
+    with Cluster(3, flags(600, scale)) as cluster:
         keeper = start(cluster).followers()[0]
         others = [m for m in cluster.members if m is not keeper]
         token = log_in(keeper)
@@ -122,61 +174,64 @@ def test_refused_token_does_not_return_with_the_only_member_that_knew_it():
         expect("with it", [verdict(m, token) for m in cluster.members], [False] * 3)
 
 
-def test_elections_keep_no_token_alive():
-    with Cluster(3, flags(TTL_S)) as cluster:
+@paced()
+def test_elections_keep_no_token_alive(scale):
+    with Cluster(3, flags(TTL_S, scale)) as cluster:
         token = log_in(start(cluster).members[0])
-        due = time.monotonic() + TTL_S + 2 * MARGIN_S
+        due = time.monotonic() + TTL_S * scale + 2 * MARGIN_S
         while time.monotonic() < due:
             cluster.move_leader(cluster.followers()[0])
         expect("the token", [verdict(m, token) for m in cluster.members], [False] * 3)
 
 
-@options(network=True)
-def test_cut_off_member_stops_accepting():
-    with Cluster(3, flags(TTL_S)) as cluster:
+@paced(network=True)
+def test_cut_off_member_stops_accepting(scale):
+    with Cluster(3, flags(TTL_S, scale)) as cluster:
         leader, alone = start(cluster).wait_leader(), cluster.followers()[0]
         token = log_in(alone)
         expect("the token", verdict(alone, token))
         cluster.links.cut(alone)
         until("the others refuse it", lambda: show(alone, token, timeout_s=0.5) is not False and
-              show(leader, token, passive=True) is False, pause_s=0.2)
+              show(leader, token, passive=True) is False, 30 * scale, pause_s=0.2)
         expect("the member that is cut off", show(alone, token, timeout_s=1), None)
         cluster.heal()
         expect("when it is back", verdict(alone, token), False)
 
 
-def test_use_counts_while_nothing_commits():
-    with Cluster(3, flags(TTL_S), disks=True) as cluster:
+@paced()
+def test_use_counts_while_nothing_commits(scale):
+    with Cluster(3, flags(TTL_S, scale), disks=True) as cluster:
         followers = start(cluster).followers()
         token = log_in(followers[0])
         expect("the token", all(verdict(m, token) for m in followers))
         for member in followers:
             member.disk.hang()
         followers[0].http("/v3/kv/put", '{"key": "aw=="}', 0.5, {"Authorization": token})
-        throughout("the token is valid", lambda: all(verdict(m, token) for m in followers), TTL_S + 2 * MARGIN_S)
+        throughout("the token is valid", lambda: all(verdict(m, token) for m in followers), TTL_S * scale + 2 * MARGIN_S)
         cluster.heal()
 
 
-def check_uses_count(cluster, member):
+def check_uses_count(cluster, member, scale):
     busy, idle, revoked = (log_in(m) for m in cluster.members)
     expect("fresh tokens", all(verdict(m, t) for m in cluster.members for t in (busy, idle, revoked)))
     expect("the logout", log_out(member, revoked), (200, {"revoked": True}))
     expect("the revoked token", verdict(member, revoked), False)
     until("the idle token expires", lambda: expect("the busy token", verdict(member, busy)) and
-          show(member, idle, passive=True) is False, pause_s=0.3)
+          show(member, idle, passive=True) is False, 30 * scale, pause_s=0.3)
     expect("the token in use", verdict(member, busy))
 
 
-def test_with_an_earlier_release():
+@paced()
+def test_with_an_earlier_release(scale):
     """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
     earlier = Target("conclave", released_build(os.environ.get("TOKEN_RELEASE", "a17ae81")))
-    with Cluster(3, flags(TTL_S)) as cluster:
+    with Cluster(3, flags(TTL_S, scale)) as cluster:
         old, new, other = cluster.members
         old.target = earlier
         start(cluster)
         for leader in new, old:
             cluster.move_leader(leader)
-            check_uses_count(cluster, other)
+            check_uses_count(cluster, other, scale)
         cluster.check_equal()
         expect("complaints", [m for m in cluster.members if "malformed" in m.log() or "has chain hash" in m.log()], [])
 

@@ -1,17 +1,68 @@
 """Logins and requests with a given token, over JSON, which a member in any state takes."""
 
+import functools
 import json
+import os
+import tempfile
+import threading
+import time
 
-from lib import expect, until
+from lib import Failure, RpcError, expect, options, until
 from lib.client import ROOT
 from protobuf_wire import msg
 
 PASSIVE = {"X-Conclave-Passive": "1"}
 MARGIN_S = 1  # A token may outlast its TTL by this much.
+SCALES = 1, 3, 9
+STALL_S = 0.3
 
 
-def flags(ttl_s):
-    return ["--bcrypt-cost=4", f"--auth-token-ttl={ttl_s}"]
+def flags(ttl_s, scale=1):
+    """A new leader waits two election timeouts for the tokens of the others."""
+    return ["--bcrypt-cost=4", f"--auth-token-ttl={ttl_s * scale}", *[f"--election-timeout={1000 * scale}"] * (scale > 1)]
+
+
+class StallProbe(threading.Thread):
+    """Notices when processes have to wait for a processor or for the disk."""
+
+    def __init__(self):
+        super().__init__(daemon=True)
+        self.done, self.has_stalled = threading.Event(), False
+
+    def run(self):
+        with tempfile.TemporaryFile(buffering=0) as file:
+            while not self.done.is_set() and not self.has_stalled:
+                began = time.monotonic()
+                self.done.wait(0.1)
+                file.write(b"x")
+                os.fsync(file.fileno())
+                self.has_stalled = (time.monotonic() - began > 0.1 + STALL_S or
+                                    os.getloadavg()[0] > 2 * len(os.sched_getaffinity(0)))
+
+
+def paced(**settings):
+    """A token rightly expires if its client or member stalls for long enough. So test(scale) is repeated with longer
+    times if it fails while the machine stalls. Any other failure, and one at the last scale, is final."""
+    def decorate(test):
+        @options(**{"timeout_s": 900, **settings})
+        @functools.wraps(test)
+        def run(*case):
+            for scale in SCALES:
+                probe = StallProbe()
+                probe.start()
+                try:
+                    return test(*case, scale)
+                except (Failure, RpcError) as e:
+                    probe.done.set()
+                    probe.join()
+                    if scale == SCALES[-1] or not probe.has_stalled:
+                        raise
+                    print(f"on a stalling machine, at scale {scale}: {e}", flush=True)
+                finally:
+                    probe.done.set()
+            return None
+        return run
+    return decorate
 
 
 def log_in(node, user=ROOT):
