@@ -94,8 +94,8 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
     if (timeout.aborted) throw new ApiError(Code.DEADLINE, `No response within ${timeoutMs / 1000} s.`);
     throw new ApiError(Code.UNAVAILABLE, `Cannot reach ${location.host}.`);
   }
-  if (!response.ok) throw errorOf(response, text);
   if (token) reportedInputCount = Math.max(reportedInputCount, inputs);
+  if (!response.ok) throw errorOf(response, text);
   return JSON.parse(text);
 }
 
