@@ -54,6 +54,24 @@ test('frame-input-extends-the-login', async (t) => {
   await page.waitForRequest(isPassive);
 });
 
+test('frame-refused-requests-do-not-extend-the-login', async (t) => {
+  const page = await t.open('#/overview');
+  await see(page, 'Members');
+  const sent = await page.evaluate(async () => {
+    const {call} = await import(new URL('lib/api.js', document.querySelector('script[type=module]').src));
+    const marks = [], original = window.fetch;
+    window.fetch = (path, options) => {
+      marks.push('x-conclave-passive' in options.headers);
+      return Promise.resolve(new Response('{"code": 7, "message": "etcdserver: permission denied"}', {status: 403}));
+    };
+    dispatchEvent(new Event('input'));
+    for (let i = 0; i < 2; i++) await call('kv/range', {key: 'aw=='}).catch(() => {});
+    window.fetch = original;
+    return marks;
+  });
+  assert.deepEqual([sent[0], sent.at(-1)], [false, true]);
+});
+
 test('frame-keyboard', async (t) => {
   const page = await t.open('#/overview');
   await see(page, 'Members');
