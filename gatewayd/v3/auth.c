@@ -128,18 +128,39 @@ static bool decode_password_request(struct bytes message, struct password_state 
     return !r.bad;
 }
 
-/* Only bcrypt: libcrypt would also accept weak methods, with which nobody can log in at etcd. */
+/* Only bcrypt: libcrypt would also accept weak methods, with which nobody can log in at etcd. Returns
+ * the cost, or -1 unless the form is "$2a$10$" and 53 characters. */
+static int bcrypt_cost(struct bytes hash)
+{
+    static const char alphabet[] =
+        "./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    enum { PREFIX_BYTES = 7, BCRYPT_BYTES = 60 };
+    char text[BCRYPT_BYTES + 1] = "";
+
+    if (hash.len != BCRYPT_BYTES)
+        return -1;
+    memcpy(text, hash.data, hash.len);
+    if (memcmp(text, "$2", 2) != 0 || strspn(text + 2, "abxy") != 1 || text[3] != '$' ||
+        strspn(text + 4, "0123456789") != 2 || text[6] != '$' ||
+        strspn(text + PREFIX_BYTES, alphabet) != BCRYPT_BYTES - PREFIX_BYTES)
+        return -1;
+    return (text[4] - '0') * 10 + text[5] - '0';
+}
+
 static void propose_clients_hash(struct grpc_call *call, struct bytes text)
 {
-    enum { BCRYPT_BYTES = 60 };
+    enum { COST_MIN = 4, COST_MAX = 16 }; /* Each step doubles the time of every login attempt. */
     CLEANUP(buf_fini) struct buf hash = BUF_INIT;
+    int cost = base64_decode(&hash, text) == 0 ? bcrypt_cost(buf_bytes(&hash)) : -1;
 
-    if (base64_decode(&hash, text) == 0 && hash.len == BCRYPT_BYTES &&
-        memcmp(hash.data, "$2", 2) == 0)
-        propose_hash(call, buf_bytes(&hash));
-    else
+    if (cost < 0)
         server_call_end(&call->base, GRPC_INVALID_ARGUMENT,
                         "etcdserver: hashedPassword is not a bcrypt hash in base64");
+    else if (cost < COST_MIN || cost > COST_MAX)
+        server_call_end(&call->base, GRPC_INVALID_ARGUMENT,
+                        "etcdserver: the bcrypt cost of hashedPassword is not between 4 and 16");
+    else
+        propose_hash(call, buf_bytes(&hash));
 }
 
 static void with_password(struct grpc_call *call, enum proto_kind kind)

@@ -77,6 +77,10 @@ def test_password_is_changed_by_its_hash():
             expect("the passwords after a change to nothing", working("ann"), [])
             if not cluster.target.is_etcd:  # It ignores the hash, and sets the empty password.
                 expect("a DES hash is refused", error_of(root.call, "Auth/UserAdd", msg((1, "bob"), (4, wire.b64("abJnggxhB/yWI")))))
+                for start, reason in (("$2b$31$a", "cost"), ("$2b$03$a", "cost"), ("$2b$1x$a", "not a bcrypt"),
+                                      ("$2q$10$a", "not a bcrypt"), ("$2b$10$!", "not a bcrypt")):
+                    error = error_of(root.call, "Auth/UserAdd", msg((1, "bob"), (4, wire.b64(start.ljust(60, "a")))))
+                    expect(f"{start} is refused: {error}", reason in str(error))
                 root.call("Auth/UserAdd", msg((1, "bob"), (4, hashed)))
                 expect("the passwords of a user added by hash", working("bob"), ["hashed"])
 
