@@ -2,6 +2,7 @@
 namespaces itself, so no packet leaves, and mounts and processes end with it."""
 
 import contextlib
+import os
 import subprocess
 import sys
 import time
@@ -92,6 +93,8 @@ def make_network():
              ip link set lo up
              ip link add lan address 02:00:00:00:00:fe up type bridge
              ip address add 10.0.0.254/24 dev lan""", SCRATCH)
+    if disk := os.environ.get("CONCLAVE_HOSTS_DISK"):  # an empty directory, for large data and real fsyncs
+        run(["mount", "--bind", disk, SCRATCH])
 
 
 class Host:

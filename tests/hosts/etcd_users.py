@@ -1,0 +1,216 @@
+"""What uses an etcd with TLS and authentication while it is replaced: writers, the holder of a lock, and Patroni.
+They run outside the hosts, and are told nothing of the change."""
+
+import base64
+import glob
+import http.client
+import json
+import shutil
+import ssl
+import subprocess
+import threading
+import time
+import urllib.request
+
+from machines import SCRATCH, expect, wait_for
+from packages import Failure
+
+PKI = SCRATCH / "pki"
+ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+ROOT, APP = ("root", "secret"), ("app", "other secret")
+
+
+def encode(data):
+    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
+def decode(text):
+    return base64.b64decode(text).decode()
+
+
+def key_range(prefix):
+    return {"key": encode(prefix), "range_end": encode(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+
+
+class Client:
+    """Speaks JSON to one member, and logs in again when its token is refused."""
+
+    def __init__(self, address, user=ROOT, timeout=120):
+        context = ssl.create_default_context(cafile=PKI / "ca.pem")
+        context.load_cert_chain(PKI / "client.pem", PKI / "client.key")
+        self.connection = http.client.HTTPSConnection(address, 2379, timeout=timeout, context=context)
+        self.user, self.headers = user, {}
+
+    def post(self, path, request):
+        try:
+            self.connection.request("POST", f"/v3/{path}", json.dumps(request), self.headers)
+            response = self.connection.getresponse()
+            return response.status, response.read()
+        except (OSError, http.client.HTTPException) as e:
+            self.connection.close()
+            raise Failure(f"{path} at {self.connection.host}: {e!r}") from e
+
+    def log_in(self):
+        self.headers = {}
+        status, body = self.post("auth/authenticate", {"name": self.user[0], "password": self.user[1]})
+        expect(status == 200, f"the login at {self.connection.host}: {status} {body}")
+        self.headers = {"Authorization": json.loads(body)["token"]}
+
+    def call(self, path, **request):
+        if self.user and not self.headers:
+            self.log_in()
+        status, body = self.post(path, request)
+        if status == 401 and self.user:
+            self.log_in()
+            status, body = self.post(path, request)
+        expect(status == 200, f"{path} at {self.connection.host}: {status} {body[:500]}")
+        return json.loads(body)
+
+    def records(self, prefix):
+        """Yields key, value and the other fields of each record, from pages."""
+        request = key_range(prefix)
+        while True:
+            page = self.call("kv/range", limit=20000, **request)
+            for record in page.get("kvs", []):
+                key = decode(record.pop("key"))
+                yield key, record.pop("value", ""), record
+            if not page.get("more"):
+                return
+            request["key"] = encode(key + "\0")
+
+
+class Writer(threading.Thread):
+    """Writes new keys to one member. `acknowledged` has the key, the revision, and when the put began and ended."""
+
+    def __init__(self, address):
+        super().__init__(daemon=True)
+        self.client, self.address = Client(address, APP, timeout=10), address
+        self.acknowledged, self.ending = [], threading.Event()
+        self.start()
+
+    def run(self):
+        attempt = 0
+        while not self.ending.wait(0.02):
+            attempt += 1
+            key, began = f"app/load/{self.address}/{attempt}", time.monotonic()
+            try:
+                header = self.client.call("kv/put", key=encode(key), value=encode(key))["header"]
+            except Failure:
+                continue  # Its outcome is unknown, so the key may or may not exist.
+            self.acknowledged.append((key, int(header["revision"]), began, time.monotonic()))
+
+
+class Writers:
+    """One writer for each member."""
+
+    def __init__(self):
+        self.writers = [Writer(address) for address in ADDRESSES]
+
+    def advance(self):
+        goals = [(writer, len(writer.acknowledged) + 20) for writer in self.writers]
+        wait_for("writes at every member", lambda: all(len(w.acknowledged) >= goal for w, goal in goals), 300)
+
+    def acknowledged(self):
+        return [write for writer in self.writers for write in list(writer.acknowledged)]
+
+    def pauses(self, since):
+        """The longest time in which no member acknowledged a write, and the longest in which one member did not."""
+        def longest(writes):
+            times = [since, *sorted(ended for *_, ended in writes if ended > since)]
+            return max(later - earlier for earlier, later in zip(times, times[1:], strict=False))
+        return longest(self.acknowledged()), max(longest(list(writer.acknowledged)) for writer in self.writers)
+
+    def verify(self):
+        """Every member has each acknowledged write at its revision, and the revisions follow the order in time."""
+        writes = self.acknowledged()
+        for address in ADDRESSES:
+            kept = {key: (decode(value), int(fields["mod_revision"]))
+                    for key, value, fields in Client(address).records("app/load/")}
+            lost = [(key, revision, kept.get(key)) for key, revision, *_ in writes if kept.get(key) != (key, revision)]
+            expect(not lost, f"{address} lacks {len(lost)} acknowledged writes: {lost[:10]}")
+        writes.sort(key=lambda write: write[1])
+        latest_start = 0.0
+        for key, _, began, ended in writes:
+            expect(ended >= latest_start, f"{key} has a higher revision than a write that began after it had ended")
+            latest_start = max(latest_start, began)
+        return len(writes)
+
+
+class LockHolder:
+    """`etcdctl lock`, which is etcd's Go client with a password."""
+
+    def __init__(self, name, ttl):
+        self.name, self.output = f"app/{name}", SCRATCH / f"{name}.log"
+        endpoints = ",".join(f"https://{address}:2379" for address in ADDRESSES)
+        with open(self.output, "w") as output:
+            self.process = subprocess.Popen(
+                ["etcdctl", f"--endpoints={endpoints}", f"--cacert={PKI}/ca.pem", f"--cert={PKI}/client.pem",
+                 f"--key={PKI}/client.key", f"--user={':'.join(APP)}", "--dial-timeout=60s", "lock", f"--ttl={ttl}",
+                 self.name], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        wait_for("the lock", lambda: self.name in self.output.read_text() and bool(self.holders()))
+        self.held = self.holders()
+
+    def holders(self):
+        return list(Client(ADDRESSES[0]).records(f"{self.name}/"))
+
+    def expect_held(self):
+        """Waits for a renewal, since a lease that nobody renews outlasts the change too."""
+        client, remaining = Client(ADDRESSES[0]), []
+
+        def is_renewed():
+            remaining.append(int(client.call("lease/timetolive", ID=self.held[0][2]["lease"]).get("TTL", 0)))
+            return remaining[-1] < 0 or remaining[-1] > min(remaining)
+
+        wait_for("a renewal of the lock's lease", is_renewed)
+        expect(self.process.poll() is None and self.holders() == self.held,
+               f"the lock is lost:\n{self.output.read_text()[-3000:]}")
+
+    def end(self):
+        self.process.kill()
+        self.process.wait()
+
+
+class Patroni:
+    """A primary, which looks at its leader key every second."""
+
+    def __init__(self, retry_timeout):
+        self.directory = SCRATCH / "patroni"
+        shutil.copytree(PKI, self.directory)
+        api, database = "127.0.0.1:8008", "127.0.0.1:5432"
+        (self.directory / "patroni.yml").write_text(json.dumps({
+            "scope": "db", "name": "a", "namespace": "/patroni/", "restapi": {"listen": api, "connect_address": api},
+            "etcd3": {"hosts": [f"{address}:2379" for address in ADDRESSES], "protocol": "https", "cacert": "ca.pem",
+                      "cert": "client.pem", "key": "client.key", "username": APP[0], "password": APP[1]},
+            "bootstrap": {"dcs": {"ttl": 3 * retry_timeout, "loop_wait": 1, "retry_timeout": retry_timeout},
+                          "initdb": ["no-sync", {"auth": "trust"}]},
+            "postgresql": {"listen": database, "connect_address": database, "data_dir": f"{self.directory}/data",
+                           "bin_dir": max(glob.glob("/usr/lib/postgresql/*/bin")), "pgpass": f"{self.directory}/pgpass",
+                           "parameters": {"unix_socket_directories": str(self.directory)},
+                           "authentication": {"superuser": {"username": "postgres"},
+                                              "replication": {"username": "copier"}}}}))
+        for path in (self.directory, *self.directory.iterdir()):
+            shutil.chown(path, "postgres")
+        with open(self.directory / "log", "w") as log:
+            self.process = subprocess.Popen(["patroni", "patroni.yml"], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                            cwd=self.directory, user="postgres", extra_groups=[])
+        self.url = f"http://{api}/primary"
+        self.await_leading()
+
+    def log(self):
+        return (self.directory / "log").read_text(errors="replace")
+
+    def await_leading(self):
+        """Waits for two more cycles in which it has renewed its leader key."""
+        seen = len(self.log())
+        try:
+            wait_for("Patroni to lead", lambda: self.log()[seen:].count("the leader with the lock") >= 2)
+        except Failure as e:
+            raise Failure(f"{e}\n{self.log()[-3000:]}") from None
+        urllib.request.urlopen(self.url, timeout=30).close()
+
+    def demotions(self):
+        return self.log().count("Demoting self (")
+
+    def end(self):
+        self.process.terminate()
+        self.process.wait(120)
