@@ -45,6 +45,8 @@ bool auth_token_index(struct bytes text, uint64_t *ret_index)
     const uint8_t *dot = text.len > 0 ? memchr(text.data, '.', text.len) : NULL;
     uint64_t index = 0;
 
+    if (dot != NULL && text.data[text.len - 1] == 'c')
+        text.len--;
     if (dot == NULL || dot == text.data || dot + 1 == text.data + text.len)
         return false;
     for (const uint8_t *p = dot + 1; p < text.data + text.len; p++) {

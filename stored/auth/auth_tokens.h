@@ -3,7 +3,8 @@
  * table is in no checkpoint, snapshot or hash: a member that lacks part of it gets that from the
  * others, together with the times of use (token_page.h).
  *
- * A token is letters, a dot and the index of its entry. The table, like the log, has the SHA-256 of
+ * A token is letters, a dot, the index of its entry and, once all members accept it, a `c`
+ * that makes etcd refuse it at once. The table, like the log, has the SHA-256 of
  * the letters only: who reads either cannot log in with it.
  *
  * Times are of this process's clock, and 0 means never or unknown.
