@@ -60,7 +60,8 @@ static int64_t quota_at_adoption(const struct adoption *a)
     return line != NULL ? strtoll(line + strlen(key), NULL, 10) : 0;
 }
 
-static void warn_of_renewals(const struct adoption *a)
+/* Behind a script, nothing has checked that the originals are still valid. */
+static int check_renewals(const struct adoption *a, bool has_script)
 {
     const char *original;
     json_t *copy;
@@ -69,12 +70,18 @@ static void warn_of_renewals(const struct adoption *a)
         CLEANUP(buf_fini) struct buf old = BUF_INIT;
         CLEANUP(buf_fini) struct buf new = BUF_INIT;
 
-        if (small_file_read(original, &old) >= 0 &&
-            small_file_read(json_string_value(copy), &new) >= 0 &&
-            !bytes_eq(buf_bytes(&old), buf_bytes(&new)))
-            admin_warn("etcd will use %s, which differs from Conclave's %s", original,
-                       json_string_value(copy));
+        if (small_file_read(original, &old) < 0 ||
+            small_file_read(json_string_value(copy), &new) < 0 ||
+            bytes_eq(buf_bytes(&old), buf_bytes(&new)))
+            continue;
+        if (has_script)
+            return admin_fail("etcd would use %s, which differs from Conclave's %s: copy the "
+                              "current one over the other first",
+                              original, json_string_value(copy));
+        admin_warn("etcd will use %s, which differs from Conclave's %s", original,
+                   json_string_value(copy));
     }
+    return 0;
 }
 
 /* ---- etcd's programs ---- */
@@ -144,7 +151,8 @@ json_t *return_check_etcd(const struct adoption *a)
                    minor < 6 ? "etcdutl or etcdctl" : "etcdutl", minor, server);
         return NULL;
     }
-    warn_of_renewals(a);
+    if (check_renewals(a, program == NULL) < 0)
+        return NULL;
     return json_pack("{s:s, s:I}", "tool", tool, "quota",
                      (json_int_t)(quota == 0 ? ETCD_DEFAULT_QUOTA : MAX(quota, INT64_C(0))));
 }

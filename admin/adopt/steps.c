@@ -175,6 +175,20 @@ static void remove_drop_in(const char *path)
     (void)rmdir(dirname(copy));
 }
 
+/* Renewals go there, so it may have the only valid keys. */
+static int set_files_aside(void)
+{
+    CLEANUP(freep) char *dir = xstrdup(admin_path(ADOPT_FILES_DIR));
+    CLEANUP(freep) char *aside = xasprintf("%s-XXXXXX", dir);
+
+    if (access(dir, F_OK) < 0)
+        return 0;
+    if (mkdtemp(aside) == NULL || rename(dir, aside) < 0)
+        return admin_fail_path(aside, errno);
+    admin_progress("Conclave's certificates and keys are kept in %s.", aside);
+    return 0;
+}
+
 /* The last step of the way back. The record goes last, so that a crash resumes here. */
 static int hand_back(const struct adoption *a, bool start)
 {
@@ -395,7 +409,7 @@ int adopt_finish_undo(const struct adoption *a)
 {
     if (adopt_is_stranded(a))
         return abandon(a);
-    if (adopt_data_set_aside(a) < 0 || hand_back(a, true) < 0)
+    if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back(a, true) < 0)
         return -1;
     return admin_result(result(a, "undone", NULL), "%s is starting again on its data in %s.",
                         a->unit, a->old_data_dir);

@@ -161,6 +161,14 @@ def all_are_adopted_at_once(s):
     ctl("put", "after", "the adoption")
 
 
+def renewal_is_refused_behind_a_script(s):
+    s.n1.sh("""echo renewed >>/etc/conclave/adopted/peer-key-file; mkdir -p /run/systemd/system/etcd.service.d
+               printf '[Service]\\nExecStart=\\nExecStart=/bin/sh -c etcd' >/run/systemd/system/etcd.service.d/script.conf
+               systemctl daemon-reload""")
+    expect_in("etcd would use /etc/pki/peer.key", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
+    s.n1.sh("rm /run/systemd/system/etcd.service.d/script.conf; systemctl daemon-reload")
+
+
 def undo_returns_to_etcd(s):
     expect_in("all writes since then are lost", s.n1.sh("conclave adopt --undo", status=1))
     expect(waits_for(adopt(s.n1, "--undo")) == ["n2", "n3"], "the members to wait for")
@@ -180,6 +188,7 @@ def undo_returns_to_etcd(s):
     s.n3.sh("mv /var/lib/etcd/gone /var/lib/etcd/default; systemctl daemon-reload; systemctl start --no-block etcd")
     s.expect_everything("etcd")
     expect(ctl("get", "after") == "", "etcd has a write of Conclave")
+    s.n1.sh("grep -x renewed /etc/conclave/adopted-*/peer-key-file")
     for host in s.hosts:
         host.sh("ls -d /var/lib/conclave/set-aside-*/member/db; test ! -e /etc/conclave/conclave.yml")
 
@@ -290,6 +299,7 @@ STEPS = [
     etcd_has_data,
     dry_run_changes_nothing,
     all_are_adopted_at_once,
+    renewal_is_refused_behind_a_script,
     undo_returns_to_etcd,
     majority_can_leave_a_host_behind,
     waiting_host_that_is_cut_off_keeps_etcd,
