@@ -171,6 +171,8 @@ static int repeat(const struct ctl_args *args, struct adoption *a)
                           "`conclave adopt --undo`");
     if (a->step == ADOPT_AWAIT_CONCLAVE && cancel_undo(a) < 0)
         return -1;
+    if (a->step == ADOPT_DONE && return_thaw(a) < 0)
+        return -1;
     return adopt_continue(a, wait_of(args));
 }
 

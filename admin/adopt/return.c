@@ -17,6 +17,7 @@
 #include "lib/util/xmalloc.h"
 
 #define COMMAND "`conclave adopt --undo --keep-writes`"
+#define TOO_LATE "Conclave has stopped serving for good: finish the way back with " COMMAND
 
 enum {
     POLL_MS = 100,
@@ -153,16 +154,16 @@ static int cancel(struct job *j)
                     (is_final(j) || vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_STATE, 0));
 
     if (is_decided || is_final(j))
-        return admin_fail(
-            "Conclave has stopped serving for good: finish the way back with " COMMAND);
+        return admin_fail(TOO_LATE);
     /* Without its receipt, the others cannot have counted on this host. */
     if (!is_heard && kept(j, "receipt") != 0)
         return admin_fail("cannot cancel the way back without a quorum (%s); " COMMAND
                           " continues it",
                           j->vote.error.text);
     if (!is_heard)
-        admin_warn("the other hosts were not told (%s): run `conclave adopt` there too",
-                   j->vote.error.text);
+        admin_warn(
+            "the cluster was not told (%s), and may refuse writes: run `conclave adopt` again when it has a leader, and on the other hosts",
+            j->vote.error.text);
     return forget_export(j) < 0 ? -1 : forget(j->a);
 }
 
@@ -344,6 +345,22 @@ static bool has_leader(struct job *j)
     json_auto_t *status = vote_call(&j->vote, "/v3/maintenance/status");
 
     return vote_field(status, "leader") != 0;
+}
+
+int return_thaw(struct adoption *a)
+{
+    CLEANUP(job_fini) struct job j;
+
+    job_init(&j, a);
+    while (!has_leader(&j) && admin_unit_is_running(UNIT_MEMBER) &&
+           admin_now_ms() < j.served_ms + MEMBER_TIMEOUT_MS)
+        admin_sleep_ms(POLL_MS);
+    if (!vote_read(&j.vote) || !vote_has_any(&j.vote, FREEZE_FROZEN))
+        return 0;
+    admin_progress("Canceling the way back to etcd, for which writes are paused.");
+    if (!is_final(&j) && !vote_send(&j.vote, VOTE_DEACTIVATE, FREEZE_STATE, 0))
+        return admin_fail("cannot cancel the way back without a quorum (%s)", j.vote.error.text);
+    return is_final(&j) ? admin_fail(TOO_LATE) : 0;
 }
 
 /* A member that replays its log has outdated rows, and the others may count on this host's export.

@@ -175,6 +175,16 @@ def waiting_hosts_serve_and_can_cancel(s):
     s.expect_everything("conclave")
 
 
+def freeze_that_no_host_remembers_is_canceled(s):
+    ready, frozen = 0x46520001, 0x46520002  # lib/proto/freeze.h
+    for host, row in (*((host, ready) for host in s.hosts), (s.n1, frozen)):
+        host.sh("curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3/maintenance/alarm "
+                f"""-d '{{"action":1,"alarm":{row}}}'""")
+    expect_in("no leader", s.n1.sh(f"{ADMIN} put frozen x", status=1))
+    expect(adopt(s.n1)["state"] == "adopted", "the cancellation")
+    s.write()
+
+
 def failed_restore_cancels_for_all(s):
     s.n1.sh("""cp /usr/bin/etcdctl /root/etcdctl
                printf '#!/bin/sh\\ntest -e /root/broken && { echo out of order >&2; exit 1; }\\nexec /root/etcdctl "$@"' \\
@@ -203,9 +213,11 @@ def return_survives_kills_and_reboots(s):
         # Until its reboot, n3 has no unit to continue for the killed command. The others resume writes without it.
         s.n3.sh("""cd /run/systemd/system; mkdir conclave-adopt.service.d
                    printf '[Unit]\\nConditionPathExists=/absent' >conclave-adopt.service.d/off.conf; systemctl daemon-reload""")
+        count_freezes = "journalctl -u conclave | grep 'refusing writes' | wc -l"
+        earlier = int(s.n3.sh(count_freezes))
         kill_while_frozen(s.n3)
         s.n1.wait("journalctl -b -u conclave-adopt | grep 'Writes are paused'")
-        s.n3.wait("journalctl -u conclave | grep 'refusing writes' | wc -l | grep -x 2")
+        s.n3.wait(f"{count_freezes} | grep -x {earlier + 1}")
         ctl(s.hosts, "get", "app/a")
         s.await_write()
         kill_before(s.n3, "systemctl", "stop*conclave.service", COMMAND)
@@ -267,6 +279,7 @@ STEPS = [
     cluster_is_adopted_and_changed,
     refusals_change_nothing,
     waiting_hosts_serve_and_can_cancel,
+    freeze_that_no_host_remembers_is_canceled,
     failed_restore_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
