@@ -438,6 +438,11 @@ int etcd_log_follow(struct etcd_log *log, bool is_final, char **ret_error)
     return read_dir(log, log->live, 0, is_final, ret_error);
 }
 
+bool etcd_log_is_locked(const struct etcd_log *log)
+{
+    return is_locked(log->live->fd);
+}
+
 static bool holds(struct bytes file, const uint8_t *p)
 {
     return (uintptr_t)p - (uintptr_t)file.data < file.len;

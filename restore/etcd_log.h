@@ -41,6 +41,8 @@ int etcd_log_open(const char *dir, uint64_t from, struct etcd_log *ret, char **r
 int etcd_log_open_live(const char *dir, uint64_t from, struct etcd_log *ret, char **ret_error);
 /* Adds what etcd has written since. `is_final`: it has stopped, and the end is checked as usual. */
 int etcd_log_follow(struct etcd_log *log, bool is_final, char **ret_error);
+/* Whether an etcd has the followed file open. It lets go for a moment when it begins a new one. */
+bool etcd_log_is_locked(const struct etcd_log *log);
 /* May drop the entries before this one, and releases their files. */
 void etcd_log_forget_before(struct etcd_log *log, uint64_t index);
 /* One file's bytes, the last one of the log. For tests. */

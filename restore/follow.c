@@ -430,10 +430,11 @@ static void report(struct follower *f, bool has_work)
 
     if (is_ready)
         f->failures = 0;
-    respond(json_pack(
-        "{s:b, s:b, s:b, s:o, s:o, s:o}", "ready", is_ready, "busy", is_behind || has_work,
-        "switch", f->is_switch_noted, "cluster", json_sprintf("%" PRIx64, f->t.log.cluster_id),
-        "member", json_sprintf("%" PRIx64, f->t.log.member_id), "members", describe_members(f)));
+    respond(json_pack("{s:b, s:b, s:b, s:b, s:o, s:o, s:o}", "ready", is_ready, "busy",
+                      is_behind || has_work, "locked", etcd_log_is_locked(&f->t.log), "switch",
+                      f->is_switch_noted, "cluster", json_sprintf("%" PRIx64, f->t.log.cluster_id),
+                      "member", json_sprintf("%" PRIx64, f->t.log.member_id), "members",
+                      describe_members(f)));
 }
 
 /* Only stored reclaims the space of compacted history. */
@@ -487,6 +488,10 @@ static int finish(struct follower *f)
         return e;
     if (t->log.commit > last_index(f)) {
         f->error = xstrdup("a committed part of etcd's log is lost");
+        return -EBADMSG;
+    }
+    if (f->etcd_index > t->index) {
+        f->error = xstrdup("etcd's database is ahead of the log that was followed");
         return -EBADMSG;
     }
     args = takeover_build_args(t, kv_members(replica_kv(f->replica)));

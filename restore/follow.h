@@ -6,11 +6,13 @@
  * `conclave adopt` drives it with one byte per request on stdin. Each response is a line of JSON on
  * stdout, after any number of {"progress": TEXT} and {"warning": TEXT}:
  *
- *   a  advance  {"ready": bool, "busy": bool, "switch": bool, "cluster": HEX, "member": HEX,
+ *   a  advance  {"ready": bool, "busy": bool, "locked": bool, "switch": bool, "cluster": HEX,
+ *                "member": HEX,
  *                "members": [{"id": HEX, "name", "peer_url", "voter": bool, "ready": bool}]}
  *   f  finish   {"finished": true}: etcd has stopped, and the new member is complete and durable
  *
- * "busy" asks for the next request at once. "switch" and each member's "ready" are what the notes in
+ * "busy" asks for the next request at once. "locked": an etcd has the followed WAL open.
+ * "switch" and each member's "ready" are what the notes in
  * the log say (lib/etcd/adopt_note.h). {"error": TEXT} is the last response. A process that finds
  * the keyspace of an earlier one continues with it.
  */

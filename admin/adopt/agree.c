@@ -77,19 +77,26 @@ static bool is_own(const struct round *r, const json_t *member)
     return strcmp(text_in(member, "id"), text_in(r->follower->status, "member")) == 0;
 }
 
-static void send_note(struct round *r, uint64_t note)
+static const char *own_peer_url(const struct round *r)
 {
-    const json_t *status = r->follower->status, *member;
-    struct members_note n = {.note = note,
-                             .peer_url = r->a->peer_url,
-                             .cluster = text_in(status, "cluster"),
-                             .member_id = strtoull(text_in(status, "member"), NULL, 16)};
+    const json_t *member;
     size_t i;
 
-    json_array_foreach(json_object_get(status, "members"), i, member) {
+    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
         if (is_own(r, member))
-            n.peer_url = text_in(member, "peer_url");
+            return text_in(member, "peer_url");
     }
+    return r->a->peer_url;
+}
+
+static void send_note(struct round *r, uint64_t note)
+{
+    const json_t *status = r->follower->status;
+    struct members_note n = {.note = note,
+                             .peer_url = own_peer_url(r),
+                             .cluster = text_in(status, "cluster"),
+                             .member_id = strtoull(text_in(status, "member"), NULL, 16)};
+
     free(r->note_error);
     r->note_error = adopt_members_propose(r->a, &n);
 }
@@ -225,6 +232,25 @@ static int advance(struct round *r)
     return follower_advance(r->follower, r->a);
 }
 
+/* A WAL that etcd has left looks idle, and its copy would forget acknowledged entries and a vote.
+ * An etcd that is stopping also responds without the lock, until it has closed its database. */
+static int check_etcd_uses_wal(struct round *r)
+{
+    for (uint64_t began_ms = admin_now_ms(); !is_set(r->follower->status, "locked");) {
+        CLEANUP(freep) char *version = adopt_members_version(r->a, own_peer_url(r));
+        bool is_late = admin_now_ms() - began_ms > ABSENCE_MS;
+
+        if (*version == '\0')
+            break;
+        if (advance(r) < 0)
+            return -1;
+        if (is_late && !is_set(r->follower->status, "locked"))
+            return admin_fail("etcd no longer writes the WAL that was in %s; was its data moved?",
+                              r->a->old_wal_dir);
+    }
+    return 0;
+}
+
 static int keep_current(struct round *r, uint64_t ms)
 {
     for (uint64_t began_ms = admin_now_ms(); admin_now_ms() - began_ms < ms;)
@@ -256,7 +282,7 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
     while (result == UNDECIDED) {
         CLEANUP(tally_fini) struct tally t = {0};
 
-        if (advance(&r) < 0)
+        if (advance(&r) < 0 || check_etcd_uses_wal(&r) < 0)
             return -1;
         if (is_set(f->status, "switch"))
             return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;

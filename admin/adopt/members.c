@@ -279,11 +279,11 @@ void members_probe_cancel(struct members_probe *p)
     closep(&p->fd);
 }
 
-char *adopt_members_own_version(const struct adoption *a)
+char *adopt_members_version(const struct adoption *a, const char *peer_url)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     struct tls_curl tls = {0};
-    CURL *curl = peer_request_new(a, a->peer_url, "/version", &body, &tls);
+    CURL *curl = peer_request_new(a, peer_url, "/version", &body, &tls);
     json_auto_t *response = curl_easy_perform(curl) == CURLE_OK ? parse(buf_bytes(&body)) : NULL;
     const char *version = json_string_value(json_object_get(response, "etcdserver"));
 

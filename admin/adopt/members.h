@@ -41,8 +41,8 @@ void members_probe_start(struct members_probe *p, const struct adoption *a);
 json_t *members_probe_take(struct members_probe *p);
 void members_probe_cancel(struct members_probe *p);
 
-/* The release of this host's running etcd, or ""; free(). */
-char *adopt_members_own_version(const struct adoption *a);
+/* The release of the etcd that responds there, or ""; free(). */
+char *adopt_members_version(const struct adoption *a, const char *peer_url);
 
 struct members_note {
     uint64_t note; /* lib/etcd/adopt_note.h */

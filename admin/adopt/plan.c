@@ -545,7 +545,8 @@ static void warn_of_dependents(const char *unit)
 static char *etcd_version(const struct adoption *a)
 {
     static const char label[] = "etcd Version: ";
-    CLEANUP(freep) char *running = a->was_running ? adopt_members_own_version(a) : xstrdup("");
+    CLEANUP(freep) char *running =
+        a->was_running ? adopt_members_version(a, a->peer_url) : xstrdup("");
     CLEANUP(freep) char *program = *running == '\0' ? etcd_unit_server(a->unit) : NULL;
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     const char *text;

@@ -285,7 +285,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
 /* The conversion needs it also if a crash comes after etcd has been killed. */
 static int record_version(struct adoption *a)
 {
-    CLEANUP(freep) char *version = adopt_members_own_version(a);
+    CLEANUP(freep) char *version = adopt_members_version(a, a->peer_url);
 
     if (*version == '\0')
         return 0;

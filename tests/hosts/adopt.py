@@ -218,6 +218,16 @@ def waiting_host_that_is_cut_off_keeps_etcd(s):
     expect(s.n1.show("MainPID", "etcd") == pid, "etcd was interrupted")
 
 
+def waiting_host_gives_up_when_etcds_data_moves(s):
+    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+    s.n1.sh("""systemctl stop etcd; cp -a /var/lib/etcd/default /var/lib/etcd/moved
+               echo ETCD_DATA_DIR=/var/lib/etcd/moved >>/etc/default/etcd; systemctl start etcd""")
+    s.n1.wait("journalctl -b -u conclave-adopt | grep 'was its data moved' && ! systemctl is-active conclave-adopt")
+    s.n1.sh("""test ! -e /etc/conclave/adoption.json; systemctl stop etcd; sed -i /ETCD_DATA_DIR/d /etc/default/etcd
+               cd /var/lib/etcd; rm -r default; mv moved default; systemctl start etcd""")
+    s.expect_everything("etcd")
+
+
 def hosts_are_adopted_one_by_one_under_load(s):
     with Writer() as writer:
         writer.await_more()
@@ -303,6 +313,7 @@ STEPS = [
     undo_returns_to_etcd,
     majority_can_leave_a_host_behind,
     waiting_host_that_is_cut_off_keeps_etcd,
+    waiting_host_gives_up_when_etcds_data_moves,
     hosts_are_adopted_one_by_one_under_load,
     etcd_is_upgraded_and_purged,
     adopted_cluster_is_looked_after,

@@ -8,6 +8,7 @@ import glob
 import json
 import os
 import re
+import shutil
 import signal
 import sys
 import threading
@@ -228,6 +229,24 @@ def test_last_txns_have_the_effect_that_they_had_in_etcd():
         with cluster.client(user=("writer", "secret")) as writer:
             expect("new txns are checked in full", all(error_of(writer.call, "KV/Txn", txn) for txn in txns[:-1]))
         return f"etcd has applied {sum(applied)} of {len(txns)}"
+
+
+def test_directory_that_etcd_has_left_is_noticed():
+    with etcd(1) as cluster:
+        member = cluster.start().members[0]
+        follower = Follower(member)
+        follower.await_ready()
+        follower.pause()
+        was_locked = follower.ask(b"a").get("locked")
+        member.crash()
+        os.rename(member.data_dir, f"{member.dir}/left")
+        shutil.copytree(f"{member.dir}/left", member.data_dir)
+        with cluster.start().client() as client:
+            client.put("key", "value")
+        is_locked = follower.ask(b"a").get("locked")
+        member.stop()
+        expect("the error of the last step", follower.finish(), "etcd's database is ahead of the log that was followed")
+        expect("the lock before and after", (was_locked, is_locked), (True, False))
 
 
 def test_note_that_is_read_late_does_not_count():
