@@ -27,10 +27,8 @@ struct round {
     struct adoption *a;
     struct follower *follower;
     struct members_probe probe;
-    json_t *states;      /* {peer URL: enum member_state}, from the last probe */
-    json_t *seen_ms;     /* {peer URL: when it last ran etcd without being ready} */
-    json_t *refusing_ms; /* {peer URL: since when it refuses connections} */
-    uint64_t refusal_min_ms;
+    json_t *states;  /* {peer URL: enum member_state}, from the last probe */
+    json_t *seen_ms; /* {peer URL: when it last ran etcd without being ready} */
     uint64_t probed_ms, ready_sent_ms, switch_sent_ms;
     char *note_error;
 };
@@ -50,7 +48,6 @@ static void round_fini(struct round *r)
     members_probe_cancel(&r->probe);
     json_decref(r->states);
     json_decref(r->seen_ms);
-    json_decref(r->refusing_ms);
     free(r->note_error);
 }
 
@@ -136,19 +133,6 @@ static bool runs_etcd(struct round *r, const json_t *member, enum member_state s
            (seen != NULL && admin_now_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
 }
 
-/* An unreachable member may be serving beyond a cut link, and one that refuses may be booting. */
-static bool has_left_etcd(struct round *r, const char *url, enum member_state state)
-{
-    if (state != MEMBER_STOPPED) {
-        json_object_del(r->refusing_ms, url);
-        return state == MEMBER_RUNS_CONCLAVE;
-    }
-    if (json_object_get(r->refusing_ms, url) == NULL)
-        json_object_set_new(r->refusing_ms, url, json_integer((json_int_t)admin_now_ms()));
-    return admin_now_ms() - (uint64_t)json_integer_value(json_object_get(r->refusing_ms, url)) >=
-           r->refusal_min_ms;
-}
-
 static bool has_etcd_quorum(const struct tally *t)
 {
     return t->etcd_voters > t->voters / 2;
@@ -165,7 +149,8 @@ static struct tally count(struct round *r)
         enum member_state state =
             (enum member_state)json_integer_value(json_object_get(r->states, url));
         bool runs = is_own(r, member) || runs_etcd(r, member, state);
-        bool leaves = is_own(r, member) || has_left_etcd(r, url, state);
+        /* An unreachable member may serve beyond a cut link, and a stopped one return as etcd. */
+        bool leaves = is_own(r, member) || state == MEMBER_RUNS_CONCLAVE;
 
         t.voters += is_set(member, "voter");
         t.etcd_voters += runs && is_set(member, "voter");
@@ -214,10 +199,10 @@ static int decide(struct round *r, const struct tally *t)
 {
     if (!t->is_complete)
         return UNDECIDED;
-    if (t->other_etcds == 0 && t->leaving_voters > t->voters / 2)
+    if (t->leaving_voters > t->voters / 2 && (t->other_etcds == 0 || !has_etcd_quorum(t)))
         return AGREED;
     if (!has_etcd_quorum(t))
-        return t->leaving_voters > t->voters / 2 ? AGREED_TO_STOP : UNDECIDED;
+        return UNDECIDED;
     if (is_due(&r->ready_sent_ms))
         send_note(r, ADOPT_NOTE_READY);
     if (json_array_size(t->pending) == 0 && t->is_own_note_seen && is_due(&r->switch_sent_ms))
@@ -270,12 +255,7 @@ static int withdraw(struct round *r)
 
 int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
 {
-    CLEANUP(round_fini) struct round r = {.a = a,
-                                          .follower = f,
-                                          .seen_ms = json_object(),
-                                          .refusing_ms = json_object(),
-                                          .refusal_min_ms =
-                                              wait == ADOPT_WAIT_HERE ? ABSENCE_MS : 0};
+    CLEANUP(round_fini) struct round r = {.a = a, .follower = f, .seen_ms = json_object()};
     uint64_t began_ms = 0;
     int result = UNDECIDED;
 

@@ -4,7 +4,7 @@
  * A prepared host proposes READY to its own etcd each second (lib/etcd/adopt_note.h), which takes
  * the member's peer certificate and no login. A host that sees a recent READY of every member that
  * runs etcd proposes SWITCH, and each host switches when that entry reaches its WAL. Without that entry,
- * a host leaves etcd only if that makes a majority with the members that are seen to have left it.
+ * a host leaves etcd only if that makes a majority with the members that run Conclave.
  *
  * This only keeps the pause short. Switching at any other moment is as safe (steps.h).
  */
@@ -17,8 +17,7 @@
 struct follower;
 
 enum agreement {
-    AGREED,         /* No other member will go on running etcd, or `wait` says not to care. */
-    AGREED_TO_STOP, /* Others still run etcd, but without a quorum, so nobody is served. */
+    AGREED,         /* etcd will have no quorum, or `wait` says not to care. */
     AGREED_NOT_YET, /* Only with ADOPT_WAIT_IN_UNIT. *ret_pending is as from adopt_members_in. */
 };
 

@@ -148,8 +148,10 @@ static int cancel_undo(struct adoption *a)
     json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD);
     CLEANUP(freep) char *names = adopt_members_describe(returned);
 
-    if (!adopt_data_was_used(a))
+    if (!adopt_data_was_used(a)) {
+        a->is_live = false; /* The hosts' agreement to switch is void. */
         return adoption_save(a, ADOPT_INSTALL);
+    }
     if (json_array_size(returned) > 0)
         return admin_fail("other members have gone back, namely %s: finish it with "
                           "`conclave adopt --undo`",

@@ -245,7 +245,7 @@ static int defer_switch(const struct adoption *a, json_t *pending)
 }
 
 /* All that is slow comes before the pause, such as the reload of systemd. *wait becomes
- * ADOPT_WAIT_NOT if the other members stop at the same moment. */
+ * ADOPT_WAIT_NOT at the switch. */
 static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_wait *wait)
 {
     bool is_decided = etcd_unit_is_blocked(a->unit);
@@ -269,8 +269,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     admin_progress("Switching from %s to Conclave.", a->unit);
     if (etcd_unit_kill(a->unit) < 0)
         return -1;
-    if (agreement == AGREED && !is_decided)
-        *wait = ADOPT_WAIT_NOT;
+    *wait = ADOPT_WAIT_NOT;
     why = follower_finish(f);
     if (why == NULL)
         return adopt_data_end_live(a);
@@ -360,7 +359,8 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
         (adopt_data_install(a) < 0 || adoption_save(a, ADOPT_AWAIT_ETCD) < 0))
         return -1;
     if (a->step == ADOPT_AWAIT_ETCD) {
-        r = a->is_converted || (is_switch && wait == ADOPT_WAIT_NOT) ? 0 : await_others(a, wait);
+        /* A host that has missed the switch follows only when it sees Conclave on the others. */
+        r = a->is_converted || a->is_live || is_switch ? 0 : await_others(a, wait);
         if (r != 0 || adoption_save(a, ADOPT_START) < 0)
             return r == DEFERRED ? 0 : -1;
     }

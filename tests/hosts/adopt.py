@@ -218,6 +218,27 @@ def waiting_host_that_is_cut_off_keeps_etcd(s):
     expect(s.n1.show("MainPID", "etcd") == pid, "etcd was interrupted")
 
 
+def host_keeps_etcd_while_the_others_are_stopped(s):
+    pid = s.n1.show("MainPID", "etcd")
+    at_once(s.hosts[1:], lambda host: host.sh("systemctl stop etcd"))
+    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+    expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
+    adopt(s.n1, "--undo")
+    at_once(s.hosts[1:], lambda host: host.sh("systemctl start --no-block etcd"))
+    s.expect_everything("etcd")
+
+
+def host_that_missed_the_switch_follows_interrupted_ones(s):
+    for host in s.hosts[:2]:
+        host.sh("rm -f /etc/conclave/adoption-undone")
+        kill_before(host, "chown", "*", "conclave adopt --yes --skip-wait")
+    expect(waits_for(adopt(s.n3)) == ["n1", "n2"], "the members to wait for")
+    at_once(s.hosts[:2], adopt)
+    s.expect_everything("conclave")
+    at_once(s.hosts, lambda host: adopt(host, "--undo"))
+    s.expect_everything("etcd")
+
+
 def waiting_host_gives_up_when_etcds_data_moves(s):
     expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
     s.n1.sh("""systemctl stop etcd; cp -a /var/lib/etcd/default /var/lib/etcd/moved
@@ -313,6 +334,8 @@ STEPS = [
     undo_returns_to_etcd,
     majority_can_leave_a_host_behind,
     waiting_host_that_is_cut_off_keeps_etcd,
+    host_keeps_etcd_while_the_others_are_stopped,
+    host_that_missed_the_switch_follows_interrupted_ones,
     waiting_host_gives_up_when_etcds_data_moves,
     hosts_are_adopted_one_by_one_under_load,
     etcd_is_upgraded_and_purged,
