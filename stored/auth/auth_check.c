@@ -65,16 +65,24 @@ static bool visit_lease_key(void *visitor, struct bytes key)
     return v->outcome == OUT_OK;
 }
 
+int auth_check_lease_keys(const struct auth_store *a, const struct auth_identity *who,
+                          int64_t lease, enum auth_op_type type,
+                          const struct auth_lease_keys *leases)
+{
+    struct lease_visit v = {.a = a, .who = who, .type = type, .outcome = OUT_OK};
+
+    if (a->enabled)
+        leases->each(leases->user, lease, visit_lease_key, &v);
+    return v.outcome;
+}
+
 int auth_check_lease(const struct auth_store *a, const struct auth_identity *who, int64_t lease,
                      enum auth_op_type type, const struct auth_lease_keys *leases)
 {
-    struct lease_visit v = {.a = a, .who = who, .type = type};
-
     /* also a lease without keys, or one that does not exist, is nothing for strangers */
-    v.outcome = auth_check(a, who, &(struct auth_op){.type = AUTH_OP_USER});
-    if (v.outcome == OUT_OK && a->enabled)
-        leases->each(leases->user, lease, visit_lease_key, &v);
-    return v.outcome;
+    int outcome = auth_check(a, who, &(struct auth_op){.type = AUTH_OP_USER});
+
+    return outcome == OUT_OK ? auth_check_lease_keys(a, who, lease, type, leases) : outcome;
 }
 
 /* ---- requests ---- */

@@ -68,5 +68,9 @@ int auth_check_txn_content(const struct auth_store *a, const struct auth_identit
 /* Every key attached to the lease may be read / written. */
 int auth_check_lease(const struct auth_store *a, const struct auth_identity *who, int64_t lease,
                      enum auth_op_type type, const struct auth_lease_keys *leases);
+/* The same, but a lease without keys needs no user. Not for a client's request. */
+int auth_check_lease_keys(const struct auth_store *a, const struct auth_identity *who,
+                          int64_t lease, enum auth_op_type type,
+                          const struct auth_lease_keys *leases);
 
 #endif

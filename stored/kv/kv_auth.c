@@ -233,18 +233,36 @@ static int check_range(struct kv *kv, const struct auth_identity *who, struct by
 }
 
 /* LeaseRevokeRequest, LeaseTimeToLiveRequest: 1 is the id. */
+static bool read_lease_id(struct bytes body, int64_t *ret)
+{
+    struct pb_reader r = pb_reader(body);
+    struct pb_field f;
+
+    *ret = 0;
+    while (pb_next(&r, &f))
+        if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
+            *ret = (int64_t)f.value;
+    return !r.bad;
+}
+
 static int check_lease(struct kv *kv, const struct auth_identity *who, struct bytes body,
                        enum auth_op_type type)
 {
     struct auth_lease_keys keys = lease_keys(kv);
-    struct pb_reader r = pb_reader(body);
-    struct pb_field f;
-    int64_t lease = 0;
+    int64_t lease;
 
-    while (pb_next(&r, &f))
-        if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
-            lease = (int64_t)f.value;
-    return r.bad ? OUT_MALFORMED : auth_check_lease(&kv->auth, who, lease, type, &keys);
+    return read_lease_id(body, &lease) ? auth_check_lease(&kv->auth, who, lease, type, &keys)
+                                       : OUT_MALFORMED;
+}
+
+static int check_carried_revoke(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    int64_t lease;
+
+    return read_lease_id(body, &lease)
+               ? auth_check_lease_keys(&kv->auth, who, lease, AUTH_OP_WRITE, &keys)
+               : OUT_MALFORMED;
 }
 
 static int check_renewals(struct kv *kv, const struct auth_identity *who, struct bytes ids)
@@ -378,6 +396,8 @@ int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload)
         outcome = who_is(kv, payload->identity, &who);
     if (is_carried && payload->kind == PROTO_KIND_TXN) /* lib/etcd/txn_checks.h */
         return check_txn(kv, &who, payload->body, payload->request_id);
+    if (is_carried && payload->kind == PROTO_KIND_LEASE_REVOKE)
+        return check_carried_revoke(kv, &who, payload->body);
     if (outcome == OUT_OK)
         outcome = check_kind(kv, &who, need);
     if (outcome == OUT_OK && need == NEED_CONTENT)

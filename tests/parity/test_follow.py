@@ -231,6 +231,32 @@ def test_last_txns_have_the_effect_that_they_had_in_etcd():
         return f"etcd has applied {sum(applied)} of {len(txns)}"
 
 
+def test_revocations_without_a_login_have_the_effect_that_they_had_in_etcd():
+    def remaining():
+        with cluster.client() as root:
+            return [root.time_to_live(lease) > 0 for lease in leases]
+
+    with etcd(1) as cluster:
+        member = cluster.start().members[0]
+        with cluster.client() as client:
+            leases = [client.grant(600) for _ in range(3)]
+            client.put("leased", "value", leases[1])
+        cluster.enable_auth()
+        follower = Follower(member)
+        follower.await_ready()
+        with cluster.client(user=None) as stranger:
+            for lease in leases[:2]:
+                error_of(stranger.call, "Lease/LeaseRevoke", msg((1, lease)))
+        wanted = remaining()
+        expect("what all releases keep", wanted[1:], [True, True])
+        switch(cluster, [follower])
+        expect("the leases", remaining(), wanted)
+        expect("the remarks", follower.remarks, [])
+        with cluster.client(user=None) as stranger:
+            expect("a new request is refused", error_of(stranger.call, "Lease/LeaseRevoke", msg((1, leases[2]))) is not None)
+        return "this etcd refuses it too" if wanted[0] else None
+
+
 def test_directory_that_etcd_has_left_is_noticed():
     with etcd(1) as cluster:
         member = cluster.start().members[0]
