@@ -4,6 +4,7 @@
 #include <grp.h>
 #include <inttypes.h>
 #include <pwd.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -630,6 +631,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         adopt_members_read(ret);
     if (!ret->is_converted) {
         version = etcd_version(ret);
+        snprintf(ret->etcd_version, sizeof(ret->etcd_version), "%s", version);
         carry_open_member_list(ret, version);
         ret->is_live = ret->was_running && can_convert_live(version);
     }

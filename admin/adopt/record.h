@@ -48,7 +48,7 @@ struct adoption {
     char *data_dir, *wal_dir; /* wal_dir is "" if the WAL is in the data directory. */
     char *config, *drop_in;   /* The texts; drop_in may be "". */
     char *election_ms;
-    char etcd_version[32];                 /* "": etcd was not running. */
+    char etcd_version[32];                 /* "": unknown */
     char *peer_url, *peer_cert, *peer_key; /* For requests to peer ports; the files may be "". */
     json_t *copies;                        /* {original: copy} */
     json_t *members;                       /* {first peer URL: name} */

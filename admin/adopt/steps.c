@@ -281,7 +281,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     return adoption_save(a, ADOPT_COPY) < 0 ? -1 : adopt_data_copy(a);
 }
 
-/* The conversion needs it also if a crash comes after etcd has been killed. */
+/* etcd may have been upgraded since the plan, and cannot be asked once it has been killed. */
 static int record_version(struct adoption *a)
 {
     CLEANUP(freep) char *version = adopt_members_version(a, a->peer_url);

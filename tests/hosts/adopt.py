@@ -224,6 +224,10 @@ def host_keeps_etcd_while_the_others_are_stopped(s):
     expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
     expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
     adopt(s.n1, "--undo")
+    expect(waits_for(adopt(s.n2)) == ["n1"], "a stopped member waits for the running one")
+    record = json.loads(s.n2.sh("cat /etc/conclave/adoption.json"))
+    expect(f"etcd Version: {record['etcd_version']}" in s.n2.sh("etcd --version").splitlines(), record)
+    adopt(s.n2, "--undo")
     at_once(s.hosts[1:], lambda host: host.sh("systemctl start --no-block etcd"))
     s.expect_everything("etcd")
 
