@@ -45,7 +45,8 @@ EOF
             CLIENT_CERT_AUTH=true; do echo ETCD_$port$setting; done
     done >>/etc/default/etcd
     mkdir -p /etc/systemd/system/conclave-adopt.service.d
-    printf '[Service]\\nEnvironmentFile=-/run/kill_at\\n' >/etc/systemd/system/conclave-adopt.service.d/kill_at.conf
+    printf '[Service]\\nEnvironmentFile=-/run/kill_at\\nRestart=no\\n' \\
+        >/etc/systemd/system/conclave-adopt.service.d/kill_at.conf
     systemctl daemon-reload; systemctl enable etcd"""
 
 ADOPT, RETURN = "adopt --yes", "adopt --undo --keep-writes --yes"
