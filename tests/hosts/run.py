@@ -31,7 +31,6 @@ SCENARIOS = [
     "adopt",
     "adopt_units",
     "adopt_return",
-    "adopt_return",
     "interrupt",
     "commands",
     "commands:STEPS_AFTER_SETUP",
