@@ -157,8 +157,9 @@ struct proto_raft_status {
     bool local_reads;
     /* Every other member ran a release after 0.2.0 when this process last reached it. */
     bool all_upgraded;
-    bool reaches_earlier_release; /* A member that is connected now runs 0.2.0 or earlier. */
-    uint64_t leader_changes;      /* seen by this process */
+    bool reaches_earlier_release;  /* A member that is connected now runs 0.2.0 or earlier. */
+    bool knows_of_earlier_release; /* Likewise, but it may be down, or reach only other members. */
+    uint64_t leader_changes;       /* seen by this process */
     uint64_t proposals_pending;
     uint64_t proposals_failed; /* since start, as the next */
     uint64_t read_indexes_failed;

@@ -107,6 +107,7 @@ bool peers_knows_handover(const struct peers *p, uint64_t id);
 bool peers_knows_reports(const struct peers *p, uint64_t id); /* up, and takes PEER_REPORT_QUERY */
 /* It announced PEER_HEADER_KNOWS_STATES when it last answered; it may be down now. */
 bool peers_knows_states(const struct peers *p, uint64_t id);
+bool peers_lacks_states(const struct peers *p, uint64_t id); /* It has answered, and did not. */
 /* Of all that are up: none is of a release that cannot execute entries of API 2. */
 bool peers_all_know_v2(const struct peers *p);
 /* From here on such members are not talked to: they would go on with another state than ours. */

@@ -258,6 +258,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_handover = (h.lane & PEER_HEADER_KNOWS_HANDOVER) != 0;
         l->peer->knows_reports = (h.lane & PEER_HEADER_KNOWS_REPORTS) != 0;
         l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
+        l->peer->has_answered = true;
         if (l->peer->process != h.generation)
             tell_gone(l);
         l->peer->process = h.generation;

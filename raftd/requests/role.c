@@ -76,6 +76,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->local_reads = ro->granted;
     ret->all_upgraded = states_all_upgraded(ro->args.states);
     ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);
+    ret->knows_of_earlier_release = states_knows_of_earlier_release(ro->args.states);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -117,6 +118,7 @@ bool role_push(struct role *ro, bool grant)
         told->is_removed == roster_is_removed(ro->args.roster) &&
         told->all_upgraded == states_all_upgraded(ro->args.states) &&
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
+        told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
         grant == ro->granted)
         return false;
     role_get_status(ro, &now);

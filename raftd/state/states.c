@@ -94,6 +94,17 @@ static size_t list_voters(const struct states *s, uint64_t *ret_ids, size_t *ret
     return count;
 }
 
+static bool has_met_earlier_release(const struct states *s)
+{
+    for (size_t i = 0; i < s->args.members->count; i++) {
+        const struct raftd_member *m = &s->args.members->list[i];
+
+        if (!m->removed && peers_lacks_states(s->args.peers, m->id))
+            return true;
+    }
+    return false;
+}
+
 /* ---- sending ---- */
 
 static void tell(struct states *s, uint64_t id)
@@ -115,6 +126,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, s->own.is_steady);
     wire_put_u8(b, (uint8_t)list_voters(s, ids, &quorum));
     wire_put_u8(b, hears);
+    wire_put_u8(b, has_met_earlier_release(s));
     peers_end(s->args.peers);
 }
 
@@ -174,6 +186,7 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     m.hears_you = wire_get_u8(&r) != 0;
     if (r.bad)
         return -EBADMSG;
+    m.met_earlier_release = wire_get_u8(&r) != 0; /* The field is optional. */
     if (row == NULL)
         return 0;
     row->has_report = true;
@@ -227,6 +240,16 @@ bool states_all_upgraded(const struct states *s)
             return false;
     }
     return true;
+}
+
+bool states_knows_of_earlier_release(const struct states *s)
+{
+    if (states_all_upgraded(s))
+        return false;
+    for (size_t i = 0; i < s->row_count; i++)
+        if (peers_is_up(s->args.peers, s->rows[i].id) && s->rows[i].report.met_earlier_release)
+            return true;
+    return has_met_earlier_release(s);
 }
 
 bool states_reaches_earlier_release(const struct states *s)

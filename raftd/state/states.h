@@ -30,6 +30,8 @@ struct member_report {
     bool is_steady;      /* successor.h */
     uint8_t heard_count; /* of the other voters that it hears; set when it is sent */
     bool hears_you;      /* The sender has lately had a frame from the receiver. */
+    bool
+        met_earlier_release; /* Some member ran 0.2.0 or earlier when the sender last reached it. */
 };
 
 struct states_args {
@@ -53,6 +55,9 @@ struct member_report states_of(const struct states *s, uint64_t id);
 /* Whether every other member ran a release that reports states when it was last reached. */
 bool states_all_upgraded(const struct states *s);
 bool states_reaches_earlier_release(const struct states *s);
+/* Whether a member ran an earlier release when this one, or one that reports to it, last reached
+ * it. A member that none of them has reached does not count. */
+bool states_knows_of_earlier_release(const struct states *s);
 /* Whether a frame of that member has arrived within standing_silence_ms, and it can be reached. */
 bool states_hears(const struct states *s, uint64_t id);
 /* Whether this member and the voters that it hears are a quorum. */

@@ -1,0 +1,65 @@
+"""etcd refuses our simple tokens at once, and members of earlier releases still get tokens that they accept."""
+
+import os
+
+from lib import Cluster, Skip, Target, expect, options, released_build, until
+from tokens import flags, log_in, show, verdict
+
+
+def restart_without(cluster, absent):
+    """Afterwards no running member has ever reached the absent one. Returns the others."""
+    others = [m for m in cluster.members if m is not absent]
+    for member in cluster.members:
+        member.stop()
+    for member in others:
+        member.start()
+    return others
+
+
+def start_mixed(cluster):
+    """The last member runs 0.2.0, and is returned."""
+    cluster.members[-1].target = Target("conclave", released_build("a17ae81"))
+    cluster.start().enable_auth()
+    return cluster.members[-1]
+
+
+def test_etcd_with_a_shorter_log_refuses_them():
+    """It would wait for the index of a token that it takes for its own, and the client would never log in again."""
+    if not os.access(os.environ.get("CLUSTER_ETCD", "/usr/bin/etcd"), os.X_OK):
+        raise Skip("it needs etcd")
+    with Cluster(3, flags(600)) as cluster, Cluster(1, flags(600), target=Target("etcd")) as etcd:
+        cluster.start().enable_auth()
+        etcd.start().enable_auth()
+        with cluster.client() as root:
+            while root.put("k").header.revision < 50:
+                pass
+        tokens = {"with all members": log_in(cluster.members[0]),
+                  "after a restart with a member down": log_in(restart_without(cluster, cluster.members[2])[0])}
+        with etcd.client() as root:
+            expect("etcd's log is shorter", root.status().raftIndex < 50)
+        for when, token in tokens.items():
+            expect(f"etcd refuses a token issued {when}", show(etcd.members[0], token, timeout_s=30), False)
+
+
+def test_an_earlier_release_that_returns_costs_one_login():
+    with Cluster(3, flags(600)) as cluster:
+        old = start_mixed(cluster)
+        others = restart_without(cluster, old)
+        log_in(others[0])
+        old.start()
+        for member in others:
+            until(f"a token of {member} is accepted", lambda m=member: verdict(old, log_in(m)))
+        old.stop()
+        token = log_in(others[0])
+        expect(f"{token} has the old form while that member restarts", token[-1].isdigit())
+
+
+@options(network=True)
+def test_an_earlier_release_that_only_the_leader_reaches():
+    with Cluster(3, flags(600)) as cluster:
+        old, (leader, restarted, _) = start_mixed(cluster), cluster.members
+        cluster.move_leader(leader)
+        restarted.stop()
+        cluster.links.cut(restarted, old)
+        restarted.start()
+        until("its token is accepted", lambda: verdict(old, log_in(restarted)))
