@@ -10,8 +10,8 @@ import random
 import threading
 import time
 
-from lib import Cluster, Skip, expect
-from tokens import MARGIN_S, flags, log_in, log_out, paced, show, verdict
+from lib import Cluster, Failure, Skip
+from tokens import MARGIN_S, Lapsed, flags, log_in, log_out, paced, show, verdict
 
 SEEDS = os.environ.get("TOKEN_SEEDS", "1").split(",")
 FAULTS = int(os.environ.get("TOKEN_FAULTS", "3"))
@@ -49,18 +49,19 @@ class Model:
                 self.check("a refused token stays invalid", start < self.refused or self.may_be_revoked)
                 self.check("a revoked token is invalid", start < self.revoked + self.search.slack_s)
         elif is_accepted is False:
-            self.check("a token in use is valid", end > self.surely_valid_until())
+            self.check("a token in use is valid", end > self.surely_valid_until(), Lapsed)
             self.refused = min(self.refused, end)
         if is_use and is_accepted:
             self.uses.append(start)
         if is_use and is_accepted is not False:
             self.last_use = max(self.last_use, end if is_accepted else math.inf)
 
-    def check(self, rule, holds):
+    def check(self, rule, holds, failure=Failure):
         def lines():
             return "".join(f"\n{t - self.search.began:7.2f} {who} {what}"
                            for t, who, what in sorted(self.history + self.search.history, key=lambda row: row[0]))
-        expect(rule if holds else rule + lines(), holds)
+        if not holds:
+            raise failure(rule + lines())
 
     def show(self, node, is_use):
         start = now()
@@ -151,7 +152,8 @@ class Search:
                     self.history.append((now(), member, "healthy"))
             finally:
                 self.done.set()
-            for client in clients:
+            # A lapse, which may be excused, must not hide the failure of another client.
+            for client in sorted(clients, key=lambda c: isinstance(c.exception(), Lapsed)):
                 client.result()
         for model in self.models:
             for node in self.nodes:

@@ -9,7 +9,7 @@ import time
 
 from lib import Cluster, Skip, Target, expect, pb, released_build, throughout, until
 from protobuf_wire import fields_of, msg
-from tokens import MARGIN_S, flags, log_in, log_out, paced, show, verdict
+from tokens import MARGIN_S, expect_valid, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 4
 
@@ -19,6 +19,15 @@ def start(cluster):
         raise Skip("etcd's members expire a token each by itself")
     cluster.start().enable_auth()
     return cluster
+
+
+def is_refused(call):
+    return call.done() and "invalid auth token" in str(call.exception())
+
+
+def expect_verdicts(when, node, ended, valid):
+    expect(f"the ended tokens {when}", [verdict(node, t) for t in ended], [False] * len(ended))
+    expect_valid(f"a valid token {when}", all(verdict(node, t) for t in valid))
 
 
 @paced()
@@ -31,12 +40,12 @@ def test_use_anywhere_keeps_it_and_idleness_ends_it(scale):
         with cluster.client(proxy) as client:
             client.token = idle
             with client.watch("k", timeout=60 * scale) as watch:
-                expect("the watch starts", next(watch).canceled, False)
-                until("the idle token expires", lambda: expect("the busy token", verdict(follower, busy)) and
+                expect_valid("the token of the watch", not next(watch).canceled)
+                until("the idle token expires", lambda: expect_valid("the busy token", verdict(follower, busy)) and
                       show(follower, idle, passive=True) is False, 30 * scale, pause_s=0.3)
-                throughout("the token in use is valid", lambda: verdict(follower, busy), 2 * MARGIN_S)
+                throughout("the token in use is valid", lambda: expect_valid("it", verdict(follower, busy)), 2 * MARGIN_S)
                 for node in [*cluster.members, proxy]:
-                    expect(f"the tokens at {node}", (verdict(node, busy), verdict(node, idle)), (True, False))
+                    expect_verdicts(f"at {node}", node, [idle], [busy])
                 with cluster.client() as root:
                     root.put("k", "v")
                 expect("the watch outlives its token", len(next(watch).events), 1)
@@ -49,7 +58,7 @@ def test_new_watches_count_and_resumed_ones_do_not(scale):
         with cluster.client(proxy) as client, client.watch("k", start_revision=1, timeout=120 * scale) as watch:
             def create():
                 watch.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k", start_revision=1)))
-                return not next(watch).canceled
+                return expect_valid("the token of a new watch", not next(watch).canceled)
             next(watch)
             throughout("each new watch renews the token", create, TTL_S * scale + 2 * MARGIN_S, pause_s=0.5)
 
@@ -64,21 +73,24 @@ def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
     """Each waiter has a token that nothing else uses. The first of each queue leaves, and the second wins."""
     with Cluster(1, flags(TTL_S, scale)) as cluster:
         proxy, member = start(cluster).add_proxy(), cluster.members[0]
-        root, leases, queues = cluster.client(), iter(range(1, 7)), {}
+        root, leases, queues, tokens = cluster.client(), iter(range(1, 7)), {}, []
 
         def contend(method, name):
             lease = next(leases)
             root.call("Lease/LeaseGrant", msg((1, 3600), (2, lease)))
             count = root.range(name, prefix=True).count
+            tokens.append(log_in(proxy))
             call = cluster.client(proxy).channel.unary_unary(method).future(
-                msg((1, name), (2, lease)), metadata=[("token", log_in(proxy))], wait_for_ready=True)
-            until("it is in the queue", lambda: root.range(name, prefix=True).count > count)
+                msg((1, name), (2, lease)), metadata=[("token", tokens[-1])], wait_for_ready=True)
+            until("it is in the queue", lambda: expect_valid("a new waiter's token", not is_refused(call)) and
+                  root.range(name, prefix=True).count > count)
             return lease, call
 
         for name, method in ("l", "/v3lockpb.Lock/Lock"), ("e", "/v3electionpb.Election/Campaign"):
             queues[name] = [contend(method, name) for _ in range(3)]
         idle = log_in(proxy)
         until("a younger token expires", lambda: show(member, idle, passive=True) is False, 30 * scale)
+        expect_valid("a waiter's token", all(verdict(member, t, passive=True) for t in tokens[1:3] + tokens[4:]))
         for name, ((holder, _), (_, leaver), (_, winner)) in queues.items():
             leaver.cancel()
             until("the waiter is withdrawn", lambda name=name: root.range(name, prefix=True).count == 2)
@@ -86,13 +98,12 @@ def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
             expect("the error of the next waiter", winner.exception(60), None)
 
 
-@paced()
-def test_progress_behind_a_proxy_needs_no_token(scale):
+def test_progress_behind_a_proxy_needs_no_token():
     """Followers whose disks hang do not apply the write, and the streams are spread over the members."""
-    with Cluster(3, flags(600, scale), disks=True) as cluster:
+    with Cluster(3, flags(600), disks=True) as cluster:
         proxy, leader = start(cluster).add_proxy(), cluster.wait_leader()
         client, root = cluster.client(proxy), cluster.client(leader)
-        watches = [client.watch("quiet", timeout=120 * scale) for _ in range(6)]
+        watches = [client.watch("quiet", timeout=120) for _ in range(6)]
         expect("the watches start", [next(watch).canceled for watch in watches], [False] * 6)
         expect("the logout", log_out(leader, client.token)[0], 200)
         until("all refuse the token", lambda: all(show(m, client.token) is False for m in cluster.members))
@@ -116,7 +127,7 @@ def test_reads_make_no_entries(scale):
             client.call("Auth/AuthEnable")
         with cluster.client(leader) as client:
             before = client.status()
-            throughout("the token is valid", lambda: all(verdict(m, client.token) for m in cluster.members), 2)
+            throughout("the token is valid", lambda: all(expect_valid("it", verdict(m, client.token)) for m in cluster.members), 2)
             for made_up in "a.1", f"a.{before.raftIndex}", "a.999999", "a":
                 expect(f"a logout with {made_up}", log_out(leader, made_up)[0], 401)
             after = client.status()
@@ -135,18 +146,17 @@ def test_members_that_were_away_agree(scale):
         expect("the logout", log_out(leader, revoked), (200, {"revoked": True}))
         expect("the token, at once", show(leader, revoked), False)
         away.start()
-        wanted = [False, True, True]
-        expect("after a replay", [verdict(away, t) for t in (revoked, kept, later)], wanted)
+        expect_verdicts("after a replay", away, [revoked], [kept, later])
         with cluster.client() as root:
             for i in range(60):
                 root.put("k", str(i))
         new = cluster.add_member()
         new.start()
-        expect("at a new member", [verdict(new, t) for t in (revoked, kept, later)], wanted)
+        expect_verdicts("at a new member", new, [revoked], [kept, later])
         cluster.move_leader(new)
         for member in cluster.members:
             member.kill("stored")
-            expect(f"after a restart of {member}'s stored", [verdict(member, t) for t in (revoked, kept, later)], wanted)
+            expect_verdicts(f"after a restart of {member}'s stored", member, [revoked], [kept, later])
 
         for member in cluster.members:
             member.crash()
@@ -162,7 +172,7 @@ def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale):
         keeper = start(cluster).followers()[0]
         others = [m for m in cluster.members if m is not keeper]
         token = log_in(keeper)
-        expect("the token", verdict(keeper, token))
+        expect_valid("the token", verdict(keeper, token))
         keeper.freeze()
         for member in others:
             member.stop()
@@ -189,7 +199,7 @@ def test_cut_off_member_stops_accepting(scale):
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         leader, alone = start(cluster).wait_leader(), cluster.followers()[0]
         token = log_in(alone)
-        expect("the token", verdict(alone, token))
+        expect_valid("the token", verdict(alone, token))
         cluster.links.cut(alone)
         until("the others refuse it", lambda: show(alone, token, timeout_s=0.5) is not False and
               show(leader, token, passive=True) is False, 30 * scale, pause_s=0.2)
@@ -203,22 +213,25 @@ def test_use_counts_while_nothing_commits(scale):
     with Cluster(3, flags(TTL_S, scale), disks=True) as cluster:
         followers = start(cluster).followers()
         token = log_in(followers[0])
-        expect("the token", all(verdict(m, token) for m in followers))
+        expect_valid("the token", all(verdict(m, token) for m in followers))
         for member in followers:
             member.disk.hang()
         followers[0].http("/v3/kv/put", '{"key": "aw=="}', 0.5, {"Authorization": token})
-        throughout("the token is valid", lambda: all(verdict(m, token) for m in followers), TTL_S * scale + 2 * MARGIN_S)
+        throughout("the token is valid", lambda: all(expect_valid("it", verdict(m, token)) for m in followers),
+                   TTL_S * scale + 2 * MARGIN_S)
         cluster.heal()
 
 
 def check_uses_count(cluster, member, scale):
     busy, idle, revoked = (log_in(m) for m in cluster.members)
-    expect("fresh tokens", all(verdict(m, t) for m in cluster.members for t in (busy, idle, revoked)))
-    expect("the logout", log_out(member, revoked), (200, {"revoked": True}))
+    expect_valid("a fresh token", all(verdict(m, t) for m in cluster.members for t in (busy, idle, revoked)))
+    response = log_out(member, revoked)
+    expect_valid("the token of the logout", response[0] != 401)
+    expect("the logout", response, (200, {"revoked": True}))
     expect("the revoked token", verdict(member, revoked), False)
-    until("the idle token expires", lambda: expect("the busy token", verdict(member, busy)) and
+    until("the idle token expires", lambda: expect_valid("the busy token", verdict(member, busy)) and
           show(member, idle, passive=True) is False, 30 * scale, pause_s=0.3)
-    expect("the token in use", verdict(member, busy))
+    expect_valid("the token in use", verdict(member, busy))
 
 
 @paced()

@@ -7,7 +7,7 @@ import tempfile
 import threading
 import time
 
-from lib import Failure, RpcError, expect, options, until
+from lib import Failure, expect, options, until
 from lib.client import ROOT
 from protobuf_wire import msg
 
@@ -20,6 +20,16 @@ STALL_S = 0.3
 def flags(ttl_s, scale=1):
     """A new leader waits two election timeouts for the tokens of the others."""
     return ["--bcrypt-cost=4", f"--auth-token-ttl={ttl_s * scale}", *[f"--election-timeout={1000 * scale}"] * (scale > 1)]
+
+
+class Lapsed(Failure):
+    """A token that should be valid was refused: the only failure that a stall can excuse."""
+
+
+def expect_valid(what, is_accepted):
+    if not is_accepted:
+        raise Lapsed(f"{what} is refused")
+    return True
 
 
 class StallProbe(threading.Thread):
@@ -42,7 +52,7 @@ class StallProbe(threading.Thread):
 
 def paced(**settings):
     """A token rightly expires if its client or member stalls for long enough. So test(scale) is repeated with longer
-    times if it fails while the machine stalls. Any other failure, and one at the last scale, is final."""
+    times if it raises Lapsed while the machine stalls. Any other failure, and one at the last scale, is final."""
     def decorate(test):
         @options(**{"timeout_s": 900, **settings})
         @functools.wraps(test)
@@ -52,7 +62,7 @@ def paced(**settings):
                 probe.start()
                 try:
                     return test(*case, scale)
-                except (Failure, RpcError) as e:
+                except Lapsed as e:
                     probe.done.set()
                     probe.join()
                     if scale == SCALES[-1] or not probe.has_stalled:
