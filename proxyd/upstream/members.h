@@ -34,7 +34,8 @@ struct endpoint *members_leader(struct members *m);
 size_t members_endpoint_count(const struct members *m);
 /* Some endpoint is being connected to for the first time, or the last one was lost a moment ago. */
 bool members_may_connect(const struct members *m);
-/* No endpoint has been usable for a while, each for its cluster or a certificate: none is just down. */
+/* No endpoint has been usable for a while: most for their cluster or a certificate, and the rest
+ * are down. */
 bool members_are_refused(const struct members *m);
 /* The error for a client when no endpoint can be picked, with the causes. It has no URLs, which an
  * anonymous client may not learn. Valid until the next call. */

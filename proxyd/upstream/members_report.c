@@ -114,13 +114,18 @@ const char *members_unavailable_text(struct members *m)
 
 bool members_are_refused(const struct members *m)
 {
+    size_t known = members_endpoint_count(m), refused = 0;
+
     if (m->outage_ticks < OUTAGE_TICKS)
         return false;
+    if (known == 0)
+        return m->poll != NULL && peer_poll_is_refused(m->poll);
     FOR_EACH_ENDPOINT(e, m) {
-        if (!is_foreign(m, e) && (e->is_up || !pool_has_tls_error(e->pool)))
+        if (e->is_up && !is_foreign(m, e))
             return false;
+        refused += e->is_up || pool_has_tls_error(e->pool);
     }
-    return members_endpoint_count(m) > 0 || (m->poll != NULL && peer_poll_is_refused(m->poll));
+    return refused > known / 2;
 }
 
 static void set_status(struct members *m, char *status)

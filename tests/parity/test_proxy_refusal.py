@@ -139,3 +139,15 @@ def test_one_refused_endpoint_leaves_an_outage_an_outage():
             throughout("a new watch waits", lambda: not created.done(), 2)
             member.start()
             expect("the watch is created", pb.WatchResponse.FromString(created.result()).created)
+
+
+def test_one_endpoint_that_is_down_hides_no_refusal():
+    with Cluster(1) as first, Cluster(1) as second, Cluster(1) as down:
+        ca = certify(down, "good", chains.HERE)
+        for cluster in first, second:
+            certify(cluster, "other", chains.HERE)
+            cluster.members[0].start()
+        endpoints = ",".join(cluster.members[0].client_url for cluster in (first, second, down))
+        proxy = Proxy(down, "p", "grpc-proxy", "start", "--listen-addr={}", "--cacert", ca, f"--endpoints={endpoints}")
+        proxy.start()
+        expect_cause(proxy, "not trusted", first.members[0])
