@@ -228,10 +228,9 @@ static void on_renewed(void *user, int code, struct bytes message)
     struct contender *c = user;
 
     c->renewal = NULL;
+    /* A refusal is not final: a member of 0.2.0 may have forgotten a token that the others know. */
     if (code == GRPC_OK)
         c->renewal_tried = 0;
-    else if (code == GRPC_UNAUTHENTICATED)
-        loop_timer_stop(c->renew_timer);
 }
 
 /* Any request is a use of the token, and this one is the cheapest: it needs no other member. */

@@ -3,7 +3,8 @@
 import os
 
 from lib import Cluster, Skip, Target, expect, options, released_build, until
-from tokens import flags, log_in, show, verdict
+from protobuf_wire import msg
+from tokens import expect_valid, flags, log_in, paced, show, verdict
 
 
 def restart_without(cluster, absent):
@@ -63,3 +64,28 @@ def test_an_earlier_release_that_only_the_leader_reaches():
         cluster.links.cut(restarted, old)
         restarted.start()
         until("its token is accepted", lambda: verdict(old, log_in(restarted)))
+
+
+@paced()
+def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
+    """That member has missed the login, and so gets a token that it cannot parse."""
+    with Cluster(3, flags(8, scale)) as cluster:
+        old = start_mixed(cluster)
+        member, _ = restart_without(cluster, old)
+        proxy, root = cluster.add_proxy(), cluster.client(member)
+        for lease in 1, 2:
+            root.call("Lease/LeaseGrant", msg((1, 3600), (2, lease)))
+        root.call("/v3lockpb.Lock/Lock", msg((1, "l"), (2, 1)))
+        token = log_in(proxy)
+        waiter = cluster.client(proxy).channel.unary_unary("/v3lockpb.Lock/Lock").future(
+            msg((1, "l"), (2, 2)), metadata=[("token", token)], wait_for_ready=True)
+        until("it is in the queue", lambda: expect_valid("its token", verdict(member, token, passive=True)) and
+              root.range("l", prefix=True).count == 2)
+        old.start()
+        until("a renewal is refused", lambda: old.metric(
+            'grpc_server_handled_total{grpc_code="Unauthenticated",grpc_method="Range",grpc_service="etcdserverpb.KV",'
+            'grpc_type="unary"}'))
+        idle = log_in(member)
+        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 60 * scale)
+        expect_valid("the waiter's token", verdict(member, token, passive=True))
+        expect("it still waits", not waiter.done())
