@@ -64,7 +64,11 @@ def test_wait_timeout():
                 until("it queues", lambda: len(must(member, "get", "--prefix", "--keys-only", "l/").split()) == 2)
                 os.kill(pids[0], signal.SIGKILL)
                 expect("a waiter that gets the lock in time", waiter.wait(60), 0)
-        expect("the limit is not the command's", must(member, "lock", "--wait-timeout=3s", "l", "sleep", "3.1"), "")
+        for limit in (1, 3, 9, 27):  # On a slow machine, even a free lock takes longer than a short limit.
+            done = ctl(member, "lock", f"--wait-timeout={limit}s", "l", "--", "sh", "-c", f"echo in; sleep {limit}.1; echo out")
+            if (done.returncode, done.stdout) != (75, b""):
+                break
+        expect(f"the limit is not the command's, with {done.stderr}", (done.returncode, done.stdout), (0, b"in\nout\n"))
         member.freeze()
         for login in ([], ["--user=a:b"]):
             refused(ctl(member, *login, "lock", "--wait-timeout=300ms", "l", "true"), 75, "deadline exceeded")

@@ -7,6 +7,7 @@ import contextlib
 import os
 import random
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from lib import Cluster, Failure, RpcError, error_of, expect, options, pb
@@ -189,3 +190,25 @@ def test_a_later_page_ends_its_walk_at_the_limit():
         whole, page = (client.call("KV/Range", request + extra, pb.RangeResponse) for extra in (b"", msg((1000, 1))))
         expect("the page", (page.kvs, page.more), (whole.kvs, True))
         expect("the keys that were visited", (whole.count, page.count), (30, 6))
+
+
+def test_a_stream_walks_the_keys_beyond_its_limit_once():
+    """Each of its 200 pages has one key. The unit of work is the processor time that stored needs for one such walk."""
+    flags = ["--max-request-bytes=16384", "--max-txn-ops=1000", "--busy-poll=0s"]
+    with Cluster(1, flags).start() as cluster, cluster.client() as client:
+        for at in range(0, 50000, 1000):
+            client.call("KV/Txn", msg((2, [msg((2, msg((1, f"b{i:05}")))) for i in range(at, at + 1000)])))
+        revision = [client.put(f"a{i:03}", "v" * 9000).header.revision for i in range(200)][-1]
+        client.put("other")
+        pid, = (p["pid"] for p in cluster.members[0].processes() if p["name"] == "stored")
+        clock = ~pid << 3 | 2  # as clock_getcpuclockid(3) makes it
+
+        def cost(**fields):
+            def once():
+                before = time.clock_gettime(clock)
+                merge(chunks_of(client.channel, pb.RangeRequest(key=b"a", revision=revision, **fields)))
+                return time.clock_gettime(clock) - before
+            return min(once() for _ in range(3))
+        walks = (cost(range_end=b"c", limit=200) - cost(range_end=b"b", limit=200)) / cost(range_end=b"c", limit=1)
+        expect(f"{walks:.1f} walks are far fewer than the pages", walks < 40)
+        return f"{walks:.1f} walks"
