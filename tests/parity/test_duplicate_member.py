@@ -1,0 +1,28 @@
+"""A second process with a running member's settings and no data. etcd exits; here it is ignored."""
+
+from lib import Cluster, error_of, expect, until
+from lib.cluster import Member
+
+
+def test_it_takes_no_part():
+    with Cluster(3) as cluster:
+        original, *others = cluster.start().members
+        duplicate = Member(cluster, "duplicate")
+        cluster.others.append(duplicate)
+        duplicate.flags = ["--name", original.name, "--initial-advertise-peer-urls", original.peer_url]
+        duplicate.start()
+        until("the others notice it", lambda: all("two processes claim to be" in m.log() for m in others))
+        cluster.move_leader(original)
+        with cluster.client(original) as client:
+            client.put("k", "v")
+        with duplicate.client() as client:
+            expect("a write at the duplicate fails", error_of(client.put, "k", "other", timeout=2))
+            expect("a read at the duplicate fails", error_of(client.get, "k", timeout=2))
+        cluster.check_equal()
+
+        duplicate.stop()
+        original.stop()
+        duplicate.flags += ["--listen-peer-urls", original.peer_url]
+        duplicate.start()
+        until("in the member's place, it exits", lambda: not duplicate.is_running)
+        expect("it names the cause", "has lost its log" in duplicate.log())
