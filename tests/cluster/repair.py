@@ -335,6 +335,7 @@ def interrupted(target):
                   pause_s=0.001)
             victim.kill("supervisor")
         wait_repaired(victim)
+        victim.wait_healthy()  # If the last kill lost the record of the completion, this start writes it.
         victim.stop()
         os.mkdir(path(victim, "wal", "corrupt.new"))
         victim.start()
