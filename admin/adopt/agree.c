@@ -8,6 +8,7 @@
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/etcd/adopt_note.h"
+#include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -57,21 +58,9 @@ static void tally_fini(struct tally *t)
     json_decref(t->unsure);
 }
 
-static const char *text_in(const json_t *object, const char *key)
-{
-    const char *text = json_string_value(json_object_get(object, key));
-
-    return text != NULL ? text : "";
-}
-
-static bool is_set(const json_t *object, const char *key)
-{
-    return json_is_true(json_object_get(object, key));
-}
-
 static bool is_own(const struct round *r, const json_t *member)
 {
-    return strcmp(text_in(member, "id"), text_in(r->follower->status, "member")) == 0;
+    return strcmp(field_text(member, "id"), field_text(r->follower->status, "member")) == 0;
 }
 
 static const char *own_peer_url(const struct round *r)
@@ -81,7 +70,7 @@ static const char *own_peer_url(const struct round *r)
 
     json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
         if (is_own(r, member))
-            return text_in(member, "peer_url");
+            return field_text(member, "peer_url");
     }
     return r->a->peer_url;
 }
@@ -91,8 +80,8 @@ static void send_note(struct round *r, uint64_t note)
     const json_t *status = r->follower->status;
     struct members_note n = {.note = note,
                              .peer_url = own_peer_url(r),
-                             .cluster = text_in(status, "cluster"),
-                             .member_id = strtoull(text_in(status, "member"), NULL, 16)};
+                             .cluster = field_text(status, "cluster"),
+                             .member_id = strtoull(field_text(status, "member"), NULL, 16)};
 
     free(r->note_error);
     r->note_error = adopt_members_propose(r->a, &n);
@@ -112,7 +101,7 @@ static void probe(struct round *r)
         return;
     json_object_clear(r->a->members);
     json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
-        json_object_set(r->a->members, text_in(member, "peer_url"),
+        json_object_set(r->a->members, field_text(member, "peer_url"),
                         json_object_get(member, "name"));
     }
     members_probe_start(&r->probe, r->a);
@@ -120,11 +109,11 @@ static void probe(struct round *r)
 
 static bool runs_etcd(struct round *r, const json_t *member, enum member_state state)
 {
-    const char *url = text_in(member, "peer_url");
+    const char *url = field_text(member, "peer_url");
     bool runs = (state & (MEMBER_RUNS_ETCD | MEMBER_RUNS_UNKNOWN)) != 0;
     const json_t *seen;
 
-    if (is_set(member, "ready") || state == MEMBER_RUNS_CONCLAVE)
+    if (field_flag(member, "ready") || state == MEMBER_RUNS_CONCLAVE)
         json_object_del(r->seen_ms, url);
     else if (runs)
         json_object_set_new(r->seen_ms, url, json_integer((json_int_t)admin_now_ms()));
@@ -145,27 +134,28 @@ static struct tally count(struct round *r)
     size_t i;
 
     json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
-        const char *url = text_in(member, "peer_url");
+        const char *url = field_text(member, "peer_url");
         enum member_state state =
             (enum member_state)json_integer_value(json_object_get(r->states, url));
         bool runs = is_own(r, member) || runs_etcd(r, member, state);
         /* An unreachable member may serve beyond a cut link, and a stopped one return as etcd. */
         bool leaves = is_own(r, member) || state == MEMBER_RUNS_CONCLAVE;
 
-        t.voters += is_set(member, "voter");
-        t.etcd_voters += runs && is_set(member, "voter");
-        t.leaving_voters += leaves && is_set(member, "voter");
+        t.voters += field_flag(member, "voter");
+        t.etcd_voters += runs && field_flag(member, "voter");
+        t.leaving_voters += leaves && field_flag(member, "voter");
         if (is_own(r, member)) {
-            t.is_own_note_seen = is_set(member, "ready");
+            t.is_own_note_seen = field_flag(member, "ready");
             continue;
         }
         t.is_complete = t.is_complete && state != 0;
         t.other_etcds += runs;
-        if (runs && !is_set(member, "ready"))
+        if (runs && !field_flag(member, "ready"))
             json_array_append_new(t.pending,
-                                  adopt_member_json(text_in(member, "name"), url, state));
+                                  adopt_member_json(field_text(member, "name"), url, state));
         if (!leaves)
-            json_array_append_new(t.unsure, adopt_member_json(text_in(member, "name"), url, state));
+            json_array_append_new(t.unsure,
+                                  adopt_member_json(field_text(member, "name"), url, state));
     }
     if (!has_etcd_quorum(&t)) {
         json_decref(t.pending);
@@ -212,7 +202,7 @@ static int decide(struct round *r, const struct tally *t)
 
 static int advance(struct round *r)
 {
-    if (!is_set(r->follower->status, "busy") && r->follower->status != NULL)
+    if (!field_flag(r->follower->status, "busy") && r->follower->status != NULL)
         admin_sleep_ms(POLL_MS);
     return follower_advance(r->follower, r->a);
 }
@@ -221,7 +211,7 @@ static int advance(struct round *r)
  * An etcd that is stopping also responds without the lock, until it has closed its database. */
 static int check_etcd_uses_wal(struct round *r)
 {
-    for (uint64_t began_ms = admin_now_ms(); !is_set(r->follower->status, "locked");) {
+    for (uint64_t began_ms = admin_now_ms(); !field_flag(r->follower->status, "locked");) {
         CLEANUP(freep) char *version = adopt_members_version(r->a, own_peer_url(r));
         bool is_late = admin_now_ms() - began_ms > ABSENCE_MS;
 
@@ -229,7 +219,7 @@ static int check_etcd_uses_wal(struct round *r)
             break;
         if (advance(r) < 0)
             return -1;
-        if (is_late && !is_set(r->follower->status, "locked"))
+        if (is_late && !field_flag(r->follower->status, "locked"))
             return admin_fail("etcd no longer writes the WAL that was in %s; was its data moved?",
                               r->a->old_wal_dir);
     }
@@ -250,7 +240,7 @@ static int withdraw(struct round *r)
     send_note(r, ADOPT_NOTE_WITHDRAW);
     if (keep_current(r, SPREAD_MS) < 0)
         return -1;
-    return is_set(r->follower->status, "switch") ? AGREED : AGREED_NOT_YET;
+    return field_flag(r->follower->status, "switch") ? AGREED : AGREED_NOT_YET;
 }
 
 int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
@@ -264,10 +254,10 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
 
         if (advance(&r) < 0 || check_etcd_uses_wal(&r) < 0)
             return -1;
-        if (is_set(f->status, "switch"))
+        if (field_flag(f->status, "switch"))
             return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;
         probe(&r);
-        if (!is_set(f->status, "ready"))
+        if (!field_flag(f->status, "ready"))
             continue;
         t = count(&r);
         result = wait == ADOPT_WAIT_NOT ? AGREED : decide(&r, &t);
