@@ -481,9 +481,8 @@ static int finish(struct follower *f)
     int e;
 
     assert(f->replica != NULL);
-    e = takeover_lock_db(t, f->etcd_db);
-    if (e == 0)
-        e = catch_up(f, true);
+    /* The WAL's lock tells whether etcd runs. That of its database lasts as long as its memory. */
+    e = catch_up(f, true);
     if (e != 0)
         return e;
     if (t->log.commit > last_index(f)) {
@@ -534,5 +533,7 @@ void follow(const struct takeover_args *etcd)
         replica_close(f.replica);
     if (e != 0)
         say("error", f.error != NULL ? f.error : xstrdup(strerror(-e)));
-    _exit(e != 0); /* See replica_close. */
+    else if (request == 'f')
+        (void)getchar(); /* An exit would take the CPU from the member that is starting. */
+    _exit(e != 0);       /* See replica_close. */
 }

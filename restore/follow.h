@@ -14,7 +14,7 @@
  * "busy" asks for the next request at once. "locked": an etcd has the followed WAL open.
  * "switch" and each member's "ready" are what the notes in
  * the log say (lib/etcd/adopt_note.h). {"error": TEXT} is the last response. A process that finds
- * the keyspace of an earlier one continues with it.
+ * the keyspace of an earlier one continues with it. The process exits at the end of its input.
  */
 #ifndef CONCLAVE_RESTORE_FOLLOW_H
 #define CONCLAVE_RESTORE_FOLLOW_H

@@ -41,7 +41,8 @@ static int refuse(struct takeover *t, const char *why)
 /* ---- what etcd left ---- */
 
 /* etcd locks the file for as long as it runs. */
-int takeover_lock_db(struct takeover *t, const char *path)
+/* Fails if an etcd runs on the database, and keeps one from starting. */
+static int lock_db(struct takeover *t, const char *path)
 {
     int e;
 
@@ -218,7 +219,7 @@ static int open_etcd(struct takeover *t)
             db, t->place.wal, own, own);
         return -EEXIST;
     }
-    e = takeover_lock_db(t, db);
+    e = lock_db(t, db);
     if (e == 0)
         e = takeover_open_db(t, db);
     if (e == 0)

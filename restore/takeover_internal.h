@@ -39,8 +39,6 @@ void takeover_fini(struct takeover *t);
 void takeover_read_clock(struct takeover *t);
 bool takeover_db_is_3_5_or_later(const struct bbolt *db);
 
-/* Fails if an etcd runs on the database, and keeps one from starting. */
-int takeover_lock_db(struct takeover *t, const char *path);
 int takeover_open_db(struct takeover *t, const char *path);
 /* With database, snapshot and log open: finds index, term and members, and loads the tree. */
 int takeover_find_state(struct takeover *t);

@@ -9,6 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "admin/adopt/data.h"
+#include "admin/adopt/memory_hold.h"
 #include "admin/adopt/record.h"
 #include "admin/output.h"
 #include "admin/system.h"
@@ -99,5 +100,6 @@ void follower_stop(struct follower *f)
     while (f->pid > 0 && waitpid(f->pid, NULL, 0) < 0 && errno == EINTR)
         continue;
     f->pid = 0;
+    memory_hold_free(TAKE(f->etcd_memory));
     json_decref(TAKE(f->status));
 }

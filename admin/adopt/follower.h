@@ -7,6 +7,7 @@
 #include <sys/types.h>
 
 struct adoption;
+struct memory_hold;
 
 /* Begin with zeros. */
 struct follower {
@@ -14,6 +15,7 @@ struct follower {
     FILE *stream;
     json_t *status; /* the last response */
     unsigned int restarts;
+    struct memory_hold *etcd_memory; /* of the killed etcd, or NULL; freed with the process */
 };
 
 /* Starts the process if necessary. The first call lasts as long as the conversion. */

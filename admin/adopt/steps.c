@@ -267,7 +267,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     if (agreement < 0 || copy_files(a) < 0) /* They may have been renewed. */
         return -1;
     admin_progress("Switching from %s to Conclave.", a->unit);
-    if (etcd_unit_kill(a->unit) < 0)
+    if (etcd_unit_kill(a->unit, &f->etcd_memory) < 0)
         return -1;
     *wait = ADOPT_WAIT_NOT;
     why = follower_finish(f);

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <systemd/sd-bus.h>
 #include <unistd.h>
+#include "admin/adopt/memory_hold.h"
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/util/small_file.h"
@@ -263,10 +264,23 @@ static void try_systemctl(const char *verb, const char *option, const char *name
         .argv = (const char *[]){"systemctl", verb, option, name, NULL}, .err = &ignored});
 }
 
+static void hold_memory(const char *name, struct memory_hold **ret)
+{
+    CLEANUP(freep) char *main_pid = admin_unit_property(name, "MainPID");
+    bool is_conclave;
+    pid_t pid = find_server((pid_t)strtol(main_pid, NULL, 10), &is_conclave);
+    int r = pid != 0 ? memory_hold_new(pid, ret) : 0;
+
+    if (r < 0 && r != -ESRCH)
+        admin_warn("the pause includes the time in which etcd's memory is freed: userfaultfd: %s",
+                   strerror(-r));
+}
+
 /* etcd can take seconds to stop, during which it serves nobody. The job comes first, or systemd
  * would restart the unit and those that require it. */
-int etcd_unit_kill(const char *name)
+int etcd_unit_kill(const char *name, struct memory_hold **ret_hold)
 {
+    hold_memory(name, ret_hold);
     if (write_block(name) < 0 ||
         admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
         return -1;

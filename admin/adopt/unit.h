@@ -6,6 +6,8 @@
 #include <sys/types.h>
 #include "lib/util/buf.h"
 
+struct memory_hold;
+
 struct etcd_unit {
     char *name;           /* Never an alias. */
     pid_t pid;            /* 0: it is stopped. */
@@ -28,7 +30,8 @@ int etcd_unit_block(const char *name);
 /* The same in two parts, of which the second is quick: it needs no reload of systemd, and ends etcd
  * with SIGKILL. The first leaves the unit free to run and restart, and lasts until a reboot. */
 int etcd_unit_prepare_kill(const char *name);
-int etcd_unit_kill(const char *name);
+/* The caller frees *ret_hold, and with it etcd's memory, when clients are served again. */
+int etcd_unit_kill(const char *name, struct memory_hold **ret_hold);
 /* Clears the failure that systemd has noted for that. */
 void etcd_unit_forget_kill(const char *name);
 /* The drop-in that does so; free(). */

@@ -68,6 +68,7 @@ class Follower:
         """After etcd has stopped. Returns the error, or None."""
         self.pause()
         error = self.status.get("error") or self.ask(b"f").get("error")
+        self.proc.stdin.close()
         self.proc.wait()
         return error
 
