@@ -8,6 +8,7 @@
 #include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
+#include "admin/adopt/return_check.h"
 #include "admin/adopt/steps.h"
 #include "admin/adopt/unit.h"
 #include "admin/config.h"
@@ -180,8 +181,6 @@ static int repeat(const struct ctl_args *args, struct adoption *a)
 
 static int check_way_back(const struct adoption *a)
 {
-    CLEANUP(freep) char *state = admin_unit_property(a->unit, "LoadState");
-
     if (adopt_is_stranded(a))
         return 0;
     if (a->is_converted && adopt_data_was_used(a))
@@ -190,10 +189,7 @@ static int check_way_back(const struct adoption *a)
                           a->unit);
     if (!adopt_data_has_original(a))
         return admin_fail("cannot go back: etcd's data in %s is gone", a->old_data_dir);
-    if (strcmp(state, "loaded") != 0)
-        return admin_fail("cannot go back: the unit %s is %s; install etcd again first", a->unit,
-                          state);
-    return 0;
+    return return_check_installed(a);
 }
 
 static int undo(const struct ctl_args *args, struct adoption *a)

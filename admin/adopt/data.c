@@ -4,16 +4,14 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
-#include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/sendfile.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/adopt/access.h"
+#include "admin/adopt/files.h"
 #include "admin/adopt/record.h"
 #include "admin/output.h"
 #include "admin/system.h"
@@ -26,21 +24,11 @@
 /* Where a conversion leaves etcd's files (restore/takeover_place.h). */
 #define ETCD_FILES "etcd-[0-9]*-[0-9]*"
 
-enum {
-    MIB = 1 << 20,
-    /* Two WAL segments, and room for the first writes. */
-    SPARE_BYTES = 192 * MIB,
-    COPY_STEP_BYTES = 64 * MIB,
-};
-
-static char *in(const char *dir, const char *name)
-{
-    return xasprintf("%s/%s", dir, name);
-}
+enum { COPY_STEP_BYTES = 64 << 20 };
 
 static bool exists_in(const char *dir, const char *name)
 {
-    CLEANUP(freep) char *path = in(dir, name);
+    CLEANUP(freep) char *path = path_in(dir, name);
 
     return access(path, F_OK) == 0;
 }
@@ -86,7 +74,7 @@ static uint64_t data_bytes(const char *dir, const char *except)
     uint64_t bytes = 0;
 
     for (int i = 0; i < l.count; i++) {
-        CLEANUP(freep) char *path = in(dir, l.entries[i]->d_name);
+        CLEANUP(freep) char *path = path_in(dir, l.entries[i]->d_name);
         struct stat st;
 
         if (strcmp(l.entries[i]->d_name, except) != 0 && lstat(path, &st) == 0)
@@ -103,21 +91,11 @@ static dev_t device_of(const char *path)
     return stat(existing, &st) == 0 ? st.st_dev : 0;
 }
 
-static int check_space(const char *dir, uint64_t needed)
+static int check_space(const char *dir, uint64_t bytes)
 {
-    CLEANUP(freep) char *existing = path_existing_part(dir);
-    CLEANUP(freep) char *staging = in(dir, STAGING);
-    struct statvfs fs;
-    uint64_t available;
+    CLEANUP(freep) char *staging = path_in(dir, STAGING);
 
-    if (statvfs(existing, &fs) < 0)
-        return admin_fail_path(existing, errno);
-    available = (uint64_t)fs.f_bavail * fs.f_frsize + data_bytes(staging, "");
-    if (available < needed)
-        return admin_fail("not enough disk space for %s: the adoption needs %" PRIu64
-                          " MiB, and %" PRIu64 " MiB are free",
-                          dir, needed / MIB + 1, available / MIB);
-    return 0;
+    return files_check_space(dir, bytes, data_bytes(staging, ""), "the adoption");
 }
 
 static int check_target(const struct adoption *a, const char *dir)
@@ -152,7 +130,8 @@ bool adopt_data_has_original(const struct adoption *a)
 /* Both servers hold a flock for as long as they run. *ret_fd keeps them from starting. */
 static int lock_original(const struct adoption *a, int *ret_fd)
 {
-    CLEANUP(freep) char *path = in(a->old_data_dir, a->is_converted ? "lock" : "member/snap/db");
+    CLEANUP(freep) char *path =
+        path_in(a->old_data_dir, a->is_converted ? "lock" : "member/snap/db");
 
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd >= 0 && flock(*ret_fd, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK)
@@ -163,7 +142,7 @@ static int lock_original(const struct adoption *a, int *ret_fd)
 
 int adopt_data_check(struct adoption *a, bool is_dir_chosen)
 {
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     CLEANUP(closep) int lock_fd = -1;
     bool has_wal_dir = *a->wal_dir != '\0';
     uint64_t state_bytes = data_bytes(member, "wal"), wal_bytes = data_bytes(a->old_wal_dir, "");
@@ -190,10 +169,10 @@ int adopt_data_check(struct adoption *a, bool is_dir_chosen)
     if (!a->is_converted) /* The copy and its conversion exist side by side. */
         state_bytes *= 2;
     if (!has_wal_dir || device_of(a->wal_dir) == device_of(a->data_dir))
-        return check_space(a->data_dir, state_bytes + wal_bytes + SPARE_BYTES);
-    if (check_space(a->wal_dir, wal_bytes + SPARE_BYTES) < 0)
+        return check_space(a->data_dir, state_bytes + wal_bytes);
+    if (check_space(a->wal_dir, wal_bytes) < 0)
         return -1;
-    return check_space(a->data_dir, state_bytes + SPARE_BYTES);
+    return check_space(a->data_dir, state_bytes);
 }
 
 /* ---- copying ---- */
@@ -221,8 +200,8 @@ static int copy_dir(const char *from, const char *to, const char *except)
     if (mkdir(to, 0700) < 0)
         return admin_fail_path(to, errno);
     for (int i = 0; i < l.count; i++) {
-        CLEANUP(freep) char *source = in(from, l.entries[i]->d_name);
-        CLEANUP(freep) char *target = in(to, l.entries[i]->d_name);
+        CLEANUP(freep) char *source = path_in(from, l.entries[i]->d_name);
+        CLEANUP(freep) char *target = path_in(to, l.entries[i]->d_name);
         struct stat st;
         bool is_dir = lstat(source, &st) == 0 && S_ISDIR(st.st_mode);
 
@@ -235,8 +214,8 @@ static int copy_dir(const char *from, const char *to, const char *except)
 
 static int copy_entry(const struct adoption *a, const char *staging, const char *name)
 {
-    CLEANUP(freep) char *from = in(a->old_data_dir, name);
-    CLEANUP(freep) char *to = in(staging, name);
+    CLEANUP(freep) char *from = path_in(a->old_data_dir, name);
+    CLEANUP(freep) char *to = path_in(staging, name);
 
     return access(from, F_OK) == 0 ? copy_dir(from, to, "wal") : 0;
 }
@@ -266,25 +245,13 @@ static int convert(const struct adoption *a, const char *staging, const char *wa
     return 0;
 }
 
-static int sync_file_system(const char *dir)
-{
-    CLEANUP(closep) int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-
-    return fd < 0 || syncfs(fd) < 0 ? admin_fail_path(dir, errno) : 0;
-}
-
 static int give_to_service(const char *staging)
 {
-    CLEANUP(freep) char *owner = NULL;
     uid_t uid;
     gid_t gid;
 
     admin_service_user(&uid, &gid);
-    owner = xasprintf("+%u:+%u", uid, gid);
-    if (admin_run(&(struct admin_run){
-            .argv = (const char *[]){"chown", "-hR", owner, staging, NULL}}) != 0)
-        return admin_fail("cannot give %s to the user conclave", staging);
-    return 0;
+    return files_give(staging, uid, gid, "the user conclave");
 }
 
 /* Removes the second copy of etcd's files, and gives the rest to the service, durably. */
@@ -294,40 +261,51 @@ static int finish_copy(const char *staging)
 
     for (const struct dirent *entry; dir != NULL && (entry = readdir(dir)) != NULL;)
         if (fnmatch(ETCD_FILES, entry->d_name, 0) == 0) {
-            CLEANUP(freep) char *path = in(staging, entry->d_name);
+            CLEANUP(freep) char *path = path_in(staging, entry->d_name);
 
             tree_remove(path);
         }
     if (dir != NULL)
         closedir(dir);
-    return give_to_service(staging) < 0 ? -1 : sync_file_system(staging);
+    return give_to_service(staging) < 0 ? -1 : files_sync(staging);
 }
 
 void adopt_data_discard_copy(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal = in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *wal = path_in(a->wal_dir, STAGING);
 
     tree_remove(staging);
     if (*a->wal_dir != '\0')
         tree_remove(wal);
 }
 
+static int check_original(const struct adoption *a)
+{
+    return adopt_data_has_original(a) ? 0 : admin_fail("the data in %s is gone", a->old_data_dir);
+}
+
+static int make_staging(const struct adoption *a, const char *staging)
+{
+    if (admin_make_dir(a->data_dir, 0700) < 0 ||
+        (*a->wal_dir != '\0' && admin_make_dir(a->wal_dir, 0700) < 0))
+        return -1;
+    return mkdir(staging, 0700) < 0 && errno != EEXIST ? admin_fail_path(staging, errno) : 0;
+}
+
 int adopt_data_copy(const struct adoption *a)
 {
     bool has_wal_dir = *a->wal_dir != '\0';
-    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal = has_wal_dir ? in(a->wal_dir, STAGING) : in(staging, "member/wal");
+    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *wal =
+        has_wal_dir ? path_in(a->wal_dir, STAGING) : path_in(staging, "member/wal");
     CLEANUP(closep) int lock_fd = -1;
 
-    if (!adopt_data_has_original(a))
-        return admin_fail("the data in %s is gone", a->old_data_dir);
-    adopt_data_discard_copy(a);
-    if (lock_original(a, &lock_fd) < 0 || admin_make_dir(a->data_dir, 0700) < 0 ||
-        (has_wal_dir && admin_make_dir(a->wal_dir, 0700) < 0))
+    if (check_original(a) < 0)
         return -1;
-    if (mkdir(staging, 0700) < 0)
-        return admin_fail_path(staging, errno);
+    adopt_data_discard_copy(a);
+    if (lock_original(a, &lock_fd) < 0 || make_staging(a, staging) < 0)
+        return -1;
     if (copy_entry(a, staging, "member") < 0 || copy_entry(a, staging, "fixtures") < 0 ||
         copy_dir(a->old_wal_dir, wal, "") < 0 ||
         (!a->is_converted && convert(a, staging, has_wal_dir ? wal : "") < 0))
@@ -337,66 +315,44 @@ int adopt_data_copy(const struct adoption *a)
 
 char *adopt_data_staging(const char *dir)
 {
-    return in(dir, STAGING);
+    return path_in(dir, STAGING);
 }
 
 int adopt_data_begin_live(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
-    CLEANUP(freep) char *fixtures = in(staging, "fixtures");
+    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *fixtures = path_in(staging, "fixtures");
 
-    if (!adopt_data_has_original(a))
-        return admin_fail("the data in %s is gone", a->old_data_dir);
-    if (admin_make_dir(a->data_dir, 0700) < 0 ||
-        (*a->wal_dir != '\0' && admin_make_dir(a->wal_dir, 0700) < 0))
+    if (check_original(a) < 0 || make_staging(a, staging) < 0)
         return -1;
-    if (mkdir(staging, 0700) < 0 && errno != EEXIST)
-        return admin_fail_path(staging, errno);
     tree_remove(fixtures);
-    return copy_entry(a, staging, "fixtures") < 0 ? -1 : sync_file_system(staging);
+    return copy_entry(a, staging, "fixtures") < 0 ? -1 : files_sync(staging);
 }
 
 int adopt_data_end_live(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal = in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *wal = path_in(a->wal_dir, STAGING);
 
     return *a->wal_dir != '\0' && give_to_service(wal) < 0 ? -1 : give_to_service(staging);
 }
 
 int adopt_data_sync(const struct adoption *a)
 {
-    return *a->wal_dir != '\0' && sync_file_system(a->wal_dir) < 0 ? -1
-                                                                   : sync_file_system(a->data_dir);
+    return *a->wal_dir != '\0' && files_sync(a->wal_dir) < 0 ? -1 : files_sync(a->data_dir);
 }
 
 /* ---- renaming ---- */
 
-static int move_data(const char *from, const char *to)
-{
-    CLEANUP(listing_fini) struct listing l = list_data(from);
-    int r;
-
-    for (int i = 0; i < l.count; i++) {
-        CLEANUP(freep) char *source = in(from, l.entries[i]->d_name);
-        CLEANUP(freep) char *target = in(to, l.entries[i]->d_name);
-
-        if (rename(source, target) < 0)
-            return admin_fail_path(target, errno);
-    }
-    r = tree_sync(to);
-    return r < 0 ? admin_fail_path(to, r) : 0;
-}
-
 int adopt_data_install(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal_staging = in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *wal_staging = path_in(a->wal_dir, STAGING);
     CLEANUP(freep) char *wal =
-        *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : in(a->data_dir, "member/wal");
+        *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : path_in(a->data_dir, "member/wal");
 
-    if (move_data(staging, a->data_dir) < 0 ||
-        (*a->wal_dir != '\0' && move_data(wal_staging, a->wal_dir) < 0))
+    if (files_move(staging, a->data_dir, is_data) < 0 ||
+        (*a->wal_dir != '\0' && files_move(wal_staging, a->wal_dir, is_data) < 0))
         return -1;
     if (!exists_in(a->data_dir, "member/db") || !wal_dir_has_segments(wal))
         return admin_fail("the converted data is not in %s and %s; is a disk not mounted?",
@@ -414,14 +370,14 @@ bool adopt_data_was_used(const struct adoption *a)
 static int set_aside(const char *dir)
 {
     CLEANUP(listing_fini) struct listing l = list_data(dir);
-    CLEANUP(freep) char *aside = in(dir, ADVICE_SET_ASIDE "XXXXXX");
+    CLEANUP(freep) char *aside = path_in(dir, ADVICE_SET_ASIDE "XXXXXX");
 
     if (l.count <= 0)
         return 0;
     if (mkdtemp(aside) == NULL)
         return admin_fail_path(aside, errno);
     admin_progress("Conclave's files are kept in %s.", aside);
-    return move_data(dir, aside);
+    return files_move(dir, aside, is_data);
 }
 
 int adopt_data_set_aside(const struct adoption *a)
@@ -431,15 +387,10 @@ int adopt_data_set_aside(const struct adoption *a)
 
 static int set_staging_aside(const char *dir)
 {
-    CLEANUP(freep) char *staging = in(dir, STAGING);
-    CLEANUP(freep) char *aside = in(dir, ADVICE_SET_ASIDE "XXXXXX");
+    CLEANUP(freep) char *staging = path_in(dir, STAGING);
+    CLEANUP(freep) char *prefix = path_in(dir, ADVICE_SET_ASIDE);
 
-    if (access(staging, F_OK) < 0)
-        return 0;
-    if (mkdtemp(aside) == NULL || rename(staging, aside) < 0)
-        return admin_fail_path(aside, errno);
-    admin_progress("The copy, which may be incomplete, is kept in %s.", aside);
-    return 0;
+    return files_set_aside(staging, prefix, "The copy, which may be incomplete, is");
 }
 
 int adopt_data_set_copy_aside(const struct adoption *a)

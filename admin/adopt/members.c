@@ -18,6 +18,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
 #include "lib/tls/tls_curl.h"
+#include "lib/trust/fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -108,11 +109,10 @@ static json_t *parse(struct bytes text)
 static void add(struct adoption *a, const json_t *member)
 {
     const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
-    const char *name = json_string_value(json_object_get(member, "name"));
+    const char *name = field_text(member, "name");
 
     if (url != NULL)
-        json_object_set_new(a->members, url,
-                            json_string(name != NULL && *name != '\0' ? name : "unnamed"));
+        json_object_set_new(a->members, url, json_string(*name != '\0' ? name : "unnamed"));
 }
 
 static json_t *list_at(const struct adoption *a, const char *peer_url, unsigned int states)
@@ -219,10 +219,8 @@ char *adopt_members_describe(const json_t *members)
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
 
-        buf_appendf(&text, "%s%s (%s, %s)", i > 0 ? ", " : "",
-                    json_string_value(json_object_get(m, "name")),
-                    json_string_value(json_object_get(m, "peer_url")),
-                    json_string_value(json_object_get(m, "state")));
+        buf_appendf(&text, "%s%s (%s, %s)", i > 0 ? ", " : "", field_text(m, "name"),
+                    field_text(m, "peer_url"), field_text(m, "state"));
     }
     buf_append_u8(&text, '\0');
     return (char *)text.data;
@@ -285,10 +283,9 @@ char *adopt_members_version(const struct adoption *a, const char *peer_url)
     struct tls_curl tls = {0};
     CURL *curl = peer_request_new(a, peer_url, "/version", &body, &tls);
     json_auto_t *response = curl_easy_perform(curl) == CURLE_OK ? parse(buf_bytes(&body)) : NULL;
-    const char *version = json_string_value(json_object_get(response, "etcdserver"));
 
     curl_easy_cleanup(curl);
-    return xstrdup(version != NULL ? version : "");
+    return xstrdup(field_text(response, "etcdserver"));
 }
 
 static void encode_note(const struct members_note *n, struct buf *message)

@@ -157,6 +157,13 @@ static int check_settings(const struct planner *p)
     return 0;
 }
 
+static char *wal_dir_of(const struct planner *p, const char *data_dir)
+{
+    const char *given = setting(p, "wal-dir");
+
+    return *given != '\0' ? absolute(p, given) : xasprintf("%s/member/wal", data_dir);
+}
+
 int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret_data_dir,
                         char **ret_wal_dir)
 {
@@ -165,8 +172,7 @@ int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret
     if (etcd_unit_read(unit, &p.unit) < 0 || load_settings(&p) < 0 || check_settings(&p) < 0)
         return -1;
     *ret_data_dir = absolute(&p, setting(&p, "data-dir"));
-    *ret_wal_dir = *setting(&p, "wal-dir") != '\0' ? absolute(&p, setting(&p, "wal-dir"))
-                                                   : xasprintf("%s/member/wal", *ret_data_dir);
+    *ret_wal_dir = wal_dir_of(&p, *ret_data_dir);
     ret->json = TAKE(p.settings.json);
     return 0;
 }
@@ -542,23 +548,27 @@ static void warn_of_dependents(const char *unit)
     }
 }
 
+char *adopt_program_version(const char *program, const char *word)
+{
+    const char *const argv[] = {program, word, NULL}, *const env[] = {"ETCDCTL_API=3", NULL};
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    char version[32];
+
+    if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
+        sscanf((const char *)out.data, "etcd%*[^:\n]: %31s", version) != 1)
+        return xstrdup("");
+    return xstrdup(version);
+}
+
 /* That of the running member, else that of the unit's program, else "". */
 static char *etcd_version(const struct adoption *a)
 {
-    static const char label[] = "etcd Version: ";
     CLEANUP(freep) char *running =
         a->was_running ? adopt_members_version(a, a->peer_url) : xstrdup("");
     CLEANUP(freep) char *program = *running == '\0' ? etcd_unit_server(a->unit) : NULL;
-    CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    const char *text;
 
-    if (program == NULL ||
-        admin_run(&(struct admin_run){.argv = (const char *[]){program, "--version", NULL},
-                                      .out = &out}) != 0 ||
-        !starts_with((const char *)out.data, label))
-        return TAKE(running);
-    text = (const char *)out.data + strlen(label);
-    return xstrndup(text, strcspn(text, "\n"));
+    return program != NULL ? adopt_program_version(program, "--version") : TAKE(running);
 }
 
 /* Clients of earlier releases, such as Patroni 3.0, ask for the members before they log in. */
@@ -599,12 +609,11 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
 {
     CLEANUP(planner_fini) struct planner p = {.adoption = ret};
     CLEANUP(freep) char *version = NULL;
-    const char *wal_dir, *peer_urls;
+    const char *peer_urls;
 
     if (check_unit(request->unit) < 0 || etcd_unit_read(request->unit, &p.unit) < 0 ||
         load_settings(&p) < 0)
         return -1;
-    wal_dir = setting(&p, "wal-dir");
     peer_urls = setting(&p, "initial-advertise-peer-urls");
     *ret = (struct adoption){
         .unit = xstrdup(p.unit.name),
@@ -618,8 +627,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         .copies = json_object(),
         .members = json_object(),
     };
-    ret->old_wal_dir =
-        *wal_dir != '\0' ? absolute(&p, wal_dir) : xasprintf("%s/member/wal", ret->old_data_dir);
+    ret->old_wal_dir = wal_dir_of(&p, ret->old_data_dir);
     if (check_member(&p) < 0 || adopt_data_check(ret, *request->data_dir != '\0') < 0 ||
         check_settings(&p) < 0 || write_config(&p) < 0)
         return -1;

@@ -15,5 +15,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret);
 /* The settings that the unit has now, if they pass --check-config, and its directories (free()). */
 int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret_data_dir,
                         char **ret_wal_dir);
+/* The release that etcd, etcdctl or etcdutl prints when it is run with `word`, or ""; free(). */
+char *adopt_program_version(const char *program, const char *word);
 
 #endif

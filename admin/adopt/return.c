@@ -340,19 +340,12 @@ static int step_without_leader(struct job *j)
     return NEXT_WAIT;
 }
 
-static bool has_leader(struct job *j)
-{
-    json_auto_t *status = vote_call(&j->vote, "/v3/maintenance/status");
-
-    return vote_field(status, "leader") != 0;
-}
-
 int return_thaw(struct adoption *a)
 {
     CLEANUP(job_fini) struct job j;
 
     job_init(&j, a);
-    while (!has_leader(&j) && admin_unit_is_running(UNIT_MEMBER) &&
+    while (!adopt_has_leader(j.vote.socket) && admin_unit_is_running(UNIT_MEMBER) &&
            admin_now_ms() < j.served_ms + MEMBER_TIMEOUT_MS)
         admin_sleep_ms(POLL_MS);
     if (!vote_read(&j.vote) || !vote_has_any(&j.vote, FREEZE_FROZEN))
@@ -375,7 +368,8 @@ static bool confirm_rows(struct job *j)
 
 static int step(struct job *j)
 {
-    if (!vote_read(&j->vote) || !(is_final(j) || (has_leader(j) && confirm_rows(j))))
+    if (!vote_read(&j->vote) ||
+        !(is_final(j) || (adopt_has_leader(j->vote.socket) && confirm_rows(j))))
         return step_without_leader(j);
     j->served_ms = admin_now_ms();
     if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
@@ -466,7 +460,7 @@ static int check_cluster(struct job *j)
                    : admin_fail("the way back needs this host's member: %s", j->vote.error.text);
     if (is_final(j))
         return 0;
-    if (!has_leader(j))
+    if (!adopt_has_leader(j->vote.socket))
         return refuse_if_left_behind(j) < 0
                    ? -1
                    : admin_fail("the cluster has no leader, so its last writes are unknown");

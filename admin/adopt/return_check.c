@@ -1,6 +1,5 @@
 #include "admin/adopt/return_check.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -19,13 +18,20 @@
 
 /* ---- etcd's unit and settings ---- */
 
-int return_check_unit(const struct adoption *a)
+int return_check_installed(const struct adoption *a)
 {
     CLEANUP(freep) char *state = admin_unit_property(a->unit, "LoadState");
 
     if (strcmp(state, "loaded") != 0)
         return admin_fail("cannot go back: the unit %s is %s; install etcd again first", a->unit,
                           state);
+    return 0;
+}
+
+int return_check_unit(const struct adoption *a)
+{
+    if (return_check_installed(a) < 0)
+        return -1;
     if (!etcd_unit_is_blocked(a->unit) || admin_unit_is_running(a->unit))
         return admin_fail("%s is no longer kept from starting, and may have run beside Conclave: "
                           "stop it, and restore its drop-in zz-conclave-adopted.conf",
@@ -89,17 +95,9 @@ static int check_renewals(const struct adoption *a, bool has_script)
 /* The x of the version 3.x that a program prints, or -1. */
 static int minor_version(const char *program, const char *word)
 {
-    const char *const env[] = {"ETCDCTL_API=3", NULL};
-    CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    CLEANUP(buf_fini) struct buf err = BUF_INIT;
-    const char *version;
+    CLEANUP(freep) char *version = adopt_program_version(program, word);
 
-    if (admin_run(&(struct admin_run){
-            .argv = (const char *[]){program, word, NULL}, .env = env, .out = &out, .err = &err}) !=
-        0)
-        return -1;
-    version = strstr((const char *)out.data, "ersion: 3.");
-    return version != NULL ? (int)strtol(strchr(version, '.') + 1, NULL, 10) : -1;
+    return strncmp(version, "3.", 2) == 0 ? (int)strtol(version + 2, NULL, 10) : -1;
 }
 
 /* A tool of another release may write a directory that this etcd cannot open. Since 3.6, etcdctl

@@ -12,6 +12,8 @@ struct adoption;
 json_t *return_check_etcd(const struct adoption *a);
 /* The part of that which is cheap enough to repeat while the keyspace is frozen. */
 int return_check_unit(const struct adoption *a);
+/* The part that the way back without the writes needs too. */
+int return_check_installed(const struct adoption *a);
 
 /* `members` is the array of a MemberListResponse. It replaces a->members, if all have an etcd. */
 int return_check_members(struct adoption *a, const json_t *members);

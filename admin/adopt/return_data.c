@@ -4,12 +4,11 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
+#include "admin/adopt/files.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_digest.h"
 #include "admin/output.h"
@@ -26,23 +25,15 @@
 #define STAGING "returning.tmp"
 
 enum {
-    MIB = 1 << 20,
-    /* Two WAL segments, and room for the first writes. */
-    SPARE_BYTES = 192 * MIB,
     /* The pages of a snapshot are full, so etcd's first writes enlarge its database. */
     QUOTA_PERCENT_MAX = 95,
     MEMBER_URLS_MAX = 64,
 };
 
-static char *in(const char *dir, const char *name)
-{
-    return xasprintf("%s/%s", dir, name);
-}
-
 /* Whether the WAL directory cannot be renamed along with `snap`. */
 static bool has_own_wal_dir(const struct adoption *a)
 {
-    CLEANUP(freep) char *usual = in(a->old_data_dir, "member/wal");
+    CLEANUP(freep) char *usual = path_in(a->old_data_dir, "member/wal");
     struct statx st;
 
     return strcmp(usual, a->old_wal_dir) != 0 ||
@@ -54,17 +45,7 @@ static bool has_own_wal_dir(const struct adoption *a)
 
 static int check_space(const char *dir, uint64_t bytes)
 {
-    struct statvfs fs;
-    uint64_t available;
-
-    if (statvfs(dir, &fs) < 0)
-        return admin_fail_path(dir, errno);
-    available = (uint64_t)fs.f_bavail * fs.f_frsize;
-    if (available < bytes + SPARE_BYTES)
-        return admin_fail("not enough disk space for %s: the way back needs %" PRIu64
-                          " MiB, and %" PRIu64 " MiB are free",
-                          dir, (bytes + SPARE_BYTES) / MIB + 1, available / MIB);
-    return 0;
+    return files_check_space(dir, bytes, 0, "the way back");
 }
 
 static int check_dir(const char *dir)
@@ -79,8 +60,8 @@ static int check_dir(const char *dir)
 
 int return_data_check(const struct adoption *a, uint64_t keyspace_bytes)
 {
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
-    CLEANUP(freep) char *snap = in(member, "snap");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *snap = path_in(member, "snap");
     struct statx st;
 
     if (check_dir(member) < 0 || (has_own_wal_dir(a) && check_dir(a->old_wal_dir) < 0))
@@ -103,7 +84,7 @@ static int find_bucket(const struct snapshot_file *file, const char *name, struc
 
 static int check_fit(const struct adoption *a, const struct snapshot_file *file)
 {
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     uint64_t quota = (uint64_t)field_number(a->keeping, "quota");
 
     if (quota > 0 && file->image.len > quota / 100 * QUOTA_PERCENT_MAX)
@@ -163,7 +144,7 @@ static int add_member(struct cluster *c, const struct bbolt_item *item)
 static int read_cluster(const struct adoption *a, const struct snapshot_file *file,
                         struct cluster *c)
 {
-    CLEANUP(freep) char *member_dir = in(a->data_dir, "member");
+    CLEANUP(freep) char *member_dir = path_in(a->data_dir, "member");
     struct bbolt_bucket members;
     struct bbolt_cursor cursor;
     struct bbolt_item item;
@@ -207,26 +188,20 @@ static int save_snapshot(const char *socket, const char *path)
 /* Gives a directory to the owner of the one above it, durably. */
 static int finish_staging(const char *dir)
 {
-    CLEANUP(freep) char *staging = in(dir, STAGING);
-    CLEANUP(closep) int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    CLEANUP(freep) char *owner = NULL;
+    CLEANUP(freep) char *staging = path_in(dir, STAGING);
     struct stat st;
 
-    if (fd < 0 || fstat(fd, &st) < 0)
+    if (stat(dir, &st) < 0)
         return admin_fail_path(dir, errno);
-    owner = xasprintf("+%u:+%u", st.st_uid, st.st_gid);
-    if (admin_run(&(struct admin_run){
-            .argv = (const char *[]){"chown", "-hR", owner, staging, NULL}}) != 0)
-        return admin_fail("cannot give %s to etcd's user", staging);
-    return syncfs(fd) < 0 ? admin_fail_path(staging, errno) : 0;
+    return files_give(staging, st.st_uid, st.st_gid, "etcd's user") < 0 ? -1 : files_sync(staging);
 }
 
 static int restore(const struct adoption *a, const char *path, const struct cluster *c)
 {
     bool has_wal_dir = has_own_wal_dir(a);
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
-    CLEANUP(freep) char *staging = in(member, STAGING);
-    CLEANUP(freep) char *wal = in(a->old_wal_dir, STAGING "/wal");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *staging = path_in(member, STAGING);
+    CLEANUP(freep) char *wal = path_in(a->old_wal_dir, STAGING "/wal");
     const char *argv[] = {field_text(a->keeping, "tool"),
                           "snapshot",
                           "restore",
@@ -258,8 +233,8 @@ static int restore(const struct adoption *a, const char *path, const struct clus
 
 void return_data_discard_restored(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = in(a->old_data_dir, "member/" STAGING);
-    CLEANUP(freep) char *wal = in(a->old_wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->old_data_dir, "member/" STAGING);
+    CLEANUP(freep) char *wal = path_in(a->old_wal_dir, STAGING);
 
     tree_remove(staging);
     tree_remove(wal);
@@ -267,8 +242,8 @@ void return_data_discard_restored(const struct adoption *a)
 
 void return_data_discard(const struct adoption *a)
 {
-    CLEANUP(freep) char *snapshot = in(a->data_dir, RETURN_SNAPSHOT);
-    CLEANUP(freep) char *part = in(a->data_dir, RETURN_SNAPSHOT ".part");
+    CLEANUP(freep) char *snapshot = path_in(a->data_dir, RETURN_SNAPSHOT);
+    CLEANUP(freep) char *part = path_in(a->data_dir, RETURN_SNAPSHOT ".part");
 
     return_data_discard_restored(a);
     (void)unlink(snapshot);
@@ -278,7 +253,8 @@ void return_data_discard(const struct adoption *a)
 int return_data_build(const struct adoption *a, const char *socket, const char *from,
                       struct return_data *ret)
 {
-    CLEANUP(freep) char *path = *from != '\0' ? xstrdup(from) : in(a->data_dir, RETURN_SNAPSHOT);
+    CLEANUP(freep) char *path =
+        *from != '\0' ? xstrdup(from) : path_in(a->data_dir, RETURN_SNAPSHOT);
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(cluster_fini) struct cluster cluster = {0};
     CLEANUP(freep) char *why = NULL;
@@ -330,55 +306,34 @@ static int is_snap_or_wal(const struct dirent *entry)
     return is_snap(entry) || strcmp(entry->d_name, "wal") == 0;
 }
 
-static int move(const char *from, const char *to, int (*filter)(const struct dirent *))
-{
-    struct dirent **entries = NULL;
-    int count = scandir(from, &entries, filter, alphasort);
-    int r = count < 0 ? admin_fail_path(from, errno) : 0;
-
-    for (int i = 0; i < count; i++) {
-        CLEANUP(freep) char *source = in(from, entries[i]->d_name);
-        CLEANUP(freep) char *target = in(to, entries[i]->d_name);
-
-        if (r == 0 && rename(source, target) < 0)
-            r = admin_fail_path(target, errno);
-        free(entries[i]);
-    }
-    free(entries);
-    if (r == 0 && ((r = tree_sync(to)) < 0 || (r = tree_sync(from)) < 0))
-        return admin_fail_path(to, r);
-    return r;
-}
-
 static int set_aside(const char *dir, const char *name, int (*filter)(const struct dirent *))
 {
-    CLEANUP(freep) char *aside = in(dir, name);
+    CLEANUP(freep) char *aside = path_in(dir, name);
 
     if (mkdir(aside, 0700) < 0 && errno != EEXIST)
         return admin_fail_path(aside, errno);
     admin_progress("etcd's old files are kept in %s.", aside);
-    return move(dir, aside, filter);
+    return files_move(dir, aside, filter);
 }
 
 int return_data_set_old_aside(const struct adoption *a, const char *name)
 {
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
 
     if (!has_own_wal_dir(a))
         return set_aside(member, name, is_snap_or_wal);
     return set_aside(a->old_wal_dir, name, is_wal_file) < 0 ? -1 : set_aside(member, name, is_snap);
 }
 
-/* A staging directory that is gone was emptied before a crash. */
 int return_data_install(const struct adoption *a)
 {
-    CLEANUP(freep) char *member = in(a->old_data_dir, "member");
-    CLEANUP(freep) char *staged = in(member, STAGING "/member");
-    CLEANUP(freep) char *staged_wal = in(a->old_wal_dir, STAGING "/wal");
-    CLEANUP(freep) char *db = in(member, "snap/db");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *staged = path_in(member, STAGING "/member");
+    CLEANUP(freep) char *staged_wal = path_in(a->old_wal_dir, STAGING "/wal");
+    CLEANUP(freep) char *db = path_in(member, "snap/db");
 
-    if ((access(staged_wal, F_OK) == 0 && move(staged_wal, a->old_wal_dir, is_wal_file) < 0) ||
-        (access(staged, F_OK) == 0 && move(staged, member, is_snap_or_wal) < 0))
+    if (files_move(staged_wal, a->old_wal_dir, is_wal_file) < 0 ||
+        files_move(staged, member, is_snap_or_wal) < 0)
         return -1;
     if (access(db, F_OK) < 0 || !wal_dir_has_segments(a->old_wal_dir))
         return admin_fail("the restored data is not in %s and %s; is a disk not mounted?", member,

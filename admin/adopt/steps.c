@@ -8,6 +8,7 @@
 #include <unistd.h>
 #include "admin/adopt/agree.h"
 #include "admin/adopt/data.h"
+#include "admin/adopt/files.h"
 #include "admin/adopt/follower.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
@@ -32,7 +33,7 @@ enum {
     DEFERRED = 1,
 };
 
-static json_t *result(const struct adoption *a, const char *state, json_t *pending)
+json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending)
 {
     return json_pack("{s:s, s:s, s:s, s:s, s:o}", "state", state, "unit", a->unit, "data_dir",
                      a->data_dir, "etcd_data_dir", a->old_data_dir, "waiting_for",
@@ -70,7 +71,7 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
         if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
             return -1;
         admin_result(
-            result(a, "waiting", pending),
+            adopt_result(a, "waiting", pending),
             "This host is ready, and waits for %s.\n"
             "Run `conclave adopt%s` there. " UNIT_ADOPT " then starts %s here.\n%s"
             "The cluster is unavailable while half of its members or more are waiting.",
@@ -84,15 +85,15 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
     return 0;
 }
 
-static bool has_leader(void)
+bool adopt_has_leader(const char *socket)
 {
     json_auto_t *request = json_object();
     json_auto_t *status = NULL;
     struct trust_error e = {0};
 
     /* JSON leaves out a leader of 0. */
-    return trust_call_member(admin_path(ADMIN_SOCKET), "/v3/maintenance/status", request,
-                             STATUS_TIMEOUT_MS, &status, &e) == 0 &&
+    return trust_call_member(socket, "/v3/maintenance/status", request, STATUS_TIMEOUT_MS, &status,
+                             &e) == 0 &&
            json_object_get(status, "leader") != NULL;
 }
 
@@ -101,7 +102,7 @@ static int report_adopted(const struct adoption *a, bool is_new)
     uint64_t began_ms = admin_now_ms();
 
     for (;; admin_sleep_ms(POLL_MS)) {
-        bool is_serving = has_leader();
+        bool is_serving = adopt_has_leader(admin_path(ADMIN_SOCKET));
         json_auto_t *pending = adopt_members_in(a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
         CLEANUP(freep) char *names = adopt_members_describe(pending);
         CLEANUP(freep) char *state = admin_unit_property(UNIT_MEMBER, "ActiveState");
@@ -111,7 +112,7 @@ static int report_adopted(const struct adoption *a, bool is_new)
         if (is_serving && is_new && admin_systemctl("start", "--no-block", UNIT_BACKUP) < 0)
             return -1;
         if (is_serving)
-            return admin_result(result(a, "adopted", pending),
+            return admin_result(adopt_result(a, "adopted", pending),
                                 "Conclave serves in place of %s. The old data in %s is no longer "
                                 "used.%s%s%s",
                                 a->unit, a->old_data_dir,
@@ -122,7 +123,7 @@ static int report_adopted(const struct adoption *a, bool is_new)
                               "`journalctl -u conclave`",
                               strcmp(state, "active") != 0 ? "is not running" : "has no leader");
         if (waited_ms > MAJORITY_TIMEOUT_MS && has_pending)
-            return admin_result(result(a, "waiting", pending),
+            return admin_result(adopt_result(a, "waiting", pending),
                                 "Conclave runs here, and needs a majority. It waits for %s.\n"
                                 "Run `conclave adopt` there.",
                                 names);
@@ -178,15 +179,8 @@ static void remove_drop_in(const char *path)
 /* Renewals go there, so it may have the only valid keys. */
 static int set_files_aside(void)
 {
-    CLEANUP(freep) char *dir = xstrdup(admin_path(ADOPT_FILES_DIR));
-    CLEANUP(freep) char *aside = xasprintf("%s-XXXXXX", dir);
-
-    if (access(dir, F_OK) < 0)
-        return 0;
-    if (mkdtemp(aside) == NULL || rename(dir, aside) < 0)
-        return admin_fail_path(aside, errno);
-    admin_progress("Conclave's certificates and keys are kept in %s.", aside);
-    return 0;
+    return files_set_aside(admin_path(ADOPT_FILES_DIR), admin_path(ADOPT_FILES_DIR "-"),
+                           "Conclave's certificates and keys are");
 }
 
 /* The last step of the way back. The record goes last, so that a crash resumes here. */
@@ -236,7 +230,7 @@ static int defer_switch(const struct adoption *a, json_t *pending)
 
     if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
         return -1;
-    admin_result(result(a, "waiting", pending),
+    admin_result(adopt_result(a, "waiting", pending),
                  "This host is ready, and waits for %s.\n"
                  "etcd serves meanwhile, and " UNIT_ADOPT
                  " switches to Conclave together with the other hosts.",
@@ -244,9 +238,8 @@ static int defer_switch(const struct adoption *a, json_t *pending)
     return DEFERRED;
 }
 
-/* All that is slow comes before the pause, such as the reload of systemd. *wait becomes
- * ADOPT_WAIT_NOT at the switch. */
-static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_wait *wait)
+/* All that is slow comes before the pause, such as the reload of systemd. */
+static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_wait wait)
 {
     bool is_decided = etcd_unit_is_blocked(a->unit);
     json_auto_t *pending = NULL;
@@ -259,7 +252,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     if (is_decided)
         admin_warn("the switch was interrupted, and this member is down until its copy is ready");
     admin_progress("Converting %s to %s.", a->old_data_dir, a->data_dir);
-    agreement = adopt_agree(a, f, is_decided ? ADOPT_WAIT_NOT : *wait, &pending);
+    agreement = adopt_agree(a, f, is_decided ? ADOPT_WAIT_NOT : wait, &pending);
     if (agreement == AGREED_NOT_YET) {
         follower_stop(f);
         return defer_switch(a, pending);
@@ -269,7 +262,6 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     admin_progress("Switching from %s to Conclave.", a->unit);
     if (etcd_unit_kill(a->unit, &f->etcd_memory) < 0)
         return -1;
-    *wait = ADOPT_WAIT_NOT;
     why = follower_finish(f);
     if (why == NULL)
         return adopt_data_end_live(a);
@@ -292,7 +284,7 @@ static int record_version(struct adoption *a)
     return adoption_save(a, ADOPT_COPY);
 }
 
-static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait *wait)
+static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wait)
 {
     int r = a->was_running ? record_version(a) : 0;
 
@@ -332,8 +324,8 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
         return admin_fail("see `journalctl -u conclave`; then repeat this command, or go back "
                           "with `conclave adopt --undo`");
     /* The rest would compete with the member for the CPU and the disk while clients wait. */
-    for (uint64_t began_ms = admin_now_ms();
-         !has_leader() && admin_now_ms() - began_ms < FIRST_LEADER_MS;)
+    for (uint64_t began_ms = admin_now_ms(); !adopt_has_leader(admin_path(ADMIN_SOCKET)) &&
+                                             admin_now_ms() - began_ms < FIRST_LEADER_MS;)
         admin_sleep_ms(POLL_MS);
     etcd_unit_forget_kill(a->unit);
     if (adopt_data_sync(a) < 0 || admin_systemctl("enable", "--now", UNIT_MEMBER) < 0 ||
@@ -346,7 +338,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
 {
     CLEANUP(follower_stop) struct follower follower = {0};
     bool is_new = a->step != ADOPT_DONE, is_switch = a->step == ADOPT_COPY && a->is_live;
-    int r = a->step == ADOPT_COPY ? copy_data(a, &follower, &wait) : 0;
+    int r = a->step == ADOPT_COPY ? copy_data(a, &follower, wait) : 0;
 
     if (r != 0)
         return r == DEFERRED ? 0 : -1;
@@ -367,7 +359,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
     if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) ||
         admin_systemctl("disable", UNIT_ADOPT) < 0)
         return -1;
-    if (is_switch && wait == ADOPT_WAIT_NOT)
+    if (is_switch)
         warn_of_unreachable(a);
     return report_adopted(a, is_new);
 }
@@ -383,11 +375,6 @@ int adopt_stop_conclave(void)
     return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
 }
 
-json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending)
-{
-    return result(a, state, pending);
-}
-
 bool adopt_is_stranded(const struct adoption *a)
 {
     return (a->step == ADOPT_COPY || a->step == ADOPT_RETURN) && !adopt_data_has_original(a);
@@ -399,7 +386,7 @@ static int abandon(const struct adoption *a)
     if ((a->step == ADOPT_COPY ? adopt_data_set_copy_aside(a) : adopt_data_set_aside(a)) < 0 ||
         remove_record() < 0)
         return -1;
-    return admin_result(result(a, "abandoned", NULL),
+    return admin_result(adopt_result(a, "abandoned", NULL),
                         "etcd's data in %s is gone, so this host runs no member. Nothing in %s "
                         "was deleted.",
                         a->old_data_dir, a->data_dir);
@@ -411,7 +398,7 @@ int adopt_finish_undo(const struct adoption *a)
         return abandon(a);
     if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back(a, true) < 0)
         return -1;
-    return admin_result(result(a, "undone", NULL), "%s is starting again on its data in %s.",
+    return admin_result(adopt_result(a, "undone", NULL), "%s is starting again on its data in %s.",
                         a->unit, a->old_data_dir);
 }
 
@@ -465,14 +452,12 @@ int adopt_undo(struct adoption *a, enum adopt_wait wait)
     if (a->step == ADOPT_COPY)
         return hand_back(a, true) < 0
                    ? -1
-                   : admin_result(result(a, "undone", NULL), "%s runs as before.", a->unit);
-    if (a->step == ADOPT_START || a->step == ADOPT_DONE) {
-        /* For a change of mind: the file and the members as they are now. */
-        if (admin_config_exists()) {
-            free(TAKE(a->config));
-            if (admin_config_read(&a->config) < 0)
-                return -1;
-        }
+                   : admin_result(adopt_result(a, "undone", NULL), "%s runs as before.", a->unit);
+    /* For a change of mind: the file and the members as they are now. */
+    if ((a->step == ADOPT_START || a->step == ADOPT_DONE) && admin_config_exists()) {
+        free(TAKE(a->config));
+        if (admin_config_read(&a->config) < 0)
+            return -1;
     }
     if (adopt_check_members(a, wait) < 0)
         return -1;
