@@ -11,6 +11,7 @@
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/trust/fields.h"
+#include "lib/util/same_file.h"
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
@@ -101,7 +102,7 @@ static int minor_version(const char *program, const char *word)
 }
 
 /* A tool of another release may write a directory that this etcd cannot open. Since 3.6, etcdctl
- * cannot restore. */
+ * cannot restore. conclavectl has both names and prints etcd's version, but writes Conclave's files. */
 static char *find_tool(const char *server, int minor)
 {
     const char *slash = strrchr(server, '/'), *path = getenv("PATH");
@@ -113,7 +114,9 @@ static char *find_tool(const char *server, int minor)
         for (int i = 0; *dir == '/' && i < (minor < 6 ? 2 : 1); i++) {
             CLEANUP(freep) char *tool = xasprintf("%s/%s", dir, i == 0 ? "etcdutl" : "etcdctl");
 
-            if (access(tool, X_OK) == 0 && minor_version(tool, "version") == minor)
+            if (access(tool, X_OK) == 0 &&
+                !paths_are_same_file(tool, admin_program("conclavectl")) &&
+                minor_version(tool, "version") == minor)
                 return TAKE(tool);
         }
     return NULL;
@@ -145,7 +148,7 @@ json_t *return_check_etcd(const struct adoption *a)
     tool = find_tool(server, minor);
     if (tool == NULL) {
         admin_fail("there is no %s of etcd 3.%d next to %s or in PATH, to restore the data with: "
-                   "install it first (in Debian: etcd-client)",
+                   "install etcd's own first (in Debian: etcd-client)",
                    minor < 6 ? "etcdutl or etcdctl" : "etcdutl", minor, server);
         return NULL;
     }

@@ -41,6 +41,13 @@ static bool has_own_wal_dir(const struct adoption *a)
             (S_ISLNK(st.stx_mode) || (st.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0));
 }
 
+static bool has_etcd_files(const char *member, const char *wal_dir)
+{
+    CLEANUP(freep) char *db = path_in(member, "snap/db");
+
+    return access(db, F_OK) == 0 && wal_dir_has_segments(wal_dir);
+}
+
 /* ---- checks ---- */
 
 static int check_space(const char *dir, uint64_t bytes)
@@ -201,7 +208,9 @@ static int restore(const struct adoption *a, const char *path, const struct clus
     bool has_wal_dir = has_own_wal_dir(a);
     CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     CLEANUP(freep) char *staging = path_in(member, STAGING);
-    CLEANUP(freep) char *wal = path_in(a->old_wal_dir, STAGING "/wal");
+    CLEANUP(freep) char *staged = path_in(staging, "member");
+    CLEANUP(freep) char *wal =
+        has_wal_dir ? path_in(a->old_wal_dir, STAGING "/wal") : path_in(staged, "wal");
     const char *argv[] = {field_text(a->keeping, "tool"),
                           "snapshot",
                           "restore",
@@ -228,6 +237,11 @@ static int restore(const struct adoption *a, const char *path, const struct clus
                                       .out = &out,
                                       .err = &err}) != 0)
         return admin_fail("%s cannot restore the snapshot: %s", argv[0], (const char *)err.data);
+    /* After the state is final, it would be too late to find out. */
+    if (!has_etcd_files(staged, wal))
+        return admin_fail("%s has not written a database and a WAL for etcd: install etcd's own "
+                          "tool in its place",
+                          argv[0]);
     return has_wal_dir && finish_staging(a->old_wal_dir) < 0 ? -1 : finish_staging(member);
 }
 
@@ -330,12 +344,11 @@ int return_data_install(const struct adoption *a)
     CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     CLEANUP(freep) char *staged = path_in(member, STAGING "/member");
     CLEANUP(freep) char *staged_wal = path_in(a->old_wal_dir, STAGING "/wal");
-    CLEANUP(freep) char *db = path_in(member, "snap/db");
 
     if (files_move(staged_wal, a->old_wal_dir, is_wal_file) < 0 ||
         files_move(staged, member, is_snap_or_wal) < 0)
         return -1;
-    if (access(db, F_OK) < 0 || !wal_dir_has_segments(a->old_wal_dir))
+    if (!has_etcd_files(member, a->old_wal_dir))
         return admin_fail("the restored data is not in %s and %s; is a disk not mounted?", member,
                           a->old_wal_dir);
     return_data_discard_restored(a);

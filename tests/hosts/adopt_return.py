@@ -134,6 +134,13 @@ def refusals_change_nothing(s):
     def moved(path):
         return f"mv {path} /root/moved", f"mv /root/moved {path}"
 
+    def tool(command):
+        """Puts an etcdutl into PATH, and lets etcd print the release that conclavectl prints."""
+        return (f"""mv /usr/bin/etcd /usr/bin/etcdctl /root; {command}
+                    printf '#!/bin/sh\\necho etcd Version: 3.7.1' >/usr/bin/etcd; chmod +x /usr/bin/etcd""",
+                f"mv /root/etcd /root/etcdctl /usr/bin; rm {etcdutl}")
+
+    etcdutl = "/usr/local/bin/etcdutl"
     v2 = "curl -sSf http://10.0.0.1:2379/v2/keys/old -X"
     post = "curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3"
     own_id = json.loads(ctl([s.n1], "get", "app/a", "-w", "json"))["header"]["member_id"]
@@ -144,6 +151,8 @@ def refusals_change_nothing(s):
         "has joined or changed": tuple(f"{ADMIN} member update {own_id:x} --peer-urls=http://10.0.0.1:2380{more}"
                                        for more in (",http://10.0.0.1:2", "")),
         "no etcdutl or etcdctl of etcd 3.4": moved("/usr/bin/etcdctl"),
+        "no etcdutl of etcd 3.7": tool(f"ln -s /usr/bin/conclavectl {etcdutl}"),
+        "has not written a database and a WAL for etcd": tool(f"cp /usr/bin/conclavectl {etcdutl}"),
         "install etcd again": moved("/usr/bin/etcd"),
         "mount its disk": moved(MEMBER),
         "no longer kept from starting": moved("/etc/systemd/system/etcd.service.d/zz-conclave-adopted.conf"),
