@@ -462,6 +462,8 @@ static int advance(struct follower *f)
     int e;
 
     while ((e = try_advance(f)) < 0) {
+        if (access(f->etcd_db, F_OK) != 0 || !wal_dir_has_segments(f->t.place.wal))
+            return e; /* The copy may be all that is left. */
         discard(f);
         if (e != -EBUSY && ++f->failures == FAILURES_MAX)
             return e;

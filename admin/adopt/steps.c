@@ -176,6 +176,12 @@ static void remove_drop_in(const char *path)
     (void)rmdir(dirname(copy));
 }
 
+static void remove_drop_ins(void)
+{
+    remove_drop_in(DROP_IN);
+    remove_drop_in(QUICK_DROP_IN);
+}
+
 /* Renewals go there, so it may have the only valid keys. */
 static int set_files_aside(void)
 {
@@ -188,8 +194,7 @@ static int hand_back(const struct adoption *a, bool start)
 {
     adopt_data_discard_copy(a);
     tree_remove(admin_path(ADOPT_FILES_DIR));
-    remove_drop_in(DROP_IN);
-    remove_drop_in(QUICK_DROP_IN);
+    remove_drop_ins();
     /* etcd's start only ends when it has a quorum. */
     if (etcd_unit_unblock(a->unit) < 0 ||
         (start && admin_systemctl("start", "--no-block", a->unit) < 0))
@@ -232,7 +237,7 @@ static int defer_switch(const struct adoption *a, json_t *pending)
         return -1;
     admin_result(adopt_result(a, "waiting", pending),
                  "This host is ready, and waits for %s.\n"
-                 "etcd serves meanwhile, and " UNIT_ADOPT
+                 "etcd keeps running meanwhile, and " UNIT_ADOPT
                  " switches to Conclave together with the other hosts.",
                  *names != '\0' ? names : "etcd to pass that on");
     return DEFERRED;
@@ -380,16 +385,20 @@ bool adopt_is_stranded(const struct adoption *a)
     return (a->step == ADOPT_COPY || a->step == ADOPT_RETURN) && !adopt_data_has_original(a);
 }
 
-/* The copied data and keys may be the last ones. etcd stays blocked: it would start empty. */
+/* The copied data and keys may be the last ones. A blocked etcd stays so: it would start empty. */
 static int abandon(const struct adoption *a)
 {
-    if ((a->step == ADOPT_COPY ? adopt_data_set_copy_aside(a) : adopt_data_set_aside(a)) < 0 ||
-        remove_record() < 0)
+    if ((a->step == ADOPT_COPY ? adopt_data_set_copy_aside(a) : adopt_data_set_aside(a)) < 0)
         return -1;
-    return admin_result(adopt_result(a, "abandoned", NULL),
-                        "etcd's data in %s is gone, so this host runs no member. Nothing in %s "
-                        "was deleted.",
-                        a->old_data_dir, a->data_dir);
+    if (a->step == ADOPT_COPY)
+        remove_drop_ins();
+    if (admin_systemctl("daemon-reload") < 0 || remove_record() < 0)
+        return -1;
+    return admin_result(
+        adopt_result(a, "abandoned", NULL),
+        "etcd's data in %s is gone, so %s. Nothing in %s was deleted.", a->old_data_dir,
+        admin_unit_is_running(a->unit) ? "the adoption is given up" : "this host runs no member",
+        a->data_dir);
 }
 
 int adopt_finish_undo(const struct adoption *a)

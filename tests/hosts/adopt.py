@@ -253,6 +253,18 @@ def waiting_host_gives_up_when_etcds_data_moves(s):
     s.expect_everything("etcd")
 
 
+def waiting_host_keeps_its_copy_when_etcds_data_disappears(s):
+    expect(waits_for(adopt(s.n1, "--data-dir /var/lib/last")) == ["n2", "n3"], "the members to wait for")
+    s.n1.sh("mv /var/lib/etcd/default /var/lib/etcd/gone")
+    s.n1.wait("journalctl -b -u conclave-adopt | grep 'may be the last copy' && ! systemctl is-active conclave-adopt")
+    expect(adopt(s.n1, "--undo")["state"] == "abandoned", "the result")
+    s.n1.sh("ls /var/lib/last/set-aside-*/member/db/CURRENT")
+    drop_ins = s.n1.show("DropInPaths")
+    expect("adopt" not in drop_ins, drop_ins)
+    s.n1.sh("mv /var/lib/etcd/gone /var/lib/etcd/default; systemctl restart etcd")
+    s.expect_everything("etcd")
+
+
 def hosts_are_adopted_one_by_one_under_load(s):
     with Writer() as writer:
         writer.await_more()
@@ -341,6 +353,7 @@ STEPS = [
     host_keeps_etcd_while_the_others_are_stopped,
     host_that_missed_the_switch_follows_interrupted_ones,
     waiting_host_gives_up_when_etcds_data_moves,
+    waiting_host_keeps_its_copy_when_etcds_data_disappears,
     hosts_are_adopted_one_by_one_under_load,
     etcd_is_upgraded_and_purged,
     adopted_cluster_is_looked_after,
