@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/access.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"
@@ -77,6 +78,11 @@ static int check_renewals(const struct adoption *a, bool has_script)
         CLEANUP(buf_fini) struct buf old = BUF_INIT;
         CLEANUP(buf_fini) struct buf new = BUF_INIT;
 
+        /* A file in /run may exist only while the unit runs. */
+        if (has_script && access(original, F_OK) < 0 &&
+            !path_is_within(original, admin_path("/run")))
+            return admin_fail("etcd would use %s, which is gone: copy Conclave's %s there first",
+                              original, json_string_value(copy));
         if (small_file_read(original, &old) < 0 ||
             small_file_read(json_string_value(copy), &new) < 0 ||
             bytes_eq(buf_bytes(&old), buf_bytes(&new)))

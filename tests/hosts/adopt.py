@@ -166,7 +166,9 @@ def renewal_is_refused_behind_a_script(s):
                printf '[Service]\\nExecStart=\\nExecStart=/bin/sh -c etcd' >/run/systemd/system/etcd.service.d/script.conf
                systemctl daemon-reload""")
     expect_in("etcd would use /etc/pki/peer.key", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
-    s.n1.sh("rm /run/systemd/system/etcd.service.d/script.conf; systemctl daemon-reload")
+    s.n1.sh("mv /etc/pki/peer.key /root")
+    expect_in("/etc/pki/peer.key, which is gone", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
+    s.n1.sh("mv /root/peer.key /etc/pki; rm /run/systemd/system/etcd.service.d/script.conf; systemctl daemon-reload")
 
 
 def undo_returns_to_etcd(s):
