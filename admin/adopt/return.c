@@ -311,30 +311,38 @@ static int step_frozen(struct job *j)
     return NEXT_AGAIN;
 }
 
-static int refuse_if_left_behind(const struct job *j)
+/* `returned` are the members that run etcd. */
+static int refuse_as_left_behind(const json_t *returned)
 {
-    json_auto_t *returned = adopt_members_in(j->a, MEMBER_RUNS_ETCD);
     CLEANUP(freep) char *names = adopt_members_describe(returned);
 
-    if (json_array_size(returned) == 0)
-        return 0;
     return admin_fail("other members have gone back, namely %s, and this host lacks their last "
                       "state: copy " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT " from Conclave's data "
                       "directory there, and add --from FILE",
                       names);
 }
 
+static int refuse_if_left_behind(const struct job *j)
+{
+    json_auto_t *returned = adopt_members_in(j->a, MEMBER_RUNS_ETCD);
+
+    return json_array_size(returned) > 0 ? refuse_as_left_behind(returned) : 0;
+}
+
 /* The others may have stopped before this member heard that the state is final. */
 static int step_without_leader(struct job *j)
 {
     uint64_t cluster_id = kept(j, "cluster_id");
+    bool is_late = admin_now_ms() >= j->served_ms + MEMBER_TIMEOUT_MS;
+    /* This comes first, or an etcd that starts meanwhile would be taken for one of another state. */
+    json_auto_t *returned = is_late ? adopt_members_in(j->a, MEMBER_RUNS_ETCD) : NULL;
 
     if (cluster_id != 0 && adopt_members_run_etcd(j->a, cluster_id))
         return NEXT_SWITCH;
-    if (admin_now_ms() < j->served_ms + MEMBER_TIMEOUT_MS)
+    if (!is_late)
         return NEXT_AGAIN;
-    if (refuse_if_left_behind(j) < 0)
-        return -1;
+    if (json_array_size(returned) > 0)
+        return refuse_as_left_behind(returned);
     json_decref(j->pending);
     j->pending = adopt_members_in(j->a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
     return NEXT_WAIT;
