@@ -356,9 +356,10 @@ int return_thaw(struct adoption *a)
     while (!adopt_has_leader(j.vote.socket) && admin_unit_is_running(UNIT_MEMBER) &&
            admin_now_ms() < j.served_ms + MEMBER_TIMEOUT_MS)
         admin_sleep_ms(POLL_MS);
-    if (!vote_read(&j.vote) || !vote_has_any(&j.vote, FREEZE_FROZEN))
+    if (!vote_read(&j.vote) || !(vote_has_any(&j.vote, FREEZE_FROZEN) ||
+                                 vote_has(&j.vote, FREEZE_READY, j.vote.member_id)))
         return 0;
-    admin_progress("Canceling the way back to etcd, for which writes are paused.");
+    admin_progress("Canceling the way back to etcd.");
     if (!is_final(&j) && !vote_send(&j.vote, VOTE_DEACTIVATE, FREEZE_STATE, 0))
         return admin_fail("cannot cancel the way back without a quorum (%s)", j.vote.error.text);
     return is_final(&j) ? admin_fail(TOO_LATE) : 0;

@@ -30,7 +30,7 @@ int return_continue(struct adoption *a, const struct return_request *request);
 bool return_is_decided(const struct adoption *a);
 /* Cancels it for all hosts, unless the state is final. */
 int return_cancel(struct adoption *a);
-/* The same on a host that takes no part in it, if writes are paused. */
+/* The same on a host that takes no part in it, if writes are paused or the others count on it. */
 int return_thaw(struct adoption *a);
 
 #endif

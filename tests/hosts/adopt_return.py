@@ -185,10 +185,17 @@ def waiting_hosts_serve_and_can_cancel(s):
 
 
 def freeze_that_no_host_remembers_is_canceled(s):
-    ready, frozen = 0x46520001, 0x46520002  # lib/proto/freeze.h
+    def activate(host, row):
+        response = host.sh("curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3/maintenance/alarm "
+                           f"""-d '{{"action":1,"alarm":{row}}}'""")
+        return {found["alarm"] for found in json.loads(response)["alarms"]}
+
+    state, ready, frozen = 0x46520000, 0x46520001, 0x46520002  # lib/proto/freeze.h
+    expect(ready in activate(s.n3, ready), "the host counts as ready")
+    expect(adopt(s.n3)["state"] == "adopted", "the cancellation")
+    expect(ready not in activate(s.n3, state), "the others would pause writes for a host that takes no part")
     for host, row in (*((host, ready) for host in s.hosts), (s.n1, frozen)):
-        host.sh("curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3/maintenance/alarm "
-                f"""-d '{{"action":1,"alarm":{row}}}'""")
+        activate(host, row)
     expect_in("no leader", s.n1.sh(f"{ADMIN} put frozen x", status=1))
     expect(adopt(s.n1)["state"] == "adopted", "the cancellation")
     s.write()
