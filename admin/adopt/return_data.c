@@ -48,6 +48,17 @@ static bool has_etcd_files(const char *member, const char *wal_dir)
     return access(db, F_OK) == 0 && wal_dir_has_segments(wal_dir);
 }
 
+static char *staged_member(const struct adoption *a)
+{
+    return path_in(a->old_data_dir, "member/" STAGING "/member");
+}
+
+static char *staged_wal(const struct adoption *a)
+{
+    return has_own_wal_dir(a) ? path_in(a->old_wal_dir, STAGING "/wal")
+                              : path_in(a->old_data_dir, "member/" STAGING "/member/wal");
+}
+
 /* ---- checks ---- */
 
 static int check_space(const char *dir, uint64_t bytes)
@@ -208,9 +219,8 @@ static int restore(const struct adoption *a, const char *path, const struct clus
     bool has_wal_dir = has_own_wal_dir(a);
     CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     CLEANUP(freep) char *staging = path_in(member, STAGING);
-    CLEANUP(freep) char *staged = path_in(staging, "member");
-    CLEANUP(freep) char *wal =
-        has_wal_dir ? path_in(a->old_wal_dir, STAGING "/wal") : path_in(staged, "wal");
+    CLEANUP(freep) char *staged = staged_member(a);
+    CLEANUP(freep) char *wal = staged_wal(a);
     const char *argv[] = {field_text(a->keeping, "tool"),
                           "snapshot",
                           "restore",
@@ -330,10 +340,23 @@ static int set_aside(const char *dir, const char *name, int (*filter)(const stru
     return files_move(dir, aside, filter);
 }
 
+static int check_mounted(const char *member, const char *wal_dir)
+{
+    if (!has_etcd_files(member, wal_dir))
+        return admin_fail("the restored data is not in %s and %s; is a disk not mounted?", member,
+                          wal_dir);
+    return 0;
+}
+
 int return_data_set_old_aside(const struct adoption *a, const char *name)
 {
     CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *staged = staged_member(a);
+    CLEANUP(freep) char *wal = staged_wal(a);
 
+    /* An empty mount point would look done, and the new files would later join the old ones. */
+    if (check_mounted(staged, wal) < 0)
+        return -1;
     if (!has_own_wal_dir(a))
         return set_aside(member, name, is_snap_or_wal);
     return set_aside(a->old_wal_dir, name, is_wal_file) < 0 ? -1 : set_aside(member, name, is_snap);
@@ -342,15 +365,12 @@ int return_data_set_old_aside(const struct adoption *a, const char *name)
 int return_data_install(const struct adoption *a)
 {
     CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
-    CLEANUP(freep) char *staged = path_in(member, STAGING "/member");
-    CLEANUP(freep) char *staged_wal = path_in(a->old_wal_dir, STAGING "/wal");
+    CLEANUP(freep) char *staged = staged_member(a);
+    CLEANUP(freep) char *wal = staged_wal(a);
 
-    if (files_move(staged_wal, a->old_wal_dir, is_wal_file) < 0 ||
-        files_move(staged, member, is_snap_or_wal) < 0)
+    if ((has_own_wal_dir(a) && files_move(wal, a->old_wal_dir, is_wal_file) < 0) ||
+        files_move(staged, member, is_snap_or_wal) < 0 || check_mounted(member, a->old_wal_dir) < 0)
         return -1;
-    if (!has_etcd_files(member, a->old_wal_dir))
-        return admin_fail("the restored data is not in %s and %s; is a disk not mounted?", member,
-                          a->old_wal_dir);
     return_data_discard_restored(a);
     return 0;
 }

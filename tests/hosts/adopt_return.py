@@ -238,6 +238,9 @@ def return_survives_kills_and_reboots(s):
         s.await_write()
         kill_before(s.n3, "systemctl", "stop*conclave.service", COMMAND)
         expect_in("for good", s.n3.sh("conclave adopt --yes", status=1))
+        s.n3.sh(f"mount -t tmpfs none {MEMBER}")  # This looks like the mount point of a disk that is late.
+        expect_in("is a disk not mounted", s.n3.sh(COMMAND, status=1))
+        s.n3.sh(f"umount {MEMBER}")
         kill_before(s.n3, "systemctl", "daemon-reload", COMMAND)
         s.n3.power_off()
         s.n3.boot()
