@@ -54,6 +54,11 @@ static bool is_valid_name(const X509_NAME *name)
     return true;
 }
 
+static bool has_fraction(const ASN1_TIME *time)
+{
+    return memchr(ASN1_STRING_get0_data(time), '.', (size_t)ASN1_STRING_length(time)) != NULL;
+}
+
 static const char *key_encoding_defect(X509 *cert)
 {
     const unsigned char *point;
@@ -81,17 +86,14 @@ static int compare_oids(const ASN1_OBJECT *const *a, const ASN1_OBJECT *const *b
     return OBJ_cmp(*a, *b);
 }
 
-/* Frees the list, which borrows its OIDs. It is sorted because a stranger can send over 10,000. */
-static const ASN1_OBJECT *take_duplicate(STACK_OF(ASN1_OBJECT) * oids)
+/* It sorts the list, because an unauthenticated peer can send over 10,000. */
+static const ASN1_OBJECT *find_duplicate(STACK_OF(ASN1_OBJECT) * oids)
 {
-    const ASN1_OBJECT *duplicate = NULL;
-
     sk_ASN1_OBJECT_sort(oids);
-    for (int i = 1; duplicate == NULL && i < sk_ASN1_OBJECT_num(oids); i++)
+    for (int i = 1; i < sk_ASN1_OBJECT_num(oids); i++)
         if (OBJ_cmp(sk_ASN1_OBJECT_value(oids, i - 1), sk_ASN1_OBJECT_value(oids, i)) == 0)
-            duplicate = sk_ASN1_OBJECT_value(oids, i);
-    sk_ASN1_OBJECT_free(oids);
-    return duplicate;
+            return sk_ASN1_OBJECT_value(oids, i);
+    return NULL;
 }
 
 static void add_oid(STACK_OF(ASN1_OBJECT) * oids, ASN1_OBJECT *oid)
@@ -100,13 +102,49 @@ static void add_oid(STACK_OF(ASN1_OBJECT) * oids, ASN1_OBJECT *oid)
         PANIC("OpenSSL is out of memory");
 }
 
-static bool has_unique_policies(const CERTIFICATEPOLICIES *policies)
+/* The OID that a sequence begins with, or NULL. The caller frees it. */
+static ASN1_OBJECT *first_oid(const ASN1_TYPE *entry)
 {
-    STACK_OF(ASN1_OBJECT) *oids = sk_ASN1_OBJECT_new(compare_oids);
+    const unsigned char *at;
+    int tag, class;
+    long len;
 
-    for (int i = 0; i < sk_POLICYINFO_num(policies); i++)
-        add_oid(oids, sk_POLICYINFO_value(policies, i)->policyid);
-    return take_duplicate(oids) == NULL;
+    if (ASN1_TYPE_get(entry) != V_ASN1_SEQUENCE)
+        return NULL;
+    at = ASN1_STRING_get0_data(entry->value.sequence);
+    if (ASN1_get_object(&at, &len, &tag, &class, ASN1_STRING_length(entry->value.sequence)) !=
+        V_ASN1_CONSTRUCTED)
+        return NULL;
+    return d2i_ASN1_OBJECT(NULL, &at, len);
+}
+
+/* Of a policy or an access description, Go reads only the OID. OpenSSL would also refuse what
+ * follows it, such as a URI in the wrong string type. NULL: malformed. The list owns its OIDs. */
+static STACK_OF(ASN1_OBJECT) * read_oids(const ASN1_OCTET_STRING *value)
+{
+    const unsigned char *at = ASN1_STRING_get0_data(value);
+    ASN1_SEQUENCE_ANY *entries = d2i_ASN1_SEQUENCE_ANY(NULL, &at, ASN1_STRING_length(value));
+    STACK_OF(ASN1_OBJECT) *oids = entries != NULL ? sk_ASN1_OBJECT_new(compare_oids) : NULL;
+
+    for (int i = 0; oids != NULL && i < sk_ASN1_TYPE_num(entries); i++) {
+        ASN1_OBJECT *oid = first_oid(sk_ASN1_TYPE_value(entries, i));
+
+        if (oid != NULL)
+            add_oid(oids, oid);
+        else
+            sk_ASN1_OBJECT_pop_free(TAKE(oids), ASN1_OBJECT_free);
+    }
+    sk_ASN1_TYPE_pop_free(entries, ASN1_TYPE_free);
+    return oids;
+}
+
+static bool is_list_of_oids(const ASN1_OCTET_STRING *value, bool may_repeat)
+{
+    STACK_OF(ASN1_OBJECT) *oids = read_oids(value);
+    bool is_valid = oids != NULL && (may_repeat || find_duplicate(oids) == NULL);
+
+    sk_ASN1_OBJECT_pop_free(oids, ASN1_OBJECT_free);
+    return is_valid;
 }
 
 static char *repeated_extension(X509 *cert)
@@ -115,9 +153,10 @@ static char *repeated_extension(X509 *cert)
     const ASN1_OBJECT *oid;
     char name[OID_CHARS_MAX];
 
-    for (int i = 0; i < X509_get_ext_count(cert); i++)
+    for (int i = 0; i < tls_extension_count(cert); i++)
         add_oid(oids, X509_EXTENSION_get_object(X509_get_ext(cert, i)));
-    oid = take_duplicate(oids);
+    oid = find_duplicate(oids);
+    sk_ASN1_OBJECT_free(oids);
     return oid != NULL ? xasprintf("has the extension %s twice", oid_text(oid, name)) : NULL;
 }
 
@@ -143,8 +182,6 @@ static bool is_valid_value(int nid, const void *value)
         return tls_alt_names_are_valid(value);
     case NID_name_constraints:
         return tls_constraints_are_valid(value);
-    case NID_certificate_policies:
-        return has_unique_policies(value);
     case NID_crl_distribution_points:
         return has_full_names(value);
     default:
@@ -179,9 +216,13 @@ static enum support support_of(int nid)
 
 static bool is_well_formed(X509_EXTENSION *extension, int nid)
 {
-    void *value = X509V3_EXT_d2i(extension);
-    bool is_valid = value != NULL && is_valid_value(nid, value);
+    void *value;
+    bool is_valid;
 
+    if (nid == NID_certificate_policies || nid == NID_info_access)
+        return is_list_of_oids(X509_EXTENSION_get_data(extension), nid == NID_info_access);
+    value = X509V3_EXT_d2i(extension);
+    is_valid = value != NULL && is_valid_value(nid, value);
     if (value != NULL)
         ASN1_item_free(value, ASN1_ITEM_ptr(X509V3_EXT_get(extension)->it));
     return is_valid;
@@ -211,9 +252,10 @@ char *tls_cert_malformed(X509 *cert)
     X509_get0_signature(NULL, &outer, cert);
     if (defect != NULL)
         return xstrdup(defect);
-    if (version < X509_VERSION_1 || version > X509_VERSION_3 ||
-        (version != X509_VERSION_3 && X509_get_ext_count(cert) > 0))
+    if (version < X509_VERSION_1 || version > X509_VERSION_3)
         return xstrdup("has a wrong version number");
+    if (has_fraction(X509_get0_notBefore(cert)) || has_fraction(X509_get0_notAfter(cert)))
+        return xstrdup("has a validity period with a fraction of a second");
     if (ASN1_STRING_type(X509_get0_serialNumber(cert)) == V_ASN1_NEG_INTEGER)
         return xstrdup("has a negative serial number");
     if (X509_ALGOR_cmp(outer, X509_get0_tbs_sigalg(cert)) != 0)
@@ -221,7 +263,7 @@ char *tls_cert_malformed(X509 *cert)
     if (!is_valid_name(X509_get_subject_name(cert)) || !is_valid_name(X509_get_issuer_name(cert)))
         return xstrdup("has a subject or issuer with characters that its string type forbids");
     why = repeated_extension(cert);
-    for (int i = 0; why == NULL && i < X509_get_ext_count(cert); i++)
+    for (int i = 0; why == NULL && i < tls_extension_count(cert); i++)
         why = extension_defect(cert, i);
     return why;
 }
@@ -272,7 +314,7 @@ char *tls_cert_unusable(X509 *cert, int security_level)
         return xstrdup("has a key that is not a valid RSA, ECDSA or Ed25519 key");
     if (type == EVP_PKEY_RSA && !has_small_exponent(key))
         return xstrdup("has an RSA key whose public exponent is too large");
-    for (int i = 0; i < X509_get_ext_count(cert); i++) {
+    for (int i = 0; i < tls_extension_count(cert); i++) {
         X509_EXTENSION *extension = X509_get_ext(cert, i);
         const ASN1_OBJECT *oid = X509_EXTENSION_get_object(extension);
 
@@ -321,4 +363,44 @@ void tls_cert_ignore_key_usage(X509 *cert)
         is_well_formed(X509_get_ext(cert, index), NID_key_usage))
         ASN1_OCTET_STRING_set(X509_EXTENSION_get_data(X509_get_ext(cert, index)), digital_signature,
                               sizeof(digital_signature));
+}
+
+/* ---- policies ---- */
+
+static void drop_qualifiers(X509 *cert)
+{
+    const ASN1_OCTET_STRING *value = tls_extension(cert, NID_certificate_policies);
+    STACK_OF(ASN1_OBJECT) *oids = value != NULL ? read_oids(value) : NULL;
+    CERTIFICATEPOLICIES *policies = CERTIFICATEPOLICIES_new();
+
+    while (sk_ASN1_OBJECT_num(oids) > 0) {
+        POLICYINFO *policy = POLICYINFO_new();
+
+        if (policy == NULL || sk_POLICYINFO_push(policies, policy) <= 0)
+            PANIC("OpenSSL is out of memory");
+        policy->policyid = sk_ASN1_OBJECT_pop(oids);
+    }
+    if (oids != NULL &&
+        X509_add1_ext_i2d(cert, NID_certificate_policies, policies, 0, X509V3_ADD_REPLACE) != 1)
+        PANIC("OpenSSL is out of memory");
+    CERTIFICATEPOLICIES_free(policies);
+    sk_ASN1_OBJECT_free(oids);
+}
+
+/* Unlike Go, OpenSSL decodes qualifiers, reads the extensions of any version, and exempts a leaf with
+ * its CA's subject from requireExplicitPolicy. */
+X509 *tls_cert_copy_for_policies(X509 *cert, bool is_leaf)
+{
+    X509 *copy = X509_dup(cert);
+
+    if (copy == NULL)
+        PANIC("OpenSSL is out of memory");
+    if (is_leaf && X509_NAME_cmp(X509_get_subject_name(cert), X509_get_issuer_name(cert)) == 0 &&
+        X509_NAME_add_entry_by_NID(X509_get_subject_name(copy), NID_commonName, MBSTRING_ASC,
+                                   (const uint8_t *)"leaf", -1, -1, 0) != 1)
+        PANIC("OpenSSL is out of memory");
+    while (X509_get_ext_count(copy) > tls_extension_count(cert))
+        X509_EXTENSION_free(X509_delete_ext(copy, X509_get_ext_count(copy) - 1));
+    drop_qualifiers(copy);
+    return copy;
 }

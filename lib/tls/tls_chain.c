@@ -81,7 +81,7 @@ static bool is_current(struct search *s, X509 *cert)
 /* On a CA, the extension limits all certificates below it. */
 static bool allows_role(struct search *s, X509 *cert)
 {
-    EXTENDED_KEY_USAGE *usages = X509_get_ext_d2i(cert, NID_ext_key_usage, NULL, NULL);
+    EXTENDED_KEY_USAGE *usages = tls_decode_extension(cert, NID_ext_key_usage);
     bool is_server = s->presenter == TLS_SERVER, allows = sk_ASN1_OBJECT_num(usages) <= 0;
 
     for (int i = 0; i < sk_ASN1_OBJECT_num(usages); i++) {
@@ -99,7 +99,7 @@ static bool allows_role(struct search *s, X509 *cert)
 
 static bool has_signing_usage(X509 *ca)
 {
-    ASN1_BIT_STRING *usage = X509_get_ext_d2i(ca, NID_key_usage, NULL, NULL);
+    ASN1_BIT_STRING *usage = tls_decode_extension(ca, NID_key_usage);
     bool is_limited = false, signs = ASN1_BIT_STRING_get_bit(usage, KEY_CERT_SIGN_BIT);
 
     for (int i = 0; i < KEY_USAGE_BITS; i++)
@@ -111,7 +111,7 @@ static bool has_signing_usage(X509 *ca)
 /* A trusted certificate of version 1 may sign, although it cannot say so. */
 static char *signer_defect(X509 *ca, bool is_trusted, int cas_below)
 {
-    BASIC_CONSTRAINTS *basic = X509_get_ext_d2i(ca, NID_basic_constraints, NULL, NULL);
+    BASIC_CONSTRAINTS *basic = tls_decode_extension(ca, NID_basic_constraints);
     bool is_ca =
         basic != NULL ? basic->ca != 0 : is_trusted && X509_get_version(ca) != X509_VERSION_3;
     bool is_too_high =
@@ -127,11 +127,9 @@ static char *signer_defect(X509 *ca, bool is_trusted, int cas_below)
 
 static uint64_t extension_bytes(X509 *cert, int nid)
 {
-    int index = X509_get_ext_by_NID(cert, nid, -1);
+    const ASN1_OCTET_STRING *value = tls_extension(cert, nid);
 
-    if (index < 0)
-        return 0;
-    return (uint64_t)ASN1_STRING_length(X509_EXTENSION_get_data(X509_get_ext(cert, index)));
+    return value != NULL ? (uint64_t)ASN1_STRING_length(value) : 0;
 }
 
 /* Name constraints and policies compare each entry of one list with each of another. All chains of a
@@ -164,16 +162,16 @@ static char *name_defect(struct search *s, int ca_index)
 static char *policy_defect(struct search *s)
 {
     STACK_OF(ASN1_OBJECT) * any;
+    STACK_OF(X509) * copies;
     X509_POLICY_TREE *tree = NULL;
     bool applies = false;
     uint64_t bytes = 0;
     int is_explicit, r;
 
     for (int i = 0; i < sk_X509_num(s->chain) - 1; i++)
-        applies =
-            applies ||
-            X509_get_ext_by_NID(sk_X509_value(s->chain, i), NID_policy_constraints, -1) >= 0 ||
-            X509_get_ext_by_NID(sk_X509_value(s->chain, i), NID_policy_mappings, -1) >= 0;
+        applies = applies ||
+                  tls_extension(sk_X509_value(s->chain, i), NID_policy_constraints) != NULL ||
+                  tls_extension(sk_X509_value(s->chain, i), NID_policy_mappings) != NULL;
     if (!applies)
         return NULL;
     for (int i = 0; i < sk_X509_num(s->chain); i++)
@@ -183,8 +181,14 @@ static char *policy_defect(struct search *s)
         return xstrdup("has too many policies in its chain (certificatePolicies)");
     any = sk_ASN1_OBJECT_new_null();
     sk_ASN1_OBJECT_push(any, OBJ_nid2obj(NID_any_policy));
-    r = X509_policy_check(&tree, &is_explicit, s->chain, any, 0);
+    copies = sk_X509_new_null();
+    for (int i = 0; i < sk_X509_num(s->chain); i++)
+        if (sk_X509_push(copies, tls_cert_copy_for_policies(sk_X509_value(s->chain, i), i == 0)) <=
+            0)
+            PANIC("OpenSSL is out of memory");
+    r = X509_policy_check(&tree, &is_explicit, copies, any, 0);
     X509_policy_tree_free(tree);
+    sk_X509_pop_free(copies, X509_free);
     sk_ASN1_OBJECT_free(any);
     return r > 0 ? NULL : xstrdup("has no policy that its chain allows (certificatePolicies)");
 }
@@ -228,13 +232,10 @@ static bool is_same_name(const X509_NAME *a, const X509_NAME *b)
 
 static bool has_same_alt_names(X509 *a, X509 *b)
 {
-    int i = X509_get_ext_by_NID(a, NID_subject_alt_name, -1);
-    int k = X509_get_ext_by_NID(b, NID_subject_alt_name, -1);
+    const ASN1_OCTET_STRING *of_a = tls_extension(a, NID_subject_alt_name);
+    const ASN1_OCTET_STRING *of_b = tls_extension(b, NID_subject_alt_name);
 
-    if (i < 0 || k < 0)
-        return i < 0 && k < 0;
-    return ASN1_STRING_cmp(X509_EXTENSION_get_data(X509_get_ext(a, i)),
-                           X509_EXTENSION_get_data(X509_get_ext(b, k))) == 0;
+    return of_a != NULL && of_b != NULL ? ASN1_STRING_cmp(of_a, of_b) == 0 : of_a == of_b;
 }
 
 /* Also under another issuer, as CAs that have signed each other would otherwise form a loop. */

@@ -172,7 +172,7 @@ bool tls_constraints_are_valid(const NAME_CONSTRAINTS *c)
 
 bool tls_has_only_known_constraints(X509 *cert)
 {
-    NAME_CONSTRAINTS *c = X509_get_ext_d2i(cert, NID_name_constraints, NULL, NULL);
+    NAME_CONSTRAINTS *c = tls_decode_extension(cert, NID_name_constraints);
     bool are_known = c != NULL && all_bases(c, is_known);
 
     NAME_CONSTRAINTS_free(c);
@@ -181,7 +181,7 @@ bool tls_has_only_known_constraints(X509 *cert)
 
 bool tls_has_known_alt_name(X509 *cert)
 {
-    GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
+    GENERAL_NAMES *names = tls_decode_extension(cert, NID_subject_alt_name);
     bool found = false;
 
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++)
@@ -289,9 +289,8 @@ static char *violation(const GENERAL_NAME *name, const NAME_CONSTRAINTS *c)
 
 char *tls_forbidden_name(X509 *cert, X509 *ca)
 {
-    NAME_CONSTRAINTS *c = X509_get_ext_d2i(ca, NID_name_constraints, NULL, NULL);
-    GENERAL_NAMES *names =
-        c != NULL ? X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL) : NULL;
+    NAME_CONSTRAINTS *c = tls_decode_extension(ca, NID_name_constraints);
+    GENERAL_NAMES *names = c != NULL ? tls_decode_extension(cert, NID_subject_alt_name) : NULL;
     char *name = NULL;
 
     for (int i = 0; name == NULL && i < sk_GENERAL_NAME_num(names); i++)

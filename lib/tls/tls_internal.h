@@ -109,6 +109,26 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg);
  * a client. X509_V_OK, or the code of the refusal with *ret_why (free()). */
 int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_why);
 
+/* As in Go, only a certificate of version 3 has extensions, whatever another one carries. */
+static inline int tls_extension_count(const X509 *cert)
+{
+    return X509_get_version(cert) == X509_VERSION_3 ? X509_get_ext_count(cert) : 0;
+}
+
+/* The encoded value, borrowed; or NULL. */
+static inline const ASN1_OCTET_STRING *tls_extension(const X509 *cert, int nid)
+{
+    int index = tls_extension_count(cert) > 0 ? X509_get_ext_by_NID(cert, nid, -1) : -1;
+
+    return index >= 0 ? X509_EXTENSION_get_data(X509_get_ext(cert, index)) : NULL;
+}
+
+/* OpenSSL's type for that extension, which the caller frees; or NULL. */
+static inline void *tls_decode_extension(const X509 *cert, int nid)
+{
+    return tls_extension_count(cert) > 0 ? X509_get_ext_d2i(cert, nid, NULL, NULL) : NULL;
+}
+
 /* tls_cert.c. NULL, or the defect as the rest of a sentence about the certificate (free()). */
 char *tls_cert_malformed(X509 *cert);
 char *tls_cert_weak_key(X509 *cert, int security_level);
@@ -116,6 +136,8 @@ char *tls_cert_unusable(X509 *cert, int security_level); /* in any chain; includ
 char *tls_cert_weak_signature(X509 *cert);
 /* For a leaf that has just been decoded: keeps OpenSSL's handshake from enforcing its keyUsage. */
 void tls_cert_ignore_key_usage(X509 *cert);
+/* A copy that X509_policy_check reads as Go reads the original (X509_free). */
+X509 *tls_cert_copy_for_policies(X509 *cert, bool is_leaf);
 
 /* tls_constraints.c */
 bool tls_is_ascii(const ASN1_STRING *text);

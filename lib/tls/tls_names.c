@@ -89,8 +89,7 @@ bool tls_is_address(const char *text)
 void tls_cert_each_name(X509 *cert, void (*visit)(void *user, const char *name, bool is_address),
                         void *user)
 {
-    GENERAL_NAMES *names =
-        cert != NULL ? X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL) : NULL;
+    GENERAL_NAMES *names = cert != NULL ? tls_decode_extension(cert, NID_subject_alt_name) : NULL;
 
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
         const GENERAL_NAME *name = sk_GENERAL_NAME_value(names, i);

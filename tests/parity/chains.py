@@ -116,7 +116,7 @@ class Cert:
     def __init__(self, name, number, parent=None, is_ca=True):
         self.name, self.number, self.parent = name, number, parent or self
         self.kind, self.digest, self.version, self.serial, self.days = "p256", "sha256", 3, number + 1, (-1, 30)
-        self.issuer_type, self.has_key_ids = UTF8, False
+        self.issuer_type, self.has_key_ids, self.keeps_extensions, self.fraction = UTF8, False, False, ""
         self.extensions = {BC: (True, seq(TRUE))} if is_ca else {SAN: (False, seq(general_name("IP:127.0.0.1")))}
         self.extra = []  # more extensions, which may repeat one
 
@@ -133,10 +133,12 @@ class Cert:
         listed = [seq(oid(name), TRUE * is_critical, der(4, value))
                   for name, (is_critical, value) in [*extensions.items(), *self.extra]]
         algorithm, sign = signer(self.parent.key, self.digest)
-        times = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() + days * DAY_S)) for days in self.days)
+        tag, form = (0x18, f"%Y%m%d%H%M%S{self.fraction}Z") if self.fraction else (0x17, "%y%m%d%H%M%SZ")
+        times = (time.strftime(form, time.gmtime(time.time() + days * DAY_S)) for days in self.days)
+        has_extensions = listed and (self.version == 3 or self.keeps_extensions)
         body = seq(der(0xa0, integer(2)) if self.version == 3 else b"", integer(self.serial), algorithm,
-                   distinguished(self.parent.name, self.issuer_type), seq(*(der(0x17, t.encode()) for t in times)),
-                   distinguished(self.name), public(self.key), der(0xa3, seq(*listed)) if listed and self.version == 3 else b"")
+                   distinguished(self.parent.name, self.issuer_type), seq(*(der(tag, t.encode()) for t in times)),
+                   distinguished(self.name), public(self.key), der(0xa3, seq(*listed)) if has_extensions else b"")
         return ssl.DER_cert_to_PEM_cert(seq(body, algorithm, der(3, b"\0", sign(body))))
 
 
@@ -176,6 +178,7 @@ FOR_ALL = {
     "named-like-its-ca": lambda cert: setattr(cert, "name", cert.parent.name),
     "printable-issuer": assign(issuer_type=PRINTABLE),
     "version-1": assign(version=1),
+    "version-1-with-extensions": assign(version=1, keeps_extensions=True),
     "serial-0": assign(serial=0),
     "expired": assign(days=(-9, -2)),
     "future": assign(days=(2, 9)),
@@ -205,6 +208,8 @@ FOR_ALL = {
     "policy": policies(POLICY),
     "other-policy": policies(OTHER_POLICY),
     "any-policy": policies(ANY_POLICY),
+    "odd-qualifier": extension(POLICIES, seq(seq(oid(POLICY), seq(seq(oid("1.3.6.1.5.5.7.2.1"), der(UTF8, b"http://a.test")))))),
+    "odd-location": extension("1.3.6.1.5.5.7.1.1", seq(*[seq(oid("1.3.6.1.5.5.7.48.2"), der(UTF8, b"http://a.test"))] * 2)),
 }
 FOR_CAS = {
     "permit-domain": constraints(["DNS:example.test"]),
@@ -246,6 +251,8 @@ UNPARSABLE = {
     "short-address": extension(SAN, seq(general_name(HERE), der(0x87, b"\1\2\3"))),
     "broken-uri": alt_names(HERE, "URI:https://a..test/"),
     "empty-constraints": extension(NC, seq()),
+    "broken-policies": extension(POLICIES, seq(seq(NULL))),
+    "fraction": assign(fraction=".5"),
     "negative-serial": assign(serial=-5),
     "critical-key-id": extension(SKI, der(4, b"x" * 20), True),
 }
@@ -254,19 +261,19 @@ ODDITIES = {
     "exclude-host": constraints(exclude=["DNS:node.example.test"]),
     "named-ca": alt_names(HERE, "DNS:ca.other.test"),
     "final-dot": alt_names(HERE, "DNS:node.example.test."),
-    **{f"require-policy-{n}": extension(REQUIRE, seq(integer(n, 0x80))) for n in (0, 2)},
+    **{f"require-policy-{n}": extension(REQUIRE, seq(integer(n, 0x80))) for n in (0, 1, 2)},
     "inhibit-any-policy": extension(INHIBIT, integer(0)),
     "map-policy": extension(MAPPINGS, seq(seq(oid(POLICY), oid(OTHER_POLICY)))),
 }
 # Go 1.19, which Debian 12's etcd is built with, judges these differently than Go 1.26.
 CHANGED_IN_GO = {"negative-serial", "critical-key-id", "exclude-host", "named-ca", "final-dot", "require-policy-0",
-                 "require-policy-2", "inhibit-any-policy", "map-policy"}
+                 "require-policy-1", "require-policy-2", "inhibit-any-policy", "map-policy"}
 # Oddities that matter only together.
 THEMES = [
     [name for name in ODDITIES if name not in UNPARSABLE],
     list(ODDITIES),
     [*FOR_CAS, *FOR_LEAVES, "exclude-host", "named-ca", "final-dot"],
-    [name for name in ODDITIES if "policy" in name],
+    [*(name for name in ODDITIES if "policy" in name), "named-like-its-ca", "version-1-with-extensions", "odd-qualifier"],
     ["named-like-its-ca", "key-ids", "wrong-key-id", "pathlen-0", "pathlen-1", "expired", "client-only", "version-1"],
 ]
 
@@ -337,7 +344,8 @@ def generate(seed, avoid=()):
         add_oddity(rng.choice(case.line))
     for _ in range(rng.choice((0, 0, 1, 2))):
         level = rng.randrange(1, len(case.line))
-        twin = case.add_twin(level, rng.random() < 0.6, rng.choice(("sent", "trusted")), rng.choice((None, *case.line[1:])))
+        same_key = rng.random() < 0.6 and case.line[level].kind not in UNPARSABLE
+        twin = case.add_twin(level, same_key, rng.choice(("sent", "trusted")), rng.choice((None, *case.line[1:])))
         if rng.random() < 0.5:
             add_oddity(twin)
     rng.shuffle(case.trusted)
