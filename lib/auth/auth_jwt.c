@@ -514,8 +514,8 @@ static bool header_fits(const struct auth_jwt *j, struct bytes text)
     return fits;
 }
 
-/* A number that is one of ours: whole, not negative. */
-/* etcd reads each number as a double, so a larger one is as good as the largest that fits. */
+/* Refuses a negative one. etcd reads each number as a double, so a larger one is as good as
+ * the largest that fits. */
 static bool get_number(const json_t *claims, const char *name, uint64_t *ret)
 {
     const json_t *value = json_object_get(claims, name);

@@ -30,8 +30,8 @@ struct member_report {
     bool is_steady;      /* successor.h */
     uint8_t heard_count; /* of the other voters that it hears; set when it is sent */
     bool hears_you;      /* The sender has lately had a frame from the receiver. */
-    bool
-        met_earlier_release; /* Some member ran 0.2.0 or earlier when the sender last reached it. */
+    /* Some member ran 0.2.0 or earlier when the sender last reached it. */
+    bool met_earlier_release;
 };
 
 struct states_args {

@@ -233,36 +233,21 @@ static int check_range(struct kv *kv, const struct auth_identity *who, struct by
 }
 
 /* LeaseRevokeRequest, LeaseTimeToLiveRequest: 1 is the id. */
-static bool read_lease_id(struct bytes body, int64_t *ret)
+static int check_lease(struct kv *kv, const struct auth_identity *who, struct bytes body,
+                       enum auth_op_type type, bool is_carried)
 {
+    struct auth_lease_keys keys = lease_keys(kv);
     struct pb_reader r = pb_reader(body);
     struct pb_field f;
+    int64_t lease = 0;
 
-    *ret = 0;
     while (pb_next(&r, &f))
         if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
-            *ret = (int64_t)f.value;
-    return !r.bad;
-}
-
-static int check_lease(struct kv *kv, const struct auth_identity *who, struct bytes body,
-                       enum auth_op_type type)
-{
-    struct auth_lease_keys keys = lease_keys(kv);
-    int64_t lease;
-
-    return read_lease_id(body, &lease) ? auth_check_lease(&kv->auth, who, lease, type, &keys)
-                                       : OUT_MALFORMED;
-}
-
-static int check_carried_revoke(struct kv *kv, const struct auth_identity *who, struct bytes body)
-{
-    struct auth_lease_keys keys = lease_keys(kv);
-    int64_t lease;
-
-    return read_lease_id(body, &lease)
-               ? auth_check_lease_keys(&kv->auth, who, lease, AUTH_OP_WRITE, &keys)
-               : OUT_MALFORMED;
+            lease = (int64_t)f.value;
+    if (r.bad)
+        return OUT_MALFORMED;
+    return is_carried ? auth_check_lease_keys(&kv->auth, who, lease, type, &keys)
+                      : auth_check_lease(&kv->auth, who, lease, type, &keys);
 }
 
 static int check_renewals(struct kv *kv, const struct auth_identity *who, struct bytes ids)
@@ -292,7 +277,7 @@ static int check_time_to_live(struct kv *kv, const struct auth_identity *who, st
             keys = f.value != 0;
     if (!keys && !r.bad)
         return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_USER});
-    return check_lease(kv, who, body, AUTH_OP_READ);
+    return check_lease(kv, who, body, AUTH_OP_READ, false);
 }
 
 static int check_entry_content(struct kv *kv, const struct auth_identity *who,
@@ -306,7 +291,7 @@ static int check_entry_content(struct kv *kv, const struct auth_identity *who,
     case PROTO_KIND_TXN:
         return check_txn(kv, who, payload->body, 0);
     case PROTO_KIND_LEASE_REVOKE:
-        return check_lease(kv, who, payload->body, AUTH_OP_WRITE);
+        return check_lease(kv, who, payload->body, AUTH_OP_WRITE, false);
     default:
         return OUT_PERMISSION_DENIED;
     }
@@ -397,7 +382,7 @@ int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload)
     if (is_carried && payload->kind == PROTO_KIND_TXN) /* lib/etcd/txn_checks.h */
         return check_txn(kv, &who, payload->body, payload->request_id);
     if (is_carried && payload->kind == PROTO_KIND_LEASE_REVOKE)
-        return check_carried_revoke(kv, &who, payload->body);
+        return check_lease(kv, &who, payload->body, AUTH_OP_WRITE, true);
     if (outcome == OUT_OK)
         outcome = check_kind(kv, &who, need);
     if (outcome == OUT_OK && need == NEED_CONTENT)
