@@ -114,7 +114,7 @@ static const char *find_loss(struct job *j)
     if (j->is_deleted)
         return "its key was deleted";
     if (ctl_session_lost(j->session))
-        return "its lease has ended";
+        return "its lease has expired or was revoked";
     if (j->kill_ns == latest_kill_ns(j))
         return NULL;
     j->kill_ns = latest_kill_ns(j);

@@ -43,8 +43,7 @@ static void respond(struct listing *l, bool is_permitted)
     struct http_req *req = l->caller.request->http;
 
     if (!is_permitted && members_pick(l->p->members, 0) != NULL) {
-        server_respond_text(req, 503,
-                            BYTES_LIT("No member can tell whether you may read this list.\n"));
+        server_respond_text(req, 503, BYTES_LIT("No member responded to the permission check.\n"));
         return;
     }
     members_json(l->p->members, &body); /* An empty list reveals nothing. */

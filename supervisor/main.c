@@ -86,6 +86,11 @@ static void log_notices(const struct settings *s)
                   s->notices[i].text);
 }
 
+static bool is_stateless(const struct settings *s)
+{
+    return strcmp(settings_text(s, "proxy-remember"), "nothing") == 0;
+}
+
 /* What people look for at the top of the log. */
 static void log_settings(const struct settings *s, bool is_proxy)
 {
@@ -104,7 +109,8 @@ static void log_settings(const struct settings *s, bool is_proxy)
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
-        if (is_proxy && !rows[i].applies_to_proxy)
+        if ((is_proxy && !rows[i].applies_to_proxy) ||
+            (is_stateless(s) && strcmp(rows[i].name, "data-dir") == 0))
             continue;
         log_info("%s = %s%s", rows[i].label, settings_text(s, rows[i].name), rows[i].unit);
         if (!is_proxy && strcmp(rows[i].name, "data-dir") == 0)
@@ -224,11 +230,6 @@ static int check_birth(struct settings *s, const struct datadir *d, bool ask)
     log_refusal(error.text);
     settings_error_fini(&error);
     return -EINVAL;
-}
-
-static bool is_stateless(const struct settings *s)
-{
-    return strcmp(settings_text(s, "proxy-remember"), "nothing") == 0;
 }
 
 /* As etcd: a directory with a member in it starts as one, and one of a proxy as that. */

@@ -346,7 +346,7 @@ static void give_up(struct contender *c, int code, struct bytes text)
 
     if (c->step == WITHDRAW)
         log_warn("cannot withdraw a lock or election waiter: %.*s; its key stays in the queue "
-                 "until lease %" PRIx64 " ends",
+                 "until lease %" PRIx64 " expires or is revoked",
                  (int)text.len, (const char *)text.data, (uint64_t)c->lease);
     if (c->client == NULL)
         withdraw(c);
