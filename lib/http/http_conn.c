@@ -226,11 +226,22 @@ static int conn_detect(struct http_conn *conn, const uint8_t *data, size_t len)
     return r;
 }
 
+/* Many HTTP/1.1 clients read only after they have sent the whole body, and give up if a write fails.
+ * A refused body, of whatever size, therefore has as much time as an accepted one. */
+static void conn_prolong_linger(struct http_conn *conn)
+{
+    uint64_t body_ms_max = conn->server->limits.body_ms_max;
+
+    if (conn->proto == &h1_proto && !conn->draining &&
+        (body_ms_max == 0 || conn->read_ms < conn->linger_ms + body_ms_max))
+        conn->deadline_ms = conn->read_ms + HTTP_LINGER_MS;
+}
+
 static int conn_input(struct http_conn *conn, const uint8_t *data, size_t len)
 {
     if (conn->lingering) {
-        conn->linger_bytes += len;
-        return conn->linger_bytes > HTTP_LINGER_BYTES_MAX ? -EPROTO : 0;
+        conn_prolong_linger(conn);
+        return 0;
     }
     if (conn->finish)
         return 0; /* what comes after the last answer is of no interest */
@@ -339,10 +350,7 @@ static void conn_read(struct http_conn *conn)
             explicit_bzero(server->read_buf, (size_t)n);
         if (r < 0) {
             server->counters.protocol_errors++;
-            if (conn->lingering)
-                http_conn_doom(conn);
-            else
-                http_conn_finish(conn);
+            http_conn_finish(conn);
             break;
         }
         if (n < HTTP_READ_BYTES || conn->doomed || conn->read_paused)
@@ -377,7 +385,8 @@ static void conn_finished(struct http_conn *conn)
     /* Closing with unread input makes the kernel send a reset that can overtake the answer. */
     conn->lingering = true;
     conn->transport.ops->shutdown(&conn->transport);
-    conn->deadline_ms = loop_now_ms(conn->server->loop) + HTTP_LINGER_MS;
+    conn->linger_ms = loop_now_ms(conn->server->loop);
+    conn->deadline_ms = conn->linger_ms + HTTP_LINGER_MS;
 }
 
 static int conn_write(struct http_conn *conn, struct http_scratch *s)

@@ -49,7 +49,6 @@ enum {
     HTTP_HEADER_OVERHEAD = 32, /* RFC 9113 section 6.5.2, SETTINGS_MAX_HEADER_LIST_SIZE */
     HTTP_LINGER_MS = 2000,     /* a client may still be writing when we close */
     HTTP_READING_MS = 5000,    /* a client that took output this recently is not idle */
-    HTTP_LINGER_BYTES_MAX = 4 * 1024 * 1024,
 };
 
 /*
@@ -265,10 +264,10 @@ struct http_conn {
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t read_ms;              /* when input last came */
     uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
-    uint64_t linger_bytes;
-    bool doomed : 1;    /* to be destroyed at the next safe place */
-    bool finish : 1;    /* close when the output has left */
-    bool lingering : 1; /* output shut down; reading until the peer closes too */
+    uint64_t linger_ms;            /* when lingering began */
+    bool doomed : 1;               /* to be destroyed at the next safe place */
+    bool finish : 1;               /* close when the output has left */
+    bool lingering : 1;            /* output shut down; reading until the peer closes too */
     bool read_closed : 1;
     bool read_paused : 1; /* by the protocol */
     bool draining : 1;

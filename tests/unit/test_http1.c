@@ -362,6 +362,64 @@ Test(http1, body_limit_is_exact)
     }
 }
 
+/* Sends without reading, as most clients do. False: the server has closed the connection. */
+static bool send_filler(struct fixture *f, size_t len)
+{
+    static const uint8_t block[65536];
+
+    while (len != 0) {
+        ssize_t n = send(f->fd, block, MIN(len, sizeof(block)), MSG_NOSIGNAL);
+
+        if (n < 0 && errno != EAGAIN)
+            return false;
+        len -= n > 0 ? (size_t)n : 0;
+        loop_run_once(f->loop, 0);
+    }
+    return true;
+}
+
+static void begin_refused_body(struct fixture *f, const struct http_limits *limits)
+{
+    const char *head = "POST /echo HTTP/1.1\r\n" HOST "Content-Length: 1000000000\r\n\r\n";
+
+    fx_init_with(f, limits);
+    fx_send(f, head, strlen(head));
+    while (http_server_counters(f->server)->bytes_out == 0)
+        loop_run_once(f->loop, 0);
+}
+
+Test(http1, refused_body_is_taken_while_it_arrives)
+{
+    struct fixture f;
+    struct http_conn *conn;
+    uint64_t deadline_ms;
+
+    begin_refused_body(&f, NULL);
+    cr_assert(send_filler(&f, 32 << 20));
+    conn = LIST_ENTRY(f.server->conns.next, struct http_conn, link);
+    deadline_ms = conn->deadline_ms;
+    while (loop_now_ms(f.loop) + HTTP_LINGER_MS <= deadline_ms)
+        loop_run_once(f.loop, 1);
+    cr_assert(send_filler(&f, 1));
+    cr_expect_gt(conn->deadline_ms, deadline_ms, "a slow body gets more time");
+    fx_read(&f);
+    cr_expect(strstr(fx_text(&f), "413") != NULL, "%s", fx_text(&f));
+    fx_fini(&f);
+}
+
+Test(http1, refused_body_is_not_taken_for_ever)
+{
+    struct http_limits limits = http_limits_default;
+    struct fixture f;
+
+    limits.body_ms_max = 20;
+    begin_refused_body(&f, &limits);
+    while (send_filler(&f, 1))
+        loop_run_once(f.loop, 20);
+    cr_expect_eq(http_server_counters(f.server)->connections, 0);
+    fx_fini(&f);
+}
+
 Test(http1, headers_too_large)
 {
     struct http_limits limits = http_limits_default;
