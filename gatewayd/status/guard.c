@@ -2,7 +2,6 @@
 #include "gatewayd/status/guard.h"
 
 #include <stdlib.h>
-#include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/probe.h"
@@ -13,8 +12,6 @@
 
 struct check {
     struct probe base;
-    struct auth_waiter waiter;
-    struct auth_stamp *stamp;
     enum guard guard;
     uint8_t need; /* enum proto_auth_need */
     void (*serve)(struct gatewayd *gw, struct http_req *req);
@@ -22,11 +19,7 @@ struct check {
 
 static void check_free(struct probe *base)
 {
-    struct check *c = CONTAINER_OF(base, struct check, base);
-
-    auth_cache_cancel(&c->waiter);
-    auth_stamp_unref(c->stamp);
-    free(c);
+    free(CONTAINER_OF(base, struct check, base));
 }
 
 static void refuse(struct check *c, int outcome)
@@ -57,7 +50,7 @@ static void on_need(struct backend_call *call, int outcome, struct bytes part, u
         return;
     }
     server_request_of(c->base.req)->state = NULL;
-    check_free(&c->base);
+    probe_end(&c->base);
     /* Without a link to stored, it was not known that v3 authentication is off and v2's decides. */
     if (passed.need == PROTO_AUTH_NEED_ROOT && backend_auth_is_off(passed.base.gw->backend))
         guard_request(passed.base.gw, passed.base.req, passed.guard, passed.serve);
@@ -75,16 +68,13 @@ static void ask_need(struct check *c)
 
 static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)
 {
-    struct check *c = CONTAINER_OF(w, struct check, waiter);
+    struct check *c = CONTAINER_OF(w, struct check, base.waiter);
 
     if (stamp == NULL) {
         refuse(c, outcome);
         return;
     }
-    c->stamp = stamp;
-    c->base.backend.identity = bytes_of(stamp->data, stamp->len);
-    server_request_set_user(server_request_of(c->base.req),
-                            proto_stamp_user(c->base.backend.identity));
+    probe_set_caller(&c->base, stamp);
     ask_need(c);
 }
 
@@ -116,7 +106,7 @@ void guard_request(struct gatewayd *gw, struct http_req *req, enum guard guard,
                                     : PROTO_AUTH_NEED_ROOT;
     c->guard = guard;
     c->serve = serve;
-    c->waiter.done = on_stamp;
-    if (!(is_v2 ? auth_identify_http_v2 : auth_identify_http)(gw->auth_cache, r, &c->waiter))
+    c->base.waiter.done = on_stamp;
+    if (!(is_v2 ? auth_identify_http_v2 : auth_identify_http)(gw->auth_cache, r, &c->base.waiter))
         ask_need(c);
 }

@@ -3,7 +3,6 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
-#include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/gather.h"
@@ -18,8 +17,6 @@
 
 struct query {
     struct probe base;
-    struct auth_waiter waiter;
-    struct auth_stamp *stamp;
     struct gather *gather;
     int64_t revision;
 };
@@ -28,8 +25,6 @@ static void query_free(struct probe *base)
 {
     struct query *q = CONTAINER_OF(base, struct query, base);
 
-    auth_cache_cancel(&q->waiter);
-    auth_stamp_unref(q->stamp);
     gather_cancel(q->gather);
     free(q);
 }
@@ -97,6 +92,7 @@ static void on_status(struct backend_call *call, int outcome, struct bytes part,
                       uint64_t total_bytes)
 {
     struct query *q = CONTAINER_OF(call, struct query, base.backend);
+    const struct auth_stamp *stamp = q->base.stamp;
     CLEANUP(buf_fini) struct buf argument = BUF_INIT;
     struct proto_store_status store;
 
@@ -106,8 +102,7 @@ static void on_status(struct backend_call *call, int outcome, struct bytes part,
     }
     q->revision = store.revision;
     wire_put_i64(&argument, q->revision);
-    wire_put_bytes(&argument,
-                   q->stamp != NULL ? bytes_of(q->stamp->data, q->stamp->len) : BYTES_EMPTY);
+    wire_put_bytes(&argument, stamp != NULL ? bytes_of(stamp->data, stamp->len) : BYTES_EMPTY);
     if (argument.len > PROTO_REPORT_ARGUMENT_BYTES_MAX) {
         server_respond_text(q->base.req, 400, BYTES_LIT("The user name is too long.\n"));
         return;
@@ -127,9 +122,9 @@ static void read_revision(struct query *q)
 
 static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)
 {
-    struct query *q = CONTAINER_OF(w, struct query, waiter);
+    struct query *q = CONTAINER_OF(w, struct query, base.waiter);
 
-    q->stamp = stamp;
+    q->base.stamp = stamp;
     if (stamp != NULL)
         read_revision(q);
     else if (auth_outcome_is_denial(outcome))
@@ -143,8 +138,8 @@ void hashes_serve(struct gatewayd *gw, struct http_req *req)
     struct query *q = xcalloc(1, sizeof(*q));
 
     probe_begin(&q->base, gw, req, query_free);
-    q->waiter.done = on_stamp;
+    q->base.waiter.done = on_stamp;
     if (backend_auth_is_off(gw->backend) ||
-        !auth_identify_http(gw->auth_cache, server_request_of(req), &q->waiter))
+        !auth_identify_http(gw->auth_cache, server_request_of(req), &q->base.waiter))
         read_revision(q);
 }

@@ -3,7 +3,6 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/probe.h"
 #include "lib/api/errors.h"
@@ -15,8 +14,6 @@
 
 struct logout {
     struct probe base;
-    struct auth_waiter waiter;
-    struct auth_stamp *stamp;
     uint8_t entry[sizeof(uint64_t) + SHA256_BYTES]; /* the body of PROTO_KIND_AUTH_TOKEN */
 };
 
@@ -27,11 +24,7 @@ static struct bytes token_of(const struct http_req *req)
 
 static void logout_free(struct probe *base)
 {
-    struct logout *l = CONTAINER_OF(base, struct logout, base);
-
-    auth_cache_cancel(&l->waiter);
-    auth_stamp_unref(l->stamp);
-    free(l);
+    free(CONTAINER_OF(base, struct logout, base));
 }
 
 static void fail(struct http_req *req, int outcome)
@@ -58,18 +51,16 @@ static void on_applied(struct backend_call *call, int outcome, struct bytes part
 
 static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)
 {
-    struct logout *l = CONTAINER_OF(w, struct logout, waiter);
+    struct logout *l = CONTAINER_OF(w, struct logout, base.waiter);
     struct bytes token = token_of(l->base.req);
     const uint8_t *dot = memchr(token.data, '.', token.len);
 
-    l->stamp = stamp;
+    if (stamp != NULL)
+        probe_set_caller(&l->base, stamp);
     if (stamp == NULL || stamp->len == 0) {
         fail(l->base.req, stamp == NULL ? outcome : OUT_AUTH_NOT_ENABLED);
         return;
     }
-    l->base.backend.identity = bytes_of(stamp->data, stamp->len);
-    server_request_set_user(server_request_of(l->base.req),
-                            proto_stamp_user(l->base.backend.identity));
     if (dot == NULL || dot != memrchr(token.data, '.', token.len)) {
         server_respond(l->base.req, 200, "application/json",
                        BYTES_LIT("{\"revoked\":false,\"reason\":\"A JWT cannot be revoked. It is "
@@ -94,8 +85,8 @@ void logout_serve(struct gatewayd *gw, struct http_req *req)
     }
     l = xcalloc(1, sizeof(*l));
     probe_begin(&l->base, gw, req, logout_free);
-    l->waiter.done = on_stamp;
-    stamp = auth_cache_find(gw->auth_cache, &claim, server_request_of(req), &l->waiter);
+    l->base.waiter.done = on_stamp;
+    stamp = auth_cache_find(gw->auth_cache, &claim, server_request_of(req), &l->base.waiter);
     if (stamp != NULL)
-        on_stamp(&l->waiter, OUT_OK, stamp);
+        on_stamp(&l->base.waiter, OUT_OK, stamp);
 }

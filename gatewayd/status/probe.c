@@ -20,6 +20,21 @@ struct backend_call *probe_next_call(struct probe *p, backend_done done)
     return &p->backend;
 }
 
+void probe_set_caller(struct probe *p, struct auth_stamp *stamp)
+{
+    p->stamp = stamp;
+    p->backend.identity = bytes_of(stamp->data, stamp->len);
+    server_request_set_user(server_request_of(p->req), proto_stamp_user(p->backend.identity));
+}
+
+void probe_end(struct probe *p)
+{
+    backend_cancel(p->gw->backend, &p->backend);
+    auth_cache_cancel(&p->waiter);
+    auth_stamp_unref(p->stamp);
+    p->free_probe(p);
+}
+
 void probe_respond_unavailable(struct probe *p)
 {
     server_respond_text(p->req, 503, BYTES_LIT("A daemon of this member does not respond.\n"));
@@ -27,8 +42,5 @@ void probe_respond_unavailable(struct probe *p)
 
 void probe_on_closed(void *backend, struct server_request *r)
 {
-    struct probe *p = r->state;
-
-    backend_cancel(p->gw->backend, &p->backend);
-    p->free_probe(p);
+    probe_end(r->state);
 }
