@@ -80,7 +80,8 @@ enum proto_type {
                                     only when the watcher, or all of the stream, are not behind */
     PROTO_SPACE = 98,         /* id: 0; body: proto_space: on up, and as the quota comes nearer */
     PROTO_AUTH_CHANGED = 112, /* id: 0; body: proto_auth_state: on up, and after every change of
-                                 auth: identities handed out before are to be asked for again */
+                                 auth: identities handed out before are to be asked for again.
+                                 Without a body: a logout, which concerns only those of tokens */
     PROTO_SERVICE = 113,      /* id: 0; body: proto_u64: enum member_service, on up and on change */
     PROTO_V2_WAITING = 152,   /* id: wait; body: proto_v2_head */
     PROTO_V2_EVENT = 153,     /* id: wait; body: proto_v2_event */
