@@ -1,6 +1,6 @@
 // The frame around the screens.
 
-import {PASSWORD, allowChanges, assert, inspect, login, press, see, test} from './harness.js';
+import {allowChanges, assert, inspect, login, press, see, test} from './harness.js';
 
 test('frame-login-at-a-member', async (t) => {
   const page = await t.open('#/leases', {at: t.cluster.members[0], user: null});
@@ -19,21 +19,21 @@ const statusWith = (page, token) => page.evaluate(async (authorization) => (awai
 const tokenOf = (page) => page.evaluate(async () => (await import('./lib/session.js')).session.token);
 
 async function startWithAuth(t, flags) {
-  const cluster = await t.startCluster({flags: ['--bcrypt-cost=4', ...flags]});
-  await cluster.call('auth/user/add', {name: 'root', password: PASSWORD});
-  await cluster.call('auth/user/grant', {user: 'root', role: 'root'});
-  await cluster.call('auth/enable', {});
+  const cluster = await t.startCluster({flags});
+  await cluster.enableAuth();
   return cluster;
 }
 
 test('frame-log-out-revokes-the-token', async (t) => {
   const readOnly = await startWithAuth(t, ['--console=read-only']);
-  for (const at of [t.cluster.proxy, readOnly.members[0]]) {
-    const page = await t.open('#/leases', {at});
+  for (const cluster of [t.cluster, readOnly]) {
+    const page = await t.open('#/leases', {at: cluster.entry});
     const token = await tokenOf(page);
     assert.equal(await statusWith(page, token), 200);
-    await press(page, 'Log out root');
+    await Promise.all([page.waitForEvent('load'), press(page, 'Log out root')]);
     await see(page, 'This cluster has authentication enabled.');
+    // The proxy may choose any member, and each has applied the logout after a linearizable read.
+    for (const member of cluster.members) await cluster.call('kv/range', {key: 'aw=='}, member);
     assert.equal(await statusWith(page, token), 401);
   }
 });

@@ -96,22 +96,29 @@ export async function untilEqual(read, expected) {
     async () => isDeepStrictEqual((actual = await read()), expected));
 }
 
-/** Waits until a text is visible in a page or locator. */
+/**
+ * Waits until a text or pattern is visible in a page or locator. Playwright would ignore the case of a text, and so find
+ * "Live" in "short-lived", or "Saved" in "Unsaved".
+ */
 export function see(scope, text) {
-  return scope.getByText(text).filter({visible: true}).first().waitFor();
+  const pattern = typeof text === 'string' ? new RegExp(text.trim().replace(/[\\^$.*+?()[\]{}|]/g, '\\$&').replace(/\s+/g, '\\s+')) : text;
+  return scope.getByText(pattern).filter({visible: true}).first().waitFor();
 }
 
 /**
  * Clicks the button with exactly this name, or with a name that matches a pattern. The click is repeated if it was lost
- * because a poll replaced or moved the button between mousedown and mouseup.
+ * because a poll replaced or moved the button between mousedown and mouseup. A click that loads the page again has arrived.
  */
 export async function press(scope, name) {
   const target = scope.getByRole('button', {name, exact: true});
-  const clicks = () => target.page().evaluate(() => window.buttonClicks);
+  const clicks = () => target.page().evaluate(() => `${window.buttonClicks} since ${performance.timeOrigin}`);
   const before = await clicks();
   await until(`a click reaches ${name}`, async () => {
     await target.click();
-    return await clicks() !== before;
+    return clicks().then((after) => after !== before, (error) => {
+      if (!error.message.includes('Execution context was destroyed')) throw error;
+      return true;
+    });
   });
 }
 

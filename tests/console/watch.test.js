@@ -46,6 +46,9 @@ test('watch-stops-when-its-user-loses-the-permission', async (t) => {
   for (const page of pages) {
     await see(page, 'Stopped');
     await see(page, /permission denied/);
+    // A watch that is not established needs the token, which has ended with its user.
+    await press(page, 'Resume');
+    await see(page, 'Your login has expired');
   }
 });
 
