@@ -3,6 +3,7 @@
 import json
 import re
 import socket
+import time
 
 from lib import Cluster, error_of, expect, options, pb, until, wire
 
@@ -15,6 +16,11 @@ def post(server, path, body=None):
     status, text = server.http(f"/v3/{path}", json.dumps(body or {}))
     expect(f"the status of {path} ({text})", status, 200)
     return json.loads(text)
+
+
+def whole_status(server):
+    """It lacks the storage version until the leader has set that, and all of stored's part if stored is slow."""
+    return until("a storage version", lambda: "storageVersion" in (status := post(server, "maintenance/status")) and status)
 
 
 def test_hash_outlasts_its_compaction():
@@ -45,10 +51,11 @@ def test_hash_outlasts_its_compaction():
 def test_versions_and_sizes():
     with Cluster(1).start() as cluster:
         member = cluster.members[0]
-        version = until("a storage version", lambda: post(member, "maintenance/status").get("storageVersion"))
-        expect("the label", member.metric(f'etcd_cluster_version{{cluster_version="{version.rpartition(".")[0]}"}}'), 1)
+        version = whole_status(member)["storageVersion"]
+        label = f'etcd_cluster_version{{cluster_version="{version.rpartition(".")[0]}"}}'
+        expect("the label", until(label, lambda: member.metric(label)), 1)  # A scrape leaves out a daemon that is slow.
         for server in member, cluster.add_proxy():
-            status = post(server, "maintenance/status")
+            status = whole_status(server)
             expect(f"the sizes of an empty store in {status}", 0 < int(status.get("dbSizeInUse", 0)) <= int(status["dbSize"]))
             lines = server.http("/v3/maintenance/snapshot", "{}")[1].splitlines()
             expect("the snapshot's versions", {json.loads(line)["result"].get("version") for line in lines}, {version})
@@ -98,16 +105,28 @@ def test_waiter_that_hangs_up_loses_its_turn(way):
     with Cluster(1).start() as cluster, cluster.client() as client:
         server = cluster.members[0] if way == "member" else cluster.add_proxy()
         for path in "lock/lock", "election/campaign":
-            def request(path=path):
-                return wire.http_request("POST", f"/v3/{path}", {"name": wire.b64(path), "lease": client.grant(600)})
+            def contend(name, path=path):
+                body = {"name": wire.b64(name), "lease": client.grant(600)}
+                return server.endpoint().send(wire.http_request("POST", f"/v3/{path}", body))
 
-            def queue(path=path):
-                return client.range(path, prefix=True, sort_target="CREATE").kvs
+            def hold_half_closed(path=path):
+                """Returns the name. The server waits a second for such a client's response, which a slow disk can exceed."""
+                name = f"{path}{time.monotonic_ns()}"
+                with contend(name) as holder:
+                    began = time.monotonic()
+                    holder.shutdown(socket.SHUT_WR)
+                    try:
+                        expect(f"{path}: a half-closed client that need not wait", wire.http_response(holder).status, 200)
+                    except ConnectionError:
+                        expect(f"{path}: it is given its second", time.monotonic() - began > 0.9)
+                        return None
+                return name
+            name = until(f"{path}: a half-closed client wins", hold_half_closed)
 
-            with server.endpoint().send(request()) as holder:
-                holder.shutdown(socket.SHUT_WR)
-                expect(f"{path}: a half-closed client that need not wait", wire.http_response(holder).status, 200)
-            with server.endpoint().send(request()):
+            def queue(name=name):
+                return client.range(name, prefix=True, sort_target="CREATE").kvs
+
+            with contend(name):
                 until("the waiter is in the queue", lambda: len(queue()) == 2)
                 held = queue()[0].key
             server.http("/version")  # The server has seen the hang-up by the time that it responds.
@@ -145,7 +164,8 @@ def test_metrics_count_events():
 
         learner = cluster.add_member(learner=True)
         cluster.members.remove(learner)  # It never starts.
-        known = re.findall(r'^etcd_network_known_peers{Local="\w+",Remote="(\w+)"} 1$', member.http("/metrics")[1], re.MULTILINE)
+        known = until("a scrape with raftd's part", lambda: re.findall(
+            r'^etcd_network_known_peers{Local="\w+",Remote="(\w+)"} 1$', member.http("/metrics")[1], re.MULTILINE))
         expect("the known peers", {int(text, 16) for text in known}, {member.id, learner.id})
         reason = "etcdserver: can only promote a learner member which is in sync with leader"
         expect_rise(f'etcd_server_learner_promote_failures{{Reason="{reason}"}}',

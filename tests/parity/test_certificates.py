@@ -204,7 +204,8 @@ def test_clients_agree_with_etcd():
             return member.args()
         for case in generated(60):
             files = Files(cluster.dir, case)
-            theirs, ours = (trusts(lambda url, p=program, f=files: [p, f"--endpoints={url}", f"--cacert={f.ca}", "get", "k"], files)
+            words = [f"--cacert={files.ca}", "--dial-timeout=60s", "--command-timeout=60s", "get", "k"]
+            theirs, ours = (trusts(lambda url, p=program, w=words: [p, f"--endpoints={url}", *w], files)
                             for program in (etcdctl, conclavectl()))
             if theirs is not None:  # Python cannot present every certificate to a client that has only TLS 1.2.
                 verdicts += [(case, "conclavectl", theirs, ours), (case, "discovery", theirs, trusts(discovery, files))]

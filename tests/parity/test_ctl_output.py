@@ -8,7 +8,7 @@ from fractions import Fraction
 
 from commands import BIN, must
 
-from lib import Cluster, expect
+from lib import Cluster, expect, until
 
 WIDE = ["ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA", "IS LEADER",
         "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS", "DOWNGRADE TARGET VERSION",
@@ -35,8 +35,13 @@ def test_columns():
             must(member, *words)
         status = ["endpoint", "status"]
         expect("the released columns", list(table(member, *status)), RELEASED)
-        wide, wide_fields = table(member, *status, "--wide"), fields(member, *status, "--wide")
-        reported = json.loads(must(member, *status, "--wide", "-w", "json"))[0]["Status"]
+
+        def read_wide():
+            """The storage version is empty until the leader has set it, and in a status for which stored was too slow."""
+            cells, named = table(member, *status, "--wide"), fields(member, *status, "--wide")
+            whole = json.loads(must(member, *status, "--wide", "-w", "json"))[0]["Status"]
+            return cells["STORAGE VERSION"] and named["StorageVersion"] and whole.get("storageVersion") and (cells, named, whole)
+        wide, wide_fields, reported = until("each format has a storage version", read_wide)
         expect("the wide columns", list(wide), WIDE)
         expect("their cells", [wide[name] for name in ("QUOTA", "STORAGE VERSION", "IS LEADER", "DOWNGRADE ENABLED")],
                ["8.6 GB", reported["storageVersion"], "true", "false"])

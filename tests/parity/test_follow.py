@@ -127,8 +127,8 @@ def test_snapshot_from_the_leader():
         for follower in followers:
             follower.await_ready()
         converting = Follower(lagging, dir_name="second")
-        while not glob.glob(f"{converting.dir}/member/*/CURRENT") and not converting.status:
-            time.sleep(0.001)
+        until("the conversion has begun", lambda: glob.glob(f"{converting.dir}/member/*/CURRENT") or converting.status,
+              60, pause_s=0.001)
         converting.proc.send_signal(signal.SIGSTOP)
         lagging.crash()
         with leader.client() as client:

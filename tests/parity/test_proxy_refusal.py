@@ -43,7 +43,11 @@ def expect_cause(proxy, cause, member):
         expect(f"{path}: {text}", (status, cause in json.loads(text)["message"]), (503, True))
         expect(f"{text} hides the member", member.address not in text and member.peer_url not in text)
     refused(ctl(proxy, "put", "a", "b"), 1, cause)
-    refused(ctl(proxy, "--command-timeout=2s", "get", "a"), 1, cause)
+    for limit in (2, 6, 18):  # A read is repeated until its limit. On a slow machine, no attempt may end within a short one.
+        done = ctl(proxy, f"--command-timeout={limit}s", f"--dial-timeout={limit}s", "get", "a")
+        if cause.encode() in done.stderr:
+            break
+    refused(done, 1, cause)
     refused(ctl(proxy, "get", "a", api=2), 4, cause)
     for words in (["watch", "a"], ["lease", "keep-alive", "--once", "1"], ["snapshot", "save", f"{proxy.dir}/snapshot"]):
         with tempfile.TemporaryFile() as errors, subprocess.Popen(command_line(proxy, *words), stderr=errors) as waiting:

@@ -37,7 +37,7 @@ def test_etcd_with_a_shorter_log_refuses_them():
         tokens = {"with all members": log_in(cluster.members[0]),
                   "after a restart with a member down": log_in(restart_without(cluster, cluster.members[2])[0])}
         with etcd.client() as root:
-            expect("etcd's log is shorter", root.status().raftIndex < 50)
+            expect("etcd's log is shorter", root.status(timeout=60).raftIndex < 50)
         for when, token in tokens.items():
             expect(f"etcd refuses a token issued {when}", show(etcd.members[0], token, timeout_s=30), False)
 

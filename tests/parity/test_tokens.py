@@ -126,11 +126,11 @@ def test_reads_make_no_entries(scale):
         with cluster.client(leader, user=None) as client:
             client.call("Auth/AuthEnable")
         with cluster.client(leader) as client:
-            before = client.status()
+            before = client.status(timeout=60)
             throughout("the token is valid", lambda: all(expect_valid("it", verdict(m, client.token)) for m in cluster.members), 2)
             for made_up in "a.1", f"a.{before.raftIndex}", "a.999999", "a":
                 expect(f"a logout with {made_up}", log_out(leader, made_up)[0], 401)
-            after = client.status()
+            after = client.status(timeout=60)
         expect("no entries besides those of elections", after.raftTerm != before.raftTerm or
                after.raftIndex == before.raftIndex)
 

@@ -242,6 +242,7 @@ def test_agreement_needs_all_hosts_and_one_state():
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
         a, b, c = cluster.start().members
         cluster.enable_auth()
+        until("it has reached all members", lambda: vote(a).get(OBSTACLE) != [UNSEEN])
         with cluster.client() as client:
             expect("a read through the log changes nothing", vote(a, ACTIVATE, STATE), {STATE: [0]})
             vote(a, ACTIVATE, READY)
@@ -249,7 +250,7 @@ def test_agreement_needs_all_hosts_and_one_state():
             vote(b, ACTIVATE, READY)
             expect("a majority has to ask for it", FROZEN not in vote(a, ACTIVATE, FROZEN))
             expect("the rows are no alarms", len(client.call("Maintenance/Alarm", b"", pb.AlarmResponse).alarms), 0)
-            expect("the health", json.loads(a.http("/health")[1])["health"], "true")
+            until("it is healthy", lambda: json.loads(a.http("/health")[1])["health"] == "true")  # A check has under a second.
             expect("the status has no error", b"alarm" not in client.call("Maintenance/Status"))
 
             lease = client.grant(4)
@@ -319,6 +320,7 @@ def test_earlier_release_is_an_obstacle():
         old.target = Target("conclave", released_build("a17ae81"))
         cluster.start()
         expect("the old member's response", vote(old), {})
+        until("the new member has reached the old one", lambda: vote(new)[OBSTACLE] != [UNSEEN])
         expect("the new member's obstacle", vote(new)[OBSTACLE], [RELEASE])
         vote(new, ACTIVATE, READY)
         until("the old member has taken it for an alarm", lambda: vote(old, GET, READY).get(READY) == [0])
