@@ -18,6 +18,9 @@
 
 #define COMMAND "`conclave adopt --undo --keep-writes`"
 #define TOO_LATE "Conclave has stopped serving for good: finish the way back with " COMMAND
+#define PAUSE_FORECAST                                                                             \
+    "The rehearsal took %.1f s. Writes pause for about as long as the slowest host needs, "        \
+    "and then no client is served until etcd has started."
 
 enum {
     POLL_MS = 100,
@@ -509,17 +512,19 @@ static int rehearse(struct job *j)
     return r;
 }
 
+static double rehearsal_s(const struct job *j)
+{
+    return (double)kept(j, "rehearsal_ms") / 1000;
+}
+
 static int show_plan(const struct job *j)
 {
-    uint64_t ms = kept(j, "rehearsal_ms");
-
-    return admin_result(json_pack("{s:s, s:s, s:b, s:s, s:I, s:O}", "state", "planned", "unit",
-                                  j->a->unit, "loses_writes", false, "restore_tool",
-                                  field_text(j->a->keeping, "tool"), "rehearsal_ms", (json_int_t)ms,
-                                  "members", j->a->members),
-                        "This host can return to %s with all writes. Its export and restore took "
-                        "%.1f s, for which writes would be paused.\nNothing was changed.",
-                        j->a->unit, (double)ms / 1000);
+    return admin_result(
+        json_pack("{s:s, s:s, s:b, s:s, s:I, s:O}", "state", "planned", "unit", j->a->unit,
+                  "loses_writes", false, "restore_tool", field_text(j->a->keeping, "tool"),
+                  "rehearsal_ms", (json_int_t)kept(j, "rehearsal_ms"), "members", j->a->members),
+        "This host can return to %s with all writes.\n" PAUSE_FORECAST "\nNothing was changed.",
+        j->a->unit, rehearsal_s(j));
 }
 
 /* The cluster ID derives from the state, so it proves that the others started from the same one. */
@@ -571,6 +576,8 @@ int return_continue(struct adoption *a, const struct return_request *request)
         return -1;
     if (request->is_dry)
         return show_plan(&j);
+    if (is_new)
+        admin_progress(PAUSE_FORECAST, rehearsal_s(&j));
     if (request->wait != ADOPT_WAIT_HERE) {
         json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
         /* The unit waits for the host's lock, so it continues however this command ends. */

@@ -175,6 +175,7 @@ def refusals_change_nothing(s):
 
 def waiting_hosts_serve_and_can_cancel(s):
     expect(waits_for(adopt(s.n1, BACK)) == ["n2", "n3"], "the members to wait for")
+    s.n1.sh("grep 'The rehearsal took [0-9.]* s' log")
     expect(waits_for(adopt(s.n2, BACK)) == ["n3"], "the member to wait for")
     s.write()
     s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
