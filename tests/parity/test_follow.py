@@ -275,6 +275,21 @@ def test_directory_that_etcd_has_left_is_noticed():
         expect("the lock before and after", (was_locked, is_locked), (True, False))
 
 
+@options(cases=["snap", "wal"])
+def test_copy_outlasts_etcds_data(case):
+    with etcd(1) as cluster:
+        member = cluster.start().members[0]
+        follower = Follower(member)
+        follower.await_ready()
+        follower.pause()
+        member.crash()
+        shutil.rmtree(f"{member.data_dir}/member/{case}")
+        follower.resume()
+        until("the follower gives up", lambda: "error" in follower.status)
+        follower.proc.wait()
+        expect("the copy", os.path.exists(f"{follower.dir}/member/db/CURRENT"))
+
+
 def test_note_that_is_read_late_does_not_count():
     with etcd(1) as cluster, cluster.start().client() as client:
         member = cluster.members[0]
