@@ -17,17 +17,18 @@ static size_t on_body(char *data, size_t size, size_t count, void *user)
 }
 
 /* Without a CA in the settings, as with auto-tls, there is nothing to verify against. */
-static void set_up_tls(CURL *curl, const struct admin_settings *s)
+static void set_up_tls(CURL *curl, struct tls_curl *tls, const struct admin_settings *s)
 {
     const char *ca = admin_setting(s, "trusted-ca-file");
 
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, *ca != '\0' ? 1L : 0L);
     if (*ca == '\0')
         return;
-    curl_easy_setopt(curl, CURLOPT_CAINFO, ca);
+    curl_easy_setopt(curl, CURLOPT_CAINFO, NULL);
     curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
-    curl_easy_setopt(curl, CURLOPT_SSLCERT, admin_setting(s, "cert-file"));
-    curl_easy_setopt(curl, CURLOPT_SSLKEY, admin_setting(s, "key-file"));
+    tls->ca_file = ca;
+    tls->cert_file = admin_setting(s, "cert-file");
+    tls->key_file = admin_setting(s, "key-file");
 }
 
 bool probe_get(const struct admin_settings *settings, const char *url, const char *path,
@@ -51,7 +52,7 @@ bool probe_get(const struct admin_settings *settings, const char *url, const cha
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
     tls_curl_set_up(&tls, curl);
-    set_up_tls(curl, settings);
+    set_up_tls(curl, &tls, settings);
     code = curl_easy_perform(curl);
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
     curl_easy_cleanup(curl);

@@ -17,6 +17,7 @@
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_mask.h"
 #include "lib/util/macros.h"
+#include "lib/util/pem.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -124,6 +125,26 @@ static bool read_file(const char *path, struct buf *ret)
     return false;
 }
 
+/* As etcd reads it: the first block, whatever its type says. */
+static EVP_PKEY *decode_key(struct bytes text, bool is_private)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = text};
+    const unsigned char *at;
+    EVP_PKEY *key;
+    X509 *cert;
+
+    if (!pem_next(&pem) || pem.der.len == 0)
+        return NULL;
+    at = pem.der.data;
+    if (is_private)
+        return d2i_AutoPrivateKey(NULL, &at, (long)pem.der.len);
+    cert = d2i_X509(NULL, &at, (long)pem.der.len);
+    at = pem.der.data;
+    key = cert != NULL ? X509_get_pubkey(cert) : d2i_PUBKEY(NULL, &at, (long)pem.der.len);
+    X509_free(cert);
+    return key;
+}
+
 /* PEM: a private key, or (any kind of) public one, also of a certificate. */
 static EVP_PKEY *parse_key(struct bytes pem, bool is_private)
 {
@@ -144,7 +165,7 @@ static EVP_PKEY *parse_key(struct bytes pem, bool is_private)
         }
     }
     BIO_free(bio);
-    return key;
+    return key != NULL ? key : decode_key(pem, is_private);
 }
 
 static bool key_fits(const struct algorithm *algorithm, EVP_PKEY *key)

@@ -94,8 +94,8 @@ enum tls_verdict {
     TLS_REFUSED,    /* for a defect of the certificates themselves */
 };
 
-/* What the other side would say if it had the same CAs and revocation list. All but TLS_ACCEPTED
- * set *ret_why (free()). The context has an own certificate, and no list of allowed names. */
+/* What the other side would say if it had the same CAs, revocation list and allowed names. All
+ * but TLS_ACCEPTED set *ret_why (free()). The context has an own certificate. */
 enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **ret_why);
 enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
                                              char **ret_why);

@@ -88,8 +88,21 @@ static SSL_CTX *new_ssl(struct tls_context *ctx)
     return ssl;
 }
 
+/* A block that has become corrupt is probably a CA that is in use, in a half-written file. */
+static int load_authorities(const struct tls_context *ctx, SSL_CTX *ssl, size_t *ret_skipped,
+                            char **ret_error)
+{
+    const char *file = ctx->files[TLS_FILE_CA];
+    int r = tls_load_authorities(ssl, file, ctx->role == TLS_SERVER, ret_skipped, ret_error);
+
+    if (r < 0 || ctx->ssl == NULL || *ret_skipped <= ctx->skipped_ca_blocks)
+        return r;
+    *ret_error = xasprintf("%s: " TLS_MALFORMED_CA, file);
+    return -EINVAL;
+}
+
 static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret_crls,
-                char **ret_error)
+                size_t *ret_skipped, char **ret_error)
 {
     int r = tls_set_versions(ssl, ctx->min_version, ctx->max_version, ret_error);
 
@@ -98,7 +111,7 @@ static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret
     if (r == 0 && *ctx->files[TLS_FILE_CERT] != '\0')
         r = tls_load_key_pair(ssl, ctx->files[TLS_FILE_CERT], ctx->files[TLS_FILE_KEY], ret_error);
     if (r == 0 && *ctx->files[TLS_FILE_CA] != '\0')
-        r = tls_load_authorities(ssl, ctx->files[TLS_FILE_CA], ctx->role == TLS_SERVER, ret_error);
+        r = load_authorities(ctx, ssl, ret_skipped, ret_error);
     else if (r == 0 && verifies_peer(ctx) && SSL_CTX_set_default_verify_paths(ssl) != 1)
         r = -EIO;
     if (r == 0)
@@ -156,6 +169,7 @@ static bool same_stamps(const struct tls_stamp *a, const struct tls_stamp *b, si
 static int context_load(struct tls_context *ctx, char **ret_error)
 {
     STACK_OF(X509_CRL) *crls = NULL;
+    size_t skipped = 0;
     SSL_CTX *ssl;
     int r;
 
@@ -166,7 +180,7 @@ static int context_load(struct tls_context *ctx, char **ret_error)
         *ret_error = xstrdup("OpenSSL cannot make a context");
         return -ENOMEM;
     }
-    r = load(ctx, ssl, &crls, ret_error);
+    r = load(ctx, ssl, &crls, &skipped, ret_error);
     ERR_clear_error();
     if (r < 0) {
         SSL_CTX_free(ssl);
@@ -176,6 +190,7 @@ static int context_load(struct tls_context *ctx, char **ret_error)
     ctx->ssl = ssl;
     tls_free_crls(ctx->crls);
     ctx->crls = crls;
+    ctx->skipped_ca_blocks = skipped;
     if (ctx->trust != NULL)
         tls_trust_enforce(ctx->trust, SSL_CTX_get0_certificate(ssl));
     return 0;

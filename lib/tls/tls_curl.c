@@ -52,8 +52,37 @@ static int verify(X509_STORE_CTX *store, void *arg)
     return code == X509_V_OK;
 }
 
+static bool is_given(const char *file)
+{
+    return file != NULL && *file != '\0';
+}
+
+static int load_files(const struct tls_curl *t, SSL_CTX *ssl, char **ret_error)
+{
+    size_t skipped;
+    X509_STORE *empty;
+    int r = 0;
+
+    if (is_given(t->cert_file) && is_given(t->key_file))
+        r = tls_load_key_pair(ssl, t->cert_file, t->key_file, ret_error);
+    if (r < 0 || !is_given(t->ca_file))
+        return r;
+    empty = X509_STORE_new();
+    if (empty == NULL)
+        PANIC("OpenSSL is out of memory");
+    SSL_CTX_set_cert_store(ssl, empty);
+    return tls_load_authorities(ssl, t->ca_file, false, &skipped, ret_error);
+}
+
 static CURLcode on_context(CURL *curl, void *ssl, void *user)
 {
+    struct tls_curl *t = user;
+    CLEANUP(freep) char *error = NULL;
+
+    if (load_files(t, ssl, &error) < 0) {
+        snprintf(t->why, sizeof(t->why), "%s", error != NULL ? error : "OpenSSL is out of memory");
+        return CURLE_SSL_CERTPROBLEM;
+    }
     SSL_CTX_set_cert_verify_callback(ssl, verify, user);
     return CURLE_OK;
 }

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include "lib/util/pem.h"
 #include "lib/util/xmalloc.h"
 
 enum { FILE_BYTES_MAX = 16 << 20 }; /* the largest revocation lists have a few megabytes */
@@ -153,23 +154,50 @@ static int refuse_weak(char **ret_error, const char *path, SSL_CTX *ssl, X509 *c
     return refuse(ret_error, path, why);
 }
 
+static bool is_cert_block(const struct pem_reader *pem)
+{
+    return bytes_eq(pem->type, BYTES_LIT("CERTIFICATE")) ||
+           bytes_eq(pem->type, BYTES_LIT("X509 CERTIFICATE"));
+}
+
+/* A block of another type counts only if it is a certificate and nothing more: what follows one in a
+ * TRUSTED CERTIFICATE may say that it is not to be trusted. */
+static X509 *decode_cert(const struct pem_reader *pem)
+{
+    const unsigned char *at = pem->der.data;
+    CLEANUP(cert_freep) X509 *cert =
+        pem->der.len > 0 ? d2i_X509(NULL, &at, (long)pem->der.len) : NULL;
+
+    return cert != NULL && (is_cert_block(pem) || at == pem->der.data + pem->der.len) ? TAKE(cert)
+                                                                                      : NULL;
+}
+
+/* NULL: there is none, or it is malformed. */
+static X509 *next_cert(struct pem_reader *pem)
+{
+    while (pem_next(pem))
+        if (is_cert_block(pem))
+            return decode_cert(pem);
+    return NULL;
+}
+
 static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
-    CLEANUP(bio_freep) BIO *bio = NULL;
     CLEANUP(cert_freep) X509 *cert = NULL;
     X509 *next;
-    int r = open_bio(path, &data, &bio, ret_error);
+    int r = tls_read_file(path, &data, ret_error);
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
 
     if (r < 0)
         return r;
-    cert = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL);
+    cert = next_cert(&pem);
     if (cert == NULL)
         return refuse_cert(ret_error, path, &data);
     tls_cert_ignore_key_usage(cert);
     if (SSL_CTX_use_certificate(ssl, cert) != 1)
         return refuse_weak(ret_error, path, ssl, cert);
-    while ((next = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL)) != NULL) {
+    while ((next = next_cert(&pem)) != NULL) {
         if (SSL_CTX_add0_chain_cert(ssl, next) != 1) {
             r = refuse_weak(ret_error, path, ssl, next);
             X509_free(next);
@@ -184,12 +212,11 @@ static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
 static X509 *read_cert(const char *cert_file)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
-    CLEANUP(bio_freep) BIO *bio = NULL;
     CLEANUP(freep) char *error = NULL;
-    X509 *cert = NULL;
+    int r = tls_read_file(cert_file, &data, &error);
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
+    X509 *cert = r == 0 ? next_cert(&pem) : NULL;
 
-    if (open_bio(cert_file, &data, &bio, &error) == 0)
-        cert = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL);
     ERR_clear_error();
     return cert;
 }
@@ -219,6 +246,18 @@ char *tls_cert_expiry(const char *cert_file, unsigned int days)
     return xasprintf("%s on %s", X509_cmp_time(end, &now) < 0 ? "expired" : "expires", text);
 }
 
+/* As in Go, the content decides the format, not the block's type. */
+static EVP_PKEY *decode_key(const struct buf *data)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(data)};
+    const unsigned char *at;
+
+    if (!pem_next_private_key(&pem) || pem.der.len == 0)
+        return NULL;
+    at = pem.der.data;
+    return d2i_AutoPrivateKey(NULL, &at, (long)pem.der.len);
+}
+
 int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file, char **ret_error)
 {
     CLEANUP(secret_fini) struct buf data = BUF_INIT;
@@ -230,7 +269,9 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
         r = open_bio(key_file, &data, &bio, ret_error);
     if (r < 0)
         return r;
-    key = PEM_read_bio_PrivateKey(bio, NULL, no_passphrase, NULL);
+    key = decode_key(&data);
+    if (key == NULL) /* one that only OpenSSL reads, as with an empty passphrase */
+        key = PEM_read_bio_PrivateKey(bio, NULL, no_passphrase, NULL);
     if (key == NULL)
         return refuse_key(ret_error, key_file, &data);
     if (SSL_CTX_use_PrivateKey(ssl, key) != 1 || SSL_CTX_check_private_key(ssl) != 1)
@@ -238,32 +279,34 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
     return 0;
 }
 
-int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, char **ret_error)
+int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t *ret_skipped,
+                         char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
-    CLEANUP(bio_freep) BIO *bio = NULL;
     X509_STORE *store = SSL_CTX_get_cert_store(ssl);
-    X509 *cert;
     size_t count = 0;
-    int r = open_bio(ca_file, &data, &bio, ret_error);
+    int r = tls_read_file(ca_file, &data, ret_error);
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
 
     if (r < 0)
         return r;
-    while ((cert = PEM_read_bio_X509(bio, NULL, no_passphrase, NULL)) != NULL) {
-        bool ok = X509_STORE_add_cert(store, cert) == 1 &&
-                  (!server || SSL_CTX_add_client_CA(ssl, cert) == 1);
+    while (pem_next(&pem)) {
+        CLEANUP(cert_freep) X509 *cert = decode_cert(&pem);
 
-        X509_free(cert);
-        if (!ok)
+        if (cert == NULL && is_cert_block(&pem))
+            return refuse(ret_error, ca_file, TLS_MALFORMED_CA);
+        if (cert == NULL)
+            continue;
+        if (X509_STORE_add_cert(store, cert) != 1 ||
+            (server && SSL_CTX_add_client_CA(ssl, cert) != 1))
             return refuse(ret_error, ca_file, "one of its certificates cannot be used");
         count++;
     }
-    /* the end of the file, or something that only looked like a certificate? */
-    if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE)
-        return refuse(ret_error, ca_file, "one of its certificates is malformed");
     if (count == 0)
-        return refuse(ret_error, ca_file, "there is no certificate in it");
+        return refuse(ret_error, ca_file,
+                      pem.skipped > 0 ? TLS_MALFORMED_CA : "there is no certificate in it");
     ERR_clear_error();
+    *ret_skipped = pem.skipped;
     return 0;
 }
 

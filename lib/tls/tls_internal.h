@@ -18,6 +18,7 @@ enum {
 };
 
 #define TLS_ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+#define TLS_MALFORMED_CA "one of its certificates is malformed"
 
 enum tls_file { TLS_FILE_CERT, TLS_FILE_KEY, TLS_FILE_CA, TLS_FILE_CRL };
 
@@ -50,6 +51,7 @@ struct tls_context {
     struct tls_trust *trust; /* NULL: no trust_dir */
     SSL_CTX *ssl;
     STACK_OF(X509_CRL) * crls; /* NULL: none */
+    size_t skipped_ca_blocks;
     struct tls_stamp stamps[TLS_FILES];
     bool unsettled;     /* a file was younger than its time stamp can tell apart */
     bool failed;        /* the last load; the one before is in use */
@@ -97,7 +99,9 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
 /* tls_files.c. All: 0, or negative errno with *ret_error. */
 int tls_read_file(const char *path, struct buf *ret, char **ret_error);
 int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file, char **ret_error);
-int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, char **ret_error);
+/* *ret_skipped: the number of corrupt PEM blocks, which Go skips too. */
+int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t *ret_skipped,
+                         char **ret_error);
 void tls_complete_chain(SSL_CTX *ssl); /* after those two */
 int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error);
 void tls_free_crls(STACK_OF(X509_CRL) * crls);

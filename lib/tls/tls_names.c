@@ -205,14 +205,20 @@ static void add_name(void *user, const char *name, bool is_address)
 char *tls_cert_mismatch(X509 *cert, const char *name)
 {
     struct name_list l = {.text = BUF_INIT, .left = 10};
+    struct search as_host = {.name = name};
     char *text;
 
     tls_cert_each_name(cert, add_name, &l);
+    if (tls_is_address(name))
+        tls_cert_each_name(cert, compare, &as_host);
     if (l.text.len == 0)
         text = xasprintf("certificate has no host or address (subjectAltName), not even %s", name);
     else
-        text = xasprintf("certificate is valid for %.*s, not for %s", (int)l.text.len, l.text.data,
-                         name);
+        text = xasprintf(
+            "certificate is valid for %.*s, not for %s%s", (int)l.text.len, l.text.data, name,
+            as_host.found
+                ? ": it has that address as a DNS name, and needs it as an IP address (subjectAltName=IP:...)"
+                : "");
     tls_make_printable(text);
     buf_fini(&l.text);
     return text;

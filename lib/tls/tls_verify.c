@@ -94,10 +94,6 @@ static int verify(const struct tls_context *ctx, X509_STORE_CTX *store, enum tls
         *ret_why = xstrdup("certificate is revoked");
         return X509_V_ERR_CERT_REVOKED;
     }
-    if (!is_allowed(ctx, leaf)) {
-        *ret_why = xstrdup("client certificate authentication failed");
-        return X509_V_ERR_CERT_REJECTED;
-    }
     return X509_V_OK;
 }
 
@@ -115,6 +111,8 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
                   stream_of(store)->server_name, &why);
     if (code != X509_V_OK)
         return reject(store, code, why);
+    if (!is_allowed(ctx, leaf))
+        return reject(store, X509_V_ERR_CERT_REJECTED, "client certificate authentication failed");
     if (ctx->trust != NULL) {
         const char *distrust;
 
@@ -151,8 +149,6 @@ enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **re
     int code;
 
     assert(own != NULL);
-    assert(*ctx->allowed_cn == '\0');
-    assert(*ctx->allowed_hostname == '\0');
     SSL_CTX_get0_chain_certs(ctx->ssl, &chain);
     if (store == NULL ||
         X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(ctx->ssl), own, chain) != 1)
@@ -161,7 +157,14 @@ enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **re
                                      SSL_CTX_get_security_level(ctx->ssl));
     code = verify(ctx, store, ctx->role, NULL, ret_why);
     X509_STORE_CTX_free(store);
-    return verdict_of(code);
+    if (code != X509_V_OK || is_allowed(ctx, own))
+        return verdict_of(code);
+    *ret_why =
+        *ctx->allowed_cn != '\0'
+            ? xasprintf("certificate has none of the allowed common names (%s)", ctx->allowed_cn)
+            : xasprintf("certificate is valid for none of the allowed host names (%s)",
+                        ctx->allowed_hostname);
+    return TLS_DOUBTFUL;
 }
 
 enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
@@ -190,6 +193,8 @@ enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **re
         if (why != NULL && first == NULL)
             first = xasprintf("the CA certificate \"%s\" %s", name, why);
     }
+    if (first == NULL && ctx->skipped_ca_blocks > 0)
+        first = xstrdup("a PEM block that is cut off or corrupt is ignored");
     if (first == NULL)
         return TLS_ACCEPTED;
     *ret_why = TAKE(first);

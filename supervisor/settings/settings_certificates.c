@@ -24,8 +24,9 @@ struct use {
     const char *audience;
     enum tls_role role;
     const char *cert, *key, *ca, *crl;
-    const char *advertised; /* NULL: its names are not compared with URLs */
-    bool knows_cas;         /* `ca` says something about whom the audience trusts */
+    const char *allowed_cn, *allowed_hostname; /* values, not settings; NULL: any name */
+    const char *advertised;                    /* NULL: its names are not compared with URLs */
+    bool knows_cas; /* `ca` says something about whom the audience trusts */
     bool is_vital;
 };
 
@@ -135,6 +136,8 @@ static int verify_use(const struct review *r, const struct use *use)
                                   .cert_file = settings_text(s, use->cert),
                                   .key_file = settings_text(s, use->key),
                                   .ca_file = settings_text(s, use->ca),
+                                  .allowed_cn = use->allowed_cn,
+                                  .allowed_hostname = use->allowed_hostname,
                                   .require_cert = use->knows_cas, /* loads the system's CAs */
                                   .crl_file = settings_text(s, use->crl)};
     CLEANUP(freep) char *why = NULL;
@@ -158,6 +161,8 @@ static int verify_for_peers(const struct review *r)
                       .key = "peer-key-file",
                       .ca = "peer-trusted-ca-file",
                       .crl = "peer-crl-file",
+                      .allowed_cn = settings_text(s, "peer-cert-allowed-cn"),
+                      .allowed_hostname = settings_text(s, "peer-cert-allowed-hostname"),
                       .advertised = "initial-advertise-peer-urls",
                       .knows_cas = true,
                       .is_vital = has_peers(r)};
