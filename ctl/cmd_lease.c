@@ -213,7 +213,7 @@ static const struct ctl_command cmd_list = {
 
 struct keeping {
     const struct ctl *c;
-    bool once, alive, lost;
+    bool once, alive, lost, has_error;
 };
 
 static void on_alive(void *user, const Etcdserverpb__LeaseKeepAliveResponse *r)
@@ -246,6 +246,7 @@ static void on_lost(void *user, const char *error)
     if (error != NULL)
         fprintf(stderr, "cannot renew the lease: %s\n", error);
     k->lost = true;
+    k->has_error = error != NULL;
 }
 
 static int run_keep_alive(struct ctl *c, struct ctl_args *a)
@@ -253,6 +254,7 @@ static int run_keep_alive(struct ctl *c, struct ctl_args *a)
     static const struct ctl_keepalive_handler handler = {.on_alive = on_alive, .on_lost = on_lost};
     struct keeping keeping = {.c = c, .once = ctl_args_bool(a, "once")};
     struct ctl_keepalive *k;
+    bool is_unconfirmed;
     int64_t id;
 
     if (a->argc != 1)
@@ -263,10 +265,13 @@ static int run_keep_alive(struct ctl *c, struct ctl_args *a)
         loop_run_once(c->loop, 1000);
     if (keeping.lost && keeping.once)
         ctl_die(CTL_EXIT_BAD_CONNECTION, "%s", grpc_status_of_outcome(OUT_LEASE_NOT_FOUND).text);
+    is_unconfirmed = keeping.lost && !ctl_keepalive_has_ended(k);
+    if (is_unconfirmed && !keeping.has_error)
+        fputs("cannot renew the lease: no response in time\n", stderr);
     if (keeping.lost)
         printf("lease %016" PRIx64 " expired or revoked.\n", id);
     ctl_keepalive_free(k);
-    return CTL_EXIT_SUCCESS;
+    return is_unconfirmed ? CTL_EXIT_BAD_CONNECTION : CTL_EXIT_SUCCESS;
 }
 
 static const struct ctl_flag keep_alive_flags[] = {CTL_BOOL("once", "send one keep-alive and exit"),

@@ -21,7 +21,7 @@ struct ctl_keepalive {
     uint64_t sent_ns; /* of the one request that awaits its response */
     uint64_t valid_until_ns;
     char *error; /* of the last stream, unless a renewal has succeeded since */
-    bool lost;
+    bool lost, has_ended;
 };
 
 uint64_t ctl_lease_clock_ns(void)
@@ -35,6 +35,11 @@ uint64_t ctl_lease_clock_ns(void)
 uint64_t ctl_keepalive_valid_until_ns(const struct ctl_keepalive *k)
 {
     return k->valid_until_ns;
+}
+
+bool ctl_keepalive_has_ended(const struct ctl_keepalive *k)
+{
+    return k->has_ended;
 }
 
 static void keepalive_lost(void *user)
@@ -62,6 +67,7 @@ static void on_message(void *user, struct bytes message)
     free(k->error);
     k->error = NULL;
     if (r->ttl <= 0) {
+        k->has_ended = true;
         keepalive_lost(k);
     } else {
         k->ttl = r->ttl;

@@ -21,6 +21,8 @@ struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct grpc_channel *
                                         int64_t lease, int64_t ttl,
                                         const struct ctl_keepalive_handler *handler, void *user);
 void ctl_keepalive_free(struct ctl_keepalive *k); /* not from a callback */
+/* Whether a member has said that the lease does not exist. A loss without that is only a timeout. */
+bool ctl_keepalive_has_ended(const struct ctl_keepalive *k);
 /* The lease cannot expire before this time of ctl_lease_clock_ns: its TTL after the last acknowledged
  * request was sent. 0 before the first. */
 uint64_t ctl_keepalive_valid_until_ns(const struct ctl_keepalive *k);
