@@ -41,6 +41,11 @@ static struct endpoint *pick(struct attempts *a)
     return members_pick(m, a->tried);
 }
 
+bool attempts_have_member(struct attempts *a)
+{
+    return pick(a) != NULL;
+}
+
 void attempts_next(struct attempts *a)
 {
     while ((a->at = pick(a)) != NULL) {

@@ -56,6 +56,8 @@ struct attempts {
 void attempts_start(struct attempts *a);
 /* Sends to the next member, waits for one, or fails the request. */
 void attempts_next(struct attempts *a);
+/* Whether this round has a member left. */
+bool attempts_have_member(struct attempts *a);
 /* Whether there is time for another attempt. The first call starts the clock. */
 bool attempts_have_time(struct attempts *a);
 /* A member has begun to serve a long request, so a later failure gets all members and time again. */

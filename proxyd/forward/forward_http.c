@@ -10,6 +10,7 @@
 
 #include "lib/api/errors.h"
 #include "lib/http/http_path.h"
+#include "lib/server/passive.h"
 #include "lib/util/go_text.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/forward/forward_headers.h"
@@ -217,9 +218,18 @@ static bool may_retry(const struct forward *f)
     return f->reads ? refusal_is_temporary(GRPC_UNKNOWN, text) : refusal_is_harmless(text);
 }
 
+/* Members of 0.2.0 and earlier lack the route, and any other member can revoke the token. */
+static bool is_unknown_logout(const struct forward *f)
+{
+    return !f->begun && http_call_status(f->upstream) == 404 &&
+           server_request_is_logout(f->request);
+}
+
 static bool take_response(struct forward *f)
 {
     if (endpoint_leads_back(f->attempts.at, f->upstream))
+        return true;
+    if (is_unknown_logout(f) && attempts_have_member(&f->attempts))
         return true;
     if ((!f->begun || f->waits) && may_retry(f) && attempts_have_time(&f->attempts))
         return true;
