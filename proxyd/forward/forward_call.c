@@ -76,7 +76,10 @@ static bool keep_order(struct forward_call *f)
         return true;
     revision = header_field(f, PB_RESPONSE_HEADER__REVISION);
     p->revision_seen = MAX(p->revision_seen, revision);
-    return revision == 0 || revision >= f->revision_min || !reads(f);
+    if (revision == 0 || revision >= f->revision_min)
+        return true;
+    endpoint_suspect(f->attempts.at);
+    return !reads(f);
 }
 
 /* ---- the response ---- */

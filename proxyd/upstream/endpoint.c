@@ -111,15 +111,14 @@ static void on_revision(void *user, const struct probe_result *result)
     set_fitness(e, FITNESS_FIT);
 }
 
-static void on_status(void *user, const struct probe_result *result)
+static void on_identity(void *user, const struct probe_result *result)
 {
     struct endpoint *e = user;
 
     e->probe = NULL;
-    e->identity.leader_id = result->identity.leader_id;
-    e->refuses_status = result->is_refused;
     if (result->error != NULL || result->identity.cluster_id == 0 || !is_connected(e))
         return;
+    e->is_suspect = false;
     if (result->identity.cluster_id == e->identity.cluster_id &&
         !incarnations_differ(result->identity.incarnation, e->identity.incarnation)) {
         if (!e->is_wiped)
@@ -131,13 +130,22 @@ static void on_status(void *user, const struct probe_result *result)
     http_client_close(pool_control(e->pool));
 }
 
-static void start_probe(struct endpoint *e, bool status_only)
+static void on_status(void *user, const struct probe_result *result)
+{
+    struct endpoint *e = user;
+
+    e->identity.leader_id = result->identity.leader_id;
+    e->refuses_status = result->is_refused;
+    on_identity(e, result);
+}
+
+static void start_probe(struct endpoint *e, void (*done)(void *, const struct probe_result *))
 {
     if (e->probe == NULL)
         e->probe = probe_start(pool_control(e->pool),
                                &(struct probe_args){.proxy_id = e->args.p->id,
-                                                    .status_only = status_only,
-                                                    .done = status_only ? on_status : on_revision,
+                                                    .status_only = done == on_status,
+                                                    .done = done,
                                                     .user = e});
 }
 
@@ -145,11 +153,13 @@ static void start_probe(struct endpoint *e, bool status_only)
 static void after_read(struct endpoint *e, enum fitness fitness)
 {
     if (fitness != FITNESS_STALLED && may_be_restored(e)) {
-        start_probe(e, false);
+        start_probe(e, on_revision);
         return;
     }
     if (!e->refuses_status)
-        start_probe(e, true);
+        start_probe(e, on_status);
+    else if (e->is_suspect)
+        start_probe(e, on_identity);
     set_fitness(e, fitness);
 }
 
@@ -308,7 +318,7 @@ static void on_open(void *user, const struct identity *identity)
     e->identity = *identity;
     e->first_revision = identity->revision;
     e->fitness = e->checked = FITNESS_UNKNOWN;
-    e->lacks_readyz = e->refuses_status = e->is_logged_as_foreign = false;
+    e->lacks_readyz = e->refuses_status = e->is_suspect = e->is_logged_as_foreign = false;
     e->was_empty = pin_suspects_wipe(pin, identity, e->was_empty);
     e->is_wiped = e->is_low_on_space = false;
     e->revision_due = is_behind ? pin->revision : 0;

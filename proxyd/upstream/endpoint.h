@@ -61,6 +61,7 @@ struct endpoint {
     bool is_checking, is_reading; /* the first two parts of a check */
     bool lacks_readyz;            /* etcd, or a port for gRPC alone */
     bool refuses_status;
+    bool is_suspect;                           /* see endpoint_suspect */
     uint64_t revision_due, revision_due_epoch; /* that it must reach unless it was restored; or 0 */
 };
 

@@ -483,6 +483,11 @@ struct http_client *endpoint_client(struct endpoint *e)
     return endpoint_client_for(e, TRAFFIC_SHORT);
 }
 
+void endpoint_suspect(struct endpoint *e)
+{
+    e->is_suspect = true;
+}
+
 bool endpoint_is_learner(const struct endpoint *e)
 {
     return e->fitness == FITNESS_LEARNER;

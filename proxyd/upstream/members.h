@@ -47,6 +47,9 @@ unsigned int endpoint_number(const struct endpoint *e);
 struct http_client *endpoint_client_for(struct endpoint *e, enum traffic traffic);
 struct http_client *endpoint_client(struct endpoint *e); /* for TRAFFIC_SHORT */
 bool endpoint_is_learner(const struct endpoint *e);
+/* Its revision is too low, so the next check asks for its identity even if it refuses Status. Another
+ * proxy can move to a new cluster without closing its connections. */
+void endpoint_suspect(struct endpoint *e);
 /* By this answer, its member is this very proxy: it is left alone from now on. */
 bool endpoint_leads_back(struct endpoint *e, const struct http_call *call);
 

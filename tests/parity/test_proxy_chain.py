@@ -1,0 +1,30 @@
+"""A proxy in front of a proxy follows it to another cluster, also where authentication hides Status."""
+
+import shutil
+
+from commands import ctl, must
+from test_proxy_refusal import Proxy
+
+from lib import Cluster, expect, until
+from lib.client import ROOT
+
+
+def test_ordered_reads_continue_in_a_recreated_cluster():
+    with Cluster(2, ["--bcrypt-cost=4"]) as cluster:
+        cluster.start().enable_auth()
+        inner = cluster.add_proxy()
+        outer = Proxy(cluster, "outer", "grpc-proxy", "start", "--listen-addr={}", "--endpoints", inner.client_url,
+                      "--experimental-serializable-ordering")
+        outer.start()
+        outer.wait_healthy()
+        for _ in range(5):
+            must(outer, "--user", ":".join(ROOT), "put", "k", "old")
+        for member in cluster.members:
+            member.stop()
+            shutil.rmtree(member.data_dir)
+        for member in cluster.members:
+            member.flags += ["--initial-cluster-token=another"]
+            member.start()
+        until("the inner proxy follows", lambda: ctl(inner, "put", "k", "new").returncode == 0, 60)
+        until("the outer proxy follows", lambda: ctl(outer, "--command-timeout=5s", "get", "k").stdout == b"k\nnew\n", 40)
+        expect("its log says so", "following a restore" in outer.log())
