@@ -4,6 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/record.h"
+#include "admin/adopt/return.h"
+#include "admin/status_survey.h"
 #include "admin/system.h"
 #include "lib/conf/settings_table.h"
 #include "lib/util/xmalloc.h"
@@ -116,9 +118,12 @@ json_t *doctor_check_restart(const struct admin_settings *s)
 json_t *doctor_check_unfinished(const struct admin_settings *s)
 {
     const char *adoption = adoption_unfinished();
+    CLEANUP(freep) char *outage = return_describe_outage(host_socket_path(s));
     json_t *found = json_array();
 
-    if (adoption != NULL)
+    if (outage != NULL)
+        json_array_append_new(found, json_string(outage));
+    else if (adoption != NULL)
         json_array_append_new(found, json_string(adoption));
     if (is_on(s, "cluster-securing"))
         json_array_append_new(found, json_string("`conclave secure` is not finished, so this host "

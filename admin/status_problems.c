@@ -1,6 +1,7 @@
 /* See status_problems.h. */
 #include "admin/status_problems.h"
 
+#include "admin/adopt/return.h"
 #include "lib/trust/fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/url.h"
@@ -91,7 +92,10 @@ char *status_rotation(const json_t *result)
 static void judge_survey(struct problems *p, const struct host_survey *s)
 {
     char *proxy = status_proxy_problem(s);
+    char *outage = return_describe_outage(host_socket_path(&s->settings));
 
+    if (outage != NULL)
+        problems_add(p, STATUS_FAILED, outage);
     problems_of_cluster(p, s->result, "its client URL cannot be reached");
     if (proxy != NULL)
         problems_add(p, STATUS_DEGRADED, proxy);

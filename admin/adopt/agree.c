@@ -99,6 +99,7 @@ static void probe(struct round *r)
     }
     if (r->probe.pid != 0 || admin_now_ms() - r->probed_ms < PROBE_EVERY_MS)
         return;
+    r->a->cluster_id = strtoull(field_text(r->follower->status, "cluster"), NULL, 16);
     json_object_clear(r->a->members);
     json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
         json_object_set(r->a->members, field_text(member, "peer_url"),

@@ -14,12 +14,15 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "admin/adopt/record.h"
+#include "admin/adopt/return_data.h"
 #include "admin/system.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
 #include "lib/tls/tls_curl.h"
 #include "lib/trust/fields.h"
+#include "lib/util/advice.h"
 #include "lib/util/buf.h"
+#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
@@ -68,6 +71,15 @@ static CURL *peer_request_new(const struct adoption *a, const char *peer_url, co
     return curl;
 }
 
+/* 0 if it is unknown. */
+static uint64_t own_cluster_id(const struct adoption *a)
+{
+    CLEANUP(freep) char *member = xasprintf("%s/member", a->data_dir);
+    struct db_id id;
+
+    return a->cluster_id == 0 && db_id_read(member, &id) == 0 ? id.cluster_id : a->cluster_id;
+}
+
 /* `ret_cluster_id` may be NULL. */
 static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body,
                                  uint64_t *ret_cluster_id)
@@ -78,12 +90,18 @@ static enum member_state request(const struct adoption *a, const char *peer_url,
     enum member_state state;
     long status = 0, error = 0;
     curl_off_t connected_us = 0;
+    uint64_t own_id = own_cluster_id(a), id = 0;
     CURLcode code = curl_easy_perform(curl);
 
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
     curl_easy_getinfo(curl, CURLINFO_OS_ERRNO, &error);
     curl_easy_getinfo(curl, CURLINFO_CONNECT_TIME_T, &connected_us);
-    if (code == CURLE_OK && status == 200)
+    if (code == CURLE_OK && status == 200 &&
+        curl_easy_header(curl, "X-Etcd-Cluster-ID", 0, CURLH_HEADER, -1, &header) == CURLHE_OK)
+        id = strtoull(header->value, NULL, 16);
+    if (id != 0 && own_id != 0 && id != own_id)
+        state = MEMBER_FOREIGN;
+    else if (code == CURLE_OK && status == 200)
         state = curl_easy_header(curl, "X-Conclave-Incarnation", 0, CURLH_HEADER, -1, &header) ==
                         CURLHE_OK
                     ? MEMBER_RUNS_CONCLAVE
@@ -93,9 +111,8 @@ static enum member_state request(const struct adoption *a, const char *peer_url,
         state = error == ECONNREFUSED ? MEMBER_STOPPED : MEMBER_UNREACHABLE;
     else
         state = MEMBER_RUNS_UNKNOWN;
-    if (ret_cluster_id != NULL &&
-        curl_easy_header(curl, "X-Etcd-Cluster-ID", 0, CURLH_HEADER, -1, &header) == CURLHE_OK)
-        *ret_cluster_id = strtoull(header->value, NULL, 16);
+    if (ret_cluster_id != NULL)
+        *ret_cluster_id = id;
     curl_easy_cleanup(curl);
     return state;
 }
@@ -170,6 +187,8 @@ static const char *state_name(enum member_state state)
         return "listens but does not respond";
     case MEMBER_STOPPED:
         return "stopped";
+    case MEMBER_FOREIGN:
+        return "in another cluster";
     case MEMBER_UNREACHABLE:
         break;
     }
@@ -180,6 +199,14 @@ json_t *adopt_member_json(const char *name, const char *peer_url, enum member_st
 {
     return json_pack("{s:s, s:s, s:s}", "name", name, "peer_url", peer_url, "state",
                      state_name(state));
+}
+
+bool adopt_member_is(const json_t *member, unsigned int states)
+{
+    for (unsigned int state = 1; state <= MEMBER_FOREIGN; state <<= 1)
+        if ((state & states) != 0 && field_is(member, "state", state_name(state)))
+            return true;
+    return false;
 }
 
 json_t *adopt_members_in(const struct adoption *a, unsigned int states)
@@ -197,7 +224,7 @@ json_t *adopt_members_in(const struct adoption *a, unsigned int states)
     return found;
 }
 
-bool adopt_members_run_etcd(const struct adoption *a, uint64_t cluster_id)
+bool adopt_members_have_formed(const struct adoption *a, uint64_t cluster_id)
 {
     const char *url;
     json_t *name;
@@ -206,7 +233,7 @@ bool adopt_members_run_etcd(const struct adoption *a, uint64_t cluster_id)
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
         uint64_t id = 0;
 
-        if (request(a, url, &body, &id) == MEMBER_RUNS_ETCD && id == cluster_id)
+        if (request(a, url, &body, &id) == MEMBER_FOREIGN && id == cluster_id)
             return true;
     }
     return false;
@@ -224,6 +251,19 @@ char *adopt_members_describe(const json_t *members)
     }
     buf_append_u8(&text, '\0');
     return (char *)text.data;
+}
+
+char *adopt_members_advise(const json_t *foreign)
+{
+    CLEANUP(freep) char *names = adopt_members_describe(foreign);
+
+    if (json_array_size(foreign) == 0)
+        return NULL;
+    return xasprintf(
+        "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, copy " ADVICE_SET_ASIDE
+        "*/" RETURN_SNAPSHOT
+        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`",
+        names);
 }
 
 /* ---- while etcd serves ---- */

@@ -114,12 +114,18 @@ int adoption_save(struct adoption *a, enum adopt_step step)
     return admin_write_file(admin_path(ADOPT_RECORD), bytes_str(text), 0600);
 }
 
-const char *adoption_unfinished(void)
+bool adoption_peek(struct adoption *ret)
 {
     json_auto_t *json = json_load_file(admin_path(ADOPT_RECORD), 0, NULL);
+
+    return json != NULL && decode(json, ret);
+}
+
+const char *adoption_unfinished(void)
+{
     CLEANUP(adoption_fini) struct adoption a = {0};
 
-    if (json == NULL || !decode(json, &a) || (a.step == ADOPT_DONE && a.keeping == NULL))
+    if (!adoption_peek(&a) || (a.step == ADOPT_DONE && a.keeping == NULL))
         return NULL;
     if (a.keeping != NULL)
         return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes` "

@@ -10,6 +10,7 @@
 
 #include <jansson.h>
 #include <stdbool.h>
+#include <stdint.h>
 
 #define ADOPT_RECORD "/etc/conclave/adoption.json"
 /* Exists from when the way back discards a log that Conclave has used until Conclave starts again. */
@@ -52,12 +53,15 @@ struct adoption {
     char *peer_url, *peer_cert, *peer_key; /* For requests to peer ports; the files may be "". */
     json_t *copies;                        /* {original: copy} */
     json_t *members;                       /* {first peer URL: name} */
-    json_t *keeping; /* The progress of a way back that keeps the writes (return.h), or NULL. */
+    json_t *keeping;     /* The progress of a way back that keeps the writes (return.h), or NULL. */
+    uint64_t cluster_id; /* Not saved. 0: it is that of the installed data. */
 };
 
 void adoption_fini(struct adoption *a);
 /* Returns 1, or 0 if this host has no record. */
 int adoption_load(struct adoption *ret);
+/* The same for a reader that may lack access. Reports nothing. */
+bool adoption_peek(struct adoption *ret);
 int adoption_save(struct adoption *a, enum adopt_step step);
 /* A sentence that names the command to repeat, or NULL if no adoption is under way. Reports nothing. */
 const char *adoption_unfinished(void);

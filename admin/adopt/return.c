@@ -203,8 +203,7 @@ static size_t find_pending(struct job *j, enum freeze_row row)
         bool has_row = vote_has(&j->vote, row, vote_field(member, "ID"));
 
         json_array_foreach(peers, k, peer) {
-            bool is_down =
-                field_is(peer, "state", "stopped") || field_is(peer, "state", "unreachable");
+            bool is_down = adopt_member_is(peer, MEMBER_DOWN);
 
             if (!json_equal(url, json_object_get(peer, "peer_url")) || (has_row && !is_down))
                 continue;
@@ -314,38 +313,22 @@ static int step_frozen(struct job *j)
     return NEXT_AGAIN;
 }
 
-/* `returned` are the members that run etcd. */
-static int refuse_as_left_behind(const json_t *returned)
-{
-    CLEANUP(freep) char *names = adopt_members_describe(returned);
-
-    return admin_fail("other members have gone back, namely %s, and this host lacks their last "
-                      "state: copy " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT " from Conclave's data "
-                      "directory there, and add --from FILE",
-                      names);
-}
-
-static int refuse_if_left_behind(const struct job *j)
-{
-    json_auto_t *returned = adopt_members_in(j->a, MEMBER_RUNS_ETCD);
-
-    return json_array_size(returned) > 0 ? refuse_as_left_behind(returned) : 0;
-}
-
 /* The others may have stopped before this member heard that the state is final. */
 static int step_without_leader(struct job *j)
 {
     uint64_t cluster_id = kept(j, "cluster_id");
     bool is_late = admin_now_ms() >= j->served_ms + MEMBER_TIMEOUT_MS;
     /* This comes first, or an etcd that starts meanwhile would be taken for one of another state. */
-    json_auto_t *returned = is_late ? adopt_members_in(j->a, MEMBER_RUNS_ETCD) : NULL;
+    json_auto_t *foreign = is_late ? adopt_members_in(j->a, MEMBER_FOREIGN) : NULL;
+    CLEANUP(freep) char *advice = adopt_members_advise(foreign);
 
-    if (cluster_id != 0 && adopt_members_run_etcd(j->a, cluster_id))
+    if (cluster_id != 0 && adopt_members_have_formed(j->a, cluster_id))
         return NEXT_SWITCH;
     if (!is_late)
         return NEXT_AGAIN;
-    if (json_array_size(returned) > 0)
-        return refuse_as_left_behind(returned);
+    /* The unit stays, because it may be the others that were left behind. */
+    if (advice != NULL && j->request->wait != ADOPT_WAIT_HERE)
+        return admin_fail("%s", advice);
     json_decref(j->pending);
     j->pending = adopt_members_in(j->a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
     return NEXT_WAIT;
@@ -366,6 +349,22 @@ int return_thaw(struct adoption *a)
     if (!is_final(&j) && !vote_send(&j.vote, VOTE_DEACTIVATE, FREEZE_STATE, 0))
         return admin_fail("cannot cancel the way back without a quorum (%s)", j.vote.error.text);
     return is_final(&j) ? admin_fail(TOO_LATE) : 0;
+}
+
+char *return_describe_outage(const char *socket)
+{
+    CLEANUP(adoption_fini) struct adoption a = {0};
+    CLEANUP(vote_fini) struct vote vote = {.socket = socket};
+    json_auto_t *foreign = NULL;
+
+    if (!adoption_peek(&a) || !vote_read(&vote))
+        return NULL;
+    if (vote_has_any(&vote, FREEZE_FINAL))
+        return xstrdup(TOO_LATE);
+    foreign = adopt_has_leader(socket) ? NULL : adopt_members_in(&a, MEMBER_FOREIGN);
+    if (json_array_size(foreign) > 0 || !vote_has_any(&vote, FREEZE_FROZEN))
+        return adopt_members_advise(foreign);
+    return xstrdup("writes are paused for the way back to etcd, and `conclave adopt` cancels it");
 }
 
 /* A member that replays its log has outdated rows, and the others may count on this host's export.
@@ -467,13 +466,13 @@ static int check_cluster(struct job *j)
     uint64_t obstacle;
 
     if (!vote_read(&j->vote) || (members = list_members(j)) == NULL)
-        return refuse_if_left_behind(j) < 0
+        return adopt_check_not_left_behind(j->a) < 0
                    ? -1
                    : admin_fail("the way back needs this host's member: %s", j->vote.error.text);
     if (is_final(j))
         return 0;
     if (!adopt_has_leader(j->vote.socket))
-        return refuse_if_left_behind(j) < 0
+        return adopt_check_not_left_behind(j->a) < 0
                    ? -1
                    : admin_fail("the cluster has no leader, so its last writes are unknown");
     obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
@@ -483,7 +482,7 @@ static int check_cluster(struct job *j)
         return -1;
     if (obstacle == FREEZE_OBSTACLE_NONE)
         return 0;
-    down = adopt_members_in(j->a, MEMBER_STOPPED | MEMBER_UNREACHABLE);
+    down = adopt_members_in(j->a, MEMBER_DOWN);
     return j->request->wait == ADOPT_WAIT_NOT && json_array_size(down) > 0
                ? 0
                : return_refuse(FREEZE_OBSTACLE_UNSEEN);
@@ -531,17 +530,18 @@ static int show_plan(const struct job *j)
 static int follow_others(struct job *j)
 {
     struct adoption *a = j->a;
-    json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD);
+    json_auto_t *returned = adopt_members_in(a, MEMBER_FOREIGN);
     uint64_t began_ms = admin_now_ms();
     struct return_data data;
     int r;
 
     if (json_array_size(returned) == 0)
-        return admin_fail("--from is for a host that was left behind, and no member runs etcd");
+        return admin_fail(
+            "--from is for a host that was left behind, and no member runs etcd in a new cluster");
     if (forget_export(j) < 0 || return_data_check(a, 0) < 0)
         return -1;
     r = return_data_build(a, j->vote.socket, j->request->from, &data);
-    if (r == 0 && !adopt_members_run_etcd(a, data.cluster_id))
+    if (r == 0 && !adopt_members_have_formed(a, data.cluster_id))
         r = admin_fail("no member runs an etcd that was restored from %s", j->request->from);
     if (r < 0 || j->request->is_dry) {
         return_data_discard_restored(a);
@@ -569,7 +569,7 @@ int return_continue(struct adoption *a, const struct return_request *request)
         return -1;
     /* A host that has exported for the running etcd needs no file. */
     if (*request->from != '\0' &&
-        !(kept(&j, "cluster_id") != 0 && adopt_members_run_etcd(a, kept(&j, "cluster_id"))))
+        !(kept(&j, "cluster_id") != 0 && adopt_members_have_formed(a, kept(&j, "cluster_id"))))
         return follow_others(&j);
     /* The cluster is checked again, because a rehearsal can take minutes. */
     if (is_new && (check_cluster(&j) < 0 || rehearse(&j) < 0 || check_cluster(&j) < 0))

@@ -32,5 +32,8 @@ bool return_is_decided(const struct adoption *a);
 int return_cancel(struct adoption *a);
 /* The same on a host that takes no part in it, if writes are paused or the others count on it. */
 int return_thaw(struct adoption *a);
+/* For status and doctor: why the way back keeps this host's member from serving, and what to do
+ * (free()), or NULL. Reports nothing. */
+char *return_describe_outage(const char *socket);
 
 #endif

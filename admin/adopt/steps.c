@@ -97,6 +97,14 @@ bool adopt_has_leader(const char *socket)
            json_object_get(status, "leader") != NULL;
 }
 
+int adopt_check_not_left_behind(const struct adoption *a)
+{
+    json_auto_t *foreign = adopt_members_in(a, MEMBER_FOREIGN);
+    CLEANUP(freep) char *advice = adopt_members_advise(foreign);
+
+    return advice != NULL ? admin_fail("%s", advice) : 0;
+}
+
 static int report_adopted(const struct adoption *a, bool is_new)
 {
     uint64_t began_ms = admin_now_ms();
@@ -123,10 +131,12 @@ static int report_adopted(const struct adoption *a, bool is_new)
                               "`journalctl -u conclave`",
                               strcmp(state, "active") != 0 ? "is not running" : "has no leader");
         if (waited_ms > MAJORITY_TIMEOUT_MS && has_pending)
-            return admin_result(adopt_result(a, "waiting", pending),
-                                "Conclave runs here, and needs a majority. It waits for %s.\n"
-                                "Run `conclave adopt` there.",
-                                names);
+            return adopt_check_not_left_behind(a) < 0
+                       ? -1
+                       : admin_result(adopt_result(a, "waiting", pending),
+                                      "Conclave runs here, and needs a majority. It waits for %s.\n"
+                                      "Run `conclave adopt` there.",
+                                      names);
         admin_waiting("Waiting for a leader.");
     }
 }

@@ -29,6 +29,8 @@ enum adopt_wait {
 int adopt_continue(struct adoption *a, enum adopt_wait wait);
 /* Updates the members that the way back waits for, and fails if there may be unknown ones. */
 int adopt_check_members(struct adoption *a, enum adopt_wait wait);
+/* For a member without a leader: fails with advice if others are in another cluster. */
+int adopt_check_not_left_behind(const struct adoption *a);
 /* Whether etcd's data is gone at a step from which Conclave cannot start either. */
 bool adopt_is_stranded(const struct adoption *a);
 /* Turns an adoption at any step into the way back, and continues with that. */

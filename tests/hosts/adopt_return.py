@@ -198,6 +198,8 @@ def freeze_that_no_host_remembers_is_canceled(s):
     for host, row in (*((host, ready) for host in s.hosts), (s.n1, frozen)):
         activate(host, row)
     expect_in("no leader", s.n1.sh(f"{ADMIN} put frozen x", status=1))
+    for command, status in (("status", 2), ("doctor --sample=0", None)):
+        expect_in("writes are paused", s.n1.sh(f"conclave {command}", status=status))
     expect(adopt(s.n1)["state"] == "adopted", "the cancellation")
     s.write()
 
@@ -258,9 +260,7 @@ def return_survives_kills_and_reboots(s):
     return f"{len(s.acknowledged)} writes"
 
 
-def lost_host_follows_later(s):
-    s.adopt_all()
-    s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
+def leave_n3_behind(s):
     s.n3.power_off()
     s.write()
     for host in s.hosts[:2]:
@@ -272,10 +272,40 @@ def lost_host_follows_later(s):
     s.write()
     s.n3.boot()
     s.n3.wait(f"{COMMAND} 2>&1 | grep 'add --from FILE'")
+
+
+def lost_host_follows_later(s):
+    """The others are adopted again before it does."""
+    s.adopt_all()
+    s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
+    leave_n3_behind(s)
+    for command, status in (("adopt --yes", 1), ("status", 2), ("doctor --sample=0", None)):
+        expect_in("add --from FILE", s.n3.sh(f"conclave {command}", status=status))
+    at_once(s.hosts[:2], lambda host: adopt(host, "--data-dir /var/lib/conclave"))
+    s.expect_everything("conclave", s.hosts[:2])
+    absent = [(member["name"], member["state"]) for member in adopt(s.n1)["waiting_for"]]
+    expect([state for _, state in absent] == ["in another cluster"], absent)
+    expect_in("add --from FILE", s.n3.sh(COMMAND, status=1))
+    s.n3.sh("systemctl stop conclave")
     expect_in("no member runs an etcd that was restored from", s.n3.sh(f"{COMMAND} --from older.db", status=1))
     last = max((s.n1.root / "var/lib/conclave").glob("set-aside-*/for-etcd.db"), key=os.path.getmtime)
     s.n3.receive(last, "/root")
     expect(adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone", "the result")
+    s.n3.wait(f"curl -sSf -m 5 http://{s.n3.address}:2380/version")
+    adopt(s.n3, "--data-dir /var/lib/conclave")
+    s.expect_everything("conclave")
+
+
+def lost_host_is_replaced(s):
+    leave_n3_behind(s)
+    expect(adopt(s.n3, "--undo --skip-wait")["state"] == "undone", "the result")
+    s.n3.sh("""systemctl stop etcd; mv /var/lib/etcd/default /var/lib/etcd/old
+               echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd""")
+    peer_url = f"http://{s.n3.address}:2380"
+    member_id = next(line for line in ctl(s.hosts[:2], "member", "list").splitlines() if peer_url in line).split(",")[0]
+    ctl(s.hosts[:2], "member", "remove", member_id)
+    wait_for("the new member", lambda: ctl(s.hosts[:2], "member", "add", "n3", f"--peer-urls={peer_url}"))
+    s.n3.sh("systemctl start etcd; mv /etc/conclave/adoption-undone /root")
     s.expect_everything("etcd")
 
 
@@ -303,5 +333,6 @@ STEPS = [
     failed_restore_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
+    lost_host_is_replaced,
     all_return_at_once_and_lose_their_commands,
 ]

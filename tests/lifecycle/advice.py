@@ -37,6 +37,8 @@ ELSEWHERE = {
     "`conclave adopt --skip-wait` switches": "tests/hosts/adopt.py: majority_can_leave_a_host_behind",
     "`conclave adopt --undo --keep-writes`": "tests/hosts/adopt_return.py: return_survives_kills_and_reboots",
     "and `conclave adopt` cancels.": "tests/hosts/adopt_return.py: waiting_hosts_serve_and_can_cancel",
+    "and `conclave adopt` cancels it": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
+    "add --from FILE": "tests/hosts/adopt_return.py: lost_host_follows_later",
     "run `conclave adopt` again when": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
     "an alarm, which etcd would inherit": "tests/hosts/adopt_return.py: refusals_change_nothing",
     "Next: %ssystemctl start": "tests/hosts/life.py: cluster_forms",
