@@ -32,6 +32,8 @@ enum {
     /* The others may take this long for their exports, or a multiple of this host's rehearsal. */
     EXPORT_TIMEOUT_MS = 30000,
     EXPORT_TIMEOUT_REHEARSALS = 3,
+    /* That limit doubles each time it ends a pause of writes, until the return is canceled. */
+    LATE_ROUNDS_MAX = 4,
     /* A member that restarts meanwhile is no reason to give up. */
     EXPORT_ATTEMPTS = 3,
     EXPORT_RETRY_MS = 1000,
@@ -42,7 +44,7 @@ enum next { NEXT_AGAIN, NEXT_WAIT, NEXT_SWITCH, NEXT_CANCELED };
 
 /*
  * a->keeping has the fields of return_check_etcd, and:
- *   export_timeout_ms, skips
+ *   rehearsal_ms, export_timeout_ms, late_rounds, skips
  *   receipt, cluster_id   only while etcd's new files are complete
  *   aside                 once the state is known to be final: the name for etcd's old files
  *   is_set_aside
@@ -84,6 +86,11 @@ static uint64_t kept(const struct job *j, const char *name)
 static void keep(struct job *j, const char *name, uint64_t value)
 {
     json_object_set_new(j->a->keeping, name, json_sprintf("%" PRIu64, value));
+}
+
+static double rehearsal_s(const struct job *j)
+{
+    return (double)kept(j, "rehearsal_ms") / 1000;
 }
 
 bool return_is_decided(const struct adoption *a)
@@ -132,12 +139,15 @@ static bool has_export(const struct job *j)
 /* If the state thaws meanwhile, the snapshot has another index, and has_export stays false. */
 static int export(struct job *j)
 {
+    uint64_t began_ms = admin_now_ms();
     struct return_data data;
 
+    assert(kept(j, "receipt") == 0);
     admin_progress("Writes are paused. Restoring the last state for %s.", j->a->unit);
-    if (forget_export(j) < 0 || return_check_unit(j->a) < 0 ||
-        return_data_build(j->a, j->vote.socket, "", &data) < 0)
+    if (return_check_unit(j->a) < 0 || return_data_build(j->a, j->vote.socket, "", &data) < 0)
         return -1;
+    admin_progress("The restore took %.1f s, and its rehearsal %.1f s.",
+                   (double)(admin_now_ms() - began_ms) / 1000, rehearsal_s(j));
     return note_export(j, &data);
 }
 
@@ -232,12 +242,37 @@ static size_t count_down(const json_t *pending)
     return count;
 }
 
+/* Follows each freeze that has ended without a final state. Only one host withdraws a slow one, so
+ * the others tell from how long they have waited. */
+static int end_round(struct job *j)
+{
+    uint64_t timeout_ms = kept(j, "export_timeout_ms"), rounds = kept(j, "late_rounds") + 1;
+    bool is_late = j->exported_ms != 0 && admin_now_ms() > j->exported_ms + timeout_ms / 2;
+
+    j->exported_ms = 0;
+    if (is_late && rounds >= LATE_ROUNDS_MAX) {
+        admin_fail(
+            "writes were paused %" PRIu64
+            " times for a host that did not restore the last state in time: see `journalctl -u conclave-adopt` on each host",
+            rounds);
+        return give_up(j);
+    }
+    if (is_late) {
+        admin_warn("another host is slow, so the next pause of writes may be %" PRIu64
+                   " s longer than this host's restore",
+                   2 * timeout_ms / 1000);
+        keep(j, "late_rounds", rounds);
+        keep(j, "export_timeout_ms", 2 * timeout_ms);
+    }
+    return forget_export(j);
+}
+
 static int step_open(struct job *j)
 {
     uint64_t obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
     size_t members, missing;
 
-    if (forget_export(j) < 0)
+    if (end_round(j) < 0)
         return -1;
     if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE &&
         obstacle != FREEZE_OBSTACLE_UNSEEN) {
@@ -266,8 +301,7 @@ static int step_open(struct job *j)
 /* Writes must not stay paused for a host that has stopped working. It joins again when it is back. */
 static void withdraw_laggards(struct job *j)
 {
-    uint64_t timeout_ms = kept(j, "export_timeout_ms");
-    bool is_late = admin_now_ms() > j->exported_ms + timeout_ms;
+    bool is_late = admin_now_ms() > j->exported_ms + kept(j, "export_timeout_ms");
 
     find_pending(j, FREEZE_EXPORTED);
     for (size_t i = 0; i < json_array_size(j->pending); i++) {
@@ -281,15 +315,14 @@ static void withdraw_laggards(struct job *j)
                    field_text(member, "name"));
         withdraw(j, member);
     }
-    if (is_late) /* It may just be a slower host. */
-        keep(j, "export_timeout_ms", 2 * timeout_ms);
     j->peers_asked_ms = admin_now_ms();
 }
 
 static int step_frozen(struct job *j)
 {
     if (!has_export(j)) {
-        j->exported_ms = 0;
+        if (end_round(j) < 0)
+            return -1;
         if (export(j) == 0)
             return NEXT_AGAIN;
         if (++j->export_failures == EXPORT_ATTEMPTS)
@@ -509,11 +542,6 @@ static int rehearse(struct job *j)
     keep(j, "export_timeout_ms",
          MAX((uint64_t)EXPORT_TIMEOUT_MS, EXPORT_TIMEOUT_REHEARSALS * took_ms));
     return r;
-}
-
-static double rehearsal_s(const struct job *j)
-{
-    return (double)kept(j, "rehearsal_ms") / 1000;
 }
 
 static int show_plan(const struct job *j)

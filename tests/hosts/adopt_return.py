@@ -217,6 +217,23 @@ def failed_restore_cancels_for_all(s):
     s.write()
 
 
+def host_that_is_always_late_cancels_for_all(s):
+    """n3's restore ends only when writes continue."""
+    s.n3.sh(f"""cp /usr/bin/etcdctl /root/etcdctl
+                printf '#!/bin/sh\\nuntil {ADMIN} put late x >&2; do sleep .2; done\\nexec /root/etcdctl "$@"' >/usr/bin/etcdctl""")
+    for host in s.hosts[:2]:
+        adopt(host, BACK)
+        host.sh("""systemctl stop conclave-adopt; sed -i '/export_timeout_ms/s/[0-9]\\+/1000/' /etc/conclave/adoption.json
+                   systemctl start conclave-adopt""")
+    s.n3.sh(f"timeout 200 {COMMAND}", status=None)
+    s.expect_everything("conclave")
+    journals = "".join(host.sh("journalctl -u conclave-adopt") for host in s.hosts[:2])
+    for text in ("may be 8 s longer", "writes were paused 4 times"):
+        expect_in(text, journals)
+    s.n3.sh("mv /root/etcdctl /usr/bin")
+    s.write()
+
+
 def kill_while_frozen(host):
     """The first restore is the rehearsal."""
     kill_before(host, "chown", "*member/returning.tmp", COMMAND, "! mkdir /run/rehearsed")
@@ -331,6 +348,7 @@ STEPS = [
     waiting_hosts_serve_and_can_cancel,
     freeze_that_no_host_remembers_is_canceled,
     failed_restore_cancels_for_all,
+    host_that_is_always_late_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
     lost_host_is_replaced,

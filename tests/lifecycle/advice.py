@@ -81,6 +81,7 @@ ELSEWHERE = {
 # Advice that no test follows, and why.
 UNTESTED = {
     "this host is adopted, but": "only reads",
+    "`journalctl -u conclave-adopt`": "only reads",
     "`systemctl status conclave`": "only reads",
     "`systemctl status conclave-": "only reads",
     "run `conclave doctor`": "only reads",
