@@ -205,7 +205,13 @@ static int undo(const struct ctl_args *args, struct adoption *a)
                   a->unit, adopt_data_was_used(a) ? ": all writes since then are lost" : "",
                   a->data_dir);
 
-    if (check_way_back(a) < 0 || adopt_check_members(a, wait_of(args)) < 0)
+    if (check_way_back(a) < 0)
+        return -1;
+    /* etcd's old data cannot join a cluster that has returned with the writes. */
+    if (a->step == ADOPT_DONE && wait_of(args) != ADOPT_WAIT_NOT &&
+        !adopt_has_leader(admin_path(ADMIN_SOCKET)) && adopt_check_not_left_behind(a) < 0)
+        return admin_fail("--skip-wait returns to etcd's old data anyway");
+    if (adopt_check_members(a, wait_of(args)) < 0)
         return -1;
     if (ctl_args_bool(args, "dry-run"))
         return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,

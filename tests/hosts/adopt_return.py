@@ -296,7 +296,7 @@ def lost_host_follows_later(s):
     s.adopt_all()
     s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
     leave_n3_behind(s)
-    for command, status in (("adopt --yes", 1), ("status", 2), ("doctor --sample=0", None)):
+    for command, status in (("adopt --yes", 1), ("adopt --undo --yes", 1), ("status", 2), ("doctor --sample=0", None)):
         expect_in("add --from FILE", s.n3.sh(f"conclave {command}", status=status))
     at_once(s.hosts[:2], lambda host: adopt(host, "--data-dir /var/lib/conclave"))
     s.expect_everything("conclave", s.hosts[:2])
