@@ -18,6 +18,7 @@
 
 #define COMMAND "`conclave adopt --undo --keep-writes`"
 #define TOO_LATE "Conclave has stopped serving for good: finish the way back with " COMMAND
+#define CANCELING "Canceling the way back to etcd."
 #define PAUSE_FORECAST                                                                             \
     "The rehearsal took %.1f s. Writes pause for about as long as the slowest host needs, "        \
     "and then no client is served until etcd has started."
@@ -185,6 +186,7 @@ int return_cancel(struct adoption *a)
     CLEANUP(job_fini) struct job j;
 
     job_init(&j, a);
+    admin_progress(CANCELING);
     return cancel(&j);
 }
 
@@ -378,7 +380,7 @@ int return_thaw(struct adoption *a)
     if (!vote_read(&j.vote) || !(vote_has_any(&j.vote, FREEZE_FROZEN) ||
                                  vote_has(&j.vote, FREEZE_READY, j.vote.member_id)))
         return 0;
-    admin_progress("Canceling the way back to etcd.");
+    admin_progress(CANCELING);
     if (!is_final(&j) && !vote_send(&j.vote, VOTE_DEACTIVATE, FREEZE_STATE, 0))
         return admin_fail("cannot cancel the way back without a quorum (%s)", j.vote.error.text);
     return is_final(&j) ? admin_fail(TOO_LATE) : 0;
@@ -465,6 +467,19 @@ static int leave_to_unit(struct job *j)
                         *names != '\0' ? names : "a leader");
 }
 
+/* Nothing has gone wrong on this host, so its unit does not fail. */
+static int accept_cancellation(struct job *j)
+{
+    static const char text[] =
+        "the way back was canceled by another host, an alarm or a change of members, and Conclave serves as before";
+
+    if (forget_export(j) < 0 || forget(j->a) < 0)
+        return -1;
+    return j->request->wait == ADOPT_WAIT_HERE
+               ? admin_result(adopt_result(j->a, "adopted", NULL), "%s", text)
+               : admin_fail("%s", text);
+}
+
 static int agree(struct job *j)
 {
     for (;;) {
@@ -476,10 +491,7 @@ static int agree(struct job *j)
         if (next == NEXT_SWITCH)
             return switch_to_etcd(j);
         if (next == NEXT_CANCELED)
-            return forget_export(j) < 0 || forget(j->a) < 0
-                       ? -1
-                       : admin_fail("the way back was canceled by another host, an alarm or a "
-                                    "change of members, and Conclave serves as before");
+            return accept_cancellation(j);
         if (next == NEXT_WAIT && j->request->wait != ADOPT_WAIT_HERE)
             return leave_to_unit(j);
         if (next == NEXT_WAIT) {

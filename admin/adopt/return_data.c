@@ -293,7 +293,7 @@ int return_data_build(const struct adoption *a, const char *socket, const char *
             return -1;
     }
     if (snapshot_file_open(path, &file, &why) != 0)
-        return admin_fail("%s: %s", path, why);
+        return admin_fail("cannot read %s as an uncompressed snapshot: %s", path, why);
     if (find_bucket(&file, "meta", &meta) < 0)
         return -1;
     /* The tool verifies the hash. */

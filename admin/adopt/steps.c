@@ -417,8 +417,8 @@ int adopt_finish_undo(const struct adoption *a)
         return abandon(a);
     if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back(a, true) < 0)
         return -1;
-    return admin_result(adopt_result(a, "undone", NULL), "%s is starting again on its data in %s.",
-                        a->unit, a->old_data_dir);
+    return admin_result(adopt_result(a, "undone", NULL), "%s is starting again %s in %s.", a->unit,
+                        a->keeping != NULL ? "with all writes" : "on its data", a->old_data_dir);
 }
 
 static int go_back(struct adoption *a, enum adopt_wait wait)

@@ -183,6 +183,8 @@ def waiting_hosts_serve_and_can_cancel(s):
     expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
     expect(adopt(s.n2)["state"] == "adopted", "the cancellation")
     s.expect_everything("conclave")
+    s.n2.sh("grep Canceling log")
+    s.n1.sh("! systemctl is-failed conclave-adopt")
 
 
 def freeze_that_no_host_remembers_is_canceled(s):
