@@ -62,8 +62,8 @@ static CURL *peer_request_new(const struct adoption *a, const char *peer_url, co
     curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)TIMEOUT_MS);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, collect);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
-    curl_easy_setopt(curl, CURLOPT_SSLCERT, existing_file(a, a->peer_cert));
-    curl_easy_setopt(curl, CURLOPT_SSLKEY, existing_file(a, a->peer_key));
+    tls->cert_file = existing_file(a, a->peer_cert);
+    tls->key_file = existing_file(a, a->peer_key);
     /* peer-auto-tls leaves nothing to verify. The request has no secret, and the response only
      * decides how long to wait. */
     curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, 0L);
