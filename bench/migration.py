@@ -35,7 +35,7 @@ def measure(megabytes: int, rounds: int, groups: list[Path]) -> None:
         demotions = site.patroni.demotions()
         pause, at_one_member, total = site.move(action)
         site.patroni.await_leading()
-        site.verify()
+        site.writers.verify()
         patroni = "demotes" if site.patroni.demotions() > demotions else "stays"
         print(f"| {megabytes} MB | {name} | {pause:.2f} s | {at_one_member:.2f} s | {total:.0f} s | {patroni} |", flush=True)
 

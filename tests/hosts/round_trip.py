@@ -101,7 +101,6 @@ class Site(machines.Site):
 
     def move(self, action):
         """Calls action(host) on all hosts under load. Returns the pauses, and the time that it all took."""
-        self.change_state()
         self.writers.advance()
         began = time.monotonic()
         at_once(self.hosts, action)
@@ -189,6 +188,7 @@ def etcd_has_data_and_clients(s):
 
 
 def move_unnoticed(s, command):
+    s.change_state()
     pauses = s.move(partial(complete, command))
     s.lock.expect_held()
     s.patroni.await_leading()
@@ -215,6 +215,7 @@ def patroni_and_the_lock_end(s):
 
 def move_despite_kills(command, seed, s):
     kills = []
+    s.change_state()
     s.move(partial(complete_despite_kills, command, seed, kills))
     expect(kills, "nothing was killed")
     return f"{s.verify()} writes; {len(kills)} kills"
