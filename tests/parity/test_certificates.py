@@ -353,13 +353,20 @@ def test_check_config_passes_what_may_work():
     with tempfile.TemporaryDirectory() as directory:
         good, other = Files(directory, Case("good")), Files(directory, Case("other"))
         server_only = Files(directory, make("server", {0: "server-only"}), [Case("good")])
-        weak = make("weak", {2: "rsa1024"})
+        weak, dns = make("weak", {2: "rsa1024"}), Case("dns")
+        chains.alt_names("DNS:127.0.0.1")(dns.leaf)
+        as_host = Files(directory, dns)
         clients = ["--listen-client-urls=https://127.0.0.1:3", "--advertise-client-urls=https://127.0.0.1:3",
                    *good.flags()]
         for what, flags, status, reason in [
             ("a server certificate of another CA", [*clients, f"--trusted-ca-file={other.ca}"], 0, UNTRUSTED),
             ("a peer certificate of another CA", [*clients, f"--peer-trusted-ca-file={other.ca}"], 0, UNTRUSTED),
             ("another address", [*clients, "--advertise-client-urls=https://127.0.0.2:3"], 0, "not for 127.0.0.2"),
+            ("an address as a DNS name", as_host.flags("peer-"), 0, "needs it as an IP address"),
+            ("another CN", [*good.flags("peer-"), "--peer-cert-allowed-cn=a,b"], 0, "allowed common names (a,b)"),
+            ("its CN", [*good.flags("peer-"), "--peer-cert-allowed-cn=a,good 0"], 0, ""),
+            ("another host", [*good.flags("peer-"), "--peer-cert-allowed-hostname=a"], 0, "allowed host names (a)"),
+            ("its host", [*good.flags("peer-"), "--peer-cert-allowed-hostname=a,127.0.0.1"], 0, ""),
             ("one weak CA", [*clients, f"--trusted-ca-file={Files(directory, Case('mix'), [weak]).ca}"], 0, "too weak"),
             ("only a weak CA", [*clients, f"--trusted-ca-file={Files(directory, weak).ca}"], 1, "too weak"),
             ("no names", Files(directory, make("bare", {0: "no-names"})).flags("peer-"), 1, "subjectAltName"),

@@ -6,9 +6,9 @@ import random
 import subprocess
 from fractions import Fraction
 
-from commands import BIN, must
+from commands import BIN, command_line, must
 
-from lib import Cluster, expect, until
+from lib import Cluster, Skip, expect, until
 
 WIDE = ["ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA", "IS LEADER",
         "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS", "DOWNGRADE TARGET VERSION",
@@ -95,3 +95,21 @@ def test_sizes():
                             ("9" * 30 + "B", "out of range"), ("0.5B", "less than one byte")):
             got = quota_of(text, way)
             expect(f"{text} as a {way} gives {error!r}, not {got}", error in str(got))
+
+
+def test_keep_alive_succeeds_only_if_the_lease_has_ended():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        expect("an unknown lease", must(member, "lease", "keep-alive", "12"), "lease 0000000000000012 expired or revoked.\n")
+        for outage in member.freeze, member.crash:
+            member.wait_healthy()
+            lease = must(member, "lease", "grant", "4").split()[1]
+            with subprocess.Popen(command_line(member, "--dial-timeout=60s", "lease", "keep-alive", lease), text=True,
+                                  stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeper:
+                if "keepalived" not in keeper.stdout.readline():
+                    raise Skip("the lease has expired before its first keep-alive")
+                outage()
+                errors = keeper.communicate(timeout=60)[1]
+            expect(f"after {outage.__name__}: {errors}", (keeper.returncode, "cannot renew the lease" in errors), (2, True))
+            if outage == member.freeze:
+                member.thaw()

@@ -4,7 +4,7 @@ import os
 
 from lib import Cluster, Skip, Target, expect, options, released_build, until
 from protobuf_wire import msg
-from tokens import expect_valid, flags, log_in, paced, show, verdict
+from tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
 
 
 def restart_without(cluster, absent):
@@ -89,3 +89,12 @@ def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
         until("a younger token expires", lambda: show(member, idle, passive=True) is False, 60 * scale)
         expect_valid("the waiter's token", verdict(member, token, passive=True))
         expect("it still waits", not waiter.done())
+
+
+def test_proxy_takes_a_logout_to_a_member_that_knows_it():
+    with Cluster(3, flags(600)) as cluster:
+        start_mixed(cluster)
+        new, proxy = cluster.members[0], cluster.add_proxy()
+        until("the proxy uses all members", lambda: "conclave_proxyd_endpoints_available 3" in proxy.http("/proxy/metrics")[1])
+        for token in [log_in(new) for _ in range(9)]:
+            expect("the logout", log_out(proxy, token), (200, {"revoked": True}))
