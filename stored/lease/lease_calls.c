@@ -185,8 +185,10 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     enum lease_renewal renewal;
 
     item->ttl = item->granted = l != NULL ? l->ttl : 0;
+    /* etcd's clock is finer, so its clients see less than the TTL even right after a renewal. */
     if (item->op == OP_TTL)
-        item->ttl = l != NULL ? lease_keeper_remaining(&leases->keeper, l) : -1;
+        item->ttl =
+            l != NULL ? MIN(lease_keeper_remaining(&leases->keeper, l), MAX(l->ttl - 1, 0)) : -1;
     if (item->op == OP_TTL || l == NULL)
         return lease_proof_is_current(leases, call->round);
     renewal = lease_keeper_renew(&leases->keeper, l);

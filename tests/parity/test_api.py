@@ -23,6 +23,12 @@ def whole_status(server):
     return until("a storage version", lambda: "storageVersion" in (status := post(server, "maintenance/status")) and status)
 
 
+def test_remaining_ttl_is_rounded_down_right_after_a_grant():
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        remaining = {client.time_to_live(client.grant(600)) for _ in range(300)}
+        expect(f"{remaining} is below the TTL", 0 < min(remaining) <= max(remaining) < 600)
+
+
 def test_hash_outlasts_its_compaction():
     with Cluster(1).start() as cluster, cluster.client() as client:
         member = cluster.members[0]
