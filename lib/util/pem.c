@@ -28,7 +28,7 @@ static struct bytes take_line(struct bytes *rest)
         bytes_of(rest->data, end != NULL ? (size_t)(end + 1 - rest->data) : rest->len);
 
     *rest = bytes_of(rest->data + line.len, rest->len - line.len);
-    while (line.len > 0 && line.data[line.len - 1] <= ' ')
+    while (line.len > 0 && (line.data[line.len - 1] <= ' ' || line.data[line.len - 1] >= 0x80))
         line.len--;
     return line;
 }

@@ -2,7 +2,7 @@
  * The blocks of a PEM text, found as Go's encoding/pem finds them, because the files were made for
  * etcd. Blanks and empty lines do not count, and a block that is cut off or is not base64 is skipped.
  * OpenSSL's reader fails on those. Like OpenSSL and unlike Go, this one ignores a byte order mark
- * before a block and control characters at the end of a line.
+ * before a block, and control or non-ASCII characters at the end of a line.
  */
 #ifndef CONCLAVE_UTIL_PEM_H
 #define CONCLAVE_UTIL_PEM_H

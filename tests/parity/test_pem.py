@@ -77,7 +77,8 @@ def test_check_config_reports_a_skipped_block_and_keeps_what_openssl_read():
     with tempfile.TemporaryDirectory() as directory:
         case = Case("own")
         for change, status, reason in [(lambda t: t + cut(t), 0, "cut off or corrupt"), (cut, 1, "malformed"),
-                                       (lambda t: "\ufeff" + t, 0, ""), (lambda t: case.key_pem() + t, 0, "")]:
+                                       (lambda t: "\ufeff" + t, 0, ""), (lambda t: case.key_pem() + t, 0, ""),
+                                       (lambda t: t.replace("\n", "\u00a0\n"), 0, "")]:
             files = Files(directory, case)
             rewrite(files.ca, change)
             got, text = check_config(directory, files.flags("peer-"))
