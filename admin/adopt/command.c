@@ -146,7 +146,7 @@ static int check_same_request(const struct ctl_args *args, const struct adoption
 /* Conclave's data is still in place. Its log fits the others' only while no etcd has written. */
 static int cancel_undo(struct adoption *a)
 {
-    json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD);
+    json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD | MEMBER_FOREIGN);
     CLEANUP(freep) char *names = adopt_members_describe(returned);
 
     if (!adopt_data_was_used(a)) {

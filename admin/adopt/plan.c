@@ -555,10 +555,13 @@ char *adopt_program_version(const char *program, const char *word)
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
     char version[32];
 
-    if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
-        sscanf((const char *)out.data, "etcd%*[^:\n]: %31s", version) != 1)
+    if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0)
         return xstrdup("");
-    return xstrdup(version);
+    /* A wrapper may print lines of its own first. */
+    for (char *rest = (char *)out.data; rest != NULL;)
+        if (sscanf(strsep(&rest, "\n"), "etcd%*[^:]: %31s", version) == 1)
+            return xstrdup(version);
+    return xstrdup("");
 }
 
 /* That of the running member, else that of the unit's program, else "". */

@@ -390,9 +390,13 @@ char *return_describe_outage(const char *socket)
 {
     CLEANUP(adoption_fini) struct adoption a = {0};
     CLEANUP(vote_fini) struct vote vote = {.socket = socket};
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+    CLEANUP(freep) char *why = NULL;
     json_auto_t *foreign = NULL;
 
-    if (!adoption_peek(&a) || !vote_read(&vote))
+    /* The record outlasts a move to another cluster. */
+    if (!adoption_peek(&a) || admin_settings_try(NULL, &settings, &why) < 0 ||
+        settings.is_managed || !vote_read(&vote))
         return NULL;
     if (vote_has_any(&vote, FREEZE_FINAL))
         return xstrdup(TOO_LATE);

@@ -374,6 +374,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
     if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) ||
         admin_systemctl("disable", UNIT_ADOPT) < 0)
         return -1;
+    follower_stop(&follower);
     if (is_switch)
         warn_of_unreachable(a);
     return report_adopted(a, is_new);
