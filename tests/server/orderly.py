@@ -27,6 +27,7 @@ REGISTERS = [f"w/registers/{i}" for i in range(4)]
 QUIET = ["w/quiet/a", "w/quiet/b"]
 LEASE_TTL_S = 3600  # No lease expires, however slow the machine is.
 TOKEN_ERRORS = ("invalid auth token", "revision of auth store is old")
+SHED = (grpc.StatusCode.UNKNOWN, "etcdserver: too many requests")  # with the code that etcd sends
 now = time.monotonic_ns
 
 
@@ -74,7 +75,7 @@ class Session:
                 self.metadata = [("token", fields_of(response)[2][0].decode())]
                 return
             except grpc.RpcError as e:
-                if e.code() != grpc.StatusCode.RESOURCE_EXHAUSTED or time.monotonic() > deadline:
+                if (e.code(), e.details()) != SHED or time.monotonic() > deadline:
                     raise CallFailed(f"login: {e.code().name}: {e.details()}") from None
                 time.sleep(0.2)
 
