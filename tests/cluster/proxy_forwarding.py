@@ -1,5 +1,6 @@
 """What a proxy adds to a request or leaves out, and which member gets it."""
 
+import hashlib
 import http.client
 import json
 import os
@@ -108,10 +109,12 @@ def transfer(target):
         with proxy.client() as client:
             for i in range(40):
                 client.put(f"k{i}", os.urandom(1 << 20), timeout=30)
+        for member in cluster.members:  # a snapshot has only what its member has applied
+            expect("the last key", ctl(member, "get", "k39", "--keys-only").strip(), "k39")
         # Without a fixed window, the client's library would take the whole snapshot at once.
         with grpc.insecure_channel(proxy.address, [("grpc.http2.bdp_probe", 0)]) as channel:
             chunks = stubs.MaintenanceStub(channel).Snapshot(pb.SnapshotRequest(), timeout=120)
-            size = len(next(chunks).blob)
+            snapshot = next(chunks).blob
             source = next(m for m in cluster.members if metric(m, started) > 0)
             paused = source.pause(["raftd"])
             reads = [stubs.KVStub(channel).Range.future(pb.RangeRequest(key=b"a"), timeout=60) for _ in range(6)]
@@ -119,9 +122,10 @@ def transfer(target):
                 read.result()
             until("the proxy avoids that member", lambda: source.client_url not in endpoints(proxy))
             source.resume(paused)
-            size += sum(len(chunk.blob) for chunk in chunks)
-        expect("the snapshot is whole", size > 40 << 20, True)
-    return f"{size >> 20} MiB"
+            snapshot += b"".join(chunk.blob for chunk in chunks)
+        expect("the hash at the snapshot's end", snapshot[-32:], hashlib.sha256(snapshot[:-32]).digest())
+        expect("the snapshot is whole", len(snapshot) > 40 << 20, True)
+    return f"{len(snapshot) >> 20} MiB"
 
 
 @test("proxy-limits-websocket-frames", 2)
