@@ -18,9 +18,11 @@ static char *ask_password(const char *name, bool interactive, const char *if_emp
 
     if (!interactive) {
         first = ctl_read_password(NULL);
-        if (first == NULL || *first == '\0') /* Scripts for etcdctl rely on its being accepted. */
+        if (first == NULL)
+            ctl_die(CTL_EXIT_ERROR, "no password on standard input");
+        if (*first == '\0') /* Scripts for etcdctl rely on its being accepted. */
             fprintf(stderr, "Warning: the password is empty%s\n", if_empty);
-        return first != NULL ? first : xstrdup("");
+        return first;
     }
     first = ctl_read_password(first_prompt);
     second = first != NULL ? ctl_read_password(second_prompt) : NULL;

@@ -70,6 +70,26 @@ def test_v3():
         expect("a terminal's line logs in", logs_in(member, "u", "typed words"))
 
 
+def test_the_end_of_the_input_is_no_password():
+    with Cluster(1, ["--bcrypt-cost", "4", "--enable-v2"]) as cluster:
+        member = cluster.start().members[0]
+        for api in 3, 2:
+            must(member, "user", "add", "root:pw", api=api)
+        for words in ["add", "u"], ["passwd", "root"]:
+            refused(ctl(member, "user", *words, "--interactive=false"), 1, "no password on standard input")
+            refused(ctl(member, "user", *words), 128, "EOF")
+            refused(ctl(member, "user", *words, input=b"not confirmed\n"), 128, "EOF")
+            refused(ctl(member, "user", *words, api=2), 1, "EOF")
+        must(member, "auth", "enable")
+        for api in 3, 2:
+            refused(ctl(member, "--user=root" if api == 3 else "--username=root", "user", "list", api=api), 1,
+                    "no password on standard input")
+        for words in ["add", "u"], ["passwd", "root"]:
+            refused(ctl(member, "--user=root", "user", *words, "--interactive=false", input=b"pw\n"), 1,
+                    "no password on standard input")
+        expect("the users", must(member, "--user=root:pw", "user", "list"), "root\n")
+
+
 def test_v2():
     with Cluster(1, ["--bcrypt-cost", "4", "--enable-v2"]) as cluster:
         member = cluster.start().members[0]
