@@ -218,7 +218,8 @@ static bool is_refusal(const struct ctl_registration *r, int code, int outcome)
         return false;
     return code == GRPC_PERMISSION_DENIED || code == GRPC_UNAUTHENTICATED ||
            code == GRPC_INVALID_ARGUMENT || code == GRPC_OUT_OF_RANGE ||
-           code == GRPC_UNIMPLEMENTED || outcome == OUT_NO_PASSWORD_USER;
+           code == GRPC_UNIMPLEMENTED || outcome == OUT_NO_PASSWORD_USER ||
+           outcome == OUT_VERIFY_ONLY;
 }
 
 static void failed(struct ctl_registration *r, int code, int outcome, const char *message)

@@ -106,6 +106,7 @@ static const struct grpc_status table[OUT_COUNT] = {
     [OUT_NO_PASSWORD_USER] =
         {GRPC_UNKNOWN, "auth: authentication failed, password was given for no password user"},
     [OUT_PASSWORD_TOO_LONG] = {GRPC_UNKNOWN, "bcrypt: password length exceeds 72 bytes"},
+    [OUT_VERIFY_ONLY] = {GRPC_UNKNOWN, "auth: token signing attempted with verify-only key"},
 
     [OUT_WATCH_TOO_SLOW] = {GRPC_RESOURCE_EXHAUSTED,
                             "etcdserver: watch canceled: its client is too slow"},

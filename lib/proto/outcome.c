@@ -76,6 +76,7 @@ static const char *const names[OUT_COUNT] = {
     [OUT_NOT_PROPOSED] = "NOT_PROPOSED",
     [OUT_READ_TOO_SLOW] = "READ_TOO_SLOW",
     [OUT_MEMBERS_MANAGED] = "MEMBERS_MANAGED",
+    [OUT_VERIFY_ONLY] = "VERIFY_ONLY",
 };
 
 const char *outcome_name(int outcome)

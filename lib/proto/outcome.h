@@ -90,6 +90,7 @@ enum outcome {
     OUT_NOT_PROPOSED = 70,    /* there was no leader for it in all its time: nothing happened */
     OUT_READ_TOO_SLOW = 71,   /* a read in parts held old data for too long; it may be retried */
     OUT_MEMBERS_MANAGED = 72, /* only an administrator changes the members of a managed cluster */
+    OUT_VERIFY_ONLY = 73,     /* a login at a member that has no private key for JWTs */
     OUT_COUNT
 };
 

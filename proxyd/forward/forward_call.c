@@ -28,6 +28,7 @@ struct forward_call {
     struct buf response;                /* framed; what has not been passed on */
     size_t unconsumed;                  /* bytes from the member that the client has not taken */
     uint64_t revision_min;              /* for serializable ordering */
+    uint64_t verify_only;               /* a bit for each endpoint that cannot sign a token */
 };
 
 static struct proxyd *proxy_of(const struct forward_call *f)
@@ -269,12 +270,21 @@ static bool take_success(struct forward_call *f)
     return false;
 }
 
-static bool may_retry(const struct forward_call *f, int code, struct bytes text)
+/* Waiting helps only if a member has failed the login for another reason. */
+static bool another_may_sign(struct forward_call *f)
+{
+    f->verify_only |= UINT64_C(1) << endpoint_number(f->attempts.at);
+    return (f->attempts.tried & ~f->verify_only) != 0 || attempts_have_member(&f->attempts);
+}
+
+static bool may_retry(struct forward_call *f, int code, struct bytes text)
 {
     int outcome = grpc_outcome_of_text(text);
 
     if (outcome == OUT_NOT_SUPPORTED_FOR_LEARNER && endpoint_is_learner(f->attempts.at))
         return false; /* it was chosen because there are only learners */
+    if (outcome == OUT_VERIFY_ONLY)
+        return another_may_sign(f);
     if (outcome == OUT_NOT_LEADER && (f->method->flags & METHOD_LEADER) != 0)
         return true;
     return reads(f) ? refusal_is_temporary(code, text) : refusal_is_harmless(text);

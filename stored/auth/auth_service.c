@@ -567,7 +567,7 @@ static int read_login(struct stored_auth *auth, struct stored_gateway *gw, uint6
     if (user != NULL && user->no_password)
         return OUT_NO_PASSWORD_USER;
     if (auth->jwt != NULL && !auth_jwt_can_sign(auth->jwt))
-        return OUT_AUTH_FAILED; /* A member that has only the public key cannot issue tokens. */
+        return OUT_VERIFY_ONLY;
     if (password.len > PASSWORD_BYTES_KEPT)
         return OUT_AUTH_FAILED;
     job = job_new(auth, gw, id, JOB_LOGIN, password);

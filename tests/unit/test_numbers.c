@@ -397,6 +397,7 @@ static const char *const outcomes[] = {
     "NOT_PROPOSED",
     "READ_TOO_SLOW",
     "MEMBERS_MANAGED",
+    "VERIFY_ONLY",
 };
 
 Test(numbers, of_outcomes_stay)
