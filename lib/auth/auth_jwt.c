@@ -51,6 +51,7 @@ struct auth_jwt {
     EVP_PKEY *private_key; /* NULL: verifies only */
     EVP_PKEY *public_key;  /* or the private one */
     struct buf secret;     /* FAMILY_HMAC */
+    char *warning;
     uint64_t ttl_s;
     unsigned int refs;
 };
@@ -186,6 +187,18 @@ static bool key_fits(const struct algorithm *algorithm, EVP_PKEY *key)
     return false;
 }
 
+/* key: what was read from the file, or NULL. free() */
+static char *explain_key(struct bytes file, EVP_PKEY *key, bool is_private)
+{
+    const char *type;
+
+    if (key == NULL)
+        return pem_explain(file, is_private ? PEM_KIND_PRIVATE_KEY : PEM_KIND_PUBLIC_KEY);
+    type = EVP_PKEY_get0_type_name(key);
+    return xasprintf("it holds a %d-bit %s key", EVP_PKEY_bits(key),
+                     type != NULL ? type : "unknown");
+}
+
 static bool load_key(struct auth_jwt *j, const char *path, bool is_private, char **ret_error)
 {
     struct buf file = BUF_INIT;
@@ -206,8 +219,10 @@ static bool load_key(struct auth_jwt *j, const char *path, bool is_private, char
     } else {
         key = parse_key(buf_bytes(&file), is_private);
         if (key == NULL || !key_fits(j->algorithm, key)) {
-            *ret_error = xasprintf("the JWT key %s is not a %s key for %s in PEM form", path,
-                                   is_private ? "private" : "public", j->algorithm->name);
+            CLEANUP(freep) char *why = explain_key(buf_bytes(&file), key, is_private);
+
+            *ret_error = xasprintf("the JWT key %s is not a %s key for %s in PEM form: %s", path,
+                                   is_private ? "private" : "public", j->algorithm->name, why);
             EVP_PKEY_free(key);
         } else if (is_private) {
             j->private_key = key;
@@ -291,6 +306,13 @@ static bool apply_options(struct auth_jwt *j, const struct options *o, char **re
                                                           : "priv-key=FILE or pub-key=FILE");
         return false;
     }
+    /* etcd does not start with these, but a member that has started with them must start again. */
+    if (j->private_key != NULL && j->public_key != NULL &&
+        EVP_PKEY_eq(j->private_key, j->public_key) != 1)
+        j->warning =
+            xasprintf("auth-token: the public and private keys don't match, so this member refuses "
+                      "every token that it issues: pub-key %s does not belong to priv-key %s",
+                      o->public_path, o->private_path);
     return true;
 }
 
@@ -348,12 +370,18 @@ void auth_jwt_unref(struct auth_jwt *j)
     EVP_PKEY_free(j->private_key);
     EVP_PKEY_free(j->public_key);
     secret_fini(&j->secret);
+    free(j->warning);
     free(j);
 }
 
 bool auth_jwt_can_sign(const struct auth_jwt *j)
 {
     return j->private_key != NULL || j->secret.len > 0;
+}
+
+const char *auth_jwt_warning(const struct auth_jwt *j)
+{
+    return j->warning;
 }
 
 uint64_t auth_jwt_ttl_s(const struct auth_jwt *j)

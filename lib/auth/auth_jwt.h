@@ -38,6 +38,8 @@ struct auth_jwt *auth_jwt_ref(struct auth_jwt *j);
 void auth_jwt_unref(struct auth_jwt *j);
 
 bool auth_jwt_can_sign(const struct auth_jwt *j); /* false: only a public key was given */
+/* What is wrong with keys that load nevertheless; NULL: nothing. It lives as long as j. */
+const char *auth_jwt_warning(const struct auth_jwt *j);
 uint64_t auth_jwt_ttl_s(const struct auth_jwt *j);
 /* Appends the token. False: it cannot. */
 bool auth_jwt_sign(const struct auth_jwt *j, const struct auth_jwt_claims *claims,

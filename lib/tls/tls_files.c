@@ -4,6 +4,7 @@
  */
 #include "lib/tls/tls_internal.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -102,9 +103,25 @@ static bool holds(const struct buf *data, const char *text)
     return data->len > 0 && memmem(data->data, data->len, text, strlen(text)) != NULL;
 }
 
+/* `lead` may be NULL. */
+static int refuse_content(char **ret_error, const char *path, const char *lead,
+                          const struct buf *data, enum pem_kind wanted)
+{
+    CLEANUP(freep) char *cause = pem_explain(buf_bytes(data), wanted);
+    CLEANUP(freep) char *why = lead != NULL ? xasprintf("%s: %s", lead, cause) : TAKE(cause);
+
+    return refuse(ret_error, path, why);
+}
+
 /* What else it is, in Go's words where it has some: both messages begin as people search them. */
 static int refuse_cert(char **ret_error, const char *path, const struct buf *data)
 {
+    if (!holds(data, "-----BEGIN "))
+        return refuse_content(ret_error, path,
+                              "tls: failed to find any PEM data in certificate input", data,
+                              PEM_KIND_CERTIFICATE);
+    if (holds(data, "CERTIFICATE-----") || pem_is_damaged(buf_bytes(data)))
+        return refuse_content(ret_error, path, NULL, data, PEM_KIND_CERTIFICATE);
     if (holds(data, "PRIVATE KEY-----"))
         return refuse(ret_error, path,
                       "tls: failed to find certificate PEM data in certificate input, but did find "
@@ -113,30 +130,35 @@ static int refuse_cert(char **ret_error, const char *path, const struct buf *dat
         return refuse(ret_error, path,
                       "it holds a certificate request, not the certificate that "
                       "an authority made from it");
-    if (holds(data, "-----BEGIN CERTIFICATE-----"))
-        return refuse(ret_error, path, "the certificate in it is malformed or cut off");
-    return refuse(ret_error, path,
-                  data->len > 0 && data->data[0] == 0x30
-                      ? "tls: failed to find any PEM data in certificate input; it may be in DER "
-                        "form: openssl x509 -inform DER makes PEM of it"
-                      : "tls: failed to find any PEM data in certificate input");
+    return refuse_content(ret_error, path, "there is no certificate in it", data,
+                          PEM_KIND_CERTIFICATE);
 }
 
 static int refuse_key(char **ret_error, const char *path, const struct buf *data)
 {
-    if (holds(data, "ENCRYPTED"))
-        return refuse(ret_error, path,
-                      "the private key is encrypted, and nobody is there to type its passphrase: "
-                      "openssl pkey -in FILE -out NEWFILE writes it without one");
-    if (holds(data, "PRIVATE KEY-----"))
-        return refuse(ret_error, path,
-                      "the private key in it is malformed, cut off, or of a kind "
-                      "that OpenSSL does not know");
+    if (!holds(data, "-----BEGIN "))
+        return refuse_content(ret_error, path, "tls: failed to find any PEM data in key input",
+                              data, PEM_KIND_PRIVATE_KEY);
+    if (holds(data, "PRIVATE KEY-----") || pem_is_damaged(buf_bytes(data)))
+        return refuse_content(ret_error, path, NULL, data, PEM_KIND_PRIVATE_KEY);
     if (holds(data, "-----BEGIN CERTIFICATE-----"))
         return refuse(ret_error, path,
                       "tls: found a certificate rather than a key in the PEM for the private key; "
                       "PEM inputs may have been switched");
-    return refuse(ret_error, path, "tls: failed to find any PEM data in key input");
+    return refuse_content(ret_error, path, "there is no private key in it", data,
+                          PEM_KIND_PRIVATE_KEY);
+}
+
+/* If the first block of a chain is corrupt, the key is compared with the certificate of its CA. */
+static int refuse_mismatch(char **ret_error, const char *cert_file, const char *key_file,
+                           bool has_skipped)
+{
+    CLEANUP(freep) char *why = xasprintf(
+        "a PEM block in it is cut off or malformed, and the certificate after it does not match the key %s",
+        key_file);
+
+    return has_skipped ? refuse(ret_error, cert_file, why)
+                       : refuse(ret_error, key_file, "tls: private key does not match public key");
 }
 
 /* OpenSSL's security level applies to the certificates that we send, too. */
@@ -181,7 +203,8 @@ static X509 *next_cert(struct pem_reader *pem)
     return NULL;
 }
 
-static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
+/* *ret_has_skipped: a corrupt block precedes the certificate. */
+static int load_cert(SSL_CTX *ssl, const char *path, bool *ret_has_skipped, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     CLEANUP(cert_freep) X509 *cert = NULL;
@@ -194,6 +217,7 @@ static int load_cert(SSL_CTX *ssl, const char *path, char **ret_error)
     cert = next_cert(&pem);
     if (cert == NULL)
         return refuse_cert(ret_error, path, &data);
+    *ret_has_skipped = pem.skipped > 0;
     tls_cert_ignore_key_usage(cert);
     if (SSL_CTX_use_certificate(ssl, cert) != 1)
         return refuse_weak(ret_error, path, ssl, cert);
@@ -263,7 +287,8 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
     CLEANUP(secret_fini) struct buf data = BUF_INIT;
     CLEANUP(bio_freep) BIO *bio = NULL;
     CLEANUP(key_freep) EVP_PKEY *key = NULL;
-    int r = load_cert(ssl, cert_file, ret_error);
+    bool has_skipped = false;
+    int r = load_cert(ssl, cert_file, &has_skipped, ret_error);
 
     if (r == 0)
         r = open_bio(key_file, &data, &bio, ret_error);
@@ -275,7 +300,7 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
     if (key == NULL)
         return refuse_key(ret_error, key_file, &data);
     if (SSL_CTX_use_PrivateKey(ssl, key) != 1 || SSL_CTX_check_private_key(ssl) != 1)
-        return refuse(ret_error, key_file, "tls: private key does not match public key");
+        return refuse_mismatch(ret_error, cert_file, key_file, has_skipped);
     return 0;
 }
 
@@ -303,8 +328,8 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
         count++;
     }
     if (count == 0)
-        return refuse(ret_error, ca_file,
-                      pem.skipped > 0 ? TLS_MALFORMED_CA : "there is no certificate in it");
+        return refuse_content(ret_error, ca_file, "there is no certificate in it", &data,
+                              PEM_KIND_CERTIFICATE);
     ERR_clear_error();
     *ret_skipped = pem.skipped;
     return 0;
@@ -329,35 +354,76 @@ void tls_free_crls(STACK_OF(X509_CRL) * crls)
     sk_X509_CRL_pop_free(crls, X509_CRL_free);
 }
 
+/* Adds the lists that follow each other in `der`. False: there is none, or something else follows. */
+static bool decode_crls(struct bytes der, STACK_OF(X509_CRL) * crls)
+{
+    size_t done = 0;
+
+    while (done < der.len) {
+        const unsigned char *at = der.data + done;
+        X509_CRL *crl = d2i_X509_CRL(NULL, &at, (long)(der.len - done));
+
+        if (crl == NULL)
+            return false;
+        if (sk_X509_CRL_push(crls, crl) <= 0)
+            PANIC("OpenSSL is out of memory");
+        sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(crl));
+        done = (size_t)(at - der.data);
+        while (done < der.len && isspace(der.data[done]))
+            done++;
+    }
+    return done > 0;
+}
+
+static int refuse_next_crl(char **ret_error, const char *path, STACK_OF(X509_CRL) * crls)
+{
+    CLEANUP(freep) char *why =
+        xasprintf("revocation list %d is cut off or malformed", sk_X509_CRL_num(crls) + 1);
+
+    return refuse(ret_error, path, why);
+}
+
+/* Unlike a CA file, this one admits more with each part that is skipped, so none may be. */
+static int read_crls(const char *path, const struct buf *data, STACK_OF(X509_CRL) * crls,
+                     char **ret_error)
+{
+    struct bytes text = buf_bytes(data);
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = text};
+    bool is_binary = pem_is_binary(text);
+
+    if (is_binary && decode_crls(text, crls))
+        return 0;
+    if (is_binary && holds(data, "-----BEGIN "))
+        return refuse(ret_error, path,
+                      "it mixes PEM with binary data; convert all revocation lists to PEM");
+    if (is_binary && text.data[0] == 0x30)
+        return refuse_next_crl(ret_error, path, crls);
+    if (pem_is_damaged(text))
+        return refuse(ret_error, path,
+                      "a PEM block in it is cut off or malformed, or its BEGIN line is indented");
+    while (pem_next(&pem))
+        if (!decode_crls(buf_bytes(&pem.der), crls) && bytes_eq(pem.type, BYTES_LIT("X509 CRL")))
+            return refuse_next_crl(ret_error, path, crls);
+    if (sk_X509_CRL_num(crls) == 0)
+        return refuse_content(ret_error, path, "there is no revocation list in it", data,
+                              PEM_KIND_CRL);
+    return 0;
+}
+
 int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
-    CLEANUP(bio_freep) BIO *bio = NULL;
     STACK_OF(X509_CRL) * crls;
-    X509_CRL *crl;
-    int r = open_bio(crl_file, &data, &bio, ret_error);
+    int r = tls_read_file(crl_file, &data, ret_error);
 
     if (r < 0)
         return r;
     crls = sk_X509_CRL_new_null();
-    while ((crl = PEM_read_bio_X509_CRL(bio, NULL, no_passphrase, NULL)) != NULL)
-        sk_X509_CRL_push(crls, crl);
-    if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) {
+    r = read_crls(crl_file, &data, crls, ret_error);
+    if (r < 0) {
         tls_free_crls(crls);
-        return refuse(ret_error, crl_file, "malformed revocation list");
+        return r;
     }
-    if (sk_X509_CRL_num(crls) == 0) {
-        const unsigned char *at = data.data;
-
-        crl = d2i_X509_CRL(NULL, &at, (long)data.len);
-        if (crl == NULL) {
-            tls_free_crls(crls);
-            return refuse(ret_error, crl_file, "there is no revocation list in it");
-        }
-        sk_X509_CRL_push(crls, crl);
-    }
-    for (int i = 0; i < sk_X509_CRL_num(crls); i++)
-        sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(sk_X509_CRL_value(crls, i)));
     ERR_clear_error();
     *ret = crls;
     return 0;

@@ -3,6 +3,7 @@
 
 #include "lib/util/base64.h"
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 
 static bool strip_prefix(struct bytes *text, struct bytes prefix)
 {
@@ -113,4 +114,137 @@ bool pem_next_private_key(struct pem_reader *r)
 void pem_reader_fini(struct pem_reader *r)
 {
     secret_fini(&r->der);
+}
+
+/* ---- what is wrong with a file ---- */
+
+static const struct {
+    const char *type_suffix, *name;
+} kinds[] = {
+    [PEM_KIND_CERTIFICATE] = {"CERTIFICATE", "certificate"},
+    [PEM_KIND_PRIVATE_KEY] = {"PRIVATE KEY", "private key"},
+    [PEM_KIND_PUBLIC_KEY] = {"PUBLIC KEY", "public key"},
+    [PEM_KIND_REQUEST] = {"CERTIFICATE REQUEST", "certificate request"},
+    [PEM_KIND_CRL] = {"CRL", "revocation list"},
+};
+
+static size_t count_of(struct bytes text, const char *part)
+{
+    size_t count = 0, len = strlen(part);
+    const uint8_t *at;
+
+    while (text.len > 0 && (at = memmem(text.data, text.len, part, len)) != NULL) {
+        text = bytes_of(at + len, text.len - (size_t)(at + len - text.data));
+        count++;
+    }
+    return count;
+}
+
+bool pem_is_binary(struct bytes text)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] < '\t')
+            return true;
+    return false;
+}
+
+static bool is_blank(struct bytes text)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] > ' ' || text.data[i] < '\t')
+            return false;
+    return true;
+}
+
+static bool ends_within_begin(struct bytes text)
+{
+    const uint8_t *end = text.len > 0 ? memrchr(text.data, '\n', text.len) : NULL;
+    struct bytes last =
+        end != NULL ? bytes_of(end + 1, text.len - (size_t)(end + 1 - text.data)) : text;
+
+    return last.len > 0 && bytes_has_prefix(BYTES_LIT("-----BEGIN "), last);
+}
+
+bool pem_is_damaged(struct bytes text)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = text};
+    size_t intact = 0;
+
+    while (pem_next(&pem))
+        intact++;
+    return count_of(text, "-----BEGIN ") > intact || count_of(text, "-----END ") > intact ||
+           ends_within_begin(text);
+}
+
+static bool lacks_line_breaks(struct bytes text)
+{
+    while (text.len > 0) {
+        struct bytes line = take_line(&text);
+
+        if (bytes_has_prefix(line, BYTES_LIT("-----BEGIN ")) && count_of(line, "-----END ") > 0)
+            return true;
+    }
+    return false;
+}
+
+/* NULL: the text is a series of intact blocks, or has none. */
+static const char *explain_form(struct bytes text)
+{
+    if (is_blank(text))
+        return "the file is empty";
+    if (bytes_has_prefix(text, BYTES_LIT("\xff\xfe")) ||
+        bytes_has_prefix(text, BYTES_LIT("\xfe\xff")))
+        return "the file is in UTF-16; save it as ASCII";
+    if (text.data[0] == 0x30 && pem_is_binary(text))
+        return "the file is binary, probably DER or PKCS #12; convert it to PEM with openssl";
+    if (bytes_has_prefix(text, BYTES_LIT("LS0tLS1CRUdJTi")))
+        return "the file is PEM that was encoded again; decode it with base64 -d";
+    if (!pem_is_damaged(text))
+        return NULL;
+    if (lacks_line_breaks(text))
+        return "a PEM block in it has lost its line breaks";
+    if (count_of(text, " -----BEGIN ") + count_of(text, "\t-----BEGIN ") > 0)
+        return "a PEM block in it is indented";
+    return "a PEM block in it is cut off or malformed";
+}
+
+static bool is_of_kind(struct bytes type, size_t kind)
+{
+    return strip_suffix(&type, bytes_str(kinds[kind].type_suffix));
+}
+
+static char *explain_block(struct bytes type, enum pem_kind wanted)
+{
+    enum { TYPE_BYTES_SHOWN = 40 };
+
+    if (is_of_kind(type, wanted) && !bytes_has_prefix(type, BYTES_LIT("TRUSTED ")))
+        return xasprintf("the %s in it is malformed, or of an unsupported kind",
+                         kinds[wanted].name);
+    if (is_of_kind(type, PEM_KIND_CERTIFICATE) && wanted == PEM_KIND_PUBLIC_KEY)
+        return xstrdup("the certificate in it is malformed");
+    for (size_t kind = 0; kind < ARRAY_LEN(kinds); kind++)
+        if (kind != wanted && is_of_kind(type, kind))
+            return xasprintf("it holds a %s instead", kinds[kind].name);
+    return xasprintf("it holds a PEM block of the type \"%.*s\" instead",
+                     (int)MIN(type.len, (size_t)TYPE_BYTES_SHOWN), (const char *)type.data);
+}
+
+char *pem_explain(struct bytes text, enum pem_kind wanted)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = text};
+    const char *form = explain_form(text);
+    struct bytes type;
+
+    if (form != NULL)
+        return xstrdup(form);
+    if (wanted == PEM_KIND_PRIVATE_KEY && count_of(text, "ENCRYPTED") > 0)
+        return xstrdup("the private key is encrypted, and nobody is there to type its passphrase: "
+                       "openssl pkey -in FILE -out NEWFILE writes it without one");
+    if (!pem_next(&pem))
+        return xstrdup("the file is not in PEM form");
+    type = pem.type;
+    while (!is_of_kind(type, wanted) && pem_next(&pem))
+        if (is_of_kind(pem.type, wanted))
+            type = pem.type;
+    return explain_block(type, wanted);
 }

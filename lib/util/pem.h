@@ -23,4 +23,20 @@ bool pem_next(struct pem_reader *r);
 bool pem_next_private_key(struct pem_reader *r);
 void pem_reader_fini(struct pem_reader *r); /* leaves no copy of a key behind */
 
+enum pem_kind {
+    PEM_KIND_CERTIFICATE,
+    PEM_KIND_PRIVATE_KEY,
+    PEM_KIND_PUBLIC_KEY,
+    PEM_KIND_REQUEST,
+    PEM_KIND_CRL
+};
+
+/* Whether it has bytes that no text has, and that DER always has. */
+bool pem_is_binary(struct bytes text);
+/* Whether a block is corrupt, or only a part of one is left, which pem_next takes for a comment. */
+bool pem_is_damaged(struct bytes text);
+/* Why nothing of this kind could be read from a file, such as "the file is empty". It quotes no more
+ * than a block's type. free() */
+char *pem_explain(struct bytes text, enum pem_kind wanted);
+
 #endif

@@ -297,6 +297,8 @@ static int check_auth(struct settings *s, struct settings_error *e)
 
     if (auth_token_parse(settings_text(s, "auth-token"), &jwt, &why) < 0)
         return settings_error_at(s, "auth-token", e, "%s", why);
+    if (jwt != NULL && auth_jwt_warning(jwt) != NULL)
+        settings_notice(s, true, "%s", auth_jwt_warning(jwt));
     auth_jwt_unref(jwt);
     return 0;
 }

@@ -1,5 +1,6 @@
 """PEM files are read as etcd reads them, however they were pasted together."""
 
+import base64
 import os
 import pathlib
 import random
@@ -7,6 +8,7 @@ import subprocess
 import tempfile
 
 from chains import Case
+from cryptography.hazmat.primitives import serialization
 from test_certificates import Files, admits, check_config, conclavectl, trusts, with_tls
 
 from lib import Cluster, Target, expect, until
@@ -83,6 +85,56 @@ def test_check_config_reports_a_skipped_block_and_keeps_what_openssl_read():
             rewrite(files.ca, change)
             got, text = check_config(directory, files.flags("peer-"))
             expect(f"{reason!r} in {text!r}", (got, reason in text if reason else text == ""), (status, True))
+
+
+def unusable(good, case):
+    """Rows of what may be given in place of the one block `good`, and the cause that the error has to name."""
+    begin, *body, end = good.splitlines()
+    public = case.leaf.key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    is_key = "PRIVATE" in begin
+    rows = [("", "the file is empty"), (" \r\n", "the file is empty"), (base64.b64decode("".join(body)), "DER"),
+            (cut(good), "cut off"), (good[:15], "cut off"), (f"{begin}\nAAAA\n{end}\n", "malformed"),
+            ((case.trusted_pem() if is_key else case.key_pem()) + cut(good), "cut off"),
+            (good.replace("\n", "\\n"), "line breaks"), (good.replace("\n", " "), "line breaks"),
+            ("  " + good.replace("\n", "\n  "), "indented"), (good.encode("utf-16"), "UTF-16"),
+            (base64.b64encode(good.encode()), "base64"), ("text\n", "not in PEM form"),
+            ("-----BEGIN PKCS7-----\nAAAA\n-----END PKCS7-----\n", "PKCS7"),
+            (case.trusted_pem(), "a certificate") if is_key else (case.key_pem(), "a private key")]
+    return [(data.encode() if isinstance(data, str) else data, cause) for data, cause in rows], public
+
+
+def test_errors_name_the_file_and_the_cause():
+    with tempfile.TemporaryDirectory() as directory:
+        case, path, wrong = Case("own"), f"{directory}/given", []
+        files = Files(directory, case)
+
+        def member(flag):
+            return lambda: check_config(directory, [*files.flags("peer-"), flag])
+
+        def client(flag):
+            done = subprocess.run([conclavectl(), "--endpoints=https://127.0.0.1:1", f"--cacert={files.ca}", f"--cert={files.cert}",
+                                   f"--key={files.key}", flag, "get", "k"], capture_output=True, text=True, timeout=60, check=False)
+            return done.returncode, done.stderr
+
+        (for_certificate, public), (for_key, _) = unusable(case.trusted_pem(), case), unusable(case.key_pem(), case)
+        locked = case.leaf.key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8,
+                                             serialization.BestAvailableEncryption(b"pw"))
+        for_key += [(public, "holds a public key instead"), (locked, "is encrypted")]
+        no_key = [*for_certificate, (public, "holds a public key instead")]
+        leaf_is_cut = (cut(case.chain_pem()) + case.trusted_pem()).encode(), "cut off"
+        jwt = "--auth-token=jwt,sign-method=ES256"
+        for run, rows in [(member(f"--peer-cert-file={path}"), [*no_key, leaf_is_cut]), (member(f"--peer-key-file={path}"), for_key),
+                          (member(f"--peer-trusted-ca-file={path}"), no_key), (member(f"{jwt},priv-key={path}"), for_key),
+                          (member(f"{jwt},pub-key={path}"), for_certificate),
+                          (member(f"{jwt.replace('ES256', 'RS256')},pub-key={path}"), [(public, "256-bit EC key")]),
+                          (lambda: client(f"--cacert={path}"), no_key), (lambda: client(f"--cert={path}"), no_key),
+                          (lambda: client(f"--key={path}"), for_key)]:
+            for data, cause in rows:
+                pathlib.Path(path).write_bytes(data)
+                status, text = run()
+                if status == 0 or path not in text or cause not in text or "switched" in text and cause == "cut off":
+                    wrong.append(f"{data[:30]}: {status} and {text!r}, not {cause!r}")
+        expect("\n".join([*wrong, "wrong errors"]), len(wrong), 0)
 
 
 def test_reload_refuses_a_half_written_ca_file():

@@ -452,9 +452,11 @@ Test(tls, settings_that_cannot_be)
         {"none", "server.key", .error = "open %/none: no such file or directory"},
         {"server.pem", "none", .error = "open %/none: no such file or directory"},
         {"nonsense", "server.key",
-         .error = "%/nonsense: tls: failed to find any PEM data in certificate input"},
+         .error =
+             "%/nonsense: tls: failed to find any PEM data in certificate input: the file is not in PEM form"},
         {"server.pem", "nonsense",
-         .error = "%/nonsense: tls: failed to find any PEM data in key input"},
+         .error =
+             "%/nonsense: tls: failed to find any PEM data in key input: the file is not in PEM form"},
         {"server.pem", "alice.key",
          .error = "%/alice.key: tls: private key does not match public key"},
         {"server.key", "server.pem",
@@ -466,12 +468,12 @@ Test(tls, settings_that_cannot_be)
                   "private key; PEM inputs may have been switched"},
         {"server.pem", "server.key", "none", .error = "open %/none: no such file or directory"},
         {"server.pem", "server.key", "nonsense",
-         .error = "%/nonsense: there is no certificate in it"},
+         .error = "%/nonsense: there is no certificate in it: the file is not in PEM form"},
         {"server.pem", "server.key", ".", .error = "open %/.: is a directory"},
         {"server.pem", "server.key", "ca.pem", "none",
          .error = "open %/none: no such file or directory"},
         {"server.pem", "server.key", "ca.pem", "nonsense",
-         .error = "%/nonsense: there is no revocation list in it"},
+         .error = "%/nonsense: there is no revocation list in it: the file is not in PEM form"},
         {"server.pem", "server.key", .cn = "a", .hostname = "b",
          .error =
              "AllowedCN and AllowedHostname are mutually exclusive (cn=\"a\", hostname=\"b\")"},

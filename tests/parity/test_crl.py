@@ -1,0 +1,79 @@
+"""Every CRL of a file counts, and a file that may have lost one is refused."""
+
+import base64
+import os
+import pathlib
+import tempfile
+
+from chains import Case, der, distinguished, integer, oid, seq
+from test_certificates import Files, admits, check_config, with_tls
+
+from lib import Cluster, expect, until
+
+
+def crl(*serials):
+    """In DER. Its signature is never checked."""
+    algorithm, date = seq(oid("1.2.840.10045.4.3.2")), der(0x17, b"200101000000Z")
+    entries = seq(*(seq(integer(serial), date) for serial in serials)) if serials else b""
+    return seq(seq(integer(1), algorithm, distinguished("ca"), date, entries), algorithm, der(3, bytes(9)))
+
+
+def pem(data, kind=b"X509 CRL"):
+    return b"-----BEGIN %s-----\n%s-----END %s-----\n" % (kind, base64.encodebytes(data), kind)
+
+
+def install(path, data):
+    pathlib.Path(f"{path}.new").write_bytes(data)
+    os.rename(f"{path}.new", path)
+
+
+def test_every_crl_counts():
+    cases = [Case(f"c{i}") for i in range(3)]
+    for number, case in enumerate(cases):
+        case.leaf.serial = 100 + number
+    first, second = crl(7, 100), crl(101, 8)
+    with with_tls(Cluster(1)) as cluster:
+        member, path = cluster.members[0], f"{cluster.dir}/crl"
+        files, clients = Files(cluster.dir, Case("own"), cases), [Files(cluster.dir, case) for case in cases]
+
+        def admitted():
+            return [[admits(port, client) for client in clients] for port in (member.client_port, member.peer_port)]
+
+        install(path, crl())
+        member.flags = [*files.flags(), f"--client-crl-file={path}", f"--peer-crl-file={path}"]
+        member.start()
+        for number, data in enumerate([
+                pem(first) + pem(crl()) + pem(second), first + crl() + second, first + b"\n" + second + b"\r\n",
+                pem(first + second), pem(first) + pem(second, b"CRL"), pem(first) + pem(second).replace(b"\n", b"\r\n\r\n"),
+                b"0 ----- text\n" + pem(first) + cases[0].trusted_pem().encode() + pem(second).rstrip()]):
+            install(path, crl())
+            until("all are admitted", lambda: admitted() == [[True] * 3] * 2, 60)
+            install(path, data)
+            until(f"file {number} revokes two", lambda: admitted() == [[False, False, True]] * 2, 30)
+        install(path, first + second[:-1])
+        until("the log names the damage", lambda: not admits(member.client_port, clients[0]) and "cut off" in member.log())
+        expect("the earlier lists stay in use", admitted(), [[False, False, True]] * 2)
+
+
+def test_a_damaged_file_is_refused():
+    first, second = crl(100), crl(101)
+    rows = [(first + second[:size], "list 2 is cut off or malformed") for size in (1, 2, 30, len(second) - 1)]
+    rows += [(pem(first) + pem(second)[:size], "cut off") for size in (1, 8, 14, 24, 25, 60, len(pem(second)) - 2)]
+    rows += [(before + change(pem(second)) + after, "cut off or")
+             for before, after in ((pem(first), b""), (b"", pem(first)))
+             for change in (lambda t: b" " + t, lambda t: t[1:], lambda t: t.split(b"\n", 1)[1], lambda t: t[:60] + b"\n",
+                            lambda t: t.replace(b"\nM", b"\n!", 1))]
+    rows += [(first[:-1], "list 1 is cut off or malformed"), (pem(first) + pem(second[:-1]), "list 2 is cut off or malformed"),
+             (pem(first) + pem(b""), "list 2 is cut off or malformed"), (pem(first).rstrip() + pem(second), "cut off or"),
+             (pem(first) + second, "mixes PEM with binary data"), (first + b"\n" + pem(second), "mixes PEM with binary data"),
+             (pem(first) + bytes(200), "mixes PEM with binary data"), (b"", "the file is empty"),
+             (Case("ca").trusted_pem().encode(), "holds a certificate instead")]
+    with tempfile.TemporaryDirectory() as directory:
+        path, wrong = f"{directory}/crl", []
+        flags = [*Files(directory, Case("own")).flags("peer-"), f"--peer-crl-file={path}"]
+        for number, (data, cause) in enumerate(rows):
+            install(path, data)
+            status, text = check_config(directory, flags)
+            if status != 1 or f"{path}: " not in text or cause not in text:
+                wrong.append(f"file {number}: {status} and {text!r}, not {cause!r}")
+        expect("\n".join([*wrong, "wrong verdicts"]), len(wrong), 0)
