@@ -1,7 +1,9 @@
 #include "admin/adopt/agree.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include "admin/adopt/data.h"
 #include "admin/adopt/follower.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
@@ -9,6 +11,7 @@
 #include "admin/system.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/trust/fields.h"
+#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -83,8 +86,28 @@ static void send_note(struct round *r, uint64_t note)
                              .cluster = field_text(status, "cluster"),
                              .member_id = strtoull(field_text(status, "member"), NULL, 16)};
 
+    if (note == ADOPT_NOTE_READY)
+        r->a->announced_id = n.member_id;
     free(r->note_error);
     r->note_error = adopt_members_propose(r->a, &n);
+}
+
+void adopt_withdraw(const struct adoption *a)
+{
+    struct db_id id = {.cluster_id = a->cluster_id, .member_id = a->announced_id};
+    CLEANUP(freep) char *staging = adopt_data_staging(a->data_dir);
+    CLEANUP(freep) char *member = xasprintf("%s/member", staging);
+    CLEANUP(freep) char *cluster = NULL;
+
+    /* An earlier process may have sent it, but only with a copy. */
+    if (!a->is_live || (id.member_id == 0 && db_id_read(member, &id) != 0))
+        return;
+    cluster = xasprintf("%" PRIx64, id.cluster_id);
+    /* If etcd does not take the note, READY runs out by itself. */
+    free(adopt_members_propose(a, &(struct members_note){.note = ADOPT_NOTE_WITHDRAW,
+                                                         .peer_url = a->peer_url,
+                                                         .cluster = cluster,
+                                                         .member_id = id.member_id}));
 }
 
 static void probe(struct round *r)
@@ -241,7 +264,8 @@ static int withdraw(struct round *r)
     send_note(r, ADOPT_NOTE_WITHDRAW);
     if (keep_current(r, SPREAD_MS) < 0)
         return -1;
-    return field_flag(r->follower->status, "switch") ? AGREED : AGREED_NOT_YET;
+    r->a->is_agreed = field_flag(r->follower->status, "switch");
+    return r->a->is_agreed ? AGREED : AGREED_NOT_YET;
 }
 
 int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
@@ -255,12 +279,17 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
 
         if (advance(&r) < 0 || check_etcd_uses_wal(&r) < 0)
             return -1;
-        if (field_flag(f->status, "switch"))
+        a->is_agreed = field_flag(f->status, "switch");
+        if (a->is_agreed)
             return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;
         probe(&r);
         if (!field_flag(f->status, "ready"))
             continue;
+        /* The follower writes so little that it may notice a full disk only at the switch. */
+        if (wait != ADOPT_WAIT_NOT && adopt_data_check_room(a) < 0)
+            return -1;
         t = count(&r);
+        a->was_heard = a->was_heard || t.is_own_note_seen;
         result = wait == ADOPT_WAIT_NOT ? AGREED : decide(&r, &t);
         if (result != UNDECIDED || !t.is_complete)
             continue;

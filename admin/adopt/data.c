@@ -9,6 +9,7 @@
 #include <sys/file.h>
 #include <sys/sendfile.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/adopt/access.h"
 #include "admin/adopt/files.h"
@@ -24,7 +25,7 @@
 /* Where a conversion leaves etcd's files (restore/takeover_place.h). */
 #define ETCD_FILES "etcd-[0-9]*-[0-9]*"
 
-enum { COPY_STEP_BYTES = 64 << 20 };
+enum { COPY_STEP_BYTES = 64 << 20, SETTINGS_BYTES = 1 << 20 };
 
 static bool exists_in(const char *dir, const char *name)
 {
@@ -173,6 +174,22 @@ int adopt_data_check(struct adoption *a, bool is_dir_chosen)
     if (check_space(a->wal_dir, wal_bytes) < 0)
         return -1;
     return check_space(a->data_dir, state_bytes);
+}
+
+int adopt_data_check_room(const struct adoption *a)
+{
+    const char *record = admin_path(ADOPT_RECORD);
+    struct statvfs fs;
+
+    if (statvfs(record, &fs) < 0)
+        return admin_fail_path(record, errno);
+    if ((fs.f_flag & ST_RDONLY) != 0)
+        return admin_fail_path(record, EROFS);
+    if ((uint64_t)fs.f_bfree * fs.f_frsize < SETTINGS_BYTES)
+        return admin_fail_path(record, ENOSPC);
+    if (*a->wal_dir != '\0' && files_check_space(a->wal_dir, 0, 0, "the switch") < 0)
+        return -1;
+    return files_check_space(a->data_dir, 0, 0, "the switch");
 }
 
 /* ---- copying ---- */

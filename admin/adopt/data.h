@@ -12,6 +12,8 @@ struct adoption;
 /* Checks the old and new directories and the free space, and sets a->is_converted. Unless
  * `is_dir_chosen`, the data may not move to another file system. */
 int adopt_data_check(struct adoption *a, bool is_dir_chosen);
+/* Checks the space that the switch needs besides a finished copy. */
+int adopt_data_check_room(const struct adoption *a);
 bool adopt_data_has_original(const struct adoption *a);
 
 /* `adopting` in a directory; free(). */

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "admin/adopt/agree.h"
 #include "admin/adopt/data.h"
 #include "admin/adopt/memory_hold.h"
 #include "admin/adopt/record.h"
@@ -44,8 +45,8 @@ static int start(struct follower *f, const struct adoption *a)
     return admin_fail_path(program, errno);
 }
 
-/* Leaves no status if the process has ended. */
-static void ask(struct follower *f, char request)
+/* Leaves no status if the process has ended. Progress means that the copy is being made again. */
+static void ask(struct follower *f, const struct adoption *a, char request)
 {
     CLEANUP(freep) char *line = NULL;
     size_t size = 0;
@@ -57,12 +58,14 @@ static void ask(struct follower *f, char request)
         json_auto_t *response = json_loads(line, 0, NULL);
         const char *text;
 
-        if (json_unpack(response, "{s:s}", "progress", &text) == 0)
+        if (json_unpack(response, "{s:s}", "progress", &text) == 0) {
+            adopt_withdraw(a);
             admin_waiting("%s", text);
-        else if (json_unpack(response, "{s:s}", "warning", &text) == 0)
+        } else if (json_unpack(response, "{s:s}", "warning", &text) == 0) {
             admin_warn("%s", text);
-        else
+        } else {
             f->status = json_incref(response);
+        }
     }
 }
 
@@ -77,9 +80,10 @@ int follower_advance(struct follower *f, const struct adoption *a)
     for (;; f->restarts++) {
         if (f->stream == NULL && start(f, a) < 0)
             return -1;
-        ask(f, 'a');
+        ask(f, a, 'a');
         if (f->status != NULL || f->restarts == RESTARTS_MAX)
             break;
+        adopt_withdraw(a);
         follower_stop(f);
     }
     if (error_of(f) != NULL)
@@ -87,9 +91,9 @@ int follower_advance(struct follower *f, const struct adoption *a)
     return 0;
 }
 
-char *follower_finish(struct follower *f)
+char *follower_finish(struct follower *f, const struct adoption *a)
 {
-    ask(f, 'f');
+    ask(f, a, 'f');
     return error_of(f) != NULL ? xstrdup(error_of(f)) : NULL;
 }
 

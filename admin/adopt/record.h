@@ -55,6 +55,10 @@ struct adoption {
     json_t *members;                       /* {first peer URL: name} */
     json_t *keeping;     /* The progress of a way back that keeps the writes (return.h), or NULL. */
     uint64_t cluster_id; /* Not saved. 0: it is that of the installed data. */
+    /* Not saved either: the member for which this process has sent READY, or 0; whether etcd's
+     * leader has passed that on; and whether the hosts have agreed to switch. */
+    uint64_t announced_id;
+    bool was_heard, is_agreed;
 };
 
 void adoption_fini(struct adoption *a);

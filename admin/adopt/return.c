@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_check.h"
@@ -18,6 +19,8 @@
 
 #define COMMAND "`conclave adopt --undo --keep-writes`"
 #define TOO_LATE "Conclave has stopped serving for good: finish the way back with " COMMAND
+/* Passes a cancellation on to the unit. The disk may have no room for a record. */
+#define GIVING_UP "/run/conclave-adopt.canceling"
 #define CANCELING "Canceling the way back to etcd."
 #define PAUSE_FORECAST                                                                             \
     "The rehearsal took %.1f s. Writes pause for about as long as the slowest host needs, "        \
@@ -55,8 +58,9 @@ struct job {
     const struct return_request *request;
     struct admin_settings settings;
     struct vote vote;
-    bool must_join;  /* The operator has asked, and the cluster has yet to hear of it. */
-    json_t *pending; /* for NEXT_WAIT */
+    bool must_join;    /* The operator has asked, and the cluster has yet to hear of it. */
+    bool is_giving_up; /* The cluster has yet to hear of a failure. */
+    json_t *pending;   /* for NEXT_WAIT */
     unsigned int export_failures;
     uint64_t served_ms, exported_ms, peers_asked_ms;
 };
@@ -126,7 +130,12 @@ static int note_export(struct job *j, const struct return_data *data)
 {
     keep(j, "receipt", freeze_receipt(data->index, (uint32_t)data->cluster_id));
     keep(j, "cluster_id", data->cluster_id);
-    return adoption_save(j->a, ADOPT_DONE);
+    if (adoption_save(j->a, ADOPT_DONE) == 0)
+        return 0;
+    /* The others must not count on an export that a restart would forget. */
+    keep(j, "receipt", 0);
+    keep(j, "cluster_id", 0);
+    return -1;
 }
 
 static bool has_export(const struct job *j)
@@ -154,8 +163,11 @@ static int export(struct job *j)
 
 /* ---- leaving the agreement ---- */
 
-static int forget(struct adoption *a)
+static int forget(struct job *j)
 {
+    struct adoption *a = j->a;
+
+    (void)forget_export(j); /* The record may fit only when the files are gone. */
     return_data_discard(a);
     json_decref(TAKE(a->keeping));
     return adoption_save(a, ADOPT_DONE) < 0 ? -1 : admin_systemctl("disable", UNIT_ADOPT);
@@ -178,7 +190,7 @@ static int cancel(struct job *j)
         admin_warn(
             "the cluster was not told (%s), and may refuse writes: run `conclave adopt` again when it has a leader, and on the other hosts",
             j->vote.error.text);
-    return forget_export(j) < 0 ? -1 : forget(j->a);
+    return forget(j);
 }
 
 int return_cancel(struct adoption *a)
@@ -190,11 +202,26 @@ int return_cancel(struct adoption *a)
     return cancel(&j);
 }
 
-/* After a failure that has been reported. */
+/* After a failure that has been reported. The member may not serve until the files are gone, so the
+ * host stays in its loop until it can tell the cluster. */
 static int give_up(struct job *j)
 {
-    return cancel(j) < 0 ? -1
-                         : admin_fail("the way back is canceled, and Conclave serves as before");
+    if (is_final(j))
+        return admin_fail(TOO_LATE);
+    if (kept(j, "receipt") == 0)
+        return_data_discard(j->a);
+    admin_progress(CANCELING);
+    j->is_giving_up = true;
+    (void)admin_write_file(admin_path(GIVING_UP), BYTES_LIT(""), 0600);
+    return NEXT_AGAIN;
+}
+
+static int step_giving_up(struct job *j)
+{
+    if (!vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_STATE, 0) || is_final(j))
+        return NEXT_AGAIN;
+    admin_fail("the way back is canceled, and Conclave serves as before");
+    return forget(j) < 0 ? admin_fail("remove the cause, and run `conclave adopt`") : -1;
 }
 
 /* ---- the agreement ---- */
@@ -257,7 +284,7 @@ static int end_round(struct job *j)
             "writes were paused %" PRIu64
             " times for a host that did not restore the last state in time: see `journalctl -u conclave-adopt` on each host",
             rounds);
-        return give_up(j);
+        return -1;
     }
     if (is_late) {
         admin_warn("another host is slow, so the next pause of writes may be %" PRIu64
@@ -275,7 +302,7 @@ static int step_open(struct job *j)
     size_t members, missing;
 
     if (end_round(j) < 0)
-        return -1;
+        return give_up(j);
     if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE &&
         obstacle != FREEZE_OBSTACLE_UNSEEN) {
         return_refuse((enum freeze_obstacle)obstacle);
@@ -324,11 +351,13 @@ static int step_frozen(struct job *j)
 {
     if (!has_export(j)) {
         if (end_round(j) < 0)
-            return -1;
+            return give_up(j);
         if (export(j) == 0)
             return NEXT_AGAIN;
-        if (++j->export_failures == EXPORT_ATTEMPTS)
+        /* Another attempt would fill the disk again, which stops the member. */
+        if (++j->export_failures >= EXPORT_ATTEMPTS || return_data_check_room(j->a) < 0)
             return give_up(j);
+        return_data_discard(j->a);
         admin_sleep_ms(EXPORT_RETRY_MS);
         return NEXT_AGAIN;
     }
@@ -422,6 +451,8 @@ static int step(struct job *j)
         !(is_final(j) || (adopt_has_leader(j->vote.socket) && confirm_rows(j))))
         return step_without_leader(j);
     j->served_ms = admin_now_ms();
+    if (j->is_giving_up && !is_final(j))
+        return step_giving_up(j);
     if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
         if (!j->must_join && !vote_has_any(&j->vote, FREEZE_READY))
             return NEXT_CANCELED;
@@ -464,6 +495,9 @@ static int leave_to_unit(struct job *j)
 {
     CLEANUP(freep) char *names = adopt_members_describe(j->pending);
 
+    if (j->is_giving_up)
+        return admin_fail("this host's member does not serve. The others resume writes without it, "
+                          "and " UNIT_ADOPT " cancels the way back as soon as it does");
     return admin_result(adopt_result(j->a, "waiting", j->pending),
                         "This host is ready, and waits for %s.\n"
                         "Run " COMMAND " there. " UNIT_ADOPT " then starts etcd here.\n"
@@ -477,7 +511,7 @@ static int accept_cancellation(struct job *j)
     static const char text[] =
         "the way back was canceled by another host, an alarm or a change of members, and Conclave serves as before";
 
-    if (forget_export(j) < 0 || forget(j->a) < 0)
+    if (forget(j) < 0)
         return -1;
     return j->request->wait == ADOPT_WAIT_HERE
                ? admin_result(adopt_result(j->a, "adopted", NULL), "%s", text)
@@ -498,7 +532,9 @@ static int agree(struct job *j)
             return accept_cancellation(j);
         if (next == NEXT_WAIT && j->request->wait != ADOPT_WAIT_HERE)
             return leave_to_unit(j);
-        if (next == NEXT_WAIT) {
+        if (next == NEXT_WAIT && j->is_giving_up) {
+            admin_waiting("Waiting for this host's member, to cancel the way back.");
+        } else if (next == NEXT_WAIT) {
             names = adopt_members_describe(j->pending);
             admin_waiting("Waiting for %s.", *names != '\0' ? names : "a leader");
         }
@@ -622,7 +658,10 @@ int return_continue(struct adoption *a, const struct return_request *request)
         return show_plan(&j);
     if (is_new)
         admin_progress(PAUSE_FORECAST, rehearsal_s(&j));
-    if (request->wait != ADOPT_WAIT_HERE) {
+    if (request->wait == ADOPT_WAIT_HERE) {
+        j.is_giving_up = access(admin_path(GIVING_UP), F_OK) == 0;
+    } else {
+        (void)unlink(admin_path(GIVING_UP));
         json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
         /* The unit waits for the host's lock, so it continues however this command ends. */
         if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0 ||

@@ -91,6 +91,15 @@ int return_data_check(const struct adoption *a, uint64_t keyspace_bytes)
     return check_space(a->data_dir, 2 * keyspace_bytes);
 }
 
+int return_data_check_room(const struct adoption *a)
+{
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+
+    if (check_space(a->data_dir, 0) < 0 || check_space(member, 0) < 0)
+        return -1;
+    return has_own_wal_dir(a) ? check_space(a->old_wal_dir, 0) : 0;
+}
+
 static int find_bucket(const struct snapshot_file *file, const char *name, struct bbolt_bucket *ret)
 {
     struct bbolt_bucket root = bbolt_root(&file->db);

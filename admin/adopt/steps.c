@@ -17,6 +17,8 @@
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/trust/call.h"
+#include "lib/trust/fields.h"
+#include "lib/util/advice.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -30,6 +32,8 @@ enum {
     /* Waiting members need this long to notice that the last etcd has stopped, and to start. */
     MAJORITY_TIMEOUT_MS = 10000,
     FIRST_LEADER_MS = 3000,
+    /* Others that have agreed just before a withdrawal have killed etcd by then. */
+    SETTLE_MS = 1500,
     DEFERRED = 1,
 };
 
@@ -277,7 +281,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     admin_progress("Switching from %s to Conclave.", a->unit);
     if (etcd_unit_kill(a->unit, &f->etcd_memory) < 0)
         return -1;
-    why = follower_finish(f);
+    why = follower_finish(f, a);
     if (why == NULL)
         return adopt_data_end_live(a);
     admin_warn(
@@ -299,6 +303,69 @@ static int record_version(struct adoption *a)
     return adoption_save(a, ADOPT_COPY);
 }
 
+static json_t *others_in(const struct adoption *a, unsigned int states)
+{
+    json_t *found = adopt_members_in(a, states);
+
+    for (size_t i = json_array_size(found); i-- > 0;)
+        if (field_is(json_array_get(found, i), "peer_url", a->peer_url))
+            json_array_remove(found, i);
+    return found;
+}
+
+/* A member that is stopped may be between the two programs. */
+static bool have_others_switched(const struct adoption *a)
+{
+    if (a->is_converted)
+        return false;
+    if (a->is_agreed)
+        return json_object_size(a->members) > 1;
+    if (a->was_heard)
+        admin_sleep_ms(SETTLE_MS);
+    for (uint64_t began_ms = admin_now_ms();; admin_sleep_ms(POLL_MS)) {
+        json_auto_t *between =
+            a->was_heard ? others_in(a, MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN) : NULL;
+        json_auto_t *switched = others_in(a, MEMBER_RUNS_CONCLAVE);
+
+        if (json_array_size(switched) > 0 || json_array_size(between) == 0 ||
+            admin_now_ms() - began_ms > MAJORITY_TIMEOUT_MS)
+            return json_array_size(switched) > 0;
+    }
+}
+
+/* The record is gone, so the command needs its flags again. */
+static int advise_to_follow(const struct adoption *a)
+{
+    CLEANUP(freep) char *unit = advice_word(a->unit);
+    CLEANUP(freep) char *data_dir = advice_word(a->data_dir);
+    CLEANUP(freep) char *wal_dir = advice_word(a->wal_dir);
+    bool has_wal_dir = *a->wal_dir != '\0';
+
+    /* This etcd was in one cluster with the others', so it was not rolled back alone. */
+    if (a->was_heard || a->is_agreed)
+        (void)unlink(admin_path(ADOPT_UNDONE));
+    return admin_fail("other hosts have switched to Conclave, and this etcd cannot rejoin them. "
+                      "Remove the cause, and run `conclave adopt --unit %s --data-dir %s%s%s`",
+                      unit, data_dir, has_wal_dir ? " --wal-dir " : "", has_wal_dir ? wal_dir : "");
+}
+
+/* After a failure that has been reported. */
+static int give_up(const struct adoption *a, struct follower *f)
+{
+    adopt_withdraw(a);
+    follower_stop(f);
+    if (adopt_is_stranded(a)) {
+        admin_fail("what was copied to %s may be the last copy, and is kept. Bring etcd's "
+                   "data back and repeat this command, or give up with `conclave adopt --undo`",
+                   a->data_dir);
+        return have_others_switched(a) ? admin_fail("other hosts have switched to Conclave") : -1;
+    }
+    if (hand_back(a, a->was_running) == 0)
+        admin_fail("nothing was adopted on this host, and %s %s as before", a->unit,
+                   a->was_running ? "runs" : "is stopped");
+    return have_others_switched(a) ? advise_to_follow(a) : -1;
+}
+
 static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wait)
 {
     int r = a->was_running ? record_version(a) : 0;
@@ -308,17 +375,7 @@ static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wai
     if (r == DEFERRED)
         return r;
     if (r < 0)
-        follower_stop(f);
-    if (r < 0 && adopt_is_stranded(a))
-        return admin_fail("what was copied to %s may be the last copy, and is kept. Bring etcd's "
-                          "data back and repeat this command, or give up with "
-                          "`conclave adopt --undo`",
-                          a->data_dir);
-    if (r < 0)
-        return hand_back(a, a->was_running) < 0
-                   ? -1
-                   : admin_fail("nothing was adopted, and %s %s as before", a->unit,
-                                a->was_running ? "runs" : "is stopped");
+        return give_up(a, f);
     if (json_object_size(a->members) == 0)
         adopt_members_read(a);
     return adoption_save(a, ADOPT_INSTALL);
@@ -450,7 +507,15 @@ int adopt_continue(struct adoption *a, enum adopt_wait wait)
     /* A reboot resumes from here on. */
     if (a->step != ADOPT_DONE && admin_systemctl("enable", UNIT_ADOPT) < 0)
         return -1;
-    return a->step <= ADOPT_DONE ? go_forward(a, wait) : go_back(a, wait);
+    if (a->step > ADOPT_DONE)
+        return go_back(a, wait);
+    if (go_forward(a, wait) == 0)
+        return 0;
+    if (a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
+        json_object_size(a->members) > 1)
+        admin_fail("other hosts have switched to Conclave. Remove the cause, and run "
+                   "`conclave adopt` again");
+    return -1;
 }
 
 int adopt_check_members(struct adoption *a, enum adopt_wait wait)
@@ -467,6 +532,8 @@ int adopt_check_members(struct adoption *a, enum adopt_wait wait)
 
 int adopt_undo(struct adoption *a, enum adopt_wait wait)
 {
+    if (a->step == ADOPT_COPY)
+        adopt_withdraw(a);
     if (adopt_is_stranded(a))
         return abandon(a);
     if (a->step == ADOPT_COPY)

@@ -267,6 +267,28 @@ def waiting_host_keeps_its_copy_when_etcds_data_disappears(s):
     s.expect_everything("etcd")
 
 
+def waiting_host_withdraws_when_its_disk_fills(s):
+    s.n1.sh("mkdir /var/lib/small; mount -t tmpfs -o size=400m none /var/lib/small")
+    adopt(s.n1, "--data-dir /var/lib/small")
+    adopt(s.n2)
+    s.n1.sh("fallocate -l $(($(df --output=avail -B1 /var/lib/small | tail -1) - 1000000)) /var/lib/small/filler.tmp")
+    expect(waits_for(adopt(s.n3)) == ["n1"], "the member to wait for")
+    s.n1.wait("journalctl -b -u conclave-adopt | grep 'not enough disk space' && ! systemctl is-active conclave-adopt")
+    s.n1.sh("umount /var/lib/small")
+    ctl("put", "still", "etcd", urls=URLS[:1])
+
+
+def host_that_fails_at_the_switch_is_told_how_to_follow(s):
+    s.n1.sh("test -e /etc/conclave/adoption-undone; mkdir /opt/broken; ln -s /bin/false /opt/broken/chown")
+    text = s.n1.sh("PATH=/opt/broken:$PATH conclave adopt --yes", status=1)
+    expect_in("other hosts have switched to Conclave", text)
+    at_once(s.hosts[1:], lambda host: host.wait("systemctl is-active conclave"))
+    s.n1.sh(re.search("run `(.*)`", text)[1] + " --yes")
+    s.expect_everything("conclave")
+    at_once(s.hosts, lambda host: adopt(host, "--undo"))
+    s.expect_everything("etcd")
+
+
 def hosts_are_adopted_one_by_one_under_load(s):
     with Writer() as writer:
         writer.await_more()
@@ -356,6 +378,8 @@ STEPS = [
     host_that_missed_the_switch_follows_interrupted_ones,
     waiting_host_gives_up_when_etcds_data_moves,
     waiting_host_keeps_its_copy_when_etcds_data_disappears,
+    waiting_host_withdraws_when_its_disk_fills,
+    host_that_fails_at_the_switch_is_told_how_to_follow,
     hosts_are_adopted_one_by_one_under_load,
     etcd_is_upgraded_and_purged,
     adopted_cluster_is_looked_after,

@@ -219,6 +219,43 @@ def failed_restore_cancels_for_all(s):
     s.write()
 
 
+def full_disk_cancels_for_all(s):
+    """n1's restore fills the disk of its member, and fails when writes have stalled that."""
+    s.n1.sh(f"""systemctl stop conclave; cp -a /var/lib/conclave /root/data; mount -t tmpfs -o size=500m none /var/lib/conclave
+                cp -a /root/data/. /var/lib/conclave; rm -r /root/data; systemctl start conclave
+                cp /usr/bin/etcdctl /root/etcdctl; cat >/usr/bin/etcdctl <<'END'
+#!/bin/sh
+test -e /root/full || exec /root/etcdctl "$@"
+cat /dev/zero >>/var/lib/conclave/for-etcd.db
+while {ADMIN} --command-timeout=2s get app/a; do yes | head -c 1000000 | {ADMIN} --command-timeout=2s put large; done >/dev/null 2>&1
+touch /root/stalled; exit 1
+END""")
+    s.n1.wait(f"{ADMIN} get app/a")
+    earlier = s.n1.journal()
+    with Writer(s):
+        at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+        s.n1.sh("touch /root/full")
+        s.n3.sh(COMMAND, status=None)
+        s.expect_everything("conclave")
+        s.await_write()
+    # A daemon that cannot start on the full disk exits, and is started again.
+    s.planned_exits += [line.strip() for line in s.n1.journal().splitlines()
+                        if line not in earlier and "ended with status 1" in line]
+    s.n1.sh("""test -e /root/stalled; mv /root/etcdctl /usr/bin; systemctl stop conclave; cp -a /var/lib/conclave /root/data
+               umount /var/lib/conclave; rm -r /var/lib/conclave; mv /root/data /var/lib/conclave; systemctl start conclave""")
+    s.n1.wait(f"{ADMIN} get app/a")
+
+
+def export_that_cannot_be_recorded_cancels_for_all(s):
+    at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+    s.n1.sh("mkdir /etc/conclave/adoption.json.tmp")
+    expect_in("canceled by another host", s.n3.sh(COMMAND, status=1))
+    s.n1.wait("journalctl -u conclave-adopt | grep 'remove the cause, and run `conclave adopt`'")
+    s.n1.sh("rmdir /etc/conclave/adoption.json.tmp; conclave adopt")
+    s.expect_everything("conclave")
+    s.write()
+
+
 def host_that_is_always_late_cancels_for_all(s):
     """n3's restore ends only when writes continue."""
     s.n3.sh(f"""cp /usr/bin/etcdctl /root/etcdctl
@@ -350,6 +387,8 @@ STEPS = [
     waiting_hosts_serve_and_can_cancel,
     freeze_that_no_host_remembers_is_canceled,
     failed_restore_cancels_for_all,
+    full_disk_cancels_for_all,
+    export_that_cannot_be_recorded_cancels_for_all,
     host_that_is_always_late_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
