@@ -101,12 +101,6 @@ static bool base64_get(struct bytes text, struct buf *b)
 
 /* ---- settings ---- */
 
-static void secret_fini(struct buf *secret)
-{
-    buf_wipe(secret);
-    buf_fini(secret);
-}
-
 static bool read_file(const char *path, struct buf *ret)
 {
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -230,7 +224,7 @@ static bool load_key(struct auth_jwt *j, const char *path, bool is_private, char
             j->public_key = key;
         }
     }
-    secret_fini(&file);
+    buf_fini_secret(&file);
     return *ret_error == NULL;
 }
 
@@ -369,7 +363,7 @@ void auth_jwt_unref(struct auth_jwt *j)
         return;
     EVP_PKEY_free(j->private_key);
     EVP_PKEY_free(j->public_key);
-    secret_fini(&j->secret);
+    buf_fini_secret(&j->secret);
     free(j->warning);
     free(j);
 }

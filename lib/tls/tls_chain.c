@@ -288,10 +288,21 @@ static void certs_freep(STACK_OF(X509) * *certs)
     sk_X509_pop_free(*certs, X509_free);
 }
 
+/* The system's store can also hold certificates that are marked as not trusted for a purpose. */
+static STACK_OF(X509) * find_anchors(const struct search *s, const X509_NAME *subject)
+{
+    STACK_OF(X509) *found = X509_STORE_CTX_get1_certs(s->store, subject);
+    int purpose = s->presenter == TLS_SERVER ? X509_TRUST_SSL_SERVER : X509_TRUST_SSL_CLIENT;
+
+    for (int i = sk_X509_num(found) - 1; i >= 0; i--)
+        if (X509_check_trust(sk_X509_value(found, i), purpose, 0) == X509_TRUST_REJECTED)
+            X509_free(sk_X509_delete(found, i));
+    return found;
+}
+
 static bool is_trusted(const struct search *s, X509 *cert)
 {
-    CLEANUP(certs_freep)
-    STACK_OF(X509) *trusted = X509_STORE_CTX_get1_certs(s->store, X509_get_subject_name(cert));
+    CLEANUP(certs_freep) STACK_OF(X509) *trusted = find_anchors(s, X509_get_subject_name(cert));
 
     for (int i = 0; i < sk_X509_num(trusted); i++)
         if (X509_cmp(sk_X509_value(trusted, i), cert) == 0)
@@ -316,7 +327,7 @@ static bool find_chain(struct search *s)
 
         if (i > 0 && X509_issuer_name_cmp(sk_X509_value(s->sent, i - 1), cert) == 0)
             continue;
-        anchors = X509_STORE_CTX_get1_certs(s->store, X509_get_issuer_name(cert));
+        anchors = find_anchors(s, X509_get_issuer_name(cert));
         for (int k = 0; k < sk_X509_num(anchors); k++)
             if (descend(s, sk_X509_value(anchors, k)))
                 return true;

@@ -83,14 +83,6 @@ static int open_bio(const char *path, struct buf *data, BIO **ret, char **ret_er
     return *ret != NULL ? 0 : -ENOMEM;
 }
 
-/* Key material does not stay behind in freed memory. */
-static void secret_fini(struct buf *b)
-{
-    if (b->data != NULL)
-        OPENSSL_cleanse(b->data, b->cap);
-    buf_fini(b);
-}
-
 static int refuse(char **ret_error, const char *path, const char *why)
 {
     ERR_clear_error();
@@ -206,7 +198,7 @@ static X509 *next_cert(struct pem_reader *pem)
 /* *ret_has_skipped: a corrupt block precedes the certificate. */
 static int load_cert(SSL_CTX *ssl, const char *path, bool *ret_has_skipped, char **ret_error)
 {
-    CLEANUP(buf_fini) struct buf data = BUF_INIT;
+    CLEANUP(buf_fini_secret) struct buf data = BUF_INIT; /* the file may hold the key too */
     CLEANUP(cert_freep) X509 *cert = NULL;
     X509 *next;
     int r = tls_read_file(path, &data, ret_error);
@@ -235,7 +227,7 @@ static int load_cert(SSL_CTX *ssl, const char *path, bool *ret_has_skipped, char
 /* The first of the file; NULL: there is none. */
 static X509 *read_cert(const char *cert_file)
 {
-    CLEANUP(buf_fini) struct buf data = BUF_INIT;
+    CLEANUP(buf_fini_secret) struct buf data = BUF_INIT;
     CLEANUP(freep) char *error = NULL;
     int r = tls_read_file(cert_file, &data, &error);
     CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
@@ -284,7 +276,7 @@ static EVP_PKEY *decode_key(const struct buf *data)
 
 int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file, char **ret_error)
 {
-    CLEANUP(secret_fini) struct buf data = BUF_INIT;
+    CLEANUP(buf_fini_secret) struct buf data = BUF_INIT;
     CLEANUP(bio_freep) BIO *bio = NULL;
     CLEANUP(key_freep) EVP_PKEY *key = NULL;
     bool has_skipped = false;
@@ -402,7 +394,7 @@ static int read_crls(const char *path, const struct buf *data, STACK_OF(X509_CRL
         return refuse(ret_error, path,
                       "a PEM block in it is cut off or malformed, or its BEGIN line is indented");
     while (pem_next(&pem))
-        if (!decode_crls(buf_bytes(&pem.der), crls) && bytes_eq(pem.type, BYTES_LIT("X509 CRL")))
+        if (!decode_crls(buf_bytes(&pem.der), crls) && pem_is_of_kind(pem.type, PEM_KIND_CRL))
             return refuse_next_crl(ret_error, path, crls);
     if (sk_X509_CRL_num(crls) == 0)
         return refuse_content(ret_error, path, "there is no revocation list in it", data,

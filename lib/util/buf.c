@@ -31,6 +31,12 @@ void buf_wipe(struct buf *b)
     b->len = 0;
 }
 
+void buf_fini_secret(struct buf *b)
+{
+    buf_wipe(b);
+    buf_fini(b);
+}
+
 void buf_append_secret(struct buf *b, const void *data, size_t len)
 {
     struct buf grown = BUF_INIT;
@@ -38,8 +44,7 @@ void buf_append_secret(struct buf *b, const void *data, size_t len)
     if (b->cap - b->len < len) {
         buf_grow(&grown, b->len + len);
         buf_append(&grown, b->data, b->len);
-        buf_wipe(b);
-        buf_fini(b);
+        buf_fini_secret(b);
         *b = grown;
     }
     buf_append(b, data, len);

@@ -28,6 +28,7 @@ void buf_appendf(struct buf *b, const char *fmt, ...) PRINTF_LIKE(2, 3);
 /* Secrets: empties and overwrites all that the buffer held; appends without leaving a copy behind
  * where it grew. */
 void buf_wipe(struct buf *b);
+void buf_fini_secret(struct buf *b); /* buf_wipe, then buf_fini */
 void buf_append_secret(struct buf *b, const void *data, size_t len);
 /* Drops the first n bytes by moving the rest down. */
 void buf_consume(struct buf *b, size_t n);

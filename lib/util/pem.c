@@ -49,12 +49,6 @@ static bool read_begin(struct bytes line, struct bytes *ret_type)
     return read_boundary(line, BYTES_LIT("-----BEGIN "), ret_type);
 }
 
-static void secret_fini(struct buf *b)
-{
-    buf_wipe(b);
-    buf_fini(b);
-}
-
 /* base64_decode would also take the URL alphabet, and missing padding. */
 static bool decode(struct buf *der, struct bytes text)
 {
@@ -67,7 +61,7 @@ static bool decode(struct buf *der, struct bytes text)
 /* Reads what follows a BEGIN line, and stops before the next one. */
 static bool read_body(struct pem_reader *r)
 {
-    CLEANUP(secret_fini) struct buf text = BUF_INIT;
+    CLEANUP(buf_fini_secret) struct buf text = BUF_INIT;
     bool in_headers = true;
 
     while (r->rest.len > 0) {
@@ -113,7 +107,7 @@ bool pem_next_private_key(struct pem_reader *r)
 
 void pem_reader_fini(struct pem_reader *r)
 {
-    secret_fini(&r->der);
+    buf_fini_secret(&r->der);
 }
 
 /* ---- what is wrong with a file ---- */
@@ -208,7 +202,7 @@ static const char *explain_form(struct bytes text)
     return "a PEM block in it is cut off or malformed";
 }
 
-static bool is_of_kind(struct bytes type, size_t kind)
+bool pem_is_of_kind(struct bytes type, enum pem_kind kind)
 {
     return strip_suffix(&type, bytes_str(kinds[kind].type_suffix));
 }
@@ -217,13 +211,13 @@ static char *explain_block(struct bytes type, enum pem_kind wanted)
 {
     enum { TYPE_BYTES_SHOWN = 40 };
 
-    if (is_of_kind(type, wanted) && !bytes_has_prefix(type, BYTES_LIT("TRUSTED ")))
+    if (pem_is_of_kind(type, wanted) && !bytes_has_prefix(type, BYTES_LIT("TRUSTED ")))
         return xasprintf("the %s in it is malformed, or of an unsupported kind",
                          kinds[wanted].name);
-    if (is_of_kind(type, PEM_KIND_CERTIFICATE) && wanted == PEM_KIND_PUBLIC_KEY)
+    if (pem_is_of_kind(type, PEM_KIND_CERTIFICATE) && wanted == PEM_KIND_PUBLIC_KEY)
         return xstrdup("the certificate in it is malformed");
     for (size_t kind = 0; kind < ARRAY_LEN(kinds); kind++)
-        if (kind != wanted && is_of_kind(type, kind))
+        if (kind != wanted && pem_is_of_kind(type, kind))
             return xasprintf("it holds a %s instead", kinds[kind].name);
     return xasprintf("it holds a PEM block of the type \"%.*s\" instead",
                      (int)MIN(type.len, (size_t)TYPE_BYTES_SHOWN), (const char *)type.data);
@@ -243,8 +237,8 @@ char *pem_explain(struct bytes text, enum pem_kind wanted)
     if (!pem_next(&pem))
         return xstrdup("the file is not in PEM form");
     type = pem.type;
-    while (!is_of_kind(type, wanted) && pem_next(&pem))
-        if (is_of_kind(pem.type, wanted))
+    while (!pem_is_of_kind(type, wanted) && pem_next(&pem))
+        if (pem_is_of_kind(pem.type, wanted))
             type = pem.type;
     return explain_block(type, wanted);
 }

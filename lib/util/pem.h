@@ -31,6 +31,7 @@ enum pem_kind {
     PEM_KIND_CRL
 };
 
+bool pem_is_of_kind(struct bytes type, enum pem_kind kind);
 /* Whether it has bytes that no text has, and that DER always has. */
 bool pem_is_binary(struct bytes text);
 /* Whether a block is corrupt, or only a part of one is left, which pem_next takes for a comment. */

@@ -222,6 +222,18 @@ def test_clients_agree_with_etcd():
     return compare(verdicts)
 
 
+def test_the_systems_store_can_distrust_a_ca():
+    with tempfile.TemporaryDirectory() as directory:
+        for marks, is_trusted in (([], True), (["-addreject", "serverAuth"], False), (["-addreject", "clientAuth"], True),
+                                  (["-addtrust", "emailProtection"], False)):
+            files = Files(directory, Case("plain"))
+            if marks:
+                subprocess.run(["openssl", "x509", "-in", files.ca, "-out", files.ca, *marks], check=True)
+            expect(f"a CA with {marks} is trusted", trusts(
+                lambda url: [conclavectl(), f"--endpoints={url}", "--dial-timeout=60s", "--command-timeout=60s", "get", "k"],
+                files), is_trusted)
+
+
 def test_known_cases_and_their_reasons():
     cases = [make(f"k{i}", oddities) for i, (oddities, _) in enumerate(KNOWN)]
     is_current = has_current_go()

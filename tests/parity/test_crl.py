@@ -64,6 +64,7 @@ def test_a_damaged_file_is_refused():
              for change in (lambda t: b" " + t, lambda t: t[1:], lambda t: t.split(b"\n", 1)[1], lambda t: t[:60] + b"\n",
                             lambda t: t.replace(b"\nM", b"\n!", 1))]
     rows += [(first[:-1], "list 1 is cut off or malformed"), (pem(first) + pem(second[:-1]), "list 2 is cut off or malformed"),
+             (pem(first) + pem(second[:-1], b"CRL"), "list 2 is cut off or malformed"),
              (pem(first) + pem(b""), "list 2 is cut off or malformed"), (pem(first).rstrip() + pem(second), "cut off or"),
              (pem(first) + second, "mixes PEM with binary data"), (first + b"\n" + pem(second), "mixes PEM with binary data"),
              (pem(first) + bytes(200), "mixes PEM with binary data"), (b"", "the file is empty"),
