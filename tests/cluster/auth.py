@@ -465,7 +465,7 @@ def auth_under_load(target):
         return f"{done[0]} writes, {done[1]} new logins"
 
 
-def jwt_cluster(target, method, n=2):
+def jwt_cluster(target, method, n=2, can_sign=True):
     """Keys are made where the members' directories are."""
     cluster = Cluster(target, n, [] if target.is_etcd else ["--bcrypt-cost", "4"])
     private, public = os.path.join(cluster.dir, "jwt.key"), os.path.join(cluster.dir, "jwt.pub")
@@ -474,8 +474,8 @@ def jwt_cluster(target, method, n=2):
                     "-pkeyopt", *curve, "-out", private], check=True, capture_output=True)
     subprocess.run(["openssl", "pkey", "-in", private, "-pubout", "-out", public], check=True,
                    capture_output=True)
-    cluster.flags += ["--auth-token",
-                      f"jwt,pub-key={public},priv-key={private},sign-method={method},ttl=10m"]
+    keys = f"pub-key={public},priv-key={private}" if can_sign else f"pub-key={public}"
+    cluster.flags += ["--auth-token", f"jwt,{keys},sign-method={method},ttl=10m"]
     return cluster
 
 

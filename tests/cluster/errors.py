@@ -506,6 +506,8 @@ ROWS = [
                  by_root(auth("RoleDelete"), msg((1, "root"))),
                  by_root(auth("UserRevokeRole"), msg((1, "root"), (2, "root")))]),
     Row(C.INVALID_ARGUMENT, "etcdserver: revision of auth store is old", jwt=[old_jwt]),
+    Row(C.UNKNOWN, "auth: token signing attempted with verify-only key", verify_only=[
+        (auth("Authenticate"), msg((1, "rwuser"), (2, "pw-rwuser")))]),
     Row(C.UNAVAILABLE, "etcdserver: no leader", alone_of_3=[no_leader_known]),
     Row(C.FAILED_PRECONDITION, "etcdserver: not leader", three=[
         at_follower(MAINT + "MoveLeader", lambda s, m: msg((1, s.member_id(m))))]),
@@ -701,15 +703,16 @@ def v2_secured(target):
         cluster.stop()
 
 
-@scene("jwt", 6)
-def jwt(target):
-    with jwt_cluster(target, "ES256", 1).start() as cluster:
+def with_jwt(target, can_sign=True):
+    with jwt_cluster(target, "ES256", 1, can_sign).start() as cluster:
         s = Scene(cluster)
         add_users(s.caller)
         yield s
         cluster.stop()
 
 
+scene("jwt", 6)(with_jwt)
+scene("verify_only", 6)(lambda target: with_jwt(target, can_sign=False))
 scene("full", 6)(standing(1, "--quota-backend-bytes", str(4 << 20)))
 scene("corrupt", 5)(standing(1))
 
