@@ -19,7 +19,7 @@
 
 #define COMMAND "`conclave adopt --undo --keep-writes`"
 #define TOO_LATE "Conclave has stopped serving for good: finish the way back with " COMMAND
-/* Passes a cancellation on to the unit. The disk may have no room for a record. */
+/* Passes a cancellation on to the unit if the disk has no room for the record. */
 #define GIVING_UP "/run/conclave-adopt.canceling"
 #define CANCELING "Canceling the way back to etcd."
 #define PAUSE_FORECAST                                                                             \
@@ -48,7 +48,7 @@ enum next { NEXT_AGAIN, NEXT_WAIT, NEXT_SWITCH, NEXT_CANCELED };
 
 /*
  * a->keeping has the fields of return_check_etcd, and:
- *   rehearsal_ms, export_timeout_ms, late_rounds, skips
+ *   rehearsal_ms, export_timeout_ms, late_rounds, skips, gives_up
  *   receipt, cluster_id   only while etcd's new files are complete
  *   aside                 once the state is known to be final: the name for etcd's old files
  *   is_set_aside
@@ -133,8 +133,7 @@ static int note_export(struct job *j, const struct return_data *data)
     if (adoption_save(j->a, ADOPT_DONE) == 0)
         return 0;
     /* The others must not count on an export that a restart would forget. */
-    keep(j, "receipt", 0);
-    keep(j, "cluster_id", 0);
+    (void)forget_export(j);
     return -1;
 }
 
@@ -212,7 +211,9 @@ static int give_up(struct job *j)
         return_data_discard(j->a);
     admin_progress(CANCELING);
     j->is_giving_up = true;
-    (void)admin_write_file(admin_path(GIVING_UP), BYTES_LIT(""), 0600);
+    json_object_set_new(j->a->keeping, "gives_up", json_true());
+    if (adoption_save(j->a, ADOPT_DONE) < 0)
+        (void)admin_write_file(admin_path(GIVING_UP), BYTES_LIT(""), 0600);
     return NEXT_AGAIN;
 }
 
@@ -370,10 +371,14 @@ static int step_frozen(struct job *j)
         return NEXT_SWITCH;
     if (j->exported_ms == 0)
         j->exported_ms = j->peers_asked_ms = admin_now_ms();
-    if (!vote_has(&j->vote, FREEZE_EXPORTED, j->vote.member_id))
+    if (!vote_has(&j->vote, FREEZE_EXPORTED, j->vote.member_id)) {
+        /* This vote can make the state final, and the receipt may be an earlier process's. */
+        if (return_data_check_restored(j->a) < 0)
+            return give_up(j);
         (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_EXPORTED, kept(j, "receipt"));
-    else if (admin_now_ms() > j->peers_asked_ms + PEERS_POLL_MS)
+    } else if (admin_now_ms() > j->peers_asked_ms + PEERS_POLL_MS) {
         withdraw_laggards(j);
+    }
     return NEXT_AGAIN;
 }
 
@@ -496,8 +501,9 @@ static int leave_to_unit(struct job *j)
     CLEANUP(freep) char *names = adopt_members_describe(j->pending);
 
     if (j->is_giving_up)
-        return admin_fail("this host's member does not serve. The others resume writes without it, "
-                          "and " UNIT_ADOPT " cancels the way back as soon as it does");
+        return admin_fail("this host's member does not serve, and " UNIT_ADOPT
+                          " cancels the way back as soon as it does. "
+                          "The others resume writes without it if they are a majority");
     return admin_result(adopt_result(j->a, "waiting", j->pending),
                         "This host is ready, and waits for %s.\n"
                         "Run " COMMAND " there. " UNIT_ADOPT " then starts etcd here.\n"
@@ -532,11 +538,10 @@ static int agree(struct job *j)
             return accept_cancellation(j);
         if (next == NEXT_WAIT && j->request->wait != ADOPT_WAIT_HERE)
             return leave_to_unit(j);
-        if (next == NEXT_WAIT && j->is_giving_up) {
-            admin_waiting("Waiting for this host's member, to cancel the way back.");
-        } else if (next == NEXT_WAIT) {
+        if (next == NEXT_WAIT) {
             names = adopt_members_describe(j->pending);
-            admin_waiting("Waiting for %s.", *names != '\0' ? names : "a leader");
+            admin_waiting("Waiting for %s%s.", *names != '\0' ? names : "a leader",
+                          j->is_giving_up ? ", to cancel the way back" : "");
         }
         admin_sleep_ms(next == NEXT_WAIT ? POLL_MS : FROZEN_POLL_MS);
     }
@@ -659,9 +664,11 @@ int return_continue(struct adoption *a, const struct return_request *request)
     if (is_new)
         admin_progress(PAUSE_FORECAST, rehearsal_s(&j));
     if (request->wait == ADOPT_WAIT_HERE) {
-        j.is_giving_up = access(admin_path(GIVING_UP), F_OK) == 0;
+        j.is_giving_up =
+            field_flag(a->keeping, "gives_up") || access(admin_path(GIVING_UP), F_OK) == 0;
     } else {
         (void)unlink(admin_path(GIVING_UP));
+        json_object_del(a->keeping, "gives_up");
         json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
         /* The unit waits for the host's lock, so it continues however this command ends. */
         if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0 ||

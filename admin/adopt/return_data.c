@@ -357,14 +357,20 @@ static int check_mounted(const char *member, const char *wal_dir)
     return 0;
 }
 
-int return_data_set_old_aside(const struct adoption *a, const char *name)
+int return_data_check_restored(const struct adoption *a)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
     CLEANUP(freep) char *staged = staged_member(a);
     CLEANUP(freep) char *wal = staged_wal(a);
 
+    return check_mounted(staged, wal);
+}
+
+int return_data_set_old_aside(const struct adoption *a, const char *name)
+{
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+
     /* An empty mount point would look done, and the new files would later join the old ones. */
-    if (check_mounted(staged, wal) < 0)
+    if (return_data_check_restored(a) < 0)
         return -1;
     if (!has_own_wal_dir(a))
         return set_aside(member, name, is_snap_or_wal);

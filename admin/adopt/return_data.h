@@ -28,6 +28,7 @@ int return_data_check_room(const struct adoption *a);
  * fields of return_check_etcd in a->keeping. The result is durable. */
 int return_data_build(const struct adoption *a, const char *socket, const char *from,
                       struct return_data *ret);
+int return_data_check_restored(const struct adoption *a);
 void return_data_discard_restored(const struct adoption *a);
 void return_data_discard(const struct adoption *a); /* The snapshot too. */
 

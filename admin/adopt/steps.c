@@ -314,17 +314,17 @@ static json_t *others_in(const struct adoption *a, unsigned int states)
 }
 
 /* A member that is stopped may be between the two programs. */
-static bool have_others_switched(const struct adoption *a)
+static bool have_others_switched(const struct adoption *a, bool may_count_on_us)
 {
-    if (a->is_converted)
+    if (a->is_converted || json_object_size(a->members) < 2)
         return false;
     if (a->is_agreed)
-        return json_object_size(a->members) > 1;
-    if (a->was_heard)
+        return true;
+    if (may_count_on_us)
         admin_sleep_ms(SETTLE_MS);
     for (uint64_t began_ms = admin_now_ms();; admin_sleep_ms(POLL_MS)) {
         json_auto_t *between =
-            a->was_heard ? others_in(a, MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN) : NULL;
+            may_count_on_us ? others_in(a, MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN) : NULL;
         json_auto_t *switched = others_in(a, MEMBER_RUNS_CONCLAVE);
 
         if (json_array_size(switched) > 0 || json_array_size(between) == 0 ||
@@ -333,20 +333,34 @@ static bool have_others_switched(const struct adoption *a)
     }
 }
 
-/* The record is gone, so the command needs its flags again. */
-static int advise_to_follow(const struct adoption *a)
+/* An agreement shows only what the others have set out to do. */
+static const char *describe_switch(const struct adoption *a)
+{
+    return a->is_agreed ? "other hosts have switched to Conclave, unless they failed too"
+                        : "other hosts have switched to Conclave";
+}
+
+/* Its flags are needed again when the record is gone; free(). */
+static char *adopt_command(const struct adoption *a)
 {
     CLEANUP(freep) char *unit = advice_word(a->unit);
     CLEANUP(freep) char *data_dir = advice_word(a->data_dir);
     CLEANUP(freep) char *wal_dir = advice_word(a->wal_dir);
     bool has_wal_dir = *a->wal_dir != '\0';
 
+    return xasprintf("conclave adopt --unit %s --data-dir %s%s%s", unit, data_dir,
+                     has_wal_dir ? " --wal-dir " : "", has_wal_dir ? wal_dir : "");
+}
+
+static int advise_to_follow(const struct adoption *a)
+{
+    CLEANUP(freep) char *command = adopt_command(a);
+
     /* This etcd was in one cluster with the others', so it was not rolled back alone. */
     if (a->was_heard || a->is_agreed)
         (void)unlink(admin_path(ADOPT_UNDONE));
-    return admin_fail("other hosts have switched to Conclave, and this etcd cannot rejoin them. "
-                      "Remove the cause, and run `conclave adopt --unit %s --data-dir %s%s%s`",
-                      unit, data_dir, has_wal_dir ? " --wal-dir " : "", has_wal_dir ? wal_dir : "");
+    return admin_fail("%s. This etcd cannot rejoin those that have: remove the cause, and run `%s`",
+                      describe_switch(a), command);
 }
 
 /* After a failure that has been reported. */
@@ -358,12 +372,12 @@ static int give_up(const struct adoption *a, struct follower *f)
         admin_fail("what was copied to %s may be the last copy, and is kept. Bring etcd's "
                    "data back and repeat this command, or give up with `conclave adopt --undo`",
                    a->data_dir);
-        return have_others_switched(a) ? admin_fail("other hosts have switched to Conclave") : -1;
+        return have_others_switched(a, a->was_heard) ? admin_fail("%s", describe_switch(a)) : -1;
     }
     if (hand_back(a, a->was_running) == 0)
         admin_fail("nothing was adopted on this host, and %s %s as before", a->unit,
                    a->was_running ? "runs" : "is stopped");
-    return have_others_switched(a) ? advise_to_follow(a) : -1;
+    return have_others_switched(a, a->was_heard) ? advise_to_follow(a) : -1;
 }
 
 static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wait)
@@ -513,8 +527,7 @@ int adopt_continue(struct adoption *a, enum adopt_wait wait)
         return 0;
     if (a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
         json_object_size(a->members) > 1)
-        admin_fail("other hosts have switched to Conclave. Remove the cause, and run "
-                   "`conclave adopt` again");
+        admin_fail("%s. Remove the cause, and run `conclave adopt` again", describe_switch(a));
     return -1;
 }
 
@@ -530,6 +543,18 @@ int adopt_check_members(struct adoption *a, enum adopt_wait wait)
                       "every member's host and add --skip-wait");
 }
 
+static int stop_waiting(const struct adoption *a)
+{
+    CLEANUP(freep) char *command = adopt_command(a);
+
+    if (hand_back(a, true) < 0)
+        return -1;
+    if (have_others_switched(a, a->is_live))
+        admin_warn("%s, and this etcd cannot rejoin them: undo the adoption there too, or run `%s`",
+                   describe_switch(a), command);
+    return admin_result(adopt_result(a, "undone", NULL), "%s runs as before.", a->unit);
+}
+
 int adopt_undo(struct adoption *a, enum adopt_wait wait)
 {
     if (a->step == ADOPT_COPY)
@@ -537,9 +562,7 @@ int adopt_undo(struct adoption *a, enum adopt_wait wait)
     if (adopt_is_stranded(a))
         return abandon(a);
     if (a->step == ADOPT_COPY)
-        return hand_back(a, true) < 0
-                   ? -1
-                   : admin_result(adopt_result(a, "undone", NULL), "%s runs as before.", a->unit);
+        return stop_waiting(a);
     /* For a change of mind: the file and the members as they are now. */
     if ((a->step == ADOPT_START || a->step == ADOPT_DONE) && admin_config_exists()) {
         free(TAKE(a->config));

@@ -256,6 +256,34 @@ def export_that_cannot_be_recorded_cancels_for_all(s):
     s.write()
 
 
+def export_that_disappears_cancels_for_all(s):
+    at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+    s.n1.sh("""printf '#!/bin/sh\\nrm /var/lib/etcd/default/member/returning.tmp/member/snap/db\\n' >/usr/local/bin/chown
+               chmod +x /usr/local/bin/chown""")
+    expect_in("canceled by another host", s.n3.sh(COMMAND, status=1))
+    s.n1.sh("rm /usr/local/bin/chown; journalctl -u conclave-adopt | grep 'the restored data is not in'")
+    s.expect_everything("conclave")
+    s.write()
+
+
+def cancellation_outlasts_a_reboot(s):
+    """n1's member stops in step 2, so its host cannot tell the others."""
+    at_once(s.hosts[:2], lambda host: adopt(host, BACK))
+    s.n1.sh("""cp /usr/bin/etcdctl /root/etcdctl; cat >/usr/bin/etcdctl <<'END'
+#!/bin/sh
+test -e /root/failed-2 && systemctl stop conclave
+test -e /root/failed-1 && touch /root/failed-2
+touch /root/failed-1; exit 1
+END""")
+    s.n3.sh(COMMAND, status=None)
+    s.n1.wait("grep gives_up /etc/conclave/adoption.json")
+    s.n1.sh("mv /root/etcdctl /usr/bin; sync")
+    s.n1.power_off()
+    s.n1.boot()
+    s.expect_everything("conclave")
+    s.write()
+
+
 def host_that_is_always_late_cancels_for_all(s):
     """n3's restore ends only when writes continue."""
     s.n3.sh(f"""cp /usr/bin/etcdctl /root/etcdctl
@@ -389,6 +417,8 @@ STEPS = [
     failed_restore_cancels_for_all,
     full_disk_cancels_for_all,
     export_that_cannot_be_recorded_cancels_for_all,
+    export_that_disappears_cancels_for_all,
+    cancellation_outlasts_a_reboot,
     host_that_is_always_late_cancels_for_all,
     return_survives_kills_and_reboots,
     lost_host_follows_later,
