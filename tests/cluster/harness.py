@@ -79,7 +79,17 @@ def _stat(pid):
     name = text[text.index(b"(") + 1:text.rindex(b")")].decode(errors="replace")
     rest = text[text.rindex(b")") + 2:].split()
     return {"pid": pid, "name": name, "state": rest[0].decode(), "parent": int(rest[1]),
-            "session": int(rest[3]), "started": int(rest[19])}
+            "session": int(rest[3]), "threads": int(rest[17]), "started": int(rest[19])}
+
+
+def _await_release(killed):
+    """A dying process loses its environment, by which it is found, before its last thread closes its ports and locks.
+    The wait is bounded, because a hung disk can hold that thread."""
+    deadline = time.monotonic() + 10
+    for st in killed:
+        while (now := _stat(st["pid"])) and now["started"] == st["started"] and \
+                (now["state"] not in "ZX" or now["threads"] > 1) and time.monotonic() < deadline:
+            threading.Event().wait(0.005)
 
 
 def processes():
@@ -310,6 +320,7 @@ class Member:
 
     def destroy(self):
         """Whatever it takes, for the end of a test."""
+        killed = []
         for _ in range(100):
             left = self.processes()
             for st in left:
@@ -317,6 +328,9 @@ class Member:
                     os.kill(st["pid"], signal.SIGKILL)
                 except ProcessLookupError:
                     pass
+            killed += left
+            if not left:
+                _await_release(killed)
             if self.proc is not None:
                 self.proc.poll()
             reap()
