@@ -227,6 +227,9 @@ static int check_can_keep(const struct adoption *a)
 {
     if (a->is_converted)
         return admin_fail("there is no etcd to go back to: %s already ran Conclave", a->unit);
+    if (a->keeping == NULL && a->step == ADOPT_AWAIT_CONCLAVE)
+        return admin_fail(
+            "this host is going back without the writes: `conclave adopt` starts Conclave again; then repeat this command");
     if (a->keeping == NULL && a->step != ADOPT_DONE)
         return admin_fail("--keep-writes needs a running Conclave, and %s", adoption_unfinished());
     return 0;

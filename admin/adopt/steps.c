@@ -80,9 +80,10 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
             "Run `conclave adopt%s` there. " UNIT_ADOPT " then starts %s here.\n%s"
             "The cluster is unavailable while half of its members or more are waiting.",
             names, is_undo ? " --undo" : "", is_undo ? "etcd" : "Conclave",
-            is_undo ? "On a member that joined after the adoption, stop and disable " UNIT_MEMBER
-                      " instead.\n"
-                    : "");
+            is_undo
+                ? "On a member that joined after the adoption, stop and disable " UNIT_MEMBER
+                  " instead.\nTo keep the writes, `conclave adopt` starts Conclave again here.\n"
+                : "");
         return DEFERRED;
     }
     warn_of_unreachable(a);

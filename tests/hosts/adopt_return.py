@@ -206,6 +206,14 @@ def freeze_that_no_host_remembers_is_canceled(s):
     s.write()
 
 
+def forgotten_flag_is_corrected(s):
+    advice = "`conclave adopt` starts Conclave again"
+    expect_in(advice, s.n3.sh("conclave adopt --undo --yes"))
+    expect_in(advice, s.n3.sh(COMMAND, status=1))
+    adopt(s.n3)
+    s.expect_everything("conclave")
+
+
 def failed_restore_cancels_for_all(s):
     s.n1.sh("""cp /usr/bin/etcdctl /root/etcdctl
                printf '#!/bin/sh\\ntest -e /root/broken && { echo out of order >&2; exit 1; }\\nexec /root/etcdctl "$@"' \\
@@ -414,6 +422,7 @@ STEPS = [
     refusals_change_nothing,
     waiting_hosts_serve_and_can_cancel,
     freeze_that_no_host_remembers_is_canceled,
+    forgotten_flag_is_corrected,
     failed_restore_cancels_for_all,
     full_disk_cancels_for_all,
     export_that_cannot_be_recorded_cancels_for_all,
