@@ -24,13 +24,13 @@ import outcomes  # noqa: E402
 # Modules with a class Site and a list STEPS, the longest first. Each runs on a network of its own.
 SCENARIOS = [
     "managed",
-    "round_trip",
+    "adopt_return",
+    "adopt",
     "life",
+    "round_trip",
     "secure",
     "status",
-    "adopt",
     "adopt_units",
-    "adopt_return",
     "interrupt",
     "commands",
     "commands:STEPS_AFTER_SETUP",
