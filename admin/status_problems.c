@@ -1,6 +1,7 @@
 /* See status_problems.h. */
 #include "admin/status_problems.h"
 
+#include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
 #include "lib/trust/fields.h"
 #include "lib/util/buf.h"
@@ -93,9 +94,12 @@ static void judge_survey(struct problems *p, const struct host_survey *s)
 {
     char *proxy = status_proxy_problem(s);
     char *outage = return_describe_outage(host_socket_path(&s->settings));
+    CLEANUP(adoption_fini) struct adoption adoption = {0};
 
     if (outage != NULL)
         problems_add(p, STATUS_FAILED, outage);
+    else if (adoption_peek(&adoption) && adoption.keeping != NULL)
+        problems_add(p, STATUS_DEGRADED, xstrdup(adoption_next_command(&adoption)));
     problems_of_cluster(p, s->result, "its client URL cannot be reached");
     if (proxy != NULL)
         problems_add(p, STATUS_DEGRADED, proxy);

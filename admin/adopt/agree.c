@@ -1,17 +1,16 @@
 #include "admin/adopt/agree.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/data.h"
 #include "admin/adopt/follower.h"
 #include "admin/adopt/members.h"
+#include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/trust/fields.h"
-#include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -81,33 +80,11 @@ static const char *own_peer_url(const struct round *r)
 static void send_note(struct round *r, uint64_t note)
 {
     const json_t *status = r->follower->status;
-    struct members_note n = {.note = note,
-                             .peer_url = own_peer_url(r),
-                             .cluster = field_text(status, "cluster"),
-                             .member_id = strtoull(field_text(status, "member"), NULL, 16)};
+    struct db_id id = {.cluster_id = strtoull(field_text(status, "cluster"), NULL, 16),
+                       .member_id = strtoull(field_text(status, "member"), NULL, 16)};
 
-    if (note == ADOPT_NOTE_READY)
-        r->a->announced_id = n.member_id;
     free(r->note_error);
-    r->note_error = adopt_members_propose(r->a, &n);
-}
-
-void adopt_withdraw(const struct adoption *a)
-{
-    struct db_id id = {.cluster_id = a->cluster_id, .member_id = a->announced_id};
-    CLEANUP(freep) char *staging = adopt_data_staging(a->data_dir);
-    CLEANUP(freep) char *member = xasprintf("%s/member", staging);
-    CLEANUP(freep) char *cluster = NULL;
-
-    /* An earlier process may have sent it, but only with a copy. */
-    if (!a->is_live || (id.member_id == 0 && db_id_read(member, &id) != 0))
-        return;
-    cluster = xasprintf("%" PRIx64, id.cluster_id);
-    /* If etcd does not take the note, READY runs out by itself. */
-    free(adopt_members_propose(a, &(struct members_note){.note = ADOPT_NOTE_WITHDRAW,
-                                                         .peer_url = a->peer_url,
-                                                         .cluster = cluster,
-                                                         .member_id = id.member_id}));
+    r->note_error = adopt_note_send(r->a, note, own_peer_url(r), id);
 }
 
 static void probe(struct round *r)

@@ -23,8 +23,5 @@ enum agreement {
 
 /* Returns an enum agreement, or -1. Keeps a->members current. */
 int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending);
-/* Takes back this host's READY, which the others would count for some more seconds. It needs neither
- * the follower nor space on a disk. */
-void adopt_withdraw(const struct adoption *a);
 
 #endif

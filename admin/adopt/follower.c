@@ -8,9 +8,9 @@
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include "admin/adopt/agree.h"
 #include "admin/adopt/data.h"
 #include "admin/adopt/memory_hold.h"
+#include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
 #include "admin/output.h"
 #include "admin/system.h"
@@ -46,7 +46,7 @@ static int start(struct follower *f, const struct adoption *a)
 }
 
 /* Leaves no status if the process has ended. Progress means that the copy is being made again. */
-static void ask(struct follower *f, const struct adoption *a, char request)
+static void ask(struct follower *f, struct adoption *a, char request)
 {
     CLEANUP(freep) char *line = NULL;
     size_t size = 0;
@@ -75,7 +75,7 @@ static const char *error_of(const struct follower *f)
                              : "conclave-restore has ended unexpectedly";
 }
 
-int follower_advance(struct follower *f, const struct adoption *a)
+int follower_advance(struct follower *f, struct adoption *a)
 {
     for (;; f->restarts++) {
         if (f->stream == NULL && start(f, a) < 0)
@@ -91,7 +91,7 @@ int follower_advance(struct follower *f, const struct adoption *a)
     return 0;
 }
 
-char *follower_finish(struct follower *f, const struct adoption *a)
+char *follower_finish(struct follower *f, struct adoption *a)
 {
     ask(f, a, 'f');
     return error_of(f) != NULL ? xstrdup(error_of(f)) : NULL;

@@ -19,9 +19,9 @@ struct follower {
 };
 
 /* Starts the process if necessary. The first call lasts as long as the conversion. */
-int follower_advance(struct follower *f, const struct adoption *a);
+int follower_advance(struct follower *f, struct adoption *a);
 /* Completes the copy after etcd has stopped. Reports nothing; returns NULL, or why not (free()). */
-char *follower_finish(struct follower *f, const struct adoption *a);
+char *follower_finish(struct follower *f, struct adoption *a);
 /* Waits until the process has closed its files. Another one can continue with them. */
 void follower_stop(struct follower *f);
 

@@ -6,6 +6,7 @@
 
 #include <curl/curl.h>
 #include <errno.h>
+#include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,17 +18,14 @@
 #include "admin/adopt/return_data.h"
 #include "admin/system.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/etcd/fields.h"
 #include "lib/tls/tls_curl.h"
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
 #include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/pb.h"
 
 enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000, RESPONSE_BYTES_MAX = 1 << 20 };
-enum { RAFT_MSG_PROP = 2 }; /* raftpb.MessageType */
 
 static size_t collect(char *data, size_t size, size_t count, void *user)
 {
@@ -201,12 +199,13 @@ json_t *adopt_member_json(const char *name, const char *peer_url, enum member_st
                      state_name(state));
 }
 
-bool adopt_member_is(const json_t *member, unsigned int states)
+enum member_state adopt_member_state(const json_t *member)
 {
-    for (unsigned int state = 1; state <= MEMBER_FOREIGN; state <<= 1)
-        if ((state & states) != 0 && field_is(member, "state", state_name(state)))
-            return true;
-    return false;
+    enum member_state state = MEMBER_RUNS_ETCD;
+
+    while (state < MEMBER_FOREIGN && !field_is(member, "state", state_name(state)))
+        state <<= 1;
+    return state;
 }
 
 json_t *adopt_members_in(const struct adoption *a, unsigned int states)
@@ -260,8 +259,8 @@ char *adopt_members_advise(const json_t *foreign)
     if (json_array_size(foreign) == 0)
         return NULL;
     return xasprintf(
-        "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, copy " ADVICE_SET_ASIDE
-        "*/" RETURN_SNAPSHOT
+        "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, stop " UNIT_MEMBER
+        " here, copy " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT
         " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`",
         names);
 }
@@ -328,38 +327,19 @@ char *adopt_members_version(const struct adoption *a, const char *peer_url)
     return xstrdup(field_text(response, "etcdserver"));
 }
 
-static void encode_note(const struct members_note *n, struct buf *message)
+char *adopt_members_send(const struct adoption *a, const char *peer_url, uint64_t cluster_id,
+                         struct bytes message)
 {
-    CLEANUP(buf_fini) struct buf part = BUF_INIT;
-    CLEANUP(buf_fini) struct buf request = BUF_INIT;
-
-    pb_put_u64(&part, PB_REQUEST_HEADER__ID, n->note);
-    pb_put_message(&request, PB_RAFT_REQUEST__HEADER, buf_bytes(&part));
-    buf_clear(&part);
-    pb_put_u64(&part, PB_ALARM_REQUEST__MEMBER_ID, n->member_id);
-    pb_put_message(&request, PB_RAFT_REQUEST__ALARM, buf_bytes(&part));
-    buf_clear(&part);
-    pb_put_bytes(&part, PB_RAFT_ENTRY__DATA, buf_bytes(&request));
-    pb_put_u64(message, PB_RAFT_MESSAGE__TYPE, RAFT_MSG_PROP);
-    pb_put_u64(message, PB_RAFT_MESSAGE__TO, n->member_id);
-    pb_put_u64(message, PB_RAFT_MESSAGE__FROM, n->member_id);
-    pb_put_message(message, PB_RAFT_MESSAGE__ENTRIES, buf_bytes(&part));
-}
-
-char *adopt_members_propose(const struct adoption *a, const struct members_note *n)
-{
-    CLEANUP(buf_fini) struct buf message = BUF_INIT;
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    CLEANUP(freep) char *cluster = xasprintf("X-Etcd-Cluster-ID: %s", n->cluster);
+    CLEANUP(freep) char *cluster = xasprintf("X-Etcd-Cluster-ID: %" PRIx64, cluster_id);
     const char *const lines[] = {cluster, "Content-Type: application/protobuf",
                                  "X-Server-Version: 3.4.0", "X-Min-Cluster-Version: 3.0.0"};
     struct tls_curl tls = {0};
-    CURL *curl = peer_request_new(a, n->peer_url, "/raft", &body, &tls);
+    CURL *curl = peer_request_new(a, peer_url, "/raft", &body, &tls);
     struct curl_slist *headers = NULL;
     long status = 0;
     CURLcode code;
 
-    encode_note(n, &message);
     for (size_t i = 0; i < ARRAY_LEN(lines); i++)
         headers = curl_slist_append(headers, lines[i]);
     curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
@@ -371,6 +351,6 @@ char *adopt_members_propose(const struct adoption *a, const struct members_note 
     curl_easy_cleanup(curl);
     curl_slist_free_all(headers);
     if (code != CURLE_OK)
-        return xasprintf("%s: %s", n->peer_url, curl_easy_strerror(code));
-    return status / 100 == 2 ? NULL : xasprintf("%s responds with status %ld", n->peer_url, status);
+        return xasprintf("%s: %s", peer_url, curl_easy_strerror(code));
+    return status / 100 == 2 ? NULL : xasprintf("%s responds with status %ld", peer_url, status);
 }

@@ -6,6 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
+#include "lib/util/bytes.h"
 
 struct adoption;
 
@@ -31,7 +32,7 @@ void adopt_members_read(struct adoption *a);
 /* Asks each member at its peer URL. Returns [{name, peer_url, state}] for those in `states`. */
 json_t *adopt_members_in(const struct adoption *a, unsigned int states);
 json_t *adopt_member_json(const char *name, const char *peer_url, enum member_state state);
-bool adopt_member_is(const json_t *member, unsigned int states);
+enum member_state adopt_member_state(const json_t *member);
 /* Whether any member has moved on to that cluster. */
 bool adopt_members_have_formed(const struct adoption *a, uint64_t cluster_id);
 /* Such an array for people; free(). */
@@ -53,14 +54,8 @@ void members_probe_cancel(struct members_probe *p);
 /* The release of the etcd that responds there, or ""; free(). */
 char *adopt_members_version(const struct adoption *a, const char *peer_url);
 
-struct members_note {
-    uint64_t note; /* lib/etcd/adopt_note.h */
-    uint64_t member_id;
-    const char *cluster; /* its ID in hexadecimal */
-    const char *peer_url;
-};
-/* Hands a proposal to this host's etcd, as a follower does to its leader. Reports nothing; returns
- * NULL, or why etcd has not taken it (free()). */
-char *adopt_members_propose(const struct adoption *a, const struct members_note *n);
+/* Posts a Raft message to an etcd. Reports nothing; returns NULL, or why it was not taken (free()). */
+char *adopt_members_send(const struct adoption *a, const char *peer_url, uint64_t cluster_id,
+                         struct bytes message);
 
 #endif

@@ -9,6 +9,8 @@
 #include "admin/system.h"
 #include "lib/util/xmalloc.h"
 
+#define AGAIN " again; it names any other host that has yet to run it"
+
 static const char *const step_names[] = {
     [ADOPT_COPY] = "copy",
     [ADOPT_INSTALL] = "install",
@@ -121,16 +123,19 @@ bool adoption_peek(struct adoption *ret)
     return json != NULL && decode(json, ret);
 }
 
+const char *adoption_next_command(const struct adoption *a)
+{
+    if (a->keeping != NULL)
+        return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes`" AGAIN;
+    if (a->step > ADOPT_DONE)
+        return "the move back to etcd is not finished. Run `conclave adopt --undo`" AGAIN;
+    return a->step < ADOPT_DONE ? "the move from etcd is not finished. Run `conclave adopt`" AGAIN
+                                : NULL;
+}
+
 const char *adoption_unfinished(void)
 {
     CLEANUP(adoption_fini) struct adoption a = {0};
 
-    if (!adoption_peek(&a) || (a.step == ADOPT_DONE && a.keeping == NULL))
-        return NULL;
-    if (a.keeping != NULL)
-        return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes` "
-               "again";
-    return a.step < ADOPT_DONE
-               ? "the move from etcd is not finished. Run `conclave adopt` again"
-               : "the move back to etcd is not finished. Run `conclave adopt --undo` again";
+    return adoption_peek(&a) ? adoption_next_command(&a) : NULL;
 }

@@ -56,9 +56,10 @@ struct adoption {
     json_t *keeping;     /* The progress of a way back that keeps the writes (return.h), or NULL. */
     uint64_t cluster_id; /* Not saved. 0: it is that of the installed data. */
     /* Not saved either: the member for which this process has sent READY, or 0; whether etcd's
-     * leader has passed that on; and whether the hosts have agreed to switch. */
+     * leader has passed that on; whether it is taken back; and whether the hosts have agreed to
+     * switch. */
     uint64_t announced_id;
-    bool was_heard, is_agreed;
+    bool was_heard, is_withdrawn, is_agreed;
 };
 
 void adoption_fini(struct adoption *a);
@@ -67,7 +68,9 @@ int adoption_load(struct adoption *ret);
 /* The same for a reader that may lack access. Reports nothing. */
 bool adoption_peek(struct adoption *ret);
 int adoption_save(struct adoption *a, enum adopt_step step);
-/* A sentence that names the command to repeat, or NULL if no adoption is under way. Reports nothing. */
+/* A sentence that names the command to repeat, or NULL if no adoption is under way. */
+const char *adoption_next_command(const struct adoption *a);
+/* The same for this host's record. Reports nothing. */
 const char *adoption_unfinished(void);
 
 #endif

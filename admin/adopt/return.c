@@ -58,9 +58,8 @@ struct job {
     const struct return_request *request;
     struct admin_settings settings;
     struct vote vote;
-    bool must_join;    /* The operator has asked, and the cluster has yet to hear of it. */
-    bool is_giving_up; /* The cluster has yet to hear of a failure. */
-    json_t *pending;   /* for NEXT_WAIT */
+    bool must_join;  /* The operator has asked, and the cluster has yet to hear of it. */
+    json_t *pending; /* for NEXT_WAIT */
     unsigned int export_failures;
     uint64_t served_ms, exported_ms, peers_asked_ms;
 };
@@ -101,6 +100,12 @@ static double rehearsal_s(const struct job *j)
 bool return_is_decided(const struct adoption *a)
 {
     return *field_text(a->keeping, "aside") != '\0';
+}
+
+/* The cluster has yet to hear of a failure. */
+static bool is_giving_up(const struct job *j)
+{
+    return field_flag(j->a->keeping, "gives_up");
 }
 
 static bool is_final(const struct job *j)
@@ -210,7 +215,6 @@ static int give_up(struct job *j)
     if (kept(j, "receipt") == 0)
         return_data_discard(j->a);
     admin_progress(CANCELING);
-    j->is_giving_up = true;
     json_object_set_new(j->a->keeping, "gives_up", json_true());
     if (adoption_save(j->a, ADOPT_DONE) < 0)
         (void)admin_write_file(admin_path(GIVING_UP), BYTES_LIT(""), 0600);
@@ -243,7 +247,7 @@ static size_t find_pending(struct job *j, enum freeze_row row)
         bool has_row = vote_has(&j->vote, row, vote_field(member, "ID"));
 
         json_array_foreach(peers, k, peer) {
-            bool is_down = adopt_member_is(peer, MEMBER_DOWN);
+            bool is_down = (adopt_member_state(peer) & MEMBER_DOWN) != 0;
 
             if (!json_equal(url, json_object_get(peer, "peer_url")) || (has_row && !is_down))
                 continue;
@@ -456,7 +460,7 @@ static int step(struct job *j)
         !(is_final(j) || (adopt_has_leader(j->vote.socket) && confirm_rows(j))))
         return step_without_leader(j);
     j->served_ms = admin_now_ms();
-    if (j->is_giving_up && !is_final(j))
+    if (is_giving_up(j) && !is_final(j))
         return step_giving_up(j);
     if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
         if (!j->must_join && !vote_has_any(&j->vote, FREEZE_READY))
@@ -500,7 +504,7 @@ static int leave_to_unit(struct job *j)
 {
     CLEANUP(freep) char *names = adopt_members_describe(j->pending);
 
-    if (j->is_giving_up)
+    if (is_giving_up(j))
         return admin_fail("this host's member does not serve, and " UNIT_ADOPT
                           " cancels the way back as soon as it does. "
                           "The others resume writes without it if they are a majority");
@@ -515,7 +519,7 @@ static int leave_to_unit(struct job *j)
 static int accept_cancellation(struct job *j)
 {
     static const char text[] =
-        "the way back was canceled by another host, an alarm or a change of members, and Conclave serves as before";
+        "the way back was canceled by another host, an alarm or a change of members, and Conclave serves as before. If a host has failed, `journalctl -u conclave-adopt` there has the reason";
 
     if (forget(j) < 0)
         return -1;
@@ -541,7 +545,7 @@ static int agree(struct job *j)
         if (next == NEXT_WAIT) {
             names = adopt_members_describe(j->pending);
             admin_waiting("Waiting for %s%s.", *names != '\0' ? names : "a leader",
-                          j->is_giving_up ? ", to cancel the way back" : "");
+                          is_giving_up(j) ? ", to cancel the way back" : "");
         }
         admin_sleep_ms(next == NEXT_WAIT ? POLL_MS : FROZEN_POLL_MS);
     }
@@ -664,8 +668,8 @@ int return_continue(struct adoption *a, const struct return_request *request)
     if (is_new)
         admin_progress(PAUSE_FORECAST, rehearsal_s(&j));
     if (request->wait == ADOPT_WAIT_HERE) {
-        j.is_giving_up =
-            field_flag(a->keeping, "gives_up") || access(admin_path(GIVING_UP), F_OK) == 0;
+        if (access(admin_path(GIVING_UP), F_OK) == 0)
+            json_object_set_new(a->keeping, "gives_up", json_true());
     } else {
         (void)unlink(admin_path(GIVING_UP));
         json_object_del(a->keeping, "gives_up");

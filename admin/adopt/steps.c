@@ -11,14 +11,15 @@
 #include "admin/adopt/files.h"
 #include "admin/adopt/follower.h"
 #include "admin/adopt/members.h"
+#include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
+#include "admin/adopt/switched.h"
 #include "admin/adopt/unit.h"
 #include "admin/config.h"
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/trust/call.h"
 #include "lib/trust/fields.h"
-#include "lib/util/advice.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -32,8 +33,6 @@ enum {
     /* Waiting members need this long to notice that the last etcd has stopped, and to start. */
     MAJORITY_TIMEOUT_MS = 10000,
     FIRST_LEADER_MS = 3000,
-    /* Others that have agreed just before a withdrawal have killed etcd by then. */
-    SETTLE_MS = 1500,
     DEFERRED = 1,
 };
 
@@ -304,68 +303,19 @@ static int record_version(struct adoption *a)
     return adoption_save(a, ADOPT_COPY);
 }
 
-static json_t *others_in(const struct adoption *a, unsigned int states)
-{
-    json_t *found = adopt_members_in(a, states);
-
-    for (size_t i = json_array_size(found); i-- > 0;)
-        if (field_is(json_array_get(found, i), "peer_url", a->peer_url))
-            json_array_remove(found, i);
-    return found;
-}
-
-/* A member that is stopped may be between the two programs. */
-static bool have_others_switched(const struct adoption *a, bool may_count_on_us)
-{
-    if (a->is_converted || json_object_size(a->members) < 2)
-        return false;
-    if (a->is_agreed)
-        return true;
-    if (may_count_on_us)
-        admin_sleep_ms(SETTLE_MS);
-    for (uint64_t began_ms = admin_now_ms();; admin_sleep_ms(POLL_MS)) {
-        json_auto_t *between =
-            may_count_on_us ? others_in(a, MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN) : NULL;
-        json_auto_t *switched = others_in(a, MEMBER_RUNS_CONCLAVE);
-
-        if (json_array_size(switched) > 0 || json_array_size(between) == 0 ||
-            admin_now_ms() - began_ms > MAJORITY_TIMEOUT_MS)
-            return json_array_size(switched) > 0;
-    }
-}
-
-/* An agreement shows only what the others have set out to do. */
-static const char *describe_switch(const struct adoption *a)
-{
-    return a->is_agreed ? "other hosts have switched to Conclave, unless they failed too"
-                        : "other hosts have switched to Conclave";
-}
-
-/* Its flags are needed again when the record is gone; free(). */
-static char *adopt_command(const struct adoption *a)
-{
-    CLEANUP(freep) char *unit = advice_word(a->unit);
-    CLEANUP(freep) char *data_dir = advice_word(a->data_dir);
-    CLEANUP(freep) char *wal_dir = advice_word(a->wal_dir);
-    bool has_wal_dir = *a->wal_dir != '\0';
-
-    return xasprintf("conclave adopt --unit %s --data-dir %s%s%s", unit, data_dir,
-                     has_wal_dir ? " --wal-dir " : "", has_wal_dir ? wal_dir : "");
-}
-
 static int advise_to_follow(const struct adoption *a)
 {
-    CLEANUP(freep) char *command = adopt_command(a);
+    CLEANUP(freep) char *command = adopt_command_to_follow(a);
 
     /* This etcd was in one cluster with the others', so it was not rolled back alone. */
     if (a->was_heard || a->is_agreed)
         (void)unlink(admin_path(ADOPT_UNDONE));
     return admin_fail("%s. This etcd cannot rejoin those that have: remove the cause, and run `%s`",
-                      describe_switch(a), command);
+                      adopt_describe_switch(a), command);
 }
 
 /* After a failure that has been reported. */
-static int give_up(const struct adoption *a, struct follower *f)
+static int give_up(struct adoption *a, struct follower *f)
 {
     adopt_withdraw(a);
     follower_stop(f);
@@ -373,12 +323,14 @@ static int give_up(const struct adoption *a, struct follower *f)
         admin_fail("what was copied to %s may be the last copy, and is kept. Bring etcd's "
                    "data back and repeat this command, or give up with `conclave adopt --undo`",
                    a->data_dir);
-        return have_others_switched(a, a->was_heard) ? admin_fail("%s", describe_switch(a)) : -1;
+        return adopt_have_others_switched(a, a->was_heard)
+                   ? admin_fail("%s", adopt_describe_switch(a))
+                   : -1;
     }
     if (hand_back(a, a->was_running) == 0)
         admin_fail("nothing was adopted on this host, and %s %s as before", a->unit,
                    a->was_running ? "runs" : "is stopped");
-    return have_others_switched(a, a->was_heard) ? advise_to_follow(a) : -1;
+    return adopt_have_others_switched(a, a->was_heard) ? advise_to_follow(a) : -1;
 }
 
 static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wait)
@@ -528,7 +480,8 @@ int adopt_continue(struct adoption *a, enum adopt_wait wait)
         return 0;
     if (a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
         json_object_size(a->members) > 1)
-        admin_fail("%s. Remove the cause, and run `conclave adopt` again", describe_switch(a));
+        admin_fail("%s. Remove the cause, and run `conclave adopt` again",
+                   adopt_describe_switch(a));
     return -1;
 }
 
@@ -546,13 +499,13 @@ int adopt_check_members(struct adoption *a, enum adopt_wait wait)
 
 static int stop_waiting(const struct adoption *a)
 {
-    CLEANUP(freep) char *command = adopt_command(a);
+    CLEANUP(freep) char *command = adopt_command_to_follow(a);
 
     if (hand_back(a, true) < 0)
         return -1;
-    if (have_others_switched(a, a->is_live))
+    if (adopt_have_others_switched(a, a->is_live))
         admin_warn("%s, and this etcd cannot rejoin them: undo the adoption there too, or run `%s`",
-                   describe_switch(a), command);
+                   adopt_describe_switch(a), command);
     return admin_result(adopt_result(a, "undone", NULL), "%s runs as before.", a->unit);
 }
 

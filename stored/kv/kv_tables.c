@@ -238,9 +238,10 @@ static void delete_part(struct kv *kv, struct kv_tables_parts *set, struct buf *
     uint64_t bytes = set->bytes / (set->count - set->first);
     struct kv_reclaim *r = &kv->reclaim;
     uint8_t name[KV_TABLES_KEY_BYTES];
-    struct bytes key = bytes_of(name, sizeof(name));
+    struct bytes key;
 
     part_key(name, set->index, set->first++);
+    key = bytes_of(name, sizeof(name));
     kv_batch_delete(batch, key);
     set->bytes -= bytes;
     r->unmerged_bytes += bytes;

@@ -280,8 +280,12 @@ def waiting_host_withdraws_when_its_disk_fills(s):
 
 def host_that_fails_at_the_switch_is_told_how_to_follow(s):
     s.n1.sh("test -e /etc/conclave/adoption-undone; mkdir /opt/broken; ln -s /bin/false /opt/broken/chown")
+    s.n3.sh("systemctl mask --runtime conclave")
     text = s.n1.sh("PATH=/opt/broken:$PATH conclave adopt --yes", status=1)
     expect_in("other hosts have switched to Conclave", text)
+    s.n3.wait("journalctl -b -u conclave-adopt | grep 'Remove the cause, and run' && ! systemctl is-active conclave-adopt")
+    s.n3.sh("systemctl unmask --runtime conclave")
+    adopt(s.n3)
     at_once(s.hosts[1:], lambda host: host.wait("systemctl is-active conclave"))
     kill_before(s.n1, "chown", "*", re.search("run `(.*)`", text)[1] + " --yes")
     text = s.n1.sh("conclave adopt --undo --yes")

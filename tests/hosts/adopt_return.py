@@ -179,7 +179,8 @@ def waiting_hosts_serve_and_can_cancel(s):
     expect(waits_for(adopt(s.n2, BACK)) == ["n3"], "the member to wait for")
     s.write()
     s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
-    expect_in("--undo --keep-writes` again", s.n1.sh("conclave doctor --sample=0", status=None))
+    for command, status in (("status", 1), ("doctor --sample=0", None)):
+        expect_in("--undo --keep-writes` again", s.n1.sh(f"conclave {command}", status=status))
     expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
     expect(adopt(s.n2)["state"] == "adopted", "the cancellation")
     s.expect_everything("conclave")

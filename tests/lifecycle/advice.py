@@ -40,7 +40,7 @@ ELSEWHERE = {
     "and `conclave adopt` cancels it": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
     "remove the cause, and run `conclave adopt`": "tests/hosts/adopt_return.py: export_that_cannot_be_recorded_cancels_for_all",
     "cannot rejoin th": "tests/hosts/adopt.py: host_that_fails_at_the_switch_is_told_how_to_follow",
-    "Remove the cause, and run `conclave adopt` again": "tests/hosts/round_trip.py: move_despite_kills",
+    "Remove the cause, and run `conclave adopt` again": "tests/hosts/adopt.py: host_that_fails_at_the_switch_is_told_how_to_follow",
     "add --from FILE": "tests/hosts/adopt_return.py: lost_host_follows_later",
     "run `conclave adopt` again when": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
     "an alarm, which etcd would inherit": "tests/hosts/adopt_return.py: refusals_change_nothing",

@@ -1,0 +1,69 @@
+#include "admin/adopt/switched.h"
+
+#include "admin/adopt/members.h"
+#include "admin/adopt/record.h"
+#include "admin/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/advice.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    POLL_MS = 250,
+    /* Others that have agreed just before a withdrawal have killed etcd by then, */
+    SETTLE_MS = 1500,
+    /* and have started Conclave after this much more. */
+    START_MS = 10000,
+};
+
+/* Returns the union of their states. */
+static unsigned int probe_others(const struct adoption *a)
+{
+    json_auto_t *members = adopt_members_in(a, ~0U);
+    unsigned int states = 0;
+    const json_t *member;
+    size_t i;
+
+    json_array_foreach(members, i, member) {
+        if (!field_is(member, "peer_url", a->peer_url))
+            states |= adopt_member_state(member);
+    }
+    return states;
+}
+
+bool adopt_have_others_switched(const struct adoption *a, bool may_count_on_us)
+{
+    if (a->is_converted || json_object_size(a->members) < 2)
+        return false;
+    if (a->is_agreed)
+        return true;
+    if (may_count_on_us)
+        admin_sleep_ms(SETTLE_MS);
+    for (uint64_t began_ms = admin_now_ms();; admin_sleep_ms(POLL_MS)) {
+        unsigned int states = probe_others(a);
+        bool may_be_switching =
+            may_count_on_us && (states & (MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN)) != 0;
+
+        if ((states & MEMBER_RUNS_CONCLAVE) != 0)
+            return true;
+        if (!may_be_switching || admin_now_ms() - began_ms > START_MS)
+            return false;
+    }
+}
+
+/* An agreement shows only what the others have set out to do. */
+const char *adopt_describe_switch(const struct adoption *a)
+{
+    return a->is_agreed ? "other hosts have switched to Conclave, unless they failed too"
+                        : "other hosts have switched to Conclave";
+}
+
+char *adopt_command_to_follow(const struct adoption *a)
+{
+    CLEANUP(freep) char *unit = advice_word(a->unit);
+    CLEANUP(freep) char *data_dir = advice_word(a->data_dir);
+    CLEANUP(freep) char *wal_dir = advice_word(a->wal_dir);
+    bool has_wal_dir = *a->wal_dir != '\0';
+
+    return xasprintf("conclave adopt --unit %s --data-dir %s%s%s", unit, data_dir,
+                     has_wal_dir ? " --wal-dir " : "", has_wal_dir ? wal_dir : "");
+}

@@ -1,0 +1,15 @@
+/* Tells a host that stays with etcd whether the others have switched without it, and how to follow. */
+#ifndef CONCLAVE_ADMIN_ADOPT_SWITCHED_H
+#define CONCLAVE_ADMIN_ADOPT_SWITCHED_H
+
+#include <stdbool.h>
+
+struct adoption;
+
+/* With `may_count_on_us`, it waits for members that may be switching, which can take some seconds. */
+bool adopt_have_others_switched(const struct adoption *a, bool may_count_on_us);
+const char *adopt_describe_switch(const struct adoption *a);
+/* The command with its flags, which are needed again when the record is gone; free(). */
+char *adopt_command_to_follow(const struct adoption *a);
+
+#endif
