@@ -37,14 +37,14 @@ def fresh(directory):
     return directory
 
 
-def build(source, target, ccache=True, zone="UTC"):
+def build(source, target, *options, ccache=True, zone="UTC"):
     """Runs dpkg-buildpackage without a network, and moves the three packages to `target`."""
     env = {**os.environ, "TZ": zone, "DEB_BUILD_OPTIONS": "noautodbgsym terse"}
     if ccache and shutil.which("ccache"):
         # debhelper gives the build an empty HOME, and its -ffile-prefix-map keeps the directory out of the objects.
         env |= {"PATH": "/usr/lib/ccache:" + env["PATH"], "CCACHE_DIR": run(["ccache", "-k", "cache_dir"]).strip(),
                 "CCACHE_BASEDIR": str(source), "CCACHE_NOHASHDIR": "1"}
-    run(["unshare", "--net", "dpkg-buildpackage", "-us", "-uc", "-b"], cwd=source, timeout=3600, env=env)
+    run(["unshare", "--net", "dpkg-buildpackage", "-us", "-uc", "-b", *options], cwd=source, timeout=3600, env=env)
     collect(source, target)
 
 
@@ -54,11 +54,15 @@ def collect(source, target):
         deb.rename(target / deb.name)
 
 
-def build_checkout():
+def build_checkout(objects=None):
+    """`objects` is a current, optimized build of this checkout. What depends on the prefix is compiled again."""
     source = fresh(WORK / "checkout")
     shell('git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard |'
           'tar --null --ignore-failed-read -T - -c | tar -x -C "$1"', source)
-    build(source, DEBS / "new")
+    if objects:
+        shell('find . -path ./tests -prune -o -name "*.o" -print0 | xargs -0 cp --parents -t "$1"',
+              fresh(source / "build/debian"), cwd=objects)
+    build(source, DEBS / "new", *["--no-pre-clean"] * bool(objects))
     renumber(DEBS / "new", DEBS / "old")
 
 

@@ -129,8 +129,11 @@ def run_beside_others(name):
 
 
 def build(options):
+    def build_checkout():
+        packages.build_checkout(options.objects)
+
     WORK.mkdir(parents=True, exist_ok=True)
-    builds = [packages.build_quickly if options.quick else packages.build_checkout]
+    builds = [packages.build_quickly if options.quick else build_checkout]
     if options.names != ["image"]:
         builds.append(packages.make_root)
     if not all(machines.at_once(builds, Report().attempt)):
@@ -148,6 +151,7 @@ def main():
     parser.add_argument("--build-only", action="store_true", help="make the packages and the root, and boot nothing")
     parser.add_argument("--no-build", action="store_true", help="use the packages of the last run")
     parser.add_argument("--quick", action="store_true", help="make the packages from an incremental build")
+    parser.add_argument("--objects", type=Path, metavar="DIR", help="take the object files from this build of the checkout")
     parser.add_argument("--upgrade-from", metavar="REVISION", help="only upgrade under load from this git revision")
     parser.add_argument("--reproducible", action="store_true",
                         help="only compare the packages from a clone of HEAD with those from its make dist")
