@@ -251,10 +251,11 @@ static void start_reminding(struct keep_alive *state)
 }
 
 /* Patroni 3.0 demotes at once if the token of a keep-alive is refused, as etcd's is after a migration.
- * After a timeout it tries again, with the token that the thread of its watch has got meanwhile. */
+ * After a timeout it tries again, with the token that the thread of its watch has got meanwhile.
+ * While that thread logs in, it sends no token at all. */
 static bool needs_time_to_log_in(const struct grpc_call *call, int outcome)
 {
-    return outcome == OUT_INVALID_AUTH_TOKEN &&
+    return (outcome == OUT_INVALID_AUTH_TOKEN || outcome == OUT_USER_EMPTY) &&
            bytes_has_prefix(http_req_header(call->base.request->http, "user-agent"),
                             BYTES_LIT("Patroni/3.0."));
 }
