@@ -7,6 +7,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 #include "admin/admin.h"
+#include "admin/adopt/return.h"
 #include "admin/doctor_config.h"
 #include "admin/doctor_host.h"
 #include "admin/output.h"
@@ -66,7 +67,16 @@ static void find_in_config(const struct host_survey *s, json_t *findings)
     else if (count == 0)
         add_finding(findings, "config", "skipped", "there is no member list to compare it with");
     add_warnings(findings, "restart", doctor_check_restart(&s->settings));
-    add_warnings(findings, "unfinished", doctor_check_unfinished(&s->settings));
+}
+
+static void find_in_commands(const struct host_survey *s, json_t *findings)
+{
+    CLEANUP(freep) char *outage = return_describe_outage(host_socket_path(&s->settings));
+
+    if (outage != NULL)
+        add_finding(findings, "way-back", "failed", outage);
+    else
+        add_warnings(findings, "unfinished", doctor_check_unfinished(&s->settings));
 }
 
 static void find_in_proxy(const struct host_survey *s, json_t *findings)
@@ -167,6 +177,7 @@ static int add_host_flags(struct words *w, const struct ctl_args *args)
     findings = json_array();
     json_object_set_new(s.result, "findings", findings);
     find_in_config(&s, findings);
+    find_in_commands(&s, findings);
     find_in_proxy(&s, findings);
     find_in_trust(&s, findings);
     find_in_hosts(s.result, findings);

@@ -4,7 +4,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/record.h"
-#include "admin/adopt/return.h"
 #include "admin/status_survey.h"
 #include "admin/system.h"
 #include "lib/conf/settings_table.h"
@@ -118,12 +117,9 @@ json_t *doctor_check_restart(const struct admin_settings *s)
 json_t *doctor_check_unfinished(const struct admin_settings *s)
 {
     const char *adoption = adoption_unfinished();
-    CLEANUP(freep) char *outage = return_describe_outage(host_socket_path(s));
     json_t *found = json_array();
 
-    if (outage != NULL)
-        json_array_append_new(found, json_string(outage));
-    else if (adoption != NULL)
+    if (adoption != NULL)
         json_array_append_new(found, json_string(adoption));
     if (is_on(s, "cluster-securing"))
         json_array_append_new(found, json_string("`conclave secure` is not finished, so this host "

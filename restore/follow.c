@@ -448,10 +448,12 @@ static int try_advance(struct follower *f)
 {
     int e = 0;
 
-    if (f->replica == NULL)
+    if (f->replica == NULL) {
         e = access(f->db, F_OK) == 0 ? resume(f) : convert(f);
-    else if (!f->is_switch_noted && has_outgrown_etcd(f))
+    } else if (!f->is_switch_noted && has_outgrown_etcd(f)) {
+        say("progress", xstrdup("Converting again, to drop the history that etcd has compacted."));
         e = convert(f);
+    }
     if (e == 0)
         e = catch_up(f, false);
     return e == 0 ? replica_work(f->replica, loop_clock_ns() + SLICE_NS, &f->error) : e;

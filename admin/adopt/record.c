@@ -9,7 +9,8 @@
 #include "admin/system.h"
 #include "lib/util/xmalloc.h"
 
-#define AGAIN " again; it names any other host that has yet to run it"
+#define AGAIN                                                                                      \
+    " again, unless `systemctl status conclave-adopt` shows that it waits for another host"
 
 static const char *const step_names[] = {
     [ADOPT_COPY] = "copy",
@@ -125,6 +126,8 @@ bool adoption_peek(struct adoption *ret)
 
 const char *adoption_next_command(const struct adoption *a)
 {
+    if (json_is_true(json_object_get(a->keeping, "gives_up")))
+        return "the move back to etcd has failed on this host, which cancels it as soon as its member serves: see `journalctl -u conclave-adopt`";
     if (a->keeping != NULL)
         return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes`" AGAIN;
     if (a->step > ADOPT_DONE)

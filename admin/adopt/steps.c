@@ -504,8 +504,9 @@ static int stop_waiting(const struct adoption *a)
     if (hand_back(a, true) < 0)
         return -1;
     if (adopt_have_others_switched(a, a->is_live))
-        admin_warn("%s, and this etcd cannot rejoin them: undo the adoption there too, or run `%s`",
-                   adopt_describe_switch(a), command);
+        admin_warn(
+            "%s, and this etcd cannot rejoin them: run `%s`. Undoing the adoption there instead loses the writes since the switch",
+            adopt_describe_switch(a), command);
     return admin_result(adopt_result(a, "undone", NULL), "%s runs as before.", a->unit);
 }
 

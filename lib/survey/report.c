@@ -13,6 +13,8 @@ static const struct {
     const char *name, *advice;
 } checks[CHECK_COUNT] = {
     [CHECK_THIS_HOST] = {"this-host", ""}, /* The survey has the advice. */
+    [CHECK_WAY_BACK] = {"way-back",
+                        "Settle this first: it can be the cause of the other failures."},
     [CHECK_QUORUM] = {"quorum", "Check --endpoints, and start a majority of the members."},
     [CHECK_MEMBERS] = {"members", "See `systemctl status conclave` there, and check the firewall."},
     [CHECK_SPLIT] =
@@ -79,7 +81,7 @@ void report_add(struct report *r, enum check check, enum grade grade, double bad
                 const char *fmt, ...)
 {
     struct report_line *line = &r->lines[check];
-    char text[512];
+    char text[1024];
     va_list args;
 
     va_start(args, fmt);

@@ -201,7 +201,7 @@ def freeze_that_no_host_remembers_is_canceled(s):
     for host, row in (*((host, ready) for host in s.hosts), (s.n1, frozen)):
         activate(host, row)
     expect_in("no leader", s.n1.sh(f"{ADMIN} put frozen x", status=1))
-    for command, status in (("status", 2), ("doctor --sample=0", None)):
+    for command, status in (("status", 2), ("doctor --sample=0", 2)):
         expect_in("writes are paused", s.n1.sh(f"conclave {command}", status=status))
     expect(adopt(s.n1)["state"] == "adopted", "the cancellation")
     s.write()
@@ -372,8 +372,10 @@ def lost_host_follows_later(s):
     s.adopt_all()
     s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
     leave_n3_behind(s)
-    for command, status in (("adopt --yes", 1), ("adopt --undo --yes", 1), ("status", 2), ("doctor --sample=0", None)):
-        expect_in("add --from FILE", s.n3.sh(f"conclave {command}", status=status))
+    for command, status in (("adopt --yes", 1), ("adopt --undo --yes", 1), ("status", 2), ("doctor --sample=0", 2)):
+        text = s.n3.sh(f"conclave {command}", status=status)
+        expect(re.search("stop conclave.service here, .* add --from FILE", text), text)
+    expect_in("FAILED: way-back", text)
     at_once(s.hosts[:2], lambda host: adopt(host, "--data-dir /var/lib/conclave"))
     s.expect_everything("conclave", s.hosts[:2])
     absent = [(member["name"], member["state"]) for member in adopt(s.n1)["waiting_for"]]
