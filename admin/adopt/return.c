@@ -482,6 +482,7 @@ static int switch_to_etcd(struct job *j)
     if (!return_is_decided(a)) {
         json_object_set_new(a->keeping, "aside",
                             json_sprintf(ADVICE_SET_ASIDE "%" PRIx64, kept(j, "cluster_id")));
+        json_object_del(a->keeping, "gives_up");
         if (adoption_save(a, ADOPT_DONE) < 0)
             return -1;
     }

@@ -250,23 +250,12 @@ static void start_reminding(struct keep_alive *state)
         loop_timer_start(state->reminding, REMINDER_MS, REMINDER_MS);
 }
 
-/* Patroni 3.0 demotes at once if the token of a keep-alive is refused, as etcd's is after a migration.
- * After a timeout it tries again, with the token that the thread of its watch has got meanwhile.
- * While that thread logs in, it sends no token at all. */
-static bool needs_time_to_log_in(const struct grpc_call *call, int outcome)
-{
-    return (outcome == OUT_INVALID_AUTH_TOKEN || outcome == OUT_USER_EMPTY) &&
-           bytes_has_prefix(http_req_header(call->base.request->http, "user-agent"),
-                            BYTES_LIT("Patroni/3.0."));
-}
-
 /* A member that catches up may lack the user or the permission, so its client is told to try again. */
 static void fail_keep_alive(struct grpc_call *call, int outcome)
 {
     bool is_unsure = backend_service(call->gw->backend) == MEMBER_SERVES_KEEP_ALIVES;
 
-    grpc_fail_outcome(call,
-                      is_unsure || needs_time_to_log_in(call, outcome) ? OUT_TIMEOUT : outcome);
+    grpc_fail_outcome(call, is_unsure ? OUT_TIMEOUT : outcome);
 }
 
 /* Takes the result of the last lookup. Returns false if that ends the stream. */

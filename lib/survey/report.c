@@ -37,8 +37,9 @@ static const struct {
                       "Correct /etc/conclave/conclave.yml; it counts from the next start."},
     [CHECK_RESTART] = {"restart", "Restart the member when the cluster can spare it "
                                   "(docs/packages.md), or undo the change."},
-    [CHECK_UNFINISHED] = {"unfinished",
-                          "Repeat that command: it continues, or says what is left to do."},
+    [CHECK_UNFINISHED] =
+        {"unfinished",
+         "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
     [CHECK_PROXY] = {"proxy", "See `systemctl status conclave-proxy`."},
     [CHECK_RENEWAL] = {"renewal", "See `systemctl status conclave-trust` here and on the members."},
     [CHECK_ROTATION] = {"ca-rotation",
