@@ -110,7 +110,7 @@ log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "local
 gateway-count: 1
 
 # With authentication enabled, still let anyone read the member list, status and alarms, as etcd up
-# to 3.5 does. Patroni 3.0 needs this.
+# to 3.5 does. Older Patroni needs this.
 # A reload applies changes.
 auth-open-cluster-info: false
 

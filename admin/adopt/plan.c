@@ -574,7 +574,7 @@ static char *etcd_version(const struct adoption *a)
     return program != NULL ? adopt_program_version(program, "--version") : TAKE(running);
 }
 
-/* Clients of earlier releases, such as Patroni 3.0, ask for the members before they log in. */
+/* Clients of earlier releases, such as older Patroni, ask for the members before they log in. */
 static void carry_open_member_list(struct adoption *a, const char *version)
 {
     static const struct {

@@ -255,7 +255,7 @@ static void log_loginless(struct grpc_call *call)
     if (is_check || !log_pace_every(&gw->loginless, LOGINLESS_LOG_MS, now_ms, NULL))
         return;
     log_warn("%s was refused to %s, which sent no token: authentication is enabled. Clients made "
-             "for etcd up to 3.5, such as Patroni 3.0, call it before they log in; "
+             "for etcd up to 3.5, such as older Patroni, call it before they log in; "
              "auth-open-cluster-info: true allows it",
              call->base.method->name, http_req_peer(call->base.request->http));
 }

@@ -639,7 +639,7 @@ const struct setting_def setting_defs[] = {
     {.name = "auth-open-cluster-info", .type = SETTING_BOOL, .def = "false",
      .daemons = FOR_GATEWAYD, .reloadable = true, .series = "", .group = "Conclave",
      .help = "With authentication enabled, still let anyone read the member list, status and "
-             "alarms, as etcd up to 3.5 does. Patroni 3.0 needs this.", .in_sample = true},
+             "alarms, as etcd up to 3.5 does. Older Patroni needs this.", .in_sample = true},
     {.name = "console", .type = SETTING_ENUM, .def = "on", .values = "on,read-only,off",
      .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "", .group = "Conclave",
      .help = "Web console of this member or proxy, at /console/: on, read-only or off.",

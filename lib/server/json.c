@@ -5,6 +5,7 @@
  */
 #include <errno.h>
 
+#include "lib/api/errors.h"
 #include "lib/json/json_codec.h"
 #include "lib/json/json_error.h"
 #include "lib/server/fronts.h"
@@ -66,6 +67,22 @@ static void send_text(struct server_call *call, struct bytes text, bool is_first
         http_respond_end(req, NULL, 0);
 }
 
+/* Before 3.3.9, 4.0.8 and 4.1.1, Patroni demotes its primary if the token of a keep-alive is refused,
+ * as etcd's is after a migration. With the status 200, every release finds no TTL in the error, logs
+ * in, and moves its keys to a new lease. */
+static bool needs_error_in_stream(const struct server_call *call, const char *text)
+{
+    int outcome;
+
+    if (call->method != &etcd_method_lease_keep_alive ||
+        !bytes_has_prefix(http_req_header(call->request->http, "user-agent"),
+                          BYTES_LIT("Patroni/")))
+        return false;
+    outcome = grpc_outcome_of_text(bytes_str(text));
+    return outcome == OUT_INVALID_AUTH_TOKEN || outcome == OUT_USER_EMPTY ||
+           outcome == OUT_AUTH_OLD_REVISION;
+}
+
 static void send_end(struct server_call *call, enum grpc_code code, const char *text)
 {
     CLEANUP(buf_fini) struct buf error = BUF_INIT;
@@ -73,7 +90,8 @@ static void send_end(struct server_call *call, enum grpc_code code, const char *
 
     if (code != GRPC_OK)
         json_call_put_error(call, code, text, &error);
-    if (code != GRPC_OK && !http_req_answered(call->request->http)) {
+    if (code != GRPC_OK && !http_req_answered(call->request->http) &&
+        !needs_error_in_stream(call, text)) {
         respond_error(call->request, code, text, buf_bytes(&error));
     } else if (!is_unary) {
         begin_response(call);

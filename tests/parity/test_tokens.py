@@ -292,22 +292,3 @@ def test_jwts():
             claims = f'{{"username": "root", "revision": {number}, "exp": {number}}}'
             expect(claims, show(member, jwt(key.read_bytes(), claims)))
         expect("a negative revision", show(member, jwt(key.read_bytes(), json.dumps({"username": "root", "revision": -1}))), False)
-
-
-def test_patroni_gets_time_to_log_in_again():
-    with Cluster(1, flags(300)) as cluster:
-        member = start(cluster).members[0]
-        token = log_in(member)
-        member.http("/v3/lease/grant", '{"ID": 7, "TTL": 300}', 10, {"Authorization": token})
-        member.http("/v3/kv/put", '{"key": "bGVhZGVy", "lease": 7}', 10, {"Authorization": token})
-
-        def renew(agent, token):
-            headers = {"User-Agent": agent} | ({"Authorization": token} if token else {})
-            text = member.http("/v3/lease/keepalive", '{"ID": 7}', 10, headers)[1]
-            return [part for part in ("request timed out", "invalid auth token", '"TTL":"300"') if part in text]
-
-        patroni, old = "Patroni/3.0.2 Python/3.11.2 Linux", "abcdefghijklmnop.1"
-        expect("Patroni with etcd's token", renew(patroni, old), ["request timed out"])
-        expect("Patroni during its login", renew(patroni, None), ["request timed out"])
-        expect("a later Patroni with it", renew("Patroni/4.0.6 Python/3.13.5 Linux", old), ["invalid auth token"])
-        expect("Patroni with a new token", renew(patroni, token), ['"TTL":"300"'])

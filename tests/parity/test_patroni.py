@@ -1,0 +1,59 @@
+"""Patroni's own client keeps its leader key when its token ends, as etcd's does in a migration."""
+
+import inspect
+import logging
+
+from lib import Cluster, Skip, expect, until
+from lib.client import ROOT
+from tokens import flags, log_in, log_out
+
+
+def start(cluster):
+    if cluster.target.is_etcd:
+        raise Skip("etcd has no logout")
+    cluster.flags.append("--auth-open-cluster-info")
+    cluster.start().enable_auth()
+    return cluster.members[0], cluster.add_proxy()
+
+
+def check_primary(node, scope):
+    try:
+        from patroni.dcs import get_dcs
+    except ImportError:
+        raise Skip("the package patroni is not installed") from None
+    logging.disable()
+    dcs = get_dcs({"scope": scope, "name": "a", "ttl": 300, "loop_wait": 10, "retry_timeout": 30,
+                   "etcd3": {"host": node.address, "use_proxies": True, "username": ROOT[0], "password": ROOT[1]}})
+    wants_cluster = "cluster" in inspect.signature(dcs.update_leader).parameters
+
+    def holds_key():
+        leader = dcs.get_cluster().leader
+        return leader is not None and leader.session == dcs._lease
+
+    expect("the election", dcs.attempt_to_acquire_leader())
+    for what in "was revoked", "is missing":
+        until("the leader key has Patroni's lease", holds_key)
+        arguments = [dcs.get_cluster()] * wants_cluster + [None]
+        expect("the logout", log_out(node, dcs._client._token)[0], 200)
+        if what == "is missing":  # as while another thread logs in
+            dcs._client._token = None
+        expect(f"the update of the leader key when the token {what}", dcs.update_leader(*arguments))
+    until("the leader key has Patroni's last lease", holds_key)
+
+
+def test_patroni_stays_primary_when_its_token_ends():
+    with Cluster(1, flags(300)) as cluster:
+        for scope, node in zip(("member", "proxy"), start(cluster), strict=True):
+            check_primary(node, scope)
+
+
+def test_only_patroni_gets_a_refusal_with_status_200():
+    with Cluster(1, flags(300)) as cluster:
+        for node in start(cluster):
+            headers = {"Authorization": log_in(node)}
+            node.http("/v3/lease/grant", '{"ID": 7, "TTL": 300}', 10, headers)
+            log_out(node, headers["Authorization"])
+            for agent, path, wanted in (("Patroni/4.0.6 Python/3.13.5 Linux", "keepalive", 200),
+                                        ("Patroni/4.0.6 Python/3.13.5 Linux", "grant", 401), ("curl/8", "keepalive", 401)):
+                status, text = node.http(f"/v3/lease/{path}", '{"ID": 7}', 10, headers | {"User-Agent": agent})
+                expect(f"{path} by {agent}", (status, "invalid auth token" in text, "TTL" in text), (wanted, True, False))
