@@ -674,6 +674,14 @@ void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
 
 /* ---- the key ---- */
 
+bool stored_auth_awaits_key(const struct stored_auth *auth)
+{
+    struct kv *kv = kv_of(auth);
+
+    return kv != NULL && kv_auth_needs_key(kv) &&
+           (kv_auth_store(kv)->enabled || kv_v2(kv)->auth.enabled);
+}
+
 static void on_key_timer(void *user)
 {
     stored_auth_propose_key(user);

@@ -45,6 +45,9 @@ struct token_service *stored_auth_tokens(const struct stored_auth *auth);
 
 /* Whether the read shows a simple token whose entry this member has not executed yet. */
 bool stored_auth_needs_barrier(struct stored_auth *auth, const struct proto_read *m);
+/* Whether auth is enabled but no stamp can be made yet, as until the first leader after a migration
+ * or a restore has committed a key. */
+bool stored_auth_awaits_key(const struct stored_auth *auth);
 /* Serves AUTH_IDENTITY, AUTH_LOGIN and AUTH_HASH. Returns an outcome, with the answer in the
  * scratch buffer, which the caller has cleared; or -EINPROGRESS if the answer is sent later. */
 int stored_auth_read(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,

@@ -8,6 +8,8 @@
  *                      |
  *                      +--> answered; a large answer goes on as `active`, in parts
  *
+ * A read that needs the key for stamps waits for it before its barrier.
+ *
  * When the link to raftd breaks, an answered barrier stays valid, because its reads arrived before
  * the answer. An unanswered barrier is asked for again.
  */
@@ -120,7 +122,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     struct reads_lane *lane = &reads->lanes[gw->index];
     struct stored_read *read;
     struct proto_read m;
-    bool served_now;
+    bool served_now, lacks_key;
 
     if (proto_read_decode(body, &m) != 0 || hmap_get(&lane->by_id, id) != NULL) {
         stored_gateway_send_result(gw, id, OUT_MALFORMED, BYTES_EMPTY);
@@ -142,7 +144,10 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     if (m.kind == PROTO_READ_ALARMS && kv_freeze_is_asked(m.body))
         m.linearizable = false;
     m.linearizable = m.linearizable || stored_auth_needs_barrier(reads->args.auth, &m);
-    served_now = !m.linearizable || stored_raftd_needs_no_barrier(reads->args.raftd);
+    lacks_key = (m.kind == PROTO_READ_AUTH_IDENTITY || m.kind == PROTO_READ_AUTH_LOGIN) &&
+                stored_auth_awaits_key(reads->args.auth);
+    served_now =
+        !lacks_key && (!m.linearizable || stored_raftd_needs_no_barrier(reads->args.raftd));
     if (served_now && can_serve(lane) && list_empty(&lane->blocked)) {
         stored_read_serve(lane, id, &m);
         return;
@@ -170,6 +175,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     hmap_put(&lane->by_id, id, read);
     if (served_now) {
         list_push_back(&lane->blocked, &read->node);
+    } else if (lacks_key) {
+        list_push_back(&reads->keyless, &read->node);
     } else {
         list_push_back(&barrier_to_ask(reads)->reads, &read->node);
         stored_turn_request(reads->args.turn);
@@ -338,6 +345,8 @@ static void serve_blocked(struct reads_lane *lane)
 
 void stored_reads_work(struct stored_reads *reads)
 {
+    while (!list_empty(&reads->keyless) && !stored_auth_awaits_key(reads->args.auth))
+        list_push_back(&barrier_to_ask(reads)->reads, list_pop_front(&reads->keyless));
     serve_barriers(reads);
     ask_barrier(reads);
     for (uint64_t i = 0; i < reads->args.gateways->count; i++)
@@ -358,6 +367,7 @@ struct stored_reads *stored_reads_new(const struct stored_reads_args *args)
     }
     list_init(&reads->barriers);
     list_init(&reads->active);
+    list_init(&reads->keyless);
     reads->barrier_timer =
         loop_timer_new(reads->args.loop, "barrier retry", on_barrier_retry, reads);
     reads->stall_timer =

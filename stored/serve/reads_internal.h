@@ -33,7 +33,7 @@ struct reads_lane {
 };
 
 struct stored_read {
-    struct list node; /* in a barrier, in lane->blocked or in reads->active */
+    struct list node; /* in a barrier, in lane->blocked, or in reads->keyless or active */
     struct reads_lane *lane;
     uint64_t id;
     /* An active read has one of these sources. */
@@ -57,6 +57,7 @@ struct stored_reads {
     struct reads_lane *lanes;
     struct list barriers;             /* oldest first */
     struct loop_timer *barrier_timer; /* runs while the next barrier waits for a leader */
+    struct list keyless;              /* reads that wait for the key for stamps */
     struct list active;               /* answers in parts, served round robin */
     struct loop_timer *stall_timer;   /* runs while there are active reads */
     struct log_pace stall_log_pace;

@@ -53,6 +53,31 @@ def switch(cluster, followers):
         expect("no repair, which would hide a faulty conversion", "repairing" not in member.log())
 
 
+def test_first_logins_wait_for_the_first_leader():
+    """Only a leader can commit the key with which a member vouches for a user."""
+    with etcd(3) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        cluster.start().enable_auth()
+        first, *others = cluster.members
+        login = json.dumps({"name": "root", "password": "secret"})
+        for member in cluster.members:
+            until(f"{member} has the user", lambda m=member: m.http("/v3/auth/authenticate", login)[0] == 200)
+        for member in cluster.members:
+            member.stop()
+            member.target = Target.from_environment()
+        first.start()
+        first.wait_state("no-quorum")
+
+        def log_in():
+            while "request timed out\"" in (response := first.http("/v3/auth/authenticate", login, 120))[1]:
+                continue
+            return response[0]
+
+        waiting = pool.submit(log_in)
+        for member in others:
+            member.start()
+        expect("a login that has waited", waiting.result(), 200)
+
+
 def put_many(client, count, value):
     with concurrent.futures.ThreadPoolExecutor(32) as pool:
         list(pool.map(lambda i: client.put(f"k{i % 500}", value), range(count)))
