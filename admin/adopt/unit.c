@@ -213,9 +213,11 @@ void etcd_unit_fini(struct etcd_unit *u)
 
 /* ---- blocking ---- */
 
+#define BLOCK_NAME "zz-conclave-adopted.conf"
+
 char *etcd_unit_block_path(const char *name)
 {
-    return xasprintf("%s/%s.d/zz-conclave-adopted.conf", admin_path("/etc/systemd/system"), name);
+    return xasprintf("%s/%s.d/" BLOCK_NAME, admin_path("/etc/systemd/system"), name);
 }
 
 /* A mask is impossible for a unit whose file is in /etc, and disabling does not prevent the restart
@@ -245,12 +247,17 @@ static void remove_guard(const char *name)
     (void)rmdir(dirname(path));
 }
 
-/* The condition is the existence of the other drop-in, which then acts before it is loaded. */
+/* Both lines test for the other drop-in, which then acts before it is loaded. The second keeps SIGTERM
+ * from etcd, which would end its TLS streams with an error that makes Go's client give up its watches. */
 int etcd_unit_prepare_kill(const char *name)
 {
     CLEANUP(freep) char *path = guard_path(name);
     CLEANUP(freep) char *block = etcd_unit_block_path(name);
-    CLEANUP(freep) char *text = xasprintf("[Unit]\nConditionPathExists=!%s\n", block);
+    CLEANUP(freep) char *text = xasprintf(
+        "[Unit]\nConditionPathExists=!%s\n[Service]\n"
+        "ExecStop=-+/bin/sh -c 'test ! -e \"$$0\" || exec systemctl kill --signal=KILL \"$$1\"' "
+        "/etc/systemd/system/%%n.d/" BLOCK_NAME " %%n\n",
+        block);
 
     return admin_write_file(path, bytes_str(text), 0644) < 0 ? -1
                                                              : admin_systemctl("daemon-reload");

@@ -1,5 +1,5 @@
-"""What uses an etcd with TLS and authentication while it is replaced: writers, the holder of a lock, and Patroni.
-They run outside the hosts, and are told nothing of the change."""
+"""What uses an etcd with TLS and authentication while it is replaced: writers, watchers, the holder of a lock, and
+Patroni. They run outside the hosts, and are told nothing of the change."""
 
 import base64
 import glob
@@ -168,6 +168,33 @@ class LockHolder:
     def end(self):
         self.process.kill()
         self.process.wait()
+
+
+class Watchers:
+    """`etcdctl watch` at each member, as the user of the members' certificate. A simple token would end with etcd."""
+
+    def __init__(self):
+        self.outputs = [SCRATCH / f"watch-{address}.log" for address in ADDRESSES]
+        self.processes = []
+        for address, path in zip(ADDRESSES, self.outputs, strict=True):
+            with open(path, "w") as output:
+                self.processes.append(subprocess.Popen(
+                    ["etcdctl", f"--endpoints=https://{address}:2379", f"--cacert={PKI}/ca.pem", f"--cert={PKI}/member.pem",
+                     f"--key={PKI}/member.key", "--dial-timeout=60s", "watch", "--rev=1", "app/watched"],
+                    stdin=subprocess.DEVNULL, stdout=output, stderr=output))
+
+    def expect_event(self, value):
+        """etcdctl requires a leader, so a slow election may end it, as with etcd."""
+        Client(ADDRESSES[0]).call("kv/put", key=encode("app/watched"), value=encode(value))
+        for process, path in zip(self.processes, self.outputs, strict=True):
+            wait_for(f"an event in {path}", lambda p=process, f=path: value in f.read_text() or p.poll() is not None)
+            text = path.read_text()
+            expect(value in text or "etcdserver: no leader" in text, f"a watch has ended:\n{text[-1000:]}")
+
+    def end(self):
+        for process in self.processes:
+            process.kill()
+            process.wait()
 
 
 class Patroni:

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import machines
-from etcd_users import ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Writers, encode, key_range
+from etcd_users import ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Watchers, Writers, encode, key_range
 from machines import SCRATCH, at_once, expect, wait_for
 from packages import run, shell
 
@@ -181,6 +181,8 @@ def etcd_has_data_and_clients(s):
         client.call("auth/user/add", name=name, password=password)
         client.call("auth/role/add", name=name)
         client.call("auth/user/grant", user=name, role=name)
+    client.call("auth/user/add", name="member", password="unused")
+    client.call("auth/user/grant", user="member", role="app")
     for prefix in ("app/", "/patroni/"):
         client.call("auth/role/grant", name="app", perm={"permType": "READWRITE", **key_range(prefix)})
     client.call("auth/enable")
@@ -197,8 +199,13 @@ def move_unnoticed(s, command):
 
 
 def adoption_goes_unnoticed(s):
+    watchers = Watchers()
+    watchers.expect_event("before the adoption")
     remark = move_unnoticed(s, ADOPT)
+    watchers.expect_event("after the adoption")
+    watchers.end()
     for host in s.hosts:
+        expect("terminated signal" not in host.sh("journalctl -u etcd"), f"{host.name}'s etcd got SIGTERM")
         expect("the pause grows" not in host.sh("cat log") + host.journal(), f"{host.name} converted during the pause")
     return remark
 
