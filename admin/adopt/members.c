@@ -260,7 +260,7 @@ char *adopt_members_advise(const json_t *foreign)
         return NULL;
     return xasprintf(
         "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, stop " UNIT_MEMBER
-        " here, copy " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT
+        " here, copy the newest " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT
         " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`",
         names);
 }

@@ -345,8 +345,9 @@ static void withdraw_laggards(struct job *j)
         if (!vote_has(&j->vote, FREEZE_READY, id) || vote_has(&j->vote, FREEZE_EXPORTED, id) ||
             !(is_late || field_flag(member, "is_down")))
             continue;
-        admin_warn("%s has not restored the last state, so writes continue until it is ready again",
-                   field_text(member, "name"));
+        admin_warn(
+            "%s has not restored the last state, so this host asks the cluster to resume writes until it is ready again",
+            field_text(member, "name"));
         withdraw(j, member);
     }
     j->peers_asked_ms = admin_now_ms();
@@ -569,7 +570,7 @@ static int check_cluster(struct job *j)
     if (!adopt_has_leader(j->vote.socket))
         return adopt_check_not_left_behind(j->a) < 0
                    ? -1
-                   : admin_fail("the cluster has no leader, so its last writes are unknown");
+                   : admin_fail("this host's member has no leader, so the last writes are unknown");
     obstacle = vote_number(&j->vote, FREEZE_OBSTACLE);
     if (obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_UNSEEN)
         return return_refuse((enum freeze_obstacle)obstacle);

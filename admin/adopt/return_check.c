@@ -149,7 +149,8 @@ json_t *return_check_etcd(const struct adoption *a)
         admin_fail("cannot go back: `%s --version` fails; install etcd again first", server);
         return NULL;
     }
-    if (program != NULL && read_settings(a, &quota) < 0)
+    /* A renewed file comes first, since it explains why a key no longer matches its certificate. */
+    if (check_renewals(a, program == NULL) < 0 || (program != NULL && read_settings(a, &quota) < 0))
         return NULL;
     tool = find_tool(server, minor);
     if (tool == NULL) {
@@ -158,8 +159,6 @@ json_t *return_check_etcd(const struct adoption *a)
                    minor < 6 ? "etcdutl or etcdctl" : "etcdutl", minor, server);
         return NULL;
     }
-    if (check_renewals(a, program == NULL) < 0)
-        return NULL;
     return json_pack("{s:s, s:I}", "tool", tool, "quota",
                      (json_int_t)(quota == 0 ? ETCD_DEFAULT_QUOTA : MAX(quota, INT64_C(0))));
 }
