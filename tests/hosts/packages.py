@@ -60,8 +60,9 @@ def build_checkout(objects=None):
     shell('git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard |'
           'tar --null --ignore-failed-read -T - -c | tar -x -C "$1"', source)
     if objects:
-        shell('find . -path ./tests -prune -o -name "*.o" -print0 | xargs -0 cp --parents -t "$1"',
-              fresh(source / "build/debian"), cwd=objects)
+        # An object that is older than its folder's .dirstamp would be compiled again.
+        shell('find . -path ./tests -prune -o "(" -name "*.o" -o -name .dirstamp ")" -print0 |'
+              'xargs -0 cp -p --parents -t "$1"', fresh(source / "build/debian"), cwd=objects)
     build(source, DEBS / "new", *["--no-pre-clean"] * bool(objects))
     renumber(DEBS / "new", DEBS / "old")
 
