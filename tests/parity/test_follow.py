@@ -15,7 +15,7 @@ import threading
 import time
 import urllib.request
 
-from lib import TESTS, Cluster, Target, error_of, expect, options, pb, until
+from lib import TESTS, Cluster, Target, error_of, expect, options, pb, throughout, until
 from protobuf_wire import msg
 
 sys.path.append(os.path.join(TESTS, "lifecycle"))
@@ -73,6 +73,7 @@ def test_first_logins_wait_for_the_first_leader():
             return response[0]
 
         waiting = pool.submit(log_in)
+        throughout("the login waits", lambda: not waiting.done(), 1)
         for member in others:
             member.start()
         expect("a login that has waited", waiting.result(), 200)

@@ -47,13 +47,14 @@ def test_patroni_stays_primary_when_its_token_ends():
             check_primary(node, scope)
 
 
-def test_only_patroni_gets_a_refusal_with_status_200():
+def test_only_older_patroni_gets_a_refusal_with_status_200():
     with Cluster(1, flags(300)) as cluster:
         for node in start(cluster):
             headers = {"Authorization": log_in(node)}
             node.http("/v3/lease/grant", '{"ID": 7, "TTL": 300}', 10, headers)
             log_out(node, headers["Authorization"])
-            for agent, path, wanted in (("Patroni/4.0.6 Python/3.13.5 Linux", "keepalive", 200),
-                                        ("Patroni/4.0.6 Python/3.13.5 Linux", "grant", 401), ("curl/8", "keepalive", 401)):
+            older, newer = "2.1.7 3.0.2 3.3.8 4.0.7 4.1.0".split(), "3.3.9 3.3.10 4.0.8 4.1.1 4.2.0 5.0.0 x".split()
+            cases = [(f"Patroni/{v} Python/3.13.5 Linux", "keepalive", 200 if v in older else 401) for v in older + newer]
+            for agent, path, wanted in (*cases, ("Patroni/4.0.6", "grant", 401), ("curl/8", "keepalive", 401)):
                 status, text = node.http(f"/v3/lease/{path}", '{"ID": 7}', 10, headers | {"User-Agent": agent})
                 expect(f"{path} by {agent}", (status, "invalid auth token" in text, "TTL" in text), (wanted, True, False))
