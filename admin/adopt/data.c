@@ -136,8 +136,9 @@ static int lock_original(const struct adoption *a, int *ret_fd)
 
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd >= 0 && flock(*ret_fd, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK)
-        return admin_fail("a process outside %s is running on %s: stop it first", a->unit,
-                          a->old_data_dir);
+        return admin_fail(
+            "a process outside %s is running on %s: name its unit with --unit, or else stop it first",
+            a->unit, a->old_data_dir);
     return 0;
 }
 

@@ -366,7 +366,7 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
     for (uint64_t began_ms = admin_now_ms(); !adopt_has_leader(admin_path(ADMIN_SOCKET)) &&
                                              admin_now_ms() - began_ms < FIRST_LEADER_MS;)
         admin_sleep_ms(POLL_MS);
-    etcd_unit_forget_kill(a->unit);
+    adopt_forget_kill(a->unit);
     if (adopt_data_sync(a) < 0 || admin_systemctl("enable", "--now", UNIT_MEMBER) < 0 ||
         admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER) < 0)
         return -1;
@@ -407,11 +407,14 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
 /* ---- back ---- */
 
 /* Without its file, the unit stays stopped across a reboot. */
-int adopt_stop_conclave(void)
+int adopt_stop_conclave(bool is_urgent)
 {
     if (admin_config_retire() < 0 ||
-        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0)
+        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0 ||
+        (is_urgent && adopt_kill_unit(UNIT_MEMBER) < 0))
         return -1;
+    if (is_urgent)
+        adopt_forget_kill(UNIT_MEMBER);
     return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
 }
 
@@ -449,7 +452,7 @@ int adopt_finish_undo(const struct adoption *a)
 static int go_back(struct adoption *a, enum adopt_wait wait)
 {
     if (a->step == ADOPT_AWAIT_CONCLAVE) {
-        int r = adopt_stop_conclave();
+        int r = adopt_stop_conclave(false);
 
         if (r == 0 && adopt_data_was_used(a))
             r = await_others(a, wait);

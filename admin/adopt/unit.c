@@ -283,20 +283,28 @@ static void hold_memory(const char *name, struct memory_hold **ret)
                    strerror(-r));
 }
 
-/* etcd can take seconds to stop, during which it serves nobody. The job comes first, or systemd
- * would restart the unit and those that require it. */
-int etcd_unit_kill(const char *name, struct memory_hold **ret_hold)
+/* The job comes first, or systemd would restart the unit and those that require it. The signal is
+ * repeated for each command that the unit runs while it stops. */
+int adopt_kill_unit(const char *name)
 {
-    hold_memory(name, ret_hold);
-    if (write_block(name) < 0 ||
-        admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
+    if (admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
         return -1;
-    remove_guard(name);
-    try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
+    do
+        try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
+    while (admin_unit_is_running(name));
     return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
 }
 
-void etcd_unit_forget_kill(const char *name)
+int etcd_unit_kill(const char *name, struct memory_hold **ret_hold)
+{
+    hold_memory(name, ret_hold);
+    if (write_block(name) < 0)
+        return -1;
+    remove_guard(name);
+    return adopt_kill_unit(name);
+}
+
+void adopt_forget_kill(const char *name)
 {
     try_systemctl("reset-failed", "--quiet", name);
 }

@@ -32,11 +32,15 @@ int etcd_unit_block(const char *name);
 int etcd_unit_prepare_kill(const char *name);
 /* The caller frees *ret_hold, and with it etcd's memory, when clients are served again. */
 int etcd_unit_kill(const char *name, struct memory_hold **ret_hold);
-/* Clears the failure that systemd has noted for that. */
-void etcd_unit_forget_kill(const char *name);
-/* The drop-in that does so; free(). */
+/* The drop-in that blocks the unit; free(). */
 char *etcd_unit_block_path(const char *name);
 bool etcd_unit_is_blocked(const char *name);
 int etcd_unit_unblock(const char *name);
+
+/* Stops the unit of either server with SIGKILL. An orderly stop can take seconds, in which it serves
+ * nobody. */
+int adopt_kill_unit(const char *name);
+/* Clears the failure that systemd has noted for that. */
+void adopt_forget_kill(const char *name);
 
 #endif

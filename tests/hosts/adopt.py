@@ -156,7 +156,14 @@ def dry_run_changes_nothing(s):
 
 
 def all_are_adopted_at_once(s):
+    """n3's unit has commands for its stop that never end."""
+    hooks = "/run/systemd/system/etcd.service.d/hooks.conf"
+    s.n3.sh(f"""mkdir -p $(dirname {hooks})
+                printf '[Service]\\nTimeoutStopSec=infinity\\nExecStop=sleep inf\\nExecStopPost=sleep inf\\n' >{hooks}
+                systemctl daemon-reload""")
     at_once(s.hosts, adopt)
+    s.n3.wait("systemctl is-active conclave")
+    s.n3.sh(f"rm {hooks}; systemctl daemon-reload")
     s.expect_everything("conclave")
     ctl("put", "after", "the adoption")
 

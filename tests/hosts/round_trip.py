@@ -7,6 +7,7 @@ programs of another release of etcd."""
 import hashlib
 import os
 import random
+import re
 import time
 from functools import partial
 from pathlib import Path
@@ -205,13 +206,16 @@ def adoption_goes_unnoticed(s):
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
-        expect("terminated signal" not in host.sh("journalctl -u etcd"), f"{host.name}'s etcd got SIGTERM")
+        expect(not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")), f"{host.name}'s etcd got SIGTERM")
         expect("the pause grows" not in host.sh("cat log") + host.journal(), f"{host.name} converted during the pause")
     return remark
 
 
 def return_goes_unnoticed(s):
-    return move_unnoticed(s, RETURN)
+    remark = move_unnoticed(s, RETURN)
+    for host in s.hosts:
+        host.sh("! systemctl is-failed conclave")
+    return remark
 
 
 def patroni_and_the_lock_end(s):
