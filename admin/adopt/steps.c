@@ -415,7 +415,9 @@ int adopt_stop_conclave(bool is_urgent)
         return -1;
     if (is_urgent)
         adopt_forget_kill(UNIT_MEMBER);
-    return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
+    /* Units that require the member keep running, as its other clients do. */
+    return admin_systemctl("stop", "--job-mode=ignore-requirements", UNIT_BACKUP_TIMER,
+                           UNIT_MEMBER);
 }
 
 bool adopt_is_stranded(const struct adoption *a)

@@ -16,6 +16,8 @@
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
+enum { KILL_PAUSE_MS = 10 };
+
 const char *words_next(const struct buf *words, const char *word)
 {
     const char *start = (const char *)words->data;
@@ -289,9 +291,11 @@ int adopt_kill_unit(const char *name)
 {
     if (admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
         return -1;
-    do
+    for (;; admin_sleep_ms(KILL_PAUSE_MS)) {
         try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
-    while (admin_unit_is_running(name));
+        if (!admin_unit_is_running(name))
+            break;
+    }
     return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
 }
 

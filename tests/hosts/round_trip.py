@@ -212,7 +212,9 @@ def adoption_goes_unnoticed(s):
 
 
 def return_goes_unnoticed(s):
+    s.n1.sh("systemd-run --unit dependent -p Requires=conclave.service -p After=conclave.service sleep inf")
     remark = move_unnoticed(s, RETURN)
+    s.n1.sh("systemctl is-active dependent; systemctl stop dependent")
     for host in s.hosts:
         host.sh("! systemctl is-failed conclave")
     return remark

@@ -83,6 +83,7 @@ ELSEWHERE = {
 }
 # Advice that no test follows, and why.
 UNTESTED = {
+    "ExecStop=-+/bin/sh": "a line of a drop-in, and no message",
     "this host is adopted, but": "only reads",
     "`journalctl -u conclave-adopt`": "only reads",
     "`systemctl status conclave`": "only reads",
