@@ -488,7 +488,6 @@ static int switch_to_etcd(struct job *j)
             return -1;
     }
     admin_progress("Stopping " UNIT_MEMBER ".");
-    /* A leader would wait for a successor among members that are stopping too. */
     if (adopt_stop_conclave(true) < 0)
         return -1;
     if (!field_flag(a->keeping, "is_set_aside")) {

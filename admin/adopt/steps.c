@@ -407,17 +407,19 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
 /* ---- back ---- */
 
 /* Without its file, the unit stays stopped across a reboot. */
-int adopt_stop_conclave(bool is_urgent)
+int adopt_stop_conclave(bool keeps_writes)
 {
     if (admin_config_retire() < 0 ||
-        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0 ||
-        (is_urgent && adopt_kill_unit(UNIT_MEMBER) < 0))
+        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0)
         return -1;
-    if (is_urgent)
-        adopt_forget_kill(UNIT_MEMBER);
-    /* Units that require the member keep running, as its other clients do. */
-    return admin_systemctl("stop", "--job-mode=ignore-requirements", UNIT_BACKUP_TIMER,
-                           UNIT_MEMBER);
+    /* This also stops units that require the member, whose revisions etcd will not have. */
+    if (!keeps_writes)
+        return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
+    /* A leader would wait for a successor among members that are stopping too. */
+    if (adopt_kill_unit(UNIT_MEMBER) < 0)
+        return -1;
+    adopt_forget_kill(UNIT_MEMBER);
+    return admin_systemctl("stop", UNIT_BACKUP_TIMER);
 }
 
 bool adopt_is_stranded(const struct adoption *a)

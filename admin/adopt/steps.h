@@ -39,7 +39,7 @@ int adopt_undo(struct adoption *a, enum adopt_wait wait);
 /* For return.h: the JSON result; the member's status; keeping it stopped; and the step ADOPT_RETURN. */
 json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending);
 bool adopt_has_leader(const char *socket);
-int adopt_stop_conclave(bool is_urgent);
+int adopt_stop_conclave(bool keeps_writes);
 int adopt_finish_undo(const struct adoption *a);
 
 #endif

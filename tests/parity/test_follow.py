@@ -68,11 +68,10 @@ def test_first_logins_wait_for_the_first_leader():
         first.wait_state("no-quorum")
 
         def log_in():
-            while "request timed out\"" in (response := first.http("/v3/auth/authenticate", login, 120))[1]:
-                continue
-            return response[0]
+            status, text = first.http("/v3/auth/authenticate", login, 120)
+            return 'request timed out"' not in text and status
 
-        waiting = pool.submit(log_in)
+        waiting = pool.submit(until, "a response to the login", log_in, 120)
         throughout("the login waits", lambda: not waiting.done(), 1)
         for member in others:
             member.start()
