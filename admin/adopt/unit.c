@@ -286,17 +286,22 @@ static void hold_memory(const char *name, struct memory_hold **ret)
 }
 
 /* The job comes first, or systemd would restart the unit and those that require it. The signal is
- * repeated for each command that the unit runs while it stops. */
+ * repeated for each command that the unit runs while it stops. A blocking stop would also wait for
+ * the units that are bound to this one. */
 int adopt_kill_unit(const char *name)
 {
     if (admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
         return -1;
     for (;; admin_sleep_ms(KILL_PAUSE_MS)) {
+        CLEANUP(freep) char *state = NULL;
+
         try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
-        if (!admin_unit_is_running(name))
-            break;
+        state = admin_unit_property(name, "ActiveState");
+        if (*state == '\0') /* unknown */
+            return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
+        if (strcmp(state, "inactive") == 0 || strcmp(state, "failed") == 0)
+            return 0;
     }
-    return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
 }
 
 int etcd_unit_kill(const char *name, struct memory_hold **ret_hold)

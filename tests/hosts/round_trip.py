@@ -191,8 +191,14 @@ def etcd_has_data_and_clients(s):
 
 
 def move_unnoticed(s, command):
+    """The move must not wait for a unit that is bound to the old server, and never finishes its stop."""
+    old = "etcd.service" if command == ADOPT else "conclave.service"
+    s.n2.sh(f"systemd-run --collect --unit bound -p BindsTo={old} -p After={old} -p TimeoutStopSec=infinity "
+            "-p 'ExecStop=/bin/sleep inf' sleep inf")
     s.change_state()
     pauses = s.move(partial(complete, command))
+    s.n2.sh("systemctl kill --signal=KILL bound")
+    s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
     s.patroni.await_leading()
     expect(not s.patroni.demotions(), f"Patroni has demoted:\n{s.patroni.log()[-5000:]}")
