@@ -536,16 +536,16 @@ static char *drop_in(const struct planner *p)
 
 static void warn_of_dependents(const char *unit)
 {
-    static const char *const properties[] = {"RequiredBy", "BoundBy"};
+    CLEANUP(freep) char *requiring = admin_unit_property(unit, "RequiredBy");
+    CLEANUP(freep) char *bound = admin_unit_property(unit, "BoundBy");
 
-    for (size_t i = 0; i < ARRAY_LEN(properties); i++) {
-        CLEANUP(freep) char *units = admin_unit_property(unit, properties[i]);
-
-        if (*units != '\0')
-            admin_warn("make these units depend on " UNIT_MEMBER " instead of %s before you "
-                       "remove etcd: %s",
-                       unit, units);
-    }
+    if (*requiring != '\0')
+        admin_warn("make these units depend on " UNIT_MEMBER " instead of %s before you "
+                   "remove etcd: %s",
+                   unit, requiring);
+    if (*bound != '\0')
+        admin_warn("these units stop with %s, unless you change their BindsTo= to Wants= first: %s",
+                   unit, bound);
 }
 
 char *adopt_program_version(const char *program, const char *word)

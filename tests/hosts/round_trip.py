@@ -197,6 +197,7 @@ def move_unnoticed(s, command):
             "-p 'ExecStop=/bin/sleep inf' sleep inf")
     s.change_state()
     pauses = s.move(partial(complete, command))
+    expect(s.n2.show("ActiveState", "bound") == "deactivating", "the bound unit is not stopping")
     s.n2.sh("systemctl kill --signal=KILL bound")
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
@@ -209,6 +210,7 @@ def adoption_goes_unnoticed(s):
     watchers = Watchers()
     watchers.expect_event("before the adoption")
     remark = move_unnoticed(s, ADOPT)
+    s.n2.sh("grep 'to Wants= first: bound.service' log")
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
