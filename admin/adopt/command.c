@@ -1,4 +1,5 @@
 /* conclave adopt: its flags, what it shows and asks before it acts, and what it refuses to undo. */
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -320,6 +321,8 @@ static int run(const struct ctl_args *args)
         return admin_fail_usage("--from needs --undo --keep-writes");
     if (geteuid() != 0 && *admin_path("") == '\0')
         return admin_fail("run this command as root");
+    /* A dropped connection must not leave the host between the two servers. Children inherit this. */
+    signal(SIGHUP, SIG_IGN);
     if (is_unit && admin_lock_host() < 0)
         return -1;
     found = adoption_load(&a);

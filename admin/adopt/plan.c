@@ -537,15 +537,12 @@ static char *drop_in(const struct planner *p)
 static void warn_of_dependents(const char *unit)
 {
     CLEANUP(freep) char *requiring = admin_unit_property(unit, "RequiredBy");
-    CLEANUP(freep) char *bound = admin_unit_property(unit, "BoundBy");
 
     if (*requiring != '\0')
         admin_warn("make these units depend on " UNIT_MEMBER " instead of %s before you "
                    "remove etcd: %s",
                    unit, requiring);
-    if (*bound != '\0')
-        admin_warn("these units stop with %s, unless you change their BindsTo= to Wants= first: %s",
-                   unit, bound);
+    adopt_warn_of_bound_units(unit);
 }
 
 char *adopt_program_version(const char *program, const char *word)

@@ -10,6 +10,7 @@
 #include "admin/adopt/return_check.h"
 #include "admin/adopt/return_data.h"
 #include "admin/adopt/return_vote.h"
+#include "admin/adopt/unit.h"
 #include "admin/config.h"
 #include "admin/output.h"
 #include "admin/system.h"
@@ -658,6 +659,8 @@ int return_continue(struct adoption *a, const struct return_request *request)
         return switch_to_etcd(&j);
     if (is_new && (a->keeping = return_check_etcd(a)) == NULL)
         return -1;
+    if (is_new)
+        adopt_warn_of_bound_units(UNIT_MEMBER);
     /* A host that has exported for the running etcd needs no file. */
     if (*request->from != '\0' &&
         !(kept(&j, "cluster_id") != 0 && adopt_members_have_formed(a, kept(&j, "cluster_id"))))

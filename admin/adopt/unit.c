@@ -313,6 +313,16 @@ int etcd_unit_kill(const char *name, struct memory_hold **ret_hold)
     return adopt_kill_unit(name);
 }
 
+void adopt_warn_of_bound_units(const char *name)
+{
+    CLEANUP(freep) char *bound = admin_unit_property(name, "BoundBy");
+
+    if (*bound != '\0')
+        admin_warn(
+            "these units stop with %s, which can prolong the pause, unless you change their BindsTo= to Wants= first: %s",
+            name, bound);
+}
+
 void adopt_forget_kill(const char *name)
 {
     try_systemctl("reset-failed", "--quiet", name);

@@ -40,7 +40,8 @@ int etcd_unit_unblock(const char *name);
 /* Stops the unit of either server with SIGKILL. An orderly stop can take seconds, in which it serves
  * nobody. */
 int adopt_kill_unit(const char *name);
-/* Clears the failure that systemd has noted for that. */
+void adopt_warn_of_bound_units(const char *name);
+/* Clears the failure that systemd has noted for a kill. */
 void adopt_forget_kill(const char *name);
 
 #endif

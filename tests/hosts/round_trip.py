@@ -114,7 +114,10 @@ def holds(host, condition):
 
 
 def complete(command, host):
-    host.sh(f"conclave {command} >>log 2>&1 || {{ tail -30 log; false; }}")
+    """The command's connection drops as soon as it has printed something."""
+    host.sh(f"""rm -f out; setsid conclave {command} >out 2>&1 & pid=$!
+                while kill -0 $pid 2>/dev/null; do test ! -s out || kill -HUP -- -$pid 2>/dev/null || true; sleep 0.2; done
+                cat out >>log; wait $pid || {{ tail -30 log; false; }}""")
     wait_for(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), 600)
     expect(holds(host, IS_FINISHED[command]), f"{host.name}: {host.sh('tail log; journalctl -n 20 -u conclave-adopt')}")
 
@@ -197,6 +200,7 @@ def move_unnoticed(s, command):
             "-p 'ExecStop=/bin/sleep inf' sleep inf")
     s.change_state()
     pauses = s.move(partial(complete, command))
+    s.n2.sh("grep 'to Wants= first: bound.service' out")
     expect(s.n2.show("ActiveState", "bound") == "deactivating", "the bound unit is not stopping")
     s.n2.sh("systemctl kill --signal=KILL bound")
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
@@ -210,7 +214,6 @@ def adoption_goes_unnoticed(s):
     watchers = Watchers()
     watchers.expect_event("before the adoption")
     remark = move_unnoticed(s, ADOPT)
-    s.n2.sh("grep 'to Wants= first: bound.service' log")
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
