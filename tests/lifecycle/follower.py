@@ -35,6 +35,7 @@ class Follower:
             response = json.loads(line)
             if not response.keys() & {"progress", "warning"}:
                 return response
+            self.status = {}  # What was ready may be converted again.
             self.remarks += response.values()
         return {"error": f"it has exited with status {self.proc.wait()}"}
 
