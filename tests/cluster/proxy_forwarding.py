@@ -72,6 +72,8 @@ def move_leader(target):
         conclavectl = [os.path.join(os.path.dirname(target.program), "conclavectl"), "--endpoints", proxy.address]
         by_name = ids(cluster.members[0])
         for turn in range(6):
+            # A check that meets an election makes the proxy pass over that member until the next one.
+            until("the proxy uses all members", lambda: metric(proxy, "conclave_proxyd_endpoints_available") == 3)
             follower = cluster.pick("follower")
             args = ["move-leader", by_name[follower.name]]
             if turn % 2:
