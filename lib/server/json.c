@@ -4,13 +4,12 @@
  * lib/json/json_error.h describes the errors.
  */
 #include <errno.h>
-#include <stdio.h>
 
-#include "lib/api/errors.h"
 #include "lib/json/json_codec.h"
 #include "lib/json/json_error.h"
 #include "lib/server/fronts.h"
 #include "lib/server/json_call.h"
+#include "lib/server/patroni.h"
 #include "lib/util/xmalloc.h"
 
 static const char json_type[] = "application/json";
@@ -68,38 +67,6 @@ static void send_text(struct server_call *call, struct bytes text, bool is_first
         http_respond_end(req, NULL, 0);
 }
 
-/* The releases that do not log in again when the token of a keep-alive is refused. */
-static bool is_older_patroni(struct bytes agent)
-{
-    char text[32];
-    unsigned int major, minor, patch;
-
-    if (!bytes_has_prefix(agent, BYTES_LIT("Patroni/")))
-        return false;
-    snprintf(text, sizeof(text), "%.*s", (int)MIN(agent.len, sizeof(text)),
-             (const char *)agent.data);
-    if (sscanf(text, "Patroni/%3u.%3u.%3u", &major, &minor, &patch) != 3)
-        return false;
-    if (major == 4)
-        return (minor == 0 && patch < 8) || (minor == 1 && patch < 1);
-    return major < 3 || (major == 3 && (minor < 3 || (minor == 3 && patch < 9)));
-}
-
-/* They would demote their primary, as when etcd's token ends in a migration. With the status 200 they
- * find no TTL in the error, log in, and move their keys to a new lease. Later ones keep their lease,
- * which also works while writes are refused. */
-static bool needs_error_in_stream(const struct server_call *call, const char *text)
-{
-    int outcome;
-
-    if (call->method != &etcd_method_lease_keep_alive ||
-        !is_older_patroni(http_req_header(call->request->http, "user-agent")))
-        return false;
-    outcome = grpc_outcome_of_text(bytes_str(text));
-    return outcome == OUT_INVALID_AUTH_TOKEN || outcome == OUT_USER_EMPTY ||
-           outcome == OUT_AUTH_OLD_REVISION;
-}
-
 static void send_end(struct server_call *call, enum grpc_code code, const char *text)
 {
     CLEANUP(buf_fini) struct buf error = BUF_INIT;
@@ -108,7 +75,7 @@ static void send_end(struct server_call *call, enum grpc_code code, const char *
     if (code != GRPC_OK)
         json_call_put_error(call, code, text, &error);
     if (code != GRPC_OK && !http_req_answered(call->request->http) &&
-        !needs_error_in_stream(call, text)) {
+        !patroni_needs_error_in_stream(call, text)) {
         respond_error(call->request, code, text, buf_bytes(&error));
     } else if (!is_unary) {
         begin_response(call);
