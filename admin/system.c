@@ -62,7 +62,7 @@ const char *admin_helper(const char *name)
 
 static int lock_fd = -1;
 
-int admin_lock_host(void)
+static int lock_host(int operation)
 {
     CLEANUP(freep) char *path = xstrdup(admin_path(LOCK_FILE));
     int fd;
@@ -73,13 +73,23 @@ int admin_lock_host(void)
     fd = open(path, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0)
         return admin_fail_path(path, errno);
-    if (flock(fd, LOCK_EX | LOCK_NB) == 0) {
+    if (flock(fd, operation) == 0) {
         lock_fd = fd;
         return 0;
     }
     close(fd);
     return admin_fail(
         "another conclave command is changing this host; try again when it has ended");
+}
+
+int admin_lock_host(void)
+{
+    return lock_host(LOCK_EX | LOCK_NB);
+}
+
+int admin_await_host_lock(void)
+{
+    return lock_host(LOCK_EX);
 }
 
 void admin_unlock_host(void)

@@ -36,6 +36,8 @@ const char *admin_helper(const char *name);
 
 /* Requires root (except under CONCLAVE_ROOT), and takes a lock that lasts until the program exits. */
 int admin_lock_host(void);
+/* The same, but waits while another command holds it. */
+int admin_await_host_lock(void);
 void admin_unlock_host(void);
 
 /* The user conclave and its group; the caller's own if it is not root or there is no such user. */

@@ -7,6 +7,7 @@
 #include "admin/adopt/members.h"
 #include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
+#include "admin/adopt/standby.h"
 #include "admin/output.h"
 #include "admin/system.h"
 #include "lib/etcd/adopt_note.h"
@@ -249,6 +250,7 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
 {
     CLEANUP(round_fini) struct round r = {.a = a, .follower = f, .seen_ms = json_object()};
     uint64_t began_ms = 0;
+    bool has_standby = false;
     int result = UNDECIDED;
 
     while (result == UNDECIDED) {
@@ -257,6 +259,11 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
         if (advance(&r) < 0 || check_etcd_uses_wal(&r) < 0)
             return -1;
         a->is_agreed = field_flag(f->status, "switch");
+        if (!has_standby && (a->is_agreed || field_flag(f->status, "ready"))) {
+            if (standby_start() < 0)
+                return -1;
+            has_standby = true;
+        }
         if (a->is_agreed)
             return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;
         probe(&r);

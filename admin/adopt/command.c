@@ -10,6 +10,7 @@
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
 #include "admin/adopt/return_check.h"
+#include "admin/adopt/standby.h"
 #include "admin/adopt/steps.h"
 #include "admin/adopt/unit.h"
 #include "admin/config.h"
@@ -120,8 +121,7 @@ static int take_over(struct adoption *a)
 {
     int r;
 
-    if ((admin_unit_is_running(UNIT_ADOPT) && admin_systemctl("stop", UNIT_ADOPT) < 0) ||
-        admin_lock_host() < 0)
+    if (standby_take_over() < 0)
         return -1;
     r = adoption_load(a);
     return r == 0 ? admin_fail("the adoption has just been undone") : r;
@@ -276,7 +276,7 @@ static int run_keeping(const struct ctl_args *args, struct adoption *a)
         return adopt_continue(a, wait_of(args));
     /* The other hosts may count on the unit that this command has stopped. */
     if (r < 0 && was_waiting && a->keeping != NULL)
-        (void)admin_systemctl("start", "--no-block", UNIT_ADOPT);
+        (void)standby_start();
     return r;
 }
 
@@ -323,7 +323,7 @@ static int run(const struct ctl_args *args)
         return admin_fail("run this command as root");
     /* A dropped connection must not leave the host between the two servers. Children inherit this. */
     signal(SIGHUP, SIG_IGN);
-    if (is_unit && admin_lock_host() < 0)
+    if (is_unit && standby_become() < 0)
         return -1;
     found = adoption_load(&a);
     if (found < 0)

@@ -11,6 +11,7 @@
 #include <unistd.h>
 #include "admin/adopt/access.h"
 #include "admin/adopt/data.h"
+#include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/unit.h"

@@ -7,6 +7,7 @@
 #include <unistd.h>
 #include "admin/output.h"
 #include "admin/system.h"
+#include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
 
 #define AGAIN                                                                                      \
@@ -60,7 +61,7 @@ static bool decode(json_t *json, struct adoption *a)
     snprintf(a->etcd_version, sizeof(a->etcd_version), "%s", version);
     a->was_running = was_running;
     a->is_converted = is_converted;
-    a->is_live = json_is_true(json_object_get(json, "is_live"));
+    a->is_live = field_flag(json, "is_live");
     a->copies = json_incref(copies);
     a->members = json_incref(members);
     a->keeping = json_incref(json_object_get(json, "keeping"));
@@ -126,7 +127,7 @@ bool adoption_peek(struct adoption *ret)
 
 const char *adoption_next_command(const struct adoption *a)
 {
-    if (json_is_true(json_object_get(a->keeping, "gives_up")))
+    if (field_flag(a->keeping, "gives_up"))
         return "the move back to etcd has failed on this host, which cancels it as soon as its member serves: see `journalctl -u conclave-adopt`";
     if (a->keeping != NULL)
         return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes`" AGAIN;

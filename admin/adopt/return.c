@@ -5,12 +5,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_check.h"
 #include "admin/adopt/return_data.h"
 #include "admin/adopt/return_vote.h"
-#include "admin/adopt/unit.h"
+#include "admin/adopt/standby.h"
 #include "admin/config.h"
 #include "admin/output.h"
 #include "admin/system.h"
@@ -489,7 +490,7 @@ static int switch_to_etcd(struct job *j)
             return -1;
     }
     admin_progress("Stopping " UNIT_MEMBER ".");
-    if (adopt_stop_conclave(true) < 0)
+    if (adopt_kill_conclave() < 0)
         return -1;
     if (!field_flag(a->keeping, "is_set_aside")) {
         if (return_data_set_old_aside(a, field_text(a->keeping, "aside")) < 0)
@@ -679,9 +680,8 @@ int return_continue(struct adoption *a, const struct return_request *request)
         (void)unlink(admin_path(GIVING_UP));
         json_object_del(a->keeping, "gives_up");
         json_object_set_new(a->keeping, "skips", json_boolean(request->wait == ADOPT_WAIT_NOT));
-        /* The unit waits for the host's lock, so it continues however this command ends. */
         if (adoption_save(a, ADOPT_DONE) < 0 || admin_systemctl("enable", UNIT_ADOPT) < 0 ||
-            admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
+            standby_start() < 0)
             return -1;
     }
     return agree(&j);

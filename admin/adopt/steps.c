@@ -10,9 +10,11 @@
 #include "admin/adopt/data.h"
 #include "admin/adopt/files.h"
 #include "admin/adopt/follower.h"
+#include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
+#include "admin/adopt/standby.h"
 #include "admin/adopt/switched.h"
 #include "admin/adopt/unit.h"
 #include "admin/config.h"
@@ -71,7 +73,7 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
             admin_waiting("Waiting for %s.", names);
             continue;
         }
-        if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
+        if (standby_start() < 0)
             return -1;
         admin_result(
             adopt_result(a, "waiting", pending),
@@ -247,7 +249,7 @@ static int defer_switch(const struct adoption *a, json_t *pending)
 {
     CLEANUP(freep) char *names = adopt_members_describe(pending);
 
-    if (admin_systemctl("start", "--no-block", UNIT_ADOPT) < 0)
+    if (standby_start() < 0)
         return -1;
     admin_result(adopt_result(a, "waiting", pending),
                  "This host is ready, and waits for %s.\n"
@@ -380,7 +382,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
     int r = a->step == ADOPT_COPY ? copy_data(a, &follower, wait) : 0;
 
     if (r != 0)
-        return r == DEFERRED ? 0 : -1;
+        return r;
     /* If etcd has run since the copy, it may have acknowledged writes that the copy lacks. */
     if (a->step < ADOPT_DONE && !etcd_unit_is_blocked(a->unit))
         return admin_fail("%s is no longer kept from starting, so the copy of its data may be out "
@@ -393,7 +395,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
         /* A host that has missed the switch follows only when it sees Conclave on the others. */
         r = a->is_converted || a->is_live || is_switch ? 0 : await_others(a, wait);
         if (r != 0 || adoption_save(a, ADOPT_START) < 0)
-            return r == DEFERRED ? 0 : -1;
+            return r == DEFERRED ? r : -1;
     }
     if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) ||
         admin_systemctl("disable", UNIT_ADOPT) < 0)
@@ -407,16 +409,22 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
 /* ---- back ---- */
 
 /* Without its file, the unit stays stopped across a reboot. */
-int adopt_stop_conclave(bool keeps_writes)
+static int retire_conclave(void)
 {
-    if (admin_config_retire() < 0 ||
-        admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER) < 0)
-        return -1;
-    /* This also stops units that require the member, whose revisions etcd will not have. */
-    if (!keeps_writes)
-        return admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
-    /* A leader would wait for a successor among members that are stopping too. */
-    if (adopt_kill_unit(UNIT_MEMBER) < 0)
+    return admin_config_retire() < 0 ? -1
+                                     : admin_systemctl("disable", "--no-reload", UNIT_BACKUP_TIMER);
+}
+
+/* This also stops units that require the member, whose revisions etcd will not have. */
+static int stop_conclave(void)
+{
+    return retire_conclave() < 0 ? -1 : admin_systemctl("stop", UNIT_BACKUP_TIMER, UNIT_MEMBER);
+}
+
+/* A leader would wait for a successor among members that are stopping too. */
+int adopt_kill_conclave(void)
+{
+    if (retire_conclave() < 0 || adopt_kill_unit(UNIT_MEMBER) < 0)
         return -1;
     adopt_forget_kill(UNIT_MEMBER);
     return admin_systemctl("stop", UNIT_BACKUP_TIMER);
@@ -456,12 +464,12 @@ int adopt_finish_undo(const struct adoption *a)
 static int go_back(struct adoption *a, enum adopt_wait wait)
 {
     if (a->step == ADOPT_AWAIT_CONCLAVE) {
-        int r = adopt_stop_conclave(false);
+        int r = stop_conclave();
 
         if (r == 0 && adopt_data_was_used(a))
             r = await_others(a, wait);
         if (r != 0)
-            return r == DEFERRED ? 0 : -1;
+            return r;
         if (!adopt_data_has_original(a))
             return admin_fail("etcd's data in %s is gone; `conclave adopt` starts Conclave again",
                               a->old_data_dir);
@@ -478,18 +486,23 @@ static int go_back(struct adoption *a, enum adopt_wait wait)
 
 int adopt_continue(struct adoption *a, enum adopt_wait wait)
 {
+    /* An interruption of the first conversion harms nothing, and the operator may mean it. */
+    bool is_serving = a->step == ADOPT_COPY && a->is_live && !etcd_unit_is_blocked(a->unit);
+    int r;
+
     /* A reboot resumes from here on. */
-    if (a->step != ADOPT_DONE && admin_systemctl("enable", UNIT_ADOPT) < 0)
+    if (a->step != ADOPT_DONE &&
+        (admin_systemctl("enable", UNIT_ADOPT) < 0 || (!is_serving && standby_start() < 0)))
         return -1;
-    if (a->step > ADOPT_DONE)
-        return go_back(a, wait);
-    if (go_forward(a, wait) == 0)
+    r = a->step > ADOPT_DONE ? go_back(a, wait) : go_forward(a, wait);
+    if (r == DEFERRED)
         return 0;
-    if (a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
+    (void)standby_stop();
+    if (r < 0 && a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
         json_object_size(a->members) > 1)
         admin_fail("%s. Remove the cause, and run `conclave adopt` again",
                    adopt_describe_switch(a));
-    return -1;
+    return r;
 }
 
 int adopt_check_members(struct adoption *a, enum adopt_wait wait)

@@ -23,8 +23,6 @@ enum adopt_wait {
     ADOPT_WAIT_NOT,
 };
 
-#define UNIT_ADOPT "conclave-adopt.service"
-
 /* Takes all steps from a->step on, and prints the result. */
 int adopt_continue(struct adoption *a, enum adopt_wait wait);
 /* Updates the members that the way back waits for, and fails if there may be unknown ones. */
@@ -39,7 +37,7 @@ int adopt_undo(struct adoption *a, enum adopt_wait wait);
 /* For return.h: the JSON result; the member's status; keeping it stopped; and the step ADOPT_RETURN. */
 json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending);
 bool adopt_has_leader(const char *socket);
-int adopt_stop_conclave(bool keeps_writes);
+int adopt_kill_conclave(void);
 int adopt_finish_undo(const struct adoption *a);
 
 #endif

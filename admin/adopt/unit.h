@@ -37,11 +37,4 @@ char *etcd_unit_block_path(const char *name);
 bool etcd_unit_is_blocked(const char *name);
 int etcd_unit_unblock(const char *name);
 
-/* Stops the unit of either server with SIGKILL. An orderly stop can take seconds, in which it serves
- * nobody. */
-int adopt_kill_unit(const char *name);
-void adopt_warn_of_bound_units(const char *name);
-/* Clears the failure that systemd has noted for a kill. */
-void adopt_forget_kill(const char *name);
-
 #endif

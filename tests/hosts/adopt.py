@@ -60,6 +60,11 @@ def adopt(host, flags=""):
     return json.loads(host.sh(f"conclave adopt --yes -w json {flags} 2>log || {{ cat log; false; }}"))
 
 
+def interrupt(host, program, pattern, command):
+    """As kill_before, and the unit that would continue is stopped too."""
+    kill_before(host, program, pattern, command, "systemctl stop conclave-adopt")
+
+
 def waits_for(result):
     expect(result["state"] == "waiting", result)
     return sorted(member["name"] for member in result["waiting_for"])
@@ -190,7 +195,7 @@ def undo_returns_to_etcd(s):
     s.n1.sh("test ! -e /etc/conclave/adoption.json")
     adopt(s.n2, "--undo")
     # etcd's data disappears during the last step.
-    kill_before(s.n3, "systemctl", "daemon-reload", "conclave adopt --undo --yes --skip-wait")
+    interrupt(s.n3, "systemctl", "daemon-reload", "conclave adopt --undo --yes --skip-wait")
     expect_in("not finished. Run `conclave adopt --undo`", s.n3.sh("conclave doctor", status=2))
     s.n3.sh("mv /var/lib/etcd/default /var/lib/etcd/gone")
     expect(adopt(s.n3, "--undo")["state"] == "abandoned", "the result")
@@ -244,11 +249,23 @@ def host_keeps_etcd_while_the_others_are_stopped(s):
 def host_that_missed_the_switch_follows_interrupted_ones(s):
     for host in s.hosts[:2]:
         host.sh("rm -f /etc/conclave/adoption-undone")
-        kill_before(host, "chown", "*", "conclave adopt --yes --skip-wait")
+        interrupt(host, "chown", "*", "conclave adopt --yes --skip-wait")
     expect(waits_for(adopt(s.n3)) == ["n1", "n2"], "the members to wait for")
     at_once(s.hosts[:2], adopt)
     s.expect_everything("conclave")
     at_once(s.hosts, lambda host: adopt(host, "--undo"))
+    s.expect_everything("etcd")
+
+
+def unit_completes_what_a_killed_command_leaves(s):
+    def adopt_until_the_kill(host):
+        host.sh("rm -f /etc/conclave/adoption-undone")
+        kill_before(host, "systemctl", "kill*", "conclave adopt --yes --skip-wait", "touch /run/killed")
+        host.sh("rm /run/killed")
+
+    at_once(s.hosts, adopt_until_the_kill)
+    s.expect_everything("conclave")
+    at_once(s.hosts, lambda host: kill_before(host, "systemctl", "stop*conclave.service", "conclave adopt --undo --yes"))
     s.expect_everything("etcd")
 
 
@@ -294,7 +311,7 @@ def host_that_fails_at_the_switch_is_told_how_to_follow(s):
     s.n3.sh("systemctl unmask --runtime conclave")
     adopt(s.n3)
     at_once(s.hosts[1:], lambda host: host.wait("systemctl is-active conclave"))
-    kill_before(s.n1, "chown", "*", re.search("run `(.*)`", text)[1] + " --yes")
+    interrupt(s.n1, "chown", "*", re.search("run `(.*)`", text)[1] + " --yes")
     text = s.n1.sh("conclave adopt --undo --yes")
     expect_in("other hosts have switched to Conclave, and this etcd cannot rejoin", text)
     s.n1.sh(re.search("run `(.*)`", text)[1] + " --yes")
@@ -390,6 +407,7 @@ STEPS = [
     waiting_host_that_is_cut_off_keeps_etcd,
     host_keeps_etcd_while_the_others_are_stopped,
     host_that_missed_the_switch_follows_interrupted_ones,
+    unit_completes_what_a_killed_command_leaves,
     waiting_host_gives_up_when_etcds_data_moves,
     waiting_host_keeps_its_copy_when_etcds_data_disappears,
     waiting_host_withdraws_when_its_disk_fills,

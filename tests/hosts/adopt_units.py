@@ -1,8 +1,8 @@
 """`conclave adopt` on one host: refusals, a unit of somebody's own, and an etcd.service that runs Conclave."""
 
 import machines
-from adopt import FILES, adopt
-from machines import expect, expect_in, kill_before
+from adopt import FILES, adopt, interrupt
+from machines import expect, expect_in
 
 # etcd ignores the flag and the variable beside its file. Its paths are relative to the working directory.
 OWN_UNIT = """
@@ -31,13 +31,14 @@ EOF
     printf '[Unit]\\nRequires=store.service\\n[Service]\\nExecStart=sleep infinity\\n' >/etc/systemd/system/user.service
     systemctl start user"""
 
-# Kills the command once after each distinct call that changes something.
+# Kills the command, with the unit that would continue, once after each distinct call that changes something.
 KILLER = """
     mkdir -p /opt/killer; : >/opt/killer/seen
     cat >/opt/killer/systemctl <<'EOF'
 #!/bin/sh
 /usr/bin/${0##*/} "$@" || exit
-[ "$1" = show ] || grep -qxFe "$*" /opt/killer/seen || { echo "$*" >>/opt/killer/seen; kill -KILL $PPID; }
+[ "$1" = show ] || grep -qxFe "$*" /opt/killer/seen || {
+    echo "$*" >>/opt/killer/seen; /usr/bin/systemctl stop conclave-adopt; kill -KILL $PPID; }
 EOF
     chmod +x /opt/killer/systemctl; ln -sf systemctl /opt/killer/chown
     until PATH=/opt/killer:$PATH conclave adopt --yes %s; do [ $? = 137 ]; done
@@ -114,7 +115,7 @@ def own_unit_survives_a_kill_at_every_step(s):
 
 def last_copy_outlasts_etcds_data(s):
     command = "conclave adopt --yes --unit store --data-dir /srv/fast/last"
-    kill_before(s.own, "chown", "*", command)
+    interrupt(s.own, "chown", "*", command)
     s.own.sh("mv /srv/store/data /srv/store/gone")
     expect_in("`conclave adopt --undo`", s.own.sh(command, status=1))
     expect(adopt(s.own, "--undo")["state"] == "abandoned", "the result")

@@ -51,7 +51,7 @@ EOF
     systemctl daemon-reload; systemctl enable etcd"""
 
 ADOPT, RETURN = "adopt --yes", "adopt --undo --keep-writes --yes"
-# A unit that is about to start, or waits for the command's lock, is not active yet.
+# A unit that is about to start is not active yet.
 UNIT_IS_IDLE = "systemctl show -p ActiveState -p Job conclave-adopt | grep -Ecx 'ActiveState=(inactive|failed)|Job=' | grep -x 2"
 IS_FINISHED = {
     ADOPT: f"systemctl is-active conclave && {UNIT_IS_IDLE} && ! systemctl is-enabled conclave-adopt",

@@ -1,0 +1,35 @@
+#include "admin/adopt/standby.h"
+
+#include <stdbool.h>
+#include "admin/system.h"
+
+static bool is_unit;
+
+int standby_become(void)
+{
+    is_unit = true;
+    return admin_await_host_lock();
+}
+
+int standby_start(void)
+{
+    return is_unit ? 0 : admin_systemctl("start", "--no-block", UNIT_ADOPT);
+}
+
+int standby_stop(void)
+{
+    return is_unit ? 0 : admin_systemctl("stop", UNIT_ADOPT);
+}
+
+int standby_take_over(void)
+{
+    bool was_running = admin_unit_is_running(UNIT_ADOPT);
+
+    if (was_running && standby_stop() < 0)
+        return -1;
+    if (admin_lock_host() == 0)
+        return 0;
+    if (was_running)
+        (void)standby_start(); /* The command that has the lock counts on it. */
+    return -1;
+}
