@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "admin/admin.h"
 #include "admin/adopt/data.h"
+#include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"
@@ -193,18 +194,28 @@ static int check_way_back(const struct adoption *a)
     return return_check_installed(a);
 }
 
+/* The member may be starting at this moment. */
+static bool loses_writes(const struct adoption *a)
+{
+    return adopt_data_was_used(a) || (a->step == ADOPT_START && admin_unit_is_running(UNIT_MEMBER));
+}
+
+static char *describe_undo(const struct adoption *a, bool is_loss)
+{
+    return adopt_is_stranded(a)
+               ? xasprintf(
+                     "etcd's data is gone. This gives up the adoption, starts nothing, and keeps the files in %s.",
+                     a->data_dir)
+               : xasprintf(
+                     "This returns to %s with its data as of the adoption%s. Conclave's files are kept in a "
+                     "subdirectory of %s. Every member's host has to go back.",
+                     a->unit, is_loss ? ": all writes since then are lost" : "", a->data_dir);
+}
+
 static int undo(const struct ctl_args *args, struct adoption *a)
 {
-    CLEANUP(freep) char *effect =
-        adopt_is_stranded(a)
-            ? xasprintf(
-                  "etcd's data is gone. This gives up the adoption, starts nothing, and keeps the files in %s.",
-                  a->data_dir)
-            : xasprintf(
-                  "This returns to %s with its data as of the adoption%s. Conclave's files are kept in a "
-                  "subdirectory of %s. Every member's host has to go back.",
-                  a->unit, adopt_data_was_used(a) ? ": all writes since then are lost" : "",
-                  a->data_dir);
+    bool is_loss = loses_writes(a), is_yes = ctl_args_bool(args, "yes");
+    CLEANUP(freep) char *effect = describe_undo(a, is_loss);
 
     if (check_way_back(a) < 0)
         return -1;
@@ -216,11 +227,15 @@ static int undo(const struct ctl_args *args, struct adoption *a)
         return -1;
     if (ctl_args_bool(args, "dry-run"))
         return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,
-                                      "loses_writes", adopt_data_was_used(a)),
+                                      "loses_writes", is_loss),
                             "%s\nNothing was changed.", effect);
-    if ((a->step <= ADOPT_DONE && admin_confirm(ctl_args_bool(args, "yes"), "%s", effect) < 0) ||
-        take_over(a) < 0 || check_way_back(a) < 0)
+    if ((a->step <= ADOPT_DONE && admin_confirm(is_yes, "%s", effect) < 0) || take_over(a) < 0 ||
+        check_way_back(a) < 0)
         return -1;
+    if (!is_yes && !is_loss && loses_writes(a))
+        return admin_fail(
+            "nothing was undone, because Conclave has started in the meantime, and its "
+            "writes would be lost. `conclave adopt --undo --keep-writes` keeps them");
     return adopt_undo(a, wait_of(args));
 }
 
@@ -249,6 +264,8 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
                                       "loses_writes", false),
                             "This would continue the way back to %s.\nNothing was changed.",
                             a->unit);
+    if (a->keeping == NULL)
+        adopt_warn_of_bound_units(UNIT_MEMBER);
     if (a->keeping == NULL && !request.is_dry &&
         admin_confirm(ctl_args_bool(args, "yes"),
                       "This returns to %s with all writes, as a cluster with new IDs. Once every "
@@ -262,22 +279,14 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
 /* Any command on a host that is on its way back with the writes, or is asked to begin it. */
 static int run_keeping(const struct ctl_args *args, struct adoption *a)
 {
-    bool was_waiting = admin_unit_is_running(UNIT_ADOPT);
-    int r;
-
     if (ctl_args_bool(args, "keep-writes"))
-        r = keep_writes(args, a);
-    else if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
+        return keep_writes(args, a);
+    if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
         return admin_fail("this host is returning to etcd with its writes: continue with `conclave "
                           "adopt --undo --keep-writes`, or cancel with `conclave adopt`");
-    else if (take_over(a) < 0 || (a->keeping != NULL && return_cancel(a) < 0))
-        r = -1;
-    else
-        return adopt_continue(a, wait_of(args));
-    /* The other hosts may count on the unit that this command has stopped. */
-    if (r < 0 && was_waiting && a->keeping != NULL)
-        (void)standby_start();
-    return r;
+    if (take_over(a) < 0 || (a->keeping != NULL && return_cancel(a) < 0))
+        return -1;
+    return adopt_continue(a, wait_of(args));
 }
 
 /* The record outlasts `conclave leave`, and must not be applied to the host's next cluster. */

@@ -18,10 +18,11 @@ static void try_systemctl(const char *verb, const char *option, const char *name
 
 /* The job comes first, or systemd would restart the unit and those that require it. The signal is
  * repeated for each command that the unit runs while it stops. A blocking stop would also wait for
- * the units that are bound to this one. */
+ * the units that are bound to this one, and a job that waits for its turn would keep the unit's
+ * stored sockets open. */
 int adopt_kill_unit(const char *name)
 {
-    if (admin_systemctl("stop", "--job-mode=ignore-requirements", "--no-block", name) < 0)
+    if (admin_systemctl("stop", "--job-mode=ignore-dependencies", "--no-block", name) < 0)
         return -1;
     for (;; admin_sleep_ms(KILL_PAUSE_MS)) {
         CLEANUP(freep) char *state = NULL;
@@ -29,7 +30,7 @@ int adopt_kill_unit(const char *name)
         try_systemctl("kill", "--signal=KILL", name); /* It may have exited. */
         state = admin_unit_property(name, "ActiveState");
         if (*state == '\0') /* unknown */
-            return admin_systemctl("stop", "--job-mode=ignore-requirements", name);
+            return admin_systemctl("stop", "--job-mode=ignore-dependencies", name);
         if (strcmp(state, "inactive") == 0 || strcmp(state, "failed") == 0)
             return 0;
     }

@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_check.h"
@@ -641,7 +640,8 @@ static int follow_others(struct job *j)
         keep(j, "rehearsal_ms", admin_now_ms() - began_ms);
         return r < 0 ? -1 : show_plan(j);
     }
-    if (admin_systemctl("enable", UNIT_ADOPT) < 0 || note_export(j, &data) < 0)
+    if (admin_systemctl("enable", UNIT_ADOPT) < 0 || note_export(j, &data) < 0 ||
+        standby_start() < 0)
         return -1;
     return switch_to_etcd(j);
 }
@@ -655,13 +655,11 @@ int return_continue(struct adoption *a, const struct return_request *request)
     j.request = request;
     j.must_join = request->wait != ADOPT_WAIT_HERE;
     if (a->step == ADOPT_RETURN)
-        return adopt_finish_undo(a);
+        return standby_start() < 0 ? -1 : adopt_finish_undo(a);
     if (return_is_decided(a))
-        return switch_to_etcd(&j);
+        return standby_start() < 0 ? -1 : switch_to_etcd(&j);
     if (is_new && (a->keeping = return_check_etcd(a)) == NULL)
         return -1;
-    if (is_new)
-        adopt_warn_of_bound_units(UNIT_MEMBER);
     /* A host that has exported for the running etcd needs no file. */
     if (*request->from != '\0' &&
         !(kept(&j, "cluster_id") != 0 && adopt_members_have_formed(a, kept(&j, "cluster_id"))))

@@ -24,12 +24,10 @@ int standby_stop(void)
 int standby_take_over(void)
 {
     bool was_running = admin_unit_is_running(UNIT_ADOPT);
+    int r;
 
     if (was_running && standby_stop() < 0)
         return -1;
-    if (admin_lock_host() == 0)
-        return 0;
-    if (was_running)
-        (void)standby_start(); /* The command that has the lock counts on it. */
-    return -1;
+    r = admin_lock_host();
+    return was_running && standby_start() < 0 ? -1 : r;
 }

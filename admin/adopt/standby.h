@@ -13,7 +13,8 @@ int standby_become(void);
 int standby_start(void);
 /* For a command that has finished, or has reported why it cannot. */
 int standby_stop(void);
-/* Takes the host's lock, from the unit if that has it. */
+/* Takes the host's lock, from the unit if that has it. The unit then stands by again, so a
+ * command that is refused leaves it to continue. */
 int standby_take_over(void);
 
 #endif

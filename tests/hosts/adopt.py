@@ -258,14 +258,21 @@ def host_that_missed_the_switch_follows_interrupted_ones(s):
 
 
 def unit_completes_what_a_killed_command_leaves(s):
-    def adopt_until_the_kill(host):
-        host.sh("rm -f /etc/conclave/adoption-undone")
-        kill_before(host, "systemctl", "kill*", "conclave adopt --yes --skip-wait", "touch /run/killed")
+    """n1's unit does so while `--undo` is asking, and the answer must not count for the writes since."""
+    def kill(host, pattern, flags):
+        kill_before(host, "systemctl", pattern, f"conclave adopt --yes {flags}", "touch /run/killed")
         host.sh("rm /run/killed")
 
-    at_once(s.hosts, adopt_until_the_kill)
+    at_once(s.hosts, lambda host: host.sh("rm -f /etc/conclave/adoption-undone"))
+    interrupt(s.n1, "systemctl", "kill*", "conclave adopt --yes --skip-wait")
+    at_once(s.hosts[1:], lambda host: kill(host, "kill*", "--skip-wait"))
+    s.n1.sh("""(until [ -e answer ]; do sleep 0.1; done; echo y; sleep inf) 2>/dev/null </dev/null |
+                   script -qfc 'conclave adopt --undo' asked >/dev/null 2>&1 &""")
+    s.n1.wait("grep 'This returns to etcd' asked")
+    s.n1.sh("systemctl start conclave-adopt")
     s.expect_everything("conclave")
-    at_once(s.hosts, lambda host: kill_before(host, "systemctl", "stop*conclave.service", "conclave adopt --undo --yes"))
+    s.n1.wait("touch answer; grep 'nothing was undone' asked")
+    at_once(s.hosts, lambda host: kill(host, "stop*conclave.service", "--undo"))
     s.expect_everything("etcd")
 
 
