@@ -181,6 +181,7 @@ static int remove_record(void)
 {
     if (unlink(admin_path(ADOPT_RECORD)) < 0)
         return admin_fail_path(admin_path(ADOPT_RECORD), errno);
+    (void)standby_stop(); /* It would take the lock from the operator's next command. */
     return admin_systemctl("disable", UNIT_ADOPT);
 }
 
@@ -492,7 +493,7 @@ int adopt_continue(struct adoption *a, enum adopt_wait wait)
 
     /* A reboot resumes from here on. */
     if (a->step != ADOPT_DONE &&
-        (admin_systemctl("enable", UNIT_ADOPT) < 0 || (!is_serving && standby_start() < 0)))
+        ((!is_serving && standby_start() < 0) || admin_systemctl("enable", UNIT_ADOPT) < 0))
         return -1;
     r = a->step > ADOPT_DONE ? go_back(a, wait) : go_forward(a, wait);
     if (r == DEFERRED)
