@@ -42,7 +42,7 @@ struct tally {
     json_t *pending;
     json_t *unsure;   /* the others that are not known to have left etcd */
     bool is_complete; /* All have been probed. */
-    size_t voters, etcd_voters, other_etcds;
+    size_t voters, etcd_voters, foreign_voters, other_etcds;
     size_t leaving_voters; /* this one, and those that have left etcd */
     bool is_own_note_seen;
 };
@@ -145,6 +145,7 @@ static struct tally count(struct round *r)
 
         t.voters += field_flag(member, "voter");
         t.etcd_voters += runs && field_flag(member, "voter");
+        t.foreign_voters += state == MEMBER_FOREIGN && field_flag(member, "voter");
         t.leaving_voters += leaves && field_flag(member, "voter");
         if (is_own(r, member)) {
             t.is_own_note_seen = field_flag(member, "ready");
@@ -170,7 +171,11 @@ static void tell_waiting(const struct round *r, const struct tally *t)
 {
     CLEANUP(freep) char *names = adopt_members_describe(t->pending);
 
-    if (!has_etcd_quorum(t))
+    if (t->foreign_voters > t->voters / 2)
+        admin_waiting(
+            "This etcd cannot rejoin %s. Undo the adoption here, and replace this member with etcdctl.",
+            names);
+    else if (!has_etcd_quorum(t))
         admin_waiting(
             "Waiting for a majority: %s. `conclave adopt --skip-wait` switches without it.", names);
     else if (r->note_error != NULL)
