@@ -31,6 +31,7 @@ enum {
     GRANT_COST_BYTES = 64,          /* what the quota counts: etcd server/storage/quota.go */
     RENEWALS_WAITING_MAX = 1 << 20, /* sent by one client and not asked yet */
     REMINDER_MS = 250,              /* a quarter of the shortest TTL */
+    LEADER_WAIT_MS = 5000,          /* see delays_refusal */
     QUEUED_BYTES_MAX = 256 << 10,   /* answers the client has not taken: then nothing is asked */
 };
 
@@ -166,6 +167,7 @@ struct keep_alive {
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     bool half_closed;
+    bool is_refused; /* and the watchdog will say so */
 };
 
 static void backlog_reset(struct backlog *b)
@@ -258,6 +260,17 @@ static void fail_keep_alive(struct grpc_call *call, int outcome)
     grpc_fail_outcome(call, is_unsure ? OUT_TIMEOUT : outcome);
 }
 
+/* A member that is about to be replaced by etcd refuses at once. Patroni would repeat its request, and
+ * demotes if no member listens by then; it is patient only within one request. So a client of HTTP/1,
+ * which has a timeout of its own, waits as it would for a leader. */
+static bool delays_refusal(const struct grpc_call *call)
+{
+    const struct http_req *http = call->base.request->http;
+
+    return !call->base.requires_leader && http_req_version(http) != HTTP_VERSION_2 &&
+           loop_now_ms(call->gw->loop) - http_req_start_ms(http) < LEADER_WAIT_MS;
+}
+
 /* Takes the result of the last lookup. Returns false if that ends the stream. */
 static bool take_identity(struct grpc_call *call)
 {
@@ -284,6 +297,11 @@ static void check_pending(void *user)
     uint64_t waited_ms = loop_now_ms(gw->loop) - state->asked_ms;
     uint64_t election_ms = backend_election_ms(gw->backend);
 
+    if (state->is_refused && !state->call->base.ended) {
+        if (!delays_refusal(state->call))
+            fail_keep_alive(state->call, OUT_NO_LEADER);
+        return;
+    }
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
     if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
         (state->asked.question == NULL && !state->call->auth_waiting))
@@ -309,8 +327,8 @@ static void ask(struct grpc_call *call)
     struct keep_alive *state = call->state;
     size_t len = MIN(state->waiting.len, RENEWALS_MAX * sizeof(int64_t));
 
-    if (call->base.ended || state->asked.question != NULL || backend_call_active(&call->backend) ||
-        server_call_queued(&call->base) > QUEUED_BYTES_MAX)
+    if (call->base.ended || state->is_refused || state->asked.question != NULL ||
+        backend_call_active(&call->backend) || server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
         if (state->half_closed)
@@ -352,6 +370,11 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
         return;
     if (outcome == OUT_TIMEOUT) {
         answer_late(call);
+        return;
+    }
+    if (outcome == OUT_NO_LEADER && delays_refusal(call)) {
+        state->is_refused = true;
+        start_watchdog(call);
         return;
     }
     if (outcome != OUT_OK) {

@@ -238,6 +238,9 @@ class Patroni:
     def demotions(self):
         return self.log().count("Demoting self (")
 
+    def log_until_demotion(self):
+        return self.log().partition("Demoting self (")[0][-5000:]
+
     def end(self):
         self.process.terminate()
         self.process.wait(120)

@@ -206,7 +206,7 @@ def move_unnoticed(s, command):
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
     s.patroni.await_leading()
-    expect(not s.patroni.demotions(), f"Patroni has demoted:\n{s.patroni.log()[-5000:]}")
+    expect(not s.patroni.demotions(), f"Patroni has demoted:\n{s.patroni.log_until_demotion()}")
     return f"{s.verify()} writes; {describe(pauses)}"
 
 

@@ -1,10 +1,12 @@
-"""Patroni's own client keeps its leader key when its token ends, as etcd's does in a migration."""
+"""Patroni's own client in a migration, in which its token ends and no member listens for a moment."""
 
 import inspect
 import logging
+from concurrent.futures import ThreadPoolExecutor
 
 from lib import Cluster, Skip, expect, until
 from lib.client import ROOT
+from test_way_back import ACTIVATE, EXPORTED, FINAL, REFUSAL, digest, freeze, snapshot, vote
 from tokens import flags, log_in, log_out
 
 
@@ -16,35 +18,61 @@ def start(cluster):
     return cluster.members[0], cluster.add_proxy()
 
 
-def check_primary(node, scope):
+def elect(scope, retry_timeout, **etcd3):
+    """Returns Patroni's client, and a function that waits for the leader key and returns the arguments of its update."""
     try:
         from patroni.dcs import get_dcs
     except ImportError:
         raise Skip("the package patroni is not installed") from None
     logging.disable()
-    dcs = get_dcs({"scope": scope, "name": "a", "ttl": 300, "loop_wait": 10, "retry_timeout": 30,
-                   "etcd3": {"host": node.address, "use_proxies": True, "username": ROOT[0], "password": ROOT[1]}})
+    dcs = get_dcs({"scope": scope, "name": "a", "ttl": 300, "loop_wait": 10, "retry_timeout": retry_timeout, "etcd3": etcd3})
     wants_cluster = "cluster" in inspect.signature(dcs.update_leader).parameters
 
     def holds_key():
         leader = dcs.get_cluster().leader
         return leader is not None and leader.session == dcs._lease
 
-    expect("the election", dcs.attempt_to_acquire_leader())
-    for what in "was revoked", "is missing":
+    def await_key():
         until("the leader key has Patroni's lease", holds_key)
-        arguments = [dcs.get_cluster()] * wants_cluster + [None]
+        return [dcs.get_cluster()] * wants_cluster + [None]
+
+    expect("the election", dcs.attempt_to_acquire_leader())
+    return dcs, await_key
+
+
+def check_primary(node, scope):
+    dcs, await_key = elect(scope, 30, host=node.address, use_proxies=True, username=ROOT[0], password=ROOT[1])
+    for what in "was revoked", "is missing":
+        arguments = await_key()
         expect("the logout", log_out(node, dcs._client._token)[0], 200)
         if what == "is missing":  # as while another thread logs in
             dcs._client._token = None
         expect(f"the update of the leader key when the token {what}", dcs.update_leader(*arguments))
-    until("the leader key has Patroni's last lease", holds_key)
+    await_key()
 
 
 def test_patroni_stays_primary_when_its_token_ends():
     with Cluster(1, flags(300)) as cluster:
         for scope, node in zip(("member", "proxy"), start(cluster), strict=True):
             check_primary(node, scope)
+
+
+def test_patroni_keeps_trying_when_the_last_state_is_no_longer_served():
+    with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
+        member, = cluster.start().members
+        dcs, await_key = elect("db", 12, host=member.address)
+        arguments, index = await_key(), freeze(cluster)
+        expect("the state is final", FINAL in vote(member, ACTIVATE, EXPORTED, index << 32 | digest(snapshot(member))))
+        keep_alive = "/v3/lease/keepalive", f'{{"ID": {dcs._lease}}}'
+        waiting = pool.submit(member.http, *keep_alive, 60)
+        for status, text in member.http(*keep_alive, 60, {"Grpc-Metadata-Hasleader": "true"}), waiting.result():
+            expect("the response to a keep-alive", (status, REFUSAL in text), (503, True))
+
+        update = pool.submit(dcs.update_leader, *arguments)
+        expect("the response to a keep-alive that waits for a second", member.http(*keep_alive, 1)[0], 0)
+        member.crash()
+        # It returns False when it demotes at once, and raises this when its retry_timeout is over.
+        expect("the end of the update", type(update.exception()).__name__, "Etcd3Error")
 
 
 def test_only_older_patroni_gets_a_refusal_with_status_200():
