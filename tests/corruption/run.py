@@ -23,6 +23,7 @@ import traceback
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
 
 import harness  # noqa: E402, I001 (it configures gRPC, so it comes first)
+import grpc  # noqa: E402
 import io_fault  # noqa: E402
 from cases import IO_CALLS, SHAPES, Case, Changed  # noqa: E402
 from fixture import Fixture, Stuck, scrub_flags  # noqa: E402
@@ -31,6 +32,7 @@ from oracle import Wrong  # noqa: E402
 Result = collections.namedtuple("Result", "name passed outcome text kinds calls_seen")
 CASE_PATIENCES = 10  # after which a worker shows where it hangs, and ends the run
 fixtures = {}  # of this worker
+idle_channels = []  # gRPC shuts down with its last channel, and can hang or crash if it does so after every case.
 
 
 def start_worker():
@@ -39,6 +41,8 @@ def start_worker():
             fixture.kill(*fixture.members)
         os._exit(0)
 
+    faulthandler.enable()
+    idle_channels.append(grpc.insecure_channel("unix:/dev/null"))
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, end)
 
