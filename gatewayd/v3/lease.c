@@ -262,12 +262,14 @@ static void fail_keep_alive(struct grpc_call *call, int outcome)
 
 /* A member that is about to be replaced by etcd refuses at once. Patroni would repeat its request, and
  * demotes if no member listens by then; it is patient only within one request. So a client of HTTP/1,
- * which has a timeout of its own, waits as it would for a leader. */
+ * which has a timeout of its own, waits as it would for a leader. Under repair, the other members
+ * serve, so the client must get to them before its lease expires. */
 static bool delays_refusal(const struct grpc_call *call)
 {
     const struct http_req *http = call->base.request->http;
 
     return !call->base.requires_leader && http_req_version(http) != HTTP_VERSION_2 &&
+           !member_is_under_repair(backend_status(call->gw->backend)->member_state) &&
            loop_now_ms(call->gw->loop) - http_req_start_ms(http) < LEADER_WAIT_MS;
 }
 

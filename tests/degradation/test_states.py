@@ -47,6 +47,14 @@ def test_clients_avoid_a_member_under_repair():
 
 
 @options(network=True)
+def test_json_keep_alive_does_not_wait_under_repair():
+    with Cluster(3) as cluster:
+        member = make_repair_wait(cluster.start())
+        until("a refusal comes before the end of a wait for a leader, which takes 5 s",
+              lambda: "no leader" in member.http("/v3/lease/keepalive", '{"ID": 7}', 4)[1])
+
+
+@options(network=True)
 def test_probes_respond_under_repair():
     with Cluster(3) as cluster:
         cluster.start()
