@@ -317,7 +317,7 @@ static int report_no_adoption(const struct ctl_args *args)
     if (ctl_args_given(args, "from") && access(admin_path(ADOPT_UNDONE), F_OK) == 0)
         return admin_fail(
             "--from comes too late, because this host has gone back without the writes. "
-            "Stop %s, whose data is outdated, and replace its member with etcdctl",
+            "If the others kept them, stop %s here and replace its member with etcdctl",
             unit);
     return admin_result(json_pack("{s:s}", "state", "undone"),
                         "This host has no adoption, so there is nothing to do.");
