@@ -171,11 +171,7 @@ static void tell_waiting(const struct round *r, const struct tally *t)
 {
     CLEANUP(freep) char *names = adopt_members_describe(t->pending);
 
-    if (t->foreign_voters > t->voters / 2)
-        admin_waiting(
-            "This etcd cannot rejoin %s. Undo the adoption here, and replace this member with etcdctl.",
-            names);
-    else if (!has_etcd_quorum(t))
+    if (!has_etcd_quorum(t))
         admin_waiting(
             "Waiting for a majority: %s. `conclave adopt --skip-wait` switches without it.", names);
     else if (r->note_error != NULL)
@@ -192,10 +188,20 @@ static bool is_due(uint64_t *last_ms)
     return true;
 }
 
+static int refuse_to_wait(const struct tally *t)
+{
+    CLEANUP(freep) char *names = adopt_members_describe(t->pending);
+
+    return admin_fail("this etcd cannot rejoin %s: stop it, and replace its member with etcdctl",
+                      names);
+}
+
 static int decide(struct round *r, const struct tally *t)
 {
     if (!t->is_complete)
         return UNDECIDED;
+    if (t->foreign_voters > t->voters / 2)
+        return refuse_to_wait(t);
     if (t->leaving_voters > t->voters / 2 && (t->other_etcds == 0 || !has_etcd_quorum(t)))
         return AGREED;
     if (!has_etcd_quorum(t))

@@ -202,14 +202,18 @@ static bool loses_writes(const struct adoption *a)
 
 static char *describe_undo(const struct adoption *a, bool is_loss)
 {
-    return adopt_is_stranded(a)
-               ? xasprintf(
-                     "etcd's data is gone. This gives up the adoption, starts nothing, and keeps the files in %s.",
-                     a->data_dir)
-               : xasprintf(
-                     "This returns to %s with its data as of the adoption%s. Conclave's files are kept in a "
-                     "subdirectory of %s. Every member's host has to go back.",
-                     a->unit, is_loss ? ": all writes since then are lost" : "", a->data_dir);
+    if (adopt_is_stranded(a))
+        return xasprintf(
+            "etcd's data is gone. This gives up the adoption, starts nothing, and keeps the files in %s.",
+            a->data_dir);
+    if (a->step == ADOPT_COPY && !etcd_unit_is_blocked(a->unit))
+        return xasprintf("This calls the adoption off on this host, and deletes the copy in %s. %s "
+                         "keeps its data, and other hosts that are ready keep waiting.",
+                         a->data_dir, a->unit);
+    return xasprintf(
+        "This returns to %s with its data as of the adoption%s. Conclave's files are kept in a "
+        "subdirectory of %s. Every member's host has to go back.",
+        a->unit, is_loss ? ": all writes since then are lost" : "", a->data_dir);
 }
 
 static int undo(const struct ctl_args *args, struct adoption *a)

@@ -227,6 +227,7 @@ def waiting_host_that_is_cut_off_keeps_etcd(s):
     s.n1.wait("systemctl is-active conclave || journalctl -b -u conclave-adopt | grep 'Waiting for a majority'")
     expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
     shell("ip link set n1 master lan")
+    expect_in("calls the adoption off on this host", s.n1.sh("conclave adopt --undo", status=1))
     adopt(s.n1, "--undo")
     s.expect_everything("etcd")
     expect(s.n1.show("MainPID", "etcd") == pid, "etcd was interrupted")

@@ -395,6 +395,9 @@ def lost_host_is_replaced(s):
     leave_n3_behind(s)
     expect(adopt(s.n3, "--undo --skip-wait")["state"] == "undone", "the result")
     expect_in("replace its member with etcdctl", s.n3.sh(f"{COMMAND} --from for-etcd.db", status=1))
+    s.n3.wait(f"curl -sSf -m 5 http://{s.n3.address}:2380/version")
+    text = s.n3.sh("conclave adopt --yes --data-dir /var/lib/conclave", status=1)
+    expect(re.search("in another cluster.*replace its member with etcdctl(?s:.*)nothing was adopted", text), text)
     s.n3.sh("""systemctl stop etcd; mv /var/lib/etcd/default /var/lib/etcd/old
                echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd""")
     peer_url = f"http://{s.n3.address}:2380"
