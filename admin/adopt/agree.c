@@ -145,7 +145,8 @@ static struct tally count(struct round *r)
 
         t.voters += field_flag(member, "voter");
         t.etcd_voters += runs && field_flag(member, "voter");
-        t.foreign_voters += state == MEMBER_FOREIGN && field_flag(member, "voter");
+        t.foreign_voters +=
+            !is_own(r, member) && state == MEMBER_FOREIGN && field_flag(member, "voter");
         t.leaving_voters += leaves && field_flag(member, "voter");
         if (is_own(r, member)) {
             t.is_own_note_seen = field_flag(member, "ready");

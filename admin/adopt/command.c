@@ -206,9 +206,9 @@ static char *describe_undo(const struct adoption *a, bool is_loss)
         return xasprintf(
             "etcd's data is gone. This gives up the adoption, starts nothing, and keeps the files in %s.",
             a->data_dir);
-    if (a->step == ADOPT_COPY && !etcd_unit_is_blocked(a->unit))
+    if (a->step == ADOPT_COPY)
         return xasprintf("This calls the adoption off on this host, and deletes the copy in %s. %s "
-                         "keeps its data, and other hosts that are ready keep waiting.",
+                         "keeps its data, but cannot rejoin hosts that have already switched.",
                          a->data_dir, a->unit);
     return xasprintf(
         "This returns to %s with its data as of the adoption%s. Conclave's files are kept in a "

@@ -269,7 +269,7 @@ def unit_completes_what_a_killed_command_leaves(s):
     at_once(s.hosts[1:], lambda host: kill(host, "kill*", "--skip-wait"))
     s.n1.sh("""(until [ -e answer ]; do sleep 0.1; done; echo y; sleep inf) 2>/dev/null </dev/null |
                    script -qfc 'conclave adopt --undo' asked >/dev/null 2>&1 &""")
-    s.n1.wait("grep 'This returns to etcd' asked")
+    s.n1.wait("grep 'This calls the adoption off' asked")
     s.n1.sh("systemctl start conclave-adopt")
     s.expect_everything("conclave")
     s.n1.wait("touch answer; grep 'nothing was undone' asked")
