@@ -92,6 +92,13 @@ def test_wait_timeout_in_an_outage():
                 waiter.kill()
 
 
+def test_wait_timeout_without_a_quorum():
+    with Cluster(2) as cluster:
+        member, other = cluster.start().members
+        other.stop()
+        refused(ctl(member, "lock", "--wait-timeout=600s", "l", "true"), 75, "etcdserver: ")
+
+
 def test_stops_when_taken_away():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
