@@ -76,12 +76,9 @@ static void *ask(struct ctl_session *s, const struct etcd_method *method, const 
     if (grpc_channel_unary(s->c->client, method, request, time_left_ns(s, s->c->command_ns),
                            &answer, &error) == 0)
         return answer;
-    if (error.code == GRPC_DEADLINE_EXCEEDED && s->deadline_ns != 0 &&
-        time_left_ns(s, 0) < UINT64_C(10000000)) /* Timers count in milliseconds. */
-        time_out(s, error.message);
     if (s->deadline_ns != 0 &&
         (s->lost || error.code == GRPC_DEADLINE_EXCEEDED || error.code == GRPC_UNAVAILABLE))
-        time_out(s, error.message); /* The cluster does not serve, and a later try may succeed. */
+        time_out(s, error.message); /* A later try may succeed. */
     ctl_die(CTL_EXIT_ERROR, "%s", error.message);
 }
 
