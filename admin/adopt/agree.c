@@ -145,8 +145,6 @@ static struct tally count(struct round *r)
 
         t.voters += field_flag(member, "voter");
         t.etcd_voters += runs && field_flag(member, "voter");
-        t.foreign_voters +=
-            !is_own(r, member) && state == MEMBER_FOREIGN && field_flag(member, "voter");
         t.leaving_voters += leaves && field_flag(member, "voter");
         if (is_own(r, member)) {
             t.is_own_note_seen = field_flag(member, "ready");
@@ -154,6 +152,7 @@ static struct tally count(struct round *r)
         }
         t.is_complete = t.is_complete && state != 0;
         t.other_etcds += runs;
+        t.foreign_voters += state == MEMBER_FOREIGN && field_flag(member, "voter");
         if (runs && !field_flag(member, "ready"))
             json_array_append_new(t.pending,
                                   adopt_member_json(field_text(member, "name"), url, state));
