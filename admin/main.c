@@ -3,9 +3,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include "admin/admin.h"
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/admin.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 

@@ -6,7 +6,7 @@
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include "admin/system.h"
+#include "admin/host/system.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 

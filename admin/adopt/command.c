@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "admin/admin.h"
+#include "admin/cli/admin.h"
 #include "admin/adopt/data.h"
 #include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"
@@ -14,9 +14,9 @@
 #include "admin/adopt/standby.h"
 #include "admin/adopt/steps.h"
 #include "admin/adopt/unit.h"
-#include "admin/config.h"
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/host/config.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/xmalloc.h"
 
 static enum adopt_wait wait_of(const struct ctl_args *args)

@@ -9,8 +9,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/adopt/access.h"
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 

@@ -12,8 +12,8 @@
 #include "admin/adopt/memory_hold.h"
 #include "admin/adopt/notes.h"
 #include "admin/adopt/record.h"
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/xmalloc.h"
 
 enum { RESTARTS_MAX = 2 };

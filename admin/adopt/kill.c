@@ -2,8 +2,8 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/xmalloc.h"
 
 enum { KILL_PAUSE_MS = 10 };

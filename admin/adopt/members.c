@@ -16,7 +16,7 @@
 #include <unistd.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_data.h"
-#include "admin/system.h"
+#include "admin/host/system.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/tls/tls_curl.h"
 #include "lib/trust/fields.h"

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
 

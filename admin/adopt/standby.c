@@ -1,7 +1,7 @@
 #include "admin/adopt/standby.h"
 
 #include <stdbool.h>
-#include "admin/system.h"
+#include "admin/host/system.h"
 
 static bool is_unit;
 

@@ -12,8 +12,8 @@
 #include <unistd.h>
 #include "admin/adopt/kill.h"
 #include "admin/adopt/memory_hold.h"
-#include "admin/output.h"
-#include "admin/system.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 

@@ -194,7 +194,7 @@ void settings_print_help(FILE *out);
 /* Breaks text at spaces into lines of at most 100 columns, each of which begins with prefix. */
 void settings_print_wrapped(FILE *out, const char *prefix, const char *text);
 void settings_print_version(FILE *out);
-/* For --print-config; admin/config.c reads it. */
+/* For --print-config; admin/host/config.c reads it. */
 void settings_print_json(const struct settings *s, FILE *out);
 void settings_print_sample(FILE *out);
 void settings_print_reference(FILE *out); /* docs/configuration.md's table */

@@ -1,6 +1,6 @@
 /* Editing one key of a configuration file leaves all other text as it is. */
 #include <criterion/criterion.h>
-#include "admin/yaml_edit.h"
+#include "admin/host/yaml_edit.h"
 #include "lib/util/xmalloc.h"
 
 Test(yaml_edit, changes_only_the_key)

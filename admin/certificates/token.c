@@ -1,0 +1,116 @@
+/* `conclave token create|list|revoke` */
+#include "lib/trust/token.h"
+#include "admin/cli/admin.h"
+#include "admin/certificates/authority.h"
+#include "admin/cli/output.h"
+#include "lib/trust/fields.h"
+#include "lib/util/buf.h"
+#include "lib/util/xmalloc.h"
+
+static int create(const struct ctl_args *args)
+{
+    static const char *const join_flags[] = {
+        [TRUST_MEMBER] = "", [TRUST_STANDBY] = "--standby ", [TRUST_PROXY] = "--proxy "};
+    json_auto_t *made = NULL;
+    enum trust_role role;
+    int64_t ttl_s;
+
+    if (!trust_role_parse(ctl_args_string(args, "role"), &role) || role == TRUST_CLIENT)
+        return admin_fail_usage("--role must be member, standby or proxy");
+    if (authority_read_duration("--ttl", ctl_args_string(args, "ttl"), &ttl_s) < 0 ||
+        authority_ask(
+            args, true, "token-create",
+            json_pack("{ss sI}", "role", trust_role_name(role), "ttl_s", (json_int_t)ttl_s),
+            &made) < 0)
+        return -1;
+    if (ctl_args_bool(args, "quiet"))
+        return admin_result(json_incref(made), "%s", field_text(made, "token"));
+    return admin_result(json_incref(made),
+                        "To add a %s, run on its host:\n\n    conclave join %s%s\n\n"
+                        "The token %s is secret, and admits any number of hosts until %s.",
+                        trust_role_name(role), join_flags[role], field_text(made, "token"),
+                        field_text(made, "id"), authority_date(field_number(made, "expires")).text);
+}
+
+static int list(const struct ctl_args *args)
+{
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    json_auto_t *listed = NULL;
+    json_t *token;
+    size_t i;
+
+    if (authority_ask(args, true, "token-list", NULL, &listed) < 0)
+        return -1;
+    buf_appendf(&text, "%-8s  %-7s  %-23s  %s", "ID", "ROLE", "EXPIRES", "HOSTS");
+    json_array_foreach(json_object_get(listed, "tokens"), i, token) {
+        CLEANUP(freep) char *hosts = authority_names(json_object_get(token, "hosts"));
+
+        buf_appendf(&text, "\n%-8s  %-7s  %-23s  %s", field_text(token, "id"),
+                    field_text(token, "role"), authority_date(field_number(token, "expires")).text,
+                    *hosts != '\0' ? hosts : "-");
+    }
+    return admin_result(json_incref(listed), "%.*s", (int)text.len, (const char *)text.data);
+}
+
+static int revoke_token(const struct ctl_args *args)
+{
+    CLEANUP(freep) char *hosts = NULL;
+    json_auto_t *revoked = NULL;
+    const char *id = args->argv[0];
+    struct trust_token token;
+    struct trust_error e;
+
+    if (trust_token_parse(id, &token, &e) == 0)
+        id = token.id;
+    if (strlen(id) != TRUST_TOKEN_ID_DIGITS || id[strspn(id, "0123456789abcdef")] != '\0')
+        return admin_fail_usage("expected a whole token, or its ID of 8 hexadecimal digits");
+    if (authority_ask(args, true, "token-revoke", json_pack("{ss}", "id", id), &revoked) < 0)
+        return -1;
+    hosts = authority_names(json_object_get(revoked, "hosts"));
+    json_object_set_new(revoked, "id", json_string(id));
+    return admin_result(
+        json_incref(revoked), "Revoked the token %s.%s%s", id,
+        *hosts != '\0' ? " The hosts that have joined with it keep their access: " : "", hosts);
+}
+
+static const struct ctl_flag create_flags[] = {
+    {.name = "role",
+     .type = CTL_FLAG_STRING,
+     .initial = "member",
+     .usage = "role of the joining host: member, standby or proxy"},
+    {.name = "ttl", .type = CTL_FLAG_STRING, .initial = "24h", .usage = "lifetime of the token"},
+    {.name = "quiet",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .shorthand = 'q',
+     .usage = "print only the token"},
+    AUTHORITY_FLAG_TIMEOUT,
+    {0},
+};
+static const struct ctl_flag flags[] = {AUTHORITY_FLAG_TIMEOUT, {0}};
+
+static const struct admin_command create_command = {
+    .cli = {.use = "create",
+            .summary = "Create a join token",
+            .description = "A member or standby token gives access to all data and to the CA key.",
+            .flags = create_flags},
+    .run = create,
+};
+static const struct admin_command list_command = {
+    .cli = {.use = "list",
+            .summary = "List the valid tokens, without their secrets",
+            .flags = flags},
+    .run = list,
+};
+static const struct admin_command revoke_command = {
+    .cli = {.use = "revoke ID|TOKEN", .summary = "Revoke a join token", .flags = flags},
+    .run = revoke_token,
+    .args_min = 1,
+    .args_max = 1,
+};
+static const struct ctl_command *const children[] = {&create_command.cli, &list_command.cli,
+                                                     &revoke_command.cli, NULL};
+
+const struct admin_command admin_token = {
+    .cli = {.use = "token", .summary = "Create, list and revoke join tokens", .children = children},
+};

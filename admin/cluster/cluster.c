@@ -1,0 +1,146 @@
+#include "admin/cluster/cluster.h"
+
+#include <stdlib.h>
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
+#include "lib/trust/call.h"
+#include "lib/trust/fields.h"
+#include "lib/trust/host.h"
+#include "lib/util/xmalloc.h"
+
+enum { POLL_FAST_MS = 50, POLL_SLOW_MS = 250, QUIET_MS = 1000, VIEW_MS = 3000 };
+
+/* ---- waiting ---- */
+
+uint64_t cluster_timeout_ms(const struct ctl_args *args)
+{
+    return (uint64_t)MAX(ctl_args_int(args, "timeout"), 0) / 1000000;
+}
+
+struct cluster_wait cluster_wait_begin(uint64_t timeout_ms)
+{
+    return (struct cluster_wait){.start_ms = admin_now_ms(), .timeout_ms = timeout_ms};
+}
+
+bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why)
+{
+    uint64_t waited_ms = admin_now_ms() - w->start_ms;
+
+    if (waited_ms >= w->timeout_ms) {
+        admin_fail("timed out waiting for %s: %s", what, why);
+        return false;
+    }
+    if (waited_ms >= QUIET_MS)
+        admin_waiting("Waiting for %s: %s", what, why);
+    admin_sleep_ms(waited_ms < QUIET_MS ? POLL_FAST_MS : POLL_SLOW_MS);
+    return true;
+}
+
+bool cluster_retry(const struct cluster_wait *w, const char *what, const struct trust_error *e)
+{
+    if (trust_should_retry(e))
+        return cluster_wait_more(w, what, e->text);
+    admin_fail("%s", e->text);
+    return false;
+}
+
+int cluster_request(const char *trust_dir, const char *operation, json_t *request,
+                    uint64_t timeout_ms, json_t **ret)
+{
+    struct cluster_wait w = cluster_wait_begin(timeout_ms);
+    json_auto_t *owned = request;
+    struct trust_error e;
+
+    while (trust_request(trust_dir, operation, owned, CLUSTER_CALL_MS, ret, &e) < 0)
+        if (!cluster_retry(&w, "the cluster", &e))
+            return -1;
+    return 0;
+}
+
+/* ---- the members ---- */
+
+int cluster_view(const struct admin_settings *s, json_t **ret, struct trust_error *e)
+{
+    return trust_call_member(admin_socket(s), "/conclave/view", NULL, VIEW_MS, ret, e);
+}
+
+const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
+                              const char *value)
+{
+    const json_t *rows = json_object_get(object, list);
+
+    for (size_t i = 0; *value != '\0' && i < json_array_size(rows); i++)
+        if (field_is(json_array_get(rows, i), key, value))
+            return json_array_get(rows, i);
+    return NULL;
+}
+
+const json_t *cluster_find(const json_t *view, const char *key, const char *value)
+{
+    return cluster_find_in(view, "members", key, value);
+}
+
+const char *cluster_name_of(const json_t *member)
+{
+    return field_text(member, field_is(member, "name", "") ? "id" : "name");
+}
+
+struct cluster_voters cluster_count_voters(const json_t *view, const char *except_id)
+{
+    const json_t *members = json_object_get(view, "members");
+    struct cluster_voters voters = {0};
+
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *m = json_array_get(members, i);
+
+        if (field_flag(m, "learner") || field_is(m, "id", except_id))
+            continue;
+        voters.count++;
+        voters.connected += field_flag(m, "connected");
+    }
+    return voters;
+}
+
+int cluster_check_removal(const json_t *view, const json_t *member)
+{
+    struct cluster_voters all = cluster_count_voters(view, "");
+    struct cluster_voters rest = cluster_count_voters(view, field_text(member, "id"));
+    const json_t *members = json_object_get(view, "members");
+    CLEANUP(buf_fini) struct buf missing = BUF_INIT;
+
+    if (rest.count == 0)
+        return admin_fail("%s is the only voting member, so the cluster cannot continue without it",
+                          cluster_name_of(member));
+    if (2 * all.connected > all.count && 2 * rest.connected > rest.count)
+        return 0;
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *m = json_array_get(members, i);
+
+        if (!field_flag(m, "connected") && !field_flag(m, "learner"))
+            buf_appendf(&missing, "%s%s", missing.len > 0 ? ", " : "", cluster_name_of(m));
+    }
+    buf_append_u8(&missing, '\0');
+    if (2 * all.connected <= all.count)
+        return admin_fail("the cluster has no quorum (unreachable: %s). If those members are lost "
+                          "for good, run `conclave rescue` on a surviving member",
+                          (const char *)missing.data);
+    return admin_fail("without %s the cluster would lose its quorum (unreachable: %s); start or "
+                      "remove those members first",
+                      cluster_name_of(member), (const char *)missing.data);
+}
+
+int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms)
+{
+    CLEANUP(freep) char *decimal = xasprintf("%llu", strtoull(id, NULL, 16));
+    json_auto_t *request = json_pack("{ss}", "ID", decimal);
+    struct cluster_wait w = cluster_wait_begin(timeout_ms);
+    struct trust_error e;
+
+    /* "Not found" follows an attempt that succeeded although its response was lost. */
+    while (trust_call_member(admin_socket(s), "/v3/cluster/member/remove", request, CLUSTER_CALL_MS,
+                             NULL, &e) < 0 &&
+           e.code != TRUST_NOT_FOUND)
+        if (!cluster_retry(&w, "the removal", &e))
+            return -1;
+    return 0;
+}

@@ -1,0 +1,56 @@
+/* Requests to the cluster, by the local member's admin socket or by trustd, and waiting for it. */
+#ifndef CONCLAVE_ADMIN_CLUSTER_H
+#define CONCLAVE_ADMIN_CLUSTER_H
+
+#include <jansson.h>
+#include <stdint.h>
+#include "admin/host/config.h"
+#include "lib/cli/ctl_flags.h"
+#include "lib/trust/error.h"
+
+#define ADMIN_FLAG_TIMEOUT(time)                                                                   \
+    {                                                                                              \
+        .name = "timeout", .type = CTL_FLAG_DURATION, .initial = (time),                           \
+        .usage = "how long to wait for the cluster at each step"                                   \
+    }
+
+enum { CLUSTER_CALL_MS = 20000 };
+
+/* The pacing of a polling loop. */
+struct cluster_wait {
+    uint64_t start_ms, timeout_ms;
+};
+uint64_t cluster_timeout_ms(const struct ctl_args *args);
+struct cluster_wait cluster_wait_begin(uint64_t timeout_ms);
+/* Pauses and returns true, and reports progress once the wait is noticeable. After the timeout it
+ * reports a failure and returns false. `what` completes "waiting for ...". */
+bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why);
+/* The same after a failed request. An error that is not to be retried is reported at once. */
+bool cluster_retry(const struct cluster_wait *w, const char *what, const struct trust_error *e);
+
+/* A trustd operation in this host's name, repeated while the cluster is busy or unreachable.
+ * Takes `request`, which may be NULL, as may `ret`. Reports a failure. */
+int cluster_request(const char *trust_dir, const char *operation, json_t *request,
+                    uint64_t timeout_ms, json_t **ret);
+
+/* The local member's /conclave/view, which needs no quorum. Reports nothing. */
+int cluster_view(const struct admin_settings *s, json_t **ret, struct trust_error *e);
+/* The member of a view, or of trustd's list, with this value in the field `key`; or NULL. */
+const json_t *cluster_find(const json_t *view, const char *key, const char *value);
+/* The same in another array, such as the "hosts" of trustd's overview. */
+const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
+                              const char *value);
+/* The name of a member of a view, or its ID if it has not started. */
+const char *cluster_name_of(const json_t *member);
+
+struct cluster_voters {
+    size_t count, connected;
+};
+/* Without the member `except_id`, which may be "". */
+struct cluster_voters cluster_count_voters(const json_t *view, const char *except_id);
+/* Fails, with a report, unless the cluster has a quorum with and without that member. */
+int cluster_check_removal(const json_t *view, const json_t *member);
+/* Removes a member by the admin socket; it may be the local one. Reports a failure. */
+int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms);
+
+#endif

@@ -1,0 +1,237 @@
+#include "admin/host/config.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
+#include "admin/host/yaml_edit.h"
+#include "lib/util/atomic_file.h"
+#include "lib/util/xmalloc.h"
+
+#define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"
+
+enum { VARIABLES_MAX = 256 };
+
+/* ---- the settings ---- */
+
+/* The lines NAME=VALUE of the unit's environment file, without the quotes around a value. */
+static size_t read_environment(char **env, size_t max)
+{
+    FILE *f = fopen(admin_path(ADMIN_ENVIRONMENT), "re");
+    CLEANUP(freep) char *line = NULL;
+    size_t count = 0, size = 0;
+
+    while (f != NULL && count < max && getline(&line, &size, f) >= 0) {
+        char *value = line + strspn(line, " \t"), *name = strsep(&value, "=");
+        size_t len;
+
+        if (value == NULL || *name == '#' || *name == ';')
+            continue;
+        value += strspn(value, " \t");
+        for (len = strlen(value); len > 0 && strchr(" \t\r\n", value[len - 1]) != NULL;)
+            len--;
+        if (len >= 2 && strchr("\"'", *value) != NULL && value[len - 1] == *value) {
+            value++;
+            len -= 2;
+        }
+        env[count++] = xasprintf("%.*s=%.*s", (int)strcspn(name, " \t"), name, (int)len, value);
+    }
+    if (f != NULL)
+        fclose(f);
+    return count;
+}
+
+static void make_absolute(const struct admin_settings *s, const char *name)
+{
+    const char *path = admin_setting(s, name);
+
+    if (*path != '\0' && *path != '/')
+        json_object_set_new(json_object_get(s->json, "settings"), name,
+                            json_sprintf("%s/%s", admin_path(ADMIN_STATE_DIR), path));
+}
+
+int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_why)
+{
+    const char *argv[] = {admin_program("conclave"), "--print-config", "--config-file",
+                          path != NULL ? path : admin_path(ADMIN_CONFIG), NULL};
+    char *env[VARIABLES_MAX + 3] = {
+        xasprintf("STATE_DIRECTORY=%s", admin_path(ADMIN_STATE_DIR)),
+        xasprintf("RUNTIME_DIRECTORY=%s", admin_path(ADMIN_RUNTIME_DIR)),
+    };
+    size_t count = 2 + read_environment(env + 2, VARIABLES_MAX);
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    int status = admin_run(&(struct admin_run){
+        .argv = argv, .env = (const char *const *)env, .out = &out, .err = &err});
+    json_t *json = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
+
+    while (count > 0)
+        free(env[--count]);
+    if (json == NULL) {
+        *ret_why = xasprintf("cannot use %s: %s", argv[3], (const char *)err.data);
+        return -1;
+    }
+    *ret = (struct admin_settings){
+        .json = json,
+        .is_member = json_is_true(json_object_get(json, "is_member")),
+        .has_local_proxy = json_is_true(json_object_get(json, "has_local_proxy")),
+    };
+    ret->is_managed = *admin_setting(ret, "cluster-trust-dir") != '\0';
+    make_absolute(ret, "data-dir");
+    make_absolute(ret, "wal-dir");
+    return 0;
+}
+
+int admin_settings_load(const char *path, struct admin_settings *ret)
+{
+    CLEANUP(freep) char *why = NULL;
+
+    if (path == NULL && !admin_config_exists())
+        return admin_fail("this host is not part of a cluster: there is no %s",
+                          admin_path(ADMIN_CONFIG));
+    return admin_settings_try(path, ret, &why) < 0 ? admin_fail("%s", why) : 0;
+}
+
+bool admin_settings_at_start(struct admin_settings *ret)
+{
+    const char *path = admin_path(ADMIN_STARTED_CONFIG);
+    CLEANUP(freep) char *why = NULL;
+
+    return access(path, R_OK) == 0 && admin_settings_try(path, ret, &why) == 0;
+}
+
+void admin_settings_fini(struct admin_settings *s)
+{
+    json_decref(TAKE(s->json));
+}
+
+const char *admin_setting(const struct admin_settings *s, const char *name)
+{
+    const char *text =
+        json_string_value(json_object_get(json_object_get(s->json, "settings"), name));
+
+    return text != NULL ? text : "";
+}
+
+bool admin_setting_is_given(const struct admin_settings *s, const char *name)
+{
+    const json_t *given = json_object_get(s->json, "given");
+
+    for (size_t i = 0; i < json_array_size(given); i++)
+        if (strcmp(json_string_value(json_array_get(given, i)), name) == 0)
+            return true;
+    return false;
+}
+
+const char *admin_socket(const struct admin_settings *s)
+{
+    const char *path = admin_setting(s, "admin-socket");
+
+    return *path != '\0' ? path : admin_path(ADMIN_SOCKET);
+}
+
+/* ---- the file ---- */
+
+bool admin_config_exists(void)
+{
+    return access(admin_path(ADMIN_CONFIG), F_OK) == 0 || errno != ENOENT;
+}
+
+int admin_config_read(char **ret_text)
+{
+    FILE *f = fopen(admin_path(ADMIN_CONFIG), "re");
+    CLEANUP(freep) char *text = NULL;
+    size_t size = 0;
+    ssize_t len = f != NULL ? getdelim(&text, &size, '\0', f) : -1;
+    int error = f == NULL || ferror(f) ? errno : 0;
+
+    if (f != NULL)
+        fclose(f);
+    if (error != 0)
+        return admin_fail_path(admin_path(ADMIN_CONFIG), error);
+    *ret_text = len > 0 ? TAKE(text) : xstrdup("");
+    return 0;
+}
+
+static int keep_copy(void)
+{
+    const char *path = admin_path(ADMIN_CONFIG);
+
+    for (unsigned int n = 1;; n++) {
+        CLEANUP(freep) char *copy = xasprintf("%s.~%u~", path, n);
+
+        if (link(path, copy) == 0) {
+            admin_progress("The previous configuration is kept as %s.", copy);
+            return 0;
+        }
+        if (errno != EEXIST)
+            return admin_fail_path(copy, errno);
+    }
+}
+
+int admin_config_write(const char *text)
+{
+    return admin_config_replace(text, true);
+}
+
+int admin_config_replace(const char *text, bool with_copy)
+{
+    const char *path = admin_path(ADMIN_CONFIG), *draft = admin_path(ADMIN_CONFIG ".new");
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+    CLEANUP(freep) char *old = NULL;
+    int r;
+
+    if (admin_config_exists() && admin_config_read(&old) < 0)
+        return -1;
+    if (old != NULL && strcmp(old, text) == 0)
+        return 0;
+    if (admin_write_file(draft, bytes_str(text), 0640) < 0 ||
+        admin_settings_load(draft, &settings) < 0 ||
+        (old != NULL && with_copy && keep_copy() < 0)) {
+        unlink(draft);
+        return -1;
+    }
+    r = atomic_file_commit(draft, path, true);
+    return r < 0 ? admin_fail_path(path, r) : 0;
+}
+
+int admin_config_set(const char *key, const char *value)
+{
+    CLEANUP(freep) char *text = NULL;
+
+    if (admin_config_read(&text) < 0 || yaml_edit(&text, key, value) < 0)
+        return -1;
+    return admin_config_write(text);
+}
+
+int admin_config_retire(void)
+{
+    if (!admin_config_exists())
+        return 0;
+    if (keep_copy() < 0)
+        return -1;
+    return unlink(admin_path(ADMIN_CONFIG)) < 0 ? admin_fail_path(admin_path(ADMIN_CONFIG), errno)
+                                                : 0;
+}
+
+int admin_allow_data_dir(const char *dir)
+{
+    CLEANUP(freep) char *text = xasprintf(
+        "[Unit]\nRequiresMountsFor=\"%s\"\n\n[Service]\nReadWritePaths=\"%s\"\n", dir, dir);
+
+    if (*dir != '/' || strpbrk(dir, "\"\\%\n") != NULL)
+        return admin_fail("the data directory must be an absolute path without \", \\ and %%");
+    if (admin_make_dir(dir, 0700) < 0 ||
+        admin_write_file(admin_path(DROP_IN), bytes_str(text), 0644) < 0)
+        return -1;
+    return admin_systemctl("daemon-reload");
+}
+
+int admin_forget_data_dir(void)
+{
+    if (unlink(admin_path(DROP_IN)) == 0)
+        return admin_systemctl("daemon-reload");
+    return errno == ENOENT ? 0 : admin_fail_path(admin_path(DROP_IN), errno);
+}

@@ -1,0 +1,471 @@
+/*
+ * `conclave join`: a certificate, and for a member the steps learner, catch-up and promotion.
+ *
+ * The cluster is asked first what it knows of this host, and the user confirms before anything
+ * changes. A host whose key the cluster does not accept gets its new identity in a second
+ * directory, so a bad token costs it nothing. Its old member is stopped and its data set aside
+ * before the directories are exchanged: a former member must never run with a valid certificate.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include "admin/cli/admin.h"
+#include "admin/cluster/cluster.h"
+#include "admin/membership/managed.h"
+#include "admin/host/member_data.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/small_file.h"
+#include "lib/util/tree.h"
+#include "lib/util/xmalloc.h"
+
+/* A token whose members do not respond at all is usually wrong, so that wait is short by default. */
+enum { FIRST_CONTACT_MS = 10000, LIST_MS = 5000 };
+
+struct join {
+    struct managed m;
+    struct trust_token token;
+    const char *replace; /* NULL: none */
+    uint64_t contact_ms;
+    json_t *list;  /* The cluster's members; NULL: it does not accept this host's key. */
+    bool has_data; /* of any member */
+    bool has_current_data;
+    bool is_revoked; /* The cluster has said so. */
+    bool is_stuck; /* The data is a listed member's, which does not serve and is to be replaced. */
+};
+
+static void join_fini(struct join *j)
+{
+    managed_fini(&j->m);
+    json_decref(j->list);
+}
+
+/* ---- the command line ---- */
+
+static int read_token(const struct ctl_args *args, struct trust_token *ret)
+{
+    const char *file = ctl_args_string(args, "token-file");
+    const char *text = args->argc > 0 ? args->argv[0] : getenv("CONCLAVE_JOIN_TOKEN");
+    CLEANUP(buf_fini) struct buf content = BUF_INIT;
+    struct trust_error e;
+
+    if (args->argc > 1)
+        return admin_fail_usage(
+            "too many arguments; a token is one word, so copy it again without spaces or line breaks");
+    if (*file != '\0') {
+        int r = small_file_read(file, &content);
+
+        if (args->argc > 0)
+            return admin_fail_usage("give either a token or --token-file");
+        if (r < 0)
+            return admin_fail_path(file, r);
+        buf_append_u8(&content, '\0');
+        text = (const char *)content.data;
+    }
+    if (text == NULL)
+        return admin_fail_usage("a token is required: as an argument, by --token-file, or in "
+                                "CONCLAVE_JOIN_TOKEN");
+    return trust_token_parse(text, ret, &e) < 0 ? admin_fail_usage("%s", e.text) : 0;
+}
+
+static int read_flags(struct join *j, const struct ctl_args *args)
+{
+    bool proxy = ctl_args_bool(args, "proxy"), standby = ctl_args_bool(args, "standby");
+    enum trust_role role = proxy ? TRUST_PROXY : standby ? TRUST_STANDBY : TRUST_MEMBER;
+
+    if (proxy && standby)
+        return admin_fail_usage("give either --proxy or --standby");
+    if (read_token(args, &j->token) < 0)
+        return -1;
+    if (j->token.role != role)
+        return admin_fail_usage(
+            "this token is for a %s, and cannot add a %s; see --role in conclave "
+            "token create --help, and --proxy and --standby here",
+            trust_role_name(j->token.role), trust_role_name(role));
+    j->replace = ctl_args_given(args, "replace") ? ctl_args_string(args, "replace") : NULL;
+    if (j->replace != NULL && !trust_is_name(j->replace))
+        return admin_fail_usage("--replace needs the name of a host");
+    j->contact_ms = ctl_args_given(args, "timeout") ? cluster_timeout_ms(args) : FIRST_CONTACT_MS;
+    return 0;
+}
+
+/* ---- what the cluster knows of this host ---- */
+
+/* A busy cluster has responded, so it gets the whole timeout. */
+static bool retry_contact(const struct join *j, struct cluster_wait *w, const struct trust_error *e)
+{
+    if (e->code == TRUST_BUSY)
+        w->timeout_ms = j->m.timeout_ms;
+    if (cluster_retry(w, "the members in the token", e))
+        return true;
+    if (e->code == TRUST_UNREACHABLE)
+        admin_fail(
+            "A token names the members at the time of its creation. If those have left, create a new token on a current member; see conclave token create --help");
+    return false;
+}
+
+/* The token's members are asked, because this host's own list may be of another cluster. */
+static int ask_for_list(struct join *j, struct trust_error *e)
+{
+    struct trust_error best = {0};
+
+    for (size_t i = 0; i < j->token.address_count; i++) {
+        json_auto_t *response = NULL;
+
+        if (trust_request_by_token(j->m.trust_dir, &j->token, i, "members", &response, e) == 0) {
+            j->list = TAKE(response);
+            return 0;
+        }
+        j->is_revoked = e->code == TRUST_REMOVED;
+        if (j->is_revoked || e->code == TRUST_DENIED)
+            return 0;
+        if (best.code == TRUST_OK || best.code == TRUST_UNREACHABLE || e->code == TRUST_BUSY)
+            best = *e;
+    }
+    *e = best;
+    return -1;
+}
+
+static bool is_stuck(const struct join *j)
+{
+    const struct managed *m = &j->m;
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+    return j->has_current_data && j->replace != NULL && strcmp(j->replace, m->host.name) == 0 &&
+           !field_flag(cluster_find(j->list, "address", m->host.address), "learner") &&
+           !probe_get(&m->settings, admin_setting(&m->settings, "advertise-client-urls"), "/readyz",
+                      &body);
+}
+
+static int survey(struct join *j)
+{
+    const struct managed *m = &j->m;
+    struct cluster_wait w = cluster_wait_begin(j->contact_ms);
+    struct trust_error e;
+
+    while (m->is_enrolled && !m->host.is_removed && ask_for_list(j, &e) < 0)
+        if (!retry_contact(j, &w, &e))
+            return -1;
+    j->has_data = member_data_exists(m->data_dir, m->wal_dir);
+    j->has_current_data = j->has_data && j->list != NULL &&
+                          member_data_is_listed(m->data_dir, j->list, m->host.address);
+    j->is_stuck = is_stuck(j);
+    j->has_current_data = j->has_current_data && !j->is_stuck;
+    return 0;
+}
+
+static bool serves_another_cluster(const struct join *j)
+{
+    json_auto_t *view = NULL;
+    struct trust_error e;
+
+    return j->list == NULL && j->m.is_enrolled && !j->m.host.is_removed && !j->is_revoked &&
+           cluster_view(&j->m.settings, &view, &e) == 0 && !field_is(view, "leader", "");
+}
+
+static int check_standing(const struct join *j)
+{
+    const struct managed *m = &j->m;
+    const struct trust_host *h = &m->host;
+    const json_t *own = j->list != NULL ? cluster_find(j->list, "address", h->address) : NULL;
+
+    if (j->list != NULL &&
+        (strcmp(h->name, m->self.name) != 0 ||
+         (h->role != TRUST_PROXY &&
+          (h->role != j->token.role || !host_same_address(h->address, m->self.address)))))
+        return admin_fail("this host is already the %s %s%s%s of this cluster. To start over, run "
+                          "`conclave leave` first",
+                          trust_role_name(h->role), h->name, *h->address != '\0' ? " at " : "",
+                          h->address);
+    if (serves_another_cluster(j))
+        return admin_fail(
+            "this host is the member %s of another cluster, which is working. To move it, run `conclave leave` first",
+            h->name);
+    if (j->has_current_data && j->replace != NULL && strcmp(j->replace, h->name) != 0 &&
+        cluster_find(j->list, "name", j->replace) != NULL)
+        return admin_fail("this host is the member %s already, so it cannot replace %s", h->name,
+                          j->replace);
+    if (own != NULL && field_flag(own, "started") && !j->has_current_data && j->replace == NULL &&
+        h->role == TRUST_MEMBER)
+        return admin_fail(
+            "the cluster has this host as a member, but %s does not hold that member's "
+            "data; run this command again with --replace %s",
+            m->data_dir, h->name);
+    return 0;
+}
+
+static int confirm(const struct join *j, bool yes)
+{
+    const struct managed *m = &j->m;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    if (j->replace != NULL && !j->has_current_data)
+        buf_appendf(&text, "The host %s will be removed from the cluster, and its key revoked.\n",
+                    j->replace);
+    /* The cluster tells a host nothing about its members before that host has joined. */
+    if (j->replace != NULL && !j->has_current_data && strcmp(j->replace, m->host.name) != 0)
+        buf_appendf(
+            &text,
+            "This happens even if %s is running and healthy, and its applications lose access. conclave status on a member shows whether it runs.\n",
+            j->replace);
+    if (m->is_enrolled && j->list == NULL && !m->host.is_removed)
+        buf_appendf(&text,
+                    "This host has the keys of the %s %s of a cluster named %s, and the token's "
+                    "cluster does not accept them. They will be deleted, and the host stops "
+                    "serving its former cluster.\n",
+                    trust_role_name(m->host.role), m->host.name, m->host.cluster);
+    if (j->has_data && !j->has_current_data)
+        buf_appendf(&text,
+                    "%s holds the data of an earlier member, which will be set aside. Writes that "
+                    "only this data has are not carried over.\n",
+                    m->data_dir);
+    return text.len > 0 ? admin_confirm(yes, "%.*s", (int)text.len - 1, (const char *)text.data)
+                        : 0;
+}
+
+/* ---- the certificate ---- */
+
+static int enroll(const struct join *j, const char *dir)
+{
+    const struct trust_enroll_args enroll = {
+        .token = &j->token,
+        .name = j->m.self.name,
+        .address = trust_role_serves(j->token.role) ? j->m.self.address : NULL,
+        .replace = j->has_current_data ? NULL : j->replace,
+    };
+    struct cluster_wait w = cluster_wait_begin(j->contact_ms);
+    struct trust_error e;
+
+    admin_progress("Verifying the cluster, and requesting a certificate for %s%s%s.", enroll.name,
+                   enroll.address != NULL ? " at " : "", j->m.self.address);
+    while (trust_enroll(dir, &enroll, &e) < 0) {
+        /* Only the directory of an abandoned attempt can be of a third cluster. */
+        if (e.code == TRUST_FOREIGN && strcmp(dir, j->m.trust_dir) != 0 &&
+            trust_forget(dir, &e) == 0)
+            continue;
+        if (!retry_contact(j, &w, &e))
+            return -1;
+    }
+    return 0;
+}
+
+/* Only data that the user was asked about moves. Any other is that of a learner which an
+ * interrupted attempt has started meanwhile. */
+static int prepare_data(struct join *j)
+{
+    const struct managed *m = &j->m;
+
+    if (j->has_current_data || (!j->has_data && j->token.role != TRUST_MEMBER))
+        return 0;
+    if (admin_systemctl("stop", UNIT_MEMBER) < 0)
+        return -1;
+    j->has_current_data = !j->has_data && member_data_exists(m->data_dir, m->wal_dir);
+    return j->has_current_data ? 0 : member_data_set_aside(m->data_dir, m->wal_dir);
+}
+
+static int exchange_identity(const struct join *j, const char *staging)
+{
+    const struct managed *m = &j->m;
+    int r;
+
+    if (enroll(j, staging) < 0 || managed_stop_all() < 0 ||
+        admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
+        member_data_set_aside(m->data_dir, m->wal_dir) < 0)
+        return -1;
+    r = renameat2(AT_FDCWD, staging, AT_FDCWD, m->trust_dir, RENAME_EXCHANGE) < 0
+            ? -errno
+            : tree_sync(admin_path("/var/lib"));
+    return r < 0 ? admin_fail_path(m->trust_dir, r) : 0;
+}
+
+/* A host that is enrolled already needs no valid token, and gets the current files. */
+static int get_identity(struct join *j)
+{
+    struct managed *m = &j->m;
+    CLEANUP(freep) char *staging = managed_staging_dir(m);
+
+    if (j->list == NULL && (m->is_enrolled || m->has_config)) {
+        if (admin_make_dir(m->trust_dir, 0750) < 0 || exchange_identity(j, staging) < 0)
+            return -1;
+    } else if (enroll(j, m->trust_dir) < 0 || prepare_data(j) < 0) {
+        return -1;
+    }
+    tree_remove(staging);
+    return managed_configure(m, false);
+}
+
+/* ---- the member ---- */
+
+/* Names the learner that keeps this host waiting: the cluster takes one at a time. */
+static void explain_busy(const struct managed *m, struct trust_error *e)
+{
+    json_auto_t *list = NULL, *overview = NULL;
+    struct trust_error ignored;
+    const json_t *members;
+
+    if (e->code != TRUST_BUSY ||
+        trust_request(m->trust_dir, "members", NULL, LIST_MS, &list, &ignored) < 0)
+        return;
+    members = json_object_get(list, "members");
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *other = json_array_get(members, i), *host;
+        const char *address = field_text(other, "address"), *name;
+
+        if (!field_flag(other, "learner") || strcmp(address, m->host.address) == 0)
+            continue;
+        (void)trust_request(m->trust_dir, "overview", NULL, LIST_MS, &overview, &ignored);
+        host = cluster_find_in(overview, "hosts", "address", address);
+        name = host != NULL ? field_text(host, "name") : cluster_name_of(other);
+        trust_fail(
+            e, e->code,
+            "%s at %s is still joining. If it has given up, run `conclave remove %s` on a member",
+            name, address, name);
+        return;
+    }
+}
+
+static int add_learner(const struct join *j)
+{
+    const struct managed *m = &j->m;
+    /* A member that an earlier attempt has added must not be replaced again. */
+    bool replace = j->replace != NULL && !j->has_current_data;
+    json_auto_t *request = json_pack("{sb}", "replace", replace);
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct trust_error e;
+
+    while (trust_request(m->trust_dir, "add", request, CLUSTER_CALL_MS, NULL, &e) < 0) {
+        explain_busy(m, &e);
+        if (!cluster_retry(&w, "the cluster to accept a learner", &e))
+            return -1;
+    }
+    return 0;
+}
+
+/* The data of a listed member moves only after the cluster has let that member go: it may fail to
+ * serve only because there is no quorum. */
+static int replace_stuck(const struct join *j)
+{
+    /* Enrolling checks the token, which must come before the member is removed. */
+    return j->is_stuck && (enroll(j, j->m.trust_dir) < 0 || add_learner(j) < 0) ? -1 : 0;
+}
+
+static int promote(const struct managed *m)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct trust_error e;
+
+    while (trust_request(m->trust_dir, "promote", NULL, CLUSTER_CALL_MS, NULL, &e) < 0) {
+        CLEANUP(freep) char *state = admin_unit_property(UNIT_MEMBER, "ActiveState");
+
+        if (strcmp(state, "active") != 0)
+            return managed_fail_with_log(UNIT_MEMBER, "has stopped");
+        if (!cluster_retry(&w, "the learner to catch up", &e))
+            return -1;
+    }
+    return 0;
+}
+
+/* The cluster should not depend on one host for its CA key any longer than this command runs. */
+static int fetch_ca_key(struct managed *m)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+
+    while (!m->host.has_authority) {
+        struct trust_error e = {TRUST_BUSY, "the members have not sent it yet"};
+
+        if (trust_refresh(m->trust_dir, false, &e) == 0 &&
+            trust_host_read(m->trust_dir, &m->host, &e) == 0 && m->host.has_authority)
+            break;
+        if (!cluster_retry(&w, "the CA key", &e))
+            return -1;
+    }
+    return 0;
+}
+
+static int become_member(struct join *j)
+{
+    struct managed *m = &j->m;
+
+    if (!j->has_current_data)
+        admin_progress("Adding %s as a learner.", m->host.name);
+    if (add_learner(j) < 0)
+        return -1;
+    if (!j->has_current_data)
+        admin_progress("Starting the member, and promoting it once it has caught up.");
+    if (managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 || promote(m) < 0)
+        return admin_fail("%s may remain a learner, which keeps other hosts from joining. Run this "
+                          "command again to resume, or `conclave leave` to give up",
+                          m->host.name);
+    return fetch_ca_key(m);
+}
+
+static int start_role(struct join *j)
+{
+    struct managed *m = &j->m;
+
+    if (m->host.role != TRUST_PROXY && managed_check_ports(m, m->host.role, m->host.trust_port) < 0)
+        return -1;
+    if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0 ||
+        (m->host.role == TRUST_MEMBER && become_member(j) < 0) ||
+        (m->host.role == TRUST_STANDBY && managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0) ||
+        managed_serve(m, false) < 0)
+        return -1;
+    return m->host.role == TRUST_PROXY ? 0 : managed_back_up(m);
+}
+
+static int report(const struct managed *m)
+{
+    const struct trust_host *h = &m->host;
+    const char *endpoint = admin_setting(&m->settings, "cluster-proxy");
+
+    return admin_result(json_pack("{ssssssssss}", "cluster", h->cluster, "name", h->name, "role",
+                                  trust_role_name(h->role), "address", h->address, "endpoint",
+                                  endpoint),
+                        "%s is a %s of the cluster %s. Applications on this host use %s.", h->name,
+                        trust_role_name(h->role), h->cluster, endpoint);
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(join_fini) struct join j = {0};
+
+    if (read_flags(&j, args) < 0 || managed_open(&j.m, args) < 0 ||
+        managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
+        managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || survey(&j) < 0 ||
+        check_standing(&j) < 0 || confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
+        replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
+        return -1;
+    return report(&j.m);
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "proxy",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "join as an application host, which keeps no data"},
+    {.name = "standby",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "join as a standby, which replaces a lost member"},
+    MANAGED_FLAG_TEXT("replace", "take the place of the host with this name"),
+    MANAGED_FLAG_TEXT("token-file", "read the token from this file"),
+    MANAGED_FLAGS,
+    ADMIN_FLAG_TIMEOUT("10m"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_join = {
+    .cli = {.use = "join [TOKEN]",
+            .summary = "Add this host to a cluster",
+            .description =
+                "The token may also be in CONCLAVE_JOIN_TOKEN. Hosts may join at the same "
+                "time, and running\nthe command again resumes it. It asks before it "
+                "replaces a host or sets old data aside.",
+            .flags = flags},
+    .run = run,
+    .args_max = SIZE_MAX, /* read_token explains a token that was split. */
+    .changes_host = true,
+};

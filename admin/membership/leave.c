@@ -1,0 +1,225 @@
+/*
+ * `conclave leave`: the cluster removes this host, then the host drops its part. The keys go last,
+ * because a repeated command needs them to learn that the cluster's part is done.
+ */
+#include <stdlib.h>
+#include "admin/cli/admin.h"
+#include "admin/cluster/cluster.h"
+#include "admin/membership/managed.h"
+#include "admin/host/member_data.h"
+#include "admin/cli/output.h"
+#include "admin/status/status_survey.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/xmalloc.h"
+
+#define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"
+
+enum { SURVEY_MS = 3000 };
+
+struct leave {
+    struct managed m;
+    bool keep_proxy, force;
+    json_t *view;         /* The local member's; NULL: none responds. */
+    const json_t *member; /* This host's, in `view`. */
+};
+
+static void leave_fini(struct leave *l)
+{
+    managed_fini(&l->m);
+    json_decref(l->view);
+}
+
+static const char *own_name(const struct managed *m)
+{
+    return m->is_enrolled          ? m->host.name
+           : m->settings.is_member ? admin_setting(&m->settings, "name")
+                                   : "this host";
+}
+
+/* ---- checks ---- */
+
+static bool was_removed(void)
+{
+    CLEANUP(host_survey_fini) struct host_survey s = {0};
+
+    return host_survey_within(&s, SURVEY_MS) == 0 && field_flag(s.result, "removed");
+}
+
+static int survey(struct leave *l)
+{
+    const struct managed *m = &l->m;
+    /* A member keeps running when its configuration is deleted. */
+    bool is_member = m->has_config ? m->settings.is_member : m->host.role != TRUST_PROXY;
+    struct trust_error e;
+
+    if (l->force || m->host.is_removed || !is_member)
+        return 0;
+    l->member = NULL;
+    json_decref(TAKE(l->view));
+    if (cluster_view(&m->settings, &l->view, &e) == 0)
+        l->member = cluster_find(l->view, "id", field_text(l->view, "id"));
+    else if (!m->is_enrolled &&
+             (member_data_exists(m->data_dir, m->wal_dir) ||
+              strcmp(admin_setting(&m->settings, "proxy"), "off") == 0) &&
+             !was_removed())
+        return admin_fail("this host's member does not respond (%s). Start it, or remove it on "
+                          "another member. " FORCE_ADVICE,
+                          e.text);
+    if (l->member == NULL || cluster_check_removal(l->view, l->member) == 0)
+        return 0;
+    if (cluster_count_voters(l->view, field_text(l->member, "id")).count == 0)
+        return admin_fail(FORCE_ADVICE);
+    return admin_fail(
+        "Bring the missing members back first, then run this command again. Leaving by force would leave the cluster without a quorum");
+}
+
+static int check_keep_proxy(const struct leave *l)
+{
+    const struct managed *m = &l->m;
+
+    if (!l->keep_proxy)
+        return 0;
+    if (*admin_setting(&m->settings, "cluster-members") == '\0')
+        return admin_fail("--keep-proxy needs a configuration with a cluster block");
+    if (m->settings.is_managed && (l->force || !m->is_enrolled))
+        return admin_fail("--keep-proxy needs a certificate from the cluster, so it needs this "
+                          "host's keys and excludes --force");
+    return 0;
+}
+
+static int confirm(const struct leave *l, bool yes)
+{
+    const struct managed *m = &l->m;
+    struct cluster_voters rest = cluster_count_voters(l->view, field_text(l->member, "id"));
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    buf_appendf(&text, "%s will leave the cluster%s.", own_name(m),
+                l->keep_proxy ? ", and keep its local proxy"
+                              : ", and its applications lose the local proxy");
+    if (l->force)
+        buf_appendf(&text, "\nThe cluster is not told. If it still has this host, it may lose its "
+                           "quorum, and the host has to be removed there.");
+    if (l->member != NULL)
+        buf_appendf(&text,
+                    "\nThe cluster will have %zu voting member%s, and survive %zu failure%s.",
+                    rest.count, rest.count == 1 ? "" : "s", (rest.count - 1) / 2,
+                    (rest.count - 1) / 2 == 1 ? "" : "s");
+    if (member_data_exists(m->data_dir, m->wal_dir))
+        buf_appendf(&text, "\nThe member's data will be set aside in %s.", m->data_dir);
+    if (m->host.has_authority)
+        buf_appendf(&text, "\nThis host's copy of the CA key will be deleted.");
+    return admin_confirm(yes, "%.*s", (int)text.len, (const char *)text.data);
+}
+
+/* ---- the cluster's part ---- */
+
+/* The member runs until it is removed, so the leader's check also holds if two hosts leave at once.
+ * Another member's trustd carries it out, because this host's member is stopped or about to end. */
+static int leave_managed(const struct leave *l)
+{
+    json_auto_t *request = json_pack("{sb}", "keep_proxy", l->keep_proxy);
+    struct cluster_wait w = cluster_wait_begin(l->m.timeout_ms);
+    struct trust_error e;
+
+    while (trust_request_elsewhere(l->m.trust_dir, "leave", request, CLUSTER_CALL_MS, &e) < 0 &&
+           e.code != TRUST_REMOVED)
+        if (!cluster_retry(&w, "the cluster", &e))
+            return admin_fail(
+                "If members are down, bring them back first. Only if the cluster is gone for good, run `conclave leave --force`");
+    return 0;
+}
+
+static int tell_cluster(const struct leave *l)
+{
+    const struct managed *m = &l->m;
+
+    if (l->force || m->host.is_removed || (!m->is_enrolled && l->member == NULL))
+        return 0;
+    admin_progress("Asking the cluster to remove %s.", own_name(m));
+    /* While a cluster is being secured, its other members may have no trustd yet. */
+    if (l->member != NULL && !m->host.is_secured &&
+        cluster_remove_member(&m->settings, field_text(l->member, "id"), m->timeout_ms) < 0)
+        return -1;
+    return m->is_enrolled ? leave_managed(l) : 0;
+}
+
+/* ---- the host's part ---- */
+
+static int become_proxy(struct managed *m)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct trust_error e;
+
+    if (!m->settings.is_managed)
+        return admin_config_set("cluster.role", "proxy") < 0 ? -1 : managed_serve(m, false);
+    while (trust_become_proxy(m->trust_dir, &e) < 0)
+        if (!cluster_retry(&w, "a proxy's certificate", &e))
+            return -1;
+    /* The restart ends the connections that were opened with the old key. */
+    if (managed_configure(m, false) < 0 || managed_serve(m, true) < 0)
+        return -1;
+    return managed_start(UNIT_TRUST, true, m->timeout_ms);
+}
+
+static int clear_host(struct leave *l)
+{
+    struct managed *m = &l->m;
+
+    if (admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
+        admin_systemctl("stop", UNIT_MEMBER) < 0 ||
+        ((m->has_config || member_data_exists(m->data_dir, m->wal_dir)) &&
+         member_data_set_aside(m->data_dir, m->wal_dir) < 0))
+        return -1;
+    if (l->keep_proxy)
+        return become_proxy(m);
+    if (managed_stop_all() < 0 || admin_forget_data_dir() < 0 || admin_config_retire() < 0)
+        return -1;
+    return managed_forget(m);
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(leave_fini) struct leave l = {.keep_proxy = ctl_args_bool(args, "keep-proxy"),
+                                          .force = ctl_args_bool(args, "force")};
+    CLEANUP(freep) char *name = NULL;
+
+    if (managed_open(&l.m, args) < 0 || check_keep_proxy(&l) < 0)
+        return -1;
+    if (!l.m.has_config && !l.m.is_enrolled)
+        return managed_forget(&l.m) < 0 ? -1
+                                        : admin_result(json_pack("{sb}", "changed", false),
+                                                       "This host is not part of a cluster.");
+    name = xstrdup(own_name(&l.m));
+    /* The cluster may change while the question is open. */
+    if (survey(&l) < 0 || confirm(&l, ctl_args_bool(args, "yes")) < 0 || survey(&l) < 0 ||
+        tell_cluster(&l) < 0 || clear_host(&l) < 0)
+        return -1;
+    return admin_result(json_pack("{sbsb}", "changed", true, "proxy", l.keep_proxy), "%s %s.", name,
+                        l.keep_proxy ? "now runs only the local proxy" : "has left the cluster");
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "keep-proxy",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "keep the local proxy, so that this remains an application host"},
+    {.name = "force",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage =
+         "do not contact the cluster; for its last member, or a cluster that no longer exists"},
+    ADMIN_FLAG_TIMEOUT("30s"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_leave = {
+    .cli = {.use = "leave",
+            .summary = "Remove this host from its cluster",
+            .description = "Refuses if the cluster would lose its quorum. The data and the "
+                           "configuration are set aside, and\nthe host's keys are deleted.",
+            .flags = flags},
+    .run = run,
+    .changes_host = true,
+};

@@ -1,0 +1,436 @@
+#include "admin/membership/managed.h"
+
+#include <stdlib.h>
+#include <unistd.h>
+#include "admin/host/address.h"
+#include "admin/cluster/cluster.h"
+#include "admin/host/member_data.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/system.h"
+#include "admin/host/yaml_edit.h"
+#include "lib/trust/call.h"
+#include "lib/trust/fields.h"
+#include "lib/util/tree.h"
+#include "lib/util/xmalloc.h"
+
+enum { CLIENT_PORT = 2379, PEER_PORT = 2380, TOKEN_TTL_S = 24 * 3600 };
+
+/* ---- the present state ---- */
+
+static int load_settings(struct managed *m)
+{
+    admin_settings_fini(&m->settings);
+    m->has_config = admin_config_exists();
+    return m->has_config ? admin_settings_load(NULL, &m->settings) : 0;
+}
+
+int managed_open(struct managed *m, const struct ctl_args *args)
+{
+    const struct admin_settings *s = &m->settings;
+    struct trust_error e;
+
+    m->timeout_ms = cluster_timeout_ms(args);
+    if (load_settings(m) < 0)
+        return -1;
+    m->trust_dir = xstrdup(s->is_managed ? admin_setting(s, "cluster-trust-dir")
+                                         : admin_path(ADMIN_TRUST_DIR));
+    m->data_dir =
+        xstrdup(m->has_config ? admin_setting(s, "data-dir") : admin_path(ADMIN_STATE_DIR));
+    m->wal_dir = xstrdup(admin_setting(s, "wal-dir"));
+    m->is_enrolled = trust_host_read(m->trust_dir, &m->host, &e) == 0;
+    if (!m->is_enrolled && e.code != TRUST_NOT_FOUND && e.code != TRUST_INVALID)
+        return admin_fail("%s", e.text);
+    return 0;
+}
+
+void managed_fini(struct managed *m)
+{
+    admin_settings_fini(&m->settings);
+    free(m->trust_dir);
+    free(m->data_dir);
+    free(m->wal_dir);
+}
+
+int managed_refuse_other_config(const struct managed *m)
+{
+    if (!m->has_config || m->settings.is_managed)
+        return 0;
+    return admin_fail("%s already configures this host, without managed certificates. To keep that "
+                      "cluster, see conclave secure --help. To take this host out of it, run "
+                      "`conclave leave`",
+                      admin_path(ADMIN_CONFIG));
+}
+
+/* ---- the plan ---- */
+
+static int plan_data_dir(struct managed *m, const char *dir)
+{
+    if (*dir == '\0' || strcmp(dir, m->data_dir) == 0)
+        return 0;
+    if (*dir != '/' || strpbrk(dir, "\"\\%\n") != NULL)
+        return admin_fail_usage("--data-dir must be an absolute path without \", \\ and %%");
+    if (m->has_config && member_data_exists(m->data_dir, m->wal_dir))
+        return admin_fail("this host's data is in %s, so --data-dir cannot name another directory",
+                          m->data_dir);
+    free(m->data_dir);
+    m->data_dir = xstrdup(dir);
+    return member_data_check_dir(dir);
+}
+
+static const char *first_text(const char *a, const char *b, const char *c)
+{
+    return *a != '\0' ? a : *b != '\0' ? b : c;
+}
+
+int managed_plan(struct managed *m, const struct ctl_args *args, const struct trust_token *token)
+{
+    const struct admin_settings *s = &m->settings;
+    const char *name =
+        first_text(ctl_args_string(args, "name"), m->host.name,
+                   admin_setting_is_given(s, "name") ? admin_setting(s, "name") : "");
+    const char *address = first_text(ctl_args_string(args, "address"), m->host.address,
+                                     admin_setting(s, "cluster-address"));
+    char host_name[HOST_TEXT_BYTES] = "", chosen[HOST_TEXT_BYTES];
+    CLEANUP(freep) char *why = NULL;
+
+    if (*name == '\0' && gethostname(host_name, sizeof(host_name) - 1) == 0)
+        name = host_name;
+    if (!trust_is_name(name) || strchr(name, '@') != NULL)
+        return admin_fail_usage("\"%s\" cannot name a host; give --name with up to 64 letters, "
+                                "digits, '.', '_' and '-'",
+                                name);
+    snprintf(m->self.name, sizeof(m->self.name), "%s", name);
+    if (token != NULL && token->role == TRUST_PROXY) {
+        if (ctl_args_given(args, "address") || ctl_args_given(args, "data-dir"))
+            return admin_fail_usage("a proxy has neither --address nor --data-dir");
+        return 0;
+    }
+    if (*address == '\0' && address_choose(token, chosen) < 0)
+        return -1;
+    if (host_set(&m->self, name, *address != '\0' ? address : chosen, &why) < 0)
+        return admin_fail_usage("%s", why);
+    if (address_check(&m->self) < 0)
+        return -1;
+    return plan_data_dir(m, ctl_args_string(args, "data-dir"));
+}
+
+int managed_check_ports(const struct managed *m, enum trust_role role, unsigned int trust_port)
+{
+    const char *address = m->self.address;
+
+    /* An existing file may have moved the proxy. */
+    if (!m->has_config && !admin_unit_is_running(UNIT_PROXY) &&
+        address_check_port("127.0.0.1", CLIENT_PORT, "the local proxy") < 0)
+        return -1;
+    if (role == TRUST_MEMBER && !admin_unit_is_running(UNIT_TRUST) &&
+        address_check_port(address, trust_port, UNIT_TRUST) < 0)
+        return -1;
+    if (role == TRUST_PROXY || admin_unit_is_running(UNIT_MEMBER))
+        return 0;
+    if (address_check_port(address, m->is_enrolled ? m->host.client_port : CLIENT_PORT,
+                           "the member") < 0)
+        return -1;
+    return address_check_port(address, m->is_enrolled ? m->host.peer_port : PEER_PORT,
+                              "the member");
+}
+
+/* ---- the file ---- */
+
+static const char template[] =
+    "# Written by conclave init or conclave join. Every flag of conclave --help may be added as a key.\n"
+    "name: NAME\n"
+    "cluster:\n"
+    "  name: NAME\n"
+    "  role: ROLE\n"
+    "  address: ADDRESS\n"
+    "  # Only where to ask: the cluster itself knows its members.\n"
+    "  members: {}\n"
+    "  # The certificates, which conclave-trust.service renews.\n"
+    "  trust-dir: DIR\n"
+    "initial-cluster-state: new\n"
+    "# Web pages of other origins may not use the store.\n"
+    "cors: []\n"
+    "# Keep a day of history, or less when the quota nears.\n"
+    "auto-compaction-retention: 24h\n"
+    "quota-auto-compaction: true\n"
+    "# A standby, if there is one, replaces a member that has been lost for this long.\n"
+    "replace-after: 30m\n";
+
+static char *members_text(const char *trust_dir)
+{
+    json_auto_t *members = trust_host_members(trust_dir);
+    struct buf b = BUF_INIT;
+    const char *name;
+    json_t *address;
+
+    buf_append_u8(&b, '{');
+    json_object_foreach(members, name, address) {
+        CLEANUP(freep) char *key = yaml_quote(name);
+        CLEANUP(freep) char *value = yaml_quote(json_string_value(address));
+
+        buf_appendf(&b, "%s%s: %s", b.len > 1 ? ", " : "", key, value);
+    }
+    buf_append(&b, "}", 2);
+    return (char *)b.data;
+}
+
+/* Sets a key to a string, or removes it for "". */
+static int set_key(char **text, const char *key, const char *value)
+{
+    CLEANUP(freep) char *quoted = *value != '\0' ? yaml_quote(value) : NULL;
+
+    return yaml_edit(text, key, quoted);
+}
+
+static int set_port(char **text, const char *key, unsigned int port, unsigned int usual)
+{
+    CLEANUP(freep) char *number = port != usual ? xasprintf("%u", port) : NULL;
+
+    return yaml_edit(text, key, number);
+}
+
+/* A proxy that finds another list at its start forgets which cluster it serves, so the list stays
+ * as long as one of its addresses is a member's. */
+static bool lists_a_member(const struct managed *m)
+{
+    json_auto_t *members = trust_host_members(m->trust_dir);
+    CLEANUP(freep) struct hosts *listed = xcalloc(1, sizeof(*listed));
+    CLEANUP(freep) char *why = NULL;
+    const char *name;
+    json_t *address;
+
+    (void)hosts_add(listed, admin_setting(&m->settings, "cluster-members"), &why);
+    json_object_foreach(members, name, address) {
+        for (size_t i = 0; i < listed->count; i++)
+            if (host_same_address(listed->list[i].address, json_string_value(address)))
+                return true;
+    }
+    return false;
+}
+
+static int edit_config(const struct managed *m, char **text, bool may_bootstrap)
+{
+    const struct trust_host *h = &m->host;
+    CLEANUP(freep) char *members = members_text(m->trust_dir);
+    const char *data_dir =
+        m->has_config ? admin_setting(&m->settings, "data-dir") : admin_path(ADMIN_STATE_DIR);
+
+    if (set_key(text, "name", h->name) < 0 || set_key(text, "cluster.name", h->cluster) < 0 ||
+        set_key(text, "cluster.role", trust_role_name(h->role)) < 0 ||
+        set_key(text, "cluster.address", h->address) < 0 ||
+        set_key(text, "cluster.trust-dir", m->trust_dir) < 0 ||
+        set_port(text, "cluster.client-port", h->client_port, CLIENT_PORT) < 0 ||
+        set_port(text, "cluster.peer-port", h->peer_port, PEER_PORT) < 0 ||
+        set_key(text, "initial-cluster-state", may_bootstrap ? "new" : "existing") < 0 ||
+        set_key(text, "force-new-cluster", "") < 0 ||
+        (!lists_a_member(m) && yaml_edit(text, "cluster.members", members) < 0))
+        return -1;
+    if (strcmp(data_dir, m->data_dir) == 0)
+        return 0;
+    return admin_allow_data_dir(m->data_dir) < 0 ? -1 : set_key(text, "data-dir", m->data_dir);
+}
+
+int managed_configure(struct managed *m, bool may_bootstrap)
+{
+    CLEANUP(freep) char *text = m->has_config ? NULL : xstrdup(template);
+    struct trust_error e;
+
+    if (trust_host_read(m->trust_dir, &m->host, &e) < 0)
+        return admin_fail("%s", e.text);
+    m->is_enrolled = true;
+    if ((m->has_config && admin_config_read(&text) < 0) || edit_config(m, &text, may_bootstrap) < 0)
+        return -1;
+    /* The file of a member that has yet to bootstrap is only a step towards the final one. */
+    if (admin_config_replace(
+            text, strcmp(admin_setting(&m->settings, "initial-cluster-state"), "new") != 0) < 0)
+        return -1;
+    return load_settings(m);
+}
+
+/* ---- the units ---- */
+
+int managed_fail_with_log(const char *unit, const char *what)
+{
+    const char *argv[] = {"journalctl", "--no-pager", "--quiet", "--output=cat",
+                          "--lines=8",  "--unit",     unit,      NULL};
+
+    admin_fail("%s %s. Its last log lines:", unit, what);
+    (void)admin_run(&(struct admin_run){.argv = argv});
+    return -1;
+}
+
+int managed_start(const char *unit, bool restart, uint64_t timeout_ms)
+{
+    /* The units have no start timeout of their own. */
+    CLEANUP(freep) char *seconds = xasprintf("%llu", (unsigned long long)timeout_ms / 1000 + 1);
+    const char *argv[] = {
+        "timeout", "--foreground", seconds, "systemctl", restart ? "restart" : "start", unit, NULL};
+    CLEANUP(freep) char *state = admin_unit_property(unit, "UnitFileState");
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+
+    if (strcmp(state, "enabled") != 0 && admin_systemctl("enable", unit) < 0)
+        return -1;
+    /* Earlier attempts must not count towards systemd's limit of starts. */
+    (void)admin_run(&(struct admin_run){
+        .argv = (const char *[]){"systemctl", "reset-failed", unit, NULL}, .err = &err});
+    if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
+        return managed_fail_with_log(unit, "did not start");
+    return 0;
+}
+
+int managed_wait_alone(const struct managed *m)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+
+    for (;;) {
+        json_auto_t *request = json_pack("{sb}", "linearizable", true), *list = NULL;
+        struct trust_error e = {.text = "it still has other members"};
+
+        if (trust_call_member(admin_socket(&m->settings), "/v3/cluster/member/list", request,
+                              CLUSTER_CALL_MS, &list, &e) == 0 &&
+            json_array_size(json_object_get(list, "members")) == 1)
+            return 0;
+        if (!cluster_wait_more(&w, "the member", e.text))
+            return managed_fail_with_log(UNIT_MEMBER, "does not serve");
+    }
+}
+
+int managed_serve(const struct managed *m, bool restart)
+{
+    const char *url = admin_setting(&m->settings, "cluster-proxy");
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+
+    if (!m->settings.has_local_proxy)
+        return 0;
+    if (managed_start(UNIT_PROXY, restart, m->timeout_ms) < 0)
+        return -1;
+    while (!probe_get(&m->settings, url, "/readyz", &body)) {
+        char *why = (char *)body.data;
+
+        why[strcspn(why, "\n")] = '\0';
+        if (!cluster_wait_more(&w, "the local proxy", why))
+            return managed_fail_with_log(UNIT_PROXY, "does not serve");
+    }
+    return 0;
+}
+
+int managed_stop_all(void)
+{
+    const char *argv[] = {"systemctl", "clean", "--what=state", UNIT_PROXY, NULL};
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+
+    if (admin_unit_is_running(UNIT_SECURE_PATH) &&
+        (admin_systemctl("disable", "--quiet", "--now", UNIT_SECURE_PATH) < 0 ||
+         admin_systemctl("stop", UNIT_SECURE) < 0))
+        return -1;
+    if (admin_systemctl("stop", UNIT_PROXY, UNIT_MEMBER, UNIT_TRUST) < 0)
+        return -1;
+    /* If this fails, the proxy takes a few seconds longer to accept another cluster. */
+    (void)admin_run(&(struct admin_run){.argv = argv, .err = &err});
+    return 0;
+}
+
+/* The timer comes second, so an interrupted backup is repeated. */
+int managed_back_up(const struct managed *m)
+{
+    const char *argv[] = {"systemctl", "start", UNIT_BACKUP, NULL};
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+
+    if (admin_unit_is_running(UNIT_BACKUP_TIMER))
+        return 0;
+    if (m->host.role == TRUST_MEMBER) {
+        admin_progress("Making the first backup.");
+        if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
+            admin_warn("the first backup failed; the journal of " UNIT_BACKUP " has the reason.");
+    }
+    return admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER);
+}
+
+static int create_token(const struct managed *m, const char *role, json_t **ret)
+{
+    return cluster_request(m->trust_dir, "token-create",
+                           json_pack("{sssi}", "role", role, "ttl_s", TOKEN_TTL_S), m->timeout_ms,
+                           ret);
+}
+
+int managed_invite(const struct managed *m, json_t *object, const char *summary)
+{
+    json_auto_t *member = NULL, *proxy = NULL, *result = object;
+
+    if (create_token(m, "member", &member) < 0 || create_token(m, "proxy", &proxy) < 0)
+        return -1;
+    json_object_set_new(result, "cluster", json_string(m->host.cluster));
+    json_object_set_new(result, "name", json_string(m->host.name));
+    json_object_set_new(result, "address", json_string(m->host.address));
+    json_object_set(result, "member_token", json_object_get(member, "token"));
+    json_object_set(result, "proxy_token", json_object_get(proxy, "token"));
+    return admin_result(TAKE(result),
+                        "%s\n\nTo add a member, run on its host:\n\n    conclave join %s\n\n"
+                        "To add an application host, run there:\n\n    conclave join --proxy %s\n\n"
+                        "The tokens are secret, and expire in 24 hours.",
+                        summary, field_text(member, "token"), field_text(proxy, "token"));
+}
+
+/* ---- the keys ---- */
+
+int managed_check_authority(const struct managed *m)
+{
+    if (m->host.has_authority && !m->host.is_removed)
+        return 0;
+    return admin_fail(
+        "this host has no CA key, because it is not a member or was removed. Run this "
+        "command on a member; for a restore with a new CA, run `conclave leave --force` "
+        "here first");
+}
+
+/* The member is a second cluster by now, so it must not start at the next boot either. */
+int managed_give_way(struct managed *m)
+{
+    m->host.is_removed = true;
+    admin_fail("%s was removed from the cluster, which continues on another host", m->host.name);
+    if (admin_systemctl("disable", "--quiet", "--now", UNIT_MEMBER) < 0)
+        return -1;
+    return admin_fail(
+        "Its member is now stopped. To make it a member of that cluster, get a token there and run `conclave join TOKEN` here");
+}
+
+int managed_take_over(struct managed *m, json_t *result)
+{
+    json_auto_t *response = NULL;
+    struct cluster_wait w;
+    struct trust_error e;
+
+    admin_progress("Revoking the former members.");
+    if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0)
+        return -1;
+    w = cluster_wait_begin(m->timeout_ms);
+    while (trust_request(m->trust_dir, "take-over", NULL, CLUSTER_CALL_MS, &response, &e) < 0) {
+        struct trust_error ignored;
+        struct trust_host now;
+
+        /* A trustd that has learned of its removal only says that it is no member. */
+        if (e.code == TRUST_REMOVED ||
+            (trust_host_read(m->trust_dir, &now, &ignored) == 0 && now.is_removed))
+            return managed_give_way(m);
+        if (!cluster_retry(&w, "the cluster", &e))
+            return -1;
+    }
+    json_object_set(result, "removed", json_object_get(response, "removed"));
+    return 0;
+}
+
+char *managed_staging_dir(const struct managed *m)
+{
+    return xasprintf("%s.new", m->trust_dir);
+}
+
+int managed_forget(const struct managed *m)
+{
+    CLEANUP(freep) char *staging = managed_staging_dir(m);
+    struct trust_error e;
+
+    tree_remove(staging);
+    return trust_forget(m->trust_dir, &e) < 0 ? admin_fail("%s", e.text) : 0;
+}

@@ -1,0 +1,170 @@
+/* `conclave remove NAME`, on a member: removes another member, and revokes a host's or a client's key. */
+#include "admin/cli/admin.h"
+#include "admin/cluster/cluster.h"
+#include "admin/membership/managed.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/xmalloc.h"
+
+/* A member that has never started has no name in the cluster. trustd knows it by its address. */
+static const json_t *find_member(const struct managed *m, const json_t *view, const json_t *host,
+                                 const char *name)
+{
+    const json_t *member = cluster_find(view, "name", name);
+    json_auto_t *list = NULL;
+    struct trust_error e;
+
+    if (member == NULL && host != NULL &&
+        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) == 0)
+        member = cluster_find(
+            view, "id",
+            field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
+    return member != NULL ? member : cluster_find(view, "id", name);
+}
+
+/* The name of the member's host, which trustd also knows if the member has never started. */
+static const char *host_name_of(const struct managed *m, const json_t *overview,
+                                const json_t *member)
+{
+    json_auto_t *list = NULL;
+    struct trust_error e;
+    const char *address;
+
+    if (!field_is(member, "name", "") || overview == NULL ||
+        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) < 0)
+        return field_text(member, "name");
+    address = field_text(cluster_find(list, "id", field_text(member, "id")), "address");
+    return field_text(cluster_find_in(overview, "hosts", "address", address), "name");
+}
+
+static int fail_unknown(const struct managed *m, const json_t *view, const char *name)
+{
+    const json_t *members = json_object_get(view, "members");
+    CLEANUP(buf_fini) struct buf names = BUF_INIT;
+
+    for (size_t i = 0; i < json_array_size(members); i++)
+        buf_appendf(&names, "%s%s", i > 0 ? ", " : "", cluster_name_of(json_array_get(members, i)));
+    return admin_fail("the cluster has no member%s named %s; its members are %.*s",
+                      m->is_enrolled ? ", host or client certificate" : "", name, (int)names.len,
+                      (const char *)names.data);
+}
+
+static int confirm(const json_t *view, const json_t *member, bool has_key, const char *name,
+                   bool yes)
+{
+    size_t rest = cluster_count_voters(view, field_text(member, "id")).count;
+
+    if (member == NULL)
+        return admin_confirm(yes, "The certificate of %s will be revoked, which ends its access.",
+                             name);
+    return admin_confirm(
+        yes,
+        "The member %s, which is %s, will be removed for good.%s\nThe cluster will "
+        "have %zu voting member%s, and survive %zu failure%s.",
+        name, field_flag(member, "connected") ? "running" : "unreachable",
+        has_key ? " Its host loses access, and so do the applications there." : "", rest,
+        rest == 1 ? "" : "s", (rest - 1) / 2, (rest - 1) / 2 == 1 ? "" : "s");
+}
+
+/* The removed member's copy of the old CA stays trusted until the rotation is finished. */
+static void warn_of_clients(const struct managed *m)
+{
+    json_auto_t *overview = NULL;
+    struct trust_error e;
+
+    if (trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview, &e) == 0 &&
+        cluster_find_in(json_object_get(overview, "authority"), "behind", "role", "client") != NULL)
+        admin_warn(
+            "the old CA stays trusted while client certificates depend on it. Issue them again, then see --finish in conclave ca rotate --help.");
+}
+
+static int report(const char *name, bool is_member, const json_t *revoked)
+{
+    const json_t *unreached = json_object_get(revoked, "unreached");
+
+    for (size_t i = 0; i < json_array_size(unreached); i++)
+        admin_warn("%s was not reached, and learns of the revocation when it is back.",
+                   json_string_value(json_array_get(unreached, i)));
+    if (!field_is(revoked, "token", ""))
+        admin_warn(
+            "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
+            name, field_text(revoked, "token"));
+    return admin_result(
+        json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked", revoked != NULL,
+                  "rotating", field_flag(revoked, "rotating")),
+        "%s is removed.%s", name,
+        field_flag(revoked, "rotating") ? " It had the CA key, so the CA is being rotated." : "");
+}
+
+static int run(const struct ctl_args *args)
+{
+    const char *name = args->argv[0], *host_name;
+    CLEANUP(managed_fini) struct managed m = {0};
+    json_auto_t *view = NULL, *overview = NULL, *revoked = NULL;
+    const json_t *member;
+    struct trust_error e;
+    bool is_host, is_client;
+
+    if (*name == '\0')
+        return admin_fail_usage("the name is empty");
+    if (managed_open(&m, args) < 0)
+        return -1;
+    if (cluster_view(&m.settings, &view, &e) < 0)
+        return admin_fail("run this command as root on a running member (%s)", e.text);
+    if (m.is_enrolled &&
+        cluster_request(m.trust_dir, "overview", NULL, m.timeout_ms, &overview) < 0)
+        return -1;
+    member = find_member(&m, view, cluster_find_in(overview, "hosts", "name", name), name);
+    if (member != NULL && field_is(member, "id", field_text(view, "id")))
+        return admin_fail("%s is this host; run `conclave leave` instead", name);
+    if (member != NULL && cluster_check_removal(view, member) < 0)
+        return -1;
+    host_name = member != NULL ? host_name_of(&m, overview, member) : "";
+    if (*host_name != '\0')
+        name = host_name;
+    is_host = cluster_find_in(overview, "hosts", "name", name) != NULL;
+    is_client = cluster_find_in(overview, "clients", "name", name) != NULL;
+    if (is_client && (is_host || member != NULL) && !ctl_args_given(args, "client"))
+        return admin_fail(
+            "%s names both a host and a client certificate; add --client or --client=false", name);
+    if (ctl_args_given(args, "client"))
+        is_client = is_client && ctl_args_bool(args, "client");
+    if (ctl_args_bool(args, "client")) {
+        is_host = false;
+        member = NULL;
+    }
+    if (member == NULL && !is_host && !is_client)
+        return fail_unknown(&m, view, name);
+    if (confirm(view, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
+        return -1;
+    if (is_host || is_client
+            ? cluster_request(m.trust_dir, "remove",
+                              json_pack("{sssb}", "name", name, "client", is_client), m.timeout_ms,
+                              &revoked) < 0
+            : cluster_remove_member(&m.settings, field_text(member, "id"), m.timeout_ms) < 0)
+        return -1;
+    if (field_flag(revoked, "rotating"))
+        warn_of_clients(&m);
+    return report(name, member != NULL, revoked);
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "client",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "NAME is a client certificate, not a host"},
+    ADMIN_FLAG_TIMEOUT("30s"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_remove = {
+    .cli = {.use = "remove NAME",
+            .summary = "Remove another host from the cluster, or revoke a client certificate",
+            .description = "Run it on a member. It refuses if the cluster would lose its quorum.",
+            .flags = flags},
+    .run = run,
+    .args_min = 1,
+    .args_max = 1,
+};

@@ -1,0 +1,222 @@
+/* `conclave reset-password`: sets a user's password by the admin socket, in each API that has the user. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include "admin/cli/admin.h"
+#include "admin/cli/output.h"
+#include "admin/status/status_survey.h"
+#include "admin/host/system.h"
+#include "lib/cli/password.h"
+#include "lib/client/v2_http.h"
+#include "lib/loop/loop.h"
+#include "lib/trust/fields.h"
+#include "lib/util/utf8.h"
+#include "lib/util/xmalloc.h"
+
+enum { TIMEOUT_S = 30, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };
+
+struct member {
+    struct v2_http http;
+    struct v2_peer peer;
+};
+
+static void member_fini(struct member *m)
+{
+    v2_peer_fini(&m->peer);
+    if (m->http.loop != NULL)
+        loop_free(m->http.loop);
+}
+
+static int member_open(struct member *m)
+{
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+    CLEANUP(freep) char *why = NULL, *url = NULL;
+    const char *path;
+
+    /* A file with an error must not keep root out of a member that is running. */
+    path = admin_settings_try(NULL, &settings, &why) == 0 ? host_socket_path(&settings)
+                                                          : admin_path(ADMIN_SOCKET);
+    if (access(path, W_OK) < 0)
+        return admin_fail("%s: %s; this needs root on a host whose member is running", path,
+                          strerror(errno));
+    url = xasprintf("unix://%s", path);
+    free(TAKE(why));
+    m->http = (struct v2_http){.loop = loop_new(), .connect_ns = TIMEOUT_S * UINT64_C(1000000000)};
+    m->peer.url = "the admin socket";
+    if (m->http.loop == NULL || http_endpoint_parse(&m->peer.at, url, &why) < 0)
+        return admin_fail("cannot connect to %s: %s", path, why != NULL ? why : strerror(errno));
+    return 0;
+}
+
+/* Takes `request`, which may be NULL. Returns the HTTP status; unless that is `tolerated`, anything but
+ * 200 is reported as a failure. `ret` may be NULL. */
+static int call(struct member *m, const char *method, const char *path, json_t *request,
+                int tolerated, json_t **ret)
+{
+    CLEANUP(freep) char *body = json_dumps(request, JSON_COMPACT);
+    CLEANUP(v2_answer_fini) struct v2_answer answer = {0};
+    const struct v2_call c = {.method = method,
+                              .target = bytes_str(path),
+                              .content_type = "application/json",
+                              .body = bytes_str(body != NULL ? body : "")};
+    struct v2_failure failure = {0};
+    json_auto_t *response = NULL;
+
+    json_decref(request);
+    m->http.deadline_ns = loop_clock_ns() + m->http.connect_ns;
+    if (v2_http_do(&m->http, &m->peer, &c, &answer, &failure) < 0) {
+        admin_fail("the member does not respond: %s", failure.text);
+        free(failure.text);
+        return -1;
+    }
+    response = json_loadb((const char *)answer.body.data, answer.body.len, 0, NULL);
+    if (answer.status != HTTP_OK && answer.status != tolerated)
+        return admin_fail("%s: HTTP status %d: %s", path, answer.status,
+                          field_text(response, "message"));
+    if (ret != NULL)
+        *ret = json_incref(response);
+    return answer.status;
+}
+
+/* ---- the password ---- */
+
+/* With a prompt, `fd` is standard input. */
+static int read_line(int fd, const char *prompt, char **ret)
+{
+    const char *why;
+
+    *ret = prompt != NULL ? password_ask(stderr, prompt, &why) : password_read(fd, &why);
+    if (why != NULL)
+        return admin_fail("cannot read the password: %s", why);
+    return *ret != NULL ? 0 : admin_fail("no password was given");
+}
+
+static int read_typed(char **ret)
+{
+    CLEANUP(freep) char *again = NULL;
+
+    if (read_line(STDIN_FILENO, "New password: ", ret) < 0 ||
+        read_line(STDIN_FILENO, "Repeat it: ", &again) < 0)
+        return -1;
+    return strcmp(again, *ret) == 0 ? 0 : admin_fail("the passwords differ; nothing was changed");
+}
+
+/* *ret is to be freed in any case. */
+static int read_password(const char *path, char **ret)
+{
+    CLEANUP(closep) int file = *path != '\0' ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    const char *why;
+    int r;
+
+    if (*path != '\0' && file < 0)
+        return admin_fail_path(path, errno);
+    if (file < 0 && isatty(STDIN_FILENO))
+        r = read_typed(ret);
+    else
+        r = read_line(file >= 0 ? file : STDIN_FILENO, NULL, ret);
+    if (r < 0)
+        return r;
+    if (**ret == '\0' || !utf8_valid(bytes_str(*ret)))
+        return admin_fail("the password is empty or is not UTF-8");
+    why = password_check_new(*ret);
+    return why != NULL ? admin_fail("%s", why) : 0;
+}
+
+/* ---- the two APIs ---- */
+
+/* Returns 1 if the user exists, 0 if not, or -1. */
+static int has_v3_user(struct member *m, const char *user)
+{
+    json_auto_t *response = NULL;
+    const json_t *users;
+
+    if (call(m, "POST", "/v3/auth/user/list", json_object(), 0, &response) < 0)
+        return -1;
+    users = json_object_get(response, "users");
+    for (size_t i = 0; i < json_array_size(users); i++)
+        if (strcmp(json_string_value(json_array_get(users, i)), user) == 0)
+            return 1;
+    return 0;
+}
+
+/* A user that was added with --no-password accepts the change, and still cannot log in. */
+static int set_v3(struct member *m, const char *user, const char *password)
+{
+    json_auto_t *status = NULL;
+
+    if (call(m, "POST", "/v3/auth/user/changepw",
+             json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0 ||
+        call(m, "POST", "/v3/auth/status", json_object(), 0, &status) < 0)
+        return -1;
+    if (field_flag(status, "enabled") &&
+        call(m, "POST", "/v3/auth/authenticate",
+             json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0)
+        return admin_fail("the change was accepted, but %s cannot log in with the new password",
+                          user);
+    return 0;
+}
+
+static char *v2_path(const char *user)
+{
+    struct buf path = BUF_INIT;
+
+    buf_appendf(&path, "/v2/auth/users/");
+    for (const char *p = user; *p != '\0'; p++)
+        buf_appendf(&path, "%%%02X", (unsigned char)*p);
+    buf_append_u8(&path, '\0');
+    return (char *)path.data;
+}
+
+static int run_reset(const struct ctl_args *args)
+{
+    const char *user = args->argc > 0 ? args->argv[0] : "root", *api = ctl_args_string(args, "api");
+    CLEANUP(member_fini) struct member m = {0};
+    CLEANUP(freep) char *password = NULL, *path = v2_path(user);
+    int v3 = 0, v2 = 0;
+
+    if (*user == '\0' ||
+        (strcmp(api, "both") != 0 && strcmp(api, "v2") != 0 && strcmp(api, "v3") != 0))
+        return admin_fail_usage(*user == '\0' ? "the user's name is empty"
+                                              : "--api must be v2, v3 or both");
+    if (member_open(&m) < 0 || (strcmp(api, "v2") != 0 && (v3 = has_v3_user(&m, user)) < 0) ||
+        (strcmp(api, "v3") != 0 && (v2 = call(&m, "GET", path, NULL, HTTP_NOT_FOUND, NULL)) < 0))
+        return -1;
+    v2 = v2 == HTTP_OK;
+    if (!v3 && !v2)
+        return admin_fail("there is no user %s", user);
+    if (read_password(ctl_args_string(args, "password-file"), &password) < 0 ||
+        (v3 && set_v3(&m, user, password) < 0))
+        return -1;
+    if (v2 &&
+        call(&m, "PUT", path, json_pack("{ssss}", "user", user, "password", password), 0, NULL) < 0)
+        return v3 ? admin_fail("only the v3 password was changed") : -1;
+    return admin_result(json_pack("{ss sb sb}", "user", user, "v3", v3, "v2", v2),
+                        "The password of %s is changed for the %s.", user,
+                        !v2  ? "v3 API"
+                        : v3 ? "v3 and v2 APIs"
+                             : "v2 API");
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "api",
+     .type = CTL_FLAG_STRING,
+     .initial = "both",
+     .usage = "change the user of this API only: v2 or v3"},
+    {.name = "password-file",
+     .type = CTL_FLAG_STRING,
+     .initial = "",
+     .usage = "read the password from the first line of this file"},
+    {0},
+};
+
+const struct admin_command admin_reset_password = {
+    .cli =
+        {.use = "reset-password [USER]",
+         .summary = "Set a new password for root, or for another user",
+         .description =
+             "Run it as root on a member. It asks on the terminal, or reads a line of standard input.",
+         .flags = flags},
+    .run = run_reset,
+    .args_max = 1,
+};

@@ -1,0 +1,182 @@
+/*
+ * `conclave restore FILE` on a managed host, or on one without a cluster: this host becomes the
+ * only member of a new cluster with the backup's data. The supervisor's own restore command builds
+ * and swaps the files. A repeated command restores again from the start.
+ */
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include "admin/cli/admin.h"
+#include "admin/cluster/cluster.h"
+#include "admin/membership/init.h"
+#include "admin/host/member_data.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/xmalloc.h"
+
+/* The check restores the file in memory, so a bad one is found while the member still serves. */
+static int verify(const char *file, json_t **ret)
+{
+    const char *argv[] = {
+        admin_program("conclavectl"), "snapshot", "status", "-w", "json", file, NULL};
+    const char *env[] = {NULL};
+    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+
+    admin_progress("Verifying %s.", file);
+    if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
+        (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
+        return admin_fail("%s cannot be restored: %s", file, (const char *)err.data);
+    return 0;
+}
+
+/* A majority of the others would keep acknowledging writes that the restored cluster never gets. */
+static int check_others_stopped(const struct managed *m)
+{
+    json_auto_t *members = trust_host_members(m->trust_dir);
+    CLEANUP(buf_fini) struct buf names = BUF_INIT, body = BUF_INIT;
+    const char *name;
+    json_t *address;
+    size_t running = 0;
+
+    json_object_foreach(members, name, address) {
+        CLEANUP(freep) char *url = trust_url(json_string_value(address), m->host.client_port);
+
+        if (strcmp(name, m->host.name) != 0 && probe_get(&m->settings, url, "/version", &body))
+            buf_appendf(&names, "%s%s", running++ > 0 ? ", " : "", name);
+    }
+    if (2 * running <= json_object_size(members))
+        return 0;
+    return admin_fail(
+        "%.*s still run, and would keep accepting writes: stop the member there first (systemctl stop conclave)",
+        (int)names.len, (const char *)names.data);
+}
+
+static int confirm(const struct managed *m, const json_t *backup, bool yes)
+{
+    CLEANUP(freep) char *text = xasprintf(
+        "%s will become the only member of a new cluster, with the backup's data at revision %" PRId64
+        ". All later writes are lost.\n%s%s",
+        m->self.name, field_number(backup, "revision"),
+        member_data_exists(m->data_dir, m->wal_dir) ? "This host's present data is set aside. "
+                                                    : "",
+        m->is_enrolled ? "Keep the other members stopped until they join again."
+                       : "The cluster gets a new CA, so all other hosts and clients need new "
+                         "certificates.");
+
+    /* A host without data or keys has nothing to lose. */
+    return admin_confirm(yes || (!m->is_enrolled && !member_data_exists(m->data_dir, m->wal_dir)),
+                         "%s", text);
+}
+
+/* The rest of that command's output is advice for steps that this one takes itself. */
+static void tell_old_data(char *output)
+{
+    static const char start[] = "The old files are kept in ";
+
+    for (char *line; (line = strsep(&output, "\n")) != NULL;)
+        if (strncmp(line, start, strlen(start)) == 0)
+            admin_progress("%s", line);
+}
+
+/* The token makes the cluster's ID differ from that of every earlier restore of this file. */
+static int replace_data(const struct managed *m, const char *file, int64_t bump)
+{
+    const char *url = admin_setting(&m->settings, "initial-advertise-peer-urls");
+    char *argv[] = {
+        xstrdup(admin_program("conclave")),
+        xstrdup("restore"),
+        xstrdup(file),
+        xasprintf("--config-file=%s", admin_path(ADMIN_CONFIG)),
+        xasprintf("--name=%s", m->host.name),
+        xasprintf("--data-dir=%s", m->data_dir),
+        xasprintf("--wal-dir=%s", m->wal_dir),
+        xasprintf("--initial-advertise-peer-urls=%s", url),
+        xasprintf("--initial-cluster=%s=%s", m->host.name, url),
+        xasprintf("--initial-cluster-token=%s-%08x%08x", m->host.cluster, arc4random(),
+                  arc4random()),
+        xasprintf("--bump-revision=%" PRId64, bump),
+        xstrdup("--proxy=off"), /* A member may have joined as a standby. */
+        xstrdup("--standby=false"),
+        NULL,
+    };
+    CLEANUP(freep) char *libexec = xasprintf("CONCLAVE_LIBEXECDIR=%s", admin_helper(""));
+    const char *env[] = {libexec, NULL};
+    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    int status = admin_run(&(struct admin_run){
+        .argv = (const char *const *)argv, .env = env, .out = &out, .err = &err});
+
+    for (size_t i = 0; i < ARRAY_LEN(argv); i++)
+        free(argv[i]);
+    tell_old_data((char *)out.data);
+    return status != 0 ? admin_fail("%s", (const char *)err.data) : 0;
+}
+
+static int restore(struct managed *m, const char *file, int64_t bump)
+{
+    bool was_running = admin_unit_is_running(UNIT_MEMBER);
+
+    admin_progress("Restoring.");
+    if (managed_configure(m, false) < 0 || admin_systemctl("stop", UNIT_MEMBER) < 0)
+        return -1;
+    if (replace_data(m, file, bump) < 0) {
+        if (was_running)
+            (void)managed_start(UNIT_MEMBER, false, m->timeout_ms);
+        return -1;
+    }
+    return managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 ? -1 : managed_wait_alone(m);
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(freep) char *file = realpath(args->argv[0], NULL), *summary = NULL;
+    int64_t bump = ctl_args_int(args, "bump-revision");
+    json_auto_t *backup = NULL, *result = NULL;
+
+    if (file == NULL)
+        return admin_fail_path(args->argv[0], errno);
+    if (bump < 0)
+        return admin_fail_usage("--bump-revision must not be negative");
+    if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
+        ((m.has_config || m.is_enrolled) && managed_check_authority(&m) < 0) ||
+        init_plan(&m, args) < 0 || verify(file, &backup) < 0 || check_others_stopped(&m) < 0 ||
+        confirm(&m, backup, ctl_args_bool(args, "yes")) < 0)
+        return -1;
+    result = json_pack("{sI}", "revision", (json_int_t)(field_number(backup, "revision") + bump));
+    /* With the timer stopped, the new cluster gets a first backup of its own. */
+    if (init_create_ca(&m, args) < 0 || restore(&m, file, bump) < 0 ||
+        managed_take_over(&m, result) < 0 || managed_serve(&m, false) < 0 ||
+        admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
+        return -1;
+    summary = xasprintf("%s serves the backup's data as the only member.", m.host.name);
+    return managed_invite(&m, TAKE(result), summary);
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "bump-revision",
+     .type = CTL_FLAG_INT,
+     .initial = "0",
+     .usage = "raise the revision by this much and compact, for clients such as Kubernetes"},
+    INIT_FLAGS,
+    ADMIN_FLAG_TIMEOUT("10m"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_restore = {
+    .cli = {.use = "restore FILE",
+            .summary = "Make this host the only member of a new cluster, with the data of a backup",
+            .description =
+                "Run it on one member, or on a new host, and join the others with the line that it "
+                "prints.\n\nOn a host that has no managed certificates, or with --config-file, it "
+                "only replaces the data of a\nstopped member; see conclave restore --config-file "
+                "FILE --help.",
+            .flags = flags},
+    .run = run,
+    .args_min = 1,
+    .args_max = 1,
+    .changes_host = true,
+};

@@ -1,0 +1,308 @@
+/* `conclave secure`, and its first step: this host gets a certificate and restarts. See secure.h. */
+#include "admin/secure/secure.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+#include "admin/cli/admin.h"
+#include "admin/cluster/cluster.h"
+#include "admin/cli/output.h"
+#include "admin/host/system.h"
+#include "lib/trust/call.h"
+#include "lib/trust/fields.h"
+#include "lib/trust/host.h"
+#include "lib/util/hosts.h"
+#include "lib/util/small_file.h"
+#include "lib/util/xmalloc.h"
+
+enum { SEARCH_MS = 2000, TOKEN_TTL_S = 24 * 3600 };
+
+/* ---- the first member ---- */
+
+static bool has_trustd(const char *address, const char *key)
+{
+    json_auto_t *request = json_object();
+    json_auto_t *response = NULL;
+    struct trust_error error;
+
+    (void)trust_call(&(struct trust_peer){.address = address, .port = TRUST_PORT, .own_key = key},
+                     "ca", request, SEARCH_MS, &response, &error);
+    return response != NULL;
+}
+
+/* A forgotten token must not give the cluster a second CA. */
+static int check_is_first(const struct secure_host *h)
+{
+    CLEANUP(freep) char *key = pki_key_new();
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *members = secure_list_members(&why);
+    const json_t *member;
+    size_t i;
+
+    if (members == NULL)
+        return admin_fail("this host's member does not respond at its admin socket: %s", why);
+    json_array_foreach(members, i, member) {
+        CLEANUP(freep) char *address = secure_member_address(member);
+
+        if (!host_same_address(address, h->address) && has_trustd(address, key))
+            return admin_fail(
+                "%s has begun to secure this cluster. Run `conclave secure` there, and "
+                "here the line that it prints",
+                field_text(member, "name"));
+    }
+    return 0;
+}
+
+static int create_authority(const struct secure_host *h)
+{
+    const char *cluster = admin_setting(&h->settings, "cluster-name");
+    struct trust_host enrolled;
+    struct trust_error error;
+
+    if (h->role != TRUST_MEMBER)
+        return admin_fail("this host is a %s, so it needs a token. Begin with `conclave secure` on "
+                          "one member",
+                          trust_role_name(h->role));
+    if (trust_host_read(h->trust_dir, &enrolled, &error) == 0)
+        return 0;
+    if (check_is_first(h) < 0)
+        return -1;
+    admin_progress("Creating the certificate authority.");
+    if (trust_create(
+            h->trust_dir,
+            &(struct trust_create_args){.cluster = trust_is_name(cluster) ? cluster : "conclave",
+                                        .name = h->name,
+                                        .address = h->address,
+                                        .client_port = h->client_port,
+                                        .peer_port = h->peer_port,
+                                        .is_securing = true},
+            &error) < 0)
+        return admin_fail("%s", error.text);
+    return 0;
+}
+
+static int add_token(const struct secure_host *h, enum trust_role role, json_t *result)
+{
+    CLEANUP(freep) char *field = xasprintf("%s_token", trust_role_name(role));
+    json_t *request = json_pack("{ss si}", "role", trust_role_name(role), "ttl_s", TOKEN_TTL_S);
+    json_auto_t *response = NULL;
+
+    if (cluster_request(h->trust_dir, "token-create", request, h->timeout_ms, &response) < 0)
+        return -1;
+    return json_object_set(result, field, json_object_get(response, "token"));
+}
+
+static int print_tokens(const struct secure_host *h, json_t *result)
+{
+    if (add_token(h, TRUST_MEMBER, result) < 0 || add_token(h, TRUST_STANDBY, result) < 0 ||
+        add_token(h, TRUST_PROXY, result) < 0)
+        return -1;
+    return admin_result(json_incref(result),
+                        "%s has its certificate. Within 24 hours, run on each other member:\n\n"
+                        "    conclave secure %s\n\nOn each standby:\n\n    conclave secure %s\n\n"
+                        "On each host that has only the proxy:\n\n    conclave secure %s\n\n"
+                        "Then, once, on any member:\n\n    conclave secure --finish",
+                        h->name, field_text(result, "member_token"),
+                        field_text(result, "standby_token"), field_text(result, "proxy_token"));
+}
+
+/* ---- the other hosts ---- */
+
+static bool names_address(const struct trust_token *token, const char *address)
+{
+    for (size_t i = 0; i < token->address_count; i++)
+        if (host_same_address(token->addresses[i], address))
+            return true;
+    return false;
+}
+
+static bool names_known_member(const struct secure_host *h, const struct trust_token *token)
+{
+    CLEANUP(freep) struct hosts *listed = xcalloc(1, sizeof(*listed));
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *members = NULL;
+
+    if (hosts_add(listed, admin_setting(&h->settings, "cluster-members"), &why) < 0)
+        return false;
+    for (size_t i = 0; i < listed->count; i++)
+        if (names_address(token, listed->list[i].address))
+            return true;
+    members = secure_list_members(&why);
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        CLEANUP(freep) char *address = secure_member_address(json_array_get(members, i));
+
+        if (names_address(token, address))
+            return true;
+    }
+    return false;
+}
+
+static int check_token(const struct secure_host *h, const struct trust_token *token)
+{
+    if (token->role != h->role)
+        return admin_fail("this host is a %s, and the token is for a %s: use the line for its role",
+                          trust_role_name(h->role), trust_role_name(token->role));
+    if (!names_known_member(h, token))
+        return admin_fail("the token leads to %s, which this host does not know as a member. If it "
+                          "is one, add it to cluster.members in %s",
+                          token->addresses[0], admin_path(ADMIN_CONFIG));
+    return 0;
+}
+
+/* Two members that began at the same moment each have a CA. Nothing relies on either one yet. */
+static int give_up_own_authority(const struct secure_host *h)
+{
+    struct trust_host enrolled;
+    struct trust_error error;
+
+    if (trust_host_read(h->trust_dir, &enrolled, &error) < 0)
+        return admin_fail("%s", error.text);
+    if (enrolled.is_secured)
+        return admin_fail("%s belongs to the secured cluster %s, and the token to another",
+                          h->trust_dir, enrolled.cluster);
+    admin_warn("this host gives up its certificate of another CA; so must every host that has one");
+    if (admin_systemctl("stop", UNIT_TRUST) < 0)
+        return -1;
+    return trust_forget(h->trust_dir, &error) < 0 ? admin_fail("%s", error.text) : 0;
+}
+
+static int enroll(const struct secure_host *h, const struct trust_token *token)
+{
+    const struct trust_enroll_args args = {.token = token, .name = h->name, .address = h->address};
+    struct cluster_wait w = cluster_wait_begin(h->timeout_ms);
+    struct trust_error error;
+
+    if (check_token(h, token) < 0)
+        return -1;
+    admin_progress("Getting a certificate for the %s %s.", trust_role_name(h->role), h->name);
+    while (trust_enroll(h->trust_dir, &args, &error) < 0) {
+        if (error.code == TRUST_FOREIGN ? give_up_own_authority(h) < 0
+                                        : !cluster_retry(&w, "the members in the token", &error))
+            return -1;
+    }
+    return 0;
+}
+
+/* ---- both ---- */
+
+static json_t *describe(const struct secure_host *h, const char *state)
+{
+    return json_pack("{ss ss ss}", "name", h->name, "role", trust_role_name(h->role), "state",
+                     state);
+}
+
+static int end(const struct secure_host *h)
+{
+    return secure_end(h) < 0 ? -1 : admin_result(describe(h, "secured"), "%s is secured.", h->name);
+}
+
+static int begin(const struct secure_host *h, const struct trust_token *token)
+{
+    CLEANUP(freep) char *pending = admin_unit_property(UNIT_SECURE_PATH, "UnitFileState");
+    json_auto_t *result = describe(h, "securing");
+    struct trust_host enrolled;
+    struct trust_error error;
+
+    if (h->state == SECURE_SECURED)
+        return strcmp(pending, "enabled") == 0
+                   ? end(h)
+                   : admin_result(describe(h, "secured"), "%s is already secured.", h->name);
+    if (secure_host_check(h) < 0 || (token != NULL ? enroll(h, token) : create_authority(h)) < 0 ||
+        admin_systemctl("enable", "--quiet", "--now", UNIT_TRUST) < 0)
+        return -1;
+    if (trust_host_read(h->trust_dir, &enrolled, &error) < 0)
+        return admin_fail("%s", error.text);
+    /* The path unit comes before the file, so that a later run or boot knows of the unfinished work. */
+    if (admin_systemctl("enable", "--quiet", UNIT_SECURE_PATH) < 0)
+        return -1;
+    if (enrolled.is_secured) /* It comes after --finish, and has been cut off until now. */
+        return end(h);
+    if (admin_systemctl("start", UNIT_SECURE_PATH) < 0 ||
+        secure_host_write(h, SECURE_SECURING) < 0 || secure_host_restart() < 0)
+        return -1;
+    if (token == NULL)
+        return print_tokens(h, result);
+    return admin_result(
+        json_incref(result),
+        "%s has its certificate. When all hosts have one, run once on any member:\n\n"
+        "    conclave secure --finish",
+        h->name);
+}
+
+static int read_token(const struct ctl_args *args, struct trust_token *ret)
+{
+    const char *file = ctl_args_string(args, "token-file");
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    struct trust_error error;
+    int r = *file != '\0' ? small_file_read(file, &text) : 0;
+
+    if (r < 0)
+        return admin_fail_path(file, r);
+    if (*file != '\0' && args->argc > 0)
+        return admin_fail_usage("give either a token or --token-file");
+    buf_append_u8(&text, '\0');
+    if (trust_token_parse(args->argc > 0 ? args->argv[0] : (const char *)text.data, ret, &error) <
+        0)
+        return admin_fail_usage("%s", error.text);
+    return 0;
+}
+
+static int run(const struct ctl_args *args)
+{
+    bool finishes = ctl_args_bool(args, "finish");
+    bool has_token = args->argc > 0 || ctl_args_given(args, "token-file");
+    CLEANUP(secure_host_fini) struct secure_host h = {0};
+    struct trust_token token;
+
+    if (finishes && has_token)
+        return admin_fail_usage("--finish takes no token");
+    if (has_token && read_token(args, &token) < 0)
+        return -1;
+    /* --finish waits for conclave-secure.service, which needs this host's lock. */
+    if (finishes && geteuid() != 0 && *admin_path("") == '\0')
+        return admin_fail("run this command as root");
+    if ((!finishes && admin_lock_host() < 0) || secure_host_load(args, &h) < 0)
+        return -1;
+    if (finishes)
+        return secure_finish(&h, ctl_args_bool(args, "yes"));
+    if (ctl_args_bool(args, "end"))
+        return end(&h);
+    return begin(&h, has_token ? &token : NULL);
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "finish",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "require certificates on all hosts; run it once, after every host has its own"},
+    {.name = "name",
+     .type = CTL_FLAG_STRING,
+     .initial = "",
+     .usage = "name for a proxy-only host (default: its host name)"},
+    {.name = "token-file",
+     .type = CTL_FLAG_STRING,
+     .initial = "",
+     .usage = "read the token from this file"},
+    {.name = "end",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .hidden = true,
+     .usage = "internal, used by conclave-secure.service"},
+    ADMIN_FLAG_TIMEOUT("5m"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_secure = {
+    .cli = {.use = "secure [TOKEN]",
+            .summary = "Move a running cluster to mutual TLS without an outage",
+            .description =
+                "Run it without a token on one member: it creates the CA and prints the command "
+                "for the other\n"
+                "hosts. The hosts restart one at a time, and again after --finish. Until then, "
+                "hosts without\n"
+                "a certificate keep working.",
+            .flags = flags},
+    .run = run,
+    .args_max = 1,
+};

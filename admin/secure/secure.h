@@ -1,0 +1,57 @@
+/*
+ * `conclave secure` moves a running cluster to managed certificates in two rolling restarts:
+ *
+ *   open --(secure [TOKEN], on each host)--> securing --(secure --finish, once)--> secured
+ *
+ * A securing host has its certificate and keeps its URLs. It works with hosts in both other states,
+ * so no member may still be open when the first one becomes secured.
+ *
+ *   secure.c          the command, and the first step
+ *   secure_finish.c   the second step: for the cluster, and on each host
+ *   secure_host.c     what this host is, its file in each state, and its restart
+ *
+ * Functions that return int have reported a failure with admin_fail.
+ */
+#ifndef CONCLAVE_ADMIN_SECURE_H
+#define CONCLAVE_ADMIN_SECURE_H
+
+#include "admin/host/config.h"
+#include "lib/cli/ctl_flags.h"
+#include "lib/trust/names.h"
+
+enum secure_state { SECURE_OPEN, SECURE_SECURING, SECURE_SECURED };
+
+struct secure_host {
+    struct admin_settings settings;
+    enum secure_state state;
+    enum trust_role role;
+    char *name;
+    char *address; /* NULL on a proxy host. */
+    const char *trust_dir;
+    unsigned int client_port, peer_port;
+    uint64_t timeout_ms; /* For each wait for the cluster. */
+};
+
+/* Reads the flags --name and --timeout. `ret` is zeroed, and needs secure_host_fini either way. */
+int secure_host_load(const struct ctl_args *args, struct secure_host *ret);
+void secure_host_fini(struct secure_host *h);
+/* Refuses settings that would not survive the move. It changes nothing. */
+int secure_host_check(const struct secure_host *h);
+int secure_host_write(const struct secure_host *h, enum secure_state state);
+/* Restarts the units that are older than the file; a member when the cluster can spare it. */
+int secure_host_restart(void);
+/* For a host that is not open: whether the member at `address` takes its certificate, and shows one
+ * of the same CA. If not, *ret_why says why (free()). */
+bool secure_host_reaches(const struct secure_host *h, const char *address, char **ret_why);
+
+/* The members in the JSON form of the v3 API, from this host's member. NULL with *ret_why (free()). */
+json_t *secure_list_members(char **ret_why);
+/* The host in its first peer URL; free(). */
+char *secure_member_address(const json_t *member);
+
+int secure_finish(const struct secure_host *h, bool yes);
+/* The second step on this host. conclave-secure.service runs it when the trust directory says so.
+ * It holds the host's lock only while it writes: a rescue may be what its waits are waiting for. */
+int secure_end(const struct secure_host *h);
+
+#endif

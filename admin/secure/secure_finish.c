@@ -1,0 +1,295 @@
+/* See secure.h: the decision to finish, and what each host does when it hears of it. */
+#include "admin/secure/secure.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+#include "admin/cluster/cluster.h"
+#include "admin/host/member_data.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/system.h"
+#include "lib/trust/call.h"
+#include "lib/trust/fields.h"
+#include "lib/trust/host.h"
+#include "lib/util/hosts.h"
+#include "lib/util/xmalloc.h"
+
+#define BACKUP_ENVIRONMENT "/etc/conclave/backup.env"
+
+static void add_name(struct buf *names, const char *name)
+{
+    buf_appendf(names, "%s%s", names->len > 0 ? ", " : "", name);
+}
+
+static bool has_https(const json_t *member, const char *urls)
+{
+    const char *url = json_string_value(json_array_get(json_object_get(member, urls), 0));
+
+    return url != NULL && strncmp(url, "https://", strlen("https://")) == 0;
+}
+
+/* ---- the cluster ---- */
+
+/* A certificate is not enough: the member has to run with it. */
+static int check_members(const struct secure_host *h, const json_t *members)
+{
+    const json_t *member;
+    size_t i;
+    int r = 0;
+
+    json_array_foreach(members, i, member) {
+        CLEANUP(freep) char *address = secure_member_address(member);
+        CLEANUP(freep) char *why = NULL;
+        const char *name = field_text(member, "name");
+
+        if (!secure_host_reaches(h, address, &why))
+            r = admin_fail("the member %s does not run with a certificate of this cluster (%s)",
+                           *name != '\0' ? name : address, why);
+    }
+    if (r < 0)
+        admin_fail("nothing was changed. Run `conclave secure TOKEN` on each such host first");
+    return r;
+}
+
+static bool is_enrolled(const json_t *hosts, const char *address)
+{
+    for (size_t i = 0; i < json_array_size(hosts); i++)
+        if (host_same_address(field_text(json_array_get(hosts, i), "address"), address))
+            return true;
+    return false;
+}
+
+/* The effective list of spares has the members too. */
+static void list_open_spares(const struct secure_host *h, const json_t *hosts, struct buf *names)
+{
+    CLEANUP(freep) char *list = xstrdup(admin_setting(&h->settings, "cluster-spares"));
+    char *rest = list, *address;
+
+    while ((address = strsep(&rest, ",")) != NULL) {
+        const char *name = strsep(&address, "=");
+
+        if (address != NULL && !is_enrolled(hosts, address))
+            add_name(names, name);
+    }
+}
+
+static int confirm(const struct secure_host *h, const json_t *hosts, bool yes)
+{
+    CLEANUP(buf_fini) struct buf enrolled = BUF_INIT;
+    CLEANUP(buf_fini) struct buf spares = BUF_INIT;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    for (size_t i = 0; i < json_array_size(hosts); i++)
+        add_name(&enrolled, field_text(json_array_get(hosts, i), "name"));
+    list_open_spares(h, hosts, &spares);
+    buf_appendf(&text, "These hosts have a certificate: %.*s.\nThe members will cut off:\n",
+                (int)enrolled.len, (const char *)enrolled.data);
+    if (spares.len > 0)
+        buf_appendf(&text, "  - these hosts of cluster.spares and cluster.members: %.*s\n",
+                    (int)spares.len, (const char *)spares.data);
+    buf_appendf(&text,
+                "  - the proxy of every other host\n"
+                "  - every client that connects to a member directly, unless it uses https:// "
+                "and a certificate of this cluster");
+    return admin_confirm(yes, "%.*s", (int)text.len, (const char *)text.data);
+}
+
+static int decide(const struct secure_host *h, bool yes)
+{
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *overview = NULL;
+    json_auto_t *members = NULL;
+
+    if (cluster_request(h->trust_dir, "overview", NULL, h->timeout_ms, &overview) < 0)
+        return -1;
+    if (field_flag(overview, "secured"))
+        return 0;
+    members = secure_list_members(&why);
+    if (members == NULL)
+        return admin_fail("cannot read the member list: %s", why);
+    if (check_members(h, members) < 0 || confirm(h, json_object_get(overview, "hosts"), yes) < 0)
+        return -1;
+    return cluster_request(h->trust_dir, "finish-securing", NULL, h->timeout_ms, NULL);
+}
+
+/* A standby is in no member list, but forwards for anybody until it has restarted. */
+static void list_open_standbys(const struct secure_host *h, const json_t *hosts, struct buf *names)
+{
+    for (size_t i = 0; i < json_array_size(hosts); i++) {
+        const json_t *host = json_array_get(hosts, i);
+        CLEANUP(freep) char *url = host_url("http", field_text(host, "address"), h->client_port);
+        CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+        if (field_is(host, "role", "standby") &&
+            probe_get(&h->settings, url, "/proxy/metrics", &body))
+            add_name(names, field_text(host, "name"));
+    }
+}
+
+/* A member advertises https:// once it has started without cluster.securing. NULL: all do. */
+static char *list_pending(const struct secure_host *h, const json_t *hosts, json_t **ret_members)
+{
+    CLEANUP(buf_fini) struct buf names = BUF_INIT;
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *members = secure_list_members(&why);
+    const json_t *member;
+    size_t i;
+
+    if (members == NULL)
+        return xstrdup("this host's member");
+    json_array_foreach(members, i, member) {
+        if (!has_https(member, "clientURLs"))
+            add_name(&names, field_text(member, "name"));
+    }
+    if (names.len == 0)
+        list_open_standbys(h, hosts, &names);
+    if (names.len > 0)
+        return xstrndup((const char *)names.data, names.len);
+    if (admin_unit_is_running(UNIT_SECURE_PATH))
+        return xstrdup("this host's units");
+    *ret_members = json_incref(members);
+    return NULL;
+}
+
+static int await_members(const struct secure_host *h, json_t **ret_members)
+{
+    struct cluster_wait w = cluster_wait_begin(h->timeout_ms);
+    json_auto_t *overview = NULL;
+
+    if (cluster_request(h->trust_dir, "overview", NULL, h->timeout_ms, &overview) < 0)
+        return -1;
+    for (;;) {
+        CLEANUP(freep) char *pending =
+            list_pending(h, json_object_get(overview, "hosts"), ret_members);
+
+        if (pending == NULL)
+            return 0;
+        if (!cluster_wait_more(&w, "restarts", pending))
+            return admin_fail(
+                "the hosts keep trying; the journal of conclave-secure.service on each "
+                "has the cause of the delay");
+    }
+}
+
+int secure_finish(const struct secure_host *h, bool yes)
+{
+    json_auto_t *members = NULL;
+    json_t *names;
+
+    if (h->state == SECURE_OPEN)
+        return admin_fail(
+            "this host has no certificate yet: begin with `conclave secure` on one member");
+    if (h->role == TRUST_PROXY ||
+        (h->role == TRUST_STANDBY && access(admin_path(ADMIN_SOCKET), F_OK) < 0))
+        return admin_fail("this host is a %s: finish on a member", trust_role_name(h->role));
+    if (decide(h, yes) < 0 || await_members(h, &members) < 0)
+        return -1;
+    names = json_array();
+    for (size_t i = 0; i < json_array_size(members); i++)
+        json_array_append_new(names, json_string(field_text(json_array_get(members, i), "name")));
+    return admin_result(json_pack("{ss so}", "state", "secured", "members", names),
+                        "The cluster is secured: every member requires a certificate.");
+}
+
+/* ---- each host ---- */
+
+static int try_peer_url(const struct secure_host *h, struct trust_error *error)
+{
+    CLEANUP(freep) char *url = trust_url(h->address, h->peer_port);
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *members = secure_list_members(&why);
+    const json_t *member;
+    size_t i;
+
+    if (members == NULL)
+        return trust_fail(error, TRUST_BUSY, "%s", why);
+    json_array_foreach(members, i, member) {
+        CLEANUP(freep) char *address = secure_member_address(member);
+        json_auto_t *request = NULL;
+
+        if (!host_same_address(address, h->address) || has_https(member, "peerURLs"))
+            continue;
+        request = json_pack("{sO s[s]}", "ID", json_object_get(member, "ID"), "peerURLs", url);
+        return trust_call_member(admin_path(ADMIN_SOCKET), "/v3/cluster/member/update", request,
+                                 CLUSTER_CALL_MS, NULL, error);
+    }
+    return 0;
+}
+
+/* Members that are still securing follow the scheme of the URL, so it changes before the port does. */
+static int update_peer_url(const struct secure_host *h)
+{
+    struct cluster_wait w = cluster_wait_begin(h->timeout_ms);
+    struct trust_error error;
+
+    /* A host that stands by has no data, and is in no list. */
+    if (h->role == TRUST_PROXY || h->state == SECURE_SECURED ||
+        strcmp(admin_setting(&h->settings, "cluster-encrypt"), "true") == 0 ||
+        !member_data_exists(admin_setting(&h->settings, "data-dir"),
+                            admin_setting(&h->settings, "wal-dir")))
+        return 0;
+    while (try_peer_url(h, &error) < 0)
+        if (!cluster_wait_more(&w, "the change of this member's peer URL", error.text))
+            return -1;
+    return 0;
+}
+
+/* Without an endpoint, the scheduled backup uses the admin socket or the local proxy. */
+static int retire_backup_endpoints(void)
+{
+    static const char variable[] = "ETCDCTL_ENDPOINTS=";
+    const char *path = admin_path(BACKUP_ENVIRONMENT);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    CLEANUP(freep) char *line = NULL;
+    FILE *f = fopen(path, "re");
+    bool is_changed = false;
+    size_t size = 0;
+
+    if (f == NULL)
+        return 0;
+    while (getline(&line, &size, f) > 0) {
+        bool is_plain = strncmp(line + strspn(line, " \t"), variable, strlen(variable)) == 0 &&
+                        strstr(line, "https://") == NULL && strstr(line, "unix") == NULL;
+
+        buf_appendf(&text, "%s%s", is_plain ? "# Members now require TLS: " : "", line);
+        is_changed = is_changed || is_plain;
+    }
+    fclose(f);
+    if (!is_changed)
+        return 0;
+    admin_progress("ETCDCTL_ENDPOINTS in %s is now a comment.", path);
+    return admin_write_file(path, buf_bytes(&text), 0600);
+}
+
+/* A masked unit is the administrator's choice, and no reason to try again. */
+static void start_backups(const struct secure_host *h)
+{
+    const char *timer[] = {"systemctl", "enable", "--quiet", "--now", UNIT_BACKUP_TIMER, NULL};
+    const char *first[] = {"systemctl", "start", "--no-block", UNIT_BACKUP, NULL};
+
+    if (admin_run(&(struct admin_run){.argv = timer}) != 0 ||
+        (h->role == TRUST_MEMBER && admin_run(&(struct admin_run){.argv = first}) != 0))
+        admin_warn("the daily backup could not be started");
+}
+
+int secure_end(const struct secure_host *h)
+{
+    struct trust_host enrolled;
+    struct trust_error error;
+
+    if (trust_host_read(h->trust_dir, &enrolled, &error) < 0)
+        return admin_fail("%s", error.text);
+    if (!enrolled.is_secured)
+        return admin_fail("the cluster has not finished securing");
+    admin_unlock_host();
+    if (update_peer_url(h) < 0 || admin_lock_host() < 0 || retire_backup_endpoints() < 0 ||
+        secure_host_write(h, SECURE_SECURED) < 0)
+        return -1;
+    admin_unlock_host();
+    if (secure_host_restart() < 0)
+        return -1;
+    if (h->role != TRUST_PROXY)
+        start_backups(h);
+    return admin_systemctl("disable", "--quiet", "--now", UNIT_SECURE_PATH);
+}
