@@ -11,7 +11,7 @@
 #include "supervisor/children/daemons.h"
 #include "supervisor/datadir.h"
 #include "supervisor/logfiles/audit_log.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* Whether the file or the user has to change depends on who was denied. */
 char *config_user_hint(const char *text)

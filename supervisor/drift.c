@@ -11,7 +11,7 @@
 #include "lib/util/member_files.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* The commands that manage a host change its URLs and directories on purpose. */
 static bool is_checked(const struct settings *s)

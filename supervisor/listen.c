@@ -22,7 +22,7 @@
 #include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/daemons.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 #include "supervisor/systemd/socket_store.h"
 
 static bool is_served(const struct sockaddr_un *address)

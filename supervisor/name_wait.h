@@ -6,7 +6,7 @@
 #ifndef CONCLAVE_SUPERVISOR_NAME_WAIT_H
 #define CONCLAVE_SUPERVISOR_NAME_WAIT_H
 
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* As settings_load. Only a start waits; --check-config and the like report the name at once. */
 int name_wait_load(struct settings *s, int argc, char *const *argv, char *const *env,

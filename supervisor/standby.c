@@ -14,7 +14,7 @@
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/datadir.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* This file marks the directory of a replaced member and names the members of that time. */
 #define NOTE "%s/proxy/spare"

@@ -9,7 +9,7 @@
 #include "supervisor/datadir.h"
 #include "supervisor/listen.h"
 #include "supervisor/rundir.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 struct supervisor;
 

@@ -8,7 +8,7 @@
 #include "lib/log/log.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* A refused start leaves empty directories, which do not count. */
 static bool has_member_data(const char *dir)

@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 enum { DAEMON_LISTS_MAX = 4, DAEMON_KINDS_MAX = 8 };
 

@@ -5,7 +5,7 @@
 #ifndef CONCLAVE_SUPERVISOR_DISCOVERY_H
 #define CONCLAVE_SUPERVISOR_DISCOVERY_H
 
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* Puts the answer into initial-cluster and initial-cluster-token. 0, or a negative errno with the reason
  * logged. */

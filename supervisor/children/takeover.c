@@ -15,7 +15,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/helper.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 #include "supervisor/systemd/notify.h"
 
 enum { BLANK_BYTES_MAX = 32 << 20 /* etcd grows the file in steps of 16 MiB */ };

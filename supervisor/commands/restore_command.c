@@ -29,7 +29,7 @@
 #include "supervisor/datadir.h"
 #include "supervisor/children/helper.h"
 #include "supervisor/commands/restore_swap.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* The places of conclave.service. */
 #define UNIT_CONFIG "/etc/conclave/conclave.yml"

@@ -24,7 +24,7 @@
 #include "supervisor/datadir.h"
 #include "supervisor/drift.h"
 #include "lib/util/hosts.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #define USUAL_FILE "/etc/conclave/conclave.yml"
 #define STATE_DIR "/var/lib/conclave"

@@ -10,7 +10,7 @@
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/drift.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #define DEFAULT_NAME "conclave"
 

@@ -9,7 +9,7 @@
 #include "lib/log/log_output.h"
 #include "lib/log/log_pump.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 static int try_file(const char *path)
 {

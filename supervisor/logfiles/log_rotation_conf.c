@@ -13,7 +13,7 @@
 #include "lib/audit/target.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 enum { MEGABYTES_DEFAULT = 100, MEGABYTES_MAX = 1 << 30 };
 

@@ -6,7 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/hosts.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 #include "tests/fuzz/fuzz.h"
 
 enum { FLAGS_MAX = 64 };

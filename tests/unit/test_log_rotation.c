@@ -12,7 +12,7 @@
 #include "lib/util/xmalloc.h"
 #include "supervisor/logfiles/log_backups.h"
 #include "supervisor/logfiles/log_rotation.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 static char dir[] = "/tmp/conclave-test-rotation-XXXXXX";
 

@@ -10,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 enum { WORDS_MAX = 12 };
 

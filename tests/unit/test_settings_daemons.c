@@ -17,7 +17,7 @@
 #include "proxyd/proxyd.h"
 #include "raftd/raftd_conf.h"
 #include "stored/stored.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 static const struct {
     const char *name;

@@ -11,7 +11,7 @@
 #include <unistd.h>
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 static int read_text(struct setting_layer *layer, const char *text, struct settings_error *e)
 {

@@ -5,7 +5,7 @@
  * and duplicate keys), more lenient where its JSON detour gets in the way (durations as text, lists
  * as lists, bare words for texts, quotes around numbers).
  */
-#include "supervisor/settings/settings_yaml.h"
+#include "lib/settings/settings_yaml.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -16,8 +16,8 @@
 #include "lib/conf/conf.h"
 #include "lib/http/http_access.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings_text.h"
-#include "supervisor/settings/settings_yaml_etcd.h"
+#include "lib/settings/settings_text.h"
+#include "lib/settings/settings_yaml_etcd.h"
 
 enum {
     BLOCK_DEPTH_MAX = 4, /* etcd's deepest: discovery-config.client.secure.cert */

@@ -2,7 +2,7 @@
  * From the sources to one set of values: flags, then variables, then the file if one was named,
  * then who wins. Contradictions end here; what merely does not count is told in notices.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <assert.h>
 #include <errno.h>

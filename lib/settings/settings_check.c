@@ -2,7 +2,7 @@
  * What settings mean together. First etcd's rules in etcd's order with its texts, then what this
  * version cannot do, then the defaults that depend on other settings.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <assert.h>
 #include <errno.h>

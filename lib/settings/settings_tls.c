@@ -3,7 +3,7 @@
  * warning is warned of, and what the daemons will load is loaded here once before, so that a wrong
  * file is one line at the start and not a daemon that comes and goes.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -8,7 +8,7 @@
 #include <yaml.h>
 #include "lib/util/bytes.h"
 #include "lib/util/macros.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 struct yaml_reader {
     const char *path;

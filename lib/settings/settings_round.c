@@ -3,7 +3,7 @@
  * each becomes the nearest one that means something, and the log says so. The bounds are those of
  * the daemons' own tables.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <inttypes.h>
 #include "lib/conf/conf.h"

@@ -3,7 +3,7 @@
  * '-'. An empty one is as good as none. A name that nobody knows only gives a warning, because
  * service links of container platforms produce names such as ETCD_PORT.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <assert.h>
 #include <errno.h>

@@ -2,7 +2,7 @@
  * The `cluster:` block, which lets all hosts share one file. It fills in the name, the URLs and the
  * initial cluster of this host's member, or of its local proxy. A setting that is given wins.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -11,7 +11,7 @@
 #include "lib/audit/target.h"
 #include "lib/log/log_output.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/plan.h"
+#include "lib/settings/plan.h"
 #include "lib/util/hosts.h"
 
 static bool has_text(const struct settings *s, const char *name)

@@ -1,6 +1,6 @@
 /* Prints the tables of docs/configuration.md, or with --sample the sample file: `make settings-docs`. */
 #include <string.h>
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 int main(int argc, char **argv)
 {

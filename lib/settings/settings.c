@@ -2,7 +2,7 @@
  * Values by type, layers by source, and how the layers become one. Nothing here knows where text
  * came from beyond its rank; the readers of flags, variables and files do.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <assert.h>
 #include <ctype.h>

@@ -1,7 +1,7 @@
 /*
  * --help, --version, --print-config and the reference page, all from the table of settings.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -3,7 +3,7 @@
 #define CONCLAVE_SUPERVISOR_PLAN_H
 
 #include "lib/util/hosts.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 struct plan {
     struct hosts hosts; /* the members, then the spares */

@@ -1,7 +1,7 @@
 /*
  * For a name that is no setting: the one that was probably meant.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <ctype.h>
 #include <stdlib.h>

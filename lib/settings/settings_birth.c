@@ -3,7 +3,7 @@
  * it, with the URLs it advertises, and no two members share a URL. Later starts take the membership
  * from the data directory and do not look at these settings.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* See plan.h. */
-#include "supervisor/settings/plan.h"
+#include "lib/settings/plan.h"
 
 #include <errno.h>
 #include <stdlib.h>

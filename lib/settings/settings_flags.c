@@ -3,7 +3,7 @@
  * "-name=value", a bool takes a value only with '=', "--" ends the flags, of a repeated flag the
  * last wins. Texts and exit statuses are those etcd's users know.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <assert.h>
 #include <errno.h>

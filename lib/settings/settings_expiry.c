@@ -4,7 +4,7 @@
  * restart, and so only gets a warning. So does the check before a reload, which would otherwise block
  * every other change, and an expired CA certificate, which the chain may not need.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <stdlib.h>
 #include <string.h>

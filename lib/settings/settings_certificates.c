@@ -4,7 +4,7 @@
  * could therefore be wrong is a warning, and so is whatever harms nobody yet, such as a bad peer
  * certificate of an only member. An expired certificate is left to settings_expiry.c.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <stdlib.h>
 #include <string.h>

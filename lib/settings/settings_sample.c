@@ -1,5 +1,5 @@
 /* Prints the sample file, conf/conclave.conf.yml, from the table of settings. */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <string.h>
 

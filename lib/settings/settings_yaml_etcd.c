@@ -1,4 +1,4 @@
-#include "supervisor/settings/settings_yaml_etcd.h"
+#include "lib/settings/settings_yaml_etcd.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -6,7 +6,7 @@
 #include <unistd.h>
 #include "lib/conf/conf.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 enum {
     TINY_NS_MAX = 100000000, /* a day, given in milliseconds, is below this */

@@ -5,7 +5,7 @@
  * The cluster block chooses https:// where a certificate is set. While `cluster.securing` is on, the
  * URLs must stay as the hosts without certificates know them, so the files are set after the URLs.
  */
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 #include <stdlib.h>
 #include <string.h>

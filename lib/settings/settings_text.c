@@ -1,4 +1,4 @@
-#include "supervisor/settings/settings_text.h"
+#include "lib/settings/settings_text.h"
 
 #include <stdint.h>
 #include <stdlib.h>
@@ -6,7 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings.h"
+#include "lib/settings/settings.h"
 
 /* ---- encodings ---- */
 

@@ -3,7 +3,7 @@
  * document, and settings_yaml.c takes the settings out of it. A file is somebody's typing, or the
  * wrong file: it costs no more than its size, and what is wrong with it has a place.
  */
-#include "supervisor/settings/settings_yaml.h"
+#include "lib/settings/settings_yaml.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -12,7 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/util/xmalloc.h"
-#include "supervisor/settings/settings_text.h"
+#include "lib/settings/settings_text.h"
 
 enum {
     FILE_BYTES_MAX = 1 << 20, /* far above any real configuration; keeps a wrong path harmless */
