@@ -23,7 +23,7 @@
 #include "supervisor/commands/admin_commands.h"
 #include "supervisor/commands/grpc_proxy.h"
 #include "supervisor/commands/restore_command.h"
-#include "supervisor/commands/setup.h"
+#include "admin/setup/setup.h"
 #include "supervisor/systemd/socket_store.h"
 #include "supervisor/drift.h"
 #include "supervisor/name_wait.h"

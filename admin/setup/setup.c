@@ -3,7 +3,7 @@
  * so setup never leaves a configuration that the member refuses. The same line may be run again.
  * This file has the dialog and the installation; setup_file.c has the text.
  */
-#include "supervisor/commands/setup.h"
+#include "admin/setup/setup.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -20,7 +20,7 @@
 #include "lib/util/atomic_file.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/commands/setup_file.h"
+#include "admin/setup/setup_file.h"
 #include "supervisor/datadir.h"
 #include "supervisor/drift.h"
 #include "lib/util/hosts.h"

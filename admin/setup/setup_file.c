@@ -1,5 +1,5 @@
 /* See setup_file.h. A flag that is not given leaves the file's value as it is, but see set_identity. */
-#include "supervisor/commands/setup_file.h"
+#include "admin/setup/setup_file.h"
 
 #include <errno.h>
 #include <stdio.h>
