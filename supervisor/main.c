@@ -22,7 +22,7 @@
 #include "supervisor/logfiles/log_rotation.h"
 #include "supervisor/commands/admin_commands.h"
 #include "supervisor/commands/grpc_proxy.h"
-#include "supervisor/commands/restore_command.h"
+#include "admin/recovery/restore_command.h"
 #include "admin/setup/setup.h"
 #include "supervisor/systemd/socket_store.h"
 #include "supervisor/drift.h"

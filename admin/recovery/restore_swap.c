@@ -1,5 +1,5 @@
 /* The last step of a restore. Either directory may be a mount point, so only entries are moved. */
-#include "supervisor/commands/restore_swap.h"
+#include "admin/recovery/restore_swap.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -6,7 +6,7 @@
  * Root becomes the directory's owner before it writes there: the files then have the right owner,
  * and root follows no link that the service's user could have made.
  */
-#include "supervisor/commands/restore_command.h"
+#include "admin/recovery/restore_command.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -28,7 +28,7 @@
 #include "supervisor/children/daemons.h"
 #include "supervisor/datadir.h"
 #include "supervisor/children/helper.h"
-#include "supervisor/commands/restore_swap.h"
+#include "admin/recovery/restore_swap.h"
 #include "lib/settings/settings.h"
 
 /* The places of conclave.service. */
