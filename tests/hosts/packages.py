@@ -85,7 +85,8 @@ def renumber(source, target):
     """Copies packages under a lower version."""
     fresh(target)
     for deb in source.glob("*.deb"):
-        shell('dpkg-deb -R "$1" tree; sed -i "/^Version:/s/$/~old/" tree/DEBIAN/control;'
+        shell('dpkg-deb -R "$1" tree; '
+              r'sed -Ei "/^Version:/s/$/~old/; s/(conclave[a-z-]* \([<=>]+ [^)]*)/\1~old/g" tree/DEBIAN/control;'
               'dpkg-deb -Znone -b tree .; rm -r tree', deb, cwd=target)
 
 
