@@ -13,7 +13,10 @@ int standby_become(void)
 
 int standby_start(void)
 {
-    return is_unit ? 0 : admin_systemctl("start", "--no-block", UNIT_ADOPT);
+    if (is_unit)
+        return 0;
+    admin_unit_reset_failed(UNIT_ADOPT);
+    return admin_systemctl("start", "--no-block", UNIT_ADOPT);
 }
 
 int standby_stop(void)

@@ -213,6 +213,14 @@ char *admin_unit_property(const char *unit, const char *property)
     return xstrdup(status == 0 ? (const char *)out.data : "");
 }
 
+void admin_unit_reset_failed(const char *unit)
+{
+    const char *argv[] = {"systemctl", "reset-failed", unit, NULL};
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+
+    (void)admin_run(&(struct admin_run){.argv = argv, .err = &err});
+}
+
 bool admin_unit_is_running(const char *unit)
 {
     CLEANUP(freep) char *state = admin_unit_property(unit, "ActiveState");

@@ -64,6 +64,8 @@ int admin_run(const struct admin_run *run);
 int admin_systemctl_argv(const char *const *argv);
 /* A property of `systemctl show`, or "" if that fails. free(). */
 char *admin_unit_property(const char *unit, const char *property);
+/* Earlier attempts no longer count towards systemd's limit of starts. Reports nothing. */
+void admin_unit_reset_failed(const char *unit);
 /* Whether the unit runs, or is starting or stopping. */
 bool admin_unit_is_running(const char *unit);
 
