@@ -10,6 +10,7 @@
 
 enum {
     ATTEMPTS_PER_LINE = 30,
+    ATTEMPTS_PER_START = 20,
     EXTEND_S = 120, /* longer than the lookups of one attempt when no name server responds */
 };
 
@@ -37,6 +38,10 @@ int name_wait_load(struct settings *s, int argc, char *const *argv, char *const 
             exit(EXIT_SUCCESS); /* as if the unit had been skipped */
         }
         if (r == 0 || !ret_error->unresolved || *ret_action != SETTINGS_START)
+            return r;
+        /* A start that is pending holds up the boot, and the units repeat one that has failed. */
+        if (attempt >= ATTEMPTS_PER_START && !s->is_outside && getenv("NOTIFY_SOCKET") != NULL &&
+            s->values != NULL && *settings_text(s, "cluster-members") != '\0')
             return r;
         process_one_exit_on_signals(PROCESS_ONE_SERVER);
         if (attempt % ATTEMPTS_PER_LINE == 0) /* The log cannot be opened without settings. */

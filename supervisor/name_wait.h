@@ -1,7 +1,8 @@
 /*
  * The checks of a start that need this host's own name or address. A pod or a new VM often starts
- * before its DNS record or its DHCP lease exists, so these wrappers retry once per second, without a limit. They report
- * the name to the log and to the service manager.
+ * before its DNS record or its DHCP lease exists, so these wrappers retry once per second. They
+ * report the name to the log and to the service manager. Only a unit with a cluster block gives up
+ * after a while, because systemd starts it again.
  */
 #ifndef CONCLAVE_SUPERVISOR_NAME_WAIT_H
 #define CONCLAVE_SUPERVISOR_NAME_WAIT_H
