@@ -231,6 +231,18 @@ static int edit_config(const struct managed *m, char **text, bool may_bootstrap)
     return admin_allow_data_dir(m->data_dir) < 0 ? -1 : set_key(text, "data-dir", m->data_dir);
 }
 
+/* The unit creates only its state directory, and another one may have gone with its disk. */
+static int make_data_dirs(const struct managed *m)
+{
+    const char *const dirs[] = {m->data_dir, m->wal_dir};
+
+    for (size_t i = 0; i < ARRAY_LEN(dirs) && trust_role_serves(m->host.role); i++)
+        if (*dirs[i] != '\0' && strcmp(dirs[i], admin_path(ADMIN_STATE_DIR)) != 0 &&
+            admin_make_dir(dirs[i], 0700) < 0)
+            return -1;
+    return 0;
+}
+
 int managed_configure(struct managed *m, bool may_bootstrap)
 {
     CLEANUP(freep) char *text = m->has_config ? NULL : xstrdup(template);
@@ -239,6 +251,8 @@ int managed_configure(struct managed *m, bool may_bootstrap)
     if (trust_host_read(m->trust_dir, &m->host, &e) < 0)
         return admin_fail("%s", e.text);
     m->is_enrolled = true;
+    if (make_data_dirs(m) < 0)
+        return -1;
     if ((m->has_config && admin_config_read(&text) < 0) || edit_config(m, &text, may_bootstrap) < 0)
         return -1;
     /* The file of a member that has yet to bootstrap is only a step towards the final one. */
@@ -271,9 +285,7 @@ int managed_start(const char *unit, bool restart, uint64_t timeout_ms)
 
     if (strcmp(state, "enabled") != 0 && admin_systemctl("enable", unit) < 0)
         return -1;
-    /* Earlier attempts must not count towards systemd's limit of starts. */
-    (void)admin_run(&(struct admin_run){
-        .argv = (const char *[]){"systemctl", "reset-failed", unit, NULL}, .err = &err});
+    admin_unit_reset_failed(unit);
     if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
         return managed_fail_with_log(unit, "did not start");
     return 0;

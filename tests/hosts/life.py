@@ -33,6 +33,8 @@ def hosts_boot(s):
 def installing_starts_nothing(s):
     at_once(s.hosts, lambda host: host.offer("old"))
     s.operations.follow("Install")
+    for package in ("conclave", "conclave-client"):
+        s.n1.sh(f"if apt-get install --simulate --no-remove /debs/new/{package}_*.deb; then false; fi")
     s.n1.sh("for unit in conclave conclave-proxy; do systemctl is-enabled $unit; systemctl start $unit; done")
     s.n1.sh("pgrep conclave", status=1)
     s.n1.sh("id conclave; test ! -e /var/lib/conclave")
@@ -89,7 +91,11 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     before = other.show("MainPID")
     expect_in(f"cannot reach {leader.name}. Once that is corrected:", other.sh(f"{RESTART_IN_TURN} --patience 1", status=1))
     expect(other.show("MainPID") == before, "the member was restarted")
+    # Its address comes only after the boot has ended.
+    machines.shell("ip -n $1 address flush dev eth0", leader.name)
     leader.boot()
+    leader.wait_for_status(f"does not have {leader.address}")
+    machines.shell("ip -n $1 address add $2/24 dev eth0", leader.name, leader.address)
     s.wait_until_whole()
 
 
@@ -144,6 +150,8 @@ def member_is_purged_and_rejoins(s):
     expect_in("member remove", s.operations.follow("Uninstall", 0, instead=[s.n3]))
     s.n3.sh("pgrep 'conclave|raftd|stored|gatewayd|proxyd'", status=1)
     s.n3.sh("ls /etc/conclave/conclave.yml /var/lib/conclave{,-b}/member")
+    expect_in("conclave@b.service", s.operations.follow("Install", only=[s.n3]))
+    s.n3.wait("for unit in conclave conclave@b conclave-proxy conclave-backup.timer; do systemctl is-active $unit; done")
     s.operations.follow("Uninstall", 1, instead=[s.n3])
     left = s.n3.sh("find /etc /var/lib -name '*conclave*' ! -path '/var/lib/dpkg/*' -prune; id -un conclave")
     expect(left.split() == ["/var/lib/conclave-backup", "conclave"], f"after the purge: {left}")
@@ -219,6 +227,8 @@ def login_is_required(s):
 def data_lives_on_another_disk(s):
     s.app.sh("conclave setup --force --data-dir /srv/data 10.0.0.4; systemctl daemon-reload; systemctl start conclave")
     s.app.wait_for_status("member 1 of 1")
+    s.app.sh("systemctl stop conclave; mv /srv/data /srv/late; if systemctl start conclave; then false; fi; mv /srv/late /srv/data")
+    s.app.wait("systemctl is-active conclave")
     s.app.sh("dpkg --purge conclave; ls /srv/data/member; test ! -e /etc/systemd/system/conclave.service.d")
 
 
