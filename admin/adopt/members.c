@@ -4,8 +4,6 @@
  */
 #include "admin/adopt/members.h"
 
-#include <curl/curl.h>
-#include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -18,22 +16,14 @@
 #include "admin/adopt/return_data.h"
 #include "admin/host/system.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/tls/tls_curl.h"
+#include "lib/client/request.h"
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
 #include "lib/util/member_files.h"
 #include "lib/util/xmalloc.h"
 
-enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000, RESPONSE_BYTES_MAX = 1 << 20 };
-
-static size_t collect(char *data, size_t size, size_t count, void *user)
-{
-    struct buf *body = user;
-
-    buf_append(body, data, size * count);
-    return body->len <= RESPONSE_BYTES_MAX ? size * count : 0;
-}
+enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000 };
 
 /* Before the files are copied, the originals have to serve. */
 static const char *existing_file(const struct adoption *a, const char *path)
@@ -45,28 +35,23 @@ static const char *existing_file(const struct adoption *a, const char *path)
         if (strcmp(json_string_value(copy), path) == 0 && access(path, F_OK) < 0)
             return original;
     }
-    return access(path, F_OK) == 0 ? path : NULL;
+    return access(path, F_OK) == 0 ? path : "";
 }
 
-static CURL *peer_request_new(const struct adoption *a, const char *peer_url, const char *path,
-                              struct buf *body, struct tls_curl *tls)
+/* peer-auto-tls leaves nothing to verify. The requests have no secret, and the responses only decide
+ * how long to wait. */
+static struct request_args peer_request(const struct adoption *a, const char *peer_url,
+                                        const char *path)
 {
-    CLEANUP(freep) char *url = xasprintf("%s%s", peer_url, path);
-    CURL *curl = curl_easy_init();
+    struct tls_files tls = {.cert = existing_file(a, a->peer_cert),
+                            .key = existing_file(a, a->peer_key),
+                            .ca = "",
+                            .skip_verify = true};
 
-    curl_easy_setopt(curl, CURLOPT_URL, url);
-    curl_easy_setopt(curl, CURLOPT_PROXY, "");
-    curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)TIMEOUT_MS);
-    curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, collect);
-    curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
-    tls->cert_file = existing_file(a, a->peer_cert);
-    tls->key_file = existing_file(a, a->peer_key);
-    /* peer-auto-tls leaves nothing to verify. The request has no secret, and the response only
-     * decides how long to wait. */
-    curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, 0L);
-    tls_curl_set_up(tls, curl);
-    return curl;
+    if (*tls.cert == '\0' || *tls.key == '\0')
+        tls.cert = tls.key = "";
+    return (struct request_args){
+        .url = peer_url, .path = path, .tls = tls, .timeout_ms = TIMEOUT_MS};
 }
 
 /* 0 if it is unknown. */
@@ -78,41 +63,18 @@ static uint64_t own_cluster_id(const struct adoption *a)
     return a->cluster_id == 0 && db_id_read(member, &id) == 0 ? id.cluster_id : a->cluster_id;
 }
 
-/* `ret_cluster_id` may be NULL. */
-static enum member_state request(const struct adoption *a, const char *peer_url, struct buf *body,
-                                 uint64_t *ret_cluster_id)
+static enum member_state request(const struct adoption *a, const char *peer_url, struct reply *r)
 {
-    struct tls_curl tls = {0};
-    CURL *curl = peer_request_new(a, peer_url, "/members", body, &tls);
-    struct curl_header *header;
-    enum member_state state;
-    long status = 0, error = 0;
-    curl_off_t connected_us = 0;
-    uint64_t own_id = own_cluster_id(a), id = 0;
-    CURLcode code = curl_easy_perform(curl);
+    const struct request_args args = peer_request(a, peer_url, "/members");
+    uint64_t own_id = own_cluster_id(a);
 
-    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
-    curl_easy_getinfo(curl, CURLINFO_OS_ERRNO, &error);
-    curl_easy_getinfo(curl, CURLINFO_CONNECT_TIME_T, &connected_us);
-    if (code == CURLE_OK && status == 200 &&
-        curl_easy_header(curl, "X-Etcd-Cluster-ID", 0, CURLH_HEADER, -1, &header) == CURLHE_OK)
-        id = strtoull(header->value, NULL, 16);
-    if (id != 0 && own_id != 0 && id != own_id)
-        state = MEMBER_FOREIGN;
-    else if (code == CURLE_OK && status == 200)
-        state = curl_easy_header(curl, "X-Conclave-Incarnation", 0, CURLH_HEADER, -1, &header) ==
-                        CURLHE_OK
-                    ? MEMBER_RUNS_CONCLAVE
-                    : MEMBER_RUNS_ETCD;
-    else if (code == CURLE_COULDNT_CONNECT || code == CURLE_COULDNT_RESOLVE_HOST ||
-             (code == CURLE_OPERATION_TIMEDOUT && connected_us == 0))
-        state = error == ECONNREFUSED ? MEMBER_STOPPED : MEMBER_UNREACHABLE;
-    else
-        state = MEMBER_RUNS_UNKNOWN;
-    if (ret_cluster_id != NULL)
-        *ret_cluster_id = id;
-    curl_easy_cleanup(curl);
-    return state;
+    if (!request_send(&args, r))
+        return r->contact.reach == REACH_NONE     ? MEMBER_UNREACHABLE
+               : r->contact.reach == REACH_CLOSED ? MEMBER_STOPPED
+                                                  : MEMBER_RUNS_UNKNOWN;
+    if (r->peer.cluster_id != 0 && own_id != 0 && r->peer.cluster_id != own_id)
+        return MEMBER_FOREIGN;
+    return r->peer.is_conclave ? MEMBER_RUNS_CONCLAVE : MEMBER_RUNS_ETCD;
 }
 
 /* Member IDs exceed the library's integers. */
@@ -132,9 +94,9 @@ static void add(struct adoption *a, const json_t *member)
 
 static json_t *list_at(const struct adoption *a, const char *peer_url, unsigned int states)
 {
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(reply_fini) struct reply r = {0};
 
-    return (request(a, peer_url, &body, NULL) & states) != 0 ? parse(buf_bytes(&body)) : NULL;
+    return (request(a, peer_url, &r) & states) != 0 ? parse(bytes_str(r.text)) : NULL;
 }
 
 bool adopt_members_ask(struct adoption *a)
@@ -214,8 +176,8 @@ json_t *adopt_members_in(const struct adoption *a, unsigned int states)
     const char *url;
 
     json_object_foreach(a->members, url, name) {
-        CLEANUP(buf_fini) struct buf body = BUF_INIT;
-        enum member_state state = request(a, url, &body, NULL);
+        CLEANUP(reply_fini) struct reply r = {0};
+        enum member_state state = request(a, url, &r);
 
         if ((state & states) != 0)
             json_array_append_new(found, adopt_member_json(json_string_value(name), url, state));
@@ -229,10 +191,9 @@ bool adopt_members_have_formed(const struct adoption *a, uint64_t cluster_id)
     json_t *name;
 
     json_object_foreach(a->members, url, name) {
-        CLEANUP(buf_fini) struct buf body = BUF_INIT;
-        uint64_t id = 0;
+        CLEANUP(reply_fini) struct reply r = {0};
 
-        if (request(a, url, &body, &id) == MEMBER_FOREIGN && id == cluster_id)
+        if (request(a, url, &r) == MEMBER_FOREIGN && r.peer.cluster_id == cluster_id)
             return true;
     }
     return false;
@@ -275,9 +236,9 @@ NORETURN static void run_probe(const struct adoption *a, int fd)
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     admin_unlock_host();
     json_object_foreach(a->members, url, name) {
-        CLEANUP(buf_fini) struct buf body = BUF_INIT;
+        CLEANUP(reply_fini) struct reply r = {0};
 
-        json_object_set_new(states, url, json_integer(request(a, url, &body, NULL)));
+        json_object_set_new(states, url, json_integer(request(a, url, &r)));
     }
     _exit(json_dumpfd(states, fd, 0) != 0);
 }
@@ -318,39 +279,29 @@ void members_probe_cancel(struct members_probe *p)
 
 char *adopt_members_version(const struct adoption *a, const char *peer_url)
 {
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    struct tls_curl tls = {0};
-    CURL *curl = peer_request_new(a, peer_url, "/version", &body, &tls);
-    json_auto_t *response = curl_easy_perform(curl) == CURLE_OK ? parse(buf_bytes(&body)) : NULL;
+    const struct request_args args = peer_request(a, peer_url, "/version");
+    CLEANUP(reply_fini) struct reply r = {0};
+    json_auto_t *response = request_send(&args, &r) ? parse(bytes_str(r.text)) : NULL;
 
-    curl_easy_cleanup(curl);
     return xstrdup(field_text(response, "etcdserver"));
 }
 
 char *adopt_members_send(const struct adoption *a, const char *peer_url, uint64_t cluster_id,
                          struct bytes message)
 {
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    CLEANUP(freep) char *cluster = xasprintf("X-Etcd-Cluster-ID: %" PRIx64, cluster_id);
-    const char *const lines[] = {cluster, "Content-Type: application/protobuf",
-                                 "X-Server-Version: 3.4.0", "X-Min-Cluster-Version: 3.0.0"};
-    struct tls_curl tls = {0};
-    CURL *curl = peer_request_new(a, peer_url, "/raft", &body, &tls);
-    struct curl_slist *headers = NULL;
-    long status = 0;
-    CURLcode code;
+    CLEANUP(freep) char *cluster = xasprintf("%" PRIx64, cluster_id);
+    const struct http_header headers[] = {
+        {bytes_str("x-etcd-cluster-id"), bytes_str(cluster)},
+        HTTP_HEADER("content-type", "application/protobuf"),
+        HTTP_HEADER("x-server-version", "3.4.0"),
+        HTTP_HEADER("x-min-cluster-version", "3.0.0"),
+    };
+    struct request_args args = peer_request(a, peer_url, "/raft");
+    CLEANUP(reply_fini) struct reply r = {0};
 
-    for (size_t i = 0; i < ARRAY_LEN(lines); i++)
-        headers = curl_slist_append(headers, lines[i]);
-    curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
-    curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE, (long)message.len);
-    curl_easy_setopt(curl, CURLOPT_POSTFIELDS, message.data);
-    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)NOTE_TIMEOUT_MS);
-    code = curl_easy_perform(curl);
-    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
-    curl_easy_cleanup(curl);
-    curl_slist_free_all(headers);
-    if (code != CURLE_OK)
-        return xasprintf("%s: %s", peer_url, curl_easy_strerror(code));
-    return status / 100 == 2 ? NULL : xasprintf("%s responds with status %ld", peer_url, status);
+    args.headers = headers;
+    args.header_count = ARRAY_LEN(headers);
+    args.body = message;
+    args.timeout_ms = NOTE_TIMEOUT_MS;
+    return request_send(&args, &r) ? NULL : xasprintf("%s: %s", peer_url, r.contact.why);
 }

@@ -1,65 +1,79 @@
+/* See probe.h. */
 #include "admin/cluster/probe.h"
 
-#include <curl/curl.h>
-#include "lib/tls/tls_curl.h"
+#include <stdlib.h>
 #include "lib/util/xmalloc.h"
 
-enum { PROBE_MS = 3000, BODY_BYTES_MAX = 8 << 20 };
+enum { PROBE_MS = 3000 };
 
-static size_t on_body(char *data, size_t size, size_t count, void *user)
+static bool is_on(const struct admin_settings *s, const char *name)
 {
-    struct buf *body = user;
-
-    if (body->len + size * count > BODY_BYTES_MAX)
-        return 0;
-    buf_append(body, data, size * count);
-    return size * count;
+    return strcmp(admin_setting(s, name), "true") == 0;
 }
 
-/* Without a CA in the settings, as with auto-tls, there is nothing to verify against. */
-static void set_up_tls(CURL *curl, struct tls_curl *tls, const struct admin_settings *s)
+/* Nobody accepts a self-signed certificate from a client, and it may not have been made yet. */
+static const char *file_of(const struct admin_settings *s, const char *name, const char *auto_tls)
 {
-    const char *ca = admin_setting(s, "trusted-ca-file");
+    return is_on(s, auto_tls) ? "" : admin_setting(s, name);
+}
 
-    curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, *ca != '\0' ? 1L : 0L);
-    if (*ca == '\0')
-        return;
-    curl_easy_setopt(curl, CURLOPT_CAINFO, NULL);
-    curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
-    tls->ca_file = ca;
-    tls->cert_file = admin_setting(s, "cert-file");
-    tls->key_file = admin_setting(s, "key-file");
+static void override(const char **file, const char *variable)
+{
+    const char *value = getenv(variable);
+
+    if (value != NULL && *value != '\0')
+        *file = value;
+}
+
+struct tls_files probe_tls(const struct admin_settings *s, enum member_port port)
+{
+    const struct tls_settings settings = {
+        .cert_file = file_of(s, "cert-file", "auto-tls"),
+        .key_file = file_of(s, "key-file", "auto-tls"),
+        .trusted_ca_file = admin_setting(s, "trusted-ca-file"),
+        .peer_cert_file = file_of(s, "peer-cert-file", "peer-auto-tls"),
+        .peer_key_file = file_of(s, "peer-key-file", "peer-auto-tls"),
+        .peer_trusted_ca_file = admin_setting(s, "peer-trusted-ca-file"),
+        .peer_client_cert_file = file_of(s, "peer-client-cert-file", "peer-auto-tls"),
+        .peer_client_key_file = file_of(s, "peer-client-key-file", "peer-auto-tls"),
+        .peer_auto_tls = is_on(s, "peer-auto-tls"),
+        .cluster_securing = is_on(s, "cluster-securing"),
+        .proxy_insecure_skip_tls_verify = is_on(s, "proxy-insecure-skip-tls-verify"),
+        .has_proxy_endpoints = *admin_setting(s, "proxy-endpoints") != '\0',
+    };
+    struct tls_files files = tls_choose_files(&settings, port);
+
+    if (port != PORT_CLIENT)
+        return files;
+    files.skip_verify = files.skip_verify || is_on(s, "auto-tls");
+    /* The settings may lack what a client needs, so conclavectl's variables count too. */
+    if (!s->is_managed) {
+        override(&files.ca, "ETCDCTL_CACERT");
+        override(&files.cert, "ETCDCTL_CERT");
+        override(&files.key, "ETCDCTL_KEY");
+    }
+    return files;
+}
+
+bool probe(const struct admin_settings *settings, enum member_port port, const char *url,
+           const char *path, struct reply *ret)
+{
+    CLEANUP(freep) char *first = xstrndup(url, strcspn(url, ","));
+
+    return request_send(
+        &(struct request_args){
+            .url = first, .path = path, .tls = probe_tls(settings, port), .timeout_ms = PROBE_MS},
+        ret);
 }
 
 bool probe_get(const struct admin_settings *settings, const char *url, const char *path,
                struct buf *body)
 {
-    CLEANUP(freep) char *target = xasprintf("%.*s%s", (int)strcspn(url, ","), url, path);
-    CURL *curl = curl_easy_init();
-    struct tls_curl tls = {0};
-    long status = 0;
-    CURLcode code;
+    CLEANUP(reply_fini) struct reply r = {0};
+    bool is_ok = probe(settings, PORT_CLIENT, url, path, &r);
 
-    if (curl == NULL)
-        PANIC("libcurl cannot be initialized");
     buf_clear(body);
-    curl_easy_setopt(curl, CURLOPT_URL, target);
-    curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
-    curl_easy_setopt(curl, CURLOPT_PROXY, "");
-    curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
-    curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)PROBE_MS);
-    curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
-    curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
-    tls_curl_set_up(&tls, curl);
-    set_up_tls(curl, &tls, settings);
-    code = curl_easy_perform(curl);
-    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
-    curl_easy_cleanup(curl);
-    if (code != CURLE_OK) {
-        buf_clear(body);
-        buf_appendf(body, "%s", *tls.why != '\0' ? tls.why : curl_easy_strerror(code));
-    }
+    buf_appendf(body, "%s", is_ok ? r.text : r.error_text != NULL ? r.error_text : r.contact.why);
     buf_append_u8(body, '\0');
-    return code == CURLE_OK && status == 200;
+    return is_ok;
 }

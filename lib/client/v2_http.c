@@ -4,6 +4,7 @@
  */
 #include "lib/client/v2_http.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -19,6 +20,7 @@ enum { TURN_NS_MAX = 1000000000 };
 
 struct v2_exchange {
     struct v2_answer answer;
+    size_t bytes_max;
     uint64_t connect_until; /* by loop_clock_ns */
     bool connected, head, complete, too_large;
 };
@@ -50,18 +52,32 @@ static void on_disconnected(void *user, struct http_client *http, int error)
     peer->error = error < 0 ? error : -ECONNRESET;
 }
 
+static uint64_t number_in(const struct http_call *call, const char *name, int base)
+{
+    struct bytes value = http_call_header(call, name);
+    CLEANUP(freep) char *text =
+        value.len > 0 ? xstrndup((const char *)value.data, value.len) : NULL;
+
+    return text != NULL ? strtoull(text, NULL, base) : 0;
+}
+
 static void on_headers(void *user, struct http_call *call, int status)
 {
     struct v2_peer *peer = user;
-    struct bytes index = http_call_header(call, "x-etcd-index");
 
     if (peer->now == NULL)
         return;
     peer->now->head = true;
     peer->now->answer.status = status;
-    for (size_t i = 0; i < index.len && index.data[i] >= '0' && index.data[i] <= '9'; i++)
-        peer->now->answer.etcd_index =
-            peer->now->answer.etcd_index * 10 + (uint64_t)(index.data[i] - '0');
+    peer->now->answer.etcd_index = number_in(call, "x-etcd-index", 10);
+    peer->now->answer.peer = (struct peer_head){
+        .cluster_id = number_in(call, "x-etcd-cluster-id", 16),
+        .incarnation = number_in(call, "x-conclave-incarnation", 16),
+        .leader = number_in(call, "x-conclave-leader", 16),
+        .last_log_term = number_in(call, "x-conclave-last-log-term", 10),
+        .last_log_index = number_in(call, "x-conclave-last-log-index", 10),
+        .is_conclave = http_call_header(call, "x-conclave-incarnation").len > 0,
+    };
 }
 
 static void on_data(void *user, struct http_call *call, struct bytes data)
@@ -70,7 +86,7 @@ static void on_data(void *user, struct http_call *call, struct bytes data)
 
     if (peer->now == NULL || peer->now->too_large)
         return;
-    if (data.len > ANSWER_BYTES_MAX - peer->now->answer.body.len) {
+    if (data.len > peer->now->bytes_max - peer->now->answer.body.len) {
         peer->now->too_large = true;
         http_call_cancel(call);
         return;
@@ -90,9 +106,13 @@ static bool call_start(struct v2_http *http, struct v2_peer *peer, const struct 
 {
     static const struct http_call_handler handler = {
         .on_headers = on_headers, .on_data = on_data, .on_closed = on_closed};
-    struct http_header headers[3] = {HTTP_HEADER("user-agent", "conclavectl")};
+    struct http_header headers[3 + V2_CALL_HEADERS_MAX] = {
+        HTTP_HEADER("user-agent", "conclavectl")};
     size_t count = 1;
 
+    assert(call->header_count <= V2_CALL_HEADERS_MAX);
+    for (size_t i = 0; i < call->header_count; i++)
+        headers[count++] = call->headers[i];
     if (call->content_type != NULL) {
         headers[count] = HTTP_HEADER("content-type", "");
         headers[count++].value = bytes_str(call->content_type);
@@ -149,7 +169,9 @@ static int peer_connect(struct v2_http *http, struct v2_peer *peer)
     peer->error = 0;
     peer->http = http_client_connect(http->loop, peer->at.addresses[peer->at.address_next],
                                      peer->at.port, &options, &handler, peer);
-    return peer->http != NULL ? 0 : -errno;
+    if (peer->http == NULL)
+        peer->error = -errno;
+    return peer->error;
 }
 
 /* Whether time is up at now_ns; then *ret_failure is filled. */
@@ -197,7 +219,10 @@ static struct v2_failure connection_failure(const struct v2_peer *peer, const st
     CLEANUP(freep) char *why = go_text_errno(-error);
 
     if (x->too_large)
-        return (struct v2_failure){.text = xstrdup("the answer is larger than 2 GiB")};
+        return (struct v2_failure){
+            .text = x->bytes_max == ANSWER_BYTES_MAX
+                        ? xstrdup("the answer is larger than 2 GiB")
+                        : xasprintf("the response is larger than %zu bytes", x->bytes_max)};
     if (*tls_error != '\0')
         return (struct v2_failure){.text = xstrdup(tls_error)};
     if (x->connected)
@@ -210,12 +235,24 @@ static struct v2_failure connection_failure(const struct v2_peer *peer, const st
                                .connection = true};
 }
 
+static void note_reach(const struct v2_peer *peer, struct v2_failure *failure)
+{
+    if (peer->http == NULL || !http_client_was_accepted(peer->http)) {
+        failure->reach = peer->error == -ECONNREFUSED ? REACH_CLOSED : REACH_NONE;
+        return;
+    }
+    failure->tls = http_client_tls_refusal(peer->http);
+    failure->reach = peer->error == 0 || peer->error == -ETIMEDOUT ? REACH_SILENT : REACH_REFUSES;
+}
+
 /* One address. 0, or -EIO with *ret_failure; `again` when it was never connected. */
 static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_call *call,
                     uint64_t headers_until, struct v2_answer *ret, struct v2_failure *ret_failure,
                     bool *again)
 {
     struct v2_exchange x = {.connected = peer->http != NULL,
+                            .bytes_max = http->answer_bytes_max != 0 ? http->answer_bytes_max
+                                                                     : ANSWER_BYTES_MAX,
                             .connect_until = loop_clock_ns() + http->connect_ns};
     int r = 0;
 
@@ -237,6 +274,7 @@ static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_
     }
     peer->now = NULL;
     if (r < 0) {
+        note_reach(peer, ret_failure);
         peer_disconnect(peer);
         v2_answer_fini(&x.answer);
         return r;
@@ -250,13 +288,16 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
 {
     uint64_t headers_until = http->headers_ns != 0 ? loop_clock_ns() + http->headers_ns : 0;
     struct v2_failure first = {0};
+    enum reach reach = REACH_NONE;
 
     if (!peer_is_connected(http, peer)) {
         CLEANUP(freep) char *why = http_endpoint_resolve(&peer->at);
 
         if (why != NULL) {
-            *ret_failure = (struct v2_failure){
-                .text = xasprintf("dial tcp: %s", why), .connection = true, .lookup = true};
+            *ret_failure = (struct v2_failure){.text = xasprintf("dial tcp: %s", why),
+                                               .connection = true,
+                                               .lookup = true,
+                                               .reach = REACH_NONE};
             return -EIO;
         }
     }
@@ -268,6 +309,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
             free(first.text);
             return 0;
         }
+        reach = MAX(reach, failure.reach);
         if (first.text == NULL || !again) {
             free(first.text);
             first = failure;
@@ -278,6 +320,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
             break;
     }
     *ret_failure = first;
+    ret_failure->reach = reach;
     return -EIO;
 }
 

@@ -536,6 +536,15 @@ static bool speaks(const struct http_client *client, const char *alpn)
     return alpn == NULL || strcmp(alpn, client->proto == &h2_client_proto ? "h2" : "http/1.1") == 0;
 }
 
+static void note_tls_error(struct http_client *client)
+{
+    const struct transport *t = &client->transport;
+
+    client->tls_error = xstrdup(t->ops->error(t));
+    if (t->tls != NULL)
+        client->tls_refusal = tls_stream_refusal(t->tls);
+}
+
 static void on_connect(struct http_client *client)
 {
     struct transport *t = &client->transport;
@@ -550,7 +559,7 @@ static void on_connect(struct http_client *client)
     if (r == 0 && !speaks(client, t->ops->alpn(t)))
         r = -EPROTONOSUPPORT;
     if (r < 0) {
-        client->tls_error = xstrdup(t->ops->error(t));
+        note_tls_error(client);
         http_client_down(client, r);
         return;
     }
@@ -575,7 +584,7 @@ static void client_read(struct http_client *client)
         return;
     if (n < 0) {
         if (n == -EPROTO && client->tls_error == NULL) /* with TLS 1.3 a refusal comes late */
-            client->tls_error = xstrdup(client->transport.ops->error(&client->transport));
+            note_tls_error(client);
         http_client_down(client, (int)n);
         return;
     }
@@ -840,6 +849,16 @@ void http_client_free(struct http_client *client)
     free(client->authority);
     free(client->tls_error);
     free(client);
+}
+
+bool http_client_was_accepted(const struct http_client *client)
+{
+    return client->socket_up;
+}
+
+struct tls_refusal http_client_tls_refusal(const struct http_client *client)
+{
+    return client->tls_refusal;
 }
 
 const char *http_client_tls_error(const struct http_client *client)

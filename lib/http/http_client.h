@@ -14,6 +14,7 @@
 
 #include <stdbool.h>
 #include "lib/http/http.h"
+#include "lib/tls/tls.h"
 
 struct loop;
 struct sockaddr;
@@ -82,6 +83,9 @@ size_t http_client_call_count(const struct http_client *client);
 uint32_t http_client_streams_max(const struct http_client *client);
 /* Why the TLS handshake failed, after on_disconnected with -EPROTO; "" otherwise. */
 const char *http_client_tls_error(const struct http_client *client);
+struct tls_refusal http_client_tls_refusal(const struct http_client *client);
+/* Whether the TCP connection was established, whatever became of the handshake. */
+bool http_client_was_accepted(const struct http_client *client);
 
 struct http_call_handler {
     void (*on_headers)(void *user, struct http_call *call,

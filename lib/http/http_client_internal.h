@@ -113,6 +113,7 @@ struct http_client {
     uint32_t first_unsent_id; /* HTTP/2: streams from here on have not left */
     char *authority;
     char *tls_error; /* NULL: none */
+    struct tls_refusal tls_refusal;
     int error;
     bool socket_up;
     bool connected;     /* and, with TLS, its handshake is over */

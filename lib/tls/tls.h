@@ -126,6 +126,21 @@ void tls_stream_rest(struct tls_stream *s);
 /* Says that no more will be written. What is pending is tried once. */
 void tls_stream_shutdown(struct tls_stream *s);
 
+/* The certificate that has made a stream fail, for programs. */
+enum tls_defect {
+    TLS_DEFECT_NONE,
+    TLS_DEFECT_NOT_YET_VALID,
+    TLS_DEFECT_EXPIRED,
+    TLS_DEFECT_UNKNOWN_CA,
+    TLS_DEFECT_REVOKED,
+    TLS_DEFECT_OTHER,
+};
+struct tls_refusal {
+    enum tls_defect defect;
+    bool is_ours; /* The peer has refused our certificate, not we its. */
+};
+struct tls_refusal tls_stream_refusal(const struct tls_stream *s);
+
 /* Of an established stream; borrowed from it. */
 const char *tls_stream_alpn(const struct tls_stream *s);    /* NULL: none negotiated */
 const char *tls_stream_peer_cn(const struct tls_stream *s); /* of a verified certificate; or NULL */

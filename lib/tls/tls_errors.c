@@ -39,11 +39,37 @@ static const struct {
     {SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED, "it wants a certificate from us", NULL},
 };
 
+/* What the peer's alert says of our certificate. No alert stands for "not yet valid". */
+static enum tls_defect defect_of(int reason)
+{
+    switch (reason) {
+    case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
+        return TLS_DEFECT_UNKNOWN_CA;
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
+        return TLS_DEFECT_EXPIRED;
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
+        return TLS_DEFECT_REVOKED;
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
+    case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
+    case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
+    case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
+        return TLS_DEFECT_OTHER;
+    default:
+        return TLS_DEFECT_NONE;
+    }
+}
+
+struct tls_refusal tls_stream_refusal(const struct tls_stream *s)
+{
+    return s->refusal;
+}
+
 char *tls_explain(struct tls_stream *s)
 {
     unsigned long code = ERR_peek_last_error();
     const char *reason = code != 0 ? ERR_reason_error_string(code) : NULL;
 
+    s->refusal = (struct tls_refusal){.defect = defect_of(ERR_GET_REASON(code)), .is_ours = true};
     for (size_t i = 0; i < ARRAY_LEN(reasons) && code != 0; i++) {
         if (reasons[i].reason != ERR_GET_REASON(code))
             continue;

@@ -81,6 +81,7 @@ struct tls_stream {
     char *peer_cn;
     char *alpn;
     char *error;
+    struct tls_refusal refusal;
     /* only with ctx->trust */
     struct list link;
     enum tls_peer_role peer_role;

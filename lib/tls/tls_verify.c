@@ -59,6 +59,12 @@ static int reject(X509_STORE_CTX *store, int code, const char *why)
     CLEANUP(freep) char *name = tls_common_name(X509_STORE_CTX_get0_cert(store));
 
     X509_STORE_CTX_set_error(store, code);
+    s->refusal.defect = code == X509_V_ERR_CERT_NOT_YET_VALID ? TLS_DEFECT_NOT_YET_VALID
+                        : code == X509_V_ERR_CERT_HAS_EXPIRED ? TLS_DEFECT_EXPIRED
+                        : code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY
+                            ? TLS_DEFECT_UNKNOWN_CA
+                        : code == X509_V_ERR_CERT_REVOKED ? TLS_DEFECT_REVOKED
+                                                          : TLS_DEFECT_OTHER;
     free(s->error);
     if (name == NULL) {
         s->error = xstrdup(why);

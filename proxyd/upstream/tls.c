@@ -3,6 +3,7 @@
 
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
+#include "lib/tls/tls_choice.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 
@@ -18,35 +19,28 @@ static void on_reload(void *user, const char *error)
 
 static struct tls_args for_cluster(const struct proxyd_conf *c, bool is_peer_port)
 {
-    bool has_dialling_cert = *c->peer_client_cert_file != '\0';
-    struct tls_args args = {
-        .role = TLS_CLIENT,
-        .cert_file = has_dialling_cert ? c->peer_client_cert_file : c->peer_cert_file,
-        .key_file = has_dialling_cert ? c->peer_client_key_file : c->peer_key_file,
-        .ca_file = c->peer_trusted_ca_file,
-        .trust_dir = c->server.trust_dir,
-        .skip_verify = c->skip_verify,
+    const struct tls_settings settings = {
+        .cert_file = c->server.cert_file,
+        .key_file = c->server.key_file,
+        .trusted_ca_file = c->server.trusted_ca_file,
+        .peer_cert_file = c->peer_cert_file,
+        .peer_key_file = c->peer_key_file,
+        .peer_trusted_ca_file = c->peer_trusted_ca_file,
+        .peer_client_cert_file = c->peer_client_cert_file,
+        .peer_client_key_file = c->peer_client_key_file,
+        .peer_auto_tls = c->peer_auto_tls,
+        .cluster_securing = c->server.securing,
+        .proxy_insecure_skip_tls_verify = c->skip_verify,
+        .has_proxy_endpoints = *c->endpoints != '\0',
     };
+    struct tls_files files = tls_choose_files(&settings, is_peer_port ? PORT_PEER : PORT_CLIENT);
 
-    if (*c->endpoints != '\0')
-        return args; /* as in etcd's grpc-proxy, the two sides share no setting */
-    /* With an authority for each kind of port, a client port would refuse the peer certificate. */
-    bool has_two_authorities = *c->server.trusted_ca_file != '\0' &&
-                               *c->peer_trusted_ca_file != '\0' &&
-                               strcmp(c->server.trusted_ca_file, c->peer_trusted_ca_file) != 0;
-
-    if ((*args.cert_file == '\0' && *args.ca_file == '\0') ||
-        (!is_peer_port && *c->server.cert_file != '\0' &&
-         (has_two_authorities || c->peer_auto_tls))) {
-        args.cert_file = c->server.cert_file;
-        args.key_file = c->server.key_file;
-    }
-    if (*c->server.trusted_ca_file != '\0' && (!is_peer_port || *args.ca_file == '\0'))
-        args.ca_file = c->server.trusted_ca_file;
-    /* Members with peer-auto-tls sign their own certificates, so there is nothing to verify. */
-    if (is_peer_port && (c->peer_auto_tls || c->server.securing))
-        args.skip_verify = true;
-    return args;
+    return (struct tls_args){.role = TLS_CLIENT,
+                             .cert_file = files.cert,
+                             .key_file = files.key,
+                             .ca_file = files.ca,
+                             .trust_dir = c->server.trust_dir,
+                             .skip_verify = files.skip_verify};
 }
 
 int proxyd_tls_new(const struct proxyd_conf *c, enum proxyd_tls_side side, struct tls_context **ret)

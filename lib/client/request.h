@@ -1,0 +1,34 @@
+/* One blocking HTTP request to a member, a proxy or a trustd. Any thread. */
+#ifndef CONCLAVE_CLIENT_REQUEST_H
+#define CONCLAVE_CLIENT_REQUEST_H
+
+#include "lib/client/contact.h"
+#include "lib/client/v2_http.h"
+#include "lib/tls/tls_choice.h"
+
+struct request_args {
+    const char *url; /* as lib/http/http_endpoint.h takes it */
+    struct tls_files tls;
+    bool wants_tls;       /* for a URL without a scheme */
+    const char *tls_name; /* NULL: the URL's host */
+    uint64_t timeout_ms;  /* The lookup of a name takes additional time. */
+    const char *path;
+    const char *authorization;         /* NULL: none */
+    const struct http_header *headers; /* at most V2_CALL_HEADERS_MAX */
+    size_t header_count;
+    struct bytes body; /* A request with a body is a POST. */
+};
+
+struct reply {
+    struct contact contact;
+    int status;                 /* 0: there was no response */
+    char *text, *error_text;    /* the body, with a status of 2xx and with any other; else NULL */
+    struct peer_head peer;      /* of a peer port's response */
+    double asked_s, answered_s; /* Unix time on this host */
+};
+
+/* Fills *ret in any case, and returns whether the status is 2xx. */
+bool request_send(const struct request_args *args, struct reply *ret);
+void reply_fini(struct reply *r);
+
+#endif
