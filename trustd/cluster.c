@@ -96,9 +96,38 @@ const json_t *cluster_find(const struct trustd *t, const char *field, const char
     return NULL;
 }
 
+static bool names_a_host(const struct trustd *t, const json_t *member)
+{
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (registry_is_live(host) && !field_is(host, "address", "") &&
+            field_is(host, "name", field_text(member, "name")))
+            return true;
+    }
+    return false;
+}
+
+/* The name comes first, because addresses change. A member has none until it has started. */
+static const json_t *find_member(const struct trustd *t, const char *name, const char *address)
+{
+    const json_t *named = cluster_find(t, "name", name);
+    const json_t *placed = cluster_find(t, "address", address);
+
+    return named != NULL ? named : placed != NULL && !names_a_host(t, placed) ? placed : NULL;
+}
+
+const json_t *cluster_member_of(const struct trustd *t, const json_t *host)
+{
+    return field_is(host, "address", "")
+               ? NULL
+               : find_member(t, field_text(host, "name"), field_text(host, "address"));
+}
+
 static const json_t *voter_at(const struct trustd *t, const json_t *host)
 {
-    const json_t *member = cluster_find(t, "address", field_text(host, "address"));
+    const json_t *member = cluster_member_of(t, host);
 
     return field_flag(member, "learner") ? NULL : member;
 }
@@ -140,7 +169,8 @@ static void appoint(struct trustd *t, bool is_current)
         const json_t *member = voter_at(t, host);
 
         if (member == NULL || !registry_is_live(host) || registry_is_keeper(host) ||
-            !field_is(member, "name", field_text(host, "name")))
+            !field_is(member, "name", field_text(host, "name")) ||
+            member != cluster_find(t, "address", field_text(host, "address")))
             continue;
         if (field_flag(host, "dismissed") && !is_current)
             continue;
@@ -177,8 +207,7 @@ static json_t *keepers_outside(const struct trustd *t)
     const char *id;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_keeper(host) &&
-            cluster_find(t, "address", field_text(host, "address")) == NULL)
+        if (registry_is_keeper(host) && cluster_member_of(t, host) == NULL)
             json_array_append_new(keys, json_string(id));
     }
     return keys;
@@ -226,7 +255,7 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
 
     if (read_list(t, true, e) < 0)
         return -1;
-    member = *address != '\0' ? cluster_find(t, "address", address) : cluster_find(t, "name", name);
+    member = find_member(t, name, address);
     *ret_was_member |= member != NULL;
     if (member == NULL)
         return 0;

@@ -215,7 +215,7 @@ int op_take_over(struct trustd *t, struct request *r)
     if (cluster_read(t, &r->error) < 0)
         return -1;
     if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||
-        cluster_find(t, "address", t->self.address) == NULL)
+        cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) == NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "%s is not the only member", t->self.name);
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         if (field_flag(host, "removed") || strcmp(id, t->self.key_id) == 0 ||

@@ -130,7 +130,8 @@ static void visit_all(struct trustd *t, struct visit *visits, size_t count)
 /* Just after a promotion, another keeper may still have this host as dismissed. */
 static bool votes(struct trustd *t)
 {
-    return t->has_member && cluster_find(t, "address", t->self.address) != NULL;
+    return t->has_member &&
+           cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) != NULL;
 }
 
 static void give_up_authority(struct trustd *t, const char *informant)

@@ -67,6 +67,8 @@ int op_sync(struct trustd *t, struct request *r);
 
 int cluster_read(struct trustd *t, struct trust_error *e); /* Waits. */
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value);
+/* The member that runs on this host, even if the two are listed at different addresses. */
+const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
 /* Whether the host keeps the registry and, as far as is known, votes. */
 bool cluster_counts(const struct trustd *t, const json_t *host);
 json_t *cluster_addresses(const struct trustd *t); /* of those hosts: a new {NAME: ADDRESS} */
