@@ -38,13 +38,17 @@ int op_overview(struct trustd *t, struct request *r)
 {
     const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
     json_t *hosts = json_array(), *clients = json_array(), *host;
+    json_t *lapsed = json_array();
     const char *id;
 
+    json_object_set_new(r->out, "lapsed_clients", lapsed);
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         bool is_client = field_is(host, "role", "client");
 
         if (registry_is_live(host) && (!is_client || is_valid(t, id)))
             json_array_append_new(is_client ? clients : hosts, describe(t, id, host));
+        else if (registry_is_live(host)) /* Its connections may still be open. */
+            json_array_append_new(lapsed, json_pack("{ss}", "name", field_text(host, "name")));
     }
     json_object_update_new(
         r->out, json_pack("{so so s{sI sI sb so} sb sI}", "hosts", hosts, "clients", clients,

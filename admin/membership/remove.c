@@ -7,7 +7,8 @@
 #include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
 
-/* A member that has never started has no name in the cluster. trustd knows it by its address. */
+/* A member that has never started has no name in the cluster. trustd knows it by its address.
+ * Whoever joins a host chooses its name, so a name that looks like an ID stays a name. */
 static const json_t *find_member(const struct managed *m, const json_t *view, const json_t *host,
                                  const char *name)
 {
@@ -15,12 +16,16 @@ static const json_t *find_member(const struct managed *m, const json_t *view, co
     json_auto_t *list = NULL;
     struct trust_error e;
 
-    if (member == NULL && host != NULL &&
+    if (host == NULL)
+        return member != NULL ? member : cluster_find(view, "id", name);
+    if (field_is(host, "address", ""))
+        return NULL;
+    if (member == NULL &&
         trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) == 0)
         member = cluster_find(
             view, "id",
             field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
-    return member != NULL ? member : cluster_find(view, "id", name);
+    return member;
 }
 
 /* The name of the member's host, which trustd also knows if the member has never started. */
@@ -68,18 +73,28 @@ static int confirm(const json_t *view, const json_t *member, bool has_key, const
 }
 
 /* The removed member's copy of the old CA stays trusted until the rotation is finished. */
-static void warn_of_clients(const struct managed *m)
+static void warn_of_clients(const json_t *overview)
 {
-    json_auto_t *overview = NULL;
-    struct trust_error e;
-
-    if (trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview, &e) == 0 &&
-        cluster_find_in(json_object_get(overview, "authority"), "behind", "role", "client") != NULL)
+    if (json_array_size(json_object_get(overview, "clients")) > 0)
         admin_warn(
             "the old CA stays trusted while client certificates depend on it. Issue them again, then see --finish in conclave ca rotate --help.");
 }
 
-static int report(const char *name, bool is_member, const json_t *revoked)
+/* trustd removes the member that it takes for the host's, and one of an earlier release may find
+ * none. So success rests on the member list alone. */
+static int remove_voter(const struct managed *m, const json_t *member)
+{
+    json_auto_t *view = NULL;
+    struct trust_error e;
+
+    if (member == NULL || (cluster_view(&m->settings, &view, &e) == 0 &&
+                           json_array_size(json_object_get(view, "members")) > 0 &&
+                           cluster_find(view, "id", field_text(member, "id")) == NULL))
+        return 0;
+    return cluster_remove_member(&m->settings, field_text(member, "id"), m->timeout_ms);
+}
+
+static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
 {
     const json_t *unreached = json_object_get(revoked, "unreached");
 
@@ -90,11 +105,13 @@ static int report(const char *name, bool is_member, const json_t *revoked)
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
             name, field_text(revoked, "token"));
-    return admin_result(
-        json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked", revoked != NULL,
-                  "rotating", field_flag(revoked, "rotating")),
-        "%s is removed.%s", name,
-        field_flag(revoked, "rotating") ? " It had the CA key, so the CA is being rotated." : "");
+    return admin_result(json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked",
+                                  revoked != NULL, "rotating", field_flag(revoked, "rotating")),
+                        "%s is removed.%s", name,
+                        !had_ca_key ? ""
+                        : field_flag(revoked, "rotating")
+                            ? " It had the CA key, so the CA is being rotated."
+                            : " It had the CA key, so the members will rotate the CA.");
 }
 
 static int run(const struct ctl_args *args)
@@ -104,7 +121,7 @@ static int run(const struct ctl_args *args)
     json_auto_t *view = NULL, *overview = NULL, *revoked = NULL;
     const json_t *member;
     struct trust_error e;
-    bool is_host, is_client;
+    bool is_host, is_client, had_ca_key;
 
     if (*name == '\0')
         return admin_fail_usage("the name is empty");
@@ -128,6 +145,9 @@ static int run(const struct ctl_args *args)
     if (is_client && (is_host || member != NULL) && !ctl_args_given(args, "client"))
         return admin_fail(
             "%s names both a host and a client certificate; add --client or --client=false", name);
+    /* A certificate that has expired does not end the connections that were opened with it. */
+    if (ctl_args_bool(args, "client") || (!is_host && member == NULL))
+        is_client |= cluster_find_in(overview, "lapsed_clients", "name", name) != NULL;
     if (ctl_args_given(args, "client"))
         is_client = is_client && ctl_args_bool(args, "client");
     if (ctl_args_bool(args, "client")) {
@@ -138,15 +158,17 @@ static int run(const struct ctl_args *args)
         return fail_unknown(&m, view, name);
     if (confirm(view, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
         return -1;
-    if (is_host || is_client
-            ? cluster_request(m.trust_dir, "remove",
-                              json_pack("{sssb}", "name", name, "client", is_client), m.timeout_ms,
-                              &revoked) < 0
-            : cluster_remove_member(&m.settings, field_text(member, "id"), m.timeout_ms) < 0)
+    had_ca_key = is_host && field_flag(cluster_find_in(overview, "hosts", "name", name), "keeper");
+    if ((is_host || is_client) &&
+        cluster_request(m.trust_dir, "remove",
+                        json_pack("{sssb}", "name", name, "client", is_client), m.timeout_ms,
+                        &revoked) < 0)
         return -1;
-    if (field_flag(revoked, "rotating"))
-        warn_of_clients(&m);
-    return report(name, member != NULL, revoked);
+    if (remove_voter(&m, member) < 0)
+        return -1;
+    if (had_ca_key)
+        warn_of_clients(overview);
+    return report(name, member != NULL, had_ca_key, revoked);
 }
 
 static const struct ctl_flag flags[] = {
