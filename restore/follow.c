@@ -15,7 +15,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/omap.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"

@@ -10,7 +10,7 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"

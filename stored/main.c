@@ -4,7 +4,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
 #include "stored/state/anchor.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "stored/state/state.h"
 #include "stored/stored.h"
 

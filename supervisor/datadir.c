@@ -24,10 +24,10 @@
 #include "lib/util/advice.h"
 #include "lib/util/macros.h"
 #include "lib/util/same_file.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
-#include "supervisor/drift.h"
+#include "lib/settings/drift.h"
 #include "supervisor/rundir.h"
 
 enum { LOCK_TEXT_MAX = 4096 };

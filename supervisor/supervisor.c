@@ -24,14 +24,14 @@
 #include "lib/log/log.h"
 #include "lib/log/log_relay.h"
 #include "lib/loop/loop.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/child.h"
 #include "supervisor/children/daemons.h"
 #include "supervisor/logfiles/log_rotation.h"
 #include "supervisor/systemd/notify.h"
-#include "supervisor/drift.h"
+#include "lib/settings/drift.h"
 #include "supervisor/standby.h"
 
 enum {

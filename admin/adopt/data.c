@@ -17,7 +17,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/advice.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 

@@ -20,7 +20,7 @@
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 
 enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000 };

@@ -3,7 +3,7 @@
 #define CONCLAVE_ADMIN_ADOPT_NOTES_H
 
 #include <stdint.h>
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 
 struct adoption;
 

@@ -16,7 +16,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/member_id.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"

@@ -2,7 +2,7 @@
  * The commands of conclave-admin. `conclave COMMAND` executes that program with its own arguments.
  *
  * To add a command, define a struct admin_command in its own file, declare it here, and list it in
- * main.c. supervisor/commands/admin_commands.c has the names that `conclave` passes on.
+ * main.c. lib/settings/admin_commands.c has the names that `conclave` passes on.
  */
 #ifndef CONCLAVE_ADMIN_ADMIN_H
 #define CONCLAVE_ADMIN_ADMIN_H

@@ -13,7 +13,7 @@
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/hosts.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 

@@ -20,7 +20,7 @@
 #include <sys/sendfile.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"

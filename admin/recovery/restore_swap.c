@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/datadir.h"

@@ -22,7 +22,7 @@
 #include "lib/util/xmalloc.h"
 #include "admin/setup/setup_file.h"
 #include "supervisor/datadir.h"
-#include "supervisor/drift.h"
+#include "lib/settings/drift.h"
 #include "lib/util/hosts.h"
 #include "lib/settings/settings.h"
 

@@ -9,7 +9,7 @@
 #include "lib/conf/yaml_splice.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/drift.h"
+#include "lib/settings/drift.h"
 #include "lib/settings/settings.h"
 
 #define DEFAULT_NAME "conclave"

@@ -18,7 +18,7 @@
 #include "lib/survey/survey_run.h"
 #include "lib/trust/fields.h"
 #include "lib/trust/host.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 

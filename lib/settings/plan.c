@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 
 static bool has_name(const struct settings *s)

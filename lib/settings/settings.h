@@ -67,7 +67,7 @@ struct settings {
     char *awaited;     /* why a start has to wait for an address of this host; NULL: it need not */
     char *state_dir;   /* of the systemd unit; NULL: there is none */
     bool list_decides; /* the data directory has no say in which member this is */
-    char *bootstrap_refusal; /* see supervisor/drift.h; NULL: a bootstrap is allowed */
+    char *bootstrap_refusal; /* see lib/settings/drift.h; NULL: a bootstrap is allowed */
 };
 
 enum settings_action {

@@ -12,7 +12,7 @@
 #include "config.h"
 #include "lib/conf/settings_mask.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/commands/admin_commands.h"
+#include "lib/settings/admin_commands.h"
 
 enum { HELP_COLUMNS = 100 };
 

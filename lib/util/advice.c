@@ -7,7 +7,7 @@
 #include <unistd.h>
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 
 char *advice_word(const char *text)

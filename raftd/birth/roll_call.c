@@ -7,7 +7,7 @@
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/peer/peers.h"

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include "lib/util/advice.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/identity/record.h"

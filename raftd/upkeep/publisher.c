@@ -13,7 +13,7 @@
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"

@@ -1,6 +1,6 @@
 /*
  * Publishes this member's name and client URLs, and on the leader the cluster version. It tells the
- * supervisor when the member is ready, and keeps member/self current (lib/util/member_files.h).
+ * supervisor when the member is ready, and keeps member/self current (lib/datadir/member_files.h).
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_PUBLISHER_H
 #define CONCLAVE_RAFTD_UPKEEP_PUBLISHER_H

@@ -15,7 +15,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"

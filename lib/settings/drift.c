@@ -1,5 +1,5 @@
 /* See drift.h. */
-#include "supervisor/drift.h"
+#include "lib/settings/drift.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -8,7 +8,7 @@
 #include "lib/log/log.h"
 #include "lib/util/advice.h"
 #include "lib/util/atomic_file.h"
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"

@@ -1,5 +1,5 @@
 /* Reads and writes db.id and findings. */
-#include "lib/util/member_files.h"
+#include "lib/datadir/member_files.h"
 
 #include <dirent.h>
 #include <errno.h>

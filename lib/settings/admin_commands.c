@@ -1,4 +1,4 @@
-#include "supervisor/commands/admin_commands.h"
+#include "lib/settings/admin_commands.h"
 
 #include <string.h>
 #include "lib/util/macros.h"
