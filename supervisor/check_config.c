@@ -52,7 +52,7 @@ static void warn(const char *text)
 static int check(const struct settings *s, struct settings_error *e)
 {
     bool is_new = datadir_use_of(settings_text(s, "data-dir")) == DATADIR_UNUSED &&
-                  !daemons_are_proxy(s) && !settings_want_discovery(s);
+                  !settings_are_proxy(s) && !settings_want_discovery(s);
 
     if (s->is_outside)
         return settings_check_expiry(s, e);

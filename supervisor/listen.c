@@ -381,7 +381,7 @@ int listener_set_open(struct listener_set *set, const struct settings *s, char *
         }
     }
     /* A path that was asked for has to work. The default one is opened with gatewayd. */
-    if (r == 0 && !daemons_are_proxy(s) && *settings_text(s, admin_setting) != '\0')
+    if (r == 0 && !settings_are_proxy(s) && *settings_text(s, admin_setting) != '\0')
         r = listener_set_open_admin(set, s, ret_why);
     if (r < 0)
         listener_set_close(set);

@@ -14,6 +14,7 @@
 #include "install_dirs.h"
 #include "lib/log/log.h"
 #include "lib/util/process_one.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/check_config.h"
 #include "supervisor/children/daemons.h"
@@ -67,7 +68,7 @@ static int open_log(const struct settings *s)
 
     (void)log_level_parse(text, &level);
     if (log_rotation_read(s, &ignored, &path, &why) == 0 && path != NULL)
-        log_rotation_make_dirs(path);
+        (void)tree_make_parents(path, 0755); /* as etcd does; log_open reports what matters */
     r = log_open("conclave", level, json ? LOG_FORMAT_JSON : LOG_FORMAT_TEXT,
                  settings_text(s, "log-outputs"));
     if (r < 0) {
@@ -218,14 +219,14 @@ static int check_birth(struct settings *s, const struct datadir *d, bool ask)
 {
     struct settings_error error = {0};
 
-    if (ask && settings_want_discovery(s) && daemons_are_proxy(s) && !settings_bool(s, "standby") &&
+    if (ask && settings_want_discovery(s) && settings_are_proxy(s) && !settings_bool(s, "standby") &&
         *settings_text(s, "proxy-endpoints") == '\0')
         return discovery_run_for_proxy(s, libexec_dir());
     if (d->is_born || settings_bool(s, "force-new-cluster") || settings_want_discovery(s) != ask)
         return 0;
     if (ask && discovery_run(s, libexec_dir()) < 0)
         return -EINVAL;
-    if (daemons_are_proxy(s) || name_wait_check_birth(s, &error) == 0)
+    if (settings_are_proxy(s) || name_wait_check_birth(s, &error) == 0)
         return 0;
     log_refusal(error.text);
     settings_error_fini(&error);
@@ -239,12 +240,12 @@ static void choose_mode(struct settings *s)
 
     standby_recall(s);
     use = datadir_use_of(settings_text(s, "data-dir"));
-    if (use == DATADIR_MEMBER && daemons_are_proxy(s)) {
+    if (use == DATADIR_MEMBER && settings_are_proxy(s)) {
         if (!settings_bool(s, "standby"))
             log_warn("%s has the data of a member; ignoring --proxy", settings_text(s, "data-dir"));
         settings_override(s, "proxy", "off");
     } else if ((use == DATADIR_PROXY || (use == DATADIR_BOTH && settings_bool(s, "standby"))) &&
-               !daemons_are_proxy(s)) {
+               !settings_are_proxy(s)) {
         log_info("%s is a proxy's data directory; starting as a proxy",
                  settings_text(s, "data-dir"));
         settings_override(s, "proxy", "on");
@@ -253,14 +254,14 @@ static void choose_mode(struct settings *s)
 
 static enum datadir_use use_wanted(const struct settings *s)
 {
-    if (!daemons_are_proxy(s))
+    if (!settings_are_proxy(s))
         return DATADIR_MEMBER;
     return settings_bool(s, "standby") ? DATADIR_BOTH : DATADIR_PROXY;
 }
 
 static enum host_role first_role(const struct settings *s, const struct datadir *d)
 {
-    if (!daemons_are_proxy(s))
+    if (!settings_are_proxy(s))
         return ROLE_MEMBER;
     return d->path != NULL && datadir_use_of(d->path) == DATADIR_BOTH && datadir_has_log(d)
                ? ROLE_LEARNER
@@ -413,7 +414,7 @@ int main(int argc, char **argv, char **env)
     if (daemon_programs_open(&programs, libexec_dir(), &s) < 0)
         goto fail_settings;
 again:
-    for_proxy = daemons_are_proxy(&s);
+    for_proxy = settings_are_proxy(&s);
     datadir_init_absent(&datadir);
     if (!is_stateless(&s))
         r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
@@ -432,7 +433,7 @@ again:
     }
     if (check_birth(&s, &datadir, true) < 0)
         goto fail_sockets;
-    if (daemons_are_proxy(&s) != for_proxy) { /* it came too late to be a member */
+    if (settings_are_proxy(&s) != for_proxy) { /* it came too late to be a member */
         listener_set_close(&listeners);
         r = datadir_abandon(&datadir);
         if (r == 0)

@@ -134,7 +134,7 @@ static int check_settings(struct restore *r)
         return refuse("the configuration names no data directory: add --data-dir");
     if (settings_bool(s, "force-new-cluster"))
         return refuse("force-new-cluster would split the restored cluster: remove that setting");
-    if (settings_want_discovery(s) && !daemons_are_proxy(s))
+    if (settings_want_discovery(s) && !settings_are_proxy(s))
         return refuse("discovery cannot name the members of a restored cluster: list them in "
                       "initial-cluster instead");
     if (strncmp(r->wal_dir, member, strlen(member)) == 0)
@@ -237,7 +237,7 @@ static int check_members(const struct restore *r)
     CLEANUP(freep) char *dir = xasprintf("%s/member", r->data_dir);
     CLEANUP(freep) char *known = member_peers_read(dir);
 
-    if (known == NULL || r->is_confirmed || daemons_are_proxy(s) ||
+    if (known == NULL || r->is_confirmed || settings_are_proxy(s) ||
         s->values[settings_find("initial-cluster")].source != SOURCE_CLUSTER ||
         (covers(listed, known) && covers(known, listed)))
         return 0;
@@ -320,7 +320,7 @@ static void remove_scratch(const struct restore *r)
 
 static int replace_data(struct restore *r)
 {
-    bool is_member = !daemons_are_proxy(&r->settings);
+    bool is_member = !settings_are_proxy(&r->settings);
     int e;
 
     if (is_member && (make_readable(r) < 0 || build_member(r) < 0))

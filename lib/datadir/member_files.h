@@ -12,8 +12,8 @@
  * run directory and exits, and its successor does not open the corrupt files. The data directory is
  * not touched before raftd has decided that a repair is possible.
  */
-#ifndef CONCLAVE_UTIL_MEMBER_FILES_H
-#define CONCLAVE_UTIL_MEMBER_FILES_H
+#ifndef CONCLAVE_DATADIR_MEMBER_FILES_H
+#define CONCLAVE_DATADIR_MEMBER_FILES_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,6 +1,6 @@
 /* The commands that `conclave` passes on to conclave-admin (admin/README.md). */
-#ifndef CONCLAVE_SUPERVISOR_ADMIN_COMMANDS_H
-#define CONCLAVE_SUPERVISOR_ADMIN_COMMANDS_H
+#ifndef CONCLAVE_SETTINGS_ADMIN_COMMANDS_H
+#define CONCLAVE_SETTINGS_ADMIN_COMMANDS_H
 
 #include <stdbool.h>
 #include <stdio.h>

@@ -2,8 +2,8 @@
  * Edits of a file with a cluster block that would cut a member off from its cluster or its data.
  * Members that are configured as in etcd behave as in etcd, and are not checked.
  */
-#ifndef CONCLAVE_SUPERVISOR_DRIFT_H
-#define CONCLAVE_SUPERVISOR_DRIFT_H
+#ifndef CONCLAVE_SETTINGS_DRIFT_H
+#define CONCLAVE_SETTINGS_DRIFT_H
 
 #include <stdbool.h>
 

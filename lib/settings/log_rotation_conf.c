@@ -2,14 +2,13 @@
  * What is to be rotated and how. log-rotation-config-json is read by the rules of Go's JSON decoder:
  * names in any case, null for "as it is", unknown names skipped.
  */
-#include "supervisor/logfiles/log_rotation.h"
+#include "lib/settings/log_rotation_conf.h"
 
 #include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <sys/stat.h>
 #include "lib/audit/target.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -118,14 +117,4 @@ int log_rotation_read(const struct settings *s, struct log_rotation_conf *ret, c
     if (r == 0)
         *ret_path = TAKE(path);
     return r;
-}
-
-void log_rotation_make_dirs(const char *path)
-{
-    CLEANUP(freep) char *copy = xstrdup(path);
-
-    for (char *slash = copy; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
-        *slash = '\0';
-        (void)mkdir(copy, 0755);
-    }
 }

@@ -1,6 +1,6 @@
 /* The hosts of a `cluster:` block, and which of them this machine is. Errors are those of settings.h. */
-#ifndef CONCLAVE_SUPERVISOR_PLAN_H
-#define CONCLAVE_SUPERVISOR_PLAN_H
+#ifndef CONCLAVE_SETTINGS_PLAN_H
+#define CONCLAVE_SETTINGS_PLAN_H
 
 #include "lib/util/hosts.h"
 #include "lib/settings/settings.h"

@@ -448,6 +448,11 @@ uint64_t settings_duration_ms(const struct settings *s, const char *name)
     return ns / 1000000;
 }
 
+bool settings_are_proxy(const struct settings *s)
+{
+    return strcmp(settings_text(s, "proxy"), "off") != 0;
+}
+
 bool settings_want_discovery(const struct settings *s)
 {
     return *settings_text(s, "discovery") != '\0' || *settings_text(s, "discovery-srv") != '\0' ||

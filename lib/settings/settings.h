@@ -11,8 +11,8 @@
  * and a variable for the same setting contradict. Every deviation from what was written is told in
  * a notice.
  */
-#ifndef CONCLAVE_SUPERVISOR_SETTINGS_H
-#define CONCLAVE_SUPERVISOR_SETTINGS_H
+#ifndef CONCLAVE_SETTINGS_SETTINGS_H
+#define CONCLAVE_SETTINGS_SETTINGS_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -110,6 +110,7 @@ struct setting_urls {
 struct setting_urls settings_urls(const struct settings *s, const char *name);
 void setting_urls_fini(struct setting_urls *urls);
 bool settings_is_given(const struct settings *s, const char *name);
+bool settings_are_proxy(const struct settings *s);
 bool settings_want_discovery(const struct settings *s);
 /* Level for one process out of "info,raftd=debug". Released with free(). */
 char *settings_log_level(const struct settings *s, const char *process);

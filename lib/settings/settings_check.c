@@ -21,7 +21,7 @@
 #include "lib/util/network.h"
 #include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
-#include "supervisor/logfiles/log_rotation.h"
+#include "lib/settings/log_rotation_conf.h"
 
 enum {
     ELECTION_MS_MAX = 50000,

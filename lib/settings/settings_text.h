@@ -2,8 +2,8 @@
  * What editors, keyboards and web pages do to a configuration file, found in its text. The YAML
  * parser either takes these characters for part of a value or stumbles over them lines later.
  */
-#ifndef CONCLAVE_SUPERVISOR_SETTINGS_TEXT_H
-#define CONCLAVE_SUPERVISOR_SETTINGS_TEXT_H
+#ifndef CONCLAVE_SETTINGS_SETTINGS_TEXT_H
+#define CONCLAVE_SETTINGS_SETTINGS_TEXT_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -2,8 +2,8 @@
  * Between settings_yaml_file.c, which reads a file and composes its document, and settings_yaml.c,
  * which takes the settings out of it.
  */
-#ifndef CONCLAVE_SUPERVISOR_SETTINGS_YAML_H
-#define CONCLAVE_SUPERVISOR_SETTINGS_YAML_H
+#ifndef CONCLAVE_SETTINGS_SETTINGS_YAML_H
+#define CONCLAVE_SETTINGS_SETTINGS_YAML_H
 
 #include <yaml.h>
 #include "lib/util/bytes.h"

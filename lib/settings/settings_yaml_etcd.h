@@ -2,8 +2,8 @@
  * What files written for etcd contain besides its settings in their proper form: keys that etcd
  * skips, values spread over several lines, and numbers whose unit was misunderstood.
  */
-#ifndef CONCLAVE_SUPERVISOR_SETTINGS_YAML_ETCD_H
-#define CONCLAVE_SUPERVISOR_SETTINGS_YAML_ETCD_H
+#ifndef CONCLAVE_SETTINGS_SETTINGS_YAML_ETCD_H
+#define CONCLAVE_SETTINGS_SETTINGS_YAML_ETCD_H
 
 #include <stdbool.h>
 #include <stdint.h>

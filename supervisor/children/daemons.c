@@ -52,14 +52,9 @@ const struct daemon_kind daemon_kinds[] = {
 };
 const size_t daemon_kind_count = ARRAY_LEN(daemon_kinds);
 
-bool daemons_are_proxy(const struct settings *s)
-{
-    return strcmp(settings_text(s, "proxy"), "off") != 0;
-}
-
 bool daemon_kind_may_run(const struct daemon_kind *kind, const struct settings *s)
 {
-    if (daemons_are_proxy(s))
+    if (settings_are_proxy(s))
         return (kind->roles & ROLE_PROXY) != 0 || settings_bool(s, "standby");
     return (kind->roles & ROLE_MEMBER) != 0 || settings_bool(s, "standby") ||
            settings_duration_ms(s, "replace-after") != 0;

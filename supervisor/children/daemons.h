@@ -38,7 +38,6 @@ struct daemon_kind {
 extern const struct daemon_kind daemon_kinds[];
 extern const size_t daemon_kind_count;
 
-bool daemons_are_proxy(const struct settings *s);
 /* The daemon runs on this host, now or in a role that the host may get. */
 bool daemon_kind_may_run(const struct daemon_kind *kind, const struct settings *s);
 const struct daemon_kind *daemon_kind_find(const char *name); /* it exists */

@@ -52,7 +52,7 @@ int discovery_run(struct settings *s, const char *libexec_dir)
     CLEANUP(closep) int conf_fd = -1;
     const char *const argv[] = {path, NULL};
 
-    if (*settings_text(s, "discovery-srv") == '\0' && !daemons_are_proxy(s) &&
+    if (*settings_text(s, "discovery-srv") == '\0' && !settings_are_proxy(s) &&
         strcmp(settings_text(s, "initial-cluster-state"), "existing") == 0) {
         log_error("discovery URL should not be set when joining existing initial cluster");
         return -EINVAL;

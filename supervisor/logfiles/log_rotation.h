@@ -10,27 +10,10 @@
 #ifndef CONCLAVE_SUPERVISOR_LOG_ROTATION_H
 #define CONCLAVE_SUPERVISOR_LOG_ROTATION_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include "lib/settings/log_rotation_conf.h"
 
 struct loop;
 struct log_rotation;
-struct settings;
-
-struct log_rotation_conf {
-    uint64_t bytes_max;
-    int64_t backups_max; /* 0 and below: any number */
-    int64_t days_max;    /* likewise for ever */
-    bool local_time;     /* in names; else UTC */
-    bool compress;
-};
-
-/* What the settings say. *ret_path: the file (free()), NULL: nothing is rotated. Negative errno with
- * *ret_why (free()). */
-int log_rotation_read(const struct settings *s, struct log_rotation_conf *ret, char **ret_path,
-                      char **ret_why);
-/* Makes the directories of the file, as etcd does when it rotates; what fails the log will tell. */
-void log_rotation_make_dirs(const char *path);
 
 struct log_rotation_args {
     struct loop *loop;

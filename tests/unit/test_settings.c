@@ -702,7 +702,7 @@ Test(settings, reload_takes_only_what_it_may)
     settings_fini(&newer);
 }
 
-/* docs/configuration.md carries the tables that supervisor/settings_reference prints. */
+/* docs/configuration.md carries the tables that lib/settings/reference prints. */
 Test(settings, the_reference_page_is_up_to_date)
 {
     CLEANUP(freep) char *tables = NULL;
