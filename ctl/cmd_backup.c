@@ -17,6 +17,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
+#include "lib/datadir/names.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/small_file.h"
 #include "lib/util/snapshot_token.h"
@@ -43,7 +44,7 @@ static bool is_own_token_file(const char *path)
 /* The unit has no password by default, but it runs as the user of this host's member. */
 static void offer_snapshot_token(struct ctl *c, struct grpc_channel *channel, uint64_t cluster_id)
 {
-    CLEANUP(freep) char *pattern = xasprintf("%s/conclave-run-*/" SNAPSHOT_TOKEN_FILE,
+    CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*/" SNAPSHOT_TOKEN_FILE,
                                              ctl_args_string(c->args, "runtime-dir"));
     CLEANUP(freep) char *prefix = xasprintf(SNAPSHOT_TOKEN_PREFIX "%" PRIx64 ".", cluster_id);
     glob_t found = {0};

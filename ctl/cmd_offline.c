@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
+#include "lib/datadir/names.h"
 #include "lib/util/xmalloc.h"
 
 #define MIGRATE_ADVICE                                                                             \
@@ -21,8 +22,8 @@
 /* Returns why this is not the directory of a stopped member, or NULL. */
 static const char *check_directory(const char *dir)
 {
-    CLEANUP(freep) char *db = xasprintf("%s/member/db", dir);
-    CLEANUP(freep) char *lock = xasprintf("%s/lock", dir);
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, dir);
+    CLEANUP(freep) char *lock = xasprintf("%s/" DATA_LOCK, dir);
     CLEANUP(closep) int fd = open(lock, O_RDONLY | O_CLOEXEC);
     struct stat st;
 

@@ -8,6 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/util/buf.h"
 #include "lib/util/member_id.h"
 #include "lib/util/xmalloc.h"
@@ -116,7 +117,7 @@ void registry_pause(unsigned int *attempt, const char *why)
  * that it exists either way. */
 static char *note_path(const struct discover_conf *conf)
 {
-    return xasprintf("%s/discovery", conf->data_dir);
+    return xasprintf("%s/" DATA_DISCOVERY, conf->data_dir);
 }
 
 static bool is_noted(const struct discover_conf *conf, const char *note)

@@ -1,6 +1,7 @@
 #include <string.h>
 #include "lib/audit/target.h"
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/names.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 
@@ -8,7 +9,7 @@ static char *cluster_list_dir(const void *conf)
 {
     const struct proxyd_conf *c = conf;
 
-    return strcmp(c->remember, "nothing") != 0 ? xasprintf("%s/proxy", c->data_dir) : NULL;
+    return strcmp(c->remember, "nothing") != 0 ? xasprintf("%s/" DATA_PROXY, c->data_dir) : NULL;
 }
 
 static const char *audit_file(const void *conf)

@@ -19,6 +19,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -51,7 +52,7 @@ static int is_wanted(const struct dirent *entry)
 /* SYNCED comes first, so that it promises no more bytes than the other files are seen to have. */
 static int compare_names(const struct dirent **a, const struct dirent **b)
 {
-    int order = matches("SYNCED", (*b)->d_name) - matches("SYNCED", (*a)->d_name);
+    int order = matches(DATA_SYNCED, (*b)->d_name) - matches(DATA_SYNCED, (*a)->d_name);
 
     return order != 0 ? order : strcmp((*a)->d_name, (*b)->d_name);
 }
@@ -76,7 +77,7 @@ static int open_file(struct dir_image *image, size_t position, int dir_fd, const
     /* The daemons shrink a checkpoint or a segment that they remove, unless it is locked. */
     if (!matches("LOCK", name))
         (void)flock(f->fd, LOCK_SH | LOCK_NB);
-    if (!matches("SYNCED", name) || !S_ISREG(f->st.st_mode))
+    if (!matches(DATA_SYNCED, name) || !S_ISREG(f->st.st_mode))
         return 0;
     buf_reserve(&f->content, BLOCK_BYTES);
     f->content.len = (size_t)MIN(f->st.st_size, (off_t)BLOCK_BYTES);

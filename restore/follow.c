@@ -514,12 +514,12 @@ void follow(const struct takeover_args *etcd)
     const char *dir = etcd->follow_into;
     struct follower f = {.etcd = etcd,
                          .dir = dir,
-                         .etcd_snap = xasprintf("%s/member/snap", etcd->data_dir),
-                         .etcd_db = xasprintf("%s/member/snap/db", etcd->data_dir),
+                         .etcd_snap = xasprintf("%s/" DATA_MEMBER_SNAP, etcd->data_dir),
+                         .etcd_db = xasprintf("%s/" DATA_ETCD_DB, etcd->data_dir),
                          .copy = xasprintf("%s/etcd.db", dir),
                          .discarded = xasprintf("%s/discarded", dir),
-                         .member = xasprintf("%s/member", dir),
-                         .db = xasprintf("%s/member/db", dir),
+                         .member = xasprintf("%s/" DATA_MEMBER, dir),
+                         .db = xasprintf("%s/" DATA_MEMBER_DB, dir),
                          .loop = loop_new(),
                          .ready_ns = OMAP_INIT};
     /* The process of a command that was killed may still be on its way out. */

@@ -148,9 +148,10 @@ static int write_state(struct build *b, bool is_tried)
 static int write_log(struct build *b)
 {
     const struct member_build_args *a = b->args;
-    CLEANUP(freep) char *snap_dir = xasprintf("%s/member/snap", a->dir);
+    CLEANUP(freep) char *snap_dir = xasprintf("%s/" DATA_MEMBER_SNAP, a->dir);
     CLEANUP(freep)
-    char *wal_dir = *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : xasprintf("%s/member/wal", a->dir);
+    char *wal_dir =
+        *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : xasprintf("%s/" DATA_MEMBER_WAL, a->dir);
     struct wal_snapshot marker = {.index = a->index, .term = a->term, .conf = a->members};
     struct wal_hard_state begin = {
         .term = a->hard_state.term, .vote = a->hard_state.vote, .commit = a->index};
@@ -247,7 +248,7 @@ int member_build_keyspace(const struct member_build_args *args, struct member_bu
                           char **ret_error)
 {
     struct build b = {.args = args, .result = ret, .error = ret_error};
-    CLEANUP(freep) char *member = xasprintf("%s/member", args->dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, args->dir);
     int e = write_state(&b, false);
 
     return e == 0 ? write_owner(&b, member) : e;
@@ -257,9 +258,9 @@ int member_build_log(const struct member_build_args *args, struct member_build_r
                      char **ret_error)
 {
     struct build b = {.args = args, .result = ret, .error = ret_error};
-    CLEANUP(freep) char *member = xasprintf("%s/member", args->dir);
-    CLEANUP(freep) char *snap = xasprintf("%s/snap", member);
-    CLEANUP(freep) char *wal = xasprintf("%s/wal", member);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, args->dir);
+    CLEANUP(freep) char *snap = xasprintf("%s/" DATA_SNAP, member);
+    CLEANUP(freep) char *wal = xasprintf("%s/" DATA_WAL, member);
 
     tree_remove(snap);
     tree_remove(*args->wal_dir != '\0' ? args->wal_dir : wal);
@@ -270,7 +271,7 @@ int member_build(const struct member_build_args *args, struct member_build_resul
                  char **ret_error)
 {
     struct build b = {.args = args, .result = ret, .error = ret_error};
-    CLEANUP(freep) char *member = xasprintf("%s/member", args->dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, args->dir);
     int e;
 
     tree_remove(args->dir); /* of a run that was cut off */

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/atomic_file.h"
@@ -89,11 +90,12 @@ static int copy_files(struct job *j, const char *db, const char *wal)
 static int copy_member(struct job *j)
 {
     const struct member_export_args *a = j->args;
-    CLEANUP(freep) char *lock_file = xasprintf("%s/lock", a->data_dir);
-    CLEANUP(freep) char *db = xasprintf("%s/member/db", a->data_dir);
+    CLEANUP(freep) char *lock_file = xasprintf("%s/" DATA_LOCK, a->data_dir);
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, a->data_dir);
     CLEANUP(freep)
-    char *wal = a->wal_dir != NULL && *a->wal_dir != '\0' ? xstrdup(a->wal_dir)
-                                                          : xasprintf("%s/member/wal", a->data_dir);
+    char *wal = a->wal_dir != NULL && *a->wal_dir != '\0'
+                    ? xstrdup(a->wal_dir)
+                    : xasprintf("%s/" DATA_MEMBER_WAL, a->data_dir);
     int e = lock(j, lock_file, &j->lock_fd);
 
     if (e == 0 && !j->is_running)
@@ -133,7 +135,7 @@ static void on_fatal(void *user, const char *text)
 static int open_keyspace(struct job *j, char **ret_error)
 {
     CLEANUP(snapshot_file_close) struct snapshot_file checkpoint = {0};
-    CLEANUP(freep) char *path = xasprintf("%s/checkpoint", j->db);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_CHECKPOINT, j->db);
     CLEANUP(freep) char *warning = NULL;
     int e = access(path, F_OK) == 0 ? snapshot_file_map(path, &checkpoint, ret_error) : 0;
 
@@ -275,8 +277,8 @@ static int attempt_export(const struct member_export_args *args, uint64_t *ret_k
                     .error = ret_error,
                     .lock_fd = -1,
                     .wal_lock_fd = -1,
-                    .db = xasprintf("%s/db", args->scratch),
-                    .wal_dir = xasprintf("%s/wal", args->scratch)};
+                    .db = xasprintf("%s/" DATA_DB, args->scratch),
+                    .wal_dir = xasprintf("%s/" DATA_WAL, args->scratch)};
     int e = copy_member(&j);
 
     if (e == 0)

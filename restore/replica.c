@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/atomic_file.h"
@@ -94,8 +95,8 @@ int replica_open(struct loop *loop, const char *db, struct replica **ret, char *
 
     *r = (struct replica){.loop = loop,
                           .db = xstrdup(db),
-                          .path = xasprintf("%s/checkpoint", db),
-                          .tmp_path = xasprintf("%s/checkpoint.tmp", db),
+                          .path = xasprintf("%s/" DATA_CHECKPOINT, db),
+                          .tmp_path = xasprintf("%s/" DATA_CHECKPOINT ".tmp", db),
                           .fd = -1};
     e = engine_leveldb_open(&(struct engine_leveldb_args){.loop = loop,
                                                           .path = db,

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -67,12 +68,10 @@ static int plan_cluster(struct restore *r)
 
 /* ---- where ---- */
 
-#define BUILDING "restoring"
-
 static bool is_empty_or_absent(const char *path)
 {
     /* a new file system, and what a run that was cut off left, are empty too */
-    static const char *const nothing[] = {".", "..", "lost+found", BUILDING};
+    static const char *const nothing[] = {".", "..", DATA_LOST_FOUND, DATA_RESTORING};
     const struct dirent *entry;
     DIR *dir = opendir(path);
     bool empty = true;
@@ -161,8 +160,8 @@ static int open_file(struct restore *r)
 static int put_in_place(struct restore *r)
 {
     const char *data_dir = r->args->data_dir;
-    CLEANUP(freep) char *member = xasprintf("%s/member", r->building);
-    CLEANUP(freep) char *place = xasprintf(r->inside ? "%s/member" : "%s", data_dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, r->building);
+    CLEANUP(freep) char *place = xasprintf(r->inside ? "%s/" DATA_MEMBER : "%s", data_dir);
     CLEANUP(freep) char *parent = xasprintf(r->inside ? "%s" : "%s/..", data_dir);
     int e = rename(r->inside ? member : r->building, place) == 0 ? 0 : -errno;
 
@@ -258,7 +257,7 @@ int restore_member(const struct restore_args *args, char **ret_summary, char **r
     own.data_dir = data_dir;
     r.wal_dir = xstrdup(args->wal_dir != NULL ? args->wal_dir : "");
     r.inside = access(data_dir, F_OK) == 0;
-    r.building = xasprintf(r.inside ? "%s/" BUILDING : "%s." BUILDING, data_dir);
+    r.building = xasprintf(r.inside ? "%s/" DATA_RESTORING : "%s." DATA_RESTORING, data_dir);
     e = check_places(&r);
     if (e == 0)
         e = plan_cluster(&r);

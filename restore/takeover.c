@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
@@ -168,7 +169,7 @@ static int find_place(struct takeover *t)
  * database is a file of its own (etcd backend.go recoverSnapshotBackend). */
 static int open_snapshot_and_log(struct takeover *t)
 {
-    CLEANUP(freep) char *snap_dir = xasprintf("%s/snap", t->place.member);
+    CLEANUP(freep) char *snap_dir = xasprintf("%s/" DATA_SNAP, t->place.member);
     CLEANUP(freep) char *received = NULL;
     uint64_t below = UINT64_MAX;
 
@@ -208,8 +209,8 @@ int takeover_find_state(struct takeover *t)
 
 static int open_etcd(struct takeover *t)
 {
-    CLEANUP(freep) char *db = xasprintf("%s/snap/db", t->place.member);
-    CLEANUP(freep) char *own = xasprintf("%s/db", t->place.member);
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_SNAP "/" DATA_DB, t->place.member);
+    CLEANUP(freep) char *own = xasprintf("%s/" DATA_DB, t->place.member);
     int e;
 
     if (access(own, F_OK) == 0) {

@@ -12,6 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
@@ -35,8 +36,8 @@ static bool leads_elsewhere(const char *parent, const char *path)
 
 void takeover_place_init(struct takeover_place *p, const char *data_dir, const char *wal_dir)
 {
-    char *member = in(data_dir, "member");
-    char *wal = *wal_dir != '\0' ? xstrdup(wal_dir) : in(member, "wal");
+    char *member = in(data_dir, DATA_MEMBER);
+    char *wal = *wal_dir != '\0' ? xstrdup(wal_dir) : in(member, DATA_WAL);
     const char *home = leads_elsewhere(data_dir, member) ? member : data_dir;
     const char *staying = *wal_dir != '\0' || leads_elsewhere(member, wal) ? wal : "";
 
@@ -45,10 +46,10 @@ void takeover_place_init(struct takeover_place *p, const char *data_dir, const c
         .home = xstrdup(home),
         .member = member,
         .wal = wal,
-        .building = in(home, "taking-over"),
-        .complete = in(home, "taken-over"),
-        .new_wal = in(staying, "taking-over"),
-        .complete_wal = in(staying, "taken-over"),
+        .building = in(home, DATA_TAKING_OVER),
+        .complete = in(home, DATA_TAKEN_OVER),
+        .new_wal = in(staying, DATA_TAKING_OVER),
+        .complete_wal = in(staying, DATA_TAKEN_OVER),
         .kept = xstrdup(""),
         .kept_wal = xstrdup(""),
     };
@@ -75,7 +76,7 @@ static bool exists(const char *path)
 
 bool takeover_place_has_etcd(const struct takeover_place *p)
 {
-    CLEANUP(freep) char *db = xasprintf("%s/snap/db", p->member);
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_SNAP "/" DATA_DB, p->member);
     struct stat st;
 
     return stat(db, &st) == 0 && S_ISREG(st.st_mode);
@@ -104,7 +105,7 @@ static int move(const char *name, const char *from, const char *to)
 static int is_kept(const struct dirent *entry)
 {
     struct tm tm;
-    const char *end = strptime(entry->d_name, "etcd-%Y%m%d-%H%M%S", &tm);
+    const char *end = strptime(entry->d_name, DATA_OF_ETCD_TIME, &tm);
 
     return end != NULL && *end == '\0';
 }
@@ -122,13 +123,13 @@ static int make_kept(struct takeover_place *p, bool is_resumed)
     if (count > 0)
         snprintf(name, sizeof(name), "%s", names[count - 1]->d_name);
     else
-        strftime(name, sizeof(name), "etcd-%Y%m%d-%H%M%S", gmtime_r(&now, &tm));
+        strftime(name, sizeof(name), DATA_OF_ETCD_TIME, gmtime_r(&now, &tm));
     while (count > 0)
         free(names[--count]);
     free(names);
     free(p->kept);
     p->kept = in(p->home, name);
-    member = in(p->kept, "member");
+    member = in(p->kept, DATA_MEMBER);
     if ((e = make_dir(p->kept)) != 0 || (e = make_dir(member)) != 0 ||
         (e = tree_sync(p->kept)) != 0)
         return e;
@@ -209,14 +210,14 @@ static int exchange_member(const struct takeover_place *p, const char *built, co
 
 static int is_segment(const struct dirent *entry)
 {
-    return fnmatch("*.wal", entry->d_name, 0) == 0;
+    return fnmatch(DATA_SEGMENTS, entry->d_name, 0) == 0;
 }
 
 /* After a crash the WAL's disk may not be mounted, or wal-dir may differ. */
 static bool finds_new_wal(const struct takeover_place *p, const char *built)
 {
-    CLEANUP(freep) char *inside = in(built, "wal");
-    CLEANUP(freep) char *unexpected = in(p->wal, "taking-over");
+    CLEANUP(freep) char *inside = in(built, DATA_WAL);
+    CLEANUP(freep) char *unexpected = in(p->wal, DATA_TAKING_OVER);
     struct dirent **names = NULL;
     int count;
 
@@ -231,7 +232,7 @@ static bool finds_new_wal(const struct takeover_place *p, const char *built)
 
 int takeover_place_exchange(struct takeover_place *p, char **ret_error)
 {
-    CLEANUP(freep) char *built = in(p->complete, "member");
+    CLEANUP(freep) char *built = in(p->complete, DATA_MEMBER);
     CLEANUP(freep) char *kept = NULL;
     bool has_etcd = takeover_place_has_etcd(p);
     int e = has_etcd && rename(p->building, p->complete) != 0 ? -errno : 0;
@@ -244,7 +245,7 @@ int takeover_place_exchange(struct takeover_place *p, char **ret_error)
     }
     if (e == 0)
         e = make_kept(p, !has_etcd);
-    kept = in(p->kept, "member");
+    kept = in(p->kept, DATA_MEMBER);
     if (e == 0 && has_etcd)
         e = move("snap", p->member, kept);
     if (e == 0)

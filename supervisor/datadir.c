@@ -10,7 +10,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -21,14 +20,11 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/util/advice.h"
 #include "lib/util/macros.h"
 #include "lib/util/same_file.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
-#include "lib/settings/drift.h"
-#include "supervisor/rundir.h"
 
 enum { LOCK_TEXT_MAX = 4096 };
 /* more starts of children than any supervisor lives to see */
@@ -97,68 +93,25 @@ static int check_private(const char *path, char **ret_why)
     return 0;
 }
 
-/* What a takeover leaves: etcd's files, and for a moment its own (restore/takeover_place.h). */
-static bool is_of_takeover(const char *name)
+static int warn_of_unknown(const char *path, char **ret_why)
 {
-    return strncmp(name, "etcd-", 5) == 0 || strcmp(name, "taking-over") == 0 ||
-           strcmp(name, "taken-over") == 0;
-}
-
-static bool is_set_aside(const char *name)
-{
-    return strcmp(name, DATADIR_REPLACED) == 0 || strcmp(name, DATADIR_FORMER_LEARNER) == 0 ||
-           strcmp(name, WAL_SET_ASIDE) == 0 || fnmatch(ADVICE_SET_ASIDE "*", name, 0) == 0;
-}
-
-/* Warns about what is not ours and finds out which kind of directory it is. */
-static int scan(const char *path, bool *ret_member, bool *ret_proxy, char **ret_why)
-{
-    static const char *const known[] = {".",          "..",        "lock",  "fixtures",
-                                        "lost+found", "discovery", "format"};
     DIR *dir = opendir(path);
     const struct dirent *e;
 
-    *ret_member = *ret_proxy = false;
     if (dir == NULL)
         return explain(ret_why, -errno, "cannot access data directory", path);
-    while ((e = readdir(dir)) != NULL) {
-        bool is_known = is_of_takeover(e->d_name) || is_set_aside(e->d_name) ||
-                        fnmatch(DRIFT_NOTE "*", e->d_name, 0) == 0 ||
-                        fnmatch(RUNDIR_PREFIX "*", e->d_name, 0) == 0 ||
-                        fnmatch(DATADIR_BEFORE_RESTORE "*", e->d_name, 0) == 0;
-
-        for (size_t i = 0; i < ARRAY_LEN(known); i++)
-            is_known = is_known || strcmp(e->d_name, known[i]) == 0;
-        if (strcmp(e->d_name, "member") == 0)
-            *ret_member = true;
-        else if (strcmp(e->d_name, "proxy") == 0)
-            *ret_proxy = true;
-        else if (!is_known)
+    while ((e = readdir(dir)) != NULL)
+        if (!datadir_knows(e->d_name))
             log_warn("found invalid file/dir %s under data dir %s (Ignore this if you are "
                      "upgrading etcd)",
                      e->d_name, path);
-    }
     closedir(dir);
     return 0;
 }
 
-static bool has_files(const char *path)
-{
-    DIR *dir = opendir(path);
-    const struct dirent *e;
-    bool found = false;
-
-    while (dir != NULL && !found && (e = readdir(dir)) != NULL)
-        found =
-            e->d_name[0] != '.' && strcmp(e->d_name, "lost+found") != 0 && !is_set_aside(e->d_name);
-    if (dir != NULL)
-        closedir(dir);
-    return found;
-}
-
 static int check_writable(const char *path, const char *what, char **ret_why)
 {
-    CLEANUP(freep) char *probe = xasprintf("%s/.touch", path);
+    CLEANUP(freep) char *probe = xasprintf("%s/" DATA_PROBE, path);
     int fd = open(probe, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
 
     if (fd < 0)
@@ -168,25 +121,10 @@ static int check_writable(const char *path, const char *what, char **ret_why)
     return 0;
 }
 
-enum datadir_use datadir_use_of(const char *path)
-{
-    CLEANUP(freep) char *member = xasprintf("%s/member", path);
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", path);
-
-    if (access(member, F_OK) == 0)
-        return access(proxy, F_OK) == 0 ? DATADIR_BOTH : DATADIR_MEMBER;
-    return access(proxy, F_OK) == 0 ? DATADIR_PROXY : DATADIR_UNUSED;
-}
-
-bool datadir_is_foreign(const char *path)
-{
-    return datadir_use_of(path) == DATADIR_UNUSED && has_files(path);
-}
-
 /* 0: the directory has no such file, as those of the first release. */
 static unsigned long read_format(const char *dir)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/format", dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORMAT, dir);
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
     char text[16] = "";
 
@@ -196,7 +134,7 @@ static unsigned long read_format(const char *dir)
 /* A missing file means the same number, so a full disk is no reason to refuse the start. */
 static void write_format(const char *dir)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/format", dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORMAT, dir);
     CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
 
     if (fd < 0 || dprintf(fd, "%d\n", DATADIR_FORMAT) < 0 || fsync(fd) < 0)
@@ -210,7 +148,7 @@ bool datadir_has_log(const struct datadir *d)
 
 static int open_lock(struct datadir *d, char **ret_why)
 {
-    CLEANUP(freep) char *lock = xasprintf("%s/lock", d->path);
+    CLEANUP(freep) char *lock = xasprintf("%s/" DATA_LOCK, d->path);
 
     d->file_fd = open(lock, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (d->file_fd < 0)
@@ -226,12 +164,12 @@ static int open_lock(struct datadir *d, char **ret_why)
 
 static int open_for_proxy(struct datadir *d, char **ret_why)
 {
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
+    CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, d->path);
     int r;
 
     if (mkdir(proxy, 0700) < 0 && errno != EEXIST)
         return explain(ret_why, -errno, "cannot access proxy directory", proxy);
-    d->is_born = has_files(proxy);
+    d->is_born = datadir_has_files(proxy);
     r = check_writable(proxy, "cannot write to proxy directory", ret_why);
     return r == 0 ? open_lock(d, ret_why) : r;
 }
@@ -244,10 +182,9 @@ void datadir_init_absent(struct datadir *d)
 int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why)
 {
-    CLEANUP(freep) char *member = xasprintf("%s/member", path);
-    CLEANUP(freep) char *wal = *wal_dir != '\0' ? xstrdup(wal_dir) : xasprintf("%s/wal", member);
-    CLEANUP(freep) char *mark = xasprintf("%s/" DATADIR_RESTORE_MARK, path);
-    bool is_member, is_proxy;
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, path);
+    CLEANUP(freep) char *wal =
+        *wal_dir != '\0' ? xstrdup(wal_dir) : xasprintf("%s/" DATA_WAL, member);
     struct db_id id;
     int r;
 
@@ -257,23 +194,23 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
                           .dir_fd = -1,
                           .wal_path = xstrdup(wal),
                           .wal_fd = -1};
-    if (access(mark, F_OK) == 0) {
+    if (datadir_has(path, DATA_RESTORE_MARK)) {
         *ret_why = xasprintf("a restore into %s did not finish: run conclave restore again", path);
         return -EINVAL;
     }
     r = make_dirs(path);
     if (r < 0)
         return explain(ret_why, r, "cannot access data directory", path);
-    if ((r = check_private(path, ret_why)) < 0 ||
-        (r = scan(path, &is_member, &is_proxy, ret_why)) < 0)
+    if ((r = check_private(path, ret_why)) < 0 || (r = warn_of_unknown(path, ret_why)) < 0)
         return r;
     if (read_format(path) > DATADIR_FORMAT) {
         *ret_why = xasprintf(
-            "%s has format %lu and this release reads formats up to %d: install the newer release again. If no newer release has run here, %s/format is corrupt: delete it",
+            "%s has format %lu and this release reads formats up to %d: install the newer release again. If no newer release has run here, %s/" DATA_FORMAT
+            " is corrupt: delete it",
             path, read_format(path), DATADIR_FORMAT, path);
         return -EPROTO;
     }
-    if (is_member && is_proxy && use != DATADIR_BOTH) {
+    if (datadir_use_of(path) == DATADIR_BOTH && use != DATADIR_BOTH) {
         *ret_why = xstrdup("invalid datadir. Both member and proxy directories exist.");
         return -EINVAL;
     }
@@ -296,7 +233,7 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
     if (r < 0)
         return r;
     /* A keyspace without its WAL belongs to a member that needs a repair, not a bootstrap. */
-    d->is_born = has_files(wal) || db_id_read(member, &id) == 0;
+    d->is_born = datadir_has_files(wal) || db_id_read(member, &id) == 0;
     return open_lock(d, ret_why);
 }
 
@@ -396,7 +333,7 @@ uint64_t datadir_next_generation(struct datadir *d)
 
 int datadir_abandon(struct datadir *d)
 {
-    CLEANUP(freep) char *member = xasprintf("%s/member", d->path);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, d->path);
     int r = 0;
 
     if (strncmp(d->wal_path, member, strlen(member)) == 0) /* else it is the operator's */

@@ -12,18 +12,10 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
+#include "lib/datadir/layout.h"
 
 /* The number in <data-dir>/format, by which a package refuses a downgrade before it unpacks. */
 #define DATADIR_FORMAT 3
-
-/* The directory that keeps the files of a member which was replaced (standby.h). */
-#define DATADIR_REPLACED "replaced-member"
-#define DATADIR_FORMER_LEARNER "former-learner"
-
-/* `conclave restore` keeps the old files in directories with this prefix. */
-#define DATADIR_BEFORE_RESTORE "before-restore-"
-/* This entry exists while old and restored files are mixed, and prevents a start. */
-#define DATADIR_RESTORE_MARK "restore-unfinished"
 
 struct datadir {
     char *path;
@@ -37,19 +29,12 @@ struct datadir {
     bool is_etcds;       /* and it is to be taken over first */
 };
 
-/* What a directory was used for decides, not the flags of a later start. Only a spare that is
- * becoming a member has the files of both. */
-enum datadir_use { DATADIR_UNUSED, DATADIR_MEMBER, DATADIR_PROXY, DATADIR_BOTH };
-
 /* Creates what is missing and checks what is there. Negative errno with *ret_why (free()); warnings
  * are logged. wal_dir "": inside. */
 int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum datadir_use use,
                  char **ret_why);
 /* For a proxy that keeps nothing on disk: `path` is NULL, and there is nothing to lock or to note. */
 void datadir_init_absent(struct datadir *d);
-enum datadir_use datadir_use_of(const char *path);
-bool datadir_is_foreign(
-    const char *path); /* it has files, and is neither a member's nor a proxy's */
 bool datadir_has_log(const struct datadir *d);
 /* 0; -EWOULDBLOCK with *ret_holder the pid that wrote the file (0: unknown); or negative errno. */
 int datadir_try_lock(struct datadir *d, pid_t *ret_holder);

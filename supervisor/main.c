@@ -12,6 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "install_dirs.h"
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/process_one.h"
 #include "lib/util/tree.h"
@@ -115,7 +116,7 @@ static void log_settings(const struct settings *s, bool is_proxy)
             continue;
         log_info("%s = %s%s", rows[i].label, settings_text(s, rows[i].name), rows[i].unit);
         if (!is_proxy && strcmp(rows[i].name, "data-dir") == 0)
-            log_info("member dir = %s/member", settings_text(s, "data-dir"));
+            log_info("member dir = %s/" DATA_MEMBER, settings_text(s, "data-dir"));
     }
 }
 
@@ -219,8 +220,8 @@ static int check_birth(struct settings *s, const struct datadir *d, bool ask)
 {
     struct settings_error error = {0};
 
-    if (ask && settings_want_discovery(s) && settings_are_proxy(s) && !settings_bool(s, "standby") &&
-        *settings_text(s, "proxy-endpoints") == '\0')
+    if (ask && settings_want_discovery(s) && settings_are_proxy(s) &&
+        !settings_bool(s, "standby") && *settings_text(s, "proxy-endpoints") == '\0')
         return discovery_run_for_proxy(s, libexec_dir());
     if (d->is_born || settings_bool(s, "force-new-cluster") || settings_want_discovery(s) != ask)
         return 0;
@@ -438,7 +439,8 @@ again:
         r = datadir_abandon(&datadir);
         if (r == 0)
             goto again;
-        log_error("%s/member cannot be removed: %s", settings_text(&s, "data-dir"), strerror(-r));
+        log_error("%s/" DATA_MEMBER " cannot be removed: %s", settings_text(&s, "data-dir"),
+                  strerror(-r));
         goto fail_settings;
     }
     if (settings_prepare_tls(&s, &error) < 0) {
@@ -451,7 +453,7 @@ again:
         goto fail_sockets;
     }
     if (datadir.path != NULL && (errno = -datadir_note(&datadir)) != 0)
-        log_error("cannot write %s/lock: %s", datadir.path, strerror(errno));
+        log_error("cannot write %s/" DATA_LOCK ": %s", datadir.path, strerror(errno));
     else
         end = serve(&s, &datadir, &listeners, &rundir, &programs, argc, argv, env);
     rundir_close(&rundir);

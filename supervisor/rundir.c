@@ -14,13 +14,15 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 
-static const char name_prefix[] = RUNDIR_PREFIX;
+/* Builds that held no lock made "conclave-XXXXXX": such a name never matches. */
+static const char name_prefix[] = DATA_RUN_PREFIX;
 
 enum {
     RUN_DIR_BYTES_MAX = 80, /* 107 bytes less "/raftd.stored" and room for longer names to come */

@@ -11,9 +11,6 @@
 
 #include <stdbool.h>
 
-/* Builds that held no lock made "conclave-XXXXXX": such a name never matches. */
-#define RUNDIR_PREFIX "conclave-run-"
-
 struct rundir {
     char *path;
     int fd;    /* of the directory, locked; -1: none */

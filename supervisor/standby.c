@@ -1,10 +1,8 @@
 /* Moves a host's data directory and settings from one role to the next; standby.h has the roles. */
 #include "supervisor/standby.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -17,10 +15,10 @@
 #include "lib/settings/settings.h"
 
 /* This file marks the directory of a replaced member and names the members of that time. */
-#define NOTE "%s/proxy/spare"
+#define NOTE "%s/" DATA_PROXY "/" DATA_SPARE
 /* The member ids that this spare was called to, one a line. While the file exists, member/ holds the
  * data of a learner. */
-#define CALLS "%s/proxy/calls"
+#define CALLS "%s/" DATA_PROXY "/" DATA_CALLS
 
 static void set_spare(struct settings *s, const char *cluster)
 {
@@ -32,7 +30,7 @@ static void set_spare(struct settings *s, const char *cluster)
 /* A spare never founds a cluster, whatever an earlier start as a member has left behind. */
 static void forbid_founding(struct settings *s)
 {
-    CLEANUP(freep) char *member = xasprintf("%s/member", settings_text(s, "data-dir"));
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, settings_text(s, "data-dir"));
 
     (void)rmdir(member); /* a start that was refused leaves it empty */
     settings_override(s, "initial-cluster-state", "existing");
@@ -77,7 +75,7 @@ bool standby_call_is_new(const struct datadir *d, const char *call)
 
 static int note_call(const struct datadir *d, const char *call)
 {
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
+    CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, d->path);
     CLEANUP(freep) char *path = xasprintf(CALLS, d->path);
     CLEANUP(closep) int fd = -1;
 
@@ -91,7 +89,7 @@ static int note_call(const struct datadir *d, const char *call)
 
 static int write_note(const struct datadir *d, const char *cluster)
 {
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
+    CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, d->path);
     CLEANUP(freep) char *path = xasprintf(NOTE, d->path);
     CLEANUP(freep) char *text = xasprintf("%s\n", cluster);
     int r;
@@ -112,54 +110,23 @@ static void remove_kept(const struct datadir *d, const char *name)
     tree_remove(segments);
 }
 
-static int set_member_aside(const struct datadir *d, const char *name)
-{
-    CLEANUP(freep) char *member = xasprintf("%s/member", d->path);
-    CLEANUP(freep) char *aside = xasprintf("%s/%s", d->path, name);
-
-    if (access(member, F_OK) < 0)
-        return 0;
-    remove_kept(d, name);
-    if (rename(member, aside) < 0)
-        return -errno;
-    log_info("the data of the former member is kept in %s", aside);
-    return tree_sync(d->path);
-}
-
-/* A wal-dir may be a mount point, so its segments move one by one. The directory is locked. */
-static int set_segments_aside(const struct datadir *d, const char *name)
-{
-    CLEANUP(freep) char *aside = xasprintf("%s/%s", d->wal_path, name);
-    DIR *dir = opendir(d->wal_path);
-    const struct dirent *e;
-    int r = 0;
-
-    if (dir == NULL)
-        return -errno;
-    while (r == 0 && (e = readdir(dir)) != NULL) {
-        CLEANUP(freep) char *to = xasprintf("%s/%s", aside, e->d_name);
-
-        if (fnmatch("*.wal", e->d_name, 0) != 0)
-            continue;
-        if ((mkdir(aside, 0700) < 0 && errno != EEXIST) ||
-            renameat(dirfd(dir), e->d_name, AT_FDCWD, to) < 0)
-            r = -errno;
-    }
-    closedir(dir);
-    return r == 0 ? tree_sync(d->wal_path) : r;
-}
-
 /* A second run completes one that a crash has cut short. */
 static int set_data_aside(struct datadir *d, char **ret_why)
 {
-    CLEANUP(freep) char *calls = xasprintf(CALLS, d->path);
-    const char *name = access(calls, F_OK) == 0 ? DATADIR_FORMER_LEARNER : DATADIR_REPLACED;
-    int r = set_member_aside(d, name);
+    bool is_learner = datadir_has(d->path, DATA_PROXY "/" DATA_CALLS);
+    enum datadir_mover mover = is_learner ? DATADIR_DISMISS : DATADIR_REPLACE;
+    CLEANUP(freep) char *aside = NULL, *segments = NULL;
+    int r;
 
+    if (datadir_has(d->path, DATA_MEMBER))
+        remove_kept(d, is_learner ? DATA_FORMER_LEARNER : DATA_REPLACED);
+    r = datadir_move_aside(d->path, DATADIR_TOP, mover, &aside);
+    if (r == 0 && aside != NULL)
+        log_info("the data of the former member is kept in %s", aside);
     if (r < 0 || !datadir_has_log(d))
         return r;
     r = datadir_lock_wal(d, ret_why);
-    return r == 0 ? set_segments_aside(d, name) : r;
+    return r == 0 ? datadir_move_aside(d->wal_path, DATADIR_WAL, mover, &segments) : r;
 }
 
 static int become_spare(struct settings *s, struct datadir *d, const char *cluster)
@@ -198,7 +165,7 @@ static int become_learner(struct settings *s, struct datadir *d, const char *cal
                   why != NULL ? why : strerror(-r));
         return r;
     }
-    remove_kept(d, DATADIR_FORMER_LEARNER);
+    remove_kept(d, DATA_FORMER_LEARNER);
     settings_override(s, "initial-cluster", cluster + 1);
     settings_override(s, "initial-cluster-state", "existing");
     log_warn(
@@ -208,7 +175,7 @@ static int become_learner(struct settings *s, struct datadir *d, const char *cal
 
 static int become_member(const struct datadir *d)
 {
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", d->path);
+    CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, d->path);
 
     tree_remove(proxy);
     (void)tree_sync(d->path); /* if proxy/ survives, the next start removes it */

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
@@ -13,7 +14,7 @@
 /* A refused start leaves empty directories, which do not count. */
 static bool has_member_data(const char *dir)
 {
-    CLEANUP(freep) char *pattern = xasprintf("%s/member/*/*", dir);
+    CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_MEMBER "/*/*", dir);
     CLEANUP(globfree) glob_t found = {0};
 
     return glob(pattern, GLOB_NOSORT, NULL, &found) == 0;

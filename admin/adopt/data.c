@@ -16,34 +16,16 @@
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/advice.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
-#define STAGING "adopting"
-/* Where a conversion leaves etcd's files (restore/takeover_place.h). */
-#define ETCD_FILES "etcd-[0-9]*-[0-9]*"
-
 enum { COPY_STEP_BYTES = 64 << 20, SETTINGS_BYTES = 1 << 20 };
-
-static bool exists_in(const char *dir, const char *name)
-{
-    CLEANUP(freep) char *path = path_in(dir, name);
-
-    return access(path, F_OK) == 0;
-}
 
 /* Whether the entry is part of a member's present data. */
 static int is_data(const struct dirent *entry)
 {
-    static const char *const others[] = {
-        ".", "..", "lost+found", STAGING, ETCD_FILES, ADVICE_SET_ASIDE "*", "*.tmp"};
-
-    for (size_t i = 0; i < ARRAY_LEN(others); i++)
-        if (fnmatch(others[i], entry->d_name, 0) == 0)
-            return false;
-    return true;
+    return datadir_moves(entry->d_name, DATADIR_TOP, DATADIR_UNDO);
 }
 
 struct listing {
@@ -94,7 +76,7 @@ static dev_t device_of(const char *path)
 
 static int check_space(const char *dir, uint64_t bytes)
 {
-    CLEANUP(freep) char *staging = path_in(dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(dir, DATA_ADOPTING);
 
     return files_check_space(dir, bytes, data_bytes(staging, ""), "the adoption");
 }
@@ -124,7 +106,7 @@ static int check_target(const struct adoption *a, const char *dir)
 
 bool adopt_data_has_original(const struct adoption *a)
 {
-    return exists_in(a->old_data_dir, a->is_converted ? "member/db" : "member/snap/db") &&
+    return datadir_has(a->old_data_dir, a->is_converted ? DATA_MEMBER_DB : DATA_ETCD_DB) &&
            wal_dir_has_segments(a->old_wal_dir);
 }
 
@@ -132,7 +114,7 @@ bool adopt_data_has_original(const struct adoption *a)
 static int lock_original(const struct adoption *a, int *ret_fd)
 {
     CLEANUP(freep) char *path =
-        path_in(a->old_data_dir, a->is_converted ? "lock" : "member/snap/db");
+        path_in(a->old_data_dir, a->is_converted ? DATA_LOCK : DATA_ETCD_DB);
 
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd >= 0 && flock(*ret_fd, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK)
@@ -144,12 +126,12 @@ static int lock_original(const struct adoption *a, int *ret_fd)
 
 int adopt_data_check(struct adoption *a, bool is_dir_chosen)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
     CLEANUP(closep) int lock_fd = -1;
     bool has_wal_dir = *a->wal_dir != '\0';
-    uint64_t state_bytes = data_bytes(member, "wal"), wal_bytes = data_bytes(a->old_wal_dir, "");
+    uint64_t state_bytes = data_bytes(member, DATA_WAL), wal_bytes = data_bytes(a->old_wal_dir, "");
 
-    a->is_converted = exists_in(member, "db");
+    a->is_converted = datadir_has(member, DATA_DB);
     if (!adopt_data_has_original(a))
         return admin_fail("%s has no data to adopt: there is no database in %s, or no WAL in %s",
                           a->unit, member, a->old_wal_dir);
@@ -235,7 +217,7 @@ static int copy_entry(const struct adoption *a, const char *staging, const char 
     CLEANUP(freep) char *from = path_in(a->old_data_dir, name);
     CLEANUP(freep) char *to = path_in(staging, name);
 
-    return access(from, F_OK) == 0 ? copy_dir(from, to, "wal") : 0;
+    return access(from, F_OK) == 0 ? copy_dir(from, to, DATA_WAL) : 0;
 }
 
 static int convert(const struct adoption *a, const char *staging, const char *wal_dir)
@@ -278,7 +260,7 @@ static int finish_copy(const char *staging)
     DIR *dir = opendir(staging);
 
     for (const struct dirent *entry; dir != NULL && (entry = readdir(dir)) != NULL;)
-        if (fnmatch(ETCD_FILES, entry->d_name, 0) == 0) {
+        if (fnmatch(DATA_OF_ETCD_GLOB, entry->d_name, 0) == 0) {
             CLEANUP(freep) char *path = path_in(staging, entry->d_name);
 
             tree_remove(path);
@@ -290,8 +272,8 @@ static int finish_copy(const char *staging)
 
 void adopt_data_discard_copy(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal = path_in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, DATA_ADOPTING);
+    CLEANUP(freep) char *wal = path_in(a->wal_dir, DATA_ADOPTING);
 
     tree_remove(staging);
     if (*a->wal_dir != '\0')
@@ -314,9 +296,9 @@ static int make_staging(const struct adoption *a, const char *staging)
 int adopt_data_copy(const struct adoption *a)
 {
     bool has_wal_dir = *a->wal_dir != '\0';
-    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, DATA_ADOPTING);
     CLEANUP(freep) char *wal =
-        has_wal_dir ? path_in(a->wal_dir, STAGING) : path_in(staging, "member/wal");
+        has_wal_dir ? path_in(a->wal_dir, DATA_ADOPTING) : path_in(staging, DATA_MEMBER_WAL);
     CLEANUP(closep) int lock_fd = -1;
 
     if (check_original(a) < 0)
@@ -324,7 +306,7 @@ int adopt_data_copy(const struct adoption *a)
     adopt_data_discard_copy(a);
     if (lock_original(a, &lock_fd) < 0 || make_staging(a, staging) < 0)
         return -1;
-    if (copy_entry(a, staging, "member") < 0 || copy_entry(a, staging, "fixtures") < 0 ||
+    if (copy_entry(a, staging, DATA_MEMBER) < 0 || copy_entry(a, staging, DATA_FIXTURES) < 0 ||
         copy_dir(a->old_wal_dir, wal, "") < 0 ||
         (!a->is_converted && convert(a, staging, has_wal_dir ? wal : "") < 0))
         return -1;
@@ -333,24 +315,24 @@ int adopt_data_copy(const struct adoption *a)
 
 char *adopt_data_staging(const char *dir)
 {
-    return path_in(dir, STAGING);
+    return path_in(dir, DATA_ADOPTING);
 }
 
 int adopt_data_begin_live(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
-    CLEANUP(freep) char *fixtures = path_in(staging, "fixtures");
+    CLEANUP(freep) char *staging = path_in(a->data_dir, DATA_ADOPTING);
+    CLEANUP(freep) char *fixtures = path_in(staging, DATA_FIXTURES);
 
     if (check_original(a) < 0 || make_staging(a, staging) < 0)
         return -1;
     tree_remove(fixtures);
-    return copy_entry(a, staging, "fixtures") < 0 ? -1 : files_sync(staging);
+    return copy_entry(a, staging, DATA_FIXTURES) < 0 ? -1 : files_sync(staging);
 }
 
 int adopt_data_end_live(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal = path_in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, DATA_ADOPTING);
+    CLEANUP(freep) char *wal = path_in(a->wal_dir, DATA_ADOPTING);
 
     return *a->wal_dir != '\0' && give_to_service(wal) < 0 ? -1 : give_to_service(staging);
 }
@@ -364,15 +346,15 @@ int adopt_data_sync(const struct adoption *a)
 
 int adopt_data_install(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = path_in(a->data_dir, STAGING);
-    CLEANUP(freep) char *wal_staging = path_in(a->wal_dir, STAGING);
+    CLEANUP(freep) char *staging = path_in(a->data_dir, DATA_ADOPTING);
+    CLEANUP(freep) char *wal_staging = path_in(a->wal_dir, DATA_ADOPTING);
     CLEANUP(freep) char *wal =
-        *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : path_in(a->data_dir, "member/wal");
+        *a->wal_dir != '\0' ? xstrdup(a->wal_dir) : path_in(a->data_dir, DATA_MEMBER_WAL);
 
     if (files_move(staging, a->data_dir, is_data) < 0 ||
         (*a->wal_dir != '\0' && files_move(wal_staging, a->wal_dir, is_data) < 0))
         return -1;
-    if (!exists_in(a->data_dir, "member/db") || !wal_dir_has_segments(wal))
+    if (!datadir_has(a->data_dir, DATA_MEMBER_DB) || !wal_dir_has_segments(wal))
         return admin_fail("the converted data is not in %s and %s; is a disk not mounted?",
                           a->data_dir, wal);
     adopt_data_discard_copy(a);
@@ -382,31 +364,30 @@ int adopt_data_install(const struct adoption *a)
 /* The supervisor creates this file, and it is not copied. */
 bool adopt_data_was_used(const struct adoption *a)
 {
-    return exists_in(a->data_dir, "lock");
+    return datadir_has(a->data_dir, DATA_LOCK);
 }
 
-static int set_aside(const char *dir)
+static int set_aside(const char *dir, enum datadir_place place)
 {
-    CLEANUP(listing_fini) struct listing l = list_data(dir);
-    CLEANUP(freep) char *aside = path_in(dir, ADVICE_SET_ASIDE "XXXXXX");
+    CLEANUP(freep) char *aside = NULL;
+    int r = datadir_move_aside(dir, place, DATADIR_UNDO, &aside);
 
-    if (l.count <= 0)
-        return 0;
-    if (mkdtemp(aside) == NULL)
-        return admin_fail_path(aside, errno);
-    admin_progress("Conclave's files are kept in %s.", aside);
-    return files_move(dir, aside, is_data);
+    if (aside != NULL)
+        admin_progress("Conclave's files are kept in %s.", aside);
+    return r < 0 ? admin_fail_path(dir, r) : 0;
 }
 
 int adopt_data_set_aside(const struct adoption *a)
 {
-    return *a->wal_dir != '\0' && set_aside(a->wal_dir) < 0 ? -1 : set_aside(a->data_dir);
+    return *a->wal_dir != '\0' && set_aside(a->wal_dir, DATADIR_WAL) < 0
+               ? -1
+               : set_aside(a->data_dir, DATADIR_TOP);
 }
 
 static int set_staging_aside(const char *dir)
 {
-    CLEANUP(freep) char *staging = path_in(dir, STAGING);
-    CLEANUP(freep) char *prefix = path_in(dir, ADVICE_SET_ASIDE);
+    CLEANUP(freep) char *staging = path_in(dir, DATA_ADOPTING);
+    CLEANUP(freep) char *prefix = path_in(dir, DATA_SET_ASIDE);
 
     return files_set_aside(staging, prefix, "The copy, which may be incomplete, is");
 }

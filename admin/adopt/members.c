@@ -57,7 +57,7 @@ static struct request_args peer_request(const struct adoption *a, const char *pe
 /* 0 if it is unknown. */
 static uint64_t own_cluster_id(const struct adoption *a)
 {
-    CLEANUP(freep) char *member = xasprintf("%s/member", a->data_dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, a->data_dir);
     struct db_id id;
 
     return a->cluster_id == 0 && db_id_read(member, &id) == 0 ? id.cluster_id : a->cluster_id;
@@ -116,7 +116,7 @@ bool adopt_members_ask(struct adoption *a)
 
 void adopt_members_read(struct adoption *a)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/member/snap/db", a->old_data_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_ETCD_DB, a->old_data_dir);
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(freep) char *why = NULL;
     struct bbolt_bucket root, members;
@@ -221,7 +221,7 @@ char *adopt_members_advise(const json_t *foreign)
         return NULL;
     return xasprintf(
         "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, stop " UNIT_MEMBER
-        " here, copy the newest " ADVICE_SET_ASIDE "*/" RETURN_SNAPSHOT
+        " here, copy the newest " DATA_SET_ASIDE "*/" DATA_RETURN_SNAPSHOT
         " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`",
         names);
 }

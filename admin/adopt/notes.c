@@ -4,6 +4,7 @@
 #include "admin/adopt/data.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
+#include "lib/datadir/names.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
 #include "lib/util/xmalloc.h"
@@ -50,7 +51,7 @@ void adopt_withdraw(struct adoption *a)
 {
     struct db_id id = {.cluster_id = a->cluster_id, .member_id = a->announced_id};
     CLEANUP(freep) char *staging = adopt_data_staging(a->data_dir);
-    CLEANUP(freep) char *member = xasprintf("%s/member", staging);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, staging);
 
     /* An earlier process may have sent it, but only with a copy. */
     if (!a->is_live || a->is_withdrawn || (id.member_id == 0 && db_id_read(member, &id) != 0))

@@ -21,6 +21,7 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
+#include "lib/datadir/names.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
 #include "lib/util/url.h"
@@ -162,7 +163,7 @@ static char *wal_dir_of(const struct planner *p, const char *data_dir)
 {
     const char *given = setting(p, "wal-dir");
 
-    return *given != '\0' ? absolute(p, given) : xasprintf("%s/member/wal", data_dir);
+    return *given != '\0' ? absolute(p, given) : xasprintf("%s/" DATA_MEMBER_WAL, data_dir);
 }
 
 int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret_data_dir,
@@ -207,9 +208,9 @@ static int check_member(const struct planner *p)
     static const char *const listeners[] = {"listen-client-urls", "listen-client-http-urls",
                                             "listen-peer-urls", "listen-metrics-urls"};
     const struct adoption *a = p->adoption;
-    CLEANUP(freep) char *member = xasprintf("%s/member", a->old_data_dir);
-    CLEANUP(freep) char *keyspace = xasprintf("%s/db", member);
-    CLEANUP(freep) char *proxy = xasprintf("%s/proxy", a->old_data_dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, a->old_data_dir);
+    CLEANUP(freep) char *keyspace = xasprintf("%s/" DATA_DB, member);
+    CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, a->old_data_dir);
     CLEANUP(freep) char *seen = xasprintf("/proc/%d/root%s", p->unit.pid, a->old_data_dir);
 
     /* As in etcd, a member's data counts for more than the setting. */

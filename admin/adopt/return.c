@@ -14,6 +14,7 @@
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/datadir/names.h"
 #include "lib/trust/fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
@@ -483,7 +484,7 @@ static int switch_to_etcd(struct job *j)
     assert(kept(j, "cluster_id") != 0);
     if (!return_is_decided(a)) {
         json_object_set_new(a->keeping, "aside",
-                            json_sprintf(ADVICE_SET_ASIDE "%" PRIx64, kept(j, "cluster_id")));
+                            json_sprintf(DATA_SET_ASIDE "%" PRIx64, kept(j, "cluster_id")));
         json_object_del(a->keeping, "gives_up");
         if (adoption_save(a, ADOPT_DONE) < 0)
             return -1;

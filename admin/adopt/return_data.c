@@ -33,7 +33,7 @@ enum {
 /* Whether the WAL directory cannot be renamed along with `snap`. */
 static bool has_own_wal_dir(const struct adoption *a)
 {
-    CLEANUP(freep) char *usual = path_in(a->old_data_dir, "member/wal");
+    CLEANUP(freep) char *usual = path_in(a->old_data_dir, DATA_MEMBER_WAL);
     struct statx st;
 
     return strcmp(usual, a->old_wal_dir) != 0 ||
@@ -43,20 +43,21 @@ static bool has_own_wal_dir(const struct adoption *a)
 
 static bool has_etcd_files(const char *member, const char *wal_dir)
 {
-    CLEANUP(freep) char *db = path_in(member, "snap/db");
+    CLEANUP(freep) char *db = path_in(member, DATA_SNAP "/" DATA_DB);
 
     return access(db, F_OK) == 0 && wal_dir_has_segments(wal_dir);
 }
 
 static char *staged_member(const struct adoption *a)
 {
-    return path_in(a->old_data_dir, "member/" STAGING "/member");
+    return path_in(a->old_data_dir, DATA_MEMBER "/" STAGING "/" DATA_MEMBER);
 }
 
 static char *staged_wal(const struct adoption *a)
 {
-    return has_own_wal_dir(a) ? path_in(a->old_wal_dir, STAGING "/wal")
-                              : path_in(a->old_data_dir, "member/" STAGING "/member/wal");
+    return has_own_wal_dir(a)
+               ? path_in(a->old_wal_dir, STAGING "/" DATA_WAL)
+               : path_in(a->old_data_dir, DATA_MEMBER "/" STAGING "/" DATA_MEMBER_WAL);
 }
 
 /* ---- checks ---- */
@@ -78,8 +79,8 @@ static int check_dir(const char *dir)
 
 int return_data_check(const struct adoption *a, uint64_t keyspace_bytes)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
-    CLEANUP(freep) char *snap = path_in(member, "snap");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
+    CLEANUP(freep) char *snap = path_in(member, DATA_SNAP);
     struct statx st;
 
     if (check_dir(member) < 0 || (has_own_wal_dir(a) && check_dir(a->old_wal_dir) < 0))
@@ -93,7 +94,7 @@ int return_data_check(const struct adoption *a, uint64_t keyspace_bytes)
 
 int return_data_check_room(const struct adoption *a)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
 
     if (check_space(a->data_dir, 0) < 0 || check_space(member, 0) < 0)
         return -1;
@@ -111,7 +112,7 @@ static int find_bucket(const struct snapshot_file *file, const char *name, struc
 
 static int check_fit(const struct adoption *a, const struct snapshot_file *file)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
     uint64_t quota = (uint64_t)field_number(a->keeping, "quota");
 
     if (quota > 0 && file->image.len > quota / 100 * QUOTA_PERCENT_MAX)
@@ -171,7 +172,7 @@ static int add_member(struct cluster *c, const struct bbolt_item *item)
 static int read_cluster(const struct adoption *a, const struct snapshot_file *file,
                         struct cluster *c)
 {
-    CLEANUP(freep) char *member_dir = path_in(a->data_dir, "member");
+    CLEANUP(freep) char *member_dir = path_in(a->data_dir, DATA_MEMBER);
     struct bbolt_bucket members;
     struct bbolt_cursor cursor;
     struct bbolt_item item;
@@ -226,7 +227,7 @@ static int finish_staging(const char *dir)
 static int restore(const struct adoption *a, const char *path, const struct cluster *c)
 {
     bool has_wal_dir = has_own_wal_dir(a);
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
     CLEANUP(freep) char *staging = path_in(member, STAGING);
     CLEANUP(freep) char *staged = staged_member(a);
     CLEANUP(freep) char *wal = staged_wal(a);
@@ -266,7 +267,7 @@ static int restore(const struct adoption *a, const char *path, const struct clus
 
 void return_data_discard_restored(const struct adoption *a)
 {
-    CLEANUP(freep) char *staging = path_in(a->old_data_dir, "member/" STAGING);
+    CLEANUP(freep) char *staging = path_in(a->old_data_dir, DATA_MEMBER "/" STAGING);
     CLEANUP(freep) char *wal = path_in(a->old_wal_dir, STAGING);
 
     tree_remove(staging);
@@ -275,8 +276,8 @@ void return_data_discard_restored(const struct adoption *a)
 
 void return_data_discard(const struct adoption *a)
 {
-    CLEANUP(freep) char *snapshot = path_in(a->data_dir, RETURN_SNAPSHOT);
-    CLEANUP(freep) char *part = path_in(a->data_dir, RETURN_SNAPSHOT ".part");
+    CLEANUP(freep) char *snapshot = path_in(a->data_dir, DATA_RETURN_SNAPSHOT);
+    CLEANUP(freep) char *part = path_in(a->data_dir, DATA_RETURN_SNAPSHOT ".part");
 
     return_data_discard_restored(a);
     (void)unlink(snapshot);
@@ -287,7 +288,7 @@ int return_data_build(const struct adoption *a, const char *socket, const char *
                       struct return_data *ret)
 {
     CLEANUP(freep) char *path =
-        *from != '\0' ? xstrdup(from) : path_in(a->data_dir, RETURN_SNAPSHOT);
+        *from != '\0' ? xstrdup(from) : path_in(a->data_dir, DATA_RETURN_SNAPSHOT);
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(cluster_fini) struct cluster cluster = {0};
     CLEANUP(freep) char *why = NULL;
@@ -325,18 +326,18 @@ static int is_wal_file(const struct dirent *entry)
 {
     const char *name = entry->d_name;
 
-    return *name != '.' && strcmp(name, "lost+found") != 0 && strcmp(name, STAGING) != 0 &&
-           strncmp(name, ADVICE_SET_ASIDE, strlen(ADVICE_SET_ASIDE)) != 0;
+    return *name != '.' && strcmp(name, DATA_LOST_FOUND) != 0 && strcmp(name, STAGING) != 0 &&
+           strncmp(name, DATA_SET_ASIDE, strlen(DATA_SET_ASIDE)) != 0;
 }
 
 static int is_snap(const struct dirent *entry)
 {
-    return strcmp(entry->d_name, "snap") == 0;
+    return strcmp(entry->d_name, DATA_SNAP) == 0;
 }
 
 static int is_snap_or_wal(const struct dirent *entry)
 {
-    return is_snap(entry) || strcmp(entry->d_name, "wal") == 0;
+    return is_snap(entry) || strcmp(entry->d_name, DATA_WAL) == 0;
 }
 
 static int set_aside(const char *dir, const char *name, int (*filter)(const struct dirent *))
@@ -367,7 +368,7 @@ int return_data_check_restored(const struct adoption *a)
 
 int return_data_set_old_aside(const struct adoption *a, const char *name)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
 
     /* An empty mount point would look done, and the new files would later join the old ones. */
     if (return_data_check_restored(a) < 0)
@@ -379,7 +380,7 @@ int return_data_set_old_aside(const struct adoption *a, const char *name)
 
 int return_data_install(const struct adoption *a)
 {
-    CLEANUP(freep) char *member = path_in(a->old_data_dir, "member");
+    CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
     CLEANUP(freep) char *staged = staged_member(a);
     CLEANUP(freep) char *wal = staged_wal(a);
 

@@ -11,9 +11,6 @@
 
 struct adoption;
 
-/* In Conclave's data directory, with which it is set aside. A host that was down needs it. */
-#define RETURN_SNAPSHOT "for-etcd.db"
-
 struct return_data {
     uint64_t index; /* The snapshot's consistent index. */
     /* From return_digest and the peer URLs, so different states cannot form one cluster. */

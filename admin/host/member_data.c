@@ -3,38 +3,24 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <stdlib.h>
 #include <sys/file.h>
-#include <sys/stat.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/fields.h"
-#include "lib/util/advice.h"
 #include "lib/util/hosts.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
-
-static bool has_entry(const char *dir, const char *name)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
-
-    return access(path, F_OK) == 0;
-}
 
 bool member_data_exists(const char *data_dir, const char *wal_dir)
 {
-    CLEANUP(freep) char *inner = xasprintf("%s/member/wal", data_dir);
-
-    return wal_dir_has_segments(inner) || (*wal_dir != '\0' && wal_dir_has_segments(wal_dir)) ||
-           has_entry(data_dir, "member/db.id") || has_entry(data_dir, "member/snap/db");
+    return datadir_has_data(data_dir, wal_dir);
 }
 
 bool member_data_is_listed(const char *data_dir, const json_t *list, const char *address)
 {
-    CLEANUP(freep) char *member_dir = xasprintf("%s/member", data_dir);
+    CLEANUP(freep) char *member_dir = xasprintf("%s/" DATA_MEMBER, data_dir);
     const json_t *members = json_object_get(list, "members");
     struct db_id id;
     bool has_id = db_id_read(member_dir, &id) == 0;
@@ -53,16 +39,13 @@ bool member_data_is_listed(const char *data_dir, const json_t *list, const char 
 
 int member_data_check_dir(const char *data_dir)
 {
-    static const char ours[] =
-        "@(.|..|.restore-*|lost+found|lock|format|member|proxy|fixtures|" ADVICE_SET_ASIDE
-        "*|before-restore-*|restore-unfinished)";
-    DIR *dir =
-        has_entry(data_dir, "lock") && has_entry(data_dir, "format") ? NULL : opendir(data_dir);
+    bool is_ours = datadir_has(data_dir, DATA_LOCK) && datadir_has(data_dir, DATA_FORMAT);
+    DIR *dir = is_ours ? NULL : opendir(data_dir);
     const struct dirent *e;
     int r = 0;
 
     while (dir != NULL && r == 0 && (e = readdir(dir)) != NULL)
-        if (fnmatch(ours, e->d_name, FNM_EXTMATCH) != 0)
+        if (!datadir_knows(e->d_name))
             r = admin_fail("%s contains %s; give the member a directory of its own with --data-dir",
                            data_dir, e->d_name);
     if (dir != NULL)
@@ -70,42 +53,20 @@ int member_data_check_dir(const char *data_dir)
     return r;
 }
 
-/* Either directory may be a mount point, so only entries move. */
-static int move_aside(const char *from, const char *pattern)
+static int move_aside(const char *dir, enum datadir_place place)
 {
     CLEANUP(freep) char *aside = NULL;
-    DIR *dir = opendir(from);
-    const struct dirent *e;
-    struct stat owner;
-    int r = 0;
+    int r = datadir_move_aside(dir, place, DATADIR_RESET, &aside);
 
-    if (dir == NULL)
-        return errno == ENOENT ? 0 : admin_fail_path(from, errno);
-    while (r == 0 && (e = readdir(dir)) != NULL) {
-        CLEANUP(freep) char *to = NULL;
-
-        if (fnmatch(pattern, e->d_name, FNM_EXTMATCH) != 0)
-            continue;
-        if (aside == NULL) {
-            aside = xasprintf("%s/" ADVICE_SET_ASIDE "XXXXXX", from);
-            if (mkdtemp(aside) == NULL || fstat(dirfd(dir), &owner) < 0 ||
-                lchown(aside, owner.st_uid, owner.st_gid) < 0)
-                r = -errno;
-        }
-        to = xasprintf("%s/%s", aside, e->d_name);
-        if (r == 0 && renameat(dirfd(dir), e->d_name, AT_FDCWD, to) < 0)
-            r = -errno;
-    }
-    closedir(dir);
-    if (r == 0 && aside != NULL && (r = tree_sync(aside)) == 0 && (r = tree_sync(from)) == 0)
+    if (r == 0 && aside != NULL)
         admin_progress("The old data is kept in %s.", aside);
-    return r < 0 ? admin_fail_path(from, r) : 0;
+    return r < 0 ? admin_fail_path(dir, r) : 0;
 }
 
 /* The member holds this lock while any of its daemons runs. */
 static int lock_data(const char *data_dir, int *ret_fd)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/lock", data_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_LOCK, data_dir);
 
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd >= 0 && flock(*ret_fd, LOCK_EX | LOCK_NB) < 0)
@@ -120,7 +81,7 @@ int member_data_set_aside(const char *data_dir, const char *wal_dir)
 
     /* The WAL goes first, since wal-dir may be inside member/. */
     if (lock_data(data_dir, &lock) < 0 ||
-        (*wal_dir != '\0' && move_aside(wal_dir, "@(*.wal|" WAL_SET_ASIDE "*)") < 0))
+        (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0))
         return -1;
-    return move_aside(data_dir, "@(member|proxy|taken-over|restore-unfinished)");
+    return move_aside(data_dir, DATADIR_TOP);
 }

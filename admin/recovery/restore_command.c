@@ -34,7 +34,6 @@
 /* The places of conclave.service. */
 #define UNIT_CONFIG "/etc/conclave/conclave.yml"
 #define UNIT_STATE "/var/lib/conclave"
-#define BACKUP_COPY ".restore-copy"
 
 static const char usage[] =
     "Usage: conclave restore FILE [--bump-revision=N] [--config-file=PATH] [flags of the member]\n\n"
@@ -125,7 +124,7 @@ static int load_settings(struct restore *r, int argc, char **argv)
 static int check_settings(struct restore *r)
 {
     const struct settings *s = &r->settings;
-    CLEANUP(freep) char *member = xasprintf("%s/member/", r->data_dir);
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER "/", r->data_dir);
 
     if (s->is_outside)
         return refuse(
@@ -203,8 +202,8 @@ static int lock_path(const char *path, int flags, int *fd)
 /* These are the locks of a running member (datadir.h), and that of a running etcd. */
 static int lock_dirs(struct restore *r)
 {
-    CLEANUP(freep) char *lock = xasprintf("%s/lock", r->data_dir);
-    CLEANUP(freep) char *etcd_db = xasprintf("%s/member/snap/db", r->data_dir);
+    CLEANUP(freep) char *lock = xasprintf("%s/" DATA_LOCK, r->data_dir);
+    CLEANUP(freep) char *etcd_db = xasprintf("%s/" DATA_ETCD_DB, r->data_dir);
     int e = access(etcd_db, F_OK) == 0 ? lock_path(etcd_db, O_RDONLY, &r->etcd_fd) : 0;
 
     if (e == 0)
@@ -234,7 +233,7 @@ static int check_members(const struct restore *r)
 {
     const struct settings *s = &r->settings;
     const char *listed = settings_text(s, "initial-cluster");
-    CLEANUP(freep) char *dir = xasprintf("%s/member", r->data_dir);
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, r->data_dir);
     CLEANUP(freep) char *known = member_peers_read(dir);
 
     if (known == NULL || r->is_confirmed || settings_are_proxy(s) ||
@@ -258,7 +257,7 @@ static int make_readable(struct restore *r)
     if (access(r->backup, R_OK) == 0)
         return 0;
     free(r->backup);
-    r->backup = xasprintf("%s/" BACKUP_COPY, r->data_dir);
+    r->backup = xasprintf("%s/" DATA_RESTORE_COPY, r->data_dir);
     fd = open(r->backup, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
         return refuse_path(r->backup);
@@ -281,8 +280,8 @@ static int build_member(const struct restore *r)
     char *argv[] = {
         xasprintf("%s/conclave-restore", r->libexec_dir),
         xasprintf("--name=%s", settings_text(s, "name")),
-        xasprintf("--data-dir=%s/" RESTORE_STAGE, r->data_dir),
-        xasprintf("--wal-dir=%s%s", r->wal_dir, *r->wal_dir != '\0' ? "/" RESTORE_STAGE : ""),
+        xasprintf("--data-dir=%s/" DATA_RESTORE_STAGE, r->data_dir),
+        xasprintf("--wal-dir=%s%s", r->wal_dir, *r->wal_dir != '\0' ? "/" DATA_RESTORE_STAGE : ""),
         xasprintf("--initial-cluster=%s", settings_text(s, "initial-cluster")),
         xasprintf("--initial-advertise-peer-urls=%s",
                   settings_text(s, "initial-advertise-peer-urls")),
@@ -313,9 +312,9 @@ static void remove_entry(const char *dir, const char *name)
 
 static void remove_scratch(const struct restore *r)
 {
-    remove_entry(r->data_dir, BACKUP_COPY);
-    remove_entry(r->data_dir, RESTORE_STAGE);
-    remove_entry(r->wal_dir, RESTORE_STAGE);
+    remove_entry(r->data_dir, DATA_RESTORE_COPY);
+    remove_entry(r->data_dir, DATA_RESTORE_STAGE);
+    remove_entry(r->wal_dir, DATA_RESTORE_STAGE);
 }
 
 static int replace_data(struct restore *r)

@@ -2,9 +2,6 @@
 #ifndef CONCLAVE_SUPERVISOR_RESTORE_SWAP_H
 #define CONCLAVE_SUPERVISOR_RESTORE_SWAP_H
 
-/* The new files wait under this name in the data directory and in a separate WAL directory. */
-#define RESTORE_STAGE ".restore-stage"
-
 /* `wal_dir` is "" for a log inside the data directory. Prints where the old files are. Returns 0
  * or a negative errno; after a failure or a crash the member does not start until a swap succeeds. */
 int restore_swap(const char *data_dir, const char *wal_dir);

@@ -21,7 +21,7 @@
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "admin/setup/setup_file.h"
-#include "supervisor/datadir.h"
+#include "lib/datadir/layout.h"
 #include "lib/settings/drift.h"
 #include "lib/util/hosts.h"
 #include "lib/settings/settings.h"

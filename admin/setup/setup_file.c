@@ -9,7 +9,7 @@
 #include "lib/conf/yaml_splice.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
-#include "lib/settings/drift.h"
+#include "lib/datadir/layout.h"
 #include "lib/settings/settings.h"
 
 #define DEFAULT_NAME "conclave"
@@ -265,7 +265,7 @@ static char *find_data(const struct editor *e)
         dir = xstrdup(given);
     else
         dir = xasprintf("%s%s%s", state_dir, *given != '\0' ? "/" : "", given);
-    return *dir != '\0' && drift_has_data(dir) ? TAKE(dir) : NULL;
+    return *dir != '\0' && datadir_has_data(dir, "") ? TAKE(dir) : NULL;
 }
 
 static char *find_objection(const struct editor *e, const char *data)
@@ -276,7 +276,7 @@ static char *find_objection(const struct editor *e, const char *data)
         return xasprintf("%s gives this host a role of its own, so it cannot be the file of all "
                          "hosts; see conclave join --help and conclave leave --help",
                          s->output);
-    if (data != NULL && s->data_dir != NULL && !s->join && !drift_has_data(s->data_dir))
+    if (data != NULL && s->data_dir != NULL && !s->join && !datadir_has_data(s->data_dir, ""))
         return xasprintf("this host's member has its data in %s, and would start empty in %s: "
                          "stop it and move the data there first",
                          data, s->data_dir);

@@ -219,7 +219,8 @@ static void name_host(struct host_survey *s)
  * host's data does not list the member of that data. */
 static bool is_unlisted(const struct host_survey *s)
 {
-    CLEANUP(freep) char *dir = xasprintf("%s/member", admin_setting(&s->settings, "data-dir"));
+    CLEANUP(freep) char *dir =
+        xasprintf("%s/" DATA_MEMBER, admin_setting(&s->settings, "data-dir"));
     const json_t *members = json_object_get(s->result, "members");
     struct db_id own;
 

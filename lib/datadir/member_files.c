@@ -1,9 +1,7 @@
 /* Reads and writes db.id and findings. */
 #include "lib/datadir/member_files.h"
 
-#include <dirent.h>
 #include <errno.h>
-#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <pthread.h>
@@ -29,7 +27,7 @@ static size_t encode_id(const struct db_id *id, struct buf *out)
 
 int db_id_read(const char *member_dir, struct db_id *ret)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/db.id", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_DB_ID, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     CLEANUP(buf_fini) struct buf expected = BUF_INIT;
     struct db_id id = {0};
@@ -54,7 +52,7 @@ int db_id_read(const char *member_dir, struct db_id *ret)
 
 int db_id_write(const char *member_dir, const struct db_id *id, bool sync)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/db.id", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_DB_ID, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     encode_id(id, &text);
@@ -70,7 +68,7 @@ static void encode_self(const struct member_self *self, struct buf *out)
 
 int member_self_read(const char *member_dir, struct member_self *ret)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/self", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_SELF, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     CLEANUP(buf_fini) struct buf expected = BUF_INIT;
     struct member_self self = {0};
@@ -95,7 +93,7 @@ int member_self_read(const char *member_dir, struct member_self *ret)
 
 int member_self_write(const char *member_dir, const struct member_self *self)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/self", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_SELF, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     CLEANUP(buf_fini) struct buf old = BUF_INIT;
 
@@ -107,7 +105,7 @@ int member_self_write(const char *member_dir, const struct member_self *self)
 
 char *member_peers_read(const char *member_dir)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/peers", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PEERS, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     if (small_file_read(path, &text) < 0 || text.len == 0)
@@ -117,26 +115,12 @@ char *member_peers_read(const char *member_dir)
 
 int member_peers_write(const char *member_dir, const char *urls)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/peers", member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PEERS, member_dir);
     CLEANUP(freep) char *old = member_peers_read(member_dir);
 
     if (old != NULL && strcmp(old, urls) == 0)
         return 0;
     return atomic_file_write(path, bytes_str(urls), 0600, true);
-}
-
-bool wal_dir_has_segments(const char *wal_dir)
-{
-    DIR *dir = opendir(wal_dir);
-    const struct dirent *e;
-    bool found = false;
-
-    if (dir == NULL)
-        return false;
-    while (!found && (e = readdir(dir)) != NULL)
-        found = fnmatch("*.wal", e->d_name, 0) == 0;
-    closedir(dir);
-    return found;
 }
 
 char *finding_read(const char *dir, const char *name)

@@ -17,13 +17,10 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/datadir/layout.h"
 
 #define FINDING_KEYSPACE "keyspace-corrupt"
 #define FINDING_WAL "wal-corrupt"
-/* The finding in member/db, which outlasts the run directory. */
-#define FINDING_IN_DB "CORRUPT"
-/* The directory inside the WAL's that keeps the segments which a repair has set aside. */
-#define WAL_SET_ASIDE "corrupt"
 
 struct db_id {
     uint64_t cluster_id, member_id;
@@ -48,9 +45,6 @@ int member_self_write(const char *member_dir, const struct member_self *self);
 /* Returns the text of member/peers (free()), or NULL if it cannot be read. */
 char *member_peers_read(const char *member_dir);
 int member_peers_write(const char *member_dir, const char *urls);
-
-/* Whether the directory has a *.wal file. */
-bool wal_dir_has_segments(const char *wal_dir);
 
 /* Returns the text (free()), or NULL if there is no such finding. */
 char *finding_read(const char *dir, const char *name);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "lib/datadir/advice.h"
 #include "lib/log/log.h"
 #include "lib/util/advice.h"
 #include "lib/util/atomic_file.h"
@@ -23,7 +24,7 @@ static bool is_checked(const struct settings *s)
 static int check_peer_url(const struct settings *s, struct settings_error *ret_error)
 {
     static const char name[] = "initial-advertise-peer-urls";
-    CLEANUP(freep) char *dir = xasprintf("%s/member", settings_text(s, "data-dir"));
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, settings_text(s, "data-dir"));
     CLEANUP(url_fini) struct url listed = {0}, wanted = {0};
     CLEANUP(freep) char *why = NULL;
     struct member_self member;
@@ -46,26 +47,18 @@ static int check_peer_url(const struct settings *s, struct settings_error *ret_e
         wanted.text);
 }
 
-bool drift_has_data(const char *data_dir)
-{
-    CLEANUP(freep) char *id = xasprintf("%s/member/db.id", data_dir);
-    CLEANUP(freep) char *wal = xasprintf("%s/member/wal", data_dir);
-
-    return access(id, F_OK) == 0 || wal_dir_has_segments(wal);
-}
-
 static char *refuse_bootstrap(const struct settings *s)
 {
     const char *data_dir = settings_text(s, "data-dir");
     CLEANUP(freep) char *before = NULL, *command = NULL, *dir = NULL;
 
-    if (!is_checked(s) || s->state_dir == NULL || drift_has_data(data_dir))
+    if (!is_checked(s) || s->state_dir == NULL || datadir_has_data(data_dir, ""))
         return NULL;
-    before = finding_read(s->state_dir, DRIFT_NOTE);
+    before = finding_read(s->state_dir, DATA_ELSEWHERE);
     dir = advice_path(s->state_dir);
     if (before != NULL)
-        command = xasprintf("mv %s/" DRIFT_NOTE " %s/" DRIFT_NOTE ".old", dir, dir);
-    else if (drift_has_data(s->state_dir))
+        command = xasprintf("mv %s/" DATA_ELSEWHERE " %s/" DATA_ELSEWHERE ".old", dir, dir);
+    else if (datadir_has_data(s->state_dir, ""))
         command = advice_set_aside(s->state_dir, "");
     else
         return NULL;
@@ -93,20 +86,20 @@ void drift_note_data_dir(const struct settings *s)
     CLEANUP(freep) char *path = NULL, *before = NULL;
     int r;
 
-    if (!is_checked(s) || s->state_dir == NULL || !drift_has_data(data_dir))
+    if (!is_checked(s) || s->state_dir == NULL || !datadir_has_data(data_dir, ""))
         return;
-    before = finding_read(s->state_dir, DRIFT_NOTE);
+    before = finding_read(s->state_dir, DATA_ELSEWHERE);
     /* A copy is how data moves to another disk, so this is no reason to refuse. */
-    if (before != NULL && drift_has_data(before) && !paths_are_same_file(before, data_dir))
+    if (before != NULL && datadir_has_data(before, "") && !paths_are_same_file(before, data_dir))
         log_warn("this member last ran on %s, which still has data; the data in %s may be older",
                  before, data_dir);
     if (paths_are_same_file(s->state_dir, data_dir)) {
-        finding_remove(s->state_dir, DRIFT_NOTE);
+        finding_remove(s->state_dir, DATA_ELSEWHERE);
         return;
     }
     if (before != NULL && strcmp(before, data_dir) == 0)
         return;
-    path = xasprintf("%s/" DRIFT_NOTE, s->state_dir);
+    path = xasprintf("%s/" DATA_ELSEWHERE, s->state_dir);
     r = atomic_file_write(path, bytes_str(data_dir), 0600, true);
     if (r < 0)
         log_warn("cannot write %s: %s", path, strerror(-r));

@@ -10,9 +10,6 @@
 struct settings;
 struct settings_error;
 
-/* The note in the unit's state directory that names a data directory elsewhere. */
-#define DRIFT_NOTE ".data-dir"
-
 /* Fails if the scheme or port of the peer URL is not the one at which the other members dial.
  * Sets s->bootstrap_refusal if a bootstrap would replace this host's cluster by an empty one. That
  * fails only a dry run, because a start may still join. The evidence for it is in the unit's state
@@ -20,6 +17,5 @@ struct settings_error;
 int drift_check(struct settings *s, bool is_dry_run, struct settings_error *ret_error);
 /* Leaves that evidence, once the member serves. */
 void drift_note_data_dir(const struct settings *s);
-bool drift_has_data(const char *data_dir);
 
 #endif

@@ -43,9 +43,9 @@ static bool recall(const struct settings *s, struct plan *plan)
     struct member_self member;
 
     if (*data_dir != '\0' || s->state_dir != NULL)
-        dir = xasprintf("%s/member", *data_dir != '\0' ? data_dir : s->state_dir);
+        dir = xasprintf("%s/" DATA_MEMBER, *data_dir != '\0' ? data_dir : s->state_dir);
     else
-        dir = xasprintf("%s.etcd/member", settings_text(s, "name"));
+        dir = xasprintf("%s.etcd/" DATA_MEMBER, settings_text(s, "name"));
     return !s->list_decides && member_self_read(dir, &member) == 0 &&
            url_parse(bytes_str(member.peer_url), &url, &why) == 0 &&
            host_set(&plan->own, has_name(s) ? settings_text(s, "name") : member.name,

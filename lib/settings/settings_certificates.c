@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/names.h"
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
 
@@ -37,7 +38,7 @@ static bool given(const struct settings *s, const char *name)
 
 static size_t count_etcd_members(const struct settings *s)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/member/snap/db", settings_text(s, "data-dir"));
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_ETCD_DB, settings_text(s, "data-dir"));
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(freep) char *why = NULL;
     struct bbolt_bucket root, members;

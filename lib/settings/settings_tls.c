@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
@@ -167,8 +168,10 @@ void settings_derive_tls(struct settings *s)
             settings_set(s, side->auto_tls, xstrdup("false"));
             continue;
         }
-        settings_set(s, side->cert, xasprintf("%s/fixtures/%s/cert.pem", data_dir, side->dir));
-        settings_set(s, side->key, xasprintf("%s/fixtures/%s/key.pem", data_dir, side->dir));
+        settings_set(s, side->cert,
+                     xasprintf("%s/" DATA_FIXTURES "/%s/cert.pem", data_dir, side->dir));
+        settings_set(s, side->key,
+                     xasprintf("%s/" DATA_FIXTURES "/%s/key.pem", data_dir, side->dir));
     }
 }
 
@@ -182,7 +185,8 @@ static void add_hosts(const struct settings *s, const char *name, struct buf *ho
 
 static int make_auto(const struct settings *s, const struct side *side, struct settings_error *e)
 {
-    CLEANUP(freep) char *dir = xasprintf("%s/fixtures/%s", settings_text(s, "data-dir"), side->dir);
+    CLEANUP(freep) char *dir =
+        xasprintf("%s/" DATA_FIXTURES "/%s", settings_text(s, "data-dir"), side->dir);
     CLEANUP(buf_fini) struct buf hosts = BUF_INIT;
     CLEANUP(freep) char *why = NULL;
 

@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
@@ -145,7 +146,7 @@ static char *copy_string(const json_t *object, const char *key)
 int cluster_list_load(const char *data_dir, struct cluster_list *ret,
                       struct cluster_origin *ret_origin)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/proxy/cluster", data_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PROXY_CLUSTER, data_dir);
     CLEANUP(freep) char *id = NULL;
     CLEANUP(freep) char *incarnation = NULL;
     CLEANUP(freep) char *left = NULL;
@@ -221,7 +222,7 @@ char *cluster_list_format(const struct cluster_list *list, const struct cluster_
 
 int cluster_list_save(const char *data_dir, const char *text)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/proxy/cluster", data_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PROXY_CLUSTER, data_dir);
 
     return atomic_file_write(path, bytes_str(text), 0600, true);
 }

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
@@ -61,14 +62,14 @@ static void choose(struct list_cache *c, const struct cluster_origin *saved)
     const char *dir = c->conf->data_dir;
 
     if (is_unchanged(c, saved) || (names_no_cluster(c, saved) && c->list.peers.count != 0)) {
-        log_info("using the cached member list in %s/proxy/cluster", dir);
+        log_info("using the cached member list in %s/" DATA_PROXY_CLUSTER, dir);
         if (saved->urls != NULL && saved->token != NULL) {
             cluster_origin_fini(&c->origin);
             c->origin = (struct cluster_origin){xstrdup(saved->urls), xstrdup(saved->token)};
         }
     } else if (!has_endpoints(c) && (saved->urls == NULL || c->conf->standby)) {
         /* Whether the operator changed the list is not known: the supervisor also sets a standby's. */
-        log_info("asking the members of initial-cluster and of %s/proxy/cluster; those of "
+        log_info("asking the members of initial-cluster and of %s/" DATA_PROXY_CLUSTER "; those of "
                  "initial-cluster are preferred",
                  dir);
         c->list.cluster_id = 0;
@@ -76,7 +77,7 @@ static void choose(struct list_cache *c, const struct cluster_origin *saved)
         cluster_list_add_all(&c->list.peers, &c->configured);
     } else {
         log_info(
-            "the configured cluster has changed since the last start; ignoring %s/proxy/cluster",
+            "the configured cluster has changed since the last start; ignoring %s/" DATA_PROXY_CLUSTER,
             dir);
         forget_list(c);
     }
@@ -98,7 +99,8 @@ void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxy
     if (r == 0)
         choose(c, &saved);
     else if (r != -ENOENT)
-        log_warn("%s/proxy/cluster cannot be read; using the configured members", conf->data_dir);
+        log_warn("%s/" DATA_PROXY_CLUSTER " cannot be read; using the configured members",
+                 conf->data_dir);
     if (remembers(c, "members")) {
         c->list.cluster_id = c->list.left_incarnation = 0;
         c->list.incarnation = (struct incarnation){0};
@@ -123,7 +125,7 @@ void list_cache_fini(struct list_cache *c)
 static void log_failure(const char *data_dir, int r)
 {
     if (r < 0)
-        log_error("cannot save the member list in %s/proxy: %s", data_dir, strerror(-r));
+        log_error("cannot save the member list in %s/" DATA_PROXY ": %s", data_dir, strerror(-r));
 }
 
 static void write_text(void *arg)

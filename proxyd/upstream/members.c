@@ -9,6 +9,7 @@
 #include <string.h>
 #include <sys/resource.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
@@ -188,7 +189,8 @@ static void log_foreign(const struct members *m, struct endpoint *e)
     e->is_logged_as_foreign = true;
     dir = advice_path(m->p->conf->data_dir);
     advice = strcmp(m->p->conf->remember, "cluster") == 0
-                 ? xasprintf("stop the proxy, run `rm %s/proxy/cluster` and start it again", dir)
+                 ? xasprintf(
+                       "stop the proxy, run `rm %s/" DATA_PROXY_CLUSTER "` and start it again", dir)
                  : xstrdup("restart the proxy");
     log_warn("refusing the member at %s: it belongs to cluster %" PRIx64
              ", and this proxy serves cluster %" PRIx64

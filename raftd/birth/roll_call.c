@@ -13,8 +13,6 @@
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
-#define MET_CLUSTER "met-cluster"
-
 enum {
     ABSENT_MS = 5000,   /* covers a member that is restarted together with the new hosts */
     RESPONSE_MS = 1500, /* for a host of the same cluster to say whether this member has run */
@@ -36,7 +34,7 @@ struct roll_call *roll_call_new(const struct raftd_self *self, const struct peer
                                 const struct boot_cluster *first, const char *member_dir)
 {
     struct roll_call *rc = xmalloc(sizeof(*rc));
-    CLEANUP(freep) char *met = finding_read(member_dir, MET_CLUSTER);
+    CLEANUP(freep) char *met = finding_read(member_dir, DATA_MET_CLUSTER);
 
     *rc = (struct roll_call){.self = self,
                              .peers = peers,
@@ -54,16 +52,16 @@ void roll_call_free(struct roll_call *rc)
 
 void roll_call_note_cluster(struct roll_call *rc)
 {
-    int r = finding_write(rc->member_dir, MET_CLUSTER,
+    int r = finding_write(rc->member_dir, DATA_MET_CLUSTER,
                           "A listed host was a member of a running cluster.\n", true);
 
     if (r < 0)
-        log_warn("cannot write %s/" MET_CLUSTER ": %s", rc->member_dir, strerror(-r));
+        log_warn("cannot write %s/" DATA_MET_CLUSTER ": %s", rc->member_dir, strerror(-r));
 }
 
 void roll_call_forget(const char *member_dir)
 {
-    finding_remove(member_dir, MET_CLUSTER);
+    finding_remove(member_dir, DATA_MET_CLUSTER);
 }
 
 /* Appends why a host that is there has not confirmed this cluster. */

@@ -1,10 +1,8 @@
 /* Makes the folders, takes the lock, and opens or creates the log. */
 #include "raftd/consensus/disk.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -43,12 +41,12 @@ struct disk *disk_new(const struct disk_args *args)
 
     d->args = *args;
     d->lock_fd = -1;
-    d->member_dir = xasprintf("%s/member", args->self->conf->data_dir);
-    d->snap_dir = xasprintf("%s/snap", d->member_dir);
+    d->member_dir = xasprintf("%s/" DATA_MEMBER, args->self->conf->data_dir);
+    d->snap_dir = xasprintf("%s/" DATA_SNAP, d->member_dir);
     d->wal_dir = *args->self->conf->wal_dir != '\0' ? xstrdup(args->self->conf->wal_dir)
-                                                    : xasprintf("%s/wal", d->member_dir);
-    d->aside_dir = xasprintf("%s/" WAL_SET_ASIDE, d->wal_dir);
-    d->moving_dir = xasprintf("%s.new", d->aside_dir);
+                                                    : xasprintf("%s/" DATA_WAL, d->member_dir);
+    d->aside_dir = xasprintf("%s/" DATA_WAL_CORRUPT, d->wal_dir);
+    d->moving_dir = xasprintf("%s/" DATA_WAL_CORRUPT_NEW, d->wal_dir);
     return d;
 }
 
@@ -103,7 +101,7 @@ static int make_dir(const char *path, const char *what)
 
 static int take_lock(struct disk *d)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/raftd.lock", d->member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_RAFTD_LOCK, d->member_dir);
     const struct timespec pause = {.tv_nsec = 20 * 1000 * 1000};
 
     d->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
@@ -143,10 +141,10 @@ void disk_report_corruption(struct disk *d, const char *text)
 static void note_loss(struct disk *d, const char *text)
 {
     if (db_id_read(d->member_dir, &d->owner) != 0)
-        daemon_exit(
-            d->args.self->daemon, DAEMON_EXIT_CORRUPT,
-            "the log is damaged: %s; no repair is possible without %s/db.id: " DAEMON_DAMAGE_ADVICE,
-            text, d->member_dir);
+        daemon_exit(d->args.self->daemon, DAEMON_EXIT_CORRUPT,
+                    "the log is damaged: %s; no repair is possible without %s/" DATA_DB_ID
+                    ": " DAEMON_DAMAGE_ADVICE,
+                    text, d->member_dir);
     d->loss = xasprintf("the log is damaged: %s", text);
 }
 
@@ -246,26 +244,14 @@ const char *disk_loss(const struct disk *d, struct wal_metadata *ret_owner)
     return d->loss;
 }
 
-/* wal-dir may be a mount point, so the segments move one by one. */
+/* The directory has to exist even if no segment is left to move. */
 static int move_segments(const struct disk *d)
 {
-    DIR *dir;
-    const struct dirent *entry;
-    int e = mkdir(d->moving_dir, 0700) == 0 || errno == EEXIST ? tree_sync(d->wal_dir) : -errno;
+    CLEANUP(freep) char *aside = NULL;
+    int e = mkdir(d->moving_dir, 0700) == 0 || errno == EEXIST ? 0 : -errno;
 
-    if (e != 0)
-        return e;
-    dir = opendir(d->wal_dir);
-    if (dir == NULL)
-        return -errno;
-    while (e == 0 && (entry = readdir(dir)) != NULL) {
-        CLEANUP(freep) char *to = xasprintf("%s/%s", d->moving_dir, entry->d_name);
-
-        if (fnmatch("*.wal", entry->d_name, 0) == 0 &&
-            renameat(dirfd(dir), entry->d_name, AT_FDCWD, to) != 0)
-            e = -errno;
-    }
-    closedir(dir);
+    if (e == 0)
+        e = datadir_move_aside(d->wal_dir, DATADIR_WAL, DATADIR_REPAIR, &aside);
     return e == 0 ? tree_sync(d->moving_dir) : e;
 }
 

@@ -8,6 +8,7 @@
 #include <string.h>
 #include <sys/random.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
@@ -49,7 +50,7 @@ static void save(struct identity *id)
     int e = try_save(id);
 
     if (e != 0)
-        daemon_fatal(id->self->daemon, "cannot write %s/" IDENTITY_FILE ": %s", id->member_dir,
+        daemon_fatal(id->self->daemon, "cannot write %s/" DATA_IDENTITY ": %s", id->member_dir,
                      strerror(-e));
 }
 
@@ -59,7 +60,7 @@ static void save_or_warn(struct identity *id)
     int e = try_save(id);
 
     if (e != 0)
-        log_warn("cannot write %s/" IDENTITY_FILE ": %s", id->member_dir, strerror(-e));
+        log_warn("cannot write %s/" DATA_IDENTITY ": %s", id->member_dir, strerror(-e));
 }
 
 struct identity *identity_open(const struct raftd_self *self, const char *member_dir,
@@ -72,11 +73,11 @@ struct identity *identity_open(const struct raftd_self *self, const char *member
     id->self = self;
     id->member_dir = member_dir;
     if (e == -EBADMSG) {
-        log_warn("%s/" IDENTITY_FILE " is corrupt; the WAL and the other members restore it",
+        log_warn("%s/" DATA_IDENTITY " is corrupt; the WAL and the other members restore it",
                  member_dir);
         id->record.force = FORCE_SPENT; /* Acting twice would lose writes. */
     } else if (e != 0 && e != -ENOENT) {
-        daemon_fatal(self->daemon, "cannot read %s/" IDENTITY_FILE ": %s", member_dir,
+        daemon_fatal(self->daemon, "cannot read %s/" DATA_IDENTITY ": %s", member_dir,
                      strerror(-e));
     }
     why = pairing_check(member_dir, wal_dir, e == 0 ? &id->record : NULL);

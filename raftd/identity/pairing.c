@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include "lib/datadir/advice.h"
 #include "lib/util/advice.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
@@ -20,7 +21,7 @@ static bool peek(const char *dir, struct wal_head *ret)
 static char *check_default_place(const char *member_dir, const char *wal_dir,
                                  const struct identity_record *record, bool has_owner)
 {
-    CLEANUP(freep) char *usual = xasprintf("%s/wal", member_dir);
+    CLEANUP(freep) char *usual = xasprintf("%s/" DATA_WAL, member_dir);
     CLEANUP(freep) char *command = NULL;
     struct wal_head there, configured;
     bool has_other = peek(wal_dir, &configured);

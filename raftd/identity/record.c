@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/datadir/names.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/crc32c.h"
@@ -65,7 +66,7 @@ static void take_line(struct identity_record *r, const char *key, const char *va
 /* The lines are read loosely, and the result must encode to the very same bytes. */
 int identity_record_read(const char *member_dir, struct identity_record *ret)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" IDENTITY_FILE, member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_IDENTITY, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     CLEANUP(buf_fini) struct buf expected = BUF_INIT;
     CLEANUP(freep) char *lines = NULL;
@@ -92,7 +93,7 @@ int identity_record_read(const char *member_dir, struct identity_record *ret)
 
 int identity_record_write(const char *member_dir, const struct identity_record *record, bool sync)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" IDENTITY_FILE, member_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_IDENTITY, member_dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     assert(record->origin < ORIGIN_COUNT);

@@ -6,8 +6,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define IDENTITY_FILE "identity"
-
 /* How the directory entered its incarnation. */
 enum identity_origin {
     ORIGIN_UNKNOWN, /* A release without this file made it, so incarnation 0 is only presumed. */

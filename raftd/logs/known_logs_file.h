@@ -4,8 +4,6 @@
 
 #include <stdint.h>
 
-#define KNOWN_LOGS_FILE "known-logs" /* in the member directory */
-
 struct known_logs;
 
 /* Returns 0, -ENOENT if there is no file, or another error of reading or decoding. */

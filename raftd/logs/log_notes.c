@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/atomic_file.h"
@@ -102,7 +103,7 @@ struct log_notes *log_notes_new(const struct log_notes_args *args)
     struct log_notes *n = xcalloc(1, sizeof(*n));
 
     n->args = *args;
-    n->path = xasprintf("%s/" KNOWN_LOGS_FILE, disk_member_dir(n->args.disk));
+    n->path = xasprintf("%s/" DATA_KNOWN_LOGS, disk_member_dir(n->args.disk));
     load(n);
     return n;
 }

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
@@ -115,7 +116,7 @@ void repair_history_init(struct repair_history *h, const char *member_dir)
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
     int e;
 
-    *h = (struct repair_history){.path = xasprintf("%s/repairs", member_dir)};
+    *h = (struct repair_history){.path = xasprintf("%s/" DATA_REPAIRS, member_dir)};
     e = small_file_read(h->path, &b);
     if (e == 0)
         e = decode(buf_bytes(&b), h);

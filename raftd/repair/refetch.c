@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
@@ -97,11 +98,12 @@ void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
         !raftd_members_is_sole_voter(f->args.members, self->member_id))
         return;
     if (disk_oldest_usable_index(f->args.disk) == 0)
-        rebuild = xasprintf(
-            "The log is complete from entry 1 to %" PRIu64
-            ", so nothing is lost unless its end was removed too: `mv %s/db %s/db.corrupt.%lld` "
-            "and start again to rebuild the keyspace. Or restore",
-            wal_info(disk_wal(f->args.disk))->last_index, dir, dir, (long long)time(NULL));
+        rebuild = xasprintf("The log is complete from entry 1 to %" PRIu64
+                            ", so nothing is lost unless its end was removed too: `mv %s/" DATA_DB
+                            " %s/" DATA_DB_CORRUPT ".%lld` "
+                            "and start again to rebuild the keyspace. Or restore",
+                            wal_info(disk_wal(f->args.disk))->last_index, dir, dir,
+                            (long long)time(NULL));
     daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,
                 "the keyspace is damaged on the disk (%.*s). No other voter has a copy, and "
                 "the keyspace was left as it is. %s a backup with `%s`, which keeps the old files",
@@ -134,7 +136,7 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
         return;
     repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
     log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
-             "; the former keyspace is kept in %s/db.corrupt",
+             "; the former keyspace is kept in %s/" DATA_DB_CORRUPT,
              f->args.history->repairs, hello->applied_index, disk_member_dir(f->args.disk));
 }
 

@@ -155,7 +155,7 @@ static void continue_from_keyspace(struct rejoin *j, const struct proto_hello *h
 
 void rejoin_start(struct rejoin *j)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" KNOWN_LOGS_FILE, disk_member_dir(j->args.disk));
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_KNOWN_LOGS, disk_member_dir(j->args.disk));
 
     if (known_logs_read(path, j->args.self->cluster_id, &j->notes) != 0)
         j->notes.count = 0; /* The next process reports that, and writes the file again. */
@@ -292,14 +292,14 @@ static void check_same_history(const struct rejoin *j, uint64_t leader, uint64_t
 static void mark_corrupt_keyspace(const struct rejoin *j)
 {
     const struct raftd_self *self = j->args.self;
-    CLEANUP(freep) char *db = xasprintf("%s/db", disk_member_dir(j->args.disk));
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_DB, disk_member_dir(j->args.disk));
     int e;
 
     if (j->keyspace_finding == NULL)
         return;
-    e = finding_write(db, FINDING_IN_DB, j->keyspace_finding, !self->conf->unsafe_no_fsync);
+    e = finding_write(db, DATA_CORRUPT_MARK, j->keyspace_finding, !self->conf->unsafe_no_fsync);
     if (e != 0 && e != -ENOENT && e != -ENOTDIR)
-        daemon_fatal(self->daemon, "cannot write %s/" FINDING_IN_DB ": %s", db, strerror(-e));
+        daemon_fatal(self->daemon, "cannot write %s/" DATA_CORRUPT_MARK ": %s", db, strerror(-e));
 }
 
 int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/crc32c.h"
@@ -45,7 +46,7 @@ int served_open(struct served *s, const char *member_dir, uint64_t last_index, b
 {
     CLEANUP(buf_fini) struct buf file = BUF_INIT;
 
-    *s = (struct served){.path = xasprintf("%s/served", member_dir), .index = last_index};
+    *s = (struct served){.path = xasprintf("%s/" DATA_SERVED, member_dir), .index = last_index};
     if (small_file_read(s->path, &file) == 0)
         s->index = decode(buf_bytes(&file), last_index);
     if (unlink(s->path) != 0)

@@ -119,9 +119,9 @@ static void record_done(void *arg)
     struct recording *r = arg;
 
     if (r->self_result < 0)
-        log_warn("cannot write %s/self: %s", r->dir, strerror(-r->self_result));
+        log_warn("cannot write %s/" DATA_SELF ": %s", r->dir, strerror(-r->self_result));
     if (r->peers_result < 0)
-        log_warn("cannot write %s/peers: %s", r->dir, strerror(-r->peers_result));
+        log_warn("cannot write %s/" DATA_PEERS ": %s", r->dir, strerror(-r->peers_result));
     if (r->publisher != NULL) {
         r->publisher->recording = NULL;
         publisher_run(r->publisher);
@@ -144,10 +144,11 @@ static bool record(struct publisher *p, const struct raftd_member *own)
     if (!note_peers(p) && !self_changed)
         return true;
     p->recording = xmalloc(sizeof(*p->recording));
-    *p->recording = (struct recording){.publisher = p,
-                                       .dir = xasprintf("%s/member", p->args.self->conf->data_dir),
-                                       .peers = xstrdup(p->recorded_peers),
-                                       .self = p->recorded};
+    *p->recording =
+        (struct recording){.publisher = p,
+                           .dir = xasprintf("%s/" DATA_MEMBER, p->args.self->conf->data_dir),
+                           .peers = xstrdup(p->recorded_peers),
+                           .self = p->recorded};
     loop_submit(p->args.self->loop,
                 &(struct loop_job){.run = record_run, .done = record_done, .arg = p->recording});
     return false;
@@ -211,7 +212,7 @@ static void propose_attributes(struct publisher *p, const char *name)
 /* Whether the member is listed as it was last configured. If not, `member update` has decided. */
 static bool is_listed_as_before(const struct publisher *p, const struct raftd_member *own)
 {
-    CLEANUP(freep) char *dir = xasprintf("%s/member", p->args.self->conf->data_dir);
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, p->args.self->conf->data_dir);
     CLEANUP(url_list_fini) struct url_list before = {0};
     struct member_self last;
 

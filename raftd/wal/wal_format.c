@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include "lib/datadir/names.h"
 #include "lib/util/crc32c.h"
 
 uint32_t wal_crc_seed(uint64_t salt, uint64_t sequence)
@@ -29,12 +30,13 @@ uint32_t wal_crc(uint32_t seed, uint64_t offset, const struct wal_header *h, str
 
 void wal_segment_name(char name[WAL_NAME_MAX], uint64_t sequence, uint64_t first_index)
 {
-    snprintf(name, WAL_NAME_MAX, "%016" PRIx64 "-%016" PRIx64 ".wal", sequence, first_index);
+    snprintf(name, WAL_NAME_MAX, "%016" PRIx64 "-%016" PRIx64 DATA_SEGMENT_SUFFIX, sequence,
+             first_index);
 }
 
 void wal_snap_name(char name[WAL_NAME_MAX], uint64_t term, uint64_t index)
 {
-    snprintf(name, WAL_NAME_MAX, "%016" PRIx64 "-%016" PRIx64 ".snap", term, index);
+    snprintf(name, WAL_NAME_MAX, "%016" PRIx64 "-%016" PRIx64 DATA_SNAP_SUFFIX, term, index);
 }
 
 static bool parse_hex16(const char *s, uint64_t *ret)

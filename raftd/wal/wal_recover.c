@@ -21,6 +21,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "lib/datadir/names.h"
 #include "lib/util/xmalloc.h"
 
 struct replay {
@@ -495,7 +496,7 @@ static void collect(void *arg, const char *name)
     struct listing *l = arg;
     uint64_t sequence, first_index;
 
-    if (!wal_name_parse(name, ".wal", &sequence, &first_index))
+    if (!wal_name_parse(name, DATA_SEGMENT_SUFFIX, &sequence, &first_index))
         return;
     if (l->count == l->cap) {
         l->cap = MAX(2 * l->cap, (size_t)8);

@@ -12,6 +12,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "lib/datadir/names.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -55,7 +56,7 @@ static void collect(void *arg, const char *name)
     struct snap_list *l = arg;
     uint64_t term, index;
 
-    if (!wal_name_parse(name, ".snap", &term, &index))
+    if (!wal_name_parse(name, DATA_SNAP_SUFFIX, &term, &index))
         return;
     if (l->count == l->cap) {
         l->cap = MAX(2 * l->cap, (size_t)8);

@@ -12,12 +12,11 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-
-#define SYNCED_NAME "SYNCED"
 
 enum {
     SYNCED_VERSION = 1,
@@ -46,7 +45,7 @@ static uint32_t crc_of(const struct synced_file *file)
 
 bool engine_synced_read(const char *dir, struct engine_synced *ret)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" SYNCED_NAME, dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_SYNCED, dir);
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
     struct synced_file file;
 
@@ -61,7 +60,7 @@ int engine_synced_remove(const char *dir)
 {
     CLEANUP(closep) int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 
-    if (fd < 0 || (unlinkat(fd, SYNCED_NAME, 0) != 0 && errno != ENOENT))
+    if (fd < 0 || (unlinkat(fd, DATA_SYNCED, 0) != 0 && errno != ENOENT))
         return -errno;
     return fsync(fd) == 0 ? 0 : -errno;
 }
@@ -124,7 +123,7 @@ static int take_file(struct sync_pass *p, const char *name)
 static int write_synced(struct sync_pass *p)
 {
     CLEANUP(closep)
-    int fd = openat(p->dir_fd, SYNCED_NAME, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
+    int fd = openat(p->dir_fd, DATA_SYNCED, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
     ssize_t n;
 
     if (fd < 0)
@@ -153,7 +152,7 @@ static int sync_listed(struct sync_pass *p, DIR *dir, const char **ret_name)
         return -errno;
     if (p->args->mode != ENGINE_SYNC_NOTHING && fsync(p->dir_fd) != 0)
         return -errno;
-    *ret_name = SYNCED_NAME;
+    *ret_name = DATA_SYNCED;
     return p->args->writes_synced ? write_synced(p) : 0;
 }
 

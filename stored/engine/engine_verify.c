@@ -17,6 +17,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -344,8 +345,8 @@ static int has_content(struct check *c, bool *ret)
     }
     if (r == 0)
         r = list_files(c, ".log", &files);
-    *ret =
-        files.len > 0 || stat_file(c, "SYNCED", &st) == 0 || stat_file(c, "checkpoint", &st) == 0;
+    *ret = files.len > 0 || stat_file(c, DATA_SYNCED, &st) == 0 ||
+           stat_file(c, DATA_CHECKPOINT, &st) == 0;
     return r;
 }
 
@@ -362,7 +363,7 @@ static int write_durably(const char *path, struct bytes content)
 static int cut_torn(struct check *c)
 {
     CLEANUP(buf_fini) struct buf torn = BUF_INIT;
-    CLEANUP(freep) char *torn_path = xasprintf("%s/TORN", c->dir);
+    CLEANUP(freep) char *torn_path = xasprintf("%s/" DATA_TORN, c->dir);
     const struct cut *cuts = (const struct cut *)(void *)c->cuts.data;
     int r = 0;
 

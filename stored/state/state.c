@@ -76,7 +76,7 @@ static int lock(struct stored_state *state)
 
     while ((r = stored_dir_lock(&state->dir)) == -EWOULDBLOCK) {
         if (tries++ % LOCK_LOG_EVERY == 0)
-            log_warn("waiting for the process that holds %s/db.lock", state->dir.path);
+            log_warn("waiting for the process that holds %s/" DATA_DB_LOCK, state->dir.path);
         nanosleep(&pause, NULL);
     }
     return r;
@@ -89,12 +89,12 @@ int stored_state_claim_dir(struct stored_state *state)
 
     r = stored_dir_open(&state->dir, state->args.conf->data_dir);
     if (r < 0) {
-        log_error("cannot open %s/member: %s", state->args.conf->data_dir, strerror(-r));
+        log_error("cannot open %s/" DATA_MEMBER ": %s", state->args.conf->data_dir, strerror(-r));
         return r;
     }
     r = lock(state);
     if (r < 0) {
-        log_error("cannot lock %s/db.lock: %s", state->dir.path, strerror(-r));
+        log_error("cannot lock %s/" DATA_DB_LOCK ": %s", state->dir.path, strerror(-r));
         return r;
     }
     had_db = access(state->dir.db, F_OK) == 0 || access(state->dir.staged, F_OK) == 0;
@@ -103,18 +103,19 @@ int stored_state_claim_dir(struct stored_state *state)
         log_error("cannot prepare %s: %s", state->dir.path, strerror(-r));
         return r;
     }
-    state->corruption = finding_read(state->dir.db, FINDING_IN_DB);
+    state->corruption = finding_read(state->dir.db, DATA_CORRUPT_MARK);
     if (state->corruption == NULL)
         state->corruption = finding_read(state->args.run_dir, FINDING_KEYSPACE);
     r = identity_load(state);
     if (r < 0 && r != -EBADMSG) {
-        log_error("cannot read %s/db.id: %s", state->dir.path, strerror(-r));
+        log_error("cannot read %s/" DATA_DB_ID ": %s", state->dir.path, strerror(-r));
         return r;
     }
     if (r == -EBADMSG && state->corruption == NULL)
-        state->corruption = xasprintf("%s/db.id is damaged; if the keyspace is known to be this "
-                                      "member's, it is enough to delete it",
-                                      state->dir.path);
+        state->corruption =
+            xasprintf("%s/" DATA_DB_ID " is damaged; if the keyspace is known to be this "
+                      "member's, it is enough to delete it",
+                      state->dir.path);
     if (!had_db && state->cluster_id != 0)
         log_warn("%s was missing: the keyspace has to be rebuilt", state->dir.db);
     return 0;
@@ -127,11 +128,11 @@ const char *stored_state_corruption(const struct stored_state *state)
 
 void stored_state_mark_corrupt(struct stored_state *state)
 {
-    int r = finding_write(state->dir.db, FINDING_IN_DB, state->corruption,
+    int r = finding_write(state->dir.db, DATA_CORRUPT_MARK, state->corruption,
                           !state->args.conf->unsafe_no_fsync);
 
     if (r < 0)
-        log_warn("cannot write %s/" FINDING_IN_DB ": %s; after a restart of the member the "
+        log_warn("cannot write %s/" DATA_CORRUPT_MARK ": %s; after a restart of the member the "
                  "corruption has to be found again",
                  state->dir.db, strerror(-r));
 }
@@ -186,7 +187,7 @@ int stored_state_check_identity(struct stored_state *state, uint64_t cluster_id,
  * mapping of the file would let later corruption of the disk into the index. */
 static int read_checkpoint(const struct stored_state *state, struct bytes *ret)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/checkpoint", state->dir.db);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_CHECKPOINT, state->dir.db);
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
     struct stat st;
     void *p;

@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/util/macros.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -35,11 +36,11 @@ int stored_dir_open(struct stored_dir *d, const char *data_dir)
     int r;
 
     *d = STORED_DIR_NONE;
-    d->path = xasprintf("%s/member", data_dir);
-    d->db = xasprintf("%s/db", d->path);
-    d->recv = xasprintf("%s/db.recv", d->path);
-    d->staged = xasprintf("%s/db.staged", d->path);
-    d->old = xasprintf("%s/db.old", d->path);
+    d->path = xasprintf("%s/" DATA_MEMBER, data_dir);
+    d->db = xasprintf("%s/" DATA_DB, d->path);
+    d->recv = xasprintf("%s/" DATA_DB_RECV, d->path);
+    d->staged = xasprintf("%s/" DATA_DB_STAGED, d->path);
+    d->old = xasprintf("%s/" DATA_DB_OLD, d->path);
     r = make_dir(data_dir);
     if (r == 0)
         r = make_dir(d->path);
@@ -68,7 +69,7 @@ int stored_dir_lock(struct stored_dir *d)
 {
     assert(d->fd >= 0);
     if (d->lock_fd < 0)
-        d->lock_fd = openat(d->fd, "db.lock", O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+        d->lock_fd = openat(d->fd, DATA_DB_LOCK, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (d->lock_fd < 0)
         return -errno;
     return flock(d->lock_fd, LOCK_EX | LOCK_NB) != 0 ? -errno : 0;
@@ -179,7 +180,7 @@ int stored_dir_activate(struct stored_dir *d)
 
 int stored_dir_replace_corrupt(struct stored_dir *d)
 {
-    CLEANUP(freep) char *aside = xasprintf("%s/db.corrupt", d->path);
+    CLEANUP(freep) char *aside = xasprintf("%s/" DATA_DB_CORRUPT, d->path);
     int r = 0;
 
     if (exists(d->db)) {

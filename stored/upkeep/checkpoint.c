@@ -24,6 +24,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/atomic_file.h"
@@ -97,8 +98,8 @@ static void checkpoint_free(struct checkpoint_file *c)
 
 static void paths_init(struct checkpoint_file *c, const struct stored_checkpoint *cp)
 {
-    c->path = xasprintf("%s/checkpoint", stored_state_dir(cp->args.state)->db);
-    c->tmp_path = xasprintf("%s/checkpoint.tmp", stored_state_dir(cp->args.state)->db);
+    c->path = xasprintf("%s/" DATA_CHECKPOINT, stored_state_dir(cp->args.state)->db);
+    c->tmp_path = xasprintf("%s/" DATA_CHECKPOINT ".tmp", stored_state_dir(cp->args.state)->db);
     c->no_fsync = cp->args.conf->unsafe_no_fsync;
     c->fd = -1;
 }

@@ -19,6 +19,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
@@ -114,7 +115,7 @@ static bool has_name(int fd)
 
 static void check_checkpoint(struct pass *p)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/checkpoint", p->dir);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_CHECKPOINT, p->dir);
     CLEANUP(freep) uint8_t *piece = xmalloc(CHECKPOINT_STEP_BYTES);
     ssize_t n;
 
@@ -170,7 +171,7 @@ static void job_done(void *arg)
         loop_timer_start(scrub->timer, MIN(interval_ms(scrub), (uint64_t)RETRY_MS), 0);
     } else {
         if (p->is_checkpoint_corrupt) {
-            log_warn("scrub: %s/checkpoint is corrupt; writing a new one", p->dir);
+            log_warn("scrub: %s/" DATA_CHECKPOINT " is corrupt; writing a new one", p->dir);
             stored_checkpoint_rewrite(scrub->args.checkpoint);
         }
         pause_after(scrub, p->bytes);

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
@@ -88,8 +89,9 @@ static bool differs_from_record(const char *path, const char *text)
 
 int discovery_run_for_proxy(struct settings *s, const char *libexec_dir)
 {
-    CLEANUP(freep) char *list = xasprintf("%s/proxy/cluster", settings_text(s, "data-dir"));
-    CLEANUP(freep) char *record = xasprintf("%s/proxy/discovery", settings_text(s, "data-dir"));
+    CLEANUP(freep) char *list = xasprintf("%s/" DATA_PROXY_CLUSTER, settings_text(s, "data-dir"));
+    CLEANUP(freep) char *record =
+        xasprintf("%s/" DATA_PROXY "/" DATA_DISCOVERY, settings_text(s, "data-dir"));
     CLEANUP(freep)
     char *text = xasprintf("%s\n%s\n%s\n%s\n", settings_text(s, "discovery"),
                            settings_text(s, "discovery-token"), settings_text(s, "discovery-srv"),
@@ -105,6 +107,7 @@ int discovery_run_for_proxy(struct settings *s, const char *libexec_dir)
     if (r == 0)
         r = atomic_file_write(record, bytes_str(text), 0600, true);
     if (r < 0)
-        log_error("cannot update %s/proxy: %s", settings_text(s, "data-dir"), strerror(-r));
+        log_error("cannot update %s/" DATA_PROXY ": %s", settings_text(s, "data-dir"),
+                  strerror(-r));
     return r;
 }

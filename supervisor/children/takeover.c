@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/datadir/layout.h"
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -19,13 +20,6 @@
 #include "supervisor/systemd/notify.h"
 
 enum { BLANK_BYTES_MAX = 32 << 20 /* etcd grows the file in steps of 16 MiB */ };
-
-static bool exists_in(const char *dir, const char *name)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
-
-    return access(path, F_OK) == 0;
-}
 
 /* Every segment of etcd begins with the frame of a CRC record: a length, then field 1 with the value 4. */
 static bool is_etcd_segment(const char *dir, const char *name)
@@ -45,8 +39,8 @@ static bool has_segment(const char *wal, bool of_etcd)
     bool found = false;
 
     while (dir != NULL && !found && (e = readdir(dir)) != NULL)
-        found =
-            fnmatch("*.wal", e->d_name, 0) == 0 && (!of_etcd || is_etcd_segment(wal, e->d_name));
+        found = fnmatch(DATA_SEGMENTS, e->d_name, 0) == 0 &&
+                (!of_etcd || is_etcd_segment(wal, e->d_name));
     if (dir != NULL)
         closedir(dir);
     return found;
@@ -68,17 +62,18 @@ static bool is_blank(const char *db, const struct stat *st)
 
 bool takeover_is_due(const char *data_dir, const char *wal)
 {
-    CLEANUP(freep) char *db = xasprintf("%s/member/snap/db", data_dir);
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_ETCD_DB, data_dir);
     struct stat st;
 
-    if (exists_in(data_dir, "taken-over") || exists_in(data_dir, "member/taken-over"))
+    if (datadir_has(data_dir, DATA_TAKEN_OVER) ||
+        datadir_has(data_dir, DATA_MEMBER "/" DATA_TAKEN_OVER))
         return true;
     if (stat(db, &st) != 0 || !S_ISREG(st.st_mode))
         return false;
     if (has_segment(wal, true))
         return true;
     /* etcd's WAL is lost, not mounted or corrupt, which the migration reports. */
-    if (!exists_in(data_dir, "member/db") && (has_segment(wal, false) || !is_blank(db, &st)))
+    if (!datadir_has(data_dir, DATA_MEMBER_DB) && (has_segment(wal, false) || !is_blank(db, &st)))
         return true;
     log_warn("ignoring %s: etcd or one of its tools left it here, and it is not this member's data",
              db);
