@@ -12,6 +12,7 @@
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/status.h"
+#include "lib/server/client.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -136,6 +137,7 @@ static void run_call(void *backend, struct server_call *base)
 
     call->gw = backend;
     call->backend.peer = http_req_peer(base->request->http);
+    call->backend.key_tag = server_key_tag(base->request->http);
     call->handler = handlers[base->method->index];
     call->backend.partial_service = call->auth_waiter.partial_service =
         call->handler->partial_service;

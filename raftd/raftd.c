@@ -158,6 +158,7 @@ static void start_peers(struct raftd *r)
                               .generation = r->self.generation,
                               .round_trip_ms = r->self.conf->heartbeat_ms,
                               .tls = &r->self.conf->tls,
+                              .run_dir = daemon_common(r->self.daemon)->run_dir,
                               .ops = &raftd_peers_ops,
                               .user = r};
     int e;

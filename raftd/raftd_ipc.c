@@ -14,6 +14,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
+#include "lib/wire/wire.h"
 #include "raftd/birth/force_new_cluster.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -338,13 +339,26 @@ static int on_call(struct raftd *r, const struct gateway_call *call, struct byte
     return 0;
 }
 
+static int on_propose_for_key(struct raftd *r, const struct gateway_call *call, struct bytes body)
+{
+    struct wire_reader reader = wire_reader(body);
+    uint64_t key_tag = wire_get_u64(&reader);
+
+    if (reader.bad)
+        return -EBADMSG;
+    proposals_add(r->proposals, call, key_tag, wire_rest(&reader));
+    return 0;
+}
+
 static int dispatch_gateway(struct raftd *r, const struct gateway_call *call,
                             const struct ipc_frame *f)
 {
     switch (f->type) {
     case PROTO_PROPOSE:
-        proposals_add(r->proposals, call, f->body);
+        proposals_add(r->proposals, call, 0, f->body);
         return 0;
+    case PROTO_PROPOSE_FOR_KEY:
+        return on_propose_for_key(r, call, f->body);
     case PROTO_STATUS_GET:
         reply(r, call, PROTO_RAFT_STATUS, put_status);
         return 0;

@@ -89,6 +89,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return on_hello(r, h, f->body);
     case PEER_PROPOSE:
     case PEER_PROPOSE_IN_TERM:
+    case PEER_PROPOSE_FOR_KEY:
         return forwarded_on_frame(r->forwarded, h->from, f);
     case PEER_PROPOSE_FAILED:
     case PEER_PROPOSE_FAILED_IN_TERM:
@@ -131,6 +132,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return states_on_peer(r->states, h->from, f->body);
     case PEER_PING: /* The transport answers those of dialled members. */
     case PEER_PONG:
+    case PEER_REVOKED: /* The transport takes these. */
         break;
     }
     return 0;

@@ -16,6 +16,7 @@
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/tls/tls.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/snapshot_token.h"
@@ -69,6 +70,7 @@ static void remove_runtime_files(int dir_fd)
             unlinkat(dir_fd, e->d_name, 0);
     }
     unlinkat(dir_fd, SNAPSHOT_TOKEN_FILE, 0);
+    unlinkat(dir_fd, TLS_RELAYED_FILE, 0);
     closedir(dir);
 }
 

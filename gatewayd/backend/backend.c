@@ -20,6 +20,7 @@
 #include "lib/server/limits.h"
 #include "lib/util/hmap.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 
 enum {
     EXPIRE_TICK_MS = 50,
@@ -76,8 +77,11 @@ static struct ipc_link *link_of(const struct backend *b, const struct backend_ca
 
 static void send_propose(struct backend *b, struct backend_call *call)
 {
-    struct buf *body = ipc_link_begin(b->raftd, PROTO_PROPOSE, call->id);
+    struct buf *body = ipc_link_begin(
+        b->raftd, call->key_tag != 0 ? PROTO_PROPOSE_FOR_KEY : PROTO_PROPOSE, call->id);
 
+    if (call->key_tag != 0)
+        wire_put_u64(body, call->key_tag);
     proto_payload_encode(body, &(struct proto_payload){
                                    .kind = (enum proto_kind)call->kind,
                                    .origin_member = b->status.member_id,

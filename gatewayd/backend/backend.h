@@ -62,6 +62,7 @@ struct backend_call {
     uint64_t deadline_ns;  /* loop clock; 0: the request timeout alone */
     bool patient;          /* no request timeout: the deadline alone, or none */
     const char *peer;      /* the client's address, for the log; may be NULL */
+    uint64_t key_tag;      /* of the client's managed key, so that the leader can refuse it; or 0 */
     enum member_service partial_service; /* A read is also sent while stored serves only this. */
     /* the backend's */
     struct backend *owner;

@@ -1,6 +1,7 @@
 #include "gatewayd/status/probe.h"
 
 #include "gatewayd/gatewayd.h"
+#include "lib/server/client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 
@@ -9,6 +10,7 @@ void probe_begin(struct probe *p, struct gatewayd *gw, struct http_req *req,
 {
     p->gw = gw;
     p->req = req;
+    p->backend.key_tag = server_key_tag(req);
     p->free_probe = free_probe;
     server_request_of(req)->state = p;
 }

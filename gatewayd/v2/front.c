@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "gatewayd/gatewayd.h"
+#include "lib/server/client.h"
 #include "lib/server/request.h"
 #include "lib/http/http_path.h"
 #include "gatewayd/v2/form.h"
@@ -95,6 +96,7 @@ static struct v2_call *call_new(struct gatewayd *gw, struct http_req *req)
     call->task.ops = &call_ops;
     call->gw = gw;
     call->req = req;
+    call->backend.key_tag = server_key_tag(req);
     call->path = plain_path(req, &call->path_text);
     server_request_of(req)->state = &call->task;
     return call;

@@ -120,6 +120,8 @@ static void server_on_flush(void *user)
     /* What becomes dirty meanwhile is for the next turn. */
     if (list_empty(&server->dirty))
         return;
+    if (server->handler->on_flush != NULL)
+        server->handler->on_flush(server->user);
     now = server->dirty;
     now.next->prev = &now;
     now.prev->next = &now;

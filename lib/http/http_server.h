@@ -83,6 +83,8 @@ struct http_handler {
      * connections for HTTP_LIMIT_DESCRIPTORS; peer is NULL if the client is not known yet. May be
      * NULL. */
     void (*on_limit)(void *user, enum http_limit limit, uint64_t value, const char *peer);
+    /* The responses of this turn are about to be written. May be NULL. */
+    void (*on_flush)(void *user);
 };
 
 /* Bytes and counts are refused above, times are milliseconds; 0 means no limit where said. */

@@ -30,7 +30,9 @@ enum proto_type {
     /* ---- gatewayd and raftd: gatewayd_raftd.h, append_stats.h ---- */
 
     /* gatewayd -> raftd */
-    PROTO_PROPOSE = 16,    /* id: request id; body: a proto_payload, the raft entry as it is */
+    PROTO_PROPOSE = 16, /* id: request id; body: a proto_payload, the raft entry as it is */
+    /* The same after a u64: the tag of the client's managed key, which does not enter the log. */
+    PROTO_PROPOSE_FOR_KEY = 171,
     PROTO_STATUS_GET = 17, /* id: request id; body empty */
     PROTO_RAFT_CALL = 96,  /* id: request id; body: proto_raft_call: of leadership, not an entry */
     PROTO_METRICS_GET = 140,      /* id: request id; body empty */

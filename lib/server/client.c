@@ -68,6 +68,13 @@ static bool has_proxy_certificate(const struct trusted_proxies *t, const struct 
     return tls != NULL && tls_stream_peer_role(tls) >= TLS_PEER_PROXY;
 }
 
+uint64_t server_key_tag(const struct http_req *req)
+{
+    const struct tls_stream *tls = http_req_tls(req);
+
+    return tls != NULL ? tls_stream_peer_key_tag(tls) : 0;
+}
+
 /* ---- X-Forwarded-For ---- */
 
 /* Removes the port of "10.0.0.7:1234" or "[::1]:1234", and the brackets. */

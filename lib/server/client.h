@@ -22,6 +22,9 @@ static inline struct bytes server_request_client(const struct server_request *r)
     return r->client;
 }
 
+/* The tag (lib/tls/tls.h) of the managed key with which the request's connection was made, or 0. */
+uint64_t server_key_tag(const struct http_req *req);
+
 /* Sets r->client and r->proxy. The pipeline calls it when the headers have arrived. */
 void server_request_find_client(struct server_request *r);
 

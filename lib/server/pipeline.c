@@ -21,6 +21,7 @@
 #include "lib/server/fronts.h"
 #include "lib/server/limits.h"
 #include "lib/server/server_private.h"
+#include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
 
 enum { BODY_BYTES_MAX = 1 << 20 }; /* for a front that sets no limit, because it reads no body */
@@ -280,6 +281,15 @@ static void on_rejected(void *user, const char *peer, const char *why)
         log_warn("rejected connection from %s: %s", peer, why);
 }
 
+/* raftd notes a revoked key before it passes on anything that followed the revocation. */
+static void on_flush(void *user)
+{
+    const struct server *s = user;
+
+    if (s->tls != NULL)
+        tls_context_check_revoked(s->tls);
+}
+
 const struct http_handler server_pipeline = {
     .on_headers = on_headers,
     .on_request = on_request,
@@ -290,4 +300,5 @@ const struct http_handler server_pipeline = {
     .on_closed = on_closed,
     .on_rejected = on_rejected,
     .on_limit = limit_hit_by_http,
+    .on_flush = on_flush,
 };

@@ -114,6 +114,7 @@ static int open_tls(struct server *s, unsigned int port)
         .require_cert = c->client_cert_auth,
         .crl_file = c->client_crl_file,
         .trust_dir = c->trust_dir,
+        .run_dir = s->run_dir,
         .allowed_cn = c->client_cert_allowed_cn,
         .allowed_hostname = c->client_cert_allowed_hostname,
         .cipher_suites = c->cipher_suites,
@@ -210,6 +211,7 @@ int server_start(struct server *s, struct daemon *d)
 
     if (error != 0)
         return error;
+    s->run_dir = daemon_common(d)->run_dir;
     CLEANUP(url_list_fini) struct url_list consoles = {0};
 
     for (size_t i = 0; i < daemon_listen_count(d); i++) {

@@ -19,6 +19,7 @@ struct server {
     struct http_server *metrics;
     struct loop_timer *trust_check;  /* NULL without managed certificates */
     struct tls_context *tls;         /* NULL: no listener has TLS */
+    const char *run_dir;             /* borrowed; NULL before server_start */
     struct tls_context *console_tls; /* asks for no client certificate; NULL: not needed */
     struct audit *audit;
     struct trusted_proxies *trusted_proxies;

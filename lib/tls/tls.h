@@ -21,6 +21,10 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/types.h>
+#include "lib/util/bytes.h"
+
+/* In a member's run directory: the revoked keys that raftd has from other members. */
+#define TLS_RELAYED_FILE "revoked"
 
 struct buf;
 struct iovec;
@@ -59,6 +63,8 @@ struct tls_args {
      * refused, a server must be a member or standby, a host's certificate names no user, and
      * on_reload hears only of failures and their end. The owner calls tls_context_refresh. */
     const char *trust_dir;
+    /* With trust_dir, the keys in this directory's TLS_RELAYED_FILE are refused too. May be NULL. */
+    const char *run_dir;
     /* Comma lists: one of them must be the peer's common name, or its certificate valid for. At
      * most one of the two is given. */
     const char *allowed_cn;
@@ -81,11 +87,25 @@ void tls_context_free(struct tls_context *ctx); /* its streams are gone; NULL is
 /* Loads the files that have changed, as each new stream does. With trust_dir, call it about once a
  * second: it shuts down the sockets of the streams that a revocation forbids. */
 void tls_context_refresh(struct tls_context *ctx);
+/* Does so for the revoked keys alone, and is cheap enough for every iteration of the loop. */
+void tls_context_check_revoked(struct tls_context *ctx);
 /* Why every stream fails, if the own key is revoked; else NULL. */
 const char *tls_context_fence(const struct tls_context *ctx);
 /* Versions and suite names alone, as tls_context_new would refuse them. 0, or -EINVAL. */
 int tls_check_suites(const char *cipher_suites, const char *min_version, const char *max_version,
                      char **ret_error);
+
+/*
+ * Revoked keys, for a context with trust_dir. A list has key IDs without separators. A tag is the
+ * first 64 bits of an ID, which is enough to recognize the key of an accepted connection.
+ */
+struct bytes tls_context_revoked_keys(const struct tls_context *ctx); /* sorted; until a change */
+uint64_t tls_context_revoked_version(const struct tls_context *ctx);  /* 0: there never was one */
+bool tls_context_has_revoked(const struct tls_context *ctx, uint64_t key_tag);
+/* Adds to TLS_RELAYED_FILE. Returns the number of new keys, or a negative errno with *ret_error. */
+int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **ret_error);
+/* Appends those of `keys` that `sorted` lacks. */
+void tls_keys_subtract(struct bytes keys, struct bytes sorted, struct buf *ret);
 
 enum tls_verdict {
     TLS_ACCEPTED,
@@ -146,6 +166,7 @@ const char *tls_stream_alpn(const struct tls_stream *s);    /* NULL: none negoti
 const char *tls_stream_peer_cn(const struct tls_stream *s); /* of a verified certificate; or NULL */
 const char *tls_stream_error(const struct tls_stream *s);   /* why it failed; "" */
 enum tls_peer_role tls_stream_peer_role(const struct tls_stream *s); /* needs trust_dir */
+uint64_t tls_stream_peer_key_tag(const struct tls_stream *s);        /* 0 without trust_dir */
 /* Appends the SubjectPublicKeyInfo (DER) of the peer's certificate, if it sent one. */
 void tls_stream_peer_public_key(const struct tls_stream *s, struct buf *ret);
 

@@ -196,23 +196,36 @@ static int context_load(struct tls_context *ctx, char **ret_error)
     return 0;
 }
 
-static void refresh_revoked(struct tls_context *ctx)
+/* `thorough` also repeats a load that failed, or that may have missed a change in the same instant. */
+static void refresh_key_file(struct tls_context *ctx, struct tls_key_file *f, bool thorough)
 {
-    struct tls_trust *t = ctx->trust;
     CLEANUP(freep) char *error = NULL;
     bool young = false;
-    struct tls_stamp now = stamp_of(t->revoked_file, &young);
+    struct tls_stamp now = stamp_of(f->path, &young);
     bool failed;
 
-    if (same_stamps(&now, &t->stamp, 1) && !t->unsettled && !t->failed)
+    if (same_stamps(&now, &f->stamp, 1) && !(thorough && (f->unsettled || f->failed)))
         return;
-    t->stamp = now;
-    t->unsettled = young;
-    failed = tls_trust_load(t, &error) < 0;
-    if (ctx->on_reload != NULL && failed != t->failed)
+    f->stamp = now;
+    f->unsettled = young;
+    failed = tls_trust_load(ctx->trust, f, &error) < 0;
+    if (ctx->on_reload != NULL && failed != f->failed)
         ctx->on_reload(ctx->user, error);
-    t->failed = failed;
-    tls_trust_enforce(t, SSL_CTX_get0_certificate(ctx->ssl));
+    f->failed = failed;
+    tls_trust_enforce(ctx->trust, SSL_CTX_get0_certificate(ctx->ssl));
+}
+
+static void refresh_revoked(struct tls_context *ctx, bool thorough)
+{
+    if (ctx->trust == NULL)
+        return;
+    refresh_key_file(ctx, &ctx->trust->own, thorough);
+    refresh_key_file(ctx, &ctx->trust->relayed, thorough);
+}
+
+void tls_context_check_revoked(struct tls_context *ctx)
+{
+    refresh_revoked(ctx, false);
 }
 
 void tls_context_refresh(struct tls_context *ctx)
@@ -222,8 +235,7 @@ void tls_context_refresh(struct tls_context *ctx)
     bool young, changed;
     int r;
 
-    if (ctx->trust != NULL)
-        refresh_revoked(ctx);
+    refresh_revoked(ctx, true);
     take_stamps(ctx, now, &young);
     changed = !same_stamps(now, ctx->stamps, TLS_FILES);
     if (!changed &&
@@ -309,8 +321,8 @@ int tls_context_new(const struct tls_args *args, struct tls_context **ret, char 
         r = -EINVAL;
     }
     if (r == 0 && args->trust_dir != NULL && *args->trust_dir != '\0') {
-        ctx->trust = tls_trust_new(args->trust_dir);
-        r = tls_trust_load(ctx->trust, ret_error);
+        ctx->trust = tls_trust_new(args->trust_dir, args->run_dir);
+        r = tls_trust_load(ctx->trust, &ctx->trust->own, ret_error);
     }
     if (r == 0)
         r = context_load(ctx, ret_error);

@@ -31,12 +31,18 @@ struct tls_stamp {
     struct timespec mtime, ctime;
 };
 
-struct tls_trust {
-    char *revoked_file;
+struct tls_key_file {
+    char *path; /* "": none */
     struct tls_stamp stamp;
     bool unsettled, failed; /* as in the context */
-    struct buf revoked;     /* key IDs, sorted, without separators */
-    bool is_fenced;         /* the own key is among them */
+    struct buf ids;         /* key IDs, sorted, without separators */
+};
+
+struct tls_trust {
+    struct tls_key_file own, relayed;
+    struct buf revoked; /* the union of their IDs, sorted */
+    uint64_t version;   /* changes with it */
+    bool is_fenced;     /* the own key is among them */
     struct list streams;
 };
 
@@ -89,13 +95,17 @@ struct tls_stream {
 };
 
 /* tls_trust.c */
-struct tls_trust *tls_trust_new(const char *dir);
+struct tls_trust *tls_trust_new(const char *dir, const char *run_dir);
 void tls_trust_free(struct tls_trust *t);
-int tls_trust_load(struct tls_trust *t, char **ret_error); /* a failure keeps the former keys */
-void tls_trust_enforce(struct tls_trust *t, X509 *own);    /* after either has changed */
+void tls_trust_enforce(struct tls_trust *t, X509 *own); /* after either has changed */
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s);
 /* For a certificate whose chain is verified: X509_V_OK, or the code of the refusal. */
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
+
+/* tls_revoked.c */
+/* A failure keeps the former keys. */
+int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error);
+bool tls_trust_is_revoked(const struct tls_trust *t, const char *id);
 
 /* tls_files.c. All: 0, or negative errno with *ret_error. */
 int tls_read_file(const char *path, struct buf *ret, char **ret_error);

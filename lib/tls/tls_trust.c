@@ -1,14 +1,10 @@
 /*
  * What a managed cluster adds to the verification of a certificate: the role that it names, and the
- * file of revoked keys. A key is revoked instead of a serial number because a host keeps its key
- * across renewals.
- *
- * The file is loaded on its own, so a revocation takes effect even while another file is unusable.
- * Connections that it forbids are shut down, and their owners see that as any other failure.
+ * revoked keys of tls_revoked.c. Connections that those forbid are shut down, and their owners see
+ * that as any other failure.
  */
 #include "lib/tls/tls_internal.h"
 
-#include <errno.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -73,50 +69,6 @@ static enum tls_peer_role role_of(X509 *cert)
     return count == 1 ? role : TLS_PEER_NO_ROLE;
 }
 
-/* ---- revoked keys ---- */
-
-static int compare_ids(const void *a, const void *b)
-{
-    return memcmp(a, b, TLS_KEY_ID_CHARS);
-}
-
-static bool is_revoked(const struct tls_trust *t, const char *id)
-{
-    return t->revoked.len != 0 && bsearch(id, t->revoked.data, t->revoked.len / TLS_KEY_ID_CHARS,
-                                          TLS_KEY_ID_CHARS, compare_ids) != NULL;
-}
-
-int tls_trust_load(struct tls_trust *t, char **ret_error)
-{
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    struct buf ids = BUF_INIT;
-    size_t number = 0;
-    char *rest, *line;
-    int r = tls_read_file(t->revoked_file, &text, ret_error);
-
-    if (r < 0)
-        return r;
-    buf_append_u8(&text, '\0');
-    for (rest = (char *)text.data; (line = strsep(&rest, "\n")) != NULL;) {
-        number++;
-        if (*line == '\0')
-            continue;
-        if (strlen(line) != TLS_KEY_ID_CHARS ||
-            strspn(line, "0123456789abcdef") != TLS_KEY_ID_CHARS) {
-            *ret_error = xasprintf("%s:%zu: expected a key ID of 64 lowercase hex digits",
-                                   t->revoked_file, number);
-            buf_fini(&ids);
-            return -EINVAL;
-        }
-        buf_append(&ids, line, TLS_KEY_ID_CHARS);
-    }
-    if (ids.len != 0)
-        qsort(ids.data, ids.len / TLS_KEY_ID_CHARS, TLS_KEY_ID_CHARS, compare_ids);
-    buf_fini(&t->revoked);
-    t->revoked = ids;
-    return 0;
-}
-
 /* ---- connections ---- */
 
 static void cut(struct tls_stream *s, const char *why)
@@ -135,11 +87,11 @@ void tls_trust_enforce(struct tls_trust *t, X509 *own)
 
     if (own != NULL)
         key_id_of(own, id);
-    t->is_fenced = is_revoked(t, id);
+    t->is_fenced = tls_trust_is_revoked(t, id);
     LIST_FOREACH(it, &t->streams) {
         struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
 
-        if (t->is_fenced || is_revoked(t, s->peer_key_id))
+        if (t->is_fenced || tls_trust_is_revoked(t, s->peer_key_id))
             cut(s, t->is_fenced ? own_key_revoked : peer_key_revoked);
     }
 }
@@ -155,7 +107,7 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why)
 {
     key_id_of(cert, s->peer_key_id);
     s->peer_role = role_of(cert);
-    if (is_revoked(s->ctx->trust, s->peer_key_id)) {
+    if (tls_trust_is_revoked(s->ctx->trust, s->peer_key_id)) {
         *ret_why = peer_key_revoked;
         return X509_V_ERR_CERT_REVOKED;
     }
@@ -178,11 +130,12 @@ const char *tls_context_fence(const struct tls_context *ctx)
 
 /* ---- life ---- */
 
-struct tls_trust *tls_trust_new(const char *dir)
+struct tls_trust *tls_trust_new(const char *dir, const char *run_dir)
 {
     struct tls_trust *t = xcalloc(1, sizeof(*t));
 
-    t->revoked_file = xasprintf("%s/revoked", dir);
+    t->own.path = xasprintf("%s/revoked", dir);
+    t->relayed.path = run_dir != NULL ? xasprintf("%s/" TLS_RELAYED_FILE, run_dir) : xstrdup("");
     list_init(&t->streams);
     return t;
 }
@@ -192,6 +145,9 @@ void tls_trust_free(struct tls_trust *t)
     if (t == NULL)
         return;
     buf_fini(&t->revoked);
-    free(t->revoked_file);
+    buf_fini(&t->own.ids);
+    buf_fini(&t->relayed.ids);
+    free(t->own.path);
+    free(t->relayed.path);
     free(t);
 }

@@ -59,7 +59,10 @@ enum peer_type {
     PEER_REPORT = 26,       /* the same */
     /* Only to a member that answered with PEER_HEADER_KNOWS_STATES: */
     PEER_STATE = 27, /* struct member_report (raftd/state) */
-    PEER_TYPE_MAX = PEER_STATE,
+    /* Only to a member that answered with PEER_HEADER_KNOWS_REVOKED: */
+    PEER_REVOKED = 28,         /* key IDs of 64 hex digits each */
+    PEER_PROPOSE_FOR_KEY = 29, /* u64: the tag of the client's key; then as PEER_PROPOSE_IN_TERM */
+    PEER_TYPE_MAX = PEER_PROPOSE_FOR_KEY,
 };
 
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
@@ -72,7 +75,8 @@ enum peer_type {
 /* It binds membership changes to a term too, and tells a member of its removal in any case. */
 #define PEER_HEADER_KNOWS_HANDOVER 0x04000000u
 #define PEER_HEADER_KNOWS_REPORTS 0x02000000u
-#define PEER_HEADER_KNOWS_STATES 0x01000000u /* It is of a release after 0.2.0. */
+#define PEER_HEADER_KNOWS_STATES 0x01000000u  /* It is of a release after 0.2.0. */
+#define PEER_HEADER_KNOWS_REVOKED 0x00800000u /* It also has managed certificates. */
 
 /* On the entries lane `generation` is the sender's process number too. It ties that connection to
  * the log claim that was made on the main lane. */

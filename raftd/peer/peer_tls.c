@@ -41,7 +41,8 @@ void peers_check_revocations(struct peers *p)
     tls_context_refresh(p->tls.client);
 }
 
-int peer_tls_open(const struct peer_tls_conf *c, struct peer_tls *ret, char **ret_error)
+int peer_tls_open(const struct peer_tls_conf *c, const char *run_dir, struct peer_tls *ret,
+                  char **ret_error)
 {
     bool own = *c->client_cert_file != '\0';
     struct tls_args args = {
@@ -52,6 +53,7 @@ int peer_tls_open(const struct peer_tls_conf *c, struct peer_tls *ret, char **re
         .require_cert = c->require_cert,
         .crl_file = c->crl_file,
         .trust_dir = c->trust_dir,
+        .run_dir = run_dir,
         .allowed_cn = c->allowed_cn,
         .allowed_hostname = c->allowed_hostname,
         .cipher_suites = c->cipher_suites,

@@ -52,7 +52,7 @@ int peers_need_tls(struct peers *p, char **ret_error)
         *ret_error = xstrdup("no TLS");
         return -EPROTONOSUPPORT;
     }
-    return peer_tls_open(p->tls_conf, &p->tls, ret_error);
+    return peer_tls_open(p->tls_conf, p->run_dir, &p->tls, ret_error);
 }
 
 /* ---- pings ---- */
@@ -322,6 +322,7 @@ static void on_flush(void *user)
 {
     struct peers *p = user;
 
+    p->revoked_keys_checked = false;
     for (size_t i = 0; i < p->count; i++) {
         for (int k = 0; k < PEER_LANE_COUNT; k++)
             peers_lane_flush(&p->list[i]->lanes[k]);
@@ -365,6 +366,7 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     p->ops = args->ops;
     p->user = args->user;
     p->tls_conf = args->tls;
+    p->run_dir = args->run_dir;
     p->self = (struct peer_header){
         .cluster_id = args->cluster_id, .from = args->member_id, .generation = args->generation};
     p->timeout_ms = MIN(MAX(TIMEOUT_ROUND_TRIPS * args->round_trip_ms, (uint64_t)TIMEOUT_MS_MIN),
@@ -397,6 +399,7 @@ void peers_stop(struct peers *p)
         peer_free(p->list[i]);
     peer_tls_close(&p->tls);
     buf_fini(&p->scratch);
+    buf_fini(&p->revoked_keys);
     free(p->self_urls);
     free(p);
 }

@@ -80,6 +80,7 @@ struct peers_args {
     uint64_t generation;
     uint64_t round_trip_ms; /* the longest that is expected; a long one extends the timeouts */
     const struct peer_tls_conf *tls; /* for https:// URLs; borrowed. NULL: those are refused */
+    const char *run_dir;             /* borrowed; needed with managed certificates */
     const struct peers_ops *ops;     /* borrowed */
     void *user;
 };
@@ -108,6 +109,10 @@ bool peers_knows_reports(const struct peers *p, uint64_t id); /* up, and takes P
 /* It announced PEER_HEADER_KNOWS_STATES when it last answered; it may be down now. */
 bool peers_knows_states(const struct peers *p, uint64_t id);
 bool peers_lacks_states(const struct peers *p, uint64_t id); /* It has answered, and did not. */
+bool peers_knows_revoked(const struct peers *p,
+                         uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
+/* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */
+bool peers_key_is_revoked(struct peers *p, uint64_t key_tag);
 /* Of all that are up: none is of a release that cannot execute entries of API 2. */
 bool peers_all_know_v2(const struct peers *p);
 /* From here on such members are not talked to: they would go on with another state than ours. */

@@ -116,6 +116,7 @@ static int answer(struct caller *c)
     h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
              PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
              PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES |
+             (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
              (introduces ? PEER_HEADER_INTRODUCES : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
@@ -308,6 +309,9 @@ static int take_frame(struct caller *c, const struct peer_frame *f)
     struct peers *p = c->peers;
     bool ours = names_our_cluster(c); /* the frame before may have told us who we are */
 
+    /* These are sent once, and later frames may count although this one would not. */
+    if (f->type == PEER_REVOKED && (ours || p->self.cluster_id == 0))
+        return peers_revoked_take(p, c->header.from, f->body);
     if (f->type == PEER_HELLO && !ours)
         return 0; /* what follows decides */
     if (f->type != PEER_MEMBERS_QUERY && f->type != PEER_MEMBERS && f->type != PEER_HELLO) {

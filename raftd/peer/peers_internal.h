@@ -8,6 +8,7 @@
  *   peers_lane.c     a connection we dial: its queue, its end, the next one
  *   peers_caller.c   a connection that somebody made to us
  *   peers_port.c     where they call; how many strangers there may be, and what they may cost
+ *   peers_revoked.c  passing on revoked keys
  *   peers.c          life, who the peers are, pings
  */
 #ifndef CONCLAVE_RAFTD_PEERS_INTERNAL_H
@@ -110,7 +111,8 @@ struct peer_tls {
     bool skip_san;
 };
 /* 0, or negative errno with *ret_error (free()). */
-int peer_tls_open(const struct peer_tls_conf *conf, struct peer_tls *ret, char **ret_error);
+int peer_tls_open(const struct peer_tls_conf *conf, const char *run_dir, struct peer_tls *ret,
+                  char **ret_error);
 void peer_tls_close(struct peer_tls *t); /* its connections are gone */
 /* With managed certificates, every connection uses TLS, and roles count. While securing, the ports
  * take TLS and plain connections, and nobody is verified. */
@@ -161,6 +163,7 @@ struct lane {
     size_t out_at;
     size_t out_peak; /* since the last peers_lane_rest */
     bool overflowed;
+    bool has_revoked_keys; /* This connection was sent all of them, and is sent each new one. */
 };
 void peers_lane_init(struct lane *l, struct peers *p, struct peer *peer, enum peer_lane kind);
 void peers_lane_fini(struct lane *l);
@@ -190,6 +193,13 @@ void peers_ports_close(struct peers *p);
 bool peers_strangers_begin(struct peers *p);
 void peers_strangers_end(struct peers *p);
 
+/* ---- peers_revoked.c ---- */
+
+/* Queues the revoked keys that have to precede a frame of this type. */
+void peers_revoked_before_frame(struct lane *l, enum peer_type type);
+/* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
+int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys);
+
 /* ---- peers.c ---- */
 
 struct peer {
@@ -205,7 +215,7 @@ struct peer {
     bool silence_logged, refusal_logged, update_logged;
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
-    bool knows_reports;
+    bool knows_reports, knows_revoked;
     bool knows_states, has_answered;
     bool knows_logs, knows_v2, knows_terms, knows_repair, knows_handover; /* as it answered last; */
     uint64_t process;
@@ -235,6 +245,12 @@ struct peers {
     uint64_t last_ping_ms;
     struct buf scratch; /* what one read brought; empty between callbacks */
     struct peers_totals totals;
+
+    const char *run_dir;
+    struct buf revoked_keys; /* as the lanes have them */
+    uint64_t revoked_version;
+    bool revoked_keys_checked; /* in this turn */
+    bool revoked_keys_failed;
 
     struct port *ports;
     size_t port_count;

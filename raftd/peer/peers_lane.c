@@ -45,6 +45,7 @@ static void lane_close(struct lane *l)
     buf_fini(&l->out);
     l->out_at = 0;
     l->overflowed = false;
+    l->has_revoked_keys = false;
     l->state = LANE_CLOSED;
 }
 
@@ -258,6 +259,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_handover = (h.lane & PEER_HEADER_KNOWS_HANDOVER) != 0;
         l->peer->knows_reports = (h.lane & PEER_HEADER_KNOWS_REPORTS) != 0;
         l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
+        l->peer->knows_revoked = (h.lane & PEER_HEADER_KNOWS_REVOKED) != 0;
         l->peer->has_answered = true;
         if (l->peer->process != h.generation)
             tell_gone(l);
@@ -552,6 +554,7 @@ struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum 
         }
         return NULL;
     }
+    peers_revoked_before_frame(l, type);
     p->current = l;
     p->current_start = peer_frame_begin(&l->out, type);
     return &l->out;

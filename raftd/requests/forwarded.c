@@ -110,7 +110,8 @@ static int take_forwarded(struct forwarded *fw, uint64_t from, raft_term term, s
 int forwarded_on_frame(struct forwarded *fw, uint64_t from, const struct peer_frame *f)
 {
     struct wire_reader reader = wire_reader(f->body);
-    raft_term term = f->type == PEER_PROPOSE_IN_TERM ? wire_get_u64(&reader) : 0;
+    uint64_t key_tag = f->type == PEER_PROPOSE_FOR_KEY ? wire_get_u64(&reader) : 0;
+    raft_term term = f->type != PEER_PROPOSE ? wire_get_u64(&reader) : 0;
     struct bytes payload = wire_rest(&reader);
     struct proto_payload decoded;
     int out;
@@ -118,7 +119,10 @@ int forwarded_on_frame(struct forwarded *fw, uint64_t from, const struct peer_fr
     if (reader.bad || proto_payload_decode(payload, &decoded) != 0 ||
         decoded.origin_member != from || proposer_is_too_large(fw->args.proposer, decoded.body))
         return -EBADMSG;
-    out = take_forwarded(fw, from, term, payload, decoded.kind == PROTO_KIND_CONF_CHANGE);
+    if (peers_key_is_revoked(fw->args.peers, key_tag))
+        out = OUT_PERMISSION_DENIED;
+    else
+        out = take_forwarded(fw, from, term, payload, decoded.kind == PROTO_KIND_CONF_CHANGE);
     if (out == 0)
         consensus_arm(fw->args.consensus);
     else if (decoded.origin_generation != 0)

@@ -199,11 +199,11 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
 }
 
 /* A removed member says that it has not proposed the write, so that a proxy repeats it elsewhere. */
-static int hand_over(struct proposals *p, struct bytes payload, bool is_conf)
+static int hand_over(struct proposals *p, const struct record *rec, struct bytes payload)
 {
     return roster_is_removed(p->args.roster)
                ? OUT_NO_LEADER
-               : proposer_hand_over(p->args.proposer, payload, is_conf);
+               : proposer_hand_over(p->args.proposer, rec->key_tag, payload, rec->is_conf);
 }
 
 /* A new proposal does not overtake those that are queued, except that writes pass a membership
@@ -214,7 +214,8 @@ static bool must_queue(const struct proposals *p, bool is_conf)
            !roster_is_named(p->args.roster);
 }
 
-void proposals_add(struct proposals *p, const struct gateway_call *call, struct bytes payload)
+void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_t key_tag,
+                   struct bytes payload)
 {
     struct proto_payload decoded;
     struct record *rec;
@@ -229,8 +230,9 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, struct 
     is_conf = decoded.kind == PROTO_KIND_CONF_CHANGE;
     rec = records_add(p->records, call);
     rec->is_conf = is_conf;
+    rec->key_tag = key_tag;
     rec->deadline_ms = self_now_ms(p->args.self) + p->args.self->request_timeout_ms;
-    out = must_queue(p, is_conf) ? -EAGAIN : hand_over(p, payload, is_conf);
+    out = must_queue(p, is_conf) ? -EAGAIN : hand_over(p, rec, payload);
     if (out == 0) {
         mark_sent(p, rec, payload);
         consensus_arm(p->args.consensus);
@@ -264,7 +266,7 @@ void proposals_flush(struct proposals *p)
 
     p->flush_due = false;
     while (roster_is_named(p->args.roster) && (rec = first_queued(p, change_waits)) != NULL) {
-        int out = hand_over(p, rec->payload, rec->is_conf);
+        int out = hand_over(p, rec, rec->payload);
 
         if (out == 0) {
             uncount_queued(p, rec);

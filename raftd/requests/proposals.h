@@ -35,8 +35,9 @@ struct proposals_args {
 struct proposals *proposals_new(const struct proposals_args *args);
 void proposals_free(struct proposals *p);
 
-/* Takes a gatewayd's PROPOSE. */
-void proposals_add(struct proposals *p, const struct gateway_call *call, struct bytes payload);
+/* Takes a gatewayd's PROPOSE. `key_tag` is that of the client's managed key, or 0. */
+void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_t key_tag,
+                   struct bytes payload);
 /* Hands over the queued proposals, as far as that is possible now. */
 void proposals_flush(struct proposals *p);
 /* Whether proposals were queued again that need not wait for the next tick. */

@@ -96,16 +96,22 @@ bool proposer_binds_to_term(const struct proposer *p, bool is_conf)
                    : peers_knows_terms(p->args.peers, leader);
 }
 
-static bool forward(struct proposer *p, uint64_t leader, struct bytes payload, bool bind)
+static bool forward(struct proposer *p, uint64_t leader, uint64_t key_tag, struct bytes payload,
+                    bool bind)
 {
+    bool names_key = key_tag != 0 && bind && peers_knows_revoked(p->args.peers, leader);
     struct buf *b;
 
     if (peers_backlog(p->args.peers, leader, PEER_LANE_ENTRIES) >= BACKLOG_BYTES_MAX)
         return false;
     b = peers_begin(p->args.peers, leader, PEER_LANE_ENTRIES,
-                    bind ? PEER_PROPOSE_IN_TERM : PEER_PROPOSE);
+                    names_key ? PEER_PROPOSE_FOR_KEY
+                    : bind    ? PEER_PROPOSE_IN_TERM
+                              : PEER_PROPOSE);
     if (b == NULL)
         return false;
+    if (names_key)
+        wire_put_u64(b, key_tag);
     if (bind)
         wire_put_u64(b, raft_get_term(consensus_raft(p->args.consensus)));
     buf_append_bytes(b, payload);
@@ -113,12 +119,14 @@ static bool forward(struct proposer *p, uint64_t leader, struct bytes payload, b
     return true;
 }
 
-int proposer_hand_over(struct proposer *p, struct bytes payload, bool is_conf)
+int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payload, bool is_conf)
 {
     struct raft *raft = consensus_raft(p->args.consensus);
     raft_id leader;
     int out;
 
+    if (peers_key_is_revoked(p->args.peers, key_tag))
+        return OUT_PERMISSION_DENIED;
     if (raft == NULL)
         return -EAGAIN;
     leader = raft_leader(raft);
@@ -127,7 +135,8 @@ int proposer_hand_over(struct proposer *p, struct bytes payload, bool is_conf)
     if (leader != p->args.self->member_id && !api2_may_forward(p->args.peers, leader, payload))
         return OUT_NOT_CAPABLE;
     if (leader != p->args.self->member_id)
-        return forward(p, leader, payload, proposer_binds_to_term(p, is_conf)) ? 0 : -EAGAIN;
+        return forward(p, leader, key_tag, payload, proposer_binds_to_term(p, is_conf)) ? 0
+                                                                                        : -EAGAIN;
     if (is_conf)
         return changes_append(p->args.changes, payload, true);
     out = proposer_append(p, payload);
@@ -146,7 +155,7 @@ int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes 
     int out;
 
     proto_payload_encode(&b, &payload);
-    out = proposer_hand_over(p, buf_bytes(&b), false);
+    out = proposer_hand_over(p, 0, buf_bytes(&b), false);
     consensus_arm(p->args.consensus);
     return out == -EAGAIN ? OUT_NO_LEADER : out;
 }

@@ -35,8 +35,9 @@ void proposer_on_v2_begun(struct proposer *p);
 int proposer_append(struct proposer *p, struct bytes payload);
 /* Whether a payload that is forwarded now can enter the log in the current term only. */
 bool proposer_binds_to_term(const struct proposer *p, bool is_conf);
-/* Appends or forwards. Returns 0, -EAGAIN if the payload has to wait, or a refusal's outcome. */
-int proposer_hand_over(struct proposer *p, struct bytes payload, bool is_conf);
+/* Appends or forwards. Returns 0, -EAGAIN if the payload has to wait, or a refusal's outcome.
+ * `key_tag` is that of the client's managed key, or 0. */
+int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payload, bool is_conf);
 
 /* Proposes an entry of this member's own, once. Returns 0 or an outcome. */
 int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes body);

@@ -1,5 +1,6 @@
 """What the daemons enforce with managed certificates: roles, revoked keys, and who changes the members."""
 
+import contextlib
 import json
 import re
 import shutil
@@ -190,6 +191,94 @@ def revocation(target):
         wait_log(proxy, f"member at https://{n1.address} cannot be reached")
         site.stop()
     return "open connections end, and a revoked host fences itself"
+
+
+def received(connection):
+    """Everything up to the end of the connection, or up to the value `secret`."""
+    data = b""
+    try:
+        while b"secret" not in data and (part := connection.recv(4096)):
+            data += part
+    except (ConnectionError, ssl.SSLError):
+        pass
+    return data
+
+
+class StaleMember:
+    """Three members, of which `stale` never gets a revoked key into its trust directory."""
+
+    def __init__(self, site):
+        self.site, self.revoked = site, []
+        self.informed, self.stale = site.founders[:2], site.founders[2]
+        self.bob = site.add("bob", "client")
+        site.run(*site.founders)
+
+    def lead(self, host):
+        status = json.loads(must(host.ctl("endpoint", "status", "-w", "json")))[0]["Status"]
+        target = f"{status['header']['member_id']:x}"
+        until(f"{host.name} leads", lambda: any(h.ctl("move-leader", target)[0] == 0 for h in self.site.founders))
+
+    def revoke(self, client):
+        """As trustd does it: a majority of the files, then a round trip to the leader."""
+        self.revoked.append(client)
+        for host in self.informed:
+            host.revoke(*self.revoked)
+        self.informed[0].wait_healthy()
+
+    def expect_refused(self, client):
+        expect(client.request(self.stale, self.site.client_port, "/version"), None, f"a new connection of {client.name}")
+        # This write follows any that the member has forwarded.
+        expect(self.bob.request(self.stale, self.site.client_port, "/v2/keys/bob?value=1", "PUT").status in (200, 201), True,
+               "a write of another client")
+        expect(self.bob.request(self.stale, self.site.client_port, f"/v2/keys/{client.name}").status, 404,
+               f"the key that {client.name} tried to write")
+
+
+def put_request(client):
+    return f"PUT /v2/keys/{client.name}?value=secret HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n".encode()
+
+
+@test("managed-revocation-reaches-a-stale-member", 8)
+def revocation_by_peers(target):
+    with Site(target, 3) as site:
+        three = StaleMember(site)
+        stale, port = three.stale, site.client_port
+        for leader in (three.informed[1], stale):
+            three.lead(leader)
+            alice = site.add(f"alice-{leader.name}", "client")
+            with open_watch(site, alice, stale) as watch, alice.connect(stale, port) as writer:
+                three.revoke(alice)
+                with contextlib.suppress(OSError):
+                    writer.sendall(put_request(alice))
+                three.bob.request(three.informed[0], port, "/v2/keys/never?value=secret", "PUT")
+                expect(b"secret" in received(watch) + received(writer), False, f"data after the revocation, under {leader.name}")
+            three.expect_refused(alice)
+
+        # gatewayd takes the request before its raftd can know.
+        three.lead(three.informed[0])
+        carol = site.add("carol", "client")
+        with carol.connect(stale, port) as writer:
+            paused = stale.pause(["raftd"])
+            three.revoke(carol)
+            writer.sendall(put_request(carol))
+            expect(carol.request(stale, port, "/version").status, 200, "a member that cannot know yet")
+            stale.resume(paused)
+            expect(b"secret" in received(writer), False, "the response to a write that waited for raftd")
+        three.expect_refused(carol)
+        stale.kill("gatewayd")
+        stale.wait_healthy()
+        three.expect_refused(carol)
+
+        stale.stop()
+        dave = site.add("dave", "client")
+        three.revoke(dave)
+        stale.start()
+        until("the member that was down serves", lambda: dave.request(stale, port, "/v2/keys/dave?value=1", "PUT") is None
+              and three.bob.request(stale, port, "/version") and stale.healthy())
+        for client in three.revoked:
+            three.expect_refused(client)
+        site.stop()
+    return "as a follower, as the leader, while paused, and after it was down"
 
 
 @test("managed-renewal-and-rotation", 8)
