@@ -9,7 +9,7 @@
 #include <string.h>
 #include <sys/statvfs.h>
 #include "lib/loop/loop.h"
-#include "lib/metrics/metrics.h"
+#include "lib/metrics/setting_info.h"
 #include "lib/server/limits.h"
 #include "lib/util/tcp.h"
 #include "lib/proto/gatewayd_raftd.h"
@@ -238,16 +238,34 @@ static void put_host(struct raftd *r, struct buf *b)
                     expiry);
 }
 
-static void put_log_end(const struct raftd *r, struct buf *b)
+void raftd_log_end(const struct raftd *r, uint64_t *ret_term, uint64_t *ret_index)
 {
     const struct raft *raft = consensus_raft(r->consensus);
-    raft_index index = consensus_status(r->consensus)->last_index;
-    raft_term term = 0;
 
+    *ret_term = 0;
+    *ret_index = consensus_status(r->consensus)->last_index;
     if (raft != NULL)
-        (void)raft_log_term(raft, index, &term);
+        (void)raft_log_term(raft, *ret_index, ret_term);
     else /* A rescue would continue from there, and compares it with the other members. */
-        rejoin_get_keyspace_end(r->rejoin, &term, &index);
+        rejoin_get_keyspace_end(r->rejoin, ret_term, ret_index);
+}
+
+static void put_settings(const struct raftd_conf *c, struct buf *b)
+{
+    static const char family[] = "conclave_raftd_setting_info";
+
+    setting_info_family(b, family);
+    setting_info(b, family, "heartbeat-interval", "%" PRIu64, c->heartbeat_ms);
+    setting_info(b, family, "election-timeout", "%" PRIu64, c->election_ms);
+    setting_info(b, family, "replace-after", "%.10gs", (double)c->replace_after_ns / 1e9);
+}
+
+static void put_log_end(const struct raftd *r, struct buf *b)
+{
+    raft_index index;
+    raft_term term;
+
+    raftd_log_end(r, &term, &index);
     metrics_u64(b, "conclave_raftd_last_log_index", "gauge",
                 "Index of the last entry of the Raft log, or of the keyspace if the WAL is lost.",
                 index);
@@ -259,6 +277,7 @@ static void put_log_end(const struct raftd *r, struct buf *b)
 void raftd_metrics(struct raftd *r, struct buf *b)
 {
     put_log_end(r, b);
+    put_settings(r->self.conf, b);
     put_wal(r, b);
     put_known_peers(r, b);
     put_peers(r, b);

@@ -5,6 +5,7 @@
 #include "raftd/raftd_peer.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include "raftd/birth/birth.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -21,6 +22,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
+#include "raftd/raftd_metrics.h"
 #include "raftd/raftd_turn.h"
 #include "raftd/repair/condition.h"
 #include "raftd/repair/refetch.h"
@@ -238,12 +240,20 @@ static bool accepts(void *user, uint64_t id, const struct peer_introduction *the
     return identity_accepts(disk_identity(r->disk), &peer, theirs);
 }
 
-static uint64_t tell_members(void *user, struct buf *out)
+/* The leader and the log's end are for a `conclave rescue` that the client port refuses. */
+static void tell_members(void *user, struct buf *head, struct buf *body)
 {
     const struct raftd *r = user;
+    uint64_t term, index;
 
-    raftd_members_json(roster_members(r->roster), out);
-    return identity_incarnation(disk_identity(r->disk));
+    raftd_log_end(r, &term, &index);
+    raftd_members_json(roster_members(r->roster), body);
+    buf_appendf(head,
+                "X-Conclave-Incarnation: %" PRIx64 "\r\nX-Conclave-Leader: %" PRIx64 "\r\n"
+                "X-Conclave-Last-Log-Term: %" PRIu64 "\r\nX-Conclave-Last-Log-Index: %" PRIu64
+                "\r\n",
+                identity_incarnation(disk_identity(r->disk)),
+                consensus_status(r->consensus)->leader, term, index);
 }
 
 static char *on_spare(void *user, struct bytes peer_urls, struct bytes cluster_name)

@@ -225,6 +225,7 @@ static void make_write_path(struct stored *s)
 static void make_read_path(struct stored *s)
 {
     s->status = stored_status_new(&(struct stored_status_args){
+        .conf = s->args.conf,
         .state = s->state,
         .leases = s->leases,
         .watch = s->watch,

@@ -9,7 +9,7 @@
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/etcd/rpc.pb-c.h"
-#include "lib/metrics/metrics.h"
+#include "lib/metrics/setting_info.h"
 #include "lib/util/small_file.h"
 #include "lib/wire/wire.h"
 
@@ -66,6 +66,17 @@ static void put_backup(const struct gatewayd *gw, struct buf *b)
                     (uint64_t)st.st_mtime);
 }
 
+static void put_settings(const struct gatewayd_conf *c, struct buf *b)
+{
+    static const char family[] = "conclave_gateway_setting_info";
+
+    setting_info_family(b, family);
+    setting_info(b, family, "max-request-bytes", "%" PRIu64, c->server.max_request_bytes);
+    setting_info(b, family, "max-txn-ops", "%" PRIu64, c->max_txn_ops);
+    setting_info(b, family, "enable-v2", c->enable_v2 ? "true" : "false");
+    setting_info(b, family, "auth-open-cluster-info", c->auth_open_cluster_info ? "true" : "false");
+}
+
 void host_metrics(const struct gatewayd *gw, struct buf *b)
 {
     struct timespec now;
@@ -79,6 +90,7 @@ void host_metrics(const struct gatewayd *gw, struct buf *b)
     put_access(gw, b);
     put_certificate(gw, b);
     put_backup(gw, b);
+    put_settings(gw->conf, b);
 }
 
 void host_metrics_alarms(struct bytes alarms, struct buf *b)

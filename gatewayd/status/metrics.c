@@ -24,6 +24,7 @@
 #include "lib/server/budget.h"
 #include "lib/server/call.h"
 #include "lib/server/limits.h"
+#include "lib/survey/briefs.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -391,6 +392,14 @@ static void render(struct scrape *s)
         metrics_descriptors(b);
         s->done(s->user, buf_bytes(b));
         buf_fini(b);
+        return;
+    }
+    if (bytes_eq(http_req_path(s->base.req), bytes_str(BRIEF_METRICS_PATH))) {
+        CLEANUP(buf_fini) struct buf brief = BUF_INIT;
+
+        metrics_member_process(b);
+        brief_select_metrics(buf_bytes(b), &brief);
+        server_respond(s->base.req, 200, "text/plain; charset=utf-8", buf_bytes(&brief));
         return;
     }
     client_versions_metrics(&s->base.gw->client_versions, b);

@@ -86,7 +86,7 @@ bool request_send(const struct request_args *args, struct reply *ret)
                            .tls_name = args->tls_name,
                            .authorized = args->authorization,
                            .answer_bytes_max = BODY_BYTES_MAX,
-                           .connect_ns = args->timeout_ms * NS_PER_MS,
+                           .connect_ns = 2 * args->timeout_ms * NS_PER_MS,
                            .deadline_ns = loop_clock_ns() + args->timeout_ms * NS_PER_MS};
     CLEANUP(freep) char *why = NULL;
 

@@ -2,10 +2,26 @@
 
 #include <assert.h>
 #include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+#include "lib/metrics/setting_info.h"
 
 void metrics_family(struct buf *b, const char *name, const char *type, const char *help)
 {
     buf_appendf(b, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, type);
+}
+
+void setting_info(struct buf *b, const char *family, const char *name, const char *fmt, ...)
+{
+    char value[128];
+    va_list args;
+
+    va_start(args, fmt);
+    vsnprintf(value, sizeof(value), fmt, args);
+    va_end(args);
+    buf_appendf(b, "%s{name=\"%s\",value=\"%.*s\"} 1\n", family, name,
+                (int)strcspn(value, "\"\\\n"), value);
 }
 
 void metrics_sample(struct buf *b, const char *name, const char *labels, uint64_t v)

@@ -10,6 +10,9 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 
+/* The lines of a brief alone, for slow links. Other servers ignore the query. */
+#define BRIEF_METRICS_PATH "/metrics?brief"
+
 struct brief {
     uint64_t id;
     struct bytes view, metrics;

@@ -57,9 +57,9 @@ struct peers_ops {
     /* Judges that of a dialled member, which is sent nothing unless it is accepted. Set with
      * introduce. */
     bool (*accepts)(void *user, uint64_t id, const struct peer_introduction *theirs);
-    /* Appends what a proxy is told that asks for the members by HTTP, as etcd's do: JSON.
-     * Returns the incarnation. May be NULL */
-    uint64_t (*tell_members)(void *user, struct buf *out);
+    /* Appends what a proxy is told that asks for the members by HTTP, as etcd's do: lines of
+     * headers, and JSON. May be NULL */
+    void (*tell_members)(void *user, struct buf *head, struct buf *body);
     /* That proxy is a spare, and offers to become a member of that cluster at these URLs. Returns
      * NULL, or one line that says why it is refused (free()). Set with tell_members */
     char *(*on_spare)(void *user, struct bytes peer_urls, struct bytes cluster_name);

@@ -171,13 +171,12 @@ static int tell_members(struct caller *c, const char *spare_refusal)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    uint64_t incarnation = c->peers->ops->tell_members(c->peers->user, &body);
 
     buf_appendf(&text,
-                "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n"
-                "X-Etcd-Cluster-Id: %" PRIx64 "\r\nContent-Length: %zu\r\n",
+                "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n");
+    c->peers->ops->tell_members(c->peers->user, &text, &body);
+    buf_appendf(&text, "X-Etcd-Cluster-Id: %" PRIx64 "\r\nContent-Length: %zu\r\n",
                 c->peers->self.cluster_id, body.len);
-    buf_appendf(&text, "X-Conclave-Incarnation: %" PRIx64 "\r\n", incarnation);
     if (spare_refusal != NULL)
         buf_appendf(&text, "X-Conclave-Spare-Refused: %s\r\n", spare_refusal);
     buf_appendf(&text, "\r\n");

@@ -4,9 +4,11 @@
  */
 #include "stored/serve/status.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 
-#include "lib/metrics/metrics.h"
+#include "lib/metrics/setting_info.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/server/limits.h"
 #include "lib/util/buf.h"
@@ -19,6 +21,7 @@
 #include "stored/kv/store_alarms.h"
 #include "stored/lease/lease_service.h"
 #include "stored/state/state.h"
+#include "stored/stored_conf.h"
 #include "stored/transfer/transfer.h"
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/defragment.h"
@@ -63,6 +66,20 @@ static void put_engine(struct stored_status *status, struct buf *b)
                 "Bytes handed to the engine and not yet written.", engine.queued_bytes);
 }
 
+static void put_settings(const struct stored_conf *c, struct buf *b)
+{
+    static const char family[] = "conclave_stored_setting_info";
+    uint64_t quota = stored_conf_quota_bytes(c);
+
+    setting_info_family(b, family);
+    setting_info(b, family, "auto-compaction-mode", "%s", c->auto_compaction_mode);
+    setting_info(b, family, "auto-compaction-retention", "%s", c->auto_compaction_retention);
+    setting_info(b, family, "quota-backend-bytes", "%" PRId64, quota != 0 ? (int64_t)quota : -1);
+    setting_info(b, family, "quota-auto-compaction", c->quota_auto_compaction ? "true" : "false");
+    /* The rest of the value has the paths of keys. */
+    setting_info(b, family, "auth-token", "%.*s", (int)strcspn(c->auth_token, ","), c->auth_token);
+}
+
 void stored_status_metrics(struct stored_status *status, uint64_t open_reads, struct buf *b)
 {
     struct stored_defragment_stats defragment = stored_defragment_stats(status->args.defragment);
@@ -71,6 +88,7 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
 
     kv_get_stats(kv_of(status), &kv);
     put_engine(status, b);
+    put_settings(status->args.conf, b);
     metrics_whole_histogram(b, "etcd_disk_backend_defrag_duration_seconds",
                             "The latency distribution of backend defragmentation.",
                             defragment.rounds);

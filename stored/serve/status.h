@@ -7,6 +7,7 @@
 struct buf;
 struct stored_apply;
 struct stored_compact;
+struct stored_conf;
 struct stored_defragment;
 struct stored_leases;
 struct stored_reclaim;
@@ -20,6 +21,7 @@ struct stored_watch;
 
 /* Everything here is borrowed and outlives the object. */
 struct stored_status_args {
+    const struct stored_conf *conf;
     struct stored_state *state;
     struct stored_leases *leases;
     struct stored_watch *watch;
