@@ -7,7 +7,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/ctl_session.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "ctl/lock_job.h"
 #include "ctl/print.h"
 #include "lib/loop/loop.h"

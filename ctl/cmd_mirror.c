@@ -9,7 +9,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/client/ctl_secure.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"

@@ -12,7 +12,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/cli/ctl_text.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "ctl/print.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"

@@ -15,7 +15,7 @@
 #include <string.h>
 #include <sys/random.h>
 #include "ctl/ctl_keepalive.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "lib/api/errors.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "ctl/ctl_keepalive.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "lib/api/errors.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"

@@ -11,7 +11,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "ctl/ctl_keepalive.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "ctl/lock_guard.h"
 #include "lib/loop/loop.h"
 

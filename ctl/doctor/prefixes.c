@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/cli/ctl_text.h"
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 

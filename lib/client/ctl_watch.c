@@ -1,5 +1,5 @@
 /* See ctl_watch.h. */
-#include "ctl/ctl_watch.h"
+#include "lib/client/ctl_watch.h"
 
 #include <stdlib.h>
 #include <string.h>
