@@ -24,7 +24,7 @@
 #include "supervisor/logfiles/log_rotation.h"
 #include "lib/settings/admin_commands.h"
 #include "supervisor/commands/grpc_proxy.h"
-#include "admin/recovery/restore_command.h"
+#include "admin/recovery/restore_unmanaged.h"
 #include "admin/setup/setup.h"
 #include "supervisor/systemd/socket_store.h"
 #include "lib/settings/drift.h"

@@ -6,7 +6,7 @@
  * Root becomes the directory's owner before it writes there: the files then have the right owner,
  * and root follows no link that the service's user could have made.
  */
-#include "admin/recovery/restore_command.h"
+#include "admin/recovery/restore_unmanaged.h"
 
 #include <errno.h>
 #include <fcntl.h>
