@@ -6,7 +6,10 @@
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/recovery/restore_unmanaged.h"
+#include "admin/setup/setup.h"
 #include "lib/util/buf.h"
+#include "lib/util/process_one.h"
 #include "lib/util/xmalloc.h"
 
 static const struct ctl_command *const commands[] = {
@@ -116,7 +119,7 @@ static int run(const struct ctl_args *args, const char *name)
     return command->run(args);
 }
 
-int main(int argc, char **argv)
+static int run_from_table(int argc, char **argv)
 {
     CLEANUP(ctl_args_fini) struct ctl_args args = {0};
     CLEANUP(freep) char *why = NULL;
@@ -125,9 +128,26 @@ int main(int argc, char **argv)
     const struct ctl_flag_value *format = ctl_args_find(&args, "write-out");
     CLEANUP(freep) char *name = command_name(&args);
 
-    umask(022); /* The service's user has to read what root writes. */
-    signal(SIGPIPE, SIG_IGN);
     admin_output_open(name, format != NULL && strcmp(format->text, "json") == 0);
     return admin_output_close(parsed == CTL_PARSE_OK ? run(&args, name)
                                                      : admin_fail_usage("%s", why));
+}
+
+/* These have flags of their own kind, and need neither root nor systemd. */
+static int run_standalone(int (*command)(int argc, char **argv), int argc, char **argv)
+{
+    admin_output_open(argv[1], false);
+    return admin_output_close(command(argc - 1, argv + 1));
+}
+
+int main(int argc, char **argv)
+{
+    process_one_exit_on_signals(PROCESS_ONE_COMMAND);
+    umask(022); /* The service's user has to read what root writes. */
+    signal(SIGPIPE, SIG_IGN);
+    if (argc > 1 && strcmp(argv[1], "setup") == 0)
+        return run_standalone(setup_run, argc, argv);
+    if (argc > 1 && strcmp(argv[1], "restore") == 0 && restore_is_unmanaged(argc - 1, argv + 1))
+        return run_standalone(restore_unmanaged, argc, argv);
+    return run_from_table(argc, argv);
 }

@@ -24,8 +24,6 @@
 #include "supervisor/logfiles/log_rotation.h"
 #include "lib/settings/admin_commands.h"
 #include "supervisor/commands/grpc_proxy.h"
-#include "admin/recovery/restore_unmanaged.h"
-#include "admin/setup/setup.h"
 #include "supervisor/systemd/socket_store.h"
 #include "lib/settings/drift.h"
 #include "supervisor/name_wait.h"
@@ -367,13 +365,6 @@ int main(int argc, char **argv, char **env)
         become("conclave-admin", argv);
     if (argc > 1 && strcmp(argv[1], "grpc-proxy") == 0)
         return grpc_proxy_run((const char *const *)argv + 2, argc - 2);
-    if (argc > 1 && strcmp(argv[1], "setup") == 0)
-        return setup_main(argc - 1, argv + 1);
-    if (argc > 1 && strcmp(argv[1], "restore") == 0 &&
-        restore_command_is_for_admin(argc - 1, argv + 1))
-        become("conclave-admin", argv);
-    if (argc > 1 && strcmp(argv[1], "restore") == 0)
-        return restore_command_main(argc - 1, argv + 1, libexec_dir());
     socket_store_open();
     r = name_wait_load(&s, argc, argv, env, &action, &error);
     if (r == 0 && action == SETTINGS_START && s.is_outside &&

@@ -15,6 +15,7 @@
 #include "admin/adopt/files.h"
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"
+#include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
@@ -87,7 +88,7 @@ static int check_target(const struct adoption *a, const char *dir)
     CLEANUP(freep) char *parent = xstrdup(dir);
     CLEANUP(freep) char *reached = NULL;
 
-    if (*dir != '/' || strpbrk(dir, "\"\\%\n") != NULL || strstr(dir, "/..") != NULL)
+    if (!admin_unit_can_name(dir) || strstr(dir, "/..") != NULL)
         return admin_fail("%s is not an absolute path without \", \\, %% and ..", dir);
     if (path_is_within(dir, admin_path(ADOPT_PURGED_DIR)))
         return admin_fail("%s is in " ADOPT_PURGED_DIR ", which purging etcd-server deletes", dir);

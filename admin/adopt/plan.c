@@ -22,6 +22,7 @@
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
 #include "lib/datadir/names.h"
+#include "lib/settings/settings.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
 #include "lib/util/url.h"
@@ -93,12 +94,20 @@ static const char *config_file_of(const struct etcd_unit *u)
     return file;
 }
 
-/* The length of an error without the usage that follows a wrong flag. */
-static size_t without_usage(const char *error)
+/* The supervisor would print its whole usage after such an error. */
+static int check_flags(const struct etcd_unit *u, const char **argv)
 {
-    const char *usage = strstr(error, "\nUsage:");
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
+    enum settings_action action;
+    int argc = 0;
 
-    return usage != NULL ? (size_t)(usage - error) : strlen(error);
+    while (argv[argc] != NULL)
+        argc++;
+    setting_layer_init(&layer);
+    if (settings_read_flags(&layer, argc, (char *const *)argv, &action, &error) < 0)
+        return admin_fail("Conclave does not accept the settings of %s: %s", u->name, error.text);
+    return 0;
 }
 
 /* Runs the supervisor with `action` on etcd's settings. It gets only what etcd honors: no flag beside a
@@ -128,10 +137,12 @@ static int run_supervisor(const struct etcd_unit *u, const char *action, struct 
             (u->runs_conclave &&
              (starts_with(word, "CONCLAVE_") || starts_with(word, "STATE_DIRECTORY="))))
             env[env_count++] = word;
+    if (check_flags(u, argv) < 0)
+        return -1;
     if (admin_run(&(struct admin_run){
             .argv = argv, .env = env, .dir = u->dir, .out = out, .err = err}) != 0)
-        return admin_fail("Conclave does not accept the settings of %s: %.*s", u->name,
-                          (int)without_usage((const char *)err->data), (const char *)err->data);
+        return admin_fail("Conclave does not accept the settings of %s: %s", u->name,
+                          (const char *)err->data);
     return 0;
 }
 
@@ -470,13 +481,6 @@ static char *carry_value(struct planner *p, const struct setting_def *d)
     return d->type == SETTING_DURATION ? readable_duration(text) : xstrdup(text);
 }
 
-static void add_key(struct planner *p, const char *name, const char *value, bool is_text)
-{
-    CLEANUP(freep) char *quoted = yaml_quote(value);
-
-    buf_appendf(&p->config, "%s: %s\n", name, is_text ? quoted : value);
-}
-
 /* The certificate with which this member dials its peers, at the path that outlasts etcd. */
 static char *peer_file(const struct planner *p, const char *kind)
 {
@@ -494,10 +498,10 @@ static int write_config(struct planner *p)
     struct adoption *a = p->adoption;
 
     buf_appendf(&p->config, "# Written by conclave adopt from the settings of %s.\n", a->unit);
-    add_key(p, "name", setting(p, "name"), true);
-    add_key(p, "data-dir", a->data_dir, true);
+    yaml_add(&p->config, "name", setting(p, "name"));
+    yaml_add(&p->config, "data-dir", a->data_dir);
     if (*a->wal_dir != '\0')
-        add_key(p, "wal-dir", a->wal_dir, true);
+        yaml_add(&p->config, "wal-dir", a->wal_dir);
     for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
         CLEANUP(freep) char *value = NULL;
@@ -507,9 +511,7 @@ static int write_config(struct planner *p)
         value = carry_value(p, d);
         if (value == NULL)
             return -1;
-        add_key(p, d->name, value,
-                d->type != SETTING_BOOL && d->type != SETTING_UINT && d->type != SETTING_UINT32 &&
-                    d->type != SETTING_INT);
+        yaml_add(&p->config, d->name, value);
     }
     if (!p->unit.runs_conclave && !admin_setting_is_given(&p->settings, "enable-v2"))
         buf_appendf(&p->config, "# As in etcd, where the v2 API is off by default.\n"
@@ -528,9 +530,7 @@ static char *drop_in(const struct planner *p)
 
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++)
         if (*dirs[i] != '\0' && strcmp(dirs[i], admin_path(ADMIN_STATE_DIR)) != 0)
-            buf_appendf(&text,
-                        "[Unit]\nRequiresMountsFor=\"%s\"\n[Service]\nReadWritePaths=\"%s\"\n",
-                        dirs[i], dirs[i]);
+            buf_appendf(&text, ADMIN_MOUNT_LINES, dirs[i], dirs[i]);
     if (*service != '\0')
         buf_appendf(&text, "[Service]\n%s", service);
     return text_of(&text);

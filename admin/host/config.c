@@ -139,9 +139,9 @@ bool admin_config_exists(void)
     return access(admin_path(ADMIN_CONFIG), F_OK) == 0 || errno != ENOENT;
 }
 
-int admin_config_read(char **ret_text)
+char *config_file_read(const char *path)
 {
-    FILE *f = fopen(admin_path(ADMIN_CONFIG), "re");
+    FILE *f = fopen(path, "re");
     CLEANUP(freep) char *text = NULL;
     size_t size = 0;
     ssize_t len = f != NULL ? getdelim(&text, &size, '\0', f) : -1;
@@ -149,26 +149,61 @@ int admin_config_read(char **ret_text)
 
     if (f != NULL)
         fclose(f);
-    if (error != 0)
-        return admin_fail_path(admin_path(ADMIN_CONFIG), error);
-    *ret_text = len > 0 ? TAKE(text) : xstrdup("");
-    return 0;
+    errno = error;
+    return error != 0 ? NULL : len > 0 ? TAKE(text) : xstrdup("");
 }
 
-static int keep_copy(void)
+int admin_config_read(char **ret_text)
 {
     const char *path = admin_path(ADMIN_CONFIG);
 
+    *ret_text = config_file_read(path);
+    return *ret_text == NULL ? admin_fail_path(path, errno) : 0;
+}
+
+/* A link keeps the owner and the mode, and never replaces an earlier copy. */
+static int keep_copy(const char *path, char **ret_copy)
+{
     for (unsigned int n = 1;; n++) {
         CLEANUP(freep) char *copy = xasprintf("%s.~%u~", path, n);
 
         if (link(path, copy) == 0) {
-            admin_progress("The previous configuration is kept as %s.", copy);
+            *ret_copy = TAKE(copy);
             return 0;
         }
         if (errno != EEXIST)
             return admin_fail_path(copy, errno);
     }
+}
+
+int config_file_install(const struct config_file *file, char **ret_copy)
+{
+    CLEANUP(freep) char *draft = xasprintf("%s.new", file->path);
+    int r = admin_write_file(draft, bytes_str(file->text), 0640);
+
+    *ret_copy = NULL;
+    if (r == 0)
+        r = file->check(file->user, draft);
+    if (r == 0 && file->with_copy)
+        r = keep_copy(file->path, ret_copy);
+    if (r == 0 && (r = atomic_file_commit(draft, file->path, true)) < 0)
+        admin_fail_path(file->path, r);
+    if (r != 0)
+        unlink(draft);
+    return r < 0 ? -1 : 0;
+}
+
+static void tell_copy(const char *copy)
+{
+    if (copy != NULL)
+        admin_progress("The previous configuration is kept as %s.", copy);
+}
+
+static int check_draft(void *user, const char *draft)
+{
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+
+    return admin_settings_load(draft, &settings);
 }
 
 int admin_config_write(const char *text)
@@ -178,23 +213,19 @@ int admin_config_write(const char *text)
 
 int admin_config_replace(const char *text, bool with_copy)
 {
-    const char *path = admin_path(ADMIN_CONFIG), *draft = admin_path(ADMIN_CONFIG ".new");
-    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
-    CLEANUP(freep) char *old = NULL;
+    struct config_file file = {
+        .path = admin_path(ADMIN_CONFIG), .text = text, .check = check_draft};
+    CLEANUP(freep) char *old = NULL, *copy = NULL;
     int r;
 
     if (admin_config_exists() && admin_config_read(&old) < 0)
         return -1;
     if (old != NULL && strcmp(old, text) == 0)
         return 0;
-    if (admin_write_file(draft, bytes_str(text), 0640) < 0 ||
-        admin_settings_load(draft, &settings) < 0 ||
-        (old != NULL && with_copy && keep_copy() < 0)) {
-        unlink(draft);
-        return -1;
-    }
-    r = atomic_file_commit(draft, path, true);
-    return r < 0 ? admin_fail_path(path, r) : 0;
+    file.with_copy = with_copy && old != NULL;
+    r = config_file_install(&file, &copy);
+    tell_copy(copy);
+    return r;
 }
 
 int admin_config_set(const char *key, const char *value)
@@ -208,25 +239,36 @@ int admin_config_set(const char *key, const char *value)
 
 int admin_config_retire(void)
 {
+    CLEANUP(freep) char *copy = NULL;
+
     if (!admin_config_exists())
         return 0;
-    if (keep_copy() < 0)
+    if (keep_copy(admin_path(ADMIN_CONFIG), &copy) < 0)
         return -1;
+    tell_copy(copy);
     return unlink(admin_path(ADMIN_CONFIG)) < 0 ? admin_fail_path(admin_path(ADMIN_CONFIG), errno)
                                                 : 0;
 }
 
+bool admin_unit_can_name(const char *dir)
+{
+    return *dir == '/' && strpbrk(dir, "\"\\%\n") == NULL;
+}
+
+int admin_prepare_data_dir(const char *dir)
+{
+    CLEANUP(freep) char *text = xasprintf(ADMIN_MOUNT_LINES, dir, dir);
+
+    if (!admin_unit_can_name(dir))
+        return admin_fail("the data directory must be an absolute path without \", \\ and %%");
+    if (admin_make_dir(dir, 0700) < 0)
+        return -1;
+    return admin_write_file(admin_path(DROP_IN), bytes_str(text), 0644);
+}
+
 int admin_allow_data_dir(const char *dir)
 {
-    CLEANUP(freep) char *text = xasprintf(
-        "[Unit]\nRequiresMountsFor=\"%s\"\n\n[Service]\nReadWritePaths=\"%s\"\n", dir, dir);
-
-    if (*dir != '/' || strpbrk(dir, "\"\\%\n") != NULL)
-        return admin_fail("the data directory must be an absolute path without \", \\ and %%");
-    if (admin_make_dir(dir, 0700) < 0 ||
-        admin_write_file(admin_path(DROP_IN), bytes_str(text), 0644) < 0)
-        return -1;
-    return admin_systemctl("daemon-reload");
+    return admin_prepare_data_dir(dir) < 0 ? -1 : admin_systemctl("daemon-reload");
 }
 
 int admin_forget_data_dir(void)

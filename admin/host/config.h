@@ -32,6 +32,19 @@ const char *admin_setting(const struct admin_settings *s, const char *name);
 /* Whether the file or a variable sets it. */
 bool admin_setting_is_given(const struct admin_settings *s, const char *name);
 
+/* Returns the text (free()), or NULL with errno. Reports nothing. */
+char *config_file_read(const char *path);
+/* The one way in which a configuration file is written. */
+struct config_file {
+    const char *path, *text;
+    /* Gets the new file beside `path`. Returns 0 to install it, 1 to drop it, or a reported -1. */
+    int (*check)(void *user, const char *draft);
+    void *user;
+    bool with_copy; /* The old file is kept as PATH.~N~. */
+};
+/* *ret_copy (free()) is the path of that copy, or NULL. */
+int config_file_install(const struct config_file *file, char **ret_copy);
+
 /* The text of this host's file; free(). */
 int admin_config_read(char **ret_text);
 /* Makes `text` this host's file (root:conclave, 0640), unless it already is. `conclave` has to
@@ -44,8 +57,14 @@ int admin_config_set(const char *key, const char *value);
 /* Renames this host's file to conclave.yml.~N~, if there is one. */
 int admin_config_retire(void);
 
+/* A drop-in's lines, for printf with a directory twice. The unit can write only to what it names. */
+#define ADMIN_MOUNT_LINES "[Unit]\nRequiresMountsFor=\"%s\"\n[Service]\nReadWritePaths=\"%s\"\n"
+/* Whether the path is absolute and needs no escapes there. */
+bool admin_unit_can_name(const char *dir);
 /* Creates a data directory outside /var/lib/conclave, and lets conclave.service write to it. */
 int admin_allow_data_dir(const char *dir);
+/* The same without `systemctl daemon-reload`. */
+int admin_prepare_data_dir(const char *dir);
 /* Takes that permission back: the unit would not start once the directory is gone. */
 int admin_forget_data_dir(void);
 

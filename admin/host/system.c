@@ -117,8 +117,8 @@ int admin_make_dir(const char *path, mode_t mode)
 
     admin_service_user(&uid, &gid);
     (void)tree_make_parents(copy, 0755); /* mkdir reports what matters. */
-    if ((mkdir(path, mode) < 0 && errno != EEXIST) || chown(path, uid, gid) < 0 ||
-        chmod(path, mode) < 0)
+    if ((mkdir(path, mode) < 0 && errno != EEXIST) ||
+        (uid != geteuid() && chown(path, uid, gid) < 0) || chmod(path, mode) < 0)
         return admin_fail_path(path, errno);
     return 0;
 }
@@ -135,7 +135,8 @@ int admin_write_file(const char *path, struct bytes text, mode_t mode)
     (void)tree_make_parents(draft, 0755); /* open reports what matters. */
     unlink(draft);
     fd = open(draft, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
-    r = fd < 0 || fchown(fd, (uid_t)-1, gid) < 0 ? -errno : file_write_all(fd, text);
+    r = fd < 0 || (gid != getegid() && fchown(fd, (uid_t)-1, gid) < 0) ? -errno
+                                                                       : file_write_all(fd, text);
     if (r == 0)
         r = fsync(fd) < 0 ? -errno : atomic_file_commit(draft, path, true);
     if (r == 0)

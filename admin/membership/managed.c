@@ -68,7 +68,7 @@ static int plan_data_dir(struct managed *m, const char *dir)
 {
     if (*dir == '\0' || strcmp(dir, m->data_dir) == 0)
         return 0;
-    if (*dir != '/' || strpbrk(dir, "\"\\%\n") != NULL)
+    if (!admin_unit_can_name(dir))
         return admin_fail_usage("--data-dir must be an absolute path without \", \\ and %%");
     if (m->has_config && member_data_exists(m->data_dir, m->wal_dir))
         return admin_fail("this host's data is in %s, so --data-dir cannot name another directory",
@@ -148,12 +148,7 @@ static const char template[] =
     "  members: {}\n"
     "  # The certificates, which conclave-trust.service renews.\n"
     "  trust-dir: DIR\n"
-    "initial-cluster-state: new\n"
-    "# Web pages of other origins may not use the store.\n"
-    "cors: []\n"
-    "# Keep a day of history, or less when the quota nears.\n"
-    "auto-compaction-retention: 24h\n"
-    "quota-auto-compaction: true\n"
+    "initial-cluster-state: new\n" CONFIG_DEFAULTS
     "# A standby, if there is one, replaces a member that has been lost for this long.\n"
     "replace-after: 30m\n";
 
@@ -173,14 +168,6 @@ static char *members_text(const char *trust_dir)
     }
     buf_append(&b, "}", 2);
     return (char *)b.data;
-}
-
-/* Sets a key to a string, or removes it for "". */
-static int set_key(char **text, const char *key, const char *value)
-{
-    CLEANUP(freep) char *quoted = *value != '\0' ? yaml_quote(value) : NULL;
-
-    return yaml_edit(text, key, quoted);
 }
 
 static int set_port(char **text, const char *key, unsigned int port, unsigned int usual)
@@ -216,19 +203,19 @@ static int edit_config(const struct managed *m, char **text, bool may_bootstrap)
     const char *data_dir =
         m->has_config ? admin_setting(&m->settings, "data-dir") : admin_path(ADMIN_STATE_DIR);
 
-    if (set_key(text, "name", h->name) < 0 || set_key(text, "cluster.name", h->cluster) < 0 ||
-        set_key(text, "cluster.role", trust_role_name(h->role)) < 0 ||
-        set_key(text, "cluster.address", h->address) < 0 ||
-        set_key(text, "cluster.trust-dir", m->trust_dir) < 0 ||
+    if (yaml_set(text, "name", h->name) < 0 || yaml_set(text, "cluster.name", h->cluster) < 0 ||
+        yaml_set(text, "cluster.role", trust_role_name(h->role)) < 0 ||
+        yaml_set(text, "cluster.address", h->address) < 0 ||
+        yaml_set(text, "cluster.trust-dir", m->trust_dir) < 0 ||
         set_port(text, "cluster.client-port", h->client_port, CLIENT_PORT) < 0 ||
         set_port(text, "cluster.peer-port", h->peer_port, PEER_PORT) < 0 ||
-        set_key(text, "initial-cluster-state", may_bootstrap ? "new" : "existing") < 0 ||
-        set_key(text, "force-new-cluster", "") < 0 ||
+        yaml_set(text, "initial-cluster-state", may_bootstrap ? "new" : "existing") < 0 ||
+        yaml_set(text, "force-new-cluster", "") < 0 ||
         (!lists_a_member(m) && yaml_edit(text, "cluster.members", members) < 0))
         return -1;
     if (strcmp(data_dir, m->data_dir) == 0)
         return 0;
-    return admin_allow_data_dir(m->data_dir) < 0 ? -1 : set_key(text, "data-dir", m->data_dir);
+    return admin_allow_data_dir(m->data_dir) < 0 ? -1 : yaml_set(text, "data-dir", m->data_dir);
 }
 
 /* The unit creates only its state directory, and another one may have gone with its disk. */

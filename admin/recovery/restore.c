@@ -1,7 +1,7 @@
 /*
  * `conclave restore FILE` on a managed host, or on one without a cluster: this host becomes the
- * only member of a new cluster with the backup's data. The supervisor's own restore command builds
- * and swaps the files. A repeated command restores again from the start.
+ * only member of a new cluster with the backup's data. A repeated command restores again from the
+ * start.
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -14,6 +14,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
+#include "admin/recovery/restore_data.h"
 #include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -71,47 +72,27 @@ static int confirm(const struct managed *m, const json_t *backup, bool yes)
                          "%s", text);
 }
 
-/* The rest of that command's output is advice for steps that this one takes itself. */
-static void tell_old_data(char *output)
-{
-    static const char start[] = "The old files are kept in ";
-
-    for (char *line; (line = strsep(&output, "\n")) != NULL;)
-        if (strncmp(line, start, strlen(start)) == 0)
-            admin_progress("%s", line);
-}
-
 /* The token makes the cluster's ID differ from that of every earlier restore of this file. */
 static int replace_data(const struct managed *m, const char *file, int64_t bump)
 {
     const char *url = admin_setting(&m->settings, "initial-advertise-peer-urls");
-    char *argv[] = {
-        xstrdup(admin_program("conclave")),
-        xstrdup("restore"),
-        xstrdup(file),
-        xasprintf("--config-file=%s", admin_path(ADMIN_CONFIG)),
-        xasprintf("--name=%s", m->host.name),
-        xasprintf("--data-dir=%s", m->data_dir),
-        xasprintf("--wal-dir=%s", m->wal_dir),
-        xasprintf("--initial-advertise-peer-urls=%s", url),
-        xasprintf("--initial-cluster=%s=%s", m->host.name, url),
-        xasprintf("--initial-cluster-token=%s-%08x%08x", m->host.cluster, arc4random(),
-                  arc4random()),
-        xasprintf("--bump-revision=%" PRId64, bump),
-        xstrdup("--proxy=off"), /* A member may have joined as a standby. */
-        xstrdup("--standby=false"),
-        NULL,
-    };
-    CLEANUP(freep) char *libexec = xasprintf("CONCLAVE_LIBEXECDIR=%s", admin_helper(""));
-    const char *env[] = {libexec, NULL};
-    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
-    int status = admin_run(&(struct admin_run){
-        .argv = (const char *const *)argv, .env = env, .out = &out, .err = &err});
+    CLEANUP(freep) char *cluster = xasprintf("%s=%s", m->host.name, url);
+    CLEANUP(freep) char *token =
+        xasprintf("%s-%08x%08x", m->host.cluster, arc4random(), arc4random());
+    CLEANUP(freep) char *revisions = xasprintf("%" PRId64, bump);
+    const struct restore_member member = {.name = m->host.name,
+                                          .peer_urls = url,
+                                          .cluster = cluster,
+                                          .token = token,
+                                          .bump_revision = revisions};
+    CLEANUP(restore_data_close) struct restore_data data;
 
-    for (size_t i = 0; i < ARRAY_LEN(argv); i++)
-        free(argv[i]);
-    tell_old_data((char *)out.data);
-    return status != 0 ? admin_fail("%s", (const char *)err.data) : 0;
+    if (restore_data_open(&data, file) < 0)
+        return -1;
+    data.data_dir = m->data_dir;
+    data.wal_dir = m->wal_dir;
+    data.config_file = admin_path(ADMIN_CONFIG);
+    return restore_data_lock(&data) < 0 ? -1 : restore_data_replace(&data, &member, stderr);
 }
 
 static int restore(struct managed *m, const char *file, int64_t bump)

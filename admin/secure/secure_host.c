@@ -89,13 +89,6 @@ void secure_host_fini(struct secure_host *h)
 
 /* ---- its file ---- */
 
-static int set_text(char **text, const char *key, const char *value)
-{
-    CLEANUP(freep) char *quoted = yaml_quote(value);
-
-    return yaml_edit(text, key, quoted);
-}
-
 /* `conclave setup` begins its file with this, and it stops being true. */
 static void drop_first_remark(char *text)
 {
@@ -112,10 +105,10 @@ static int edit(const struct secure_host *h, enum secure_state state, char **tex
     struct trust_error error;
 
     drop_first_remark(*text);
-    if (set_text(text, "name", h->name) < 0 ||
-        set_text(text, "cluster.role", trust_role_name(h->role)) < 0 ||
-        (serves && set_text(text, "cluster.address", h->address) < 0) ||
-        set_text(text, "cluster.trust-dir", h->trust_dir) < 0 ||
+    if (yaml_set(text, "name", h->name) < 0 ||
+        yaml_set(text, "cluster.role", trust_role_name(h->role)) < 0 ||
+        (serves && yaml_set(text, "cluster.address", h->address) < 0) ||
+        yaml_set(text, "cluster.trust-dir", h->trust_dir) < 0 ||
         (serves && yaml_edit(text, "initial-cluster-state", "existing") < 0))
         return -1;
     if (state == SECURE_SECURING)
@@ -126,7 +119,7 @@ static int edit(const struct secure_host *h, enum secure_state state, char **tex
     /* Hosts that join get the certificate authority's name, and a standby needs the members' one. */
     if (trust_host_read(h->trust_dir, &enrolled, &error) == 0 &&
         strcmp(enrolled.cluster, admin_setting(&h->settings, "cluster-name")) != 0 &&
-        set_text(text, "cluster.name", enrolled.cluster) < 0)
+        yaml_set(text, "cluster.name", enrolled.cluster) < 0)
         return -1;
     if (serves && !admin_setting_is_given(&h->settings, "replace-after"))
         return yaml_edit(text, "replace-after", "30m");

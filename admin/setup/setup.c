@@ -5,33 +5,22 @@
  */
 #include "admin/setup/setup.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <getopt.h>
-#include <grp.h>
-#include <pwd.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "admin/cli/output.h"
+#include "admin/host/config.h"
+#include "admin/host/system.h"
 #include "lib/conf/conf.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "admin/setup/setup_file.h"
 #include "lib/datadir/layout.h"
 #include "lib/settings/drift.h"
 #include "lib/util/hosts.h"
 #include "lib/settings/settings.h"
-
-#define USUAL_FILE "/etc/conclave/conclave.yml"
-#define STATE_DIR "/var/lib/conclave"
-#define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"
-#define SERVICE_USER "conclave"
-
-enum { EXIT_USAGE = 2, GO_ON = -1 };
 
 static const char usage[] =
     "Usage: conclave setup [flags] [NAME=]HOST...\n"
@@ -43,29 +32,13 @@ static const char usage[] =
     "  --encrypt=false  do not use TLS between the members\n"
     "  --data-dir DIR   data directory; conclave.service gets write access to it\n"
     "  --join           join a running cluster, after conclavectl member add\n"
-    "  --output FILE    file to write (default " USUAL_FILE ")\n"
+    "  --output FILE    file to write (default " ADMIN_CONFIG ")\n"
     "  --force          modify an existing file that differs; a backup copy is kept\n";
-
-PRINTF_LIKE(1, 2) static int fail(const char *format, ...)
-{
-    va_list args;
-
-    fputs("conclave setup: ", stderr);
-    va_start(args, format);
-    vfprintf(stderr, format, args);
-    va_end(args);
-    fputc('\n', stderr);
-    return EXIT_FAILURE;
-}
-
-static int fail_at(const char *path)
-{
-    return fail("%s: %s%s", path, strerror(errno), errno == EACCES ? "; run setup as root" : "");
-}
 
 /* ---- what is wanted ---- */
 
-static int read_flags(struct setup *s, int argc, char **argv)
+/* Unlike lib/cli, getopt accepts one dash and abbreviations, which scripts may use. */
+static int read_flags(struct setup *s, int argc, char **argv, bool *ret_help)
 {
     static const struct option options[] = {
         {"name", required_argument, NULL, 'n'},     {"encrypt", optional_argument, NULL, 'e'},
@@ -83,13 +56,12 @@ static int read_flags(struct setup *s, int argc, char **argv)
         case 'e':
             s->encrypt_given = true;
             if (conf_parse_bool(optarg != NULL ? optarg : "true", &s->encrypt) < 0)
-                return fail("--encrypt is true or false");
+                return admin_fail("--encrypt is true or false");
             break;
         case 'd':
             s->data_dir = optarg;
-            if (*optarg != '/' ||
-                strpbrk(optarg, "\"\\%\n") != NULL) /* a unit file names it, too */
-                return fail("--data-dir must be an absolute path without \", \\ and %%");
+            if (!admin_unit_can_name(optarg))
+                return admin_fail("--data-dir must be an absolute path without \", \\ and %%");
             break;
         case 'j':
             s->join = true;
@@ -102,10 +74,11 @@ static int read_flags(struct setup *s, int argc, char **argv)
             break;
         default:
             fputs(usage, flag == 'h' ? stdout : stderr);
-            return flag == 'h' ? EXIT_SUCCESS : EXIT_USAGE;
+            *ret_help = flag == 'h';
+            return ADMIN_EXIT_USAGE;
         }
     }
-    return GO_ON;
+    return 0;
 }
 
 /* Without a name in front, a word that is no address may be a flag's value or a command. */
@@ -118,21 +91,22 @@ static int add_host(struct setup *s, const char *word, bool is_bare[HOSTS_MAX])
 
     for (size_t i = 0; i < ARRAY_LEN(stray); i++)
         if (strcasecmp(word, stray[i]) == 0)
-            return fail("\"%s\" is not a host. Flags begin with --, and --encrypt takes its value "
-                        "after =; see conclave setup --help",
-                        word);
+            return admin_fail(
+                "\"%s\" is not a host. Flags begin with --, and --encrypt takes its value "
+                "after =; see conclave setup --help",
+                word);
     if (hosts_add(&s->hosts, strchr(word, '=') != NULL ? word : named, &why) < 0)
-        return fail("%s", why);
+        return admin_fail("%s", why);
     is_bare[s->hosts.count - 1] = strpbrk(word, "=.:") == NULL;
-    return GO_ON;
+    return 0;
 }
 
 static int add_hosts(struct setup *s, char *words, bool is_bare[HOSTS_MAX])
 {
     const char *word;
-    int status = GO_ON;
+    int status = 0;
 
-    while (status == GO_ON && (word = strsep(&words, " ,\t\r\n")) != NULL)
+    while (status == 0 && (word = strsep(&words, " ,\t\r\n")) != NULL)
         if (*word != '\0')
             status = add_host(s, word, is_bare);
     return status;
@@ -147,7 +121,7 @@ static int check_hosts(const struct hosts *hosts, const bool is_bare[HOSTS_MAX],
     bool has_qualified = false;
 
     if (mistake != NULL)
-        return fail("%s", mistake);
+        return admin_fail("%s", mistake);
     for (size_t i = 0; i < hosts->count; i++) {
         ret_places[i] = host_locate(&hosts->list[i], ips[i]);
         has_qualified = has_qualified || strpbrk(hosts->list[i].address, ".:") != NULL;
@@ -156,16 +130,18 @@ static int check_hosts(const struct hosts *hosts, const bool is_bare[HOSTS_MAX],
         const char *address = hosts->list[i].address;
 
         if (ret_places[i] == HOST_IS_UNKNOWN && is_bare[i] && (has_qualified || hosts->count == 1))
-            return fail("\"%s\" does not resolve. If it is a host all the same, write it as %s=%s",
-                        address, hosts->list[i].name, address);
+            return admin_fail(
+                "\"%s\" does not resolve. If it is a host all the same, write it as %s=%s", address,
+                hosts->list[i].name, address);
         for (size_t k = 0; k < i && ret_places[i] != HOST_IS_UNKNOWN; k++)
             if (strcmp(ips[i], ips[k]) == 0)
-                return fail("%s and %s are the same host, %s", hosts->list[k].address, address,
-                            ips[i]);
+                return admin_fail("%s and %s are the same host, %s", hosts->list[k].address,
+                                  address, ips[i]);
         if (strcasecmp(address, "localhost") == 0 && hosts->count > 1)
-            return fail("localhost is a loopback address, which the other hosts cannot reach");
+            return admin_fail(
+                "localhost is a loopback address, which the other hosts cannot reach");
     }
-    return GO_ON;
+    return 0;
 }
 
 /* The end of the input counts as an empty answer. */
@@ -187,12 +163,12 @@ static int ask_for_encryption(struct setup *s)
     CLEANUP(freep) char *answer = ask("Encrypt between them? [Y/n]");
 
     if (*answer == '\0')
-        return GO_ON;
+        return 0;
     s->encrypt_given = true;
     s->encrypt = strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0;
     if (s->encrypt || strcasecmp(answer, "n") == 0 || strcasecmp(answer, "no") == 0)
-        return GO_ON;
-    return fail("\"%s\" is neither yes nor no; all hosts go on one line", answer);
+        return 0;
+    return admin_fail("\"%s\" is neither yes nor no; all hosts go on one line", answer);
 }
 
 static int interview(struct setup *s, bool is_bare[HOSTS_MAX])
@@ -202,76 +178,58 @@ static int interview(struct setup *s, bool is_bare[HOSTS_MAX])
     struct stat input;
     char word[81];
 
-    if (status == GO_ON && s->hosts.count == 0)
-        return fail("no host was given; see conclave setup --help");
-    if (status == GO_ON && !s->encrypt_given)
+    if (status == 0 && s->hosts.count == 0)
+        return admin_fail("no host was given; see conclave setup --help");
+    if (status == 0 && !s->encrypt_given)
         return ask_for_encryption(s);
     /* No further question would notice a list with one host per line. */
-    if (status == GO_ON && fstat(STDIN_FILENO, &input) == 0 && !S_ISCHR(input.st_mode) &&
+    if (status == 0 && fstat(STDIN_FILENO, &input) == 0 && !S_ISCHR(input.st_mode) &&
         !S_ISSOCK(input.st_mode) && scanf("%80s", word) == 1)
-        return fail("\"%s\" follows the answer; all hosts go on one line", word);
+        return admin_fail("\"%s\" follows the answer; all hosts go on one line", word);
     return status;
 }
 
 /* ---- the file ---- */
 
-static int write_file(const char *path, const char *text, mode_t mode)
-{
-    const struct group *group = geteuid() == 0 ? getgrnam(SERVICE_USER) : NULL;
-    CLEANUP(freep) char *copy = xstrdup(path);
-    CLEANUP(closep) int fd = -1;
+struct draft {
+    const struct setup *setup;
+    struct setup_file file;
+    struct settings settings;
+};
 
-    if (tree_make_parents(copy, 0755) == 0)
-        fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, mode);
-    if (fd < 0 || (group != NULL && fchown(fd, 0, group->gr_gid) < 0) ||
-        dprintf(fd, "%s", text) < 0 || fsync(fd) < 0)
-        return fail_at(path);
-    return GO_ON;
-}
-
-static int read_back(const struct setup *s, char *path, struct settings *ret)
+static int read_back(const struct setup *s, const char *path, struct settings *ret)
 {
-    char *argv[] = {"conclave", "--config-file", path, NULL};
-    char *env[] = {s->state_dir != NULL ? "STATE_DIRECTORY=" STATE_DIR : NULL, NULL};
+    CLEANUP(freep) char *state =
+        s->state_dir != NULL ? xasprintf("STATE_DIRECTORY=%s", s->state_dir) : NULL;
+    char *argv[] = {"conclave", "--config-file", (char *)path, NULL}, *env[] = {state, NULL};
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     enum settings_action action;
 
     if (settings_load(ret, 3, argv, env, &action, &error) < 0 ||
         (!ret->is_outside && drift_check(ret, true, &error) < 0))
-        return fail("%s", error.text);
-    return GO_ON;
+        return admin_fail("%s", error.text);
+    return 0;
 }
 
-/* A link keeps the owner and the mode, and never replaces an earlier copy. */
-static int keep_copy(const char *path)
+static int check_draft(void *user, const char *path)
 {
-    for (unsigned int number = 1;; number++) {
-        CLEANUP(freep) char *copy = xasprintf("%s.~%u~", path, number);
+    struct draft *d = user;
+    const struct setup *s = d->setup;
 
-        if (linkat(AT_FDCWD, path, AT_FDCWD, copy, 0) == 0) {
-            printf("The old file is kept as %s.\n", copy);
-            return GO_ON;
-        }
-        if (errno != EEXIST)
-            return fail_at(copy);
+    if (d->file.exists && d->file.is_changed && !s->force)
+        return admin_fail("%s exists and says something else; edit it, or change it with --force",
+                          s->output);
+    if (read_back(s, path, &d->settings) < 0)
+        return -1;
+    if (s->data_dir != NULL && s->state_dir != NULL &&
+        (!d->settings.is_outside || d->settings.awaited != NULL)) {
+        if (datadir_is_foreign(s->data_dir))
+            return admin_fail("%s has other files in it; give the member a directory of its own",
+                              s->data_dir);
+        if (admin_prepare_data_dir(s->data_dir) < 0)
+            return -1;
     }
-}
-
-/* The unit's sandbox makes every directory read-only that the unit does not name. */
-static int prepare_data_dir(const char *dir)
-{
-    const struct passwd *user = getpwnam(SERVICE_USER);
-    CLEANUP(freep) char *copy = xstrdup(dir);
-    CLEANUP(freep) char *text = xasprintf(
-        "[Unit]\nRequiresMountsFor=\"%s\"\n\n[Service]\nReadWritePaths=\"%s\"\n", dir, dir);
-
-    if (tree_make_parents(copy, 0755) < 0 || (mkdir(dir, 0700) < 0 && errno != EEXIST))
-        return fail_at(dir);
-    if (datadir_is_foreign(dir))
-        return fail("%s has other files in it; give the member a directory of its own", dir);
-    if (chmod(dir, 0700) < 0 || (user != NULL && chown(dir, user->pw_uid, user->pw_gid) < 0))
-        return fail_at(dir);
-    return write_file(DROP_IN, text, 0644);
+    return d->file.is_changed ? 0 : 1;
 }
 
 static void tell_members(const struct setup *s, const struct settings *settings,
@@ -304,56 +262,49 @@ static void tell_next(const struct setup *s, const struct settings *settings)
                s->data_dir != NULL ? "systemctl daemon-reload; " : "");
 }
 
-static int install(const struct setup *s, const enum host_place places[HOSTS_MAX])
+static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
 {
-    CLEANUP(freep) char *draft = xasprintf("%s.new", s->output);
-    CLEANUP(settings_fini) struct settings settings = {0};
-    CLEANUP(setup_file_fini) struct setup_file file = {0};
-    CLEANUP(freep) char *why = NULL;
-    int status;
+    const struct setup *s = d->setup;
+    struct config_file file = {.path = s->output, .check = check_draft, .user = d};
+    CLEANUP(freep) char *why = NULL, *copy = NULL;
 
-    if (setup_file_make(s, &file, &why) < 0)
-        return fail("%s", why);
-    status = write_file(draft, file.text, 0640);
-    if (status == GO_ON && file.exists && file.is_changed && !s->force)
-        status = fail("%s exists and says something else; edit it, or change it with --force",
-                      s->output);
-    if (status == GO_ON)
-        status = read_back(s, draft, &settings);
-    if (status == GO_ON && s->data_dir != NULL && s->state_dir != NULL &&
-        (!settings.is_outside || settings.awaited != NULL))
-        status = prepare_data_dir(s->data_dir);
-    if (status == GO_ON && file.exists && file.is_changed)
-        status = keep_copy(s->output);
-    if (status == GO_ON && file.is_changed &&
-        (errno = -atomic_file_commit(draft, s->output, true)) != 0)
-        status = fail_at(s->output);
-    unlink(draft);
-    if (status != GO_ON)
-        return status;
-    printf("Wrote %s%s.\n", s->output, file.is_changed ? "" : " before; it is unchanged");
-    tell_members(s, &settings, places);
-    if (file.notes.len != 0)
-        fwrite(file.notes.data, 1, file.notes.len, stdout);
-    tell_next(s, &settings);
-    return EXIT_SUCCESS;
+    if (setup_file_make(s, &d->file, &why) < 0)
+        return admin_fail("%s", why);
+    file.text = d->file.text;
+    file.with_copy = d->file.exists;
+    if (config_file_install(&file, &copy) < 0)
+        return -1;
+    if (copy != NULL)
+        printf("The old file is kept as %s.\n", copy);
+    printf("Wrote %s%s.\n", s->output, d->file.is_changed ? "" : " before; it is unchanged");
+    tell_members(s, &d->settings, places);
+    if (d->file.notes.len != 0)
+        fwrite(d->file.notes.data, 1, d->file.notes.len, stdout);
+    tell_next(s, &d->settings);
+    return 0;
 }
 
-int setup_main(int argc, char **argv)
+int setup_run(int argc, char **argv)
 {
-    struct setup s = {.output = USUAL_FILE, .encrypt = true};
+    struct setup s = {.output = admin_path(ADMIN_CONFIG), .encrypt = true};
+    struct draft draft = {.setup = &s};
     enum host_place places[HOSTS_MAX];
-    bool is_bare[HOSTS_MAX] = {false};
-    int status = read_flags(&s, argc, argv);
+    bool is_bare[HOSTS_MAX] = {false}, wants_help = false;
+    int status = read_flags(&s, argc, argv, &wants_help);
 
-    umask(022); /* the service's user has to read what root writes here */
-    if (strcmp(s.output, USUAL_FILE) == 0)
-        s.state_dir = STATE_DIR;
-    for (int i = optind; status == GO_ON && i < argc; i++)
+    if (wants_help)
+        return 0;
+    if (strcmp(s.output, admin_path(ADMIN_CONFIG)) == 0)
+        s.state_dir = admin_path(ADMIN_STATE_DIR);
+    for (int i = optind; status == 0 && i < argc; i++)
         status = add_hosts(&s, argv[i], is_bare);
-    if (status == GO_ON && s.hosts.count == 0)
+    if (status == 0 && s.hosts.count == 0)
         status = interview(&s, is_bare);
-    if (status == GO_ON)
+    if (status == 0)
         status = check_hosts(&s.hosts, is_bare, places);
-    return status == GO_ON ? install(&s, places) : status;
+    if (status == 0)
+        status = install(&draft, places);
+    settings_fini(&draft.settings);
+    setup_file_fini(&draft.file);
+    return status;
 }

@@ -1,8 +1,8 @@
 /* `conclave setup`: writes the configuration file that is the same on every host of a cluster. */
-#ifndef CONCLAVE_SUPERVISOR_SETUP_H
-#define CONCLAVE_SUPERVISOR_SETUP_H
+#ifndef CONCLAVE_ADMIN_SETUP_H
+#define CONCLAVE_ADMIN_SETUP_H
 
-/* argv[0] is "setup". Returns the exit status. */
-int setup_main(int argc, char **argv);
+/* argv[0] is "setup". Returns as admin_command.run does. */
+int setup_run(int argc, char **argv);
 
 #endif

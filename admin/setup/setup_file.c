@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "lib/conf/yaml_splice.h"
-#include "lib/util/go_text.h"
+#include "admin/host/config.h"
+#include "admin/host/yaml_edit.h"
 #include "lib/util/xmalloc.h"
 #include "lib/datadir/layout.h"
 #include "lib/settings/settings.h"
@@ -27,18 +27,6 @@ void setup_file_fini(struct setup_file *file)
     buf_fini(&file->notes);
 }
 
-/* A JSON string is a YAML string, too. */
-static void put_line(struct buf *b, const char *indent, const char *key, const char *value)
-{
-    buf_appendf(b, "%s%s: ", indent, key);
-    if (*value != '\0' && value[strspn(value, "abcdefghijklmnopqrstuvwxyz0123456789./_")] == '\0' &&
-        strcmp(value, "null") != 0)
-        buf_append_bytes(b, bytes_str(value));
-    else
-        go_text_json(b, bytes_str(value));
-    buf_append_u8(b, '\n');
-}
-
 static char *make_new(const struct setup *s)
 {
     struct buf b = BUF_INIT;
@@ -46,19 +34,18 @@ static char *make_new(const struct setup *s)
     buf_appendf(
         &b,
         "# The same on every host. Every flag of `conclave --help` may be added as a key.\ncluster:\n");
-    put_line(&b, "  ", "name", s->name != NULL ? s->name : DEFAULT_NAME);
-    put_line(&b, "  ", "encrypt", s->encrypt ? "true" : "false");
+    yaml_add(&b, "  name", s->name != NULL ? s->name : DEFAULT_NAME);
+    yaml_add(&b, "  encrypt", s->encrypt ? "true" : "false");
     buf_appendf(&b, "  members:\n");
-    for (size_t i = 0; i < s->hosts.count; i++)
-        put_line(&b, "    ", s->hosts.list[i].name, s->hosts.list[i].address);
+    for (size_t i = 0; i < s->hosts.count; i++) {
+        buf_appendf(&b, "    ");
+        yaml_add(&b, s->hosts.list[i].name, s->hosts.list[i].address);
+    }
     if (s->data_dir != NULL)
-        put_line(&b, "", "data-dir", s->data_dir);
+        yaml_add(&b, "data-dir", s->data_dir);
     if (s->join)
-        put_line(&b, "", "initial-cluster-state", "existing");
-    buf_appendf(&b, "# Web pages of other origins may not use the store.\ncors: []\n"
-                    "# Keep a day of history, or less when the quota nears.\n"
-                    "auto-compaction-retention: 24h\nquota-auto-compaction: true\n");
-    buf_append_u8(&b, '\0');
+        yaml_add(&b, "initial-cluster-state", "existing");
+    buf_append(&b, CONFIG_DEFAULTS, sizeof(CONFIG_DEFAULTS));
     return (char *)b.data;
 }
 
@@ -179,7 +166,7 @@ static void set_compaction(struct editor *e)
         buf_appendf(&e->file->notes,
                     "Note: %s keeps all history; --force adds automatic compaction.\n", s->output);
     } else {
-        set(e, "auto-compaction-retention", "24h");
+        set(e, "auto-compaction-retention", CONFIG_RETENTION);
         set(e, "quota-auto-compaction", "true");
     }
 }
@@ -228,29 +215,17 @@ static void change(struct editor *e, bool has_data)
     set_compaction(e);
 }
 
-static char *read_text(const char *path)
-{
-    FILE *f = fopen(path, "re");
-    char *text = NULL;
-    size_t size = 0;
-
-    if (f == NULL)
-        return NULL;
-    if (getdelim(&text, &size, '\0', f) < 0)
-        free(TAKE(text));
-    fclose(f);
-    return text;
-}
-
 static void read_old(struct editor *e)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
 
     setting_layer_init(&e->old);
     if (settings_read_file(&e->old, e->setup->output, &error) == 0)
-        e->file->text = read_text(e->setup->output);
+        e->file->text = config_file_read(e->setup->output);
     if (e->file->text == NULL)
         e->why = xstrdup(error.text != NULL ? error.text : strerror(errno));
+    else if (*e->file->text == '\0')
+        e->why = xstrdup("it is empty");
 }
 
 /* Where this host's member has kept its data so far (free()), or NULL. */

@@ -1,6 +1,6 @@
 /* The text that `conclave setup` writes: a new file, or the present one with the command's changes. */
-#ifndef CONCLAVE_SUPERVISOR_SETUP_FILE_H
-#define CONCLAVE_SUPERVISOR_SETUP_FILE_H
+#ifndef CONCLAVE_ADMIN_SETUP_FILE_H
+#define CONCLAVE_ADMIN_SETUP_FILE_H
 
 #include <stdbool.h>
 #include "lib/util/buf.h"

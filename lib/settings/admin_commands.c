@@ -26,7 +26,8 @@ bool admin_commands_have(const char *name)
     for (size_t i = 0; i < ARRAY_LEN(commands); i++)
         if (strcmp(commands[i].name, name) == 0)
             return true;
-    return false;
+    /* The usage describes these two by themselves. */
+    return strcmp(name, "setup") == 0 || strcmp(name, "restore") == 0;
 }
 
 void admin_commands_print(FILE *out)

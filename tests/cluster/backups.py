@@ -186,7 +186,8 @@ def restore_owner(target):
         saved = backup(cluster.members[0])
         user = pwd.getpwnam("daemon") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
         # That user may have no access to the tree under test.
-        os.chmod(shutil.copy(next(Path(target.program).parents[1].rglob("conclave-restore")), "."), 0o755)
+        for program in ("conclave-admin", "conclave-restore"):
+            os.chmod(shutil.copy(next(Path(target.program).parents[1].rglob(program)), "."), 0o755)
         Path("c.yml").write_text("cluster: {members: {a: 127.0.0.2}, spares: {b: 127.0.0.3}}\n")
         os.chown("c.yml", -1, user.pw_gid)
         command = ["env", "CONCLAVE_LIBEXECDIR=.", "CONCLAVE_CONFIG_FILE=c.yml", target.program, "restore", saved]
