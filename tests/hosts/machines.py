@@ -3,6 +3,7 @@ namespaces itself, so no packet leaves, and mounts and processes end with it."""
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -107,26 +108,37 @@ class Host:
         self.base, self.mac = root or packages.root(), f"02:00:00:00:00:{number:02x}"
         self.create()
 
-    def create(self):
+    def create(self, image=""):
         self.root.mkdir(parents=True)
-        shell("""mkdir upper work; mount -t overlay -o "lowerdir=$3,upperdir=upper,workdir=work" none root
-                 mkdir -p root/etc; echo $1 >root/etc/hostname; systemd-id128 new >root/etc/machine-id
-                 printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' $1 >root/etc/hosts; rm -f root/etc/resolv.conf
+        shell("""mkdir upper work; [ -z "$5" ] || cp -a "$5/." upper
+                 mount -t overlay -o "lowerdir=$3,upperdir=upper,workdir=work" none root
+                 if [ -z "$5" ]; then
+                     mkdir -p root/etc; echo $1 >root/etc/hostname; systemd-id128 new >root/etc/machine-id
+                     printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' $1 >root/etc/hosts; rm -f root/etc/resolv.conf
+                 fi
                  ip netns add $1
                  # As systemd does outside a container; with the default of 10, bursts of log lines are dropped.
                  ip netns exec $1 sh -c 'echo 512 >/proc/sys/net/unix/max_dgram_qlen'
                  ip link add $1 up master lan type veth peer name eth0 address $4 netns $1
                  ip -n $1 address add $2/24 dev eth0; ip -n $1 link set eth0 up; ip -n $1 link set lo up""",
-              self.name, self.address, self.base, self.mac, cwd=self.root.parent)
+              self.name, self.address, self.base, self.mac, image, cwd=self.root.parent)
 
-    def wipe(self):
-        """Replaces the host with a new one of the same name and address, which is not booted yet."""
-        if self.nspawn.poll() is None:
+    def wipe(self, image=""):
+        """Replaces the host with a new one of the same name and address, which is not booted yet. `image` is a copy of
+        the upper directory of a host's overlay."""
+        if self.is_up():
             self.power_off()
         self.earlier_logs = self.logs()
         shell('ip link delete $1; ip netns delete $1; umount -l "$2/root"; rm -rf "$2"',
               self.name, self.root.parent)
-        self.create()
+        self.create(image)
+
+    def renumber(self, address):
+        shell("ip -n $1 address del $2/24 dev eth0; ip -n $1 address add $3/24 dev eth0", self.name, self.address, address)
+        self.address = address
+
+    def is_up(self):
+        return self.nspawn is not None and self.nspawn.poll() is None
 
     def spawn(self, *args):
         self.boots += 1
@@ -141,22 +153,29 @@ class Host:
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console, env=ENVIRONMENT)
 
     def console(self):
-        return (self.root.parent / "console").read_text(errors="replace")
+        path = self.root.parent / "console"
+        return path.read_text(errors="replace") if path.exists() else ""
 
-    def boot(self):
+    def boot(self, target="multi-user.target"):
         # The timers of apt would compete with the test for its lock.
         self.spawn(f"--bind-ro={DEBS}:/debs", "--boot", "systemd.mask=apt-daily.timer",
                    "systemd.mask=apt-daily-upgrade.timer", "systemd.mask=console-getty.service")
-        self.wait("systemctl is-active multi-user.target")
+        self.wait(f"systemctl is-active {target}")
 
     def power_off(self):
         self.nspawn.terminate()  # nspawn turns it into an orderly shutdown
         self.nspawn.wait(180)
 
+    def pull_plug(self):
+        os.kill(int(self.init()), signal.SIGKILL)
+        self.nspawn.wait(180)
+
+    def init(self):
+        """Only the child that has become systemd is certain to have left this machine's root."""
+        return run(["pgrep", "-x", "-P", str(self.nspawn.pid), "systemd"]).strip()
+
     def command(self, script):
-        # Only the child that has become systemd is certain to have left this machine's root.
-        init = run(["pgrep", "-x", "-P", str(self.nspawn.pid), "systemd"]).strip()
-        return ["nsenter", "-t", init, "-a", "timeout", "300", "bash", "-lc", f"cd; set -e\n{script}"]
+        return ["nsenter", "-t", self.init(), "-a", "timeout", "300", "bash", "-lc", f"cd; set -e\n{script}"]
 
     def sh(self, script, status=0):
         return run(self.command(script), status, timeout=330, env=ENVIRONMENT)

@@ -4,6 +4,7 @@ import fcntl
 import functools
 import hashlib
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -91,7 +92,11 @@ def renumber(source, target):
 
 
 def build_revision(revision):
-    """A revision without debian/ gets today's, less the files that it does not have. Its unit is its own."""
+    """A revision without debian/ gets today's, less the files that it does not have. Its unit is its own. The packages
+    are kept for the next run."""
+    commit, built = shell('git rev-parse "$1^{commit}"', revision), DEBS / "revision/commit"
+    if built.exists() and built.read_text() == commit:
+        return
     source = fresh(WORK / "revision")
     shell('git archive "$1" | tar -x -C "$2"', revision, source)
     if not (source / "debian").exists():
@@ -101,6 +106,11 @@ def build_revision(revision):
               "sed -i 's/conclave.conf.yml/conclave.yml/' ../systemd/conclave.service", cwd=source / "debian")
     build(source, source / "debs")
     renumber(source / "debs", DEBS / "revision")
+    built.write_text(commit)
+
+
+def revision_has_trustd():
+    return "conclave-trustd" in shell('dpkg-deb -c "$1"/conclave_*.deb', DEBS / "revision")
 
 
 def clone_and_archive_build_the_same():
@@ -150,9 +160,10 @@ def make_root():
                    *apt.glob("sources.list.d/*.sources")]
         settings.write_text(shell("apt-config dump | grep -i '^Acquire::' | grep -v IndexTargets")
                             + 'Acquire::Retries "5";\n')
+        release = platform.freedesktop_os_release()["VERSION_CODENAME"]
         fetch_etcd = ('mkdir "$1/opt/etcd" && cd "$1/opt/etcd" && '
                       'APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get download etcd-server etcd-client')
         run(["unshare", "--mount", "mmdebstrap", "--variant=apt", f"--include={root_packages()}",
-             f"--aptopt={settings}", f"--customize-hook={fetch_etcd}", "--dpkgopt=force-unsafe-io", "bookworm",
+             f"--aptopt={settings}", f"--customize-hook={fetch_etcd}", "--dpkgopt=force-unsafe-io", release,
              partial, *sources], timeout=1800)
         partial.rename(target)

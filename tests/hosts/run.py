@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import careless
 import image
 import machines
 import packages
@@ -98,7 +99,36 @@ def live(report, name, groups):
             print(f"---- end of {path}", *log.splitlines()[-25:], sep="\n")
 
 
-def inside(name, groups):
+def search(report, options):
+    """Keeps the steps of every seed, and the journals of one that fails."""
+    site = careless.Site(options.groups)
+
+    def try_seed(seed):
+        try:
+            remark = careless.run_seed(site, seed, options.only)
+            found = [line for host in site.hosts for line in crashes.find(host.logs())
+                     if host not in site.may_exit or "ended with status 1" not in line]
+            machines.expect(not found, "\n".join(found))
+            return remark
+        except Exception:
+            for host in site.hosts:
+                (WORK / f"careless-{seed}-{host.name}.log").write_text(host.logs())
+            print(*site.story, sep="\n")
+            raise
+        finally:
+            (WORK / f"careless-{seed}.log").write_text("\n".join(site.story) + "\n")
+
+    if report.attempt(partial(careless.cluster_forms, site, "revision" if options.revision else "new"), "cluster_forms"):
+        for seed in options.seeds:
+            report.attempt(partial(try_seed, seed), f"seed {seed}")
+
+
+def parse_seeds(text):
+    return [seed for part in text.split(",") for seed in range(int(part.split("-")[0]), int(part.split("-")[-1]) + 1)]
+
+
+def inside(name, options):
+    groups = options.groups
     machines.make_network()
     if name == "probe":
         probe(groups)
@@ -110,16 +140,28 @@ def inside(name, groups):
         report.attempt(test_image, "image")
     elif name == "lintian":
         report.attempt(packages.lintian_finds_nothing)
+    elif name == "careless":
+        search(report, options)
     else:
         live(report, name, groups)
     return outcomes.finish(report.results)
 
 
-def run_beside_others(name):
+def divide(name, options):
+    """Returns the command lines of the runs that make up a test."""
+    if name != "careless":
+        return [[name]]
+    flags = [f"--only={only}" for only in options.only] + [f"--revision={options.revision}"] * bool(options.revision)
+    count = min(options.j, len(options.seeds)) if options.names == [name] else 1
+    return [[name, *flags, "--seeds=" + ",".join(map(str, options.seeds[i::count]))] for i in range(count)]
+
+
+def run_beside_others(arguments):
     """Prints the output in one piece, and returns the results."""
+    name = arguments[0] + re.sub(r"--seeds=(\d+).*", r"-\1", arguments[-1]) * (len(arguments) > 1)
     path, began = WORK / f"{name}.out", time.monotonic()
     with open(path, "w") as out:
-        status = machines.isolate(__file__, name, stdout=out, stderr=out)
+        status = machines.isolate(__file__, *arguments, stdout=out, stderr=out)
     output = path.read_text(errors="replace")
     result = re.search(r"^(?:(\d+) skipped\n)?(\d+) passed, (\d+) failed\n", output, re.M)
     print(f"==== {name} ({time.monotonic() - began:.0f} s)", output.replace(result[0], "") if result else output,
@@ -132,8 +174,13 @@ def build(options):
     def build_checkout():
         packages.build_checkout(options.objects)
 
+    def build_revision():
+        packages.build_revision(options.revision)
+
     WORK.mkdir(parents=True, exist_ok=True)
     builds = [packages.build_quickly if options.quick else build_checkout]
+    if options.revision:
+        builds = [build_revision]
     if options.names != ["image"]:
         builds.append(packages.make_root)
     if not all(machines.at_once(builds, Report().attempt)):
@@ -145,7 +192,7 @@ def build(options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"only these: {', '.join(SCENARIOS)}, image, lintian")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"only these: {', '.join(SCENARIOS)}, careless, image, lintian")
     parser.add_argument("-j", type=int, default=4, help="how many run at the same time")
     parser.add_argument("--probe", action="store_true", help="only find out whether this machine runs containers")
     parser.add_argument("--build-only", action="store_true", help="make the packages and the root, and boot nothing")
@@ -153,13 +200,20 @@ def main():
     parser.add_argument("--quick", action="store_true", help="make the packages from an incremental build")
     parser.add_argument("--objects", type=Path, metavar="DIR", help="take the object files from this build of the checkout")
     parser.add_argument("--upgrade-from", metavar="REVISION", help="only upgrade under load from this git revision")
+    parser.add_argument("--seeds", type=parse_seeds, default=careless.DEFAULT_SEEDS, help="of careless, as in 1-100 or 4,9")
+    parser.add_argument("--only", action="append", default=[], choices=careless.CONDITIONS, metavar="CONDITION",
+                        help=f"begin each step of careless with one of these: {', '.join(careless.CONDITIONS)}")
+    parser.add_argument("--revision", help="run careless on the packages of this git revision")
     parser.add_argument("--reproducible", action="store_true",
                         help="only compare the packages from a clone of HEAD with those from its make dist")
     parser.add_argument("--groups", nargs="*", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.groups is not None:
-        return inside(options.names[0], options.groups)
-    names = outcomes.select([*SCENARIOS, "image", "lintian"], options.names, exact=True)
+        return inside(options.names[0], options)
+    if options.revision and options.names != ["careless"]:
+        parser.error("--revision is for careless alone")
+    names = outcomes.select([*SCENARIOS, "careless", "image", "lintian"], options.names, exact=True)
+    names = [name for name in names if options.names or name != "careless"]
     if reason := machines.why_no_control_groups():
         if options.probe:
             sys.exit(reason)
@@ -171,11 +225,12 @@ def main():
     if options.build_only:
         return 0
     if options.upgrade_from:
-        names = ["life:STEPS_FROM_REVISION"]
-    if len(names) == 1:
-        return machines.isolate(__file__, names[0])
+        names = ["life:STEPS_FROM_REVISION"] + ["upgrade"] * packages.revision_has_trustd()
+    runs = [arguments for name in names for arguments in divide(name, options)]
+    if len(runs) == 1:
+        return machines.isolate(__file__, *runs[0])
     with ThreadPoolExecutor(options.j) as pool:
-        return outcomes.finish([result for results in pool.map(run_beside_others, names) for result in results])
+        return outcomes.finish([result for results in pool.map(run_beside_others, runs) for result in results])
 
 
 if __name__ == "__main__":

@@ -1,0 +1,157 @@
+"""Hosts that an earlier revision has set up with `conclave init` and `join` upgrade one by one under load. Their CA,
+keys, tokens and revocations last, also while the cluster has both builds."""
+
+import json
+
+import machines
+from clients import Load
+from life import RUNS_INSTALLED_BUILD
+from machines import Host, at_once, expect, expect_in, wait_for
+from managed import reaches, trust_file, voters
+from runbook import Runbook
+
+
+class Site(machines.Site):
+    def __init__(self, groups):
+        super().__init__(groups, ["n1", "n2", "n3", "app", "gone", "n4"])
+        self.members, self.joined = self.hosts[:3], self.hosts[:4]
+        self.book = Runbook(self.hosts)
+        self.valid, self.revoked = [], []  # the names of client certificates, whose files are on app
+        self.tokens, self.keys, self.registry = {}, {}, None
+
+    def issue(self, member, name):
+        member.sh(f"conclave cert issue {name}")
+        self.app.receive(member.root / "root" / name, "/root")
+        self.valid.append(name)
+
+    def revoke(self, member, name):
+        member.sh(f"conclave cert revoke {name} --yes")
+        self.valid.remove(name)
+        self.revoked.append(name)
+
+    def accepts(self, member, name):
+        return "etcdserver" in self.app.sh(f"cd {name}; curl -sS -m 20 --cacert ca.pem --cert client.pem --key client.key "
+                                           f"https://{member.address}:2379/version", status=None)
+
+    def check_access(self):
+        def check(member):
+            wait_for(f"exactly {self.valid} to have access at {member.name}", lambda: self.valid == [
+                name for name in self.valid + self.revoked if self.accepts(member, name)])
+            expect(not reaches(self.gone, member), f"{member.name} accepts the removed host")
+
+        at_once(self.members, check)
+
+
+def keys(host):
+    return [trust_file(host, name) for name in ("host.key", "ca.pem")]
+
+
+def registry(member):
+    """The hosts, clients and tokens, without the times at which the hosts were last seen."""
+    return [json.loads(member.sh(f"conclave {command} list -w json 2>/dev/null"),
+                       object_hook=lambda fields: {key: value for key, value in fields.items() if key != "seen"})
+            for command in ("cert", "token")]
+
+
+def is_within(old, new):
+    """A later build may add fields and entries."""
+    if isinstance(old, dict):
+        return isinstance(new, dict) and all(key in new and is_within(value, new[key]) for key, value in old.items())
+    if isinstance(old, list):
+        return isinstance(new, list) and all(any(is_within(item, other) for other in new) for item in old)
+    return old == new
+
+
+def earlier_revision_forms_a_cluster(s):
+    at_once(s.hosts, Host.boot)
+    at_once(s.hosts, lambda host: host.install("new" if host is s.n4 else "revision"))
+    s.book.follow("Form a cluster")
+    s.gone.sh(f"conclave join --proxy {s.book.tokens['proxy']}; systemctl stop conclave-trust")
+    expect(reaches(s.gone, s.n1), "the host is refused before its removal")
+    s.n1.sh("conclave remove gone --yes")
+    for name in ("kept", "revoked"):
+        s.issue(s.n1, name)
+    s.revoke(s.n2, "revoked")
+    s.tokens = {name: json.loads(s.n3.sh("conclave token create -w json 2>/dev/null")) for name in ("unused", "revoked")}
+    s.n3.sh(f"conclave token revoke {s.tokens['revoked']['id']}")
+    s.check_access()
+    wait_for("one registry", lambda: registry(s.n1) == registry(s.n2) == registry(s.n3))
+    s.keys, s.registry = {host: keys(host) for host in s.joined}, registry(s.n1)
+    s.load = Load(s.app, [], others=[s.n1])
+
+
+def upgrade(s, host):
+    host.offer("new")
+    s.book.follow("Upgrade", only=[host])
+    host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy")
+    host.sh("test /proc/$(systemctl show --value -p MainPID conclave-trust)/exe -ef /usr/libexec/conclave/conclave-trustd")
+    if host in s.members:
+        host.sh(RUNS_INSTALLED_BUILD % "conclave")
+    nothing_is_lost(s)
+
+
+def nothing_is_lost(s):
+    for host in s.joined:
+        host.wait("conclave status")
+        expect(keys(host) == s.keys[host], f"{host.name} has another key or CA")
+    for member in s.members:
+        expect(is_within(s.registry, now := registry(member)), f"{member.name} lists\n{now}\ninstead of\n{s.registry}")
+    s.check_access()
+
+
+def first_member_upgrades(s):
+    upgrade(s, s.n1)
+
+
+def each_build_revokes_what_the_other_has_issued(s):
+    for issuer, revoker in ((s.n1, s.n3), (s.n3, s.n1)):
+        name = f"client-{len(s.revoked)}"
+        s.issue(issuer, name)
+        s.check_access()
+        s.revoke(revoker, name)
+        s.check_access()
+
+
+def second_member_upgrades(s):
+    upgrade(s, s.n2)
+
+
+def last_member_upgrades(s):
+    upgrade(s, s.n3)
+
+
+def application_host_upgrades(s):
+    upgrade(s, s.app)
+
+
+def member_reboots(s):
+    s.n2.power_off()
+    s.n2.boot()
+    nothing_is_lost(s)
+
+
+def only_the_unused_token_admits_a_host(s):
+    expect_in("revoked", s.n4.sh(f"conclave join {s.tokens['revoked']['token']}", status=1))
+    s.n4.sh(f"conclave join {s.tokens['unused']['token']}")
+    expect(voters(s.n1) == ["n1", "n2", "n3", "n4"], f"the voters are {voters(s.n1)}")
+    s.members.append(s.n4)
+    s.check_access()
+
+
+def no_write_was_lost(s):
+    load, s.load = s.load, None
+    return load.finish()
+
+
+STEPS = [
+    earlier_revision_forms_a_cluster,
+    first_member_upgrades,
+    each_build_revokes_what_the_other_has_issued,
+    second_member_upgrades,
+    each_build_revokes_what_the_other_has_issued,
+    last_member_upgrades,
+    application_host_upgrades,
+    member_reboots,
+    only_the_unused_token_admits_a_host,
+    no_write_was_lost,
+]
