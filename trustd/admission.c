@@ -28,7 +28,6 @@ int op_token_create(struct trustd *t, struct request *r)
     int64_t now = time(NULL), ttl_s = field_number(r->in, "ttl_s");
     json_auto_t *addresses = NULL;
     CLEANUP(freep) char *text = NULL;
-    struct trust_error ignored;
     char hash[PKI_ID_BYTES];
     const char *name;
     json_t *address;
@@ -41,9 +40,6 @@ int op_token_create(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID,
                           "there are %d tokens, and each is kept for a week after it expires",
                           TOKENS_MAX);
-    cluster_read(t, &ignored);
-    if (sync_before(t, &r->error) < 0)
-        return -1;
     do
         pki_random_hex(token.id, sizeof(token.id));
     while (registry_get(t->registry, "tokens", token.id) != NULL);
@@ -100,17 +96,16 @@ int op_token_list(struct trustd *t, struct request *r)
 int op_token_revoke(struct trustd *t, struct request *r)
 {
     const char *id = field_text(r->in, "id");
-    json_t *token;
+    json_t *token = registry_get(t->registry, "tokens", id);
 
-    if (registry_get(t->registry, "tokens", id) == NULL && sync_before(t, &r->error) < 0)
-        return -1;
-    token = registry_get(t->registry, "tokens", id);
     if (token == NULL)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "there is no token with this ID");
     registry_mark(token, "revoked");
     log_info("revoked the token %s", id);
+    if (sync_after(t, r) < 0)
+        return -1;
     json_object_set_new(r->out, "hosts", hosts_admitted_by(t, id));
-    return sync_after(t, r);
+    return 0;
 }
 
 /* ---- joining ---- */
@@ -168,6 +163,7 @@ int op_join_check(struct trustd *t, struct request *r)
     const json_t *own = registry_get(t->registry, "hosts", r->caller);
     enum trust_role role;
 
+    r->needs_turn = true;
     if (!trust_role_parse(field_text(r->in, "role"), &role) || role == TRUST_CLIENT ||
         !trust_is_name(field_text(r->in, "name")) ||
         (*replace != '\0' && !trust_is_name(replace)) ||
@@ -242,21 +238,35 @@ static int replace_other(struct trustd *t, struct request *r)
     if (!field_is(r->in, "role", "member") && cluster_find(t, "name", replace) != NULL)
         return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
                           field_text(r->in, "role"), replace);
-    return removal_by_name(t, replace, false, r->caller, r);
+    if (removal_by_name(t, replace, false, r->caller, r) < 0)
+        return -1;
+    /* That may have taken long enough for the token to be revoked. */
+    return removal_conclude(t, r) < 0 ? -1 : check_token(t, r);
+}
+
+/* Takes back the record of a host that has not been told of its admission. Returns -1. */
+static int withdraw(struct trustd *t, struct request *r, enum trust_code code)
+{
+    struct trust_error reason = r->error;
+
+    r->removes_caller = true;
+    registry_mark(registry_get(t->registry, "hosts", r->caller), "removed");
+    if (sync_after(t, r) < 0)
+        log_warn("%s", r->error.text);
+    return trust_fail(&r->error, code, "%s", reason.text);
 }
 
 int op_join(struct trustd *t, struct request *r)
 {
     const char *role = field_text(r->in, "role"), *name = field_text(r->in, "name");
-    struct trust_error ignored;
+    bool is_new = registry_get(t->registry, "hosts", r->caller) == NULL;
     int64_t now = time(NULL);
 
     if (is_enrolled_as_asked(t, r) && *field_text(r->in, "replace") == '\0')
         return check_others(t, r) < 0 ? -1 : certificates_respond(t, r, r->caller);
-    if (cluster_read(t, &ignored) < 0 && *field_text(r->in, "replace") != '\0')
-        return trust_fail(&r->error, ignored.code, "%s", ignored.text);
-    if (sync_before(t, &r->error) < 0 || op_join_check(t, r) < 0 || check_others(t, r) < 0 ||
-        replace_other(t, r) < 0)
+    if ((*field_text(r->in, "replace") != '\0' && cluster_read(t, &r->error) < 0) ||
+        (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
+        check_others(t, r) < 0 || replace_other(t, r) < 0)
         return -1;
     if (strcmp(role, "member") != 0 &&
         json_object_size(registry_table(t->registry, "hosts")) >= TRUSTD_RECORDS_MAX)
@@ -271,16 +281,13 @@ int op_join(struct trustd *t, struct request *r)
         log_info("admitted %s as a %s, from %s with the token %s", name, role, r->peer,
                  field_text(r->in, "id"));
     }
-    /* Another member may have admitted a rival meanwhile. Each has told a majority before it looks,
-     * so at least one of them sees the other, and withdraws. */
+    /* Another member may have admitted a rival meanwhile, or revoked the token. Each has told a
+     * majority before it looks, so at least one of them sees the other. */
     if (sync_after(t, r) < 0)
         return -1;
-    if (check_others(t, r) < 0) {
-        struct trust_error conflict = r->error;
-
-        registry_mark(registry_get(t->registry, "hosts", r->caller), "removed");
-        sync_after(t, r);
-        return trust_fail(&r->error, TRUST_BUSY, "%s", conflict.text);
-    }
+    if (check_others(t, r) < 0)
+        return withdraw(t, r, TRUST_BUSY);
+    if (is_new && check_token(t, r) < 0)
+        return withdraw(t, r, r->error.code);
     return certificates_respond(t, r, r->caller);
 }

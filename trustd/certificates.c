@@ -62,8 +62,11 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
     if (bundle == NULL)
         return -1;
     json_object_update(r->out, bundle);
-    if (registry_is_keeper(registry_get(t->registry, "hosts", id)))
+    if (r->is_current && registry_is_keeper(registry_get(t->registry, "hosts", id))) {
+        log_info("sending the CA key to %s",
+                 field_text(registry_get(t->registry, "hosts", id), "name"));
         json_object_set_new(r->out, "registry", json_deep_copy(t->registry));
+    }
     return 0;
 }
 
@@ -72,6 +75,14 @@ int op_refresh(struct trustd *t, struct request *r)
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
+    r->needs_turn = registry_is_keeper(registry_get(t->registry, "hosts", r->caller)) &&
+                    strcmp(r->caller, t->self.key_id) != 0 && !field_flag(r->in, "has_registry");
+    return r->needs_turn ? 0 : certificates_respond(t, r, r->caller);
+}
+
+/* The certificate is renewed even if the rest has to wait for a majority. */
+int op_refresh_in_turn(struct trustd *t, struct request *r)
+{
     return certificates_respond(t, r, r->caller);
 }
 
@@ -85,6 +96,7 @@ int certificates_renew_own(struct trustd *t, struct trust_error *e)
     CLEANUP(freep) char *chain = NULL;
     json_auto_t *bundle = NULL;
 
+    trustd_assert_locked();
     if (lock < 0)
         return -1;
     if (key == NULL || strcmp(key, t->key) != 0 || !trust_file_exists(t->dir, TRUST_REGISTRY_FILE))
@@ -109,7 +121,7 @@ int op_lifetime(struct trustd *t, struct request *r)
 {
     int64_t lifetime_s = field_number(r->in, "lifetime_s");
 
-    if (check_lifetime(lifetime_s, &r->error) < 0 || sync_before(t, &r->error) < 0)
+    if (check_lifetime(lifetime_s, &r->error) < 0)
         return -1;
     registry_set(t->registry, "lifetime", json_integer(lifetime_s), time(NULL));
     return sync_after(t, r);
@@ -127,8 +139,7 @@ int op_issue(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID, "a name is " TRUST_NAME_RULE);
     if (!pki_key_id(public_key, id) || !pki_is_strong(public_key))
         return trust_fail(&r->error, TRUST_INVALID, "the key is too weak for TLS");
-    if (check_lifetime(field_number(r->in, "lifetime_s"), &r->error) < 0 ||
-        sync_before(t, &r->error) < 0)
+    if (check_lifetime(field_number(r->in, "lifetime_s"), &r->error) < 0)
         return -1;
     known = registry_get(t->registry, "hosts", id);
     if (known != NULL && (!registry_is_live(known) || !field_is(known, "role", "client") ||
@@ -227,8 +238,7 @@ static int finish(struct trustd *t, struct request *r)
 
 int op_rotate(struct trustd *t, struct request *r)
 {
-    if (sync_before(t, &r->error) < 0 ||
-        (field_flag(r->in, "finish") ? finish(t, r) : rotate(t, "on request", &r->error)) < 0)
+    if ((field_flag(r->in, "finish") ? finish(t, r) : rotate(t, "on request", &r->error)) < 0)
         return -1;
     return sync_after(t, r);
 }

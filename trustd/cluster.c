@@ -3,13 +3,15 @@
 #include <stdlib.h>
 #include <strings.h>
 #include <time.h>
+#include <unistd.h>
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/trust/call.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
-enum { LIST_MS = 1500, CHANGE_MS = 10000 };
+enum { LIST_MS = 1500, CHANGE_MS = 10000, TELL_MS = 2000, TELL_POLL_MS = 100 };
 
 /* Takes `request`. Waits. */
 static int ask_member(struct trustd *t, const char *path, json_t *request, long timeout_ms,
@@ -17,10 +19,11 @@ static int ask_member(struct trustd *t, const char *path, json_t *request, long 
 {
     int r;
 
-    pthread_mutex_unlock(&t->lock);
+    trustd_pause(t);
     r = trust_call_member(t->admin_socket, path, request, timeout_ms, ret, e);
     json_decref(request);
-    pthread_mutex_lock(&t->lock);
+    if (trustd_resume(t, e) < 0)
+        return -1;
     if (r < 0 && e->code == TRUST_UNREACHABLE)
         trust_fail(e, e->code, "the member %s does not respond: %s", t->self.name, e->text);
     return r;
@@ -65,23 +68,104 @@ static void remember(struct trustd *t, const json_t *response)
                   "members", members);
 }
 
-static int read_list(struct trustd *t, bool linearizable, struct trust_error *e)
+static const json_t *voter_at(const struct trustd *t, const json_t *host);
+
+/* Only the keepers from before the request, because the list may be older than a later one's promotion. */
+static void note_outside(struct trustd *t, json_t *keepers)
 {
+    const char *id;
+    json_t *host;
+
+    json_object_clear(t->outside);
+    json_object_foreach(keepers, id, host) {
+        if (voter_at(t, host) == NULL)
+            json_object_set(t->outside, id, json_true());
+    }
+}
+
+static json_t *copy_keepers(const struct trustd *t)
+{
+    json_t *keepers = json_object(), *host;
+    const char *id;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (registry_is_keeper(host))
+            json_object_set_new(keepers, id, json_deep_copy(host));
+    }
+    return keepers;
+}
+
+/* For a request whose response is a member list. Takes `request`. Waits. */
+static int ask_for_list(struct trustd *t, const char *path, json_t *request, bool is_confirmed,
+                        long timeout_ms, struct trust_error *e)
+{
+    json_auto_t *keepers = copy_keepers(t);
     json_auto_t *response = NULL;
 
-    if (ask_member(t, "/v3/cluster/member/list", json_pack("{sb}", "linearizable", linearizable),
-                   linearizable ? CHANGE_MS : LIST_MS, &response, e) < 0)
+    if (ask_member(t, path, request, timeout_ms, &response, e) < 0)
         return -1;
     remember(t, response);
+    if (is_confirmed)
+        note_outside(t, keepers);
     return 0;
+}
+
+static int read_list_within(struct trustd *t, bool linearizable, long timeout_ms,
+                            struct trust_error *e)
+{
+    return ask_for_list(t, "/v3/cluster/member/list",
+                        json_pack("{sb}", "linearizable", linearizable), linearizable, timeout_ms,
+                        e);
+}
+
+static int read_list(struct trustd *t, bool linearizable, struct trust_error *e)
+{
+    return read_list_within(t, linearizable, linearizable ? CHANGE_MS : LIST_MS, e);
+}
+
+int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e)
+{
+    struct trust_error ignored;
+
+    *ret = read_list_within(t, true, LIST_MS, &ignored) == 0;
+    return access_recheck(t, e);
+}
+
+/* raftd sends the keys ahead of its next message, so a round trip takes them to the leader. Without
+ * one, the responses to heartbeats do within that time. */
+int cluster_tell_leader(struct trustd *t, struct trust_error *e)
+{
+    uint64_t end_ns = loop_clock_ns() + (uint64_t)TELL_MS * 1000000;
+    struct trust_error ignored;
+
+    if (read_list_within(t, true, TELL_MS, &ignored) == 0)
+        return 0;
+    trustd_pause(t);
+    while (loop_clock_ns() < end_ns)
+        usleep(TELL_POLL_MS * 1000);
+    return trustd_resume(t, e);
+}
+
+static bool counts_a_non_voter(const struct trustd *t)
+{
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (cluster_counts(t, id) && voter_at(t, host) == NULL)
+            return true;
+    }
+    return false;
 }
 
 int cluster_read(struct trustd *t, struct trust_error *e)
 {
-    int r = read_list(t, false, e);
+    bool is_confirmed;
 
-    t->has_member = r == 0;
-    return r;
+    t->has_member = read_list(t, false, e) == 0;
+    if (!t->has_member)
+        return -1;
+    return counts_a_non_voter(t) ? cluster_confirm(t, &is_confirmed, e) : 0;
 }
 
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value)
@@ -132,9 +216,31 @@ static const json_t *voter_at(const struct trustd *t, const json_t *host)
     return field_flag(member, "learner") ? NULL : member;
 }
 
-bool cluster_counts(const struct trustd *t, const json_t *host)
+/* A list that is merely this member's own may lack new voters, and a majority of the rest is none. */
+bool cluster_counts(const struct trustd *t, const char *id)
 {
-    return registry_is_keeper(host) && (t->cluster == NULL || voter_at(t, host) != NULL);
+    const json_t *host = registry_get(t->registry, "hosts", id);
+
+    trustd_assert_locked();
+    return registry_is_keeper(host) &&
+           (json_object_get(t->outside, id) == NULL || voter_at(t, host) != NULL);
+}
+
+/* Raft may know voters that this copy of the registry does not. While the cluster is being secured,
+ * they have no trustd yet. */
+size_t cluster_count_voters(const struct trustd *t)
+{
+    size_t keepers = 0, voters = 0, i;
+    const char *id;
+    json_t *item;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, item)
+        keepers += cluster_counts(t, id);
+    if (!t->has_member || !json_is_true(registry_setting(t->registry, "secured")))
+        return keepers;
+    json_array_foreach(json_object_get(t->cluster, "members"), i, item)
+        voters += !field_flag(item, "learner");
+    return MAX(keepers, voters);
 }
 
 json_t *cluster_addresses(const struct trustd *t)
@@ -143,7 +249,7 @@ json_t *cluster_addresses(const struct trustd *t)
     const char *id;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (cluster_counts(t, host))
+        if (cluster_counts(t, id))
             json_object_set_new(addresses, field_text(host, "name"),
                                 json_string(field_text(host, "address")));
     }
@@ -240,12 +346,7 @@ void cluster_dismiss_keepers(struct trustd *t)
 
 static int change(struct trustd *t, const char *path, json_t *request, struct trust_error *e)
 {
-    json_auto_t *response = NULL;
-
-    if (ask_member(t, path, request, CHANGE_MS, &response, e) < 0)
-        return -1;
-    remember(t, response);
-    return 0;
+    return ask_for_list(t, path, request, true, CHANGE_MS, e);
 }
 
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
@@ -268,9 +369,13 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
 
 int op_members(struct trustd *t, struct request *r)
 {
-    if (cluster_read(t, &r->error) < 0)
+    bool is_confirmed = false;
+
+    if (cluster_read(t, &r->error) < 0 ||
+        (field_flag(r->in, "confirm") && cluster_confirm(t, &is_confirmed, &r->error) < 0))
         return -1;
     json_object_update_new(r->out, json_deep_copy(t->cluster));
+    json_object_set_new(r->out, "confirmed", json_boolean(is_confirmed));
     return 0;
 }
 
@@ -338,7 +443,7 @@ int op_promote(struct trustd *t, struct request *r)
 {
     json_auto_t *host = read_candidate(t, r);
     const json_t *member = cluster_find(t, "address", field_text(host, "address"));
-    struct sync_result ignored;
+    struct sync_result sync;
 
     if (host == NULL)
         return -1;
@@ -352,9 +457,9 @@ int op_promote(struct trustd *t, struct request *r)
         change(t, "/v3/cluster/member/promote", id_request(member), &r->error) < 0)
         return -1;
     cluster_appoint_keepers(t);
-    if (sync_save(t, &r->error) < 0)
-        return -1;
     /* The new keeper does not listen yet, so there may be no majority. */
-    sync_exchange(t, true, &ignored);
-    return 0;
+    if (sync_save(t, &r->error) < 0 ||
+        sync_exchange(t, &(struct sync_args){.request = r, .push = true}, &sync, &r->error) < 0)
+        return -1;
+    return sync.has_witnesses ? 0 : sync_fail(t, &sync, &r->error);
 }

@@ -103,6 +103,10 @@ int main(int argc, char **argv)
         curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK)
         return EXIT_FAILURE;
     t.strays = json_object();
+    t.outside = json_object();
+    t.rivals = json_object();
+    t.notices = json_object();
+    t.survivors = json_object();
     r = read_identity(&t);
     if (r == 0)
         sd_notify(0, "READY=1");

@@ -24,7 +24,7 @@ static json_t *describe(const struct trustd *t, const char *id, const json_t *ho
                      (json_int_t)field_number(authority, "generation"));
 }
 
-/* Client certificates are never renewed, so one that is no longer valid is of no interest. */
+/* A client without a valid certificate is listed apart: it may still have an open connection. */
 static bool is_valid(const struct trustd *t, const char *id)
 {
     const json_t *report = registry_get(t->registry, "reports", id);
@@ -37,18 +37,15 @@ static bool is_valid(const struct trustd *t, const char *id)
 int op_overview(struct trustd *t, struct request *r)
 {
     const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
-    json_t *hosts = json_array(), *clients = json_array(), *host;
-    json_t *lapsed = json_array();
+    json_t *hosts = json_array(), *clients = json_array(), *expired = json_array(), *host;
     const char *id;
 
-    json_object_set_new(r->out, "lapsed_clients", lapsed);
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         bool is_client = field_is(host, "role", "client");
+        json_t *list = !is_client ? hosts : is_valid(t, id) ? clients : expired;
 
-        if (registry_is_live(host) && (!is_client || is_valid(t, id)))
-            json_array_append_new(is_client ? clients : hosts, describe(t, id, host));
-        else if (registry_is_live(host)) /* Its connections may still be open. */
-            json_array_append_new(lapsed, json_pack("{ss}", "name", field_text(host, "name")));
+        if (registry_is_live(host))
+            json_array_append_new(list, describe(t, id, host));
     }
     json_object_update_new(
         r->out, json_pack("{so so s{sI sI sb so} sb sI}", "hosts", hosts, "clients", clients,
@@ -58,13 +55,16 @@ int op_overview(struct trustd *t, struct request *r)
                           registry_behind(t->registry, time(NULL)), "secured",
                           json_is_true(registry_setting(t->registry, "secured")), "lifetime_s",
                           json_integer_value(registry_setting(t->registry, "lifetime"))));
+    json_object_update_new(r->out,
+                           json_pack("{so ss so sb sI so}", "lapsed_clients", expired, "responder",
+                                     t->self.name, "unreached", sync_split_names(t->unreached),
+                                     "has_majority", sync_is_fresh(t), "majority_at",
+                                     (json_int_t)t->majority_at, "split", split_describe(t)));
     return 0;
 }
 
 int op_finish_securing(struct trustd *t, struct request *r)
 {
-    if (sync_before(t, &r->error) < 0)
-        return -1;
     registry_set(t->registry, "secured", json_true(), time(NULL));
     return sync_after(t, r);
 }

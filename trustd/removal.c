@@ -52,14 +52,14 @@ static bool accepts_connections(const char *address, unsigned int port)
 
 /* A revocation closes connections at once, which would leave the outcome of the proxies' writes
  * unknown. A removed member drains its connections and exits. Waits. */
-static void await_exit(struct trustd *t, const char *address)
+static int await_exit(struct trustd *t, const char *address, struct trust_error *e)
 {
     uint64_t end_ns = loop_clock_ns() + (uint64_t)EXIT_MS * 1000000;
 
-    pthread_mutex_unlock(&t->lock);
+    trustd_pause(t);
     while (accepts_connections(address, t->self.client_port) && loop_clock_ns() < end_ns)
         usleep(EXIT_POLL_MS * 1000);
-    pthread_mutex_lock(&t->lock);
+    return trustd_resume(t, e);
 }
 
 static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
@@ -73,8 +73,8 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
         cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member,
                        &r->error) < 0)
         return -1;
-    if (was_member)
-        await_exit(t, field_text(host, "address"));
+    if (was_member && await_exit(t, field_text(host, "address"), &r->error) < 0)
+        return -1;
     json_object_set_new(r->out, "member", json_boolean(was_member || field_flag(r->out, "member")));
     return 0;
 }
@@ -82,6 +82,12 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
 static bool is_valid_token(const json_t *token)
 {
     return !field_flag(token, "revoked") && field_number(token, "expires") > time(NULL);
+}
+
+static bool is_named(const json_t *host, const char *name, bool is_client)
+{
+    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client &&
+           !registry_is_proxy_key(host);
 }
 
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
@@ -94,7 +100,7 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
     size_t i;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (!field_is(host, "name", name) || field_is(host, "role", "client") != is_client)
+        if (!is_named(host, name, is_client))
             continue;
         is_known = true;
         is_live |= registry_is_live(host);
@@ -108,8 +114,9 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
     if (!is_known && !was_member)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "the cluster has no %s named %s",
                           is_client ? "client certificate" : "host", name);
-    json_object_set_new(r->out, "member", json_boolean(was_member));
+    json_object_set_new(r->out, "member", json_boolean(was_member || field_flag(r->out, "member")));
     json_array_foreach(keys, i, key) {
+        r->removes_caller |= strcmp(json_string_value(key), r->caller) == 0;
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
@@ -117,37 +124,92 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
         if (is_valid_token(registry_get(t->registry, "tokens", field_text(host, "token"))))
             json_object_set_new(r->out, "token", json_string(field_text(host, "token")));
     }
-    return certificates_rotate_if_exposed(t, &r->error);
+    return 0;
 }
 
-static int conclude(struct trustd *t, struct request *r)
+/* The first sync may be the first to hear a majority, which a rotation needs, and may bring the key of
+ * a removed host's proxy. */
+int removal_conclude(struct trustd *t, struct request *r)
 {
-    if (certificates_rotate_if_exposed(t, &r->error) < 0)
+    for (;;) {
+        size_t revoked;
+
+        registry_prune(t->registry, time(NULL));
+        revoked = sync_count_revoked(t);
+        if (certificates_rotate_if_exposed(t, &r->error) < 0 || sync_after(t, r) < 0)
+            return -1;
+        if (sync_count_revoked(t) == revoked && !registry_signer_is_exposed(t->registry))
+            return cluster_tell_leader(t, &r->error);
+    }
+}
+
+static int conclude(struct trustd *t, struct request *r, bool was_keeper)
+{
+    if (removal_conclude(t, r) < 0)
         return -1;
-    json_object_set_new(r->out, "rotating", json_boolean(registry_is_rotating(t->registry)));
-    return sync_after(t, r);
+    json_object_set_new(r->out, "rotating",
+                        json_boolean(was_keeper && registry_is_rotating(t->registry)));
+    return 0;
+}
+
+static bool had_authority(const json_t *host)
+{
+    return field_flag(host, "keeper") && !field_flag(host, "dismissed");
+}
+
+static bool has_unrevoked(const struct trustd *t, const char *name, bool is_client)
+{
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (is_named(host, name, is_client) && !field_flag(host, "removed"))
+            return true;
+    }
+    return false;
+}
+
+static bool is_named_keeper(const struct trustd *t, const char *name)
+{
+    bool is_live = has_unrevoked(t, name, false);
+    const char *id;
+    json_t *host;
+
+    /* A repetition finds only revoked keys, and an earlier host may have had the same name. */
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (is_named(host, name, false) && had_authority(host) &&
+            (!is_live || !field_flag(host, "removed")))
+            return true;
+    }
+    return false;
 }
 
 int op_remove(struct trustd *t, struct request *r)
 {
-    struct trust_error ignored;
-    struct sync_result result;
+    const char *name = field_text(r->in, "name");
+    bool is_client = field_flag(r->in, "client"),
+         is_keeper = !is_client && is_named_keeper(t, name);
 
-    cluster_read(t, &ignored);
-    sync_exchange(t, false, &result);
-    if (removal_by_name(t, field_text(r->in, "name"), field_flag(r->in, "client"), "", r) < 0)
+    if (removal_by_name(t, name, is_client, "", r) < 0 || conclude(t, r, is_keeper) < 0)
         return -1;
-    return conclude(t, r);
+    /* Only a majority is sure to know every key with that name. */
+    if (!r->has_majority && has_unrevoked(t, name, is_client) &&
+        (removal_by_name(t, name, is_client, "", r) < 0 || conclude(t, r, is_keeper) < 0))
+        return -1;
+    return 0;
 }
 
 int op_leave(struct trustd *t, struct request *r)
 {
+    bool is_keeper = had_authority(registry_get(t->registry, "hosts", r->caller));
+
     if (remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (field_flag(r->in, "keep_proxy"))
         return 0;
+    r->removes_caller = true;
     revoke_key(registry_get(t->registry, "hosts", r->caller));
-    return conclude(t, r);
+    return conclude(t, r, is_keeper);
 }
 
 /* The old key stays valid for a moment, because revoking it closes the proxy's connections. */
@@ -203,16 +265,17 @@ void removal_finish_handovers(struct trustd *t)
 
 int op_take_over(struct trustd *t, struct request *r)
 {
-    json_t *removed = json_array(), *host;
+    json_auto_t *removed = json_array();
     struct sync_result result;
     const char *id;
+    json_t *host;
 
-    json_object_set_new(r->out, "removed", removed);
     if (strcmp(r->caller, t->self.key_id) != 0)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
     /* The others may know of revocations and hosts that this member has missed. */
-    sync_exchange(t, false, &result);
-    if (cluster_read(t, &r->error) < 0)
+    if (cluster_read(t, &r->error) < 0 ||
+        sync_exchange(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
+        cluster_read(t, &r->error) < 0)
         return -1;
     if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||
         cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) == NULL)
@@ -224,6 +287,9 @@ int op_take_over(struct trustd *t, struct request *r)
             continue;
         json_array_append_new(removed, json_string(field_text(host, "name")));
         revoke_key(host);
+        if (field_flag(host, "keeper"))
+            registry_put(t->registry, "lost", id, json_object(), time(NULL));
     }
-    return sync_before(t, &r->error) < 0 ? -1 : conclude(t, r);
+    json_object_set(r->out, "removed", removed);
+    return conclude(t, r, true);
 }

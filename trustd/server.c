@@ -1,5 +1,5 @@
 /*
- * The port of trustd: who may call which operation, and on which thread it runs.
+ * The port of trustd: connections, requests, and the thread on which each runs.
  *
  * TLS accepts any certificate, and the caller is known by its key alone. So neither an expiry nor a
  * rotation can lock a host out of the service that repairs both.
@@ -9,14 +9,15 @@
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdlib.h>
-#include <systemd/sd-daemon.h>
 #include <unistd.h>
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
 #include "lib/trust/files.h"
 #include "lib/util/buf.h"
+#include "lib/util/list.h"
 #include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
@@ -28,93 +29,24 @@ enum {
     REGISTRY_BYTES_MAX = 32 << 20,
     CONNECTIONS_MAX = 4096,
     WAITING_MAX = 256,
-    REFUSAL_LOG_MS = 1000,
-};
-
-enum access { ANYBODY, NOT_REVOKED, ENROLLED_HOST, KEEPER };
-
-struct operation {
-    const char *name;
-    enum access access;
-    /* Runs on the loop, so it never waits for another keeper, which may be waiting for this one. */
-    int (*at_once)(struct trustd *t, struct request *r);
-    /* Runs on a worker if `at_once` has succeeded, one at a time. */
-    int (*in_turn)(struct trustd *t, struct request *r);
-};
-
-static const struct operation operations[] = {
-    {"ca", ANYBODY, op_ca, NULL},
-    {"join", NOT_REVOKED, op_join_check, op_join},
-    {"refresh", ENROLLED_HOST, op_refresh, NULL},
-    {"overview", ENROLLED_HOST, op_overview, NULL},
-    {"members", ENROLLED_HOST, NULL, op_members},
-    {"add", ENROLLED_HOST, NULL, op_add},
-    {"promote", ENROLLED_HOST, NULL, op_promote},
-    {"leave", ENROLLED_HOST, NULL, op_leave},
-    {"become-proxy", ENROLLED_HOST, NULL, op_become_proxy},
-    {"sync", KEEPER, op_sync, NULL},
-    {"remove", KEEPER, NULL, op_remove},
-    {"take-over", KEEPER, NULL, op_take_over},
-    {"token-create", KEEPER, NULL, op_token_create},
-    {"token-list", KEEPER, op_token_list, NULL},
-    {"token-revoke", KEEPER, NULL, op_token_revoke},
-    {"issue", KEEPER, NULL, op_issue},
-    {"rotate", KEEPER, NULL, op_rotate},
-    {"lifetime", KEEPER, NULL, op_lifetime},
-    {"finish-securing", KEEPER, NULL, op_finish_securing},
 };
 
 struct server {
     struct trustd *trustd;
     struct loop *loop;
-    pthread_mutex_t turn;
+    /* Calls wait here and not on the workers, of which there are few. */
+    struct list queue;
+    bool has_turn; /* a call of the queue is running */
     size_t waiting;
-    uint64_t refusal_logged_ms;
+    struct log_pace refusals;
 };
 
 struct call {
+    struct list link;
     struct server *server;
-    const struct operation *operation;
     struct http_req *_Atomic http; /* NULL: the caller has left */
     struct request request;
 };
-
-static int authorize(struct trustd *t, enum access access, struct request *r)
-{
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
-
-    if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
-        return trust_fail(&r->error, TRUST_UNREACHABLE, "%s is no longer a member", t->self.name);
-    if (access == ANYBODY)
-        return 0;
-    if (field_flag(host, "removed")) {
-        json_object_set_new(r->out, "revoked", registry_revoked_keys(t->registry));
-        return trust_fail(&r->error, TRUST_REMOVED, "%s was removed from the cluster",
-                          field_text(host, "name"));
-    }
-    if (access == NOT_REVOKED)
-        return 0;
-    if (host == NULL || field_is(host, "role", "client"))
-        return trust_fail(&r->error, TRUST_DENIED, "%s knows no host with the caller's key",
-                          t->self.name);
-    if (access == KEEPER && field_flag(host, "dismissed"))
-        json_object_set(r->out, "dismissed", json_true());
-    if (access == KEEPER && !registry_is_keeper(host))
-        return trust_fail(&r->error, TRUST_DENIED, "only a member may do this, and %s is none",
-                          field_text(host, "name"));
-    return 0;
-}
-
-static void run_step(struct call *c, int (*step)(struct trustd *t, struct request *r))
-{
-    struct trustd *t = c->server->trustd;
-
-    pthread_mutex_lock(&t->lock);
-    if (authorize(t, c->operation->access, &c->request) == 0 &&
-        (step == NULL || step(t, &c->request) == 0))
-        c->request.error.code = TRUST_OK;
-    pthread_mutex_unlock(&t->lock);
-}
 
 static int status_of(enum trust_code code)
 {
@@ -138,11 +70,16 @@ static int status_of(enum trust_code code)
 static void log_refusal(struct call *c)
 {
     struct server *s = c->server;
+    char caller[REQUEST_CALLER_BYTES];
+    uint64_t others;
 
-    if (loop_now_ms(s->loop) < s->refusal_logged_ms + REFUSAL_LOG_MS)
+    if (!log_pace_allows(&s->refusals, loop_now_ms(s->loop), &others))
         return;
-    s->refusal_logged_ms = loop_now_ms(s->loop);
-    log_warn("refused %s from %s: %s", c->operation->name, c->request.peer, c->request.error.text);
+    trustd_lock(s->trustd);
+    access_describe_caller(s->trustd, &c->request, caller, sizeof(caller));
+    trustd_unlock(s->trustd);
+    log_warn("refused %s from %s%s: %s", c->request.operation->name, caller,
+             others > 0 ? ", after other refusals" : "", c->request.error.text);
 }
 
 static void finish(struct call *c)
@@ -154,7 +91,7 @@ static void finish(struct call *c)
         json_object_set_new(r->out, "code", json_string(trust_code_name(r->error.code)));
         json_object_set_new(r->out, "message", json_string(r->error.text));
     }
-    if (r->error.code == TRUST_DENIED)
+    if (r->error.code == TRUST_DENIED || r->error.code == TRUST_REMOVED)
         log_refusal(c);
     if (c->http != NULL) {
         text = json_dumps(r->out, JSON_COMPACT);
@@ -172,30 +109,55 @@ static void on_worker(void *arg)
 {
     struct call *c = arg;
 
-    pthread_mutex_lock(&c->server->turn);
     if (c->http != NULL)
-        run_step(c, c->operation->in_turn);
-    pthread_mutex_unlock(&c->server->turn);
+        access_run(c->server->trustd, &c->request, true);
+}
+
+static void on_worker_done(void *arg);
+
+static void start_turn(struct server *s)
+{
+    struct call *c;
+
+    if (s->has_turn || list_empty(&s->queue))
+        return;
+    c = LIST_ENTRY(list_pop_front(&s->queue), struct call, link);
+    s->has_turn = true;
+    loop_submit(s->loop, &(struct loop_job){on_worker, on_worker_done, c});
 }
 
 static void on_worker_done(void *arg)
 {
     struct call *c = arg;
+    struct server *s = c->server;
 
-    c->server->waiting--;
+    s->waiting--;
+    if (!(c->request.operation->flags & SKIPS_QUEUE))
+        s->has_turn = false;
     finish(c);
+    start_turn(s);
+}
+
+static void enqueue(struct server *s, struct call *c)
+{
+    s->waiting++;
+    if (c->request.operation->flags & SKIPS_QUEUE) {
+        loop_submit(s->loop, &(struct loop_job){on_worker, on_worker_done, c});
+        return;
+    }
+    list_push_back(&s->queue, &c->link);
+    start_turn(s);
 }
 
 static const struct operation *find_operation(const struct http_req *req)
 {
-    for (size_t i = 0; i < ARRAY_LEN(operations); i++) {
-        CLEANUP(freep) char *path = xasprintf(PATH_PREFIX "%s", operations[i].name);
+    struct bytes path = http_req_path(req);
+    size_t prefix = strlen(PATH_PREFIX);
 
-        if (bytes_eq(http_req_path(req), bytes_str(path)) &&
-            bytes_eq(http_req_method(req), bytes_str("POST")))
-            return &operations[i];
-    }
-    return NULL;
+    if (!bytes_eq(http_req_method(req), bytes_str("POST")) || path.len < prefix ||
+        memcmp(path.data, PATH_PREFIX, prefix) != 0)
+        return NULL;
+    return access_find_operation(bytes_of(path.data + prefix, path.len - prefix));
 }
 
 static char *identify(const struct http_req *req, char ret_id[PKI_ID_BYTES])
@@ -220,10 +182,10 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
     if (operation == NULL || operation->at_once != op_sync ||
         (public_key = identify(req, id)) == NULL)
         return HTTP_BODY_BUFFER;
-    pthread_mutex_lock(&t->lock);
+    trustd_lock(t);
     if (registry_is_keeper(registry_get(t->registry, "hosts", id)))
         *body_bytes_max = REGISTRY_BYTES_MAX;
-    pthread_mutex_unlock(&t->lock);
+    trustd_unlock(t);
     return HTTP_BODY_BUFFER;
 }
 
@@ -235,22 +197,21 @@ static void on_request(void *user, struct http_req *req)
 
     c->server = user;
     c->http = req;
-    c->operation = find_operation(req);
+    r->operation = find_operation(req);
     r->peer = xstrdup(http_req_peer(req));
     r->public_key = identify(req, r->caller);
     r->in = json_loadb((const char *)body.data, body.len, JSON_REJECT_DUPLICATES, NULL);
     r->out = json_object();
-    if (c->operation == NULL)
+    if (r->operation == NULL)
         trust_fail(&r->error, TRUST_NOT_FOUND, "this release has no such operation");
     else if (r->public_key == NULL || !json_is_object(r->in))
         trust_fail(&r->error, TRUST_INVALID, "a request needs a key and a JSON object");
     else
-        run_step(c, c->operation->at_once);
-    if (r->error.code == TRUST_OK && c->operation->in_turn != NULL) {
+        access_run(c->server->trustd, r, false);
+    if (r->error.code == TRUST_OK && r->needs_turn) {
         if (c->server->waiting < WAITING_MAX) {
-            c->server->waiting++;
             http_req_set_user(req, c);
-            loop_submit(c->server->loop, &(struct loop_job){on_worker, on_worker_done, c});
+            enqueue(c->server, c);
             return;
         }
         trust_fail(&r->error, TRUST_BUSY, "too many requests are waiting");
@@ -308,8 +269,10 @@ static int start_serving(struct server *s)
     int fd;
 
     /* On a full disk the files of the last run will do. */
+    trustd_lock(t);
     if (certificates_renew_own(t, &e) < 0)
         log_error("%s", e.text);
+    trustd_unlock(t);
     if (tls_context_new(&args, &tls, &why) < 0) {
         log_error("%s", why);
         return -1;
@@ -343,13 +306,12 @@ int server_run(struct trustd *t)
 
     s->trustd = t;
     s->loop = loop_new();
-    pthread_mutex_init(&s->turn, NULL);
+    list_init(&s->queue);
     if (s->loop == NULL || (t->registry != NULL && start_serving(s) < 0) ||
         pthread_create(&upkeep, NULL, upkeep_run, t) != 0)
         return -1;
     loop_signal_new(s->loop, SIGTERM, on_stop, s->loop);
     loop_signal_new(s->loop, SIGINT, on_stop, s->loop);
-    sd_notify(0, "READY=1");
     loop_run(s->loop);
     return 0;
 }

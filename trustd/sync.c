@@ -1,30 +1,17 @@
 /*
- * Keeps the registry on disk and exchanges it with the other keepers, whose keys are pinned.
+ * Keeps the registry on disk, and brackets a change by exchanges with a majority of the keepers.
  *
- * A revocation is acknowledged once a majority has it, and a join is decided only after a majority
- * was heard. Two majorities overlap, so a revoked token admits nobody.
+ * A revocation is acknowledged once a majority has it in its `revoked` file, and nothing is granted
+ * before a majority was heard. Two majorities overlap, so a revoked key or token gets nothing.
  */
-#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
-#include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
-enum { PULL_MS = 2000, PUSH_MS = 4000, FRESH_MS = 15000, CLOCK_TOLERANCE_S = 60 };
-
-struct visit {
-    pthread_t thread;
-    bool is_started, counts;
-    char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
-    struct trust_peer peer;
-    long timeout_ms;
-    json_t *request, *response;
-    struct trust_error error;
-};
+enum { FRESH_MS = 15000 };
 
 static int write_registry(struct trustd *t, struct trust_error *e)
 {
@@ -47,7 +34,9 @@ static int write_registry(struct trustd *t, struct trust_error *e)
 /* An authority is durable before a certificate of it is. */
 int sync_save(struct trustd *t, struct trust_error *e)
 {
-    return write_registry(t, e) < 0 ? -1 : certificates_renew_own(t, e);
+    trustd_assert_locked();
+    t->is_unsaved = write_registry(t, e) < 0 || certificates_renew_own(t, e) < 0;
+    return t->is_unsaved ? -1 : 0;
 }
 
 bool sync_is_fresh(const struct trustd *t)
@@ -55,177 +44,140 @@ bool sync_is_fresh(const struct trustd *t)
     return t->majority_at_ms != 0 && loop_clock_ns() / 1000000 < t->majority_at_ms + FRESH_MS;
 }
 
-static void merge(struct trustd *t, const json_t *message)
+size_t sync_count_revoked(const struct trustd *t)
 {
-    registry_merge(t->registry, json_object_get(message, "registry"));
-    registry_prune(t->registry, time(NULL));
+    json_auto_t *keys = registry_revoked_keys(t->registry);
+
+    return json_array_size(keys);
 }
 
-int op_sync(struct trustd *t, struct request *r)
+/* No merge takes a revocation back, so equal numbers mean equal keys. */
+bool sync_has_spread(const struct trustd *t)
+{
+    return sync_count_revoked(t) <= t->revoked_spread;
+}
+
+static void merge_into(json_t *registry, const json_t *message)
+{
+    registry_merge(registry, json_object_get(message, "registry"));
+    registry_prune(registry, time(NULL));
+}
+
+void sync_merge(struct trustd *t, const json_t *message)
+{
+    trustd_assert_locked();
+    if (json_object_get(message, "registry") == NULL)
+        return;
+    merge_into(t->registry, message);
+    t->is_unsaved = true;
+}
+
+static bool brings_news(const struct trustd *t, const json_t *message)
+{
+    json_auto_t *merged = json_deep_copy(t->registry);
+
+    merge_into(merged, message);
+    return !json_equal(merged, t->registry);
+}
+
+static int respond(struct trustd *t, struct request *r)
 {
     char digest[PKI_ID_BYTES];
 
-    if (json_object_get(r->in, "registry") != NULL) {
-        merge(t, r->in);
-        if (sync_save(t, &r->error) < 0)
-            return -1;
-    }
+    if (json_object_get(r->in, "registry") != NULL && sync_save(t, &r->error) < 0)
+        return -1;
     json_object_set_new(r->out, "now", json_integer(time(NULL)));
     registry_digest(t->registry, digest);
-    if (!field_is(r->in, "digest", digest) &&
-        registry_is_keeper(registry_get(t->registry, "hosts", r->caller)))
+    if (!field_is(r->in, "digest", digest))
         json_object_set_new(r->out, "registry", json_deep_copy(t->registry));
     return 0;
 }
 
-static void *visit_run(void *arg)
+/* A pull waits for nothing, because members that start together need it to find a majority. */
+int op_sync(struct trustd *t, struct request *r)
 {
-    struct visit *v = arg;
-
-    trust_call(&v->peer, "sync", v->request, v->timeout_ms, &v->response, &v->error);
-    return NULL;
-}
-
-static size_t plan_visits(const struct trustd *t, bool push, struct visit *visits)
-{
-    char digest[PKI_ID_BYTES];
-    size_t count = 0;
-    const char *id;
-    json_t *host;
-
-    registry_digest(t->registry, digest);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        struct visit *v = &visits[count];
-
-        if (!registry_is_keeper(host) || strcmp(id, t->self.key_id) == 0)
-            continue;
-        count++;
-        v->counts = cluster_counts(t, host);
-        snprintf(v->id, sizeof(v->id), "%s", id);
-        snprintf(v->name, sizeof(v->name), "%s", field_text(host, "name"));
-        snprintf(v->address, sizeof(v->address), "%s", field_text(host, "address"));
-        v->peer = (struct trust_peer){
-            .address = v->address, .port = t->self.trust_port, .own_key = t->key, .key_id = v->id};
-        v->timeout_ms = push ? PUSH_MS : PULL_MS;
-        v->request = json_pack("{ss so*}", "digest", digest, "registry",
-                               push ? json_deep_copy(t->registry) : NULL);
+    if (field_flag(r->in, "took_over")) {
+        split_take_notice(t, r);
+        return 0;
     }
-    return count;
+    r->needs_turn = json_object_get(r->in, "registry") != NULL && brings_news(t, r->in);
+    return r->needs_turn ? 0 : respond(t, r);
 }
 
-static void visit_all(struct trustd *t, struct visit *visits, size_t count)
-{
-    pthread_mutex_unlock(&t->lock);
-    for (size_t i = 0; i < count; i++)
-        visits[i].is_started = pthread_create(&visits[i].thread, NULL, visit_run, &visits[i]) == 0;
-    for (size_t i = 0; i < count; i++) {
-        if (visits[i].is_started)
-            pthread_join(visits[i].thread, NULL);
-        else
-            visit_run(&visits[i]);
-    }
-    pthread_mutex_lock(&t->lock);
-}
-
-/* Just after a promotion, another keeper may still have this host as dismissed. */
-static bool votes(struct trustd *t)
-{
-    return t->has_member &&
-           cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) != NULL;
-}
-
-static void give_up_authority(struct trustd *t, const char *informant)
-{
-    struct trust_error e;
-    int lock = trust_dir_lock(t->dir, &e);
-
-    log_info("%s says that this host is no longer a member; deleting the CA key", informant);
-    if (lock < 0 || trust_file_remove(t->dir, TRUST_REGISTRY_FILE, &e) < 0)
-        log_error("%s", e.text);
-    closep(&lock);
-    upkeep_follow_identity(t);
-}
-
-/* A keeper that was removed while the request was under way is no longer believed. */
-static void take_response(struct trustd *t, const struct visit *v)
-{
-    if (!registry_is_keeper(registry_get(t->registry, "hosts", v->id)))
-        return;
-    if (v->error.code == TRUST_OK)
-        merge(t, v->response);
-    if (v->error.code == TRUST_DENIED && field_flag(v->response, "dismissed") && !votes(t))
-        give_up_authority(t, v->name);
-    if (v->error.code == TRUST_REMOVED) {
-        log_error("%s says: %s; deleting the CA key", v->name, v->error.text);
-        trust_note_outcome(t->dir, t->key, &v->error, v->response);
-        upkeep_follow_identity(t);
-    }
-}
-
-void sync_exchange(struct trustd *t, bool push, struct sync_result *ret)
-{
-    CLEANUP(freep)
-    struct visit *visits =
-        xcalloc(json_object_size(registry_table(t->registry, "hosts")), sizeof(*visits));
-    size_t count = plan_visits(t, push, visits);
-    size_t voters = cluster_counts(t, registry_get(t->registry, "hosts", t->self.key_id));
-    size_t heard = voters;
-
-    *ret = (struct sync_result){.clocks_agree = true, .is_first = voters > 0};
-    visit_all(t, visits, count);
-    for (size_t i = 0; i < count; i++) {
-        struct visit *v = &visits[i];
-        size_t used = strlen(ret->unreached);
-
-        take_response(t, v);
-        voters += v->counts;
-        if (v->error.code == TRUST_OK) {
-            heard += v->counts;
-            ret->is_first &= !v->counts || strcmp(t->self.key_id, v->id) < 0;
-            ret->clocks_agree &=
-                field_number(v->response, "now") > time(NULL) - CLOCK_TOLERANCE_S &&
-                field_number(v->response, "now") < time(NULL) + CLOCK_TOLERANCE_S;
-        } else if (v->counts) {
-            snprintf(ret->unreached + used, sizeof(ret->unreached) - used, "%s%s",
-                     used > 0 ? ", " : "", v->name);
-        }
-        json_decref(v->request);
-        json_decref(v->response);
-    }
-    ret->has_majority = 2 * heard > voters;
-    t->has_synced = true;
-    t->majority_at_ms = ret->has_majority ? loop_clock_ns() / 1000000 : 0;
-}
-
-int sync_before(struct trustd *t, struct trust_error *e)
+/* The exchange only pulls, so two keepers that push to each other do not wait for each other. */
+int op_sync_vouch(struct trustd *t, struct request *r)
 {
     struct sync_result result;
 
-    sync_exchange(t, false, &result);
-    if (result.has_majority)
-        return 0;
+    if (sync_exchange(t, &(struct sync_args){.request = r, .vouches = true}, &result, &r->error) <
+        0)
+        return -1;
+    if (!result.believes_caller)
+        return sync_fail(t, &result, &r->error);
+    sync_merge(t, r->in);
+    return respond(t, r);
+}
+
+int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret)
+{
+    struct trust_error e;
+    int result;
+
+    (void)cluster_read(t, &e);
+    if (access_recheck(t, &r->error) < 0)
+        return -1;
+    result = sync_exchange(t, &(struct sync_args){.request = r}, ret, &r->error);
+    /* The periodic work reports a failure, and repeats it. */
+    if (t->is_unsaved)
+        (void)sync_save(t, &e);
+    return result;
+}
+
+int sync_fail(const struct trustd *t, const struct sync_result *result, struct trust_error *e)
+{
+    if (*result->unreached == '\0')
+        return trust_fail(e, TRUST_BUSY,
+                          "this needs a majority of the members, and too few of them have the CA "
+                          "key and agree with %s on who is a member",
+                          t->self.name);
     return trust_fail(e, TRUST_BUSY,
                       "this needs a majority of the members, and %s cannot reach port %u of %s",
-                      t->self.name, t->self.trust_port, result.unreached);
+                      t->self.name, t->self.trust_port, result->unreached);
+}
+
+int sync_before(struct trustd *t, struct request *r)
+{
+    struct sync_result result;
+
+    if (sync_catch_up(t, r, &result) < 0)
+        return -1;
+    return result.has_majority ? 0 : sync_fail(t, &result, &r->error);
+}
+
+json_t *sync_split_names(const char *names)
+{
+    CLEANUP(freep) char *copy = xstrdup(names);
+    json_t *list = json_array();
+
+    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
+        if (*name != '\0')
+            json_array_append_new(list, json_string(name));
+    return list;
 }
 
 int sync_after(struct trustd *t, struct request *r)
 {
     struct sync_result result;
-    json_t *unreached = json_array();
-    char *rest = result.unreached;
 
-    json_object_set_new(r->out, "unreached", unreached);
-    if (sync_save(t, &r->error) < 0)
+    if (sync_save(t, &r->error) < 0 ||
+        sync_exchange(t, &(struct sync_args){.request = r, .push = true}, &result, &r->error) < 0)
         return -1;
-    sync_exchange(t, true, &result);
     if (!result.has_majority)
         return trust_fail(
             &r->error, TRUST_BUSY,
             "%s has recorded the change, but it is not in force until a majority of the members has it; port %u of %s does not respond",
-            t->self.name, t->self.trust_port, result.unreached);
-    for (const char *name; (name = strsep(&rest, ", ")) != NULL;)
-        if (*name != '\0')
-            json_array_append_new(unreached, json_string(name));
-    return 0;
+            t->self.name, t->self.trust_port,
+            *result.unreached != '\0' ? result.unreached : "a new member");
+    json_object_set_new(r->out, "unreached", sync_split_names(result.unreached));
+    return t->is_unsaved ? sync_save(t, &r->error) : 0;
 }

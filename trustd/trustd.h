@@ -2,7 +2,8 @@
  * The process object of trustd, and what its files offer each other.
  *
  * Every function here is called with `lock` held. Those marked "Waits" release it meanwhile, after
- * which pointers into the registry and the member list are no longer valid.
+ * which pointers into the registry and the member list are no longer valid. They also fail if the
+ * caller of the thread's request has lost its permission meanwhile.
  */
 #ifndef CONCLAVE_TRUSTD_TRUSTD_H
 #define CONCLAVE_TRUSTD_TRUSTD_H
@@ -11,7 +12,13 @@
 #include "lib/trust/authority.h"
 #include "lib/trust/host.h"
 
-enum { TRUSTD_RECORDS_MAX = 20000 }; /* of hosts and clients, removed ones included */
+#define MUST_CHECK __attribute__((warn_unused_result))
+
+enum {
+    TRUSTD_RECORDS_MAX = 20000, /* of hosts and clients, removed ones included */
+    TRUSTD_NAMES_BYTES = 512,
+    REQUEST_CALLER_BYTES = 192,
+};
 
 struct trustd {
     /* Constant. The process executes itself again when its host's identity changes. */
@@ -25,42 +32,143 @@ struct trustd {
     json_t *registry;        /* NULL: this host is no keeper */
     json_t *cluster;         /* the last response to `members`; NULL: there has been none */
     json_t *strays;          /* key ID: since when (ms) it shows a certificate of an unknown CA */
+    json_t *outside;         /* key ID: true for a keeper that did not vote in a confirmed list */
     bool has_member;         /* the local member responded to the last request for its list */
     bool has_synced;         /* it has tried to, since the start */
+    bool is_unsaved;         /* a merge has brought changes that are not on disk */
     uint64_t majority_at_ms; /* when it last synced with a majority; 0: its last try failed */
+    int64_t majority_at;     /* the same by the wall clock, and kept after a failure */
+    char unreached[TRUSTD_NAMES_BYTES]; /* at its last try */
+    size_t revoked_spread;              /* how many revoked keys it has given to a majority */
+
+    /* Of split.c; each by key ID. */
+    json_t *rivals;    /* keepers that have declared this one lost */
+    json_t *notices;   /* when (ms) such a keeper last called to say so */
+    json_t *survivors; /* members that were declared lost here, and go on */
+    uint64_t watched_ms;
+    bool is_watching; /* a member that was declared lost has responded */
+
+    struct {
+        const struct operation *operation; /* NULL: the last request succeeded */
+        char caller[PKI_ID_BYTES];
+    } failed;
 };
 
-/* ---- server.c ---- */
+/* ---- access.c ---- */
 
 struct request {
+    const struct operation *operation;
     char caller[PKI_ID_BYTES]; /* the key that the handshake proved */
     char *public_key;
     char *peer; /* address and port */
     json_t *in, *out;
     struct trust_error error;
+    bool needs_turn; /* set by `at_once`: `in_turn` is to follow */
+    bool may_wait;
+    bool is_current;     /* the sync before `in_turn` would have brought the caller's removal */
+    bool has_majority;   /* it has brought every acknowledged change */
+    bool removes_caller; /* set by the operation: that removal does not end it */
 };
+
+enum access { ANYBODY, NOT_REVOKED, ENROLLED_HOST, KEEPER };
+
+/* What has to be heard before `in_turn`. */
+enum needs {
+    NEEDS_NOTHING,
+    NEEDS_ATTEMPT, /* the operation runs in any case, and consults `is_current` */
+    NEEDS_WITNESSES,
+    NEEDS_MAJORITY,
+};
+
+enum {
+    ONLY_READS = 1,  /* so the host's own key needs no sync for it */
+    SKIPS_QUEUE = 2, /* because another keeper's turn waits for it */
+};
+
+struct operation {
+    const char *name;
+    enum access access;
+    enum needs needs;
+    /* Runs on the loop, so it never waits for another keeper, which may be waiting for this one. */
+    int (*at_once)(struct trustd *t, struct request *r);
+    /* Runs on a worker, one at a time, if there is no `at_once` or that has set `needs_turn`. */
+    int (*in_turn)(struct trustd *t, struct request *r);
+    unsigned int flags;
+};
+
+/* These three are called without the lock. */
+const struct operation *access_find_operation(struct bytes name); /* NULL: there is none */
+/* Runs `at_once` or `in_turn` for an authorized caller. The outcome is in r->error. */
+void access_run(struct trustd *t, struct request *r, bool is_turn);
+void trustd_lock(struct trustd *t);
+
+void trustd_unlock(struct trustd *t);
+void trustd_assert_locked(void);
+/* Every wait stands between these two. The second authorizes the thread's request again. */
+void trustd_pause(struct trustd *t);
+MUST_CHECK int trustd_resume(struct trustd *t, struct trust_error *e);
+/* The same authorization, after a merge or an ignored failure. */
+MUST_CHECK int access_recheck(struct trustd *t, struct trust_error *e);
+void access_describe_caller(const struct trustd *t, const struct request *r, char *ret,
+                            size_t size);
+
+/* ---- server.c ---- */
 
 /* Listens, and returns when the process is told to stop. Called without the lock. */
 int server_run(struct trustd *t);
 
-/* ---- sync.c: the registry on disk and at the other keepers ---- */
+/* ---- exchange.c ---- */
+
+struct sync_args {
+    const struct request *request; /* may be NULL */
+    bool push;
+    bool vouches;    /* `request` is a push, and stands in for its caller's response */
+    bool takes_over; /* this host gives way to any keeper that has removed it */
+};
 
 struct sync_result {
     bool has_majority, clocks_agree;
+    /* Those that were heard overlap every majority that could have removed the caller. In a member
+     * list that Raft has just confirmed, half of the voters do, or a majority with the caller. */
+    bool has_witnesses;
+    bool believes_caller;
     bool is_first; /* it votes, and no voter that responded has a lower key ID */
-    char unreached[512];
+    char unreached[TRUSTD_NAMES_BYTES];
 };
+
+/* Takes the other keepers' changes, and with `push` gives them this one's. Waits. */
+MUST_CHECK int sync_exchange(struct trustd *t, const struct sync_args *args,
+                             struct sync_result *ret, struct trust_error *e);
+
+/* ---- split.c ---- */
+
+bool split_is_known(const struct trustd *t, const char *id);
+void split_take_notice(struct trustd *t, struct request *r);
+/* Asks the members that were declared lost whether they go on. Waits. */
+MUST_CHECK int split_watch(struct trustd *t, struct trust_error *e);
+json_t *split_describe(const struct trustd *t); /* a new array */
+
+/* ---- sync.c: the registry on disk and at the other keepers ---- */
 
 /* Whether it has heard a majority just now. */
 bool sync_is_fresh(const struct trustd *t);
+size_t sync_count_revoked(const struct trustd *t);
+/* Whether a majority has written every key that this host knows to be revoked. */
+bool sync_has_spread(const struct trustd *t);
+/* Merges the `registry` of a message. */
+void sync_merge(struct trustd *t, const json_t *message);
 /* Writes the registry, and this host's files that follow from it. */
 int sync_save(struct trustd *t, struct trust_error *e);
-/* Takes the other keepers' changes, and with `push` gives them this one's. Waits. */
-void sync_exchange(struct trustd *t, bool push, struct sync_result *ret);
-/* Before a decision: takes the changes of a majority, or fails. Waits. */
-int sync_before(struct trustd *t, struct trust_error *e);
+/* Reads the member list and takes the other keepers' changes. Waits. */
+MUST_CHECK int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret);
+/* Says that a majority was not heard. Returns -1. */
+int sync_fail(const struct trustd *t, const struct sync_result *result, struct trust_error *e);
+/* Takes the changes of a majority, or fails. Waits. */
+MUST_CHECK int sync_before(struct trustd *t, struct request *r);
 /* After a change: saves it and gives it to a majority, or fails; it then spreads later. Waits. */
-int sync_after(struct trustd *t, struct request *r);
+MUST_CHECK int sync_after(struct trustd *t, struct request *r);
+json_t *sync_split_names(const char *names); /* `unreached` as a new array */
+int op_sync_vouch(struct trustd *t, struct request *r);
 int op_sync(struct trustd *t, struct request *r);
 
 /* ---- cluster.c: the Raft membership, through the admin socket ---- */
@@ -69,11 +177,16 @@ int cluster_read(struct trustd *t, struct trust_error *e); /* Waits. */
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value);
 /* The member that runs on this host, even if the two are listed at different addresses. */
 const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
-/* Whether the host keeps the registry and, as far as is known, votes. */
-bool cluster_counts(const struct trustd *t, const json_t *host);
-json_t *cluster_addresses(const struct trustd *t); /* of those hosts: a new {NAME: ADDRESS} */
-void cluster_appoint_keepers(struct trustd *t);    /* Waits. */
-void cluster_dismiss_keepers(struct trustd *t);    /* Waits. */
+/* Asks for a list that a quorum confirms; *ret says whether there was one. Waits. */
+MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
+/* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
+MUST_CHECK int cluster_tell_leader(struct trustd *t, struct trust_error *e);
+/* Whether it keeps the registry and, as far as is known, votes. */
+bool cluster_counts(const struct trustd *t, const char *id);
+size_t cluster_count_voters(const struct trustd *t); /* what a majority is counted of */
+json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {NAME: ADDRESS} */
+void cluster_appoint_keepers(struct trustd *t);      /* Waits. */
+void cluster_dismiss_keepers(struct trustd *t);      /* Waits. */
 /* Removes the member with this name or address, if there is one. Waits. */
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct trust_error *e);
@@ -95,6 +208,8 @@ int op_token_revoke(struct trustd *t, struct request *r);
 /* Revokes the hosts or client certificates with this name, except for `spared`. Waits. */
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
                     struct request *r);
+/* Gives the revocations to a majority and to the leader, and rotates the CA if need be. Waits. */
+MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);
 void removal_finish_handovers(struct trustd *t);
 int op_remove(struct trustd *t, struct request *r);
 int op_leave(struct trustd *t, struct request *r);
@@ -114,6 +229,7 @@ int certificates_rotate_if_exposed(struct trustd *t, struct trust_error *e);
 int certificates_tend_authorities(struct trustd *t, const struct sync_result *sync,
                                   struct trust_error *e);
 int op_refresh(struct trustd *t, struct request *r);
+int op_refresh_in_turn(struct trustd *t, struct request *r);
 int op_issue(struct trustd *t, struct request *r);
 int op_rotate(struct trustd *t, struct request *r);
 int op_lifetime(struct trustd *t, struct request *r);

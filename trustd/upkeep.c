@@ -27,7 +27,8 @@ enum {
 struct upkeep {
     uint64_t started_ms, complained_ms;
     int64_t expires;
-    bool is_failing;
+    char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
+    bool is_failing, is_ready;
 };
 
 static uint64_t now_ms(void)
@@ -60,7 +61,14 @@ void upkeep_follow_identity(struct trustd *t)
     _exit(EXIT_FAILURE);
 }
 
-static int keeper_round(struct trustd *t, struct trust_error *e)
+static void say_ready(struct upkeep *u)
+{
+    if (!u->is_ready)
+        sd_notify(0, "READY=1");
+    u->is_ready = true;
+}
+
+static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
 {
     char before[PKI_ID_BYTES], after[PKI_ID_BYTES];
     struct trust_error ignored;
@@ -68,7 +76,11 @@ static int keeper_round(struct trustd *t, struct trust_error *e)
 
     if (cluster_read(t, &ignored) == 0)
         cluster_appoint_keepers(t);
-    sync_exchange(t, false, &sync);
+    if (sync_exchange(t, &(struct sync_args){0}, &sync, e) < 0 ||
+        (t->is_unsaved && sync_save(t, e) < 0))
+        return -1;
+    /* The member starts after this, and so with the revocations that it has missed. */
+    say_ready(u);
     /* A keeper that is leaving holds no office; its command replaces the key. */
     if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
         return 0;
@@ -82,21 +94,22 @@ static int keeper_round(struct trustd *t, struct trust_error *e)
     if (sync_save(t, e) < 0)
         return -1;
     /* This member may be gone before the others ask for a new CA that hosts already use. */
-    if (strcmp(before, after) != 0)
-        sync_exchange(t, true, &sync);
-    return 0;
+    if ((strcmp(before, after) != 0 || (sync.has_majority && !sync_has_spread(t))) &&
+        sync_exchange(t, &(struct sync_args){.push = true}, &sync, e) < 0)
+        return -1;
+    return split_watch(t, e);
 }
 
 static uint64_t keeper_pause_ms(struct trustd *t)
 {
     bool is_busy;
 
-    pthread_mutex_lock(&t->lock);
-    is_busy = !sync_is_fresh(t) || certificates_has_new_strays(t) ||
-              registry_is_rotating(t->registry) ||
+    trustd_lock(t);
+    is_busy = *t->unreached != '\0' || t->is_watching || !sync_has_spread(t) || !sync_is_fresh(t) ||
+              certificates_has_new_strays(t) || registry_is_rotating(t->registry) ||
               !json_is_true(registry_setting(t->registry, "secured")) ||
               json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
-    pthread_mutex_unlock(&t->lock);
+    trustd_unlock(t);
     return is_busy ? KEEPER_BUSY_PAUSE_MS : KEEPER_PAUSE_MS;
 }
 
@@ -141,15 +154,29 @@ static void report(const struct trustd *t, struct upkeep *u, const struct trust_
                failure != NULL ? failure->text : "");
 }
 
+static void report_unreached(const struct trustd *t, struct upkeep *u)
+{
+    if (strcmp(u->unreached, t->unreached) == 0)
+        return;
+    if (*t->unreached != '\0')
+        log_warn("cannot exchange certificates and revocations with port %u of %s",
+                 t->self.trust_port, t->unreached);
+    else
+        log_info("all members respond on port %u again", t->self.trust_port);
+    snprintf(u->unreached, sizeof(u->unreached), "%s", t->unreached);
+}
+
 static void run_round(struct trustd *t, struct upkeep *u)
 {
     struct trust_error e;
     int r;
 
     if (t->registry != NULL) {
-        pthread_mutex_lock(&t->lock);
-        r = keeper_round(t, &e);
-        pthread_mutex_unlock(&t->lock);
+        trustd_lock(t);
+        r = keeper_round(t, u, &e);
+        report_unreached(t, u);
+        trustd_unlock(t);
+        say_ready(u);
         if (r < 0)
             trust_note_outcome(t->dir, t->key, &e, NULL);
     } else {
@@ -163,6 +190,8 @@ void *upkeep_run(void *arg)
     struct trustd *t = arg;
     struct upkeep u = {.started_ms = now_ms()};
 
+    if (t->registry == NULL || t->self.is_removed)
+        say_ready(&u);
     if (t->self.is_removed) {
         log_warn("this host was removed from the cluster; it needs a token to join again");
         sd_notify(0, "STATUS=removed from the cluster");

@@ -33,19 +33,34 @@ char *authority_dir(const struct ctl_args *args, bool needs_member)
     return NULL;
 }
 
+void authority_warn_unreached(const json_t *response, bool is_revocation)
+{
+    CLEANUP(freep) char *names = authority_names(json_object_get(response, "unreached"));
+
+    if (*names != '\0' && is_revocation)
+        admin_warn(
+            "no response from %s on the trust port. A member of this release refuses the key "
+            "as soon as it is in contact with the cluster; one of an earlier release accepts "
+            "it until that port responds",
+            names);
+    else if (*names != '\0')
+        admin_warn("no response from %s on the trust port; a member learns of the change when that "
+                   "port responds",
+                   names);
+}
+
 int authority_ask(const struct ctl_args *args, bool needs_member, const char *operation,
                   json_t *request, json_t **ret)
 {
     json_auto_t *owned = request;
     CLEANUP(freep) char *dir = authority_dir(args, needs_member);
-    CLEANUP(freep) char *unreached = NULL;
 
     if (dir == NULL ||
         cluster_request(dir, operation, TAKE(owned), cluster_timeout_ms(args), ret) < 0)
         return -1;
-    unreached = authority_names(json_object_get(*ret, "unreached"));
-    if (*unreached != '\0')
-        admin_warn("no response from %s; a member learns of the change when it is back", unreached);
+    /* That of an overview describes the cluster, and no change. */
+    if (strcmp(operation, "overview") != 0)
+        authority_warn_unreached(*ret, strcmp(operation, "remove") == 0);
     return 0;
 }
 

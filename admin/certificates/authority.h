@@ -10,6 +10,8 @@
 
 /* The trust directory of this enrolled host; free(). NULL after a reported failure. */
 char *authority_dir(const struct ctl_args *args, bool needs_member);
+/* Names the members that have not got a change, if the response lists any. */
+void authority_warn_unreached(const json_t *response, bool is_revocation);
 /* cluster_request from that directory. Warns of members that have not got a change. */
 int authority_ask(const struct ctl_args *args, bool needs_member, const char *operation,
                   json_t *request, json_t **ret);

@@ -171,13 +171,17 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
 /* The list only grows, because the member that responded may not know the newest revocation. */
 static int add_revoked(const char *dir, const json_t *keys, struct trust_error *e)
 {
-    CLEANUP(freep) char *old = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *old = NULL;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     json_auto_t *all = json_object();
     const char *id;
     json_t *key;
     size_t i;
+    struct trust_error why;
 
+    old = trust_file_read(dir, TRUST_REVOKED_FILE, &why);
+    if (old == NULL && why.code != TRUST_NOT_FOUND)
+        return trust_fail(e, why.code, "%s", why.text);
     for (char *rest = old; (id = strsep(&rest, "\n")) != NULL;)
         json_object_set(all, id, json_true());
     json_array_foreach(keys, i, key)
@@ -216,8 +220,8 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
     if (!pki_is_key_of(key, certificate) || !pki_read(field_text(bundle, "ca"), &authority) ||
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
-    if (trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
-        add_revoked(dir, json_object_get(bundle, "revoked"), e) < 0 ||
+    if (add_revoked(dir, json_object_get(bundle, "revoked"), e) < 0 ||
+        trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         trust_file_write(dir, TRUST_KEY_FILE, key, e) < 0 ||
         trust_file_write(dir, TRUST_CERT_FILE, certificate, e) < 0)

@@ -171,7 +171,8 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
     CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
-    json_auto_t *request = json_pack("{sb}", "renew", renew);
+    json_auto_t *request = json_pack("{sb sb}", "renew", renew, "has_registry",
+                                     trust_file_exists(dir, TRUST_REGISTRY_FILE));
     json_auto_t *response = NULL;
 
     if (key == NULL)

@@ -152,6 +152,23 @@ bool registry_is_keeper(const json_t *host)
     return registry_is_live(host) && field_flag(host, "keeper") && !field_flag(host, "dismissed");
 }
 
+bool registry_is_proxy_key(const json_t *host)
+{
+    return !field_is(host, "owner", "");
+}
+
+json_t *registry_keys_of(const json_t *registry, const char *id)
+{
+    json_t *keys = json_pack("[s]", id), *host;
+    const char *other;
+
+    json_object_foreach(registry_table(registry, "hosts"), other, host) {
+        if (field_is(host, "owner", id))
+            json_array_append_new(keys, json_string(other));
+    }
+    return keys;
+}
+
 json_t *registry_revoked_keys(const json_t *registry)
 {
     json_t *keys = json_array(), *host;

@@ -10,6 +10,8 @@
  *   tokens       ID: role, hash, created, expires; revoked
  *   authorities  key ID: generation, certificate, parent, cross, excludes; retired, settled
  *   keys         key ID: the private key, for the signing authority only
+ *   lost         key ID of a member that a rescue or restore has declared lost
+ *   splits       key ID of a member that has declared the others lost although they had a quorum
  *   settings     name: value
  * A *keeper* is a host that has been given the registry, and has not been dismissed since for being
  * no member. Client certificates are in `hosts` too.
@@ -43,6 +45,10 @@ void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 /* Neither removed nor about to be. */
 bool registry_is_live(const json_t *host);
 bool registry_is_keeper(const json_t *host);
+/* Whether the record is that of the local proxy on a member's or standby's host. */
+bool registry_is_proxy_key(const json_t *host);
+/* The key IDs of a host and its local proxy: a new array. */
+json_t *registry_keys_of(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 
 /* The key ID of the newest authority, which signs; NULL if the registry is unusable. */

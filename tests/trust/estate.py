@@ -1,8 +1,12 @@
 """Hosts with a real trustd each, on loopback addresses, and a stand-in for the members' admin sockets.
 
+A preloaded connect() cuts a host off from chosen addresses. CONCLAVE_EARLIER names an installed earlier release.
+
 The oracle for certificates is a TLS handshake by Python's ssl module between the files of two hosts.
 """
 
+import atexit
+import functools
 import http.client
 import http.server
 import json
@@ -25,6 +29,7 @@ from ports import free_port  # noqa: E402
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 DRIVER = os.environ.get("TRUST_DRIVER", PREFIX.parent / "check-gcc/tests/trust/driver")
 PATIENCE_S = 90
+BUILDING = threading.Lock()
 
 
 class Failure(Exception):
@@ -96,17 +101,41 @@ def handshake(client, server, address):
     return sides[1].getpeercert()
 
 
+@functools.cache
+def cut_library():
+    folder = tempfile.mkdtemp(prefix="ct-")
+    atexit.register(shutil.rmtree, folder)
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", f"{folder}/cut.so", "-xc", "-"], check=True, text=True, input="""
+        #include <arpa/inet.h>
+        #include <errno.h>
+        #include <stdio.h>
+        #include <stdlib.h>
+        #include <sys/syscall.h>
+        #include <unistd.h>
+        int connect(int fd, const struct sockaddr *to, socklen_t len) {
+            char path[4096], address[INET_ADDRSTRLEN] = "none";
+            if (to->sa_family == AF_INET)
+                inet_ntop(AF_INET, &((const struct sockaddr_in *)to)->sin_addr, address, sizeof(address));
+            snprintf(path, sizeof(path), "%s/%s:%d", getenv("CUTS"), address, ntohs(((const struct sockaddr_in *)to)->sin_port));
+            return access(path, F_OK) == 0 ? (errno = EHOSTUNREACH, -1) : syscall(SYS_connect, fd, to, len);
+        }""")
+    return f"{folder}/cut.so"
+
+
 class AdminSocket(http.server.BaseHTTPRequestHandler):
     """The four methods of membership, with the rules that trustd relies on."""
 
     def do_POST(self):
-        request, estate = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.estate
+        request, own = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.host
+        estate = own.estate
         with estate.lock:
-            members, method, error = estate.raft, self.path.rsplit("/", 1)[1], None
+            members, method, error = own.raft or estate.raft, self.path.rsplit("/", 1)[1], None
             voters = [m for m in members.values() if not m.get("isLearner")]
-            running = {host.peer_url for host in estate.hosts if host.process}
+            running = {host.peer_url for host in estate.hosts if host.process and host.raft is own.raft}
             has_quorum = 2 * sum(m["peerURLs"][0] in running for m in voters) > len(voters)
-            if not has_quorum and (method != "list" or request["linearizable"]):
+            if not own.has_member or all(m["peerURLs"] != [own.peer_url] for m in members.values()):
+                error = 14, "no member runs on this host"
+            elif not has_quorum and (method != "list" or request["linearizable"]):
                 error = 14, "etcdserver: no leader"
             elif method == "add" and len(voters) < len(members):
                 error = 9, "etcdserver: too many learner members in cluster"
@@ -136,13 +165,20 @@ class Host:
         self.dir = self.root / "var/lib/conclave_trust"
         self.root.mkdir()
         self.files = tuple(self.dir / name for name in ("ca.pem", "host.pem", "host.key"))
+        self.prefix, self.has_member, self.server = estate.prefix, True, None
+        self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
+        (self.root / "cuts").mkdir()
+        with BUILDING:
+            self.environment = {**os.environ, "LD_PRELOAD": cut_library(), "CUTS": str(self.root / "cuts"),
+                                "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         estate.hosts.append(self)
 
     def __repr__(self):
         return self.name
 
     def drive(self, *args):
-        done = subprocess.run([DRIVER, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False)
+        done = subprocess.run([DRIVER, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
+                              env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
             return response
@@ -177,20 +213,33 @@ class Host:
         return response
 
     def conclave(self, *args, status=0):
-        done = subprocess.run([PREFIX / "bin/conclave", *map(str, args)], capture_output=True, text=True, cwd=self.root,
+        done = subprocess.run([self.prefix / "bin/conclave", *map(str, args)], capture_output=True, text=True, cwd=self.root,
                               stdin=subprocess.DEVNULL, timeout=120,
                               env={**os.environ, "CONCLAVE_ROOT": str(self.root), "PATH": str(self.root)}, check=False)
         expect(done.returncode, status, f"status of conclave {args}, which said {done.stdout + done.stderr}")
         return done.stdout if status == 0 else done.stderr
 
+    def cut(self, *targets):
+        """From now on it cannot connect to the trust port of exactly these hosts."""
+        names = {f"{target.address}:{self.estate.port}" for target in targets}
+        for name in names:
+            (self.root / "cuts" / name).touch()
+        for path in (self.root / "cuts").iterdir():
+            if path.name not in names:
+                path.unlink()
+
     def start(self):
+        if not self.server:
+            self.server = socketserver.ThreadingUnixStreamServer(str(self.root / "admin.sock"), AdminSocket)
+            self.server.host, self.server.handle_error = self, lambda *_: None
+            threading.Thread(target=self.server.serve_forever, args=(0.1,), daemon=True).start()
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(self.root / "log", "a") as log:
             notify.bind("")
             notify.settimeout(PATIENCE_S)
             self.process = subprocess.Popen(
-                ["setpriv", "--pdeathsig=KILL", PREFIX / "libexec/conclave/conclave-trustd", "--dir", self.dir,
-                 "--admin-socket", self.estate.socket],
-                stderr=log, env={**os.environ, "NOTIFY_SOCKET": "@" + notify.getsockname()[1:].decode()})
+                ["setpriv", "--pdeathsig=KILL", self.prefix / "libexec/conclave/conclave-trustd", "--dir", self.dir,
+                 "--admin-socket", self.root / "admin.sock"],
+                stderr=log, env={**self.environment, "NOTIFY_SOCKET": "@" + notify.getsockname()[1:].decode()})
             while notify.recv(4096) != b"READY=1":
                 pass
 
@@ -220,14 +269,11 @@ class Host:
 
 
 class Estate:
-    def __init__(self, lifetime_s=0):
+    def __init__(self, lifetime_s=0, prefix=PREFIX):
+        self.prefix = prefix
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port = free_port()
-        self.socket = self.dir / "admin.sock"
-        self.server = socketserver.ThreadingUnixStreamServer(str(self.socket), AdminSocket)
-        self.server.estate, self.server.handle_error = self, lambda *_: None
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
         self.add_member(self.first.peer_url, name="n1")
@@ -237,7 +283,6 @@ class Estate:
         return self
 
     def __exit__(self, kind, *_):
-        self.server.shutdown()
         try:
             for host in self.hosts:
                 host.stop()
@@ -245,10 +290,24 @@ class Estate:
             for host in self.hosts:
                 if host.process:
                     host.process.kill()
+                if host.server:
+                    host.server.shutdown()
+                    host.server.server_close()
         if kind is None:
             shutil.rmtree(self.dir)
         else:
             print(f"logs and data are kept in {self.dir}")
+
+    def isolate(self, host):
+        """Cuts its trust port off, in both directions."""
+        host.cut(*(other for other in self.hosts if other is not host))
+        for other in self.hosts:
+            if other is not host:
+                other.cut(host)
+
+    def heal(self):
+        for host in self.hosts:
+            host.cut()
 
     def add_member(self, url, **fields):
         self.serial += 1

@@ -1,0 +1,249 @@
+/*
+ * One exchange of the registry with the other keepers, whose keys are pinned, and whom to believe in it.
+ *
+ * A removal is acknowledged once a majority has it. So if a majority has responded and nobody says
+ * that a keeper is removed, that keeper was not removed when the exchange began. Only then are its
+ * records merged: a removed keeper could otherwise hand a stale one tokens of its own making.
+ */
+#include <assert.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+#include "lib/loop/loop.h"
+#include "lib/trust/call.h"
+#include "lib/util/xmalloc.h"
+#include "trustd/exchange.h"
+
+enum { PULL_MS = 2000, PUSH_MS = 4000, CLOCK_TOLERANCE_S = 60, PASSES_MAX = 3 };
+
+void exchange_fini(struct exchange *x)
+{
+    for (size_t i = 0; i < x->count; i++) {
+        json_decref(x->visits[i].request);
+        json_decref(x->visits[i].response);
+    }
+    free(x->visits);
+    *x = (struct exchange){0};
+}
+
+void exchange_add(struct exchange *x, const struct trustd *t, const char *id, json_t *request)
+{
+    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct visit *v;
+
+    trustd_assert_locked();
+    x->visits = xrealloc(x->visits, (x->count + 1) * sizeof(*v));
+    v = &x->visits[x->count++];
+    *v = (struct visit){.trustd = t, .request = request};
+    snprintf(v->id, sizeof(v->id), "%s", id);
+    snprintf(v->name, sizeof(v->name), "%s", field_text(host, "name"));
+    snprintf(v->address, sizeof(v->address), "%s", field_text(host, "address"));
+}
+
+static void *visit_run(void *arg)
+{
+    struct visit *v = arg;
+    const struct trust_peer peer = {.address = v->address,
+                                    .port = v->trustd->self.trust_port,
+                                    .own_key = v->trustd->key,
+                                    .key_id = v->id};
+
+    trust_call(&peer, "sync", v->request,
+               json_object_get(v->request, "registry") != NULL ? PUSH_MS : PULL_MS, &v->response,
+               &v->error);
+    return NULL;
+}
+
+int exchange_run(struct exchange *x, struct trustd *t, struct trust_error *e)
+{
+    trustd_pause(t);
+    for (size_t i = 0; i < x->count; i++) {
+        struct visit *v = &x->visits[i];
+
+        v->is_started = pthread_create(&v->thread, NULL, visit_run, v) == 0;
+    }
+    for (size_t i = 0; i < x->count; i++) {
+        if (x->visits[i].is_started)
+            pthread_join(x->visits[i].thread, NULL);
+        else
+            visit_run(&x->visits[i]);
+    }
+    return trustd_resume(t, e);
+}
+
+static const json_t *host_of(const struct trustd *t, const char *id)
+{
+    return registry_get(t->registry, "hosts", id);
+}
+
+static struct visit *find_visit(const struct exchange *x, const char *id)
+{
+    for (size_t i = 0; i < x->count; i++)
+        if (strcmp(x->visits[i].id, id) == 0)
+            return &x->visits[i];
+    return NULL;
+}
+
+static void plan(struct exchange *x, const struct trustd *t, bool push)
+{
+    char digest[PKI_ID_BYTES];
+    const char *id;
+    json_t *host;
+
+    registry_digest(t->registry, digest);
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (registry_is_keeper(host) && strcmp(id, t->self.key_id) != 0)
+            exchange_add(x, t, id,
+                         json_pack("{ss so*}", "digest", digest, "registry",
+                                   push ? json_deep_copy(t->registry) : NULL));
+    }
+}
+
+/* A push is its sender's response, if the way back is closed. */
+static void stand_in(struct exchange *x, const struct request *push)
+{
+    struct visit *v = find_visit(x, push->caller);
+
+    if (v == NULL || v->error.code == TRUST_OK || v->response != NULL)
+        return;
+    v->response = json_pack("{sO sI}", "registry", json_object_get(push->in, "registry"), "now",
+                            (json_int_t)time(NULL));
+    v->error.code = TRUST_OK;
+    v->is_push = true;
+}
+
+bool exchange_was_heard(const struct trustd *t, const struct visit *v)
+{
+    return v->error.code == TRUST_OK && cluster_counts(t, v->id);
+}
+
+bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
+{
+    for (size_t i = 0; i < x->count; i++) {
+        const json_t *copy = json_object_get(x->visits[i].response, "registry");
+
+        if (exchange_was_heard(t, &x->visits[i]) &&
+            field_flag(registry_get(copy, "hosts", v->id), "removed"))
+            return true;
+    }
+    return !registry_is_keeper(host_of(t, v->id));
+}
+
+size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
+{
+    size_t heard = cluster_counts(t, t->self.key_id);
+
+    for (size_t i = 0; i < x->count; i++)
+        heard += exchange_was_heard(t, &x->visits[i]);
+    return heard;
+}
+
+/* A member leaves Raft before its key is revoked, so Raft can vouch for a key at a voter's address. */
+static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirmed)
+{
+    bool has_majority = 2 * exchange_count_heard(x, t) > cluster_count_voters(t);
+
+    for (size_t i = 0; i < x->count; i++) {
+        struct visit *v = &x->visits[i];
+
+        v->is_believed =
+            v->error.code == TRUST_OK && !exchange_is_disowned(x, t, v) &&
+            (has_majority || (is_confirmed && !v->is_push && cluster_counts(t, v->id)));
+    }
+    for (size_t i = 0; i < x->count; i++)
+        if (x->visits[i].is_believed)
+            sync_merge(t, x->visits[i].response);
+}
+
+/* By the merged registry, which may have other keepers than the one that the exchange began with.
+ * Returns whether it has a voter that was not visited. */
+static bool tally(const struct exchange *x, const struct trustd *t, const struct sync_args *args,
+                  bool is_confirmed, struct sync_result *ret)
+{
+    size_t voters = cluster_count_voters(t), heard = cluster_counts(t, t->self.key_id);
+    bool has_new_voter = false, misses_caller = false;
+    const char *id;
+    json_t *host;
+
+    *ret = (struct sync_result){.clocks_agree = true, .is_first = heard > 0};
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        size_t used = strlen(ret->unreached);
+        const struct visit *v;
+
+        if (!cluster_counts(t, id) || strcmp(id, t->self.key_id) == 0)
+            continue;
+        v = find_visit(x, id);
+        has_new_voter |= v == NULL;
+        if (v != NULL && v->is_believed) {
+            heard++;
+            ret->is_first &= strcmp(t->self.key_id, id) < 0;
+            ret->clocks_agree &= llabs(MAX(field_number(v->response, "now"), (int64_t)0) -
+                                       time(NULL)) < CLOCK_TOLERANCE_S;
+        } else if (v == NULL || v->error.code != TRUST_OK) {
+            misses_caller |= args->request != NULL && strcmp(id, args->request->caller) == 0;
+            snprintf(ret->unreached + used, sizeof(ret->unreached) - used, "%s%s",
+                     used > 0 ? ", " : "", field_text(host, "name"));
+        }
+    }
+    assert(heard <= voters);
+    ret->has_majority = 2 * heard > voters;
+    ret->has_witnesses =
+        ret->has_majority ||
+        (is_confirmed && (2 * heard >= voters || 2 * (heard + misses_caller) > voters));
+    return has_new_voter;
+}
+
+static void remember(struct trustd *t, const struct sync_result *result)
+{
+    t->has_synced = true;
+    t->majority_at_ms = result->has_majority ? loop_clock_ns() / 1000000 : 0;
+    if (result->has_majority)
+        t->majority_at = time(NULL);
+    snprintf(t->unreached, sizeof(t->unreached), "%s", result->unreached);
+}
+
+/* Returns 1 if another pass would reach further keepers. */
+static int pass(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
+                struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange x = {0};
+    bool is_confirmed = false, has_new_voter;
+    const struct visit *pusher = NULL;
+
+    plan(&x, t, args->push);
+    if (exchange_run(&x, t, e) < 0)
+        return -1;
+    if (args->vouches) {
+        stand_in(&x, args->request);
+        pusher = find_visit(&x, args->request->caller);
+    }
+    if (2 * exchange_count_heard(&x, t) <= cluster_count_voters(t) &&
+        cluster_confirm(t, &is_confirmed, e) < 0)
+        return -1;
+    if (split_hear_refusals(&x, t, args->takes_over, e) < 0)
+        return -1;
+    merge_believed(&x, t, is_confirmed);
+    has_new_voter = tally(&x, t, args, is_confirmed, ret);
+    ret->believes_caller = pusher != NULL && pusher->is_believed;
+    return has_new_voter && !ret->has_majority && !args->vouches;
+}
+
+int sync_exchange(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
+                  struct trust_error *e)
+{
+    size_t revoked = 0;
+    int r = 1;
+
+    trustd_assert_locked();
+    for (int i = 0; i < PASSES_MAX && r > 0; i++) {
+        revoked = sync_count_revoked(t);
+        r = pass(t, args, ret, e);
+    }
+    if (r < 0)
+        return -1;
+    remember(t, ret);
+    /* A keeper responds to a push only after it has written its `revoked` file. */
+    if (args->push && ret->has_majority)
+        t->revoked_spread = MAX(t->revoked_spread, revoked);
+    return access_recheck(t, e);
+}

@@ -1,0 +1,38 @@
+/* Requests of `sync` to several hosts at once; for exchange.c and split.c. */
+#ifndef CONCLAVE_TRUSTD_EXCHANGE_H
+#define CONCLAVE_TRUSTD_EXCHANGE_H
+
+#include "trustd/trustd.h"
+
+struct visit {
+    const struct trustd *trustd;
+    pthread_t thread;
+    bool is_started, is_believed;
+    bool is_push; /* the response is a request of that host, from whatever address */
+    char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
+    json_t *request, *response;
+    struct trust_error error;
+};
+
+struct exchange {
+    struct visit *visits;
+    size_t count;
+};
+
+void exchange_fini(struct exchange *x);
+/* Plans a visit to the host with this key. Takes `request`. */
+void exchange_add(struct exchange *x, const struct trustd *t, const char *id, json_t *request);
+MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
+                            struct trust_error *e); /* Waits. */
+
+/* Whether it votes and has accepted this host. */
+bool exchange_was_heard(const struct trustd *t, const struct visit *v);
+size_t exchange_count_heard(const struct exchange *x, const struct trustd *t); /* with this host */
+/* Whether this host or one that was heard knows that the visited one is no keeper. */
+bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v);
+
+/* Acts on the keepers that have refused this host. Does not return if it gives up the CA. Waits. */
+MUST_CHECK int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
+                                   struct trust_error *e);
+
+#endif

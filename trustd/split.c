@@ -1,0 +1,230 @@
+/*
+ * What a keeper does when another says that it is no member, and how both sides notice a split.
+ *
+ * After a rescue or restore, one host revokes all other members, and may be wrong about their loss. So
+ * a keeper gives way only if the responses show that its cluster has no quorum to lose: those that
+ * still accept it are no majority, nor are the silent ones, and Raft does not confirm its membership.
+ * Otherwise it stays and reports the split. Once Raft has contradicted such a host, the registry's
+ * table `splits` has it, and it is never believed, not even during a later outage.
+ */
+#include <time.h>
+#include <unistd.h>
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/trust/files.h"
+#include "lib/util/xmalloc.h"
+#include "trustd/exchange.h"
+
+enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS };
+
+static json_int_t now_ms(void)
+{
+    return (json_int_t)(loop_clock_ns() / 1000000);
+}
+
+static const json_t *host_of(const struct trustd *t, const char *id)
+{
+    return registry_get(t->registry, "hosts", id);
+}
+
+/* ---- the side that was declared lost ---- */
+
+static bool lists(const json_t *keys, const char *id)
+{
+    json_t *key;
+    size_t i;
+
+    json_array_foreach(keys, i, key) {
+        if (json_is_string(key) && strcmp(json_string_value(key), id) == 0)
+            return true;
+    }
+    return false;
+}
+
+static bool has_sent_notice(const struct trustd *t, const struct visit *v)
+{
+    return v->response == NULL && json_object_get(t->notices, v->id) != NULL &&
+           now_ms() < field_number(t->notices, v->id) + NOTICE_MS;
+}
+
+/* Earlier releases do not say so, but nothing else revokes half of the voters at once. */
+static bool has_taken_over(const struct trustd *t, const struct visit *v)
+{
+    const json_t *revoked = json_object_get(v->response, "revoked");
+    size_t count = 0;
+    const char *id;
+    json_t *host;
+
+    if (v->error.code != TRUST_REMOVED)
+        return has_sent_notice(t, v);
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        count += cluster_counts(t, id) && lists(revoked, id);
+    }
+    return 2 * count >= cluster_count_voters(t);
+}
+
+/* Just after a promotion, another keeper may still have this host as dismissed. */
+static bool refuses(const struct trustd *t, const struct visit *v)
+{
+    if (v->error.code == TRUST_DENIED && field_flag(v->response, "dismissed"))
+        return !t->has_member || cluster_member_of(t, host_of(t, t->self.key_id)) == NULL;
+    return v->error.code == TRUST_REMOVED || has_sent_notice(t, v);
+}
+
+/* A host that took over has revoked members that may be healthy, so only this host's keys are taken. */
+static void give_way(struct trustd *t, const struct visit *v)
+{
+    json_auto_t *own = json_pack("{so}", "revoked", registry_keys_of(t->registry, t->self.key_id));
+    struct trust_error e;
+
+    if (v->error.code == TRUST_DENIED) {
+        CLEANUP(closep) int lock = trust_dir_lock(t->dir, &e);
+
+        log_info("%s says that this host is no longer a member; deleting the CA key", v->name);
+        if (lock < 0 || trust_file_remove(t->dir, TRUST_REGISTRY_FILE, &e) < 0)
+            log_error("%s", e.text);
+    } else {
+        trust_fail(&e, TRUST_REMOVED, "%s was removed from the cluster", t->self.name);
+        log_error("%s says: %s; deleting the CA key", v->name, e.text);
+        trust_note_outcome(t->dir, t->key, &e, has_taken_over(t, v) ? own : v->response);
+    }
+    upkeep_follow_identity(t);
+}
+
+static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
+{
+    if (!split_is_known(t, v->id))
+        log_error(
+            "the cluster is split: %s at %s has declared this member lost, and continues as a "
+            "cluster of its own",
+            v->name, v->address);
+    json_object_set(t->rivals, v->id, json_true());
+    if (has_quorum && registry_get(t->registry, "splits", v->id) == NULL)
+        registry_put(t->registry, "splits", v->id, json_object(), time(NULL));
+}
+
+/* Whether a keeper that accepts this host has seen Raft contradict `id`. */
+static bool is_contradicted(const struct exchange *x, const struct trustd *t, const char *id)
+{
+    for (size_t i = 0; i < x->count; i++)
+        if (exchange_was_heard(t, &x->visits[i]) &&
+            registry_get(json_object_get(x->visits[i].response, "registry"), "splits", id) != NULL)
+            return true;
+    return registry_get(t->registry, "splits", id) != NULL;
+}
+
+int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
+                        struct trust_error *e)
+{
+    const struct visit *informant = NULL;
+    bool has_rival = false, is_confirmed = false, has_quorum;
+    size_t heard, voters, refusals = 0;
+
+    for (size_t i = 0; i < x->count; i++)
+        has_rival |= has_taken_over(t, &x->visits[i]);
+    if (has_rival && !takes_over && cluster_confirm(t, &is_confirmed, e) < 0)
+        return -1;
+    has_quorum = is_confirmed && cluster_counts(t, t->self.key_id);
+    for (size_t i = 0; i < x->count; i++) {
+        const struct visit *v = &x->visits[i];
+
+        if (v->error.code == TRUST_OK)
+            json_object_del(t->rivals, v->id);
+        if (refuses(t, v) && !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id)) {
+            informant = v;
+            refusals += cluster_counts(t, v->id);
+        }
+    }
+    heard = exchange_count_heard(x, t);
+    voters = cluster_count_voters(t);
+    if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
+                              (!has_quorum && 2 * (heard + refusals) >= voters &&
+                               (2 * heard <= voters || !cluster_counts(t, t->self.key_id)))))
+        give_way(t, informant);
+    for (size_t i = 0; i < x->count; i++)
+        if (has_taken_over(t, &x->visits[i]) && !exchange_is_disowned(x, t, &x->visits[i]))
+            /* An only member may be in the middle of a rescue of its own. */
+            note_rival(t, &x->visits[i], has_quorum && voters > 1);
+    return 0;
+}
+
+bool split_is_known(const struct trustd *t, const char *id)
+{
+    return json_object_get(t->rivals, id) != NULL ||
+           registry_get(t->registry, "splits", id) != NULL;
+}
+
+void split_take_notice(struct trustd *t, struct request *r)
+{
+    trustd_assert_locked();
+    json_object_set_new(t->notices, r->caller, json_integer(now_ms()));
+    json_object_set_new(r->out, "split", json_boolean(split_is_known(t, r->caller)));
+}
+
+/* ---- the side that took over ---- */
+
+static bool is_address_in_use(const struct trustd *t, const char *address)
+{
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (registry_is_live(host) && field_is(host, "address", address))
+            return true;
+    }
+    return false;
+}
+
+/* The request has no registry, and nothing of the response is merged. A member that has given way no
+ * longer listens, and one that has removed this host says so. */
+int split_watch(struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange x = {0};
+    json_auto_t *survivors = json_object();
+    json_t *record;
+    const char *id;
+
+    if (t->watched_ms != 0 &&
+        (uint64_t)now_ms() < t->watched_ms + (t->is_watching ? WATCH_SPLIT_MS : WATCH_MS))
+        return 0;
+    json_object_foreach(registry_table(t->registry, "lost"), id, record) {
+        if (!is_address_in_use(t, field_text(host_of(t, id), "address")))
+            exchange_add(&x, t, id, json_pack("{sb}", "took_over", true));
+    }
+    if (x.count > 0 && exchange_run(&x, t, e) < 0)
+        return -1;
+    t->watched_ms = x.count > 0 ? (uint64_t)now_ms() : 0;
+    t->is_watching = false;
+    for (size_t i = 0; i < x.count; i++) {
+        const struct visit *v = &x.visits[i];
+
+        t->is_watching |= v->response != NULL;
+        if (v->error.code != TRUST_REMOVED && !field_flag(v->response, "split"))
+            continue;
+        if (json_object_get(t->survivors, v->id) == NULL)
+            log_error("the cluster is split: %s at %s was declared lost, but continues in the "
+                      "former cluster",
+                      v->name, v->address);
+        json_object_set(survivors, v->id, json_true());
+    }
+    json_object_clear(t->survivors);
+    json_object_update(t->survivors, survivors);
+    return 0;
+}
+
+json_t *split_describe(const struct trustd *t)
+{
+    json_t *list = json_array(), *host;
+    const char *id;
+
+    trustd_assert_locked();
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        bool took_over = registry_is_live(host) && split_is_known(t, id);
+
+        if (took_over || json_object_get(t->survivors, id) != NULL)
+            json_array_append_new(list, json_pack("{ss ss sb}", "name", field_text(host, "name"),
+                                                  "address", field_text(host, "address"),
+                                                  "took_over", took_over));
+    }
+    return list;
+}
