@@ -11,6 +11,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/server/limits.h"
+#include "lib/tls/tls.h"
 #include "lib/util/tcp.h"
 #include "lib/proto/gatewayd_raftd.h"
 #include "raftd/consensus/consensus.h"
@@ -202,8 +203,8 @@ static void put_refusals(struct raftd *r, struct buf *b)
 static bool accepts_anonymous_peers(const struct raftd *r)
 {
     const struct peer_tls_conf *tls = &r->self.conf->tls;
-    bool verifies =
-        !tls->auto_tls && !tls->securing && (tls->require_cert || *tls->ca_file != '\0');
+    bool takes_any = tls->securing && tls_is_managed_file(tls->cert_file, tls->trust_dir);
+    bool verifies = !tls->auto_tls && !takes_any && (tls->require_cert || *tls->ca_file != '\0');
 
     for (size_t i = 0; i < r->listen_urls.count; i++) {
         const char *url = r->listen_urls.items[i];

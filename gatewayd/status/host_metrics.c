@@ -89,6 +89,7 @@ void host_metrics(const struct gatewayd *gw, struct buf *b)
     put_cluster(backend_status(gw->backend), b);
     put_access(gw, b);
     put_certificate(gw, b);
+    server_put_securing_metrics(gw->server, b);
     put_backup(gw, b);
     put_settings(gw->conf, b);
 }

@@ -182,6 +182,8 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
     };
     http_req_set_user(req, r);
     server_request_find_client(r);
+    if (s->conf->securing)
+        uncertified_note(&s->uncertified, r);
     r->front = route(r);
     r->protocol = r->front->protocol;
     if (r->protocol == SERVER_HTTP)

@@ -130,7 +130,9 @@ static int open_tls(struct server *s, unsigned int port)
         args.ca_file = args.crl_file = args.allowed_cn = args.allowed_hostname = NULL;
         args.require_cert = false;
     }
-    r = tls_context_new(&args, tls_of(s, port), &error);
+    r = c->securing && !tls_is_managed_file(c->cert_file, c->trust_dir)
+            ? tls_context_new_dual(&args, tls_of(s, port), &error)
+            : tls_context_new(&args, tls_of(s, port), &error);
     if (r < 0) {
         log_error("TLS for clients: %s", error);
     } else if (server_conf_has_trust_dir(c) && s->trust_check == NULL) {
@@ -269,6 +271,12 @@ const struct http_counters *server_counters(const struct server *s)
 void server_put_audit_metrics(const struct server *s, struct buf *out)
 {
     audit_put_metrics(s->audit, out);
+}
+
+void server_put_securing_metrics(const struct server *s, struct buf *out)
+{
+    if (s->conf->securing)
+        uncertified_put_metrics(&s->uncertified, loop_now_ns(s->loop), out);
 }
 
 bool server_has_open_port(const struct server *s)

@@ -5,6 +5,7 @@
 #include "lib/log/log_pace.h"
 #include "lib/server/call.h"
 #include "lib/server/server.h"
+#include "lib/server/uncertified.h"
 
 /* Who can connect to a listener. */
 enum server_reach { SERVER_REACH_FILE_MODE, SERVER_REACH_HOST, SERVER_REACH_NETWORK };
@@ -23,6 +24,7 @@ struct server {
     struct tls_context *console_tls; /* asks for no client certificate; NULL: not needed */
     struct audit *audit;
     struct trusted_proxies *trusted_proxies;
+    struct uncertified uncertified;
     bool has_open_port;
     enum server_reach client_reach, console_reach; /* the widest of their listeners */
     struct list waiting_calls;

@@ -4,6 +4,8 @@
  *
  * The cluster block chooses https:// where a certificate is set. While `cluster.securing` is on, the
  * URLs must stay as the hosts without certificates know them, so the files are set after the URLs.
+ * A host that has its own certificates keeps those settings meanwhile, and its daemons add the
+ * managed files to them (lib/tls/tls_former.c).
  */
 #include "lib/settings/settings.h"
 
@@ -14,7 +16,7 @@
 static const struct {
     const char *setting;
     const char *file; /* NULL: the setting is only switched on */
-    bool for_local_proxy;
+    bool is_for_peers;
 } managed[] = {
     {"cert-file", "host.pem", false},         {"key-file", "host.key", false},
     {"trusted-ca-file", "ca.pem", false},     {"client-cert-auth", NULL, false},
@@ -33,11 +35,27 @@ static const char *const excluded[] = {
     "proxy-insecure-skip-tls-verify",
 };
 
-static int refuse_if_set(const struct settings *s, const char *name, struct settings_error *e)
+static bool is_set(const struct settings *s, const char *name)
 {
     const char *text = settings_text(s, name);
 
-    if (*text == '\0' || strcmp(text, "false") == 0)
+    return *text != '\0' && strcmp(text, "false") != 0;
+}
+
+static bool has_own_for_clients(const struct settings *s)
+{
+    return is_set(s, "cert-file") || is_set(s, "auto-tls");
+}
+
+static bool has_own_certificates(const struct settings *s)
+{
+    return has_own_for_clients(s) || is_set(s, "peer-cert-file") ||
+           is_set(s, "peer-trusted-ca-file");
+}
+
+static int refuse_if_set(const struct settings *s, const char *name, struct settings_error *e)
+{
+    if (!is_set(s, name))
         return 0;
     return settings_error_at(s, name, e,
                              "%s cannot be combined with cluster.trust-dir, which manages this "
@@ -51,7 +69,9 @@ static int check(const struct settings *s, struct settings_error *e)
 
     if (*settings_text(s, "cluster-trust-dir") != '/')
         return settings_error_at(s, "cluster-trust-dir", e, "expected an absolute path");
-    if (!settings_bool(s, "cluster-encrypt") && !settings_bool(s, "cluster-securing"))
+    if (settings_bool(s, "cluster-securing"))
+        return 0;
+    if (!settings_bool(s, "cluster-encrypt"))
         return settings_error_at(s, "cluster-encrypt", e,
                                  "a host with cluster.trust-dir always encrypts: remove this line");
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(managed); i++)
@@ -65,15 +85,18 @@ static int check(const struct settings *s, struct settings_error *e)
 static void set_files(struct settings *s)
 {
     const char *dir = settings_text(s, "cluster-trust-dir");
+    bool for_peers = !has_own_certificates(s);
+    bool for_clients = !has_own_for_clients(s) && !settings_bool(s, "local-proxy");
 
     for (size_t i = 0; i < ARRAY_LEN(managed); i++) {
         const char *file = managed[i].file;
 
-        if (managed[i].for_local_proxy || !settings_bool(s, "local-proxy"))
+        if (managed[i].is_for_peers ? for_peers : for_clients)
             settings_set(s, managed[i].setting,
                          file != NULL ? xasprintf("%s/%s", dir, file) : xstrdup("true"));
     }
-    settings_set(s, "peer-auto-tls", xstrdup("false"));
+    if (for_peers)
+        settings_set(s, "peer-auto-tls", xstrdup("false"));
 }
 
 int settings_expand_trust(struct settings *s, struct settings_error *e)
@@ -88,7 +111,7 @@ int settings_expand_trust(struct settings *s, struct settings_error *e)
     r = check(s, e);
     if (r < 0)
         return r;
-    if (*settings_text(s, "cluster-proxy") == '\0')
+    if (*settings_text(s, "cluster-proxy") == '\0' && !has_own_for_clients(s))
         settings_set(s, "cluster-proxy", xstrdup("http://127.0.0.1:2379"));
     if (!securing)
         set_files(s);

@@ -83,6 +83,11 @@ struct tls_args {
 /* Strings are copied. 0, or negative errno with *ret_error (free()): one line in Go's words where
  * it has some. */
 int tls_context_new(const struct tls_args *args, struct tls_context **ret, char **ret_error);
+/* The same, for a host with its own files, whose cluster is being secured: the context also has the
+ * managed files of args->trust_dir, and each connection uses the kind that its peer knows. A server
+ * without cert_file has only the managed ones. */
+int tls_context_new_dual(const struct tls_args *args, struct tls_context **ret, char **ret_error);
+bool tls_is_managed_file(const char *file, const char *trust_dir);
 void tls_context_free(struct tls_context *ctx); /* its streams are gone; NULL is fine */
 /* Loads the files that have changed, as each new stream does. With trust_dir, call it about once a
  * second: it shuts down the sockets of the streams that a revocation forbids. */

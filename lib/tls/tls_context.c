@@ -341,6 +341,7 @@ void tls_context_free(struct tls_context *ctx)
     SSL_CTX_free(ctx->ssl);
     tls_free_crls(ctx->crls);
     tls_trust_free(ctx->trust);
+    tls_context_free(ctx->former);
     BIO_meth_free(ctx->bio_method);
     for (size_t i = 0; i < TLS_FILES; i++)
         free(ctx->files[i]);

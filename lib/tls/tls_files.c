@@ -315,7 +315,8 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
         if (cert == NULL)
             continue;
         if (X509_STORE_add_cert(store, cert) != 1 ||
-            (server && SSL_CTX_add_client_CA(ssl, cert) != 1))
+            (server ? SSL_CTX_add_client_CA(ssl, cert) != 1
+                    : !tls_name_managed_authority(ssl, cert)))
             return refuse(ret_error, ca_file, "one of its certificates cannot be used");
         count++;
     }

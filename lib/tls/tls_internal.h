@@ -55,6 +55,8 @@ struct tls_context {
     void *user;
 
     struct tls_trust *trust; /* NULL: no trust_dir */
+    /* The host's own files and rules beside the managed ones; usually NULL. */
+    struct tls_context *former;
     SSL_CTX *ssl;
     STACK_OF(X509_CRL) * crls; /* NULL: none */
     size_t skipped_ca_blocks;
@@ -88,6 +90,7 @@ struct tls_stream {
     char *alpn;
     char *error;
     struct tls_refusal refusal;
+    bool is_former, is_unverified; /* ctx->former has judged the peer; it takes any certificate */
     /* only with ctx->trust */
     struct list link;
     enum tls_peer_role peer_role;
@@ -106,6 +109,14 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
 /* A failure keeps the former keys. */
 int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error);
 bool tls_trust_is_revoked(const struct tls_trust *t, const char *id);
+
+/* tls_former.c */
+/* For each CA that a client trusts. False: out of memory. */
+bool tls_name_managed_authority(SSL_CTX *ssl, X509 *ca);
+void tls_former_add_stream(struct tls_stream *s);
+/* Whether the peer's certificate is not a managed one, and tls_former_verify has to judge it. */
+bool tls_former_claims(struct tls_stream *s, X509_STORE_CTX *given);
+int tls_former_verify(struct tls_stream *s, X509_STORE_CTX *given); /* as tls_verify_peer */
 
 /* tls_files.c. All: 0, or negative errno with *ret_error. */
 int tls_read_file(const char *path, struct buf *ret, char **ret_error);

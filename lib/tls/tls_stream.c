@@ -237,6 +237,8 @@ struct tls_stream *tls_stream_new(struct tls_context *ctx, int fd, const char *s
     }
     if (ctx->trust != NULL)
         tls_trust_add_stream(ctx->trust, s);
+    if (ctx->former != NULL)
+        tls_former_add_stream(s);
     return s;
 }
 
@@ -294,7 +296,7 @@ static void on_established(struct tls_stream *s)
     unsigned int len;
 
     s->established = true;
-    if (cert != NULL && !ctx->skip_verify && s->peer_role < TLS_PEER_PROXY)
+    if (cert != NULL && !ctx->skip_verify && !s->is_unverified && s->peer_role < TLS_PEER_PROXY)
         s->peer_cn = tls_common_name(cert);
     SSL_get0_alpn_selected(s->ssl, &alpn, &len);
     if (len > 0)

@@ -113,6 +113,8 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
     tls_cert_ignore_key_usage(leaf);
     if (ctx->skip_verify)
         return 1;
+    if (ctx->former != NULL && tls_former_claims(stream_of(store), store))
+        return tls_former_verify(stream_of(store), store);
     code = verify(ctx, store, ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
                   stream_of(store)->server_name, &why);
     if (code != X509_V_OK)

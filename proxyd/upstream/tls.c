@@ -17,6 +17,12 @@ static void on_reload(void *user, const char *error)
         log_info("%s TLS files changed and were loaded", side);
 }
 
+/* The cluster is being secured, and some members may know only this host's own certificates. */
+static bool is_dual(const struct proxyd_conf *c)
+{
+    return c->server.securing && !tls_is_managed_file(c->peer_cert_file, c->server.trust_dir);
+}
+
 static struct tls_args for_cluster(const struct proxyd_conf *c, bool is_peer_port)
 {
     const struct tls_settings settings = {
@@ -29,7 +35,7 @@ static struct tls_args for_cluster(const struct proxyd_conf *c, bool is_peer_por
         .peer_client_cert_file = c->peer_client_cert_file,
         .peer_client_key_file = c->peer_client_key_file,
         .peer_auto_tls = c->peer_auto_tls,
-        .cluster_securing = c->server.securing,
+        .cluster_securing = c->server.securing && !is_dual(c),
         .proxy_insecure_skip_tls_verify = c->skip_verify,
         .has_proxy_endpoints = *c->endpoints != '\0',
     };
@@ -58,7 +64,7 @@ int proxyd_tls_new(const struct proxyd_conf *c, enum proxyd_tls_side side, struc
     }
     args.on_reload = on_reload;
     args.user = (void *)names[side];
-    r = tls_context_new(&args, ret, &error);
+    r = is_dual(c) ? tls_context_new_dual(&args, ret, &error) : tls_context_new(&args, ret, &error);
     if (r < 0)
         log_error("TLS for %ss: %s", names[side], error);
     return r;

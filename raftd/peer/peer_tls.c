@@ -61,10 +61,13 @@ int peer_tls_open(const struct peer_tls_conf *c, const char *run_dir, struct pee
         .max_version = c->max_version,
         .on_reload = on_reload,
     };
-    struct peer_tls t = {.skip_san = c->skip_san || has_trust_dir(c)};
+    bool is_dual = c->securing && !tls_is_managed_file(c->cert_file, c->trust_dir);
+    int (*context_new)(const struct tls_args *, struct tls_context **, char **) =
+        is_dual ? tls_context_new_dual : tls_context_new;
+    struct peer_tls t = {.skip_san = c->skip_san || (has_trust_dir(c) && !is_dual)};
     int r = 0;
 
-    if (c->securing) { /* the others may have a self-signed certificate, or none */
+    if (c->securing && !is_dual) { /* the others may have a self-signed certificate, or none */
         args.ca_file = "";
         args.require_cert = false;
     }
@@ -72,16 +75,16 @@ int peer_tls_open(const struct peer_tls_conf *c, const char *run_dir, struct pee
      * Only the domain's owner gets a certificate for the domain. */
     if (*c->srv_domain != '\0' && *c->ca_file == '\0')
         t.server_name = c->srv_domain;
-    if (*c->cert_file != '\0')
-        r = tls_context_new(&args, &t.server, ret_error);
+    if (*c->cert_file != '\0' || is_dual)
+        r = context_new(&args, &t.server, ret_error);
     if (r < 0)
         return r;
     args.role = TLS_CLIENT;
     args.cert_file = own ? c->client_cert_file : c->cert_file;
     args.key_file = own ? c->client_key_file : c->key_file;
-    args.skip_verify = c->auto_tls || c->securing;
+    args.skip_verify = c->auto_tls || (c->securing && !is_dual);
     args.on_reload = own || t.server == NULL ? on_reload : NULL;
-    r = tls_context_new(&args, &t.client, ret_error);
+    r = context_new(&args, &t.client, ret_error);
     if (r < 0)
         peer_tls_close(&t);
     else

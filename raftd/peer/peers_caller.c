@@ -97,8 +97,9 @@ static int refuse(struct caller *c, const char *why, uint64_t *counter)
 static bool has_role(const struct caller *c, enum tls_peer_role least)
 {
     const struct tls_stream *tls = c->conn.transport.tls;
+    enum tls_peer_role role = tls != NULL ? tls_stream_peer_role(tls) : TLS_PEER_NO_ROLE;
 
-    return !peers_are_managed(c->peers) || (tls != NULL && tls_stream_peer_role(tls) >= least);
+    return role == TLS_PEER_NO_ROLE ? !peers_are_managed(c->peers) : role >= least;
 }
 
 /* ---- greeting ---- */
@@ -494,7 +495,7 @@ static int shake_hands(struct caller *c)
                       &p->totals.tls_failures);
     p->totals.tls_handshakes++;
     c->state = GREETING;
-    if (p->tls.skip_san)
+    if (p->tls.skip_san || tls_stream_peer_role(c->conn.transport.tls) != TLS_PEER_NO_ROLE)
         return 0;
     r = peer_tls_check_names(p->loop, c->conn.transport.tls, &c->from, on_names, c, &c->lookup);
     if (r < 0)
@@ -613,7 +614,7 @@ void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage 
     c->peers = p;
     c->from = *from;
     c->number = ++p->last_caller;
-    c->state = peers_are_securing(p) ? FIRST_BYTE : secure ? HANDSHAKE : GREETING;
+    c->state = secure ? HANDSHAKE : peers_are_securing(p) ? FIRST_BYTE : GREETING;
     c->deadline_ms = loop_now_ms(p->loop) + p->timeout_ms;
     c->stranger = true;
     p->stranger_count++;

@@ -114,8 +114,8 @@ struct peer_tls {
 int peer_tls_open(const struct peer_tls_conf *conf, const char *run_dir, struct peer_tls *ret,
                   char **ret_error);
 void peer_tls_close(struct peer_tls *t); /* its connections are gone */
-/* With managed certificates, every connection uses TLS, and roles count. While securing, the ports
- * take TLS and plain connections, and nobody is verified. */
+/* With managed certificates, every connection uses TLS, and roles count. While securing, plain ports
+ * take TLS too, and others are verified only if they were before. */
 bool peers_are_managed(const struct peers *p);
 bool peers_are_securing(const struct peers *p);
 void peers_check_revocations(struct peers *p); /* now and then */
