@@ -293,7 +293,8 @@ static int run_keeping(const struct ctl_args *args, struct adoption *a)
     return adopt_continue(a, wait_of(args));
 }
 
-/* The record outlasts `conclave leave`, and must not be applied to the host's next cluster. */
+/* The record outlasts `conclave leave`, and must not be applied to the host's next cluster. Nor does
+ * etcd's configuration fit the URLs and the members of a cluster that was secured. */
 static int check_still_adopted(const struct adoption *a)
 {
     CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
@@ -303,9 +304,17 @@ static int check_still_adopted(const struct adoption *a)
     if (admin_config_exists() &&
         (admin_settings_try(NULL, &settings, &why) < 0 || !settings.is_managed))
         return 0;
-    return admin_fail("this host has left the cluster that it adopted from %s: %s %s", a->unit,
-                      admin_path(ADMIN_CONFIG),
-                      settings.is_managed ? "is for another one" : "is gone");
+    if (strcmp(admin_setting(&settings, "cluster-securing"), "true") == 0)
+        return admin_fail("this host is being secured, and %s cannot use managed certificates. To "
+                          "go back to it, first roll that back on all hosts "
+                          "(docs/access.md#securing-a-running-cluster)",
+                          a->unit);
+    if (settings.is_managed)
+        return admin_fail("the adoption from %s is final, because this host has managed "
+                          "certificates by now. etcd can still restore a backup",
+                          a->unit);
+    return admin_fail("this host has left the cluster that it adopted from %s: %s is gone", a->unit,
+                      admin_path(ADMIN_CONFIG));
 }
 
 static int report_no_adoption(const struct ctl_args *args)

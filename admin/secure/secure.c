@@ -207,7 +207,10 @@ static int begin(const struct secure_host *h, const struct trust_token *token)
         return strcmp(pending, "enabled") == 0
                    ? end(h)
                    : admin_result(describe(h, "secured"), "%s is already secured.", h->name);
-    if (secure_host_check(h) < 0 || (token != NULL ? enroll(h, token) : create_authority(h)) < 0 ||
+    /* trustd knows a member by the address in its peer URL. */
+    if (secure_host_check(h) < 0 || (h->is_moving && secure_update_peer_url(h) < 0))
+        return -1;
+    if ((token != NULL ? enroll(h, token) : create_authority(h)) < 0 ||
         admin_systemctl("enable", "--quiet", "--now", UNIT_TRUST) < 0)
         return -1;
     if (trust_host_read(h->trust_dir, &enrolled, &error) < 0)
@@ -279,6 +282,10 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_STRING,
      .initial = "",
      .usage = "name for a proxy-only host (default: its host name)"},
+    {.name = "address",
+     .type = CTL_FLAG_STRING,
+     .initial = "",
+     .usage = "address for an only member whose peer URL is on the loopback interface"},
     {.name = "token-file",
      .type = CTL_FLAG_STRING,
      .initial = "",
@@ -300,8 +307,8 @@ const struct admin_command admin_secure = {
                 "Run it without a token on one member: it creates the CA and prints the command "
                 "for the other\n"
                 "hosts. The hosts restart one at a time, and again after --finish. Until then, "
-                "hosts without\n"
-                "a certificate keep working.",
+                "hosts and\n"
+                "clients keep working as before, with their own certificates or with none.",
             .flags = flags},
     .run = run,
     .args_max = 1,

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/record.h"
 #include "admin/cluster/cluster.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
@@ -43,7 +44,7 @@ static int check_members(const struct secure_host *h, const json_t *members)
         CLEANUP(freep) char *why = NULL;
         const char *name = field_text(member, "name");
 
-        if (!secure_host_reaches(h, address, &why))
+        if (!secure_host_get(h, address, "/version", &why))
             r = admin_fail("the member %s does not run with a certificate of this cluster (%s)",
                            *name != '\0' ? name : address, why);
     }
@@ -74,7 +75,47 @@ static void list_open_spares(const struct secure_host *h, const json_t *hosts, s
     }
 }
 
-static int confirm(const struct secure_host *h, const json_t *hosts, bool yes)
+/* Keeps the shortest idle time for each address in a member's metrics (lib/server/uncertified.h). */
+static void add_uncertified(const char *metrics, json_t *clients)
+{
+    static const char start[] = "\nconclave_uncertified_client_idle_seconds{address=\"";
+
+    for (const char *at = metrics; (at = strstr(at, start)) != NULL; at++) {
+        const char *name = at + strlen(start), *end = strstr(name, "\"} ");
+        CLEANUP(freep) char *address = end != NULL ? xstrndup(name, (size_t)(end - name)) : NULL;
+        const json_t *known = address != NULL ? json_object_get(clients, address) : NULL;
+        json_int_t idle_s = end != NULL ? strtoll(end + strlen("\"} "), NULL, 10) : 0;
+
+        if (address != NULL && (known == NULL || idle_s < json_integer_value(known)))
+            json_object_set_new(clients, address, json_integer(idle_s));
+    }
+}
+
+static void list_uncertified(const struct secure_host *h, const json_t *members, struct buf *text)
+{
+    json_auto_t *clients = json_object();
+    const char *client;
+    json_t *idle_s;
+
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        CLEANUP(freep) char *address = secure_member_address(json_array_get(members, i));
+        CLEANUP(freep) char *metrics = NULL;
+
+        if (secure_host_get(h, address, "/metrics", &metrics))
+            add_uncertified(metrics, clients);
+        else
+            admin_warn("cannot list the clients of a member: %s", metrics);
+    }
+    if (json_object_size(clients) > 0)
+        buf_appendf(text, "\nRequests without such a certificate have come from:");
+    json_object_foreach(clients, client, idle_s) {
+        buf_appendf(text, "\n  - %s, last %lld s ago", client,
+                    (long long)json_integer_value(idle_s));
+    }
+}
+
+static int confirm(const struct secure_host *h, const json_t *members, const json_t *hosts,
+                   bool yes)
 {
     CLEANUP(buf_fini) struct buf enrolled = BUF_INIT;
     CLEANUP(buf_fini) struct buf spares = BUF_INIT;
@@ -91,7 +132,12 @@ static int confirm(const struct secure_host *h, const json_t *hosts, bool yes)
     buf_appendf(&text,
                 "  - the proxy of every other host\n"
                 "  - every client that connects to a member directly, unless it uses https:// "
-                "and a certificate of this cluster");
+                "and a certificate of this cluster, and trusts its CA");
+    list_uncertified(h, members, &text);
+    buf_appendf(&text, "\nOn the hosts above, every program can use the cluster at "
+                       "http://127.0.0.1:2379 without a certificate.");
+    if (access(admin_path(ADOPT_RECORD), F_OK) == 0)
+        buf_appendf(&text, "\nThere will be no way back to etcd with `conclave adopt --undo`.");
     return admin_confirm(yes, "%.*s", (int)text.len, (const char *)text.data);
 }
 
@@ -108,9 +154,16 @@ static int decide(const struct secure_host *h, bool yes)
     members = secure_list_members(&why);
     if (members == NULL)
         return admin_fail("cannot read the member list: %s", why);
-    if (check_members(h, members) < 0 || confirm(h, json_object_get(overview, "hosts"), yes) < 0)
+    if (check_members(h, members) < 0 ||
+        confirm(h, members, json_object_get(overview, "hosts"), yes) < 0)
         return -1;
     return cluster_request(h->trust_dir, "finish-securing", NULL, h->timeout_ms, NULL);
+}
+
+/* Release 0.2.0 lacks this metric, but then its URLs are plain. */
+static bool says_securing(const char *metrics)
+{
+    return strstr(metrics, "\nconclave_securing 1\n") != NULL;
 }
 
 /* A standby is in no member list, but forwards for anybody until it has restarted. */
@@ -120,14 +173,17 @@ static void list_open_standbys(const struct secure_host *h, const json_t *hosts,
         const json_t *host = json_array_get(hosts, i);
         CLEANUP(freep) char *url = host_url("http", field_text(host, "address"), h->client_port);
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
+        CLEANUP(freep) char *metrics = NULL;
 
         if (field_is(host, "role", "standby") &&
-            probe_get(&h->settings, url, "/proxy/metrics", &body))
+            (probe_get(&h->settings, url, "/proxy/metrics", &body) ||
+             (secure_host_get(h, field_text(host, "address"), "/proxy/metrics", &metrics) &&
+              says_securing(metrics))))
             add_name(names, field_text(host, "name"));
     }
 }
 
-/* A member advertises https:// once it has started without cluster.securing. NULL: all do. */
+/* The hosts that have yet to start without cluster.securing, or NULL. */
 static char *list_pending(const struct secure_host *h, const json_t *hosts, json_t **ret_members)
 {
     CLEANUP(buf_fini) struct buf names = BUF_INIT;
@@ -139,7 +195,11 @@ static char *list_pending(const struct secure_host *h, const json_t *hosts, json
     if (members == NULL)
         return xstrdup("this host's member");
     json_array_foreach(members, i, member) {
-        if (!has_https(member, "clientURLs"))
+        CLEANUP(freep) char *address = secure_member_address(member);
+        CLEANUP(freep) char *metrics = NULL;
+
+        if (!has_https(member, "clientURLs") ||
+            !secure_host_get(h, address, "/metrics", &metrics) || says_securing(metrics))
             add_name(&names, field_text(member, "name"));
     }
     if (names.len == 0)
@@ -206,11 +266,14 @@ static int try_peer_url(const struct secure_host *h, struct trust_error *error)
         return trust_fail(error, TRUST_BUSY, "%s", why);
     json_array_foreach(members, i, member) {
         CLEANUP(freep) char *address = secure_member_address(member);
-        json_auto_t *request = NULL;
+        json_auto_t *request =
+            json_pack("{sO s[s]}", "ID", json_object_get(member, "ID"), "peerURLs", url);
 
-        if (!host_same_address(address, h->address) || has_https(member, "peerURLs"))
+        if ((!host_same_address(address, h->address) && !h->is_moving) ||
+            json_equal(json_object_get(member, "peerURLs"), json_object_get(request, "peerURLs")))
             continue;
-        request = json_pack("{sO s[s]}", "ID", json_object_get(member, "ID"), "peerURLs", url);
+        if (h->is_moving && json_array_size(members) > 1)
+            return trust_fail(error, TRUST_BUSY, "it is no longer the only member");
         return trust_call_member(admin_path(ADMIN_SOCKET), "/v3/cluster/member/update", request,
                                  CLUSTER_CALL_MS, NULL, error);
     }
@@ -218,14 +281,13 @@ static int try_peer_url(const struct secure_host *h, struct trust_error *error)
 }
 
 /* Members that are still securing follow the scheme of the URL, so it changes before the port does. */
-static int update_peer_url(const struct secure_host *h)
+int secure_update_peer_url(const struct secure_host *h)
 {
     struct cluster_wait w = cluster_wait_begin(h->timeout_ms);
     struct trust_error error;
 
     /* A host that stands by has no data, and is in no list. */
     if (h->role == TRUST_PROXY || h->state == SECURE_SECURED ||
-        strcmp(admin_setting(&h->settings, "cluster-encrypt"), "true") == 0 ||
         !member_data_exists(admin_setting(&h->settings, "data-dir"),
                             admin_setting(&h->settings, "wal-dir")))
         return 0;
@@ -273,6 +335,16 @@ static void start_backups(const struct secure_host *h)
         admin_warn("the daily backup could not be started");
 }
 
+/* An adopted host has had none. The unit's condition skips it where the member serves that address. */
+static void start_proxy(void)
+{
+    const char *argv[] = {"systemctl", "start", UNIT_PROXY, NULL};
+    CLEANUP(freep) char *state = admin_unit_property(UNIT_PROXY, "UnitFileState");
+
+    if (strcmp(state, "enabled") == 0 && admin_run(&(struct admin_run){.argv = argv}) != 0)
+        admin_warn("the local proxy could not be started");
+}
+
 int secure_end(const struct secure_host *h)
 {
     struct trust_host enrolled;
@@ -283,12 +355,13 @@ int secure_end(const struct secure_host *h)
     if (!enrolled.is_secured)
         return admin_fail("the cluster has not finished securing");
     admin_unlock_host();
-    if (update_peer_url(h) < 0 || admin_lock_host() < 0 || retire_backup_endpoints() < 0 ||
+    if (secure_update_peer_url(h) < 0 || admin_lock_host() < 0 || retire_backup_endpoints() < 0 ||
         secure_host_write(h, SECURE_SECURED) < 0)
         return -1;
     admin_unlock_host();
     if (secure_host_restart() < 0)
         return -1;
+    start_proxy();
     if (h->role != TRUST_PROXY)
         start_backups(h);
     return admin_systemctl("disable", "--quiet", "--now", UNIT_SECURE_PATH);

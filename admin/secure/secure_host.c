@@ -1,4 +1,4 @@
-/* See secure.h: what this host is, its configuration in each state, and its restart. */
+/* See secure.h: what this host is, its restart, and its requests to the members. */
 #include "admin/secure/secure.h"
 
 #include <stdlib.h>
@@ -8,17 +8,20 @@
 #include <unistd.h>
 #include "admin/cluster/cluster.h"
 #include "admin/cli/output.h"
-#include "admin/cluster/probe.h"
 #include "admin/host/system.h"
-#include "admin/host/yaml_edit.h"
+#include "lib/client/request.h"
 #include "lib/trust/call.h"
+#include "lib/trust/files.h"
 #include "lib/trust/host.h"
+#include "lib/util/hosts.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
+enum { REQUEST_MS = 3000 };
+
 /* ---- the host ---- */
 
-static char *host_in_url(const char *text)
+char *secure_host_in_url(const char *text)
 {
     CLEANUP(freep) char *why = NULL;
     CLEANUP(url_fini) struct url url = {0};
@@ -26,7 +29,37 @@ static char *host_in_url(const char *text)
     return xstrdup(url_parse(bytes_of(text, strcspn(text, ",")), &url, &why) == 0 ? url.host : "");
 }
 
-static bool is_on(const struct secure_host *h, const char *setting)
+unsigned int secure_port_in_url(const char *text)
+{
+    CLEANUP(freep) char *why = NULL;
+    CLEANUP(url_fini) struct url url = {0};
+
+    if (url_parse(bytes_of(text, strcspn(text, ",")), &url, &why) < 0)
+        return 0;
+    return (unsigned int)strtoul(url.port, NULL, 10);
+}
+
+bool secure_is_loopback(const char *address)
+{
+    return strncmp(address, "127.", strlen("127.")) == 0 || strcmp(address, "::1") == 0 ||
+           strcasecmp(address, "localhost") == 0;
+}
+
+unsigned int secure_client_port(const char *list)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    url_list_split(bytes_str(list), &urls);
+    for (size_t i = 0; i < urls.count; i++) {
+        CLEANUP(freep) char *host = secure_host_in_url(urls.items[i]);
+
+        if (!secure_is_loopback(host))
+            return secure_port_in_url(urls.items[i]);
+    }
+    return secure_port_in_url(list);
+}
+
+bool secure_is_on(const struct secure_host *h, const char *setting)
 {
     return strcmp(admin_setting(&h->settings, setting), "true") == 0;
 }
@@ -51,29 +84,43 @@ int secure_host_load(const struct ctl_args *args, struct secure_host *h)
 {
     const struct admin_settings *s = &h->settings;
     const char *name = ctl_args_string(args, "name");
+    const char *address = ctl_args_string(args, "address");
 
     h->timeout_ms = cluster_timeout_ms(args);
     if (admin_settings_load(NULL, &h->settings) < 0)
         return -1;
-    if (*admin_setting(s, "cluster-members") == '\0')
-        return admin_fail(
-            "%s has no cluster block. Only a cluster that conclave setup made can be "
-            "secured in place; docs/access.md has the settings for your own certificates",
-            admin_path(ADMIN_CONFIG));
+    h->has_block = *admin_setting(s, "cluster-members") != '\0';
     h->trust_dir =
         s->is_managed ? admin_setting(s, "cluster-trust-dir") : admin_path(ADMIN_TRUST_DIR);
-    h->state = !s->is_managed                 ? SECURE_OPEN
-               : is_on(h, "cluster-securing") ? SECURE_SECURING
-                                              : SECURE_SECURED;
-    h->role = !s->is_member ? TRUST_PROXY : is_on(h, "standby") ? TRUST_STANDBY : TRUST_MEMBER;
+    h->state = !s->is_managed                        ? SECURE_OPEN
+               : secure_is_on(h, "cluster-securing") ? SECURE_SECURING
+                                                     : SECURE_SECURED;
+    h->role = !s->is_member                ? TRUST_PROXY
+              : secure_is_on(h, "standby") ? TRUST_STANDBY
+                                           : TRUST_MEMBER;
     h->client_port = (unsigned int)strtoul(admin_setting(s, "cluster-client-port"), NULL, 10);
     h->peer_port = (unsigned int)strtoul(admin_setting(s, "cluster-peer-port"), NULL, 10);
+    if (*address != '\0' && h->role != TRUST_MEMBER)
+        return admin_fail_usage("--address is for a cluster's only member");
     if (h->role == TRUST_PROXY) {
         h->name = proxy_name(h, name);
         return 0;
     }
     h->name = xstrdup(admin_setting(s, "name"));
-    h->address = host_in_url(admin_setting(s, "initial-advertise-peer-urls"));
+    h->address = secure_host_in_url(admin_setting(s, "initial-advertise-peer-urls"));
+    if (h->state == SECURE_OPEN) {
+        h->client_port = secure_client_port(admin_setting(s, "advertise-client-urls"));
+        h->peer_port = secure_port_in_url(admin_setting(s, "initial-advertise-peer-urls"));
+    }
+    h->is_moving = *address != '\0' && !host_same_address(address, h->address);
+    if (h->is_moving && !secure_is_loopback(h->address))
+        return admin_fail_usage("--address is for a member whose peer URL is on the loopback "
+                                "interface, and this one is at %s",
+                                h->address);
+    if (h->is_moving) {
+        free(h->address);
+        h->address = xstrdup(address);
+    }
     if (*name != '\0' && strcmp(name, h->name) != 0)
         return admin_fail_usage("--name is for proxy hosts; this host is the %s %s",
                                 trust_role_name(h->role), h->name);
@@ -87,122 +134,7 @@ void secure_host_fini(struct secure_host *h)
     free(h->address);
 }
 
-/* ---- its file ---- */
-
-/* `conclave setup` begins its file with this, and it stops being true. */
-static void drop_first_remark(char *text)
-{
-    static const char remark[] = "# The same on every host.";
-
-    if (strncmp(text, remark, strlen(remark)) == 0)
-        memmove(text + 1, text + strlen(remark), strlen(text) - strlen(remark) + 1);
-}
-
-static int edit(const struct secure_host *h, enum secure_state state, char **text)
-{
-    bool serves = trust_role_serves(h->role);
-    struct trust_host enrolled;
-    struct trust_error error;
-
-    drop_first_remark(*text);
-    if (yaml_set(text, "name", h->name) < 0 ||
-        yaml_set(text, "cluster.role", trust_role_name(h->role)) < 0 ||
-        (serves && yaml_set(text, "cluster.address", h->address) < 0) ||
-        yaml_set(text, "cluster.trust-dir", h->trust_dir) < 0 ||
-        (serves && yaml_edit(text, "initial-cluster-state", "existing") < 0))
-        return -1;
-    if (state == SECURE_SECURING)
-        return yaml_edit(text, "cluster.securing", "true");
-    if (yaml_edit(text, "cluster.securing", NULL) < 0 ||
-        yaml_edit(text, "cluster.encrypt", NULL) < 0 || yaml_edit(text, "cluster.spares", NULL) < 0)
-        return -1;
-    /* Hosts that join get the certificate authority's name, and a standby needs the members' one. */
-    if (trust_host_read(h->trust_dir, &enrolled, &error) == 0 &&
-        strcmp(enrolled.cluster, admin_setting(&h->settings, "cluster-name")) != 0 &&
-        yaml_set(text, "cluster.name", enrolled.cluster) < 0)
-        return -1;
-    if (serves && !admin_setting_is_given(&h->settings, "replace-after"))
-        return yaml_edit(text, "replace-after", "30m");
-    return 0;
-}
-
-int secure_host_write(const struct secure_host *h, enum secure_state state)
-{
-    CLEANUP(freep) char *text = NULL;
-
-    if (admin_config_read(&text) < 0 || edit(h, state, &text) < 0)
-        return -1;
-    return admin_config_write(text);
-}
-
-/* The second step runs unattended, so its file is tried now. */
-static int try_final_file(const struct secure_host *h)
-{
-    const char *draft = admin_path(ADMIN_CONFIG ".secured");
-    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
-    CLEANUP(freep) char *text = NULL;
-    int r;
-
-    if (admin_config_read(&text) < 0 || edit(h, SECURE_SECURED, &text) < 0 ||
-        admin_write_file(draft, bytes_str(text), 0640) < 0)
-        return -1;
-    r = admin_settings_load(draft, &settings);
-    unlink(draft);
-    if (r == 0 && strcmp(admin_setting(&settings, "cluster-securing"), "true") == 0)
-        return admin_fail("cluster-securing is set outside of the cluster block: remove it");
-    return r;
-}
-
-static void warn_of_open_proxy(const struct secure_host *h)
-{
-    CLEANUP(url_list_fini) struct url_list urls = {0};
-
-    url_list_split(bytes_str(admin_setting(&h->settings, "cluster-proxy")), &urls);
-    for (size_t i = 0; i < urls.count; i++) {
-        CLEANUP(freep) char *host = host_in_url(urls.items[i]);
-
-        if (strncmp(urls.items[i], "http://", strlen("http://")) == 0 &&
-            strncmp(host, "127.", strlen("127.")) != 0 && strcmp(host, "::1") != 0 &&
-            strcmp(host, "localhost") != 0)
-            admin_warn("cluster.proxy has %s: whoever reaches that address will still use the "
-                       "cluster without a certificate",
-                       urls.items[i]);
-    }
-}
-
-int secure_host_check(const struct secure_host *h)
-{
-    static const char *const certificates[] = {"cert-file", "peer-cert-file", "trusted-ca-file",
-                                               "peer-trusted-ca-file"};
-    static const char *const derived[] = {
-        "listen-client-urls",
-        "listen-client-http-urls",
-        "advertise-client-urls",
-        "listen-peer-urls",
-        "initial-advertise-peer-urls",
-        "initial-cluster",
-        "proxy-endpoints",
-        "admin-socket",
-    };
-
-    for (size_t i = 0; i < ARRAY_LEN(certificates); i++)
-        if (admin_setting_is_given(&h->settings, certificates[i]))
-            return admin_fail("this host has its own certificates (%s), and they keep working. "
-                              "Managed certificates cannot be mixed with them",
-                              certificates[i]);
-    for (size_t i = 0; i < ARRAY_LEN(derived); i++)
-        if (admin_setting_is_given(&h->settings, derived[i]))
-            return admin_fail("%s is set, but a secured host derives it. Remove it from %s or %s, "
-                              "restart this host's units, and try again",
-                              derived[i], admin_path(ADMIN_CONFIG), admin_path(ADMIN_ENVIRONMENT));
-    if (h->role == TRUST_MEMBER && strcmp(admin_setting(&h->settings, "proxy"), "off") != 0)
-        return admin_fail(
-            "proxy is set, but a secured host has only the local proxy. Remove it from "
-            "%s, and use conclave-proxy.service",
-            admin_path(ADMIN_CONFIG));
-    warn_of_open_proxy(h);
-    return try_final_file(h);
-}
+/* ---- its units ---- */
 
 static int64_t microseconds(struct timespec t)
 {
@@ -240,15 +172,24 @@ int secure_host_restart(void)
 
 /* ---- the members ---- */
 
-bool secure_host_reaches(const struct secure_host *h, const char *address, char **ret_why)
+bool secure_host_get(const struct secure_host *h, const char *address, const char *path,
+                     char **ret_text)
 {
     CLEANUP(freep) char *url = trust_url(address, h->client_port);
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(freep) char *cert = xasprintf("%s/" TRUST_CERT_FILE, h->trust_dir);
+    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, h->trust_dir);
+    CLEANUP(freep) char *ca = xasprintf("%s/" TRUST_CA_FILE, h->trust_dir);
+    CLEANUP(reply_fini) struct reply r = {0};
+    bool is_ok = request_send(&(struct request_args){.url = url,
+                                                     .path = path,
+                                                     .tls = {.cert = cert, .key = key, .ca = ca},
+                                                     .timeout_ms = REQUEST_MS},
+                              &r);
 
-    if (probe_get(&h->settings, url, "/version", &body))
-        return true;
-    *ret_why = xasprintf("%s: %s", url, (const char *)body.data);
-    return false;
+    *ret_text = is_ok
+                    ? xstrdup(r.text)
+                    : xasprintf("%s: %s", url, r.error_text != NULL ? r.error_text : r.contact.why);
+    return is_ok;
 }
 
 json_t *secure_list_members(char **ret_why)
@@ -268,5 +209,5 @@ char *secure_member_address(const json_t *member)
 {
     const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
 
-    return host_in_url(url != NULL ? url : "");
+    return secure_host_in_url(url != NULL ? url : "");
 }

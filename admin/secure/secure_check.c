@@ -1,0 +1,165 @@
+/* See secure.h: the hosts and clusters that cannot be secured as they are. */
+#include "admin/secure/secure.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include "admin/adopt/record.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/address.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+
+/* ---- this host ---- */
+
+static void warn_of_proxy(const struct secure_host *h)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    url_list_split(bytes_str(admin_setting(&h->settings, "cluster-proxy")), &urls);
+    for (size_t i = 0; i < urls.count; i++) {
+        CLEANUP(freep) char *host = secure_host_in_url(urls.items[i]);
+
+        if (strncmp(urls.items[i], "https://", strlen("https://")) == 0)
+            admin_warn("after --finish, the local proxy no longer serves %s, but plain HTTP",
+                       urls.items[i]);
+        else if (strncmp(urls.items[i], "http://", strlen("http://")) == 0 &&
+                 !secure_is_loopback(host))
+            admin_warn("cluster.proxy has %s: whoever reaches that address will still use the "
+                       "cluster without a certificate",
+                       urls.items[i]);
+    }
+}
+
+static int check_settings(const struct secure_host *h)
+{
+    static const char *const derived[] = {"listen-client-http-urls", "proxy-endpoints",
+                                          "admin-socket"};
+    const struct admin_settings *s = &h->settings;
+
+    for (size_t i = 0; i < ARRAY_LEN(derived); i++)
+        if (admin_setting_is_given(s, derived[i]))
+            return admin_fail("%s is set, but a secured host derives it. Remove it from %s or %s, "
+                              "restart this host's units, and try again",
+                              derived[i], admin_path(ADMIN_CONFIG), admin_path(ADMIN_ENVIRONMENT));
+    if (h->role == TRUST_MEMBER && strcmp(admin_setting(s, "proxy"), "off") != 0)
+        return admin_fail(
+            "proxy is set, but a secured host has only the local proxy. Remove it from "
+            "%s, and use conclave-proxy.service",
+            admin_path(ADMIN_CONFIG));
+    if (!h->has_block && h->role != TRUST_MEMBER)
+        return admin_fail("this host is a standby without a cluster block. Secure the members, "
+                          "and then add it again with conclave join --standby");
+    if (strcmp(admin_setting(s, "tls-max-version"), "TLS1.2") == 0)
+        return admin_fail("hosts need TLS 1.3 to tell the two kinds of certificate apart: remove "
+                          "tls-max-version from %s",
+                          admin_path(ADMIN_CONFIG));
+    return 0;
+}
+
+static int check_address(const struct secure_host *h)
+{
+    CLEANUP(freep) char *why = NULL;
+    struct host self;
+
+    if (h->has_block)
+        return 0;
+    if (strcasecmp(h->address, "localhost") == 0 || strcmp(h->address, "127.0.0.1") == 0 ||
+        strcmp(h->address, "::1") == 0)
+        return admin_fail("this member's peer URL is at %s, where no other host reaches it. Give "
+                          "this host's IP address or DNS name with --address",
+                          h->address);
+    if (host_set(&self, h->name, h->address, &why) < 0)
+        return admin_fail("%s", why);
+    return address_check(&self);
+}
+
+/* ---- the members ---- */
+
+static char *urls_of(const json_t *member, const char *field)
+{
+    const json_t *urls = json_object_get(member, field);
+    CLEANUP(url_list_fini) struct url_list list = {0};
+
+    for (size_t i = 0; i < json_array_size(urls); i++)
+        url_list_add(&list, bytes_str(json_string_value(json_array_get(urls, i))));
+    return url_list_join(&list);
+}
+
+/* Only a response proves anything: the member may be restarting, or not take this host's files. */
+static bool is_too_old(const struct secure_host *h, const char *client_urls)
+{
+    static const char sample[] = "\nconclave_version{version=\"";
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    const char *version;
+
+    if (!probe_get(&h->settings, client_urls, "/metrics", &body))
+        return false;
+    version = strstr((const char *)body.data, sample);
+    return version == NULL || strncmp(version + strlen(sample), "0.1.", strlen("0.1.")) == 0;
+}
+
+static int check_member(const struct secure_host *h, const json_t *member, struct hosts *seen)
+{
+    CLEANUP(freep) char *clients = urls_of(member, "clientURLs");
+    CLEANUP(freep) char *peers = urls_of(member, "peerURLs");
+    CLEANUP(freep) char *address = secure_member_address(member);
+    const char *name = field_text(member, "name");
+    CLEANUP(freep) char *entry = xasprintf("%s=%s", name, address);
+    CLEANUP(freep) char *why = NULL;
+
+    if (*clients == '\0')
+        return admin_fail("the member at %s has never started: start it, or remove it", peers);
+    if (!trust_is_name(name))
+        return admin_fail("a certificate cannot carry the member's name \"%s\": restart it with a "
+                          "name of " TRUST_NAME_RULE,
+                          name);
+    if (hosts_add(seen, entry, &why) < 0)
+        return admin_fail("each member needs a name and a host of its own: %s", why);
+    if (secure_port_in_url(peers) != h->peer_port || secure_client_port(clients) != h->client_port)
+        return admin_fail("all members need the same ports, but %s has %s and %s, and this host "
+                          "%u and %u. Move it first (docs/membership.md)",
+                          name, clients, peers, h->client_port, h->peer_port);
+    if (is_too_old(h, clients))
+        return admin_fail("the member %s runs a release before 0.2.0: upgrade it first", name);
+    return 0;
+}
+
+static int check_members(const struct secure_host *h)
+{
+    CLEANUP(freep) struct hosts *seen = xcalloc(1, sizeof(*seen));
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *members = secure_list_members(&why);
+    bool is_listed = false;
+
+    /* A member of a block can take its certificate while it is down. */
+    if (members == NULL)
+        return h->has_block
+                   ? 0
+                   : admin_fail("this host's member does not respond at its admin socket: %s", why);
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        if (check_member(h, json_array_get(members, i), seen) < 0)
+            return -1;
+        is_listed = is_listed || host_same_address(seen->list[i].address, h->address);
+    }
+    if (!is_listed && !(h->is_moving && seen->count == 1))
+        return admin_fail(
+            "no member has a peer URL at %s. Correct initial-advertise-peer-urls in %s", h->address,
+            admin_path(ADMIN_CONFIG));
+    return 0;
+}
+
+int secure_host_check(const struct secure_host *h)
+{
+    const char *adoption = adoption_unfinished();
+
+    if (adoption != NULL)
+        return admin_fail("%s", adoption);
+    if (check_settings(h) < 0 || check_address(h) < 0 ||
+        (h->role == TRUST_MEMBER && h->state == SECURE_OPEN && check_members(h) < 0))
+        return -1;
+    warn_of_proxy(h);
+    return secure_host_try_final_file(h);
+}
