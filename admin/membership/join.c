@@ -12,6 +12,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
+#include "admin/membership/shared_settings.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
@@ -285,6 +286,7 @@ static int get_identity(struct join *j)
 {
     struct managed *m = &j->m;
     CLEANUP(freep) char *staging = managed_staging_dir(m);
+    bool had_config = m->has_config;
 
     if (j->list == NULL && (m->is_enrolled || m->has_config)) {
         if (admin_make_dir(m->trust_dir, 0750) < 0 || exchange_identity(j, staging) < 0)
@@ -293,7 +295,11 @@ static int get_identity(struct join *j)
         return -1;
     }
     tree_remove(staging);
-    return managed_configure(m, false);
+    if (managed_configure(m, false) < 0)
+        return -1;
+    return j->has_current_data || !trust_role_serves(m->host.role)
+               ? 0
+               : shared_settings_take(m, had_config);
 }
 
 /* ---- the member ---- */
