@@ -144,9 +144,15 @@ def etcds_unit_that_runs_conclave_is_rescued(s):
     expect("purging" not in s.own.sh("journalctl -u conclave"), "the warning has stayed")
 
 
+def only_member_on_the_loopback_interface_is_secured(s):
+    expect_in("with --address", s.own.sh("conclave secure", status=1))
+    s.own.sh(f"conclave secure --address {s.own.address}; conclave secure --finish --yes; conclave token create")
+    expect_in(f"https://{s.own.address}:2380, https://{s.own.address}:2379", s.own.sh("etcdctl member list"))
+
+
 def record_does_not_touch_the_next_cluster(s):
     s.own.sh("conclave leave --force --yes; conclave init")
-    expect_in("is for another one", s.own.sh("conclave adopt --undo --yes", status=1))
+    expect_in("is final", s.own.sh("conclave adopt --undo --yes", status=1))
     s.own.sh("systemctl is-active conclave")
 
 
@@ -158,5 +164,6 @@ STEPS = [
     last_copy_outlasts_etcds_data,
     unusable_certificate_is_refused,
     etcds_unit_that_runs_conclave_is_rescued,
+    only_member_on_the_loopback_interface_is_secured,
     record_does_not_touch_the_next_cluster,
 ]

@@ -1,6 +1,7 @@
 """The life of a cluster made with `conclave setup` (docs/setup.md), and the packages. Each step begins where the one
 before has ended."""
 
+import json
 import re
 
 import machines
@@ -224,6 +225,16 @@ def login_is_required(s):
     expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
 
 
+def own_certificates_give_way_to_managed_ones(s):
+    token = json.loads(s.n1.sh("conclave secure -w json 2>log || { cat log; false; }"))["proxy_token"]
+    expect_in("no longer serves https://127.0.0.1:2379", s.app.sh(f"conclave secure {token}"))
+    s.app.wait("curl -fsS --cacert tls/ca.pem --cert tls/host.pem --key tls/host.key https://127.0.0.1:2379/readyz")
+    s.n1.sh("conclave secure --finish --yes")
+    at_once([s.n1, s.app], lambda host: host.wait("curl -fsS http://127.0.0.1:2379/readyz"))
+    s.app.wait("test $(systemctl is-enabled conclave-secure.path) = disabled")
+    s.app.sh("conclave leave --yes")
+
+
 def data_lives_on_another_disk(s):
     s.app.sh("conclave setup --force --data-dir /srv/data 10.0.0.4; systemctl daemon-reload; systemctl start conclave")
     s.app.wait_for_status("member 1 of 1")
@@ -289,6 +300,7 @@ STEPS = [
     survivor_goes_on_alone,
     setting_changes,
     login_is_required,
+    own_certificates_give_way_to_managed_ones,
     data_lives_on_another_disk,
     every_block_of_the_runbook_ran,
 ]

@@ -30,6 +30,8 @@ SCENARIOS = [
     "life",
     "round_trip",
     "secure",
+    "secure_adopted",
+    "secure_adopted:STEPS_PLAIN",
     "status",
     "adopt_units",
     "interrupt",

@@ -49,9 +49,9 @@ def open_cluster_runs(s):
 def first_member_begins(s):
     refuses(s.app, "", "needs a token")
     refuses(s.n1, "--finish --yes", "has no certificate yet")
-    s.n1.sh(f"cp {CONFIG} saved; echo 'advertise-client-urls: http://10.0.0.1:2379' >>{CONFIG}")
+    s.n1.sh(f"cp {CONFIG} saved; echo CONCLAVE_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379 >/etc/default/conclave")
     refuses(s.n1, "", "advertise-client-urls is set")
-    s.n1.sh(f"test ! -e /var/lib/conclave_trust/host.key; cat saved >{CONFIG}")
+    s.n1.sh("test ! -e /var/lib/conclave_trust/host.key; rm /etc/default/conclave")
 
     s.tokens = secure(s.n1)
     s.n1.sh(f"cmp saved {CONFIG}.~1~")

@@ -90,7 +90,6 @@ UNTESTED = {
     "`systemctl status conclave-": "only reads",
     "run `conclave doctor`": "only reads",
     "differs from another's: see `conclave doctor`": "only reads",
-    "Only a cluster that conclave setup made": "only names the kind of cluster",
     "see conclave restore --config-file FILE --help": "only names a help page",
     "see `alarm list`": "only reads",
     "is read by `snapshot restore`": "only names the command for another kind of file",
