@@ -41,8 +41,8 @@ enum {
     PORT_PATIENCE_MS = 2000, /* for the same children, when they served another data directory */
 };
 
-/* Lines that etcd prints below one another are one here. */
-static void log_refusal(const char *text)
+/* Lines that etcd prints below one another are one here. Returns -1. */
+static int log_refusal(const char *text)
 {
     CLEANUP(freep) char *who = config_user_hint(text);
     CLEANUP(buf_fini) struct buf line = BUF_INIT;
@@ -53,6 +53,7 @@ static void log_refusal(const char *text)
     if (log_bypasses_journal()) /* `systemctl status` should show why the unit has failed */
         log_to_stderr(LOG_LEVEL_ERROR, "conclave: %.*s%s", (int)line.len, (const char *)line.data,
                       who);
+    return -1;
 }
 
 static int open_log(const struct settings *s)
@@ -267,29 +268,27 @@ static enum host_role first_role(const struct settings *s, const struct datadir 
                : ROLE_PROXY;
 }
 
-static struct supervisor_end serve(struct settings *s, struct datadir *d,
-                                   struct listener_set *listeners, struct rundir *rundir,
-                                   const struct daemon_programs *programs, int argc, char **argv,
-                                   char **env)
+static struct supervisor_end serve(struct supervisor_args args)
 {
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
     struct supervisor_end end = {.exit_status = 1};
-    struct supervisor *sv;
+    const char *data_dir = args.datadir->path;
+    CLEANUP(freep) char *why = NULL;
+    struct supervisor *sv = NULL;
+    struct rundir rundir;
 
-    sv = supervisor_new(&(struct supervisor_args){
-        .settings = s,
-        .role = first_role(s, d),
-        .datadir = d,
-        .listeners = listeners,
-        .rundir = rundir,
-        .libexec_dir = libexec_dir(),
-        .programs = programs,
-        .argc = argc,
-        .argv = argv,
-        .env = env,
-    });
-    if (sv != NULL)
+    if (settings_prepare_tls(args.settings, &error) < 0 ||
+        rundir_open(&rundir, settings_text(args.settings, "runtime-dir"), data_dir, &why) < 0) {
+        log_refusal(why != NULL ? why : error.text);
+        return end;
+    }
+    args.rundir = &rundir;
+    if (data_dir != NULL && (errno = -datadir_note(args.datadir)) != 0)
+        log_error("cannot write %s/" DATA_LOCK ": %s", data_dir, strerror(errno));
+    else if ((sv = supervisor_new(&args)) != NULL)
         end = supervisor_run(sv);
     supervisor_free(sv);
+    rundir_close(&rundir);
     return end;
 }
 
@@ -344,115 +343,128 @@ static int answer(const struct settings *s, enum settings_action action)
     }
 }
 
-int main(int argc, char **argv, char **env)
+/* Returns -1 after logging why. `d` and `listeners` are to be closed either way. */
+static int acquire(struct settings *s, struct datadir *d, struct listener_set *listeners)
 {
-    struct settings s;
-    struct settings_error error = {0};
-    enum settings_action action = SETTINGS_START;
+    CLEANUP(freep) char *why = NULL;
+
+    if (!is_stateless(s) && datadir_open(d, settings_text(s, "data-dir"),
+                                         settings_text(s, "wal-dir"), use_wanted(s), &why) < 0)
+        return log_refusal(why);
+    if (check_birth(s, d, false) < 0 || take_hold(d, s, listeners) < 0)
+        return -1;
+    if (first_role(s, d) != ROLE_PROXY && take_member(d, s, &why) < 0)
+        return log_refusal(why);
+    return check_birth(s, d, true);
+}
+
+/* Discovery makes a proxy of a host that comes too late to be a member. */
+static int acquire_in_final_role(struct settings *s, struct datadir *d,
+                                 struct listener_set *listeners)
+{
+    bool was_proxy = settings_are_proxy(s);
+    int r = acquire(s, d, listeners);
+
+    if (r < 0 || settings_are_proxy(s) == was_proxy)
+        return r;
+    listener_set_close(listeners);
+    r = datadir_abandon(d);
+    if (r == 0)
+        return acquire(s, d, listeners);
+    log_error("%s/" DATA_MEMBER " cannot be removed: %s", settings_text(s, "data-dir"),
+              strerror(-r));
+    return r;
+}
+
+/* What needs neither the data directory nor a socket. */
+static int prepare(struct settings *s, struct daemon_programs *programs)
+{
+    CLEANUP(freep) char *why = NULL;
+
+    process_one_exit_on_signals(PROCESS_ONE_SERVER);
+    if (open_log(s) < 0)
+        return -1;
+    signal(SIGPIPE, SIG_IGN);
+    raise_descriptor_limit();
+    log_notices(s);
+    if (!is_stateless(s))
+        choose_mode(s);
+    log_settings(s, use_wanted(s) == DATADIR_PROXY);
+    if (audit_log_check(s, &why) < 0 ||
+        (use_wanted(s) != DATADIR_PROXY && volumes_check(s, &why) < 0))
+        return log_refusal(why);
+    return daemon_programs_open(programs, libexec_dir(), s);
+}
+
+static struct supervisor_end start(struct settings *s, int argc, char **argv, char **env)
+{
     struct supervisor_end end = {.exit_status = 1};
     struct listener_set listeners = {0};
-    struct datadir datadir;
-    CLEANUP(freep) char *why = NULL;
-    struct rundir rundir;
     struct daemon_programs programs;
-    bool for_proxy;
-    int r;
+    struct datadir datadir;
+
+    datadir_init_absent(&datadir);
+    if (prepare(s, &programs) == 0 && acquire_in_final_role(s, &datadir, &listeners) == 0)
+        end = serve((struct supervisor_args){
+            .settings = s,
+            .role = first_role(s, &datadir),
+            .datadir = &datadir,
+            .listeners = &listeners,
+            .libexec_dir = libexec_dir(),
+            .programs = &programs,
+            .argc = argc,
+            .argv = argv,
+            .env = env,
+        });
+    listener_set_close(&listeners);
+    datadir_close(&datadir);
+    return end;
+}
+
+static int check_host(struct settings *s, enum settings_action action, struct settings_error *error)
+{
+    if (action != SETTINGS_START && action != SETTINGS_CHECK)
+        return 0;
+    if (!s->is_outside)
+        return drift_check(s, action == SETTINGS_CHECK, error);
+    if (action == SETTINGS_CHECK)
+        return 0;
+    if (*settings_text(s, "cluster-role") != '\0')
+        return settings_error_at(s, "cluster-role", error,
+                                 "a host with the role proxy has no member; run --local-proxy");
+    return settings_error_at(
+        s, "cluster-members", error,
+        "this host has none of the members' addresses; choose a member with --name, or run --local-proxy");
+}
+
+int main(int argc, char **argv, char **env)
+{
+    const char *command = argc > 1 ? argv[1] : "";
+    enum settings_action action = SETTINGS_START;
+    struct supervisor_end end = {0};
+    struct settings_error error = {0};
+    struct settings s;
 
     process_one_exit_on_signals(PROCESS_ONE_COMMAND);
-    if (argc > 1 && strcmp(argv[1], "gateway") == 0)
+    if (strcmp(command, "gateway") == 0)
         become("conclave-gateway", argv);
-    if (argc > 1 && admin_commands_have(argv[1]))
+    if (admin_commands_have(command))
         become("conclave-admin", argv);
-    if (argc > 1 && strcmp(argv[1], "grpc-proxy") == 0)
+    if (strcmp(command, "grpc-proxy") == 0)
         return grpc_proxy_run((const char *const *)argv + 2, argc - 2);
     socket_store_open();
-    r = name_wait_load(&s, argc, argv, env, &action, &error);
-    if (r == 0 && action == SETTINGS_START && s.is_outside &&
-        *settings_text(&s, "cluster-role") != '\0')
-        r = settings_error_at(&s, "cluster-role", &error,
-                              "a host with the role proxy has no member; run --local-proxy");
-    if (r == 0 && action == SETTINGS_START && s.is_outside)
-        r = settings_error_at(
-            &s, "cluster-members", &error,
-            "this host has none of the members' addresses; choose a member with --name, or run --local-proxy");
-    if (r == 0 && (action == SETTINGS_START || action == SETTINGS_CHECK) && !s.is_outside)
-        r = drift_check(&s, action == SETTINGS_CHECK, &error);
-    if (r < 0) {
+    if (name_wait_load(&s, argc, argv, env, &action, &error) < 0 ||
+        check_host(&s, action, &error) < 0) {
         end.exit_status = config_report(&error);
         /* A unit with a wrong file has to fail at its start, not be skipped by its condition. */
         if (action == SETTINGS_IS_MEMBER || action == SETTINGS_HAS_LOCAL_PROXY)
             end.exit_status = 0;
-        settings_error_fini(&error);
-        goto fail_settings;
-    }
-    if (action != SETTINGS_START) {
+    } else if (action != SETTINGS_START) {
         end.exit_status = answer(&s, action);
-        goto fail_settings;
+    } else {
+        end = start(&s, argc, argv, env);
     }
-    process_one_exit_on_signals(PROCESS_ONE_SERVER);
-    if (open_log(&s) < 0)
-        goto fail_settings;
-    signal(SIGPIPE, SIG_IGN);
-    raise_descriptor_limit();
-    log_notices(&s);
-    if (!is_stateless(&s))
-        choose_mode(&s);
-    log_settings(&s, use_wanted(&s) == DATADIR_PROXY);
-    if (audit_log_check(&s, &why) < 0 ||
-        (use_wanted(&s) != DATADIR_PROXY && volumes_check(&s, &why) < 0)) {
-        log_refusal(why);
-        goto fail_settings;
-    }
-    if (daemon_programs_open(&programs, libexec_dir(), &s) < 0)
-        goto fail_settings;
-again:
-    for_proxy = settings_are_proxy(&s);
-    datadir_init_absent(&datadir);
-    if (!is_stateless(&s))
-        r = datadir_open(&datadir, settings_text(&s, "data-dir"), settings_text(&s, "wal-dir"),
-                         use_wanted(&s), &why);
-    if (r < 0) {
-        log_refusal(why);
-        goto fail;
-    }
-    if (check_birth(&s, &datadir, false) < 0)
-        goto fail;
-    if (take_hold(&datadir, &s, &listeners) < 0)
-        goto fail;
-    if (first_role(&s, &datadir) != ROLE_PROXY && take_member(&datadir, &s, &why) < 0) {
-        log_refusal(why);
-        goto fail_sockets;
-    }
-    if (check_birth(&s, &datadir, true) < 0)
-        goto fail_sockets;
-    if (settings_are_proxy(&s) != for_proxy) { /* it came too late to be a member */
-        listener_set_close(&listeners);
-        r = datadir_abandon(&datadir);
-        if (r == 0)
-            goto again;
-        log_error("%s/" DATA_MEMBER " cannot be removed: %s", settings_text(&s, "data-dir"),
-                  strerror(-r));
-        goto fail_settings;
-    }
-    if (settings_prepare_tls(&s, &error) < 0) {
-        log_refusal(error.text);
-        settings_error_fini(&error);
-        goto fail_sockets;
-    }
-    if (rundir_open(&rundir, settings_text(&s, "runtime-dir"), datadir.path, &why) < 0) {
-        log_refusal(why);
-        goto fail_sockets;
-    }
-    if (datadir.path != NULL && (errno = -datadir_note(&datadir)) != 0)
-        log_error("cannot write %s/" DATA_LOCK ": %s", datadir.path, strerror(errno));
-    else
-        end = serve(&s, &datadir, &listeners, &rundir, &programs, argc, argv, env);
-    rundir_close(&rundir);
-fail_sockets:
-    listener_set_close(&listeners);
-fail:
-    datadir_close(&datadir);
-fail_settings:
+    settings_error_fini(&error);
     settings_fini(&s);
     finish(end);
 }
