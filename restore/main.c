@@ -9,6 +9,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "restore/follow.h"
+#include "restore/report.h"
 #include "restore/restore.h"
 #include "restore/takeover.h"
 
@@ -31,6 +32,7 @@ enum option_code {
     OPTION_ELECTION_TIMEOUT,
     OPTION_ETCD_VERSION,
     OPTION_FORCE_NEW_CLUSTER,
+    OPTION_JSON,
     OPTION_MEMORY_MAP, /* etcd's --initial-memory-map-size: nothing here needs it */
 };
 
@@ -53,6 +55,7 @@ static const struct option options[] = {
     {"election-timeout", required_argument, NULL, OPTION_ELECTION_TIMEOUT},
     {"etcd-version", required_argument, NULL, OPTION_ETCD_VERSION},
     {"force-new-cluster", optional_argument, NULL, OPTION_FORCE_NEW_CLUSTER},
+    {"json", no_argument, NULL, OPTION_JSON},
     {"initial-memory-map-size", required_argument, NULL, OPTION_MEMORY_MAP},
     {NULL, 0, NULL, 0},
 };
@@ -126,6 +129,9 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return read_number(value, &take_over->election_ms);
     case OPTION_FORCE_NEW_CLUSTER:
         return read_bool(value, &take_over->force_new_cluster);
+    case OPTION_JSON:
+        report_as_json();
+        return true;
     case OPTION_MEMORY_MAP:
         return true;
     }
@@ -165,12 +171,11 @@ int main(int argc, char **argv)
     take_over.wal_dir = args.wal_dir;
     if (take_over.data_dir != NULL && take_over.follow_into != NULL)
         follow(&take_over);
-    r = take_over.data_dir != NULL ? takeover(&take_over, &summary, &error)
+    r = take_over.data_dir != NULL ? takeover(&take_over, &error)
                                    : restore_member(&args, &summary, &error);
-    if (r != 0) {
-        fprintf(stderr, "Error: %s\n", error);
-        return 1;
-    }
-    fprintf(stderr, "%s\n", summary);
-    return 0;
+    if (r != 0)
+        report(REPORT_ERROR, error);
+    else if (summary != NULL)
+        report(REPORT_PROGRESS, summary);
+    return r != 0;
 }

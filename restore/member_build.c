@@ -15,6 +15,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
 #include "raftd/identity/record.h"
+#include "restore/report.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/state/stored_dir.h"
@@ -45,7 +46,7 @@ static void on_engine_fatal(void *user, const char *text)
     const struct build *b = user;
 
     /* any thread, and nothing can be saved: scratch.c removes the directory */
-    fprintf(stderr, "Error: %s: %s\n", b->args->dir, text);
+    report(REPORT_ERROR, xasprintf("%s: %s", b->args->dir, text));
     _exit(1);
 }
 

@@ -24,6 +24,7 @@
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
+#include "restore/report.h"
 #include "restore/scratch.h"
 #include "restore/takeover_internal.h"
 #include "lib/util/tree.h"
@@ -383,20 +384,27 @@ static int build(struct takeover *t, struct loop *loop)
 
 /* etcd serves a history with gaps, and some of its releases leave them. A migration has no other
  * file to turn to, so gaps are reported and not refused. */
-static char *describe(const struct takeover *t)
+static void describe(const struct takeover *t)
 {
     const struct kv_import_result *i = &t->built.imported;
+    char *lines[] = {
+        xasprintf("took over etcd's data in %s: member %" PRIx64 " of cluster %" PRIx64,
+                  t->place.data_dir, t->log.member_id, t->log.cluster_id),
+        xasprintf("it has revision %" PRId64 ", %" PRIu64 " keys in %" PRIu64 " versions, %" PRIu64
+                  " leases, %" PRIu64 " users, %" PRIu64 " roles, %" PRIu64
+                  " keys of API 2, and %" PRIu64 " entries of its log to execute",
+                  i->revision, i->key_count, i->version_count, i->lease_count, i->user_count,
+                  i->role_count, i->v2_count, t->carried_count),
+        xasprintf("etcd's files are in %s%s%s, unchanged", t->place.kept,
+                  *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal),
+    };
 
-    return xasprintf("took over etcd's data in %s: member %" PRIx64 " of cluster %" PRIx64 "\n"
-                     "it has revision %" PRId64 ", %" PRIu64 " keys in %" PRIu64
-                     " versions, %" PRIu64 " leases, %" PRIu64 " users, %" PRIu64 " roles, %" PRIu64
-                     " keys of API 2, and %" PRIu64 " entries of its log to execute\n"
-                     "etcd's files are in %s%s%s, unchanged%s",
-                     t->place.data_dir, t->log.member_id, t->log.cluster_id, i->revision,
-                     t->built.imported.key_count, i->version_count, i->lease_count, i->user_count,
-                     i->role_count, i->v2_count, t->carried_count, t->place.kept,
-                     *t->place.kept_wal != '\0' ? " and " : "", t->place.kept_wal,
-                     i->inconsistent_count > 0 ? "\nWarning: " TAKEOVER_INCOMPLETE : "");
+    for (size_t k = 0; k < ARRAY_LEN(lines); k++) {
+        report(REPORT_PROGRESS, lines[k]);
+        free(lines[k]);
+    }
+    if (i->inconsistent_count > 0)
+        report(REPORT_WARNING, TAKEOVER_INCOMPLETE);
 }
 
 void takeover_read_clock(struct takeover *t)
@@ -429,8 +437,9 @@ void takeover_fini(struct takeover *t)
     takeover_place_fini(&t->place);
 }
 
-int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error)
+int takeover(const struct takeover_args *args, char **ret_error)
 {
+    CLEANUP(freep) char *resumed = xasprintf("took over etcd's data in %s", args->data_dir);
     struct takeover t;
     struct loop *loop = NULL;
     bool is_new;
@@ -454,9 +463,10 @@ int takeover(const struct takeover_args *args, char **ret_summary, char **ret_er
         e = build(&t, loop);
     if (e == 0)
         e = takeover_place_exchange(&t.place, ret_error);
-    if (e == 0)
-        *ret_summary =
-            is_new ? describe(&t) : xasprintf("took over etcd's data in %s", args->data_dir);
+    if (e == 0 && is_new)
+        describe(&t);
+    else if (e == 0)
+        report(REPORT_PROGRESS, resumed);
     takeover_fini(&t);
     loop_free(loop);
     return e;

@@ -18,8 +18,8 @@ struct takeover_args {
     const char *follow_into, *new_wal_dir;
 };
 
-/* 0 with lines for people in *ret_summary, or negative with *ret_error; free() either. After an error the
+/* 0 after reporting what it did (report.h), or negative with *ret_error (free()). After an error the
  * directory is as it was; after a crash the next call goes on. It may return in a child process (scratch.h). */
-int takeover(const struct takeover_args *args, char **ret_summary, char **ret_error);
+int takeover(const struct takeover_args *args, char **ret_error);
 
 #endif

@@ -224,6 +224,7 @@ static int copy_entry(const struct adoption *a, const char *staging, const char 
 static int convert(const struct adoption *a, const char *staging, const char *wal_dir)
 {
     const char *argv[] = {admin_helper("conclave-restore"),
+                          "--json",
                           "--take-over",
                           staging,
                           "--wal-dir",
@@ -234,16 +235,22 @@ static int convert(const struct adoption *a, const char *staging, const char *wa
                           a->etcd_version,
                           NULL};
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
-    const char *warning;
+    int status = admin_run(&(struct admin_run){.argv = argv, .err = &err});
+    CLEANUP(freep) char *why = xstrdup((const char *)err.data);
 
-    if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
-        return admin_fail("cannot convert the copy of %s: %s", a->old_data_dir,
-                          (const char *)err.data);
     /* Its summary names the temporary copy, but its warnings are about the data. */
-    for (char *rest = (char *)err.data; (warning = strsep(&rest, "\n")) != NULL;)
-        if (strncmp(warning, "Warning: ", strlen("Warning: ")) == 0)
-            admin_warn("%s", warning + strlen("Warning: "));
-    return 0;
+    for (char *rest = (char *)err.data; rest != NULL;) {
+        json_auto_t *report = json_loads(strsep(&rest, "\n"), 0, NULL);
+        const char *text;
+
+        if (json_unpack(report, "{ss}", "warning", &text) == 0)
+            admin_warn("%s", text);
+        if (json_unpack(report, "{ss}", "error", &text) == 0) {
+            free(why);
+            why = xstrdup(text);
+        }
+    }
+    return status != 0 ? admin_fail("cannot convert the copy of %s: %s", a->old_data_dir, why) : 0;
 }
 
 static int give_to_service(const char *staging)

@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
+#include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -80,21 +81,22 @@ bool takeover_is_due(const char *data_dir, const char *wal)
     return false;
 }
 
+/* restore/report.h has the fields. */
 static void take_line(void *user, const char *line)
 {
-    static const char error[] = "Error: ", warning[] = "Warning: ";
+    json_auto_t *report = json_loads(line, 0, NULL);
+    const char *text = line;
     char **why = user;
 
-    if (strncmp(line, warning, sizeof(warning) - 1) == 0) {
-        log_warn("%s", line + sizeof(warning) - 1);
-        return;
+    if (json_unpack(report, "{ss}", "error", &text) == 0) {
+        free(*why);
+        *why = xstrdup(text);
+    } else if (json_unpack(report, "{ss}", "warning", &text) == 0) {
+        log_warn("%s", text);
+    } else {
+        (void)json_unpack(report, "{ss}", "progress", &text);
+        log_info("%s", text);
     }
-    if (strncmp(line, error, sizeof(error) - 1) != 0) {
-        log_info("%s", line);
-        return;
-    }
-    free(*why);
-    *why = xstrdup(line + sizeof(error) - 1);
 }
 
 static void warn(const char *text)
@@ -120,6 +122,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *election_ms = xasprintf("%" PRIu64, settings_u64(s, "election-timeout"));
     const char *force = settings_bool(s, "force-new-cluster") ? "--force-new-cluster" : NULL;
     const char *const argv[] = {path,
+                                "--json",
                                 "--take-over",
                                 data_dir,
                                 "--wal-dir",
