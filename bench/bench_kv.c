@@ -22,7 +22,7 @@
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum { TURN = 50, GETS = 1000000, KEY_BYTES = 40 };
 

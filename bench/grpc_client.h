@@ -17,7 +17,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 

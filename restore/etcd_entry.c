@@ -16,7 +16,7 @@
 #include "lib/wire/pb.h"
 #include "restore/etcd_members.h"
 #include "restore/etcd_tree.h"
-#include "stored/auth/auth_password.h"
+#include "stored/auth_store/auth_password.h"
 
 static int refuse(const struct etcd_entry *e, const char *why, char **ret_error)
 {

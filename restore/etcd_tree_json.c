@@ -13,8 +13,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_members.h"
-#include "stored/lease/lease_table.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_state.h"
 
 #define NS_PER_S INT64_C(1000000000)

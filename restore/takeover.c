@@ -30,7 +30,7 @@
 #include "lib/util/tree.h"
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 enum { BATCH_ENTRIES = 1000, BATCH_BYTES = 1 << 20 };
 

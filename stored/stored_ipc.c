@@ -33,7 +33,7 @@
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/space.h"
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 #include "stored/watch/watch_service.h"
 
 /* The context for the callbacks of the link to one gatewayd. */

@@ -30,7 +30,7 @@
 #include "stored/upkeep/reclaim.h"
 #include "stored/upkeep/scrub.h"
 #include "stored/upkeep/space.h"
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 #include "stored/watch/watch_service.h"
 
 void stored_steps_check_ready(struct stored *s)

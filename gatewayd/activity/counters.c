@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

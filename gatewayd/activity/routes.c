@@ -6,8 +6,8 @@
 
 #include "gatewayd/activity/counters.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/gather.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/gather.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"

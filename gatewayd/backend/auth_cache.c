@@ -5,7 +5,7 @@
 #include <string.h>
 #include <sys/random.h>
 #include "gatewayd/backend/backend.h"
-#include "lib/audit/request.h"
+#include "lib/server/audit_request.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"

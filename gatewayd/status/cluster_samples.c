@@ -7,7 +7,7 @@
 #include <inttypes.h>
 #include <math.h>
 #include <stdlib.h>
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "gatewayd/status/sample_ring.h"
 #include "gatewayd/status/sampler.h"
 #include "lib/http/http_path.h"

@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_GATEWAYD_STATUS_CLUSTER_SAMPLES_H
 #define CONCLAVE_GATEWAYD_STATUS_CLUSTER_SAMPLES_H
 
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 
 struct http_req;
 

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <time.h>
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/gather.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/gather.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 #include "lib/survey/briefs.h"

@@ -8,7 +8,7 @@
 #include <unistd.h>
 #include "gatewayd/gatewayd.h"
 #include "lib/server/request.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/conf/settings_mask.h"
 #include "lib/conf/settings_table.h"
 #include "lib/json/json_string.h"

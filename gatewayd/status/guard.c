@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"

@@ -5,9 +5,9 @@
 #include <stdlib.h>
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 #include "gatewayd/status/own_hash.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/api/errors.h"
 #include "lib/etcd/fields.h"
 #include "lib/server/request.h"

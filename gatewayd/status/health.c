@@ -10,7 +10,7 @@
 #include "gatewayd/gatewayd.h"
 #include "lib/api/errors.h"
 #include "lib/server/request.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/http/http_path.h"
 #include "lib/http/http_server.h"
 #include "lib/metrics/metrics.h"

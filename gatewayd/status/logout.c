@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/api/errors.h"
 #include "lib/json/json_error.h"
 #include "lib/proto/outcome.h"

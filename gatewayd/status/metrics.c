@@ -14,7 +14,7 @@
 #include "lib/server/request.h"
 #include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/host_metrics.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/downgrade.h"
 #include "lib/http/http_server.h"

@@ -6,7 +6,7 @@
 #ifndef CONCLAVE_GATEWAYD_STATUS_OWN_BRIEF_H
 #define CONCLAVE_GATEWAYD_STATUS_OWN_BRIEF_H
 
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 
 struct own_brief;
 

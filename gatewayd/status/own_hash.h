@@ -6,7 +6,7 @@
 #ifndef CONCLAVE_GATEWAYD_STATUS_OWN_HASH_H
 #define CONCLAVE_GATEWAYD_STATUS_OWN_HASH_H
 
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 
 enum { OWN_HASH_MS_MAX = 50000 };
 

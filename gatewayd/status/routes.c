@@ -14,7 +14,7 @@
 #include "gatewayd/status/logout.h"
 #include "lib/server/request.h"
 #include "gatewayd/status/metrics.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "gatewayd/status/view.h"
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"

@@ -6,7 +6,7 @@
 #ifndef CONCLAVE_GATEWAYD_STATUS_SAMPLER_H
 #define CONCLAVE_GATEWAYD_STATUS_SAMPLER_H
 
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 
 struct sampler;
 

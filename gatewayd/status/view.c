@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"
 #include "lib/util/xmalloc.h"

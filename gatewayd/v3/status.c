@@ -10,7 +10,7 @@
 #include "config.h"
 #include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "lib/etcd/fields.h"

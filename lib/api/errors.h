@@ -6,7 +6,7 @@
 #ifndef CONCLAVE_API_ERRORS_H
 #define CONCLAVE_API_ERRORS_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/proto/outcome.h"
 
 struct grpc_status {

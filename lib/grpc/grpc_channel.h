@@ -12,7 +12,7 @@
 #include <protobuf-c/protobuf-c.h>
 #include <stdbool.h>
 #include "lib/api/methods.h"
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/util/bytes.h"
 
 struct loop;

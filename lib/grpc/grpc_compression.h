@@ -5,7 +5,7 @@
 #ifndef CONCLAVE_GRPC_GRPC_COMPRESSION_H
 #define CONCLAVE_GRPC_GRPC_COMPRESSION_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 

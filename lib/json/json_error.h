@@ -11,7 +11,7 @@
 #ifndef CONCLAVE_JSON_JSON_ERROR_H
 #define CONCLAVE_JSON_JSON_ERROR_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/util/buf.h"
 
 enum json_error_place { JSON_ERROR_UNARY, JSON_ERROR_BEFORE_STREAM, JSON_ERROR_IN_STREAM };

@@ -139,7 +139,7 @@ struct proto_auth_identity {
 void proto_auth_identity_encode(struct buf *b, const struct proto_auth_identity *m);
 int proto_auth_identity_decode(struct bytes body, struct proto_auth_identity *ret);
 
-/* The name in a stamp, which is not verified here; empty for nobody. stored/auth/auth_stamp.c makes them. */
+/* The name in a stamp, which is not verified here; empty for nobody. stored/auth_store/auth_stamp.c makes them. */
 struct bytes proto_stamp_user(struct bytes stamp);
 
 /* The password was right. token: a JWT for the client; empty: propose an AUTH_TOKEN with the stamp

@@ -1,6 +1,6 @@
 /*
  * The messages by which one gatewayd asks all gatewayds of the cluster for a report
- * (gatewayd/status/gather.h). raftd relays them without reading the bodies.
+ * (gatewayd/backend/gather.h). raftd relays them without reading the bodies.
  *
  * A proto_report is the body of every hop, also between members, so its layout must not change.
  */

@@ -13,7 +13,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/api/errors.h"
-#include "lib/audit/request.h"
+#include "lib/server/audit_request.h"
 #include "lib/grpc/grpc_frame.h"
 #include "lib/metrics/metrics.h"
 #include "lib/server/limits.h"

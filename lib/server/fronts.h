@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_SERVER_FRONTS_H
 #define CONCLAVE_SERVER_FRONTS_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/server/request.h"
 
 extern const struct server_front grpc_front;       /* grpc.c */

@@ -7,7 +7,7 @@
 #ifndef CONCLAVE_SERVER_JSON_OUTPUT_H
 #define CONCLAVE_SERVER_JSON_OUTPUT_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/json/json_encoder.h"
 #include "lib/util/list.h"
 

@@ -10,9 +10,9 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "lib/console/console.h"
-#include "lib/console/guard.h"
-#include "lib/console/login.h"
+#include "lib/server/console.h"
+#include "lib/server/console_guard.h"
+#include "lib/server/console_login.h"
 #include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
 #include "lib/log/log.h"

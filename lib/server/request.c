@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "lib/audit/request.h"
+#include "lib/server/audit_request.h"
 #include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
 #include "lib/log/log.h"

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "lib/audit/audit.h"
-#include "lib/console/console.h"
+#include "lib/server/console.h"
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"

@@ -3,7 +3,7 @@
 
 #include <curl/curl.h>
 #include <stdlib.h>
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/trust/fields.h"
 #include "lib/trust/pki.h"
 #include "lib/util/base64.h"

@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_PROXYD_GRPC_CALL_H
 #define CONCLAVE_PROXYD_GRPC_CALL_H
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/grpc/grpc_frame.h"
 #include "lib/http/http_client.h"
 

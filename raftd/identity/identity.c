@@ -15,7 +15,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/identity/pairing.h"
 #include "raftd/identity/record.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"

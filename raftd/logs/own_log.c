@@ -23,7 +23,7 @@
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/log_notes.h"
 #include "raftd/logs/repair_rules.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"

@@ -25,7 +25,7 @@
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/log_notes.h"
 #include "raftd/logs/own_log.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"

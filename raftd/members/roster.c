@@ -12,7 +12,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"

@@ -26,7 +26,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/repair_rules.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/repair/condition.h"

@@ -21,7 +21,7 @@
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/logs/repair_rules.h"
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/roster.h"

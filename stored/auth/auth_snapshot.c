@@ -12,7 +12,7 @@
 #include "lib/util/sha256.h"
 #include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_v2.h"
 #include "stored/v2/v2_store.h"

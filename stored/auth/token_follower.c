@@ -11,7 +11,7 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_tokens.h"
 #include "stored/links/raftd_link.h"
 
 enum {

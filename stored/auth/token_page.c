@@ -5,7 +5,7 @@
 #include <string.h>
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_tokens.h"
 
 enum {
     PAGE_BYTES = 128 << 10, /* Heartbeats share the connection. */

@@ -7,7 +7,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum { RUNNING_MAX = 2 }; /* The other workers stay free for syncs and passwords. */
 

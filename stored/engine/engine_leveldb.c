@@ -32,7 +32,7 @@
 #include "stored/engine/engine_jobs.h"
 #include "stored/engine/engine_sync.h"
 #include "stored/engine/engine_verify.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum {
     SYNC_FIRST_NS = 1000000, /* etcd's buckets: 0.001 s, 14 of them */

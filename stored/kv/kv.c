@@ -28,7 +28,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum { BATCH_BYTES_HINT_MAX = 512 << 10 };
 

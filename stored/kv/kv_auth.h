@@ -10,9 +10,9 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "stored/auth/auth_check.h"
-#include "stored/auth/auth_store.h"
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_check.h"
+#include "stored/auth_store/auth_store.h"
+#include "stored/auth_store/auth_tokens.h"
 #include "stored/kv/kv.h"
 
 struct auth_tokens *kv_auth_tokens(struct kv *kv);

@@ -19,8 +19,8 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_engine.h"
-#include "stored/lease/lease_order.h"
+#include "stored/engine/kv_engine.h"
+#include "stored/lease_table/lease_order.h"
 
 enum {
     FINISH_KEYS = 4096,       /* per step when nobody else runs: a run stays in the cache */

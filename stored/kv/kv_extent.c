@@ -9,7 +9,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
 
 #define EXTENT_PREFIX KV_META_KEY("extent")

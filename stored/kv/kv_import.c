@@ -13,7 +13,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_lineage.h"
 #include "stored/v2/v2_backup.h"

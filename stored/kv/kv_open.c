@@ -22,7 +22,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum { VERIFY_BYTES = 32 << 20 }; /* of the newest extents, about 30 ms; the scrub reads the rest */
 

@@ -26,7 +26,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum {
     WALK_SLICE = 4096,   /* keys looked at per slice: well under a millisecond */

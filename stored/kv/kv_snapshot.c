@@ -23,7 +23,7 @@
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_view.h"
 
 enum {

@@ -16,7 +16,7 @@
 #include <stdlib.h>
 
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 enum {
     PART_LEASES = 2048, /* 64 KiB, some tens of microseconds */

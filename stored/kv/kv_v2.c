@@ -10,7 +10,7 @@
 #include "lib/proto/v2.h"
 #include "lib/util/macros.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 
 struct v2_store *kv_v2(struct kv *kv)
 {

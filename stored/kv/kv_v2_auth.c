@@ -3,7 +3,7 @@
 
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "stored/auth/auth_stamp.h"
+#include "stored/auth_store/auth_stamp.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_internal.h"
 

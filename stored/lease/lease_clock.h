@@ -10,7 +10,7 @@
 #include <stdint.h>
 #include "lib/util/sim_bug.h"
 #include "stored/lease/lease_grace.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 enum { LEASE_CLOCK_JITTER_MS = 500 }; /* in the time that entries take to be applied */
 

@@ -27,7 +27,7 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 #include "stored/lease/lease_time.h"
 
 enum {

@@ -28,12 +28,12 @@
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/lease/lease_keeper.h"
-#include "stored/lease/lease_table.h"
-#include "stored/lease/lease_view.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/lease_view.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/turn/turn.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 
 enum {
     SLICE_LEASES = 1024, /* about a tenth of a millisecond, with their deadlines */

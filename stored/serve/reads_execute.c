@@ -29,7 +29,7 @@
 #include "stored/turn/turn.h"
 #include "stored/upkeep/defragment.h"
 #include "stored/upkeep/space.h"
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 
 static uint64_t count_active(const struct stored_reads *reads)
 {

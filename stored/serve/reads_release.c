@@ -11,7 +11,7 @@
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_txn_view.h"
 #include "stored/transfer/transfer.h"
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 
 /* A password must not stay in memory that is reused. */
 static bool is_secret(enum proto_read_kind kind)

@@ -28,7 +28,7 @@
 #include "stored/upkeep/reclaim.h"
 #include "stored/upkeep/scrub.h"
 #include "stored/upkeep/space.h"
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 #include "stored/watch/watch_service.h"
 
 struct stored_status {

@@ -25,7 +25,7 @@
 #include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_export.h"
 #include "stored/kv/kv_freeze.h"
 #include "stored/turn/turn.h"

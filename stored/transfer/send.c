@@ -21,7 +21,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_view.h"
 #include "stored/kv/store_members.h"
 #include "stored/links/raftd_link.h"

@@ -29,7 +29,7 @@
 #include "stored/engine/engine_leveldb.h"
 #include "stored/engine/engine_verify.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_scrub.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"

@@ -4,8 +4,8 @@
 
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "stored/lease/lease_table.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/v2_lease.h"
 
 enum { PART_BYTES = 900 /* four to a page of the file */ };
 

@@ -11,8 +11,8 @@
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/lease/lease_table.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_page.h"
 
 enum {

@@ -16,7 +16,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_list.h"
 #include "stored/v2/v2_state.h"
 #include "tests/fuzz/fuzz.h"

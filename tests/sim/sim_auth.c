@@ -10,7 +10,7 @@
 #include <string.h>
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_store.h"
 #include "tests/sim/sim_sm.h"
 
 #define ADMIN (SIM_CLIENTS + SIM_TENANTS)

@@ -18,7 +18,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/lease/lease_service_internal.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 
 enum {
     PROMPT = 300 * MS, /* for a write, and from one to the next */

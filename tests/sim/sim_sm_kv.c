@@ -20,7 +20,7 @@
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_reclaim.h"
 #include "stored/kv/kv_auth.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/store_members.h"
 #include "stored/v2/v2_state.h"
 #include "stored/v2/v2_walk.h"

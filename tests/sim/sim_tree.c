@@ -14,7 +14,7 @@
 #include "lib/proto/v2.h"
 #include "lib/util/xmalloc.h"
 #include "stored/v2/v2_json.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 
 enum { FIRST_INDEX = 3, QUEUE = SIM_TREE_DIRS };
 

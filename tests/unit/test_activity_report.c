@@ -5,7 +5,7 @@
 
 #include "gatewayd/activity/counters.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/prng.h"

@@ -5,10 +5,10 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "stored/auth/auth_check.h"
-#include "stored/auth/auth_stamp.h"
-#include "stored/auth/auth_store.h"
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_check.h"
+#include "stored/auth_store/auth_stamp.h"
+#include "stored/auth_store/auth_store.h"
+#include "stored/auth_store/auth_tokens.h"
 #include "stored/auth/token_page.h"
 
 static struct auth_store a;

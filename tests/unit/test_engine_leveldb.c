@@ -25,7 +25,7 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/engine/engine_verify.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 
 static char dir[64];
 static struct loop *loop;

@@ -1,7 +1,7 @@
 /* The wire forms of lib/grpc: frames, status codes and the escaping of grpc-message. */
 #include <criterion/criterion.h>
 
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 #include "lib/grpc/grpc_frame.h"
 
 Test(grpc_wire, frames_are_written_as_specified)

@@ -10,7 +10,7 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/kv/store_members.h"
 #include "tests/unit/kv_harness.h"

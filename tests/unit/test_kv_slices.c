@@ -5,7 +5,7 @@
 
 #include "lib/util/macros.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_engine.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
 #include "tests/unit/kv_harness.h"
 

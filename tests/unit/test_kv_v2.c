@@ -9,8 +9,8 @@
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/lease/lease_table.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_state.h"
 #include "tests/unit/kv_harness.h"
 

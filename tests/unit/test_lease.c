@@ -14,8 +14,8 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/lease/lease_keeper.h"
-#include "stored/lease/lease_table.h"
-#include "stored/lease/lease_view.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/lease_view.h"
 #include "tests/unit/kv_harness.h"
 
 enum { KEEPER = 77, TTL_MIN = 2 };

@@ -24,9 +24,9 @@
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
 #include "raftd/wal/wal_internal.h"
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_store.h"
 #include "stored/kv/store_alarms.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 /* ---- numbers ---- */
 

@@ -11,7 +11,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_tokens.h"
 #include "stored/auth/token_internal.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads_internal.h"

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
-#include "stored/lease/lease_table.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/lease_table.h"
+#include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_list.h"
 #include "stored/v2/v2_state.h"
 #include "stored/v2/v2_waits.h"

@@ -9,7 +9,7 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "lib/console/fronts.h"
+#include "lib/server/console_fronts.h"
 #include "lib/etcd/fields.h"
 #include "lib/http/http_path.h"
 #include "lib/json/json_error.h"

@@ -12,8 +12,8 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "stored/auth/auth_check.h"
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_check.h"
+#include "stored/auth_store/auth_store.h"
 
 enum { AUTH_STAMPS_KNOWN = 256, AUTH_STAMP_MAC_BYTES = 16 };
 

@@ -1,8 +1,8 @@
 /* See console.h. */
 #include "config.h"
-#include "lib/console/console.h"
+#include "lib/server/console.h"
 
-#include "lib/console/fronts.h"
+#include "lib/server/console_fronts.h"
 #include "lib/http/http_path.h"
 #include "lib/json/json_string.h"
 #include "lib/log/log.h"

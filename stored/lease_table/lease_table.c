@@ -1,4 +1,4 @@
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -9,7 +9,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/lease/lease_view.h"
+#include "stored/lease_table/lease_view.h"
 
 enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER = 5 };
 enum { KEY_SLOTS_MIN = 4, MIGRATED_KEEPER = 1 /* with term 0, which no entry has */ };

@@ -24,7 +24,7 @@
 #include "lib/util/list.h"
 #include "lib/util/omap.h"
 #include "lib/util/sim_bug.h"
-#include "stored/v2/v2_lease.h"
+#include "stored/lease_table/v2_lease.h"
 
 #define LEASE_TTL_MAX_S INT64_C(9000000000) /* etcd lessor: MaxLeaseTTL */
 /* The count after a migration; above any that a member can have reached before. */
@@ -113,7 +113,7 @@ static inline size_t lease_table_count(const struct lease_table *t)
  * OUT_LEASE_EXIST: etcd's order. */
 int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t ttl_min,
                       struct lease **ret);
-/* One that is no client's, from 0 seconds on (stored/v2/v2_lease.h); nothing when the id is taken. */
+/* One that is no client's, from 0 seconds on (stored/lease_table/v2_lease.h); nothing when the id is taken. */
 void lease_table_grant_own(struct lease_table *t, int64_t id, int64_t ttl);
 /* Takes its keys, which the caller deletes from the keyspace and frees (lease_keys_fini). */
 void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_keys *ret_keys);

@@ -1,5 +1,5 @@
 /* Names of gRPC's status codes, and the encoding of grpc-status and grpc-message. */
-#include "lib/grpc/grpc_code.h"
+#include "lib/api/grpc_code.h"
 
 #include <ctype.h>
 #include <stdlib.h>

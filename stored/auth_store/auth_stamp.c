@@ -1,4 +1,4 @@
-#include "stored/auth/auth_stamp.h"
+#include "stored/auth_store/auth_stamp.h"
 
 #include <assert.h>
 #include <openssl/crypto.h>

@@ -1,4 +1,4 @@
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_store.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-#include "gatewayd/status/probe.h"
+#include "gatewayd/backend/probe.h"
 
 #include "gatewayd/gatewayd.h"
 #include "lib/server/client.h"

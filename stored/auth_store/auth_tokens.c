@@ -1,5 +1,5 @@
 /* See auth_tokens.h. */
-#include "stored/auth/auth_tokens.h"
+#include "stored/auth_store/auth_tokens.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>

@@ -14,7 +14,7 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "stored/auth/auth_ranges.h"
+#include "stored/auth_store/auth_ranges.h"
 
 enum { AUTH_KEY_BYTES = 32 };
 

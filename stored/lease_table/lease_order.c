@@ -1,11 +1,11 @@
 /* Sorted runs in one array, and a binary heap that orders the runs by their next key. */
-#include "stored/lease/lease_order.h"
+#include "stored/lease_table/lease_order.h"
 
 #include <assert.h>
 #include <stdlib.h>
 
 #include "lib/util/xmalloc.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 struct run {
     const struct bytes *next, *end;

@@ -1,11 +1,11 @@
-#include "stored/auth/auth_check.h"
+#include "stored/auth_store/auth_check.h"
 
 #include <stddef.h>
 #include "lib/etcd/kv_check.h"
 #include "lib/etcd/txn_checks.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
-#include "stored/auth/auth_store.h"
+#include "stored/auth_store/auth_store.h"
 
 static int check_keys(const struct auth_store *a, struct auth_user *user, const struct auth_op *op)
 {

@@ -1,5 +1,5 @@
 /* Words the commands that replace or restore this member; see lib/util/advice.h for the rules. */
-#include "raftd/members/advice.h"
+#include "raftd/advice.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -3,11 +3,11 @@
  * like any call, so it is the same at members and proxies. It needs no permission and no quorum, and
  * the backend names a user for it only if authentication is enabled and the token is valid.
  */
-#include "lib/console/login.h"
+#include "lib/server/console_login.h"
 
 #include <stdlib.h>
 
-#include "lib/console/fronts.h"
+#include "lib/server/console_fronts.h"
 #include "lib/json/json_error.h"
 #include "lib/loop/loop.h"
 #include "lib/server/call_private.h"

@@ -1,4 +1,4 @@
-#include "stored/auth/auth_ranges.h"
+#include "stored/auth_store/auth_ranges.h"
 
 #include <assert.h>
 #include <stdlib.h>

@@ -14,7 +14,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 #include "lib/util/omap.h"
-#include "stored/lease/lease_table.h"
+#include "stored/lease_table/lease_table.h"
 
 struct lease_record {
     int64_t id, ttl;

@@ -3,7 +3,7 @@
  * encoded as JSON and sent once, however many requests wait for it. Events from the history are
  * sent in batches, for a slice of each turn and while the link has room.
  */
-#include "stored/v2/v2_service.h"
+#include "stored/serve/v2_service.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -1,5 +1,5 @@
 /* See gather.h. raftd first lists the members that it has asked; then their parts arrive. */
-#include "gatewayd/status/gather.h"
+#include "gatewayd/backend/gather.h"
 
 #include <stdlib.h>
 #include "gatewayd/backend/backend.h"

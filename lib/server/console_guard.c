@@ -3,12 +3,12 @@
  * client certificate, so the guards establish that the console's own page is the sender. Permissions
  * stay with the API behind them.
  */
-#include "lib/console/guard.h"
+#include "lib/server/console_guard.h"
 
 #include <strings.h>
 
-#include "lib/console/fronts.h"
-#include "lib/console/login.h"
+#include "lib/server/console_fronts.h"
+#include "lib/server/console_login.h"
 #include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"

@@ -1,4 +1,4 @@
-#include "stored/lease/lease_view.h"
+#include "stored/lease_table/lease_view.h"
 
 #include <assert.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "lib/console/embedded.h"
-#include "lib/console/fronts.h"
+#include "lib/server/console_fronts.h"
 #include "lib/grpc/grpc_compression.h"
 #include "lib/http/http_path.h"
 #include "lib/util/xmalloc.h"

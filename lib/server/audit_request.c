@@ -1,5 +1,5 @@
 /* See request.h. This file decides what is recorded; describe.h says what a record contains. */
-#include "lib/audit/request.h"
+#include "lib/server/audit_request.h"
 
 #include <stdlib.h>
 

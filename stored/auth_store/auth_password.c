@@ -1,4 +1,4 @@
-#include "stored/auth/auth_password.h"
+#include "stored/auth_store/auth_password.h"
 
 #include <crypt.h>
 #include <openssl/crypto.h>
