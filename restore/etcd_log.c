@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
@@ -263,7 +264,8 @@ bool etcd_log_file_name(const char *name, uint64_t *ret_sequence, uint64_t *ret_
 {
     int end = 0;
 
-    return sscanf(name, "%16" SCNx64 "-%16" SCNx64 ".wal%n", ret_sequence, ret_index, &end) == 2 &&
+    return sscanf(name, "%16" SCNx64 "-%16" SCNx64 DATA_SEGMENT_SUFFIX "%n", ret_sequence,
+                  ret_index, &end) == 2 &&
            end == 37 && name[end] == '\0';
 }
 
@@ -346,7 +348,8 @@ static int read_files(struct etcd_log *log, struct etcd_log_live *l, struct dire
             first = i + (l->fd >= 0);
     }
     if (l->fd >= 0) {
-        CLEANUP(freep) char *path = xasprintf("%s/%016" PRIx64 "-*.wal", l->dir, l->sequence);
+        CLEANUP(freep) char *path =
+            xasprintf("%s/%016" PRIx64 "-" DATA_SEGMENTS, l->dir, l->sequence);
 
         r = read_on(log, l, path, first == count, is_final, ret_error);
     }

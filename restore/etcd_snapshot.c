@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
@@ -24,7 +25,8 @@ static int is_snapshot(const struct dirent *e)
     uint64_t term, index;
     int end = 0;
 
-    return sscanf(e->d_name, "%16" SCNx64 "-%16" SCNx64 ".snap%n", &term, &index, &end) == 2 &&
+    return sscanf(e->d_name, "%16" SCNx64 "-%16" SCNx64 DATA_SNAP_SUFFIX "%n", &term, &index,
+                  &end) == 2 &&
            end == 38 && e->d_name[end] == '\0';
 }
 
