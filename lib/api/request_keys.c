@@ -117,18 +117,3 @@ void request_keys_walk(const struct etcd_method *method, struct bytes message,
     else if (layout->key != 0)
         walk_message(layout, message, visitor);
 }
-
-static bool take_first(void *user, const struct request_key *key)
-{
-    *(struct bytes *)user = key->key;
-    return false;
-}
-
-struct bytes request_first_key(const struct etcd_method *method, struct bytes message)
-{
-    struct bytes first = BYTES_EMPTY;
-
-    request_keys_walk(method, message,
-                      &(struct request_key_visitor){.visit = take_first, .user = &first});
-    return first;
-}

@@ -35,7 +35,5 @@ struct request_key_visitor {
  * Methods without keys, and the permissions of roles, have none. */
 void request_keys_walk(const struct etcd_method *method, struct bytes message,
                        const struct request_key_visitor *visitor);
-/* The first key of that walk; empty if there is none. */
-struct bytes request_first_key(const struct etcd_method *method, struct bytes message);
 
 #endif

@@ -708,15 +708,6 @@ void grpc_rpc_send(struct grpc_rpc *call, const ProtobufCMessage *message)
     http_call_data(call->http, buf_bytes(&call->requests));
 }
 
-void grpc_rpc_finish(struct grpc_rpc *call)
-{
-    if (call->finished)
-        return;
-    call->finished = true;
-    if (call->http != NULL)
-        http_call_end(call->http);
-}
-
 void grpc_rpc_free(struct grpc_rpc *call)
 {
     if (call != NULL)

@@ -78,7 +78,6 @@ struct grpc_rpc_args {
 };
 struct grpc_rpc *grpc_rpc_start(struct grpc_channel *channel, const struct grpc_rpc_args *args);
 void grpc_rpc_send(struct grpc_rpc *call, const ProtobufCMessage *message);
-void grpc_rpc_finish(struct grpc_rpc *call); /* no more requests */
 /* Gone at once, without on_done. */
 void grpc_rpc_free(struct grpc_rpc *call);
 

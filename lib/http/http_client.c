@@ -229,21 +229,6 @@ struct http_header http_call_header_at(const struct http_call *call, size_t i)
     return field_at(call, i);
 }
 
-size_t http_call_trailer_count(const struct http_call *call)
-{
-    return call->field_count - http_call_header_count(call);
-}
-
-struct http_header http_call_trailer_at(const struct http_call *call, size_t i)
-{
-    return field_at(call, call->trailer_start + i);
-}
-
-size_t http_call_queued(const struct http_call *call)
-{
-    return call->queued;
-}
-
 void http_call_consumed(struct http_call *call, size_t len)
 {
     if (call->error != 0 || call->client->down || call->client->proto->consumed == NULL)

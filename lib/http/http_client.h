@@ -134,13 +134,9 @@ struct bytes http_call_trailer(const struct http_call *call, const char *name);
 /* All of them, in the server's order; borrowed until on_closed returns. */
 size_t http_call_header_count(const struct http_call *call);
 struct http_header http_call_header_at(const struct http_call *call, size_t i);
-size_t http_call_trailer_count(const struct http_call *call);
-struct http_header http_call_trailer_at(const struct http_call *call, size_t i);
 void http_call_consumed(struct http_call *call, size_t len); /* of a paced one's data */
 /* Opens a paced call's window by one byte, which shows the server that the response is being read. */
 void http_call_show_progress(struct http_call *call);
-/* Bytes given to http_call_data that wait for the server's window or the socket. */
-size_t http_call_queued(const struct http_call *call);
 /* HTTP_RESET_REFUSED_STREAM also for a request that had not left when the connection ended. */
 uint32_t http_call_reset_code(const struct http_call *call);
 

@@ -425,11 +425,6 @@ const char *http_req_peer(const struct http_req *req)
     return req->conn->peer;
 }
 
-uint64_t http_req_conn_id(const struct http_req *req)
-{
-    return req->conn->id;
-}
-
 const char *http_req_peer_cn(const struct http_req *req)
 {
     return req->conn->transport.ops->peer_cn(&req->conn->transport);
@@ -453,11 +448,6 @@ uid_t http_req_peer_uid(const struct http_req *req)
 unsigned int http_req_tag(const struct http_req *req)
 {
     return req->conn->tag;
-}
-
-struct http_server *http_req_server(const struct http_req *req)
-{
-    return req->conn->server;
 }
 
 bool http_req_answered(const struct http_req *req)

@@ -377,8 +377,3 @@ const struct http_counters *http_server_counters(const struct http_server *serve
 {
     return &server->counters;
 }
-
-void http_server_set_limits(struct http_server *server, const struct http_limits *limits)
-{
-    server->limits = *limits;
-}

@@ -177,8 +177,6 @@ void http_server_set_availability(struct http_server *server, enum http_availabi
 bool http_req_turn_away(struct http_req *req);
 
 const struct http_counters *http_server_counters(const struct http_server *server);
-void http_server_set_limits(struct http_server *server,
-                            const struct http_limits *limits); /* for new connections */
 
 /* The request. Everything returned is borrowed until on_closed returns. */
 void http_req_set_user(struct http_req *req, void *user); /* NULL at first */
@@ -213,13 +211,11 @@ struct bytes http_req_body(const struct http_req *req);
 void http_req_set_secret(struct http_req *req);
 uint64_t http_req_start_ms(const struct http_req *req); /* loop clock; when its headers came */
 const char *http_req_peer(const struct http_req *req);  /* "127.0.0.1:1234", "[::1]:1234", "unix" */
-uint64_t http_req_conn_id(const struct http_req *req);  /* unique in the process's life, from 1 */
 /* Common name of the client's verified certificate; NULL: none, or no TLS. */
 const char *http_req_peer_cn(const struct http_req *req);
 const struct tls_stream *http_req_tls(const struct http_req *req); /* NULL: no TLS */
 /* The user at the other end of a unix socket, when it connected; (uid_t)-1 if there is none. */
 uid_t http_req_peer_uid(const struct http_req *req);
-struct http_server *http_req_server(const struct http_req *req);
 unsigned int http_req_tag(const struct http_req *req); /* of its listener; 0: none */
 bool http_req_answered(
     const struct http_req *req); /* http_respond or _begin was called, or reset */

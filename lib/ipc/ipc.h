@@ -94,8 +94,6 @@ void ipc_link_end(struct ipc_link *link);
 void ipc_link_set_secret(struct ipc_link *link);
 bool ipc_link_send(struct ipc_link *link, uint16_t type, uint64_t id, struct bytes body);
 
-/* Sends now what is queued instead of at the end of the turn. */
-void ipc_link_flush(struct ipc_link *link);
 void ipc_link_get_stats(const struct ipc_link *link, struct ipc_link_stats *ret);
 
 #endif

@@ -364,11 +364,6 @@ bool ipc_link_send(struct ipc_link *l, uint16_t type, uint64_t id, struct bytes 
     return true;
 }
 
-void ipc_link_flush(struct ipc_link *l)
-{
-    flush(l);
-}
-
 bool ipc_link_is_up(const struct ipc_link *l)
 {
     return l != NULL && l->state == UP;

@@ -136,7 +136,6 @@ void tls_stream_free(struct tls_stream *s); /* fd stays open; NULL is fine */
 /* 0: established. -EAGAIN: needs more input (or LOOP_WRITE while pending). Else over:
  * -ECONNRESET, or -EPROTO with tls_stream_error. */
 int tls_stream_handshake(struct tls_stream *s);
-bool tls_stream_established(const struct tls_stream *s);
 /* One recv. 0: end of input. -EAGAIN: nothing yet. Handshakes first where that is due. */
 ssize_t tls_stream_read(struct tls_stream *s, void *data, size_t size);
 /* Encrypts everything and sends it with one call; returns the bytes given. -EAGAIN: nothing was

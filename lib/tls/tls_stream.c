@@ -339,11 +339,6 @@ int tls_stream_handshake(struct tls_stream *s)
     return r != 0 && r != -EAGAIN ? r : e < 0 ? e : r;
 }
 
-bool tls_stream_established(const struct tls_stream *s)
-{
-    return s->established;
-}
-
 /* ---- data ---- */
 
 ssize_t tls_stream_read(struct tls_stream *s, void *data, size_t size)

@@ -787,10 +787,3 @@ const char *raft_state_name(enum raft_state state)
 
     return (size_t)state < ARRAY_LEN(names) ? names[state] : "?";
 }
-
-const char *raft_progress_state_name(enum raft_progress_state state)
-{
-    static const char *const names[] = {"probe", "replicate", "snapshot"};
-
-    return (size_t)state < ARRAY_LEN(names) ? names[state] : "?";
-}

@@ -375,7 +375,6 @@ raft_id raft_transferee(const struct raft *r); /* 0: no transfer under way */
 int raft_log_term(const struct raft *r, raft_index index, raft_term *ret_term);
 
 enum raft_progress_state { RAFT_PROBE, RAFT_REPLICATE, RAFT_SNAPSHOT };
-const char *raft_progress_state_name(enum raft_progress_state state);
 struct raft_progress {
     raft_id id;
     bool is_learner, recently_active, fetching;

@@ -239,11 +239,6 @@ uint64_t engine_mem_sync(struct engine_mem *e)
     return e->written;
 }
 
-size_t engine_mem_queued(const struct engine_mem *e)
-{
-    return e->queued.count;
-}
-
 size_t engine_mem_unsynced(const struct engine_mem *e)
 {
     return e->unsynced.count;

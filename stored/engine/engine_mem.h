@@ -28,7 +28,6 @@ struct kv_engine *engine_mem_kv(struct engine_mem *e);
 uint64_t engine_mem_write(struct engine_mem *e, size_t count);
 /* Everything written becomes durable; its sequence. */
 uint64_t engine_mem_sync(struct engine_mem *e);
-size_t engine_mem_queued(const struct engine_mem *e);
 /* Batches written and not synced: what a crash decides about. */
 size_t engine_mem_unsynced(const struct engine_mem *e);
 

@@ -154,18 +154,6 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
     return outcome != OUT_OK ? outcome : auth_check(&kv->auth, &who, op);
 }
 
-int kv_auth_check_lease(struct kv *kv, struct bytes stamp, int64_t lease, enum auth_op_type type)
-{
-    struct auth_lease_keys keys = lease_keys(kv);
-    struct auth_identity who;
-    int outcome;
-
-    if (LIKELY(!kv->auth.enabled))
-        return OUT_OK;
-    outcome = who_is(kv, stamp, &who);
-    return outcome != OUT_OK ? outcome : auth_check_lease(&kv->auth, &who, lease, type, &keys);
-}
-
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)
 {
     struct auth_lease_keys keys = lease_keys(kv);

@@ -24,8 +24,6 @@ int kv_auth_check(struct kv *kv, struct bytes stamp, const struct auth_op *op);
 /* The same for what was admitted before and goes on (a watch after a restart): the user's rights of
  * now, however old the stamp. */
 int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op *op);
-/* Every key attached to the lease. */
-int kv_auth_check_lease(struct kv *kv, struct bytes stamp, int64_t lease, enum auth_op_type type);
 
 /* The same for all leases from id *next on, as their list tells that they exist: OUT_OK, a refusal, or
  * -EAGAIN after about `max` keys, with the place to go on at in *next (0 at first). */

@@ -212,11 +212,6 @@ void watch_log_trim(struct watch_log *log, int64_t dispatched)
     }
 }
 
-uint64_t watch_log_first(const struct watch_log *log)
-{
-    return log->first;
-}
-
 uint64_t watch_log_end(const struct watch_log *log)
 {
     return log->end;

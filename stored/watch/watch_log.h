@@ -38,7 +38,6 @@ void watch_log_trim(struct watch_log *log, int64_t dispatched);
 
 /* Events in memory have places; first <= place < end are there. A place stays good while its event
  * is. */
-uint64_t watch_log_first(const struct watch_log *log);
 uint64_t watch_log_end(const struct watch_log *log);
 struct kv_event watch_log_at(const struct watch_log *log, uint64_t place);
 /* The first place with revision >= main. */
