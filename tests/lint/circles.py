@@ -1,11 +1,13 @@
 #!/usr/bin/python3
-"""Fails on a dependency cycle between files, and on an include of another program's header.
+"""Fails on a dependency cycle between files or folders, an include of another program's header, a
+function without a caller, and a name of the data directory outside its module.
 
 usage: tests/lint/circles.py BUILD_DIR
        tests/lint/circles.py --self-test  (each rule has to find a fault planted for it)
 
 A file depends on another one if its object file needs a symbol that the other defines. Files
-that share a *_internal.h implement one object, and count as one file.
+that share a *_internal.h implement one object, and count as one file. A folder depends on another
+one if it includes one of its headers.
 """
 
 import graphlib
@@ -14,10 +16,12 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 # Each may include its own headers and those of lib.
-PARTS = ["supervisor", "raftd", "stored", "gatewayd", "proxyd", "proxyd/tcp", "ctl", "restore", "discover", "lib"]
+PARTS = ["supervisor", "raftd", "stored", "gatewayd", "proxyd", "proxyd/tcp", "ctl", "restore", "discover", "admin", "trustd",
+         "lib"]
 # These tools read and write the daemons' files with the daemons' own code, so that a format has one implementation.
 MAY_INCLUDE = {"ctl": ("stored/kv/",), "restore": ("raftd/", "stored/")}
 # Their folders must not include the process header, whose fields can be used without any symbol.
@@ -26,6 +30,10 @@ PART_OF = {
     "stored/v2/v2_map.c": "stored/v2/v2_node.c",  # The nodes and maps are one recursive data structure.
     "lib/http/h1_conn.c": "lib/http/http_internal.h",  # It includes that header through h1_message.h.
 }
+NAMES = "lib/datadir/names.h"
+# The paths in these are not in a data directory.
+OTHER_PATHS = ("lib/trust/", "trustd/", "lib/util/processors.c", "discover/registry")
+COMMENT_OR_LITERAL = re.compile(r"""/\*.*?\*/|//[^\n]*|'(?:\\.|[^'\\])+'|"(?:\\.|[^"\\\n])*\"""", re.S)
 
 
 def part_of(path):
@@ -45,8 +53,8 @@ def unit_of(top, path):
 
 def object_of(source):
     """`source` is a path below the build directory."""
-    # automake puts a library's name in front if the library has flags of its own.
-    objects = [*source.parent.glob(f"{source.stem}.o"), *source.parent.glob(f"lib*_a-{source.stem}.o")]
+    # automake puts a target's name in front if the target has flags of its own.
+    objects = [*source.parent.glob(f"{source.stem}.o"), *source.parent.glob(f"*-{source.stem}.o")]
     if not objects:
         sys.exit(f"{source.name} has no object file in {source.parent}")
     return str(max(objects, key=lambda file: file.stat().st_mtime))
@@ -85,7 +93,55 @@ def wrong_includes(top, part):
                 yield f"{path} includes the process header"
 
 
+def product_files(top: pathlib.Path) -> dict[str, str]:
+    return {path: (top / path).read_text() for part in PARTS for path in files_of(top, part, "*.[ch]")}
+
+
+def folder_cycles(files: dict[str, str]) -> Iterator[str]:
+    """A program's top folder is both above its subfolders, which it connects, and below them, with its settings."""
+    graph: dict[str, dict[str, str]] = {}
+    for path, text in files.items():
+        for header in re.findall(r'^\s*#\s*include "(.*/.*)"', text, re.M):
+            user, used = path.rpartition("/")[0], header.rpartition("/")[0]
+            if user != used and used not in PARTS:
+                graph.setdefault(user, {})[used] = f"{header} (in {path})"
+    yield from cycle_in(graph)
+
+
+def dead_functions(top: pathlib.Path, files: dict[str, str]) -> Iterator[str]:
+    """The formatter starts declarations and definitions in the first column, and indents every use."""
+    others = [*top.glob("lib/**/*.def"), *top.glob("tests/**/*.[ch]"), *top.glob("bench/*.[ch]")]
+    defined, used = {}, set()
+    for path, text in [*files.items(), *((None, file.read_text()) for file in others)]:
+        code = COMMENT_OR_LITERAL.sub(" ", text)
+        if path is not None:
+            defined.update(dict.fromkeys(re.findall(r"\b([a-z]\w*)\((?:[^(){};]|\([^(){};]*\))*\)\n\{", code), path))
+        for line in re.findall(r"^(?:[ \t#].*|.*(?:=|\(constructor\)).*|[A-Z_]+\(.*\)[;,]?)$", code, re.M):
+            used.update(re.findall(r"\w+", line))
+    for name in sorted(defined.keys() - used - {"main"}):
+        yield f"{defined[name]}: nothing calls {name}"
+
+
+def stray_names(files: dict[str, str]) -> Iterator[str]:
+    """A plain word such as "member" counts only as part of a path."""
+    names = re.findall(r'#define DATA_\w+ "([^"*]+)"', files.get(NAMES, ""))
+    patterns = []
+    for name in map(re.escape, names):
+        end = "" if name.endswith("-") else r"(?![\w-]|\.\w)"
+        patterns += [rf"%s/{name}{end}", rf'"{name}/' if name.isalpha() else rf'"\*?{name}{end}']
+    stray = re.compile("|".join(patterns))
+    for path, text in files.items():
+        if names and path != NAMES and not path.startswith(OTHER_PATHS):
+            for literal in COMMENT_OR_LITERAL.findall(re.sub("#include .*", "", text)):
+                if literal[0] == '"' and stray.search(literal):
+                    yield f"{path} spells a name of {NAMES} in {literal}"
+
+
 def findings(top, build):
+    files = product_files(top)
+    yield from folder_cycles(files)
+    yield from dead_functions(top, files)
+    yield from stray_names(files)
     for part in PARTS:
         yield from cycle_in(dependencies(top, build, part))
         yield from wrong_includes(top, part)
@@ -113,10 +169,20 @@ def self_test():
         ("proxyd/tcp/a.h", "proxyd/proxyd.h", "proxyd/tcp/a.h includes proxyd/proxyd.h of another program"),
         ("stored/a.h", "../ctl/ctl.h", "stored/a.h includes ../ctl/ctl.h by a relative path"),
         ("raftd/wal/a.h", "raftd/raftd.h", "raftd/wal/a.h includes the process header")]]
+    for part in "lib", "admin":
+        ring = {f"{part}/{x}/a.h": f'#include "{part}/{y}/b.h"' for x, y in ("xy", "yz", "zx")}
+        cases.append((ring, f"cycle: {part}/x needs {part}/y/b.h (in {part}/x/a.h) of {part}/y"))
+    function = 'int f(void)\n{\n    return *"f()"; /* f() */\n}'
+    cases.append(({"admin/a.c": function, "admin/a.h": "int f(void);"}, "admin/a.c: nothing calls f"))
+    cases.append(({"lib/x/a.h": "static inline " + function}, "lib/x/a.h: nothing calls f"))
+    names = '#define DATA_MEMBER "member"\n#define DATA_TAKEN_OVER "taken-over"'
+    cases += [({NAMES: names, "raftd/a.h": literal}, f"raftd/a.h spells a name of {NAMES} in {literal}")
+              for literal in ('"%s/member"', '"member/db"', '"taken-over"')]
     for files, wanted in cases:
         if wanted not in findings_in(files):
             yield f"not found: {wanted}"
-    yield from findings_in({"ctl/a.c": a, "ctl/b.c": "int b;", "ctl/a.h": '#include "lib/util/buf.h"'})
+    yield from findings_in({"ctl/a.c": a, "ctl/b.c": "int b;", "ctl/a.h": '#include "lib/util/buf.h"', "ctl/c.c": function,
+                            "tests/a.h": "    f();", NAMES: names, "ctl/b.h": '"member" "%s/members" /* "%s/member" */'})
 
 
 def main():
