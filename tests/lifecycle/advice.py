@@ -57,7 +57,7 @@ ELSEWHERE = {
     "`member add` has not been run for it": "tests/cluster/name_waits.py: differing_members",
     "add each new host with `member add`": "tests/cluster/member_lists.py: longer_list",
     "To start an empty cluster instead": "tests/cluster/member_lists.py: other_data_dir",
-    "mv %s/ %s/.old": "tests/cluster/member_lists.py: other_data_dir",
+    "mv %s/.data-dir %s/.data-dir.old": "tests/cluster/member_lists.py: other_data_dir",
     "Type on the host of each": "tests/cluster/births.py: by_endpoints",
     "use `conclave join` and `conclave remove` on its hosts": "tests/hosts: the steps of docs/operations.md",
     "`systemctl enable --now conclave-backup.timer`": "tests/hosts/status.py: stale_backup_is_reported",

@@ -28,11 +28,19 @@ def read(path):
         return f.read()
 
 
+def expand_names(literals):
+    """Spells out the names of the data directory, which may be made of each other."""
+    return re.sub(r"\bDATA_[A-Z_]+\b", lambda name: expand_names(DATA_NAMES.get(name[0], "")), literals)
+
+
+DATA_NAMES = dict(re.findall(r"#define (DATA_\w+) (.*?)(?: /\*.*)?$", read(os.path.join(TOP, "lib/datadir/names.h")), re.M))
+
+
 def c_texts(source):
     """Adjacent literals are one text."""
     for token in C_TOKEN.finditer(source):
         if token[1]:
-            yield source.count("\n", 0, token.start()) + 1, "".join(re.findall(r'"((?:\\.|[^"\\])*)"', token[1]))
+            yield source.count("\n", 0, token.start()) + 1, "".join(re.findall(r'"((?:\\.|[^"\\])*)"', expand_names(token[1])))
 
 
 def script_texts(source):
