@@ -7,8 +7,10 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/util/buf.h"
+#include "lib/util/hosts.h"
 #include "lib/util/macros.h"
 #include "lib/util/member_id.h"
+#include "lib/util/small_file.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -22,6 +24,7 @@ enum {
     LINGER_MS = 3000, /* a removed member stays connected, so that it can hear of its removal */
     TOLD_MS = 1000, /* if it is still there then, it is sent the list and stays this much longer */
     GUEST_MS = 10000, /* a stranger that asked for the list stays connected */
+    PLACES_MS = 1000,
     HEARTBEAT_MS =
         100, /* those times are for this heartbeat interval, and grow with a longer one */
 };
@@ -33,6 +36,8 @@ struct contacts {
         bool told; /* of its removal */
     } leaving[PEERS_MAX];
     size_t leaving_count;
+    struct buf places; /* the trust directory's file `members`, as a C string */
+    uint64_t places_due_ms;
 };
 
 struct contacts *contacts_new(const struct contacts_args *args)
@@ -45,6 +50,8 @@ struct contacts *contacts_new(const struct contacts_args *args)
 
 void contacts_free(struct contacts *c)
 {
+    if (c != NULL)
+        buf_fini(&c->places);
     free(c);
 }
 
@@ -104,13 +111,59 @@ static bool drop_later(struct contacts *c, uint64_t id, uint64_t after_ms)
     return true;
 }
 
+/* Returns whether the file has changed. */
+static bool read_places(struct contacts *c)
+{
+    const struct peer_tls_conf *tls = &c->args.self->conf->tls;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    CLEANUP(freep) char *path = NULL;
+
+    if (tls->trust_dir == NULL || *tls->trust_dir == '\0' || tls->securing)
+        return false;
+    path = xasprintf("%s/members", tls->trust_dir);
+    buf_append_u8(&text, '\n');
+    if (small_file_read(path, &text) < 0)
+        return false;
+    buf_append_u8(&text, '\0');
+    if (bytes_eq(buf_bytes(&text), buf_bytes(&c->places)))
+        return false;
+    buf_clear(&c->places);
+    buf_append_bytes(&c->places, buf_bytes(&text));
+    return true;
+}
+
+/* The entry that changes a member's URL needs a quorum, which may only exist at the new addresses. So a
+ * managed member is also dialled where its trustd says that it is (lib/trust/renumber.h). */
+static void dial_member(struct contacts *c, const struct raftd_member *m)
+{
+    const struct url_list *listed = urls_of(c, m);
+    CLEANUP(freep) char *key = xasprintf("\n%s=", m->name);
+    const char *line = c->places.len != 0 ? strstr((const char *)c->places.data, key) : NULL;
+    CLEANUP(url_list_fini) struct url_list all = {0};
+    CLEANUP(url_fini) struct url url = {0};
+    CLEANUP(freep) char *why = NULL;
+
+    for (size_t i = 0; i < listed->count; i++)
+        url_list_add(&all, bytes_str(listed->items[i]));
+    if (line != NULL && listed->count != 0 &&
+        url_parse(bytes_str(listed->items[0]), &url, &why) == 0) {
+        const char *start = line + strlen(key);
+        CLEANUP(freep) char *address = xstrndup(start, strcspn(start, "\n"));
+        CLEANUP(freep) char *place = host_url(url.scheme, address, strtoull(url.port, NULL, 10));
+
+        if (!host_same_address(url.host, address))
+            url_list_add(&all, bytes_str(place));
+    }
+    set_peer(c, m->id, &all);
+}
+
 void contacts_sync(struct contacts *c)
 {
     for (size_t i = 0; i < c->args.members->count; i++) {
         const struct raftd_member *m = &c->args.members->list[i];
 
         if (wanted(c, m->id))
-            set_peer(c, m->id, urls_of(c, m));
+            dial_member(c, m);
         else if (m->removed && m->id != c->args.self->member_id && peers_has(c->args.peers, m->id))
             drop_later(c, m->id, LINGER_MS);
     }
@@ -257,6 +310,11 @@ void contacts_tick(struct contacts *c)
 {
     uint64_t now = self_now_ms(c->args.self);
 
+    if (now >= c->places_due_ms) {
+        c->places_due_ms = now + PLACES_MS;
+        if (read_places(c) && c->args.members->count != 0 && !c->args.self->stopping)
+            contacts_sync(c);
+    }
     for (size_t i = 0; i < c->leaving_count;) {
         uint64_t id = c->leaving[i].id;
 

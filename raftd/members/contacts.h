@@ -43,7 +43,7 @@ int contacts_on_query(struct contacts *c, struct bytes body);
 /* Sends the list to a connected peer if it is a removed member, and returns whether it is one.
  * The leader no longer sends entries to such a member, so it may have missed its removal. */
 bool contacts_tell_removed(struct contacts *c, uint64_t id);
-/* Drops the peers whose time is over. */
+/* Drops the peers whose time is over, and follows the addresses in the trust directory. */
 void contacts_tick(struct contacts *c);
 
 #endif
