@@ -1,4 +1,5 @@
 /* `conclave remove NAME`, on a member: removes another member, and revokes a host's or a client's key. */
+#include "admin/certificates/authority.h"
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
@@ -96,11 +97,7 @@ static int remove_voter(const struct managed *m, const json_t *member)
 
 static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
 {
-    const json_t *unreached = json_object_get(revoked, "unreached");
-
-    for (size_t i = 0; i < json_array_size(unreached); i++)
-        admin_warn("%s was not reached, and learns of the revocation when it is back.",
-                   json_string_value(json_array_get(unreached, i)));
+    authority_warn_unreached(revoked, true);
     if (!field_is(revoked, "token", ""))
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
