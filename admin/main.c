@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/host/standing.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_unmanaged.h"
 #include "admin/setup/setup.h"
@@ -17,6 +18,8 @@ static const struct ctl_command *const commands[] = {
     &admin_join.cli,
     &admin_leave.cli,
     &admin_remove.cli,
+    &admin_renumber.cli,
+    &admin_reset.cli,
     &admin_rescue.cli,
     &admin_restore.cli,
     &admin_secure.cli,
@@ -115,6 +118,8 @@ static int run(const struct ctl_args *args, const char *name)
                                 args->argc < command->args_min ? "few" : "many", name,
                                 command->cli.use + strcspn(command->cli.use, " "));
     if (command->changes_host && admin_lock_host() < 0)
+        return -1;
+    if (!command->runs_on_copy && standing_require_home() < 0)
         return -1;
     return command->run(args);
 }

@@ -5,9 +5,10 @@
  * its request arrives, after the sync that its operation needs, after every later wait, and once more
  * before the response leaves. A refusal discards whatever the operation has put into the response.
  *
- * Three operations respond without a majority, because the cluster could not recover otherwise:
+ * Four operations respond without a majority, because the cluster could not recover otherwise:
  * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
  * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
+ * `announce` only notes where its caller is.
  */
 #include <assert.h>
 #include <stdio.h>
@@ -24,6 +25,8 @@ static const struct operation operations[] = {
     {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_promote, 0},
     {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, 0},
     {"become-proxy", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_become_proxy, 0},
+    {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
+    {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
     {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},
     {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
     {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},

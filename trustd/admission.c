@@ -163,6 +163,8 @@ int op_join_check(struct trustd *t, struct request *r)
     const json_t *own = registry_get(t->registry, "hosts", r->caller);
     enum trust_role role;
 
+    if (copies_refuse_shared(t, r) < 0)
+        return -1;
     r->needs_turn = true;
     if (!trust_role_parse(field_text(r->in, "role"), &role) || role == TRUST_CLIENT ||
         !trust_is_name(field_text(r->in, "name")) ||

@@ -72,6 +72,7 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
 
 int op_refresh(struct trustd *t, struct request *r)
 {
+    copies_note_refresh(t, r);
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);

@@ -349,6 +349,17 @@ static int change(struct trustd *t, const char *path, json_t *request, struct tr
     return ask_for_list(t, path, request, true, CHANGE_MS, e);
 }
 
+int cluster_move(struct trustd *t, const json_t *member, const char *address, struct trust_error *e)
+{
+    const char *port = strrchr(field_text(member, "peer_url"), ':');
+    CLEANUP(freep) char *url = trust_url(
+        address, port != NULL ? (unsigned int)strtoul(port + 1, NULL, 10) : t->self.peer_port);
+    json_t *request = id_request(member);
+
+    json_object_set_new(request, "peerURLs", json_pack("[s]", url));
+    return change(t, "/v3/cluster/member/update", request, e);
+}
+
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct trust_error *e)
 {

@@ -11,6 +11,7 @@
 #include <time.h>
 #include "lib/loop/loop.h"
 #include "lib/trust/call.h"
+#include "lib/trust/renumber.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange.h"
 
@@ -29,6 +30,7 @@ void exchange_fini(struct exchange *x)
 void exchange_add(struct exchange *x, const struct trustd *t, const char *id, json_t *request)
 {
     const json_t *host = registry_get(t->registry, "hosts", id);
+    CLEANUP(freep) char *address = trust_place_of(t->dir, id, host);
     struct visit *v;
 
     trustd_assert_locked();
@@ -37,7 +39,7 @@ void exchange_add(struct exchange *x, const struct trustd *t, const char *id, js
     *v = (struct visit){.trustd = t, .request = request};
     snprintf(v->id, sizeof(v->id), "%s", id);
     snprintf(v->name, sizeof(v->name), "%s", field_text(host, "name"));
-    snprintf(v->address, sizeof(v->address), "%s", field_text(host, "address"));
+    snprintf(v->address, sizeof(v->address), "%s", address);
 }
 
 static void *visit_run(void *arg)

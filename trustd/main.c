@@ -110,8 +110,10 @@ int main(int argc, char **argv)
     r = read_identity(&t);
     if (r == 0)
         sd_notify(0, "READY=1");
-    if (r > 0)
+    if (r > 0) {
+        copies_check_start(&t);
         r = server_run(&t);
+    }
     log_finish();
     /* Other threads may be in a request. Files are replaced atomically, so nothing waits for them. */
     _exit(r < 0 ? EXIT_FAILURE : EXIT_SUCCESS);

@@ -1,5 +1,6 @@
 /* What the registry tells `conclave status` and `doctor`, and the end of `conclave secure`. */
 #include <time.h>
+#include "lib/util/hosts.h"
 #include "trustd/trustd.h"
 
 /* A standby and the member that it replaces keep their certificates, but exchange their parts. */
@@ -15,13 +16,22 @@ static json_t *describe(const struct trustd *t, const char *id, const json_t *ho
     const json_t *report = registry_get(t->registry, "reports", id);
     const json_t *authority =
         registry_get(t->registry, "authorities", field_text(report, "authority"));
+    const json_t *member = cluster_member_of(t, host);
+    json_t *entry =
+        json_pack("{ss ss ss sb sI sI sI sI}", "name", field_text(host, "name"), "role",
+                  present_role(host), "address", field_text(host, "address"), "keeper",
+                  registry_is_keeper(host), "issued", (json_int_t)field_number(report, "issued"),
+                  "expires", (json_int_t)field_number(report, "expires"), "seen",
+                  (json_int_t)field_number(report, "seen"), "generation",
+                  (json_int_t)field_number(authority, "generation"));
 
-    return json_pack("{ss ss ss sb sI sI sI sI}", "name", field_text(host, "name"), "role",
-                     present_role(host), "address", field_text(host, "address"), "keeper",
-                     registry_is_keeper(host), "issued", (json_int_t)field_number(report, "issued"),
-                     "expires", (json_int_t)field_number(report, "expires"), "seen",
-                     (json_int_t)field_number(report, "seen"), "generation",
-                     (json_int_t)field_number(authority, "generation"));
+    copies_describe(t, id, entry);
+    if (field_flag(host, "moving"))
+        json_object_set(entry, "moving", json_true());
+    if (member != NULL && t->has_member &&
+        !host_same_address(field_text(member, "address"), field_text(host, "address")))
+        json_object_set_new(entry, "listed_at", json_string(field_text(member, "address")));
+    return entry;
 }
 
 /* A client without a valid certificate is listed apart: it may still have an open connection. */

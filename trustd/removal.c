@@ -203,6 +203,8 @@ int op_leave(struct trustd *t, struct request *r)
 {
     bool is_keeper = had_authority(registry_get(t->registry, "hosts", r->caller));
 
+    if (copies_refuse_shared(t, r) < 0)
+        return -1;
     if (remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (field_flag(r->in, "keep_proxy"))
@@ -221,6 +223,8 @@ int op_become_proxy(struct trustd *t, struct request *r)
     json_t *old;
     int64_t now;
 
+    if (copies_refuse_shared(t, r) < 0)
+        return -1;
     if (!pki_key_id(public_key, id) || strcmp(id, r->caller) == 0)
         return trust_fail(&r->error, TRUST_INVALID, "a proxy needs a new key");
     if (remove_from_raft(t, r->caller, r) < 0)

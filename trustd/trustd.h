@@ -33,6 +33,7 @@ struct trustd {
     json_t *cluster;         /* the last response to `members`; NULL: there has been none */
     json_t *strays;          /* key ID: since when (ms) it shows a certificate of an unknown CA */
     json_t *outside;         /* key ID: true for a keeper that did not vote in a confirmed list */
+    json_t *sightings;       /* key ID: what copies.c knows of the machines that use it */
     bool has_member;         /* the local member responded to the last request for its list */
     bool has_synced;         /* it has tried to, since the start */
     bool is_unsaved;         /* a merge has brought changes that are not on disk */
@@ -187,6 +188,9 @@ size_t cluster_count_voters(const struct trustd *t); /* what a majority is count
 json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {NAME: ADDRESS} */
 void cluster_appoint_keepers(struct trustd *t);      /* Waits. */
 void cluster_dismiss_keepers(struct trustd *t);      /* Waits. */
+/* Gives a member of the last list another host in its peer URL. Waits. */
+int cluster_move(struct trustd *t, const json_t *member, const char *address,
+                 struct trust_error *e);
 /* Removes the member with this name or address, if there is one. Waits. */
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct trust_error *e);
@@ -234,6 +238,27 @@ int op_issue(struct trustd *t, struct request *r);
 int op_rotate(struct trustd *t, struct request *r);
 int op_lifetime(struct trustd *t, struct request *r);
 
+/* ---- copies.c ---- */
+
+/* Called without the lock. On a member or standby that is not at home, they do not return. */
+void copies_check_start(struct trustd *t);
+void copies_check_round(struct trustd *t, bool has_reached_cluster);
+
+void copies_note_standing(struct trustd *t, const struct request *r);
+void copies_note_refresh(struct trustd *t, const struct request *r);
+/* Fails while two machines use the caller's key, and neither is known to be the copy. */
+int copies_refuse_shared(const struct trustd *t, struct request *r);
+/* Adds the sightings of key `id` to its entry in the overview. */
+void copies_describe(const struct trustd *t, const char *id, json_t *host);
+
+/* ---- renumber.c ---- */
+
+bool renumber_is_pending(const struct trustd *t);
+/* Spreads this member's new address, and changes its peer URL. Waits. */
+void renumber_finish(struct trustd *t);
+int op_announce(struct trustd *t, struct request *r);
+int op_renumber(struct trustd *t, struct request *r);
+
 /* ---- overview.c ---- */
 
 int op_overview(struct trustd *t, struct request *r);
@@ -245,5 +270,6 @@ int op_finish_securing(struct trustd *t, struct request *r);
 NORETURN void *upkeep_run(void *arg);
 /* Executes the program again if the host has another key, role or address than `self`. */
 void upkeep_follow_identity(struct trustd *t);
+NORETURN void upkeep_restart(struct trustd *t);
 
 #endif

@@ -50,15 +50,19 @@ static bool has_same_identity(const struct trustd *t)
            trust_file_exists(t->dir, TRUST_REGISTRY_FILE) == t->self.has_authority;
 }
 
-void upkeep_follow_identity(struct trustd *t)
+void upkeep_restart(struct trustd *t)
 {
-    if (has_same_identity(t))
-        return;
     log_finish();
     if (t->journal_stream != NULL)
         setenv("JOURNAL_STREAM", t->journal_stream, 1);
     execv("/proc/self/exe", t->argv);
     _exit(EXIT_FAILURE);
+}
+
+void upkeep_follow_identity(struct trustd *t)
+{
+    if (!has_same_identity(t))
+        upkeep_restart(t);
 }
 
 static void say_ready(struct upkeep *u)
@@ -85,6 +89,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
         return 0;
     registry_digest(t->registry, before);
+    renumber_finish(t);
     if (sync.is_first && sync.has_majority)
         cluster_dismiss_keepers(t);
     removal_finish_handovers(t);
@@ -105,8 +110,9 @@ static uint64_t keeper_pause_ms(struct trustd *t)
     bool is_busy;
 
     trustd_lock(t);
-    is_busy = *t->unreached != '\0' || t->is_watching || !sync_has_spread(t) || !sync_is_fresh(t) ||
-              certificates_has_new_strays(t) || registry_is_rotating(t->registry) ||
+    is_busy = renumber_is_pending(t) || *t->unreached != '\0' || t->is_watching ||
+              !sync_has_spread(t) || !sync_is_fresh(t) || certificates_has_new_strays(t) ||
+              registry_is_rotating(t->registry) ||
               !json_is_true(registry_setting(t->registry, "secured")) ||
               json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
     trustd_unlock(t);
@@ -169,11 +175,13 @@ static void report_unreached(const struct trustd *t, struct upkeep *u)
 static void run_round(struct trustd *t, struct upkeep *u)
 {
     struct trust_error e;
+    bool is_fresh = true;
     int r;
 
     if (t->registry != NULL) {
         trustd_lock(t);
         r = keeper_round(t, u, &e);
+        is_fresh = sync_is_fresh(t);
         report_unreached(t, u);
         trustd_unlock(t);
         say_ready(u);
@@ -183,6 +191,7 @@ static void run_round(struct trustd *t, struct upkeep *u)
         r = trust_refresh(t->dir, false, &e);
     }
     report(t, u, r < 0 ? &e : NULL);
+    copies_check_round(t, r == 0 && is_fresh);
 }
 
 void *upkeep_run(void *arg)

@@ -18,6 +18,7 @@ struct admin_command {
     int (*run)(const struct ctl_args *args);
     size_t args_min, args_max; /* Positional arguments. */
     bool changes_host;         /* Needs root, and excludes other such commands on this host. */
+    bool runs_on_copy;         /* Also on a host that is not at home (admin/host/standing.h). */
 };
 
 #define ADMIN_FLAG_YES                                                                             \
@@ -29,6 +30,7 @@ extern const struct admin_command admin_status, admin_doctor, admin_reset_passwo
 
 extern const struct admin_command admin_init, admin_join, admin_leave, admin_remove, admin_rescue,
     admin_restore;
+extern const struct admin_command admin_renumber, admin_reset;
 extern const struct admin_command admin_secure;
 extern const struct admin_command admin_adopt;
 extern const struct admin_command admin_token, admin_cert, admin_ca;

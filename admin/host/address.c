@@ -85,11 +85,33 @@ static void list_sources(const struct trust_token *token, struct url_list *ret)
     }
 }
 
+char *address_guess(void)
+{
+    CLEANUP(url_list_fini) struct url_list own = {0}, routed = {0};
+    const char *address;
+
+    host_list_own(&own);
+    keep_default_route(&own, &routed);
+    address = only_address(only_address(&own) != NULL ? &own : &routed);
+    return address != NULL ? xstrdup(address) : NULL;
+}
+
+bool address_is_own(const char *address)
+{
+    struct host host = {0};
+    char ip[INET6_ADDRSTRLEN];
+    enum host_place place;
+
+    snprintf(host.address, sizeof(host.address), "%s", address);
+    place = host_locate(&host, ip);
+    return place == HOST_IS_HERE || place == HOST_IS_LOOPBACK;
+}
+
 int address_choose(const struct trust_token *token, char ret[HOST_TEXT_BYTES])
 {
     CLEANUP(url_list_fini) struct url_list own = {0}, routed = {0};
-    CLEANUP(freep) char *all = NULL;
-    const char *address = NULL;
+    CLEANUP(freep) char *all = NULL, *guess = token == NULL ? address_guess() : NULL;
+    const char *address = guess;
 
     host_list_own(&own);
     if (token != NULL) {
@@ -100,11 +122,8 @@ int address_choose(const struct trust_token *token, char ret[HOST_TEXT_BYTES])
                 "to it from an address that others can reach; correct that, or give "
                 "--address",
                 token->addresses[0]);
-    } else if ((address = only_address(&own)) == NULL) {
-        keep_default_route(&own, &routed);
-    }
-    if (address == NULL)
         address = only_address(&routed);
+    }
     if (address != NULL) {
         snprintf(ret, HOST_TEXT_BYTES, "%s", address);
         return 0;

@@ -8,6 +8,10 @@
 /* The address from which this host reaches the token's members. Without a token: its only address,
  * or that of the interface with the default route. IPv4 is preferred. */
 int address_choose(const struct trust_token *token, char ret[HOST_TEXT_BYTES]);
+/* What address_choose would take without a token, or NULL. Reports nothing; free(). */
+char *address_guess(void);
+/* Whether the address or name leads to this host. Reports nothing. */
+bool address_is_own(const char *address);
 /* The address or name has to lead to this host. */
 int address_check(const struct host *host);
 /* Fails if another program listens there. `purpose` completes "which ... needs". */

@@ -2,6 +2,8 @@
  * `conclave leave`: the cluster removes this host, then the host drops its part. The keys go last,
  * because a repeated command needs them to learn that the cluster's part is done.
  */
+#include "admin/membership/leave.h"
+
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
@@ -9,6 +11,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/status/status_survey.h"
+#include "admin/host/standing.h"
 #include "admin/host/system.h"
 #include "lib/trust/fields.h"
 #include "lib/util/xmalloc.h"
@@ -162,20 +165,28 @@ static int become_proxy(struct managed *m)
     return managed_start(UNIT_TRUST, true, m->timeout_ms);
 }
 
+static int clear_member(const struct managed *m)
+{
+    if (admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
+        admin_systemctl("stop", UNIT_MEMBER) < 0)
+        return -1;
+    return m->has_config || member_data_exists(m->data_dir, m->wal_dir)
+               ? member_data_set_aside(m->data_dir, m->wal_dir)
+               : 0;
+}
+
+int leave_clear_host(const struct managed *m)
+{
+    if (clear_member(m) < 0 || managed_stop_all() < 0 || admin_forget_data_dir() < 0)
+        return -1;
+    return admin_config_retire();
+}
+
 static int clear_host(struct leave *l)
 {
-    struct managed *m = &l->m;
-
-    if (admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
-        admin_systemctl("stop", UNIT_MEMBER) < 0 ||
-        ((m->has_config || member_data_exists(m->data_dir, m->wal_dir)) &&
-         member_data_set_aside(m->data_dir, m->wal_dir) < 0))
-        return -1;
     if (l->keep_proxy)
-        return become_proxy(m);
-    if (managed_stop_all() < 0 || admin_forget_data_dir() < 0 || admin_config_retire() < 0)
-        return -1;
-    return managed_forget(m);
+        return clear_member(&l->m) < 0 ? -1 : become_proxy(&l->m);
+    return leave_clear_host(&l->m) < 0 ? -1 : managed_forget(&l->m);
 }
 
 static int run(const struct ctl_args *args)
@@ -184,7 +195,8 @@ static int run(const struct ctl_args *args)
                                           .force = ctl_args_bool(args, "force")};
     CLEANUP(freep) char *name = NULL;
 
-    if (managed_open(&l.m, args) < 0 || check_keep_proxy(&l) < 0)
+    if ((!l.force && standing_require_home() < 0) || managed_open(&l.m, args) < 0 ||
+        check_keep_proxy(&l) < 0)
         return -1;
     if (!l.m.has_config && !l.m.is_enrolled)
         return managed_forget(&l.m) < 0 ? -1
@@ -222,4 +234,5 @@ const struct admin_command admin_leave = {
             .flags = flags},
     .run = run,
     .changes_host = true,
+    .runs_on_copy = true, /* with --force, which tells the cluster nothing */
 };

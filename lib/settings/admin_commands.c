@@ -12,6 +12,8 @@ static const struct {
     {"doctor", "", "Check the cluster and this host."},
     {"leave", "", "Remove this host from the cluster."},
     {"remove", "<name>", "Remove another host or a client certificate."},
+    {"renumber", "<addr>", "Change the address of this host, or of all members."},
+    {"reset", "", "Make a cloned machine forget its original."},
     {"rescue", "", "Continue with this member alone after a lost quorum."},
     {"token", "<command>", "Create, list or revoke join tokens."},
     {"cert", "<command>", "Issue, list or renew certificates."},

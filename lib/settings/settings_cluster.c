@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/audit/target.h"
 #include "lib/log/log_output.h"
 #include "lib/util/xmalloc.h"
@@ -171,6 +172,18 @@ static void fill_initial_cluster(struct settings *s, const struct plan *plan, bo
     fill(s, "initial-cluster", (char *)cluster.data);
 }
 
+/* A clone may resolve its original's name to itself. trustd knows better (lib/trust/machine.h). */
+static void wait_on_copy(struct settings *s, const struct plan *plan)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/copy", settings_text(s, "cluster-trust-dir"));
+
+    if (!has_text(s, "cluster-trust-dir") || access(path, F_OK) < 0)
+        return;
+    free(s->awaited);
+    s->awaited =
+        xasprintf("this machine seems to be a copy of %s; see conclave status", plan->self->name);
+}
+
 static int fill_member(struct settings *s, const struct plan *plan, struct settings_error *e)
 {
     CLEANUP(url_list_fini) struct url_list ips = {0}, clients = {0}, peers = {0};
@@ -178,6 +191,7 @@ static int fill_member(struct settings *s, const struct plan *plan, struct setti
 
     if (plan_list_addresses(s, plan, &ips, e) < 0)
         return -EINVAL;
+    wait_on_copy(s, plan);
     for (size_t i = 0; i < ips.count; i++) {
         CLEANUP(freep) char *client = client_url(s, ips.items[i], port);
         CLEANUP(freep) char *peer = peer_url(s, ips.items[i]);

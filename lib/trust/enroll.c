@@ -13,9 +13,10 @@ enum { CA_MS = 5000, JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_HOST_FILE,    TRUST_REGISTRY_FILE, TRUST_SERVER_FILE, TRUST_SECURED_FILE,
-        TRUST_KEY_FILE,     TRUST_CERT_FILE,     TRUST_CA_FILE,     TRUST_REVOKED_FILE,
-        TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE,
+        TRUST_HOST_FILE,    TRUST_REGISTRY_FILE, TRUST_SERVER_FILE,  TRUST_SECURED_FILE,
+        TRUST_KEY_FILE,     TRUST_CERT_FILE,     TRUST_CA_FILE,      TRUST_REVOKED_FILE,
+        TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE, TRUST_MACHINE_FILE, TRUST_COPY_FILE,
+        TRUST_MOVED_FILE,
     };
 
     for (size_t i = 0; i < ARRAY_LEN(files); i++)

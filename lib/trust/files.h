@@ -14,6 +14,9 @@
 #define TRUST_MEMBERS_FILE "members"
 #define TRUST_SECURED_FILE "secured"
 #define TRUST_HOST_FILE "host.json"
+#define TRUST_MACHINE_FILE "machine"
+#define TRUST_COPY_FILE "copy"
+#define TRUST_MOVED_FILE "authority/moved.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"
 /* A copy that a repeated join has brought, for a keeper that knows none of the present ones. */
 #define TRUST_RECEIVED_FILE "authority/received.json"

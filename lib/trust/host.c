@@ -6,6 +6,7 @@
 #include "lib/trust/call.h"
 #include "lib/trust/fields.h"
 #include "lib/trust/files.h"
+#include "lib/trust/machine.h"
 #include "lib/util/xmalloc.h"
 
 enum { REFRESH_MS = 5000 };
@@ -174,9 +175,12 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_auto_t *request = json_pack("{sb sb}", "renew", renew, "has_registry",
                                      trust_file_exists(dir, TRUST_REGISTRY_FILE));
     json_auto_t *response = NULL;
+    char mark[PKI_ID_BYTES];
 
     if (key == NULL)
         return -1;
+    trust_machine_mark(dir, mark);
+    json_object_set_new(request, "machine", json_string(mark));
     json_object_set_new(request, "certificate", json_string(certificate));
     if (ask(dir, key, "refresh", request, REFRESH_MS, &response, e) == 0 &&
         trust_bundle_update(dir, key, response, e) == 0)

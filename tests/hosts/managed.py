@@ -4,6 +4,7 @@ load through the proxies. Only a restore and a rescue may fail requests."""
 import json
 import time
 
+import addresses
 import machines
 from clients import Load
 from life import RUNS_INSTALLED_BUILD
@@ -17,6 +18,7 @@ class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app", "spare"])
         self.book = Runbook(self.hosts)
+        self.book.all = [block for block in self.book.all if block[0] not in addresses.SECTIONS]
         self.members, self.others = [self.n1, self.n2, self.n3], [self.app]  # the hosts that have joined
         self.shop = ""  # flags of conclavectl
         self.backed_up = set()  # keys

@@ -2,7 +2,7 @@
  * Calls lib/trust as init, join and leave do, without their units and configuration:
  *
  *   driver DIR create NAME ADDRESS PORT LIFETIME CLIENT_PORT | enroll TOKEN NAME ADDRESS REPLACE
- *              | request OPERATION JSON | become-proxy
+ *              | request OPERATION JSON | become-proxy | renumber ADDRESS | meet PLAN
  *
  * An empty argument is none. Prints the response, or the code and message of the error.
  */
@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/trust/host.h"
+#include "lib/trust/machine.h"
+#include "lib/trust/renumber.h"
 
 static const char *or_none(const char *text)
 {
@@ -44,6 +46,22 @@ static int run(int argc, char **argv, json_t **ret, struct trust_error *e)
     }
     if (argc == 3 && strcmp(argv[2], "become-proxy") == 0)
         return trust_become_proxy(dir, e);
+    if (argc == 4 && strcmp(argv[2], "renumber") == 0) {
+        struct trust_host host;
+
+        return trust_host_read(dir, &host, e) < 0 ||
+                       trust_machine_record(dir, &host, argv[3], e) < 0
+                   ? -1
+                   : trust_renumber_member(dir, argv[3], e);
+    }
+    if (argc == 4 && strcmp(argv[2], "meet") == 0) {
+        CLEANUP(trust_meeting_fini) struct trust_meeting meeting = {0};
+        json_auto_t *plan = json_loads(argv[3], 0, NULL);
+        int r = trust_meet(dir, plan, true, &meeting, e);
+
+        *ret = r == 0 ? json_pack("{sb}", "majority", meeting.has_majority) : NULL;
+        return r;
+    }
     return trust_fail(e, TRUST_FAILED, "wrong arguments");
 }
 

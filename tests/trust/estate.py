@@ -123,7 +123,7 @@ def cut_library():
 
 
 class AdminSocket(http.server.BaseHTTPRequestHandler):
-    """The four methods of membership, with the rules that trustd relies on."""
+    """The five methods of membership, with the rules that trustd relies on."""
 
     def do_POST(self):
         request, own = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.host
@@ -143,6 +143,10 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
                 estate.add_member(request["peerURLs"][0], isLearner=True)
             elif method == "promote":
                 del members[request["ID"]]["isLearner"]
+            elif method == "update" and any(m["peerURLs"] == request["peerURLs"] for m in members.values()):
+                error = 9, "etcdserver: Peer URLs already exists"
+            elif method == "update":
+                members[request["ID"]]["peerURLs"], own.peer_url = request["peerURLs"], request["peerURLs"][0]
             elif method == "remove":
                 del members[request["ID"]]
             body = json.dumps({"code": error[0], "message": error[1]} if error else

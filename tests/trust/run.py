@@ -9,6 +9,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+import addresses  # noqa: F401, for its cases
 import search
 from cases import CASES
 

@@ -1,0 +1,153 @@
+/* See standing.h. */
+#include "admin/host/standing.h"
+
+#include <stdlib.h>
+#include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
+#include "admin/host/address.h"
+#include "admin/host/system.h"
+#include "lib/trust/fields.h"
+#include "lib/trust/renumber.h"
+#include "lib/util/xmalloc.h"
+
+#define RESET_ADVICE "`conclave reset`, which changes only this machine"
+
+static const char *trust_dir_of(const struct admin_settings *settings)
+{
+    return settings->is_managed ? admin_setting(settings, "cluster-trust-dir")
+                                : admin_path(ADMIN_TRUST_DIR);
+}
+
+/* A standby has no trustd that listens, so its certificate for the address has to do. */
+static bool original_responds(const struct admin_settings *settings, const struct trust_host *host)
+{
+    CLEANUP(freep) char *url = trust_url(host->address, host->client_port);
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+    if (*host->address == '\0' || address_is_own(host->address))
+        return false;
+    if (host->has_authority)
+        return trust_twin_responds(trust_dir_of(settings), host->address);
+    return settings->is_managed && probe_get(settings, url, "/version", &body);
+}
+
+static void explain(struct standing *s, const struct trust_host *host)
+{
+    const char *role = trust_role_name(host->role);
+    CLEANUP(freep) char *guess = NULL;
+
+    if (s->original_responds) {
+        s->text = xasprintf("this machine is a copy of the %s %s, which is running at %s", role,
+                            host->name, host->address);
+        s->advice = xstrdup("Run " RESET_ADVICE ".");
+    } else if (s->kind == TRUST_DISPLACED) {
+        guess = address_guess();
+        s->text = xasprintf("this host does not have %s, the address of the %s %s", host->address,
+                            role, host->name);
+        s->advice = xasprintf(
+            "If its address has changed for good, run `conclave renumber %s`; if the other members' have too, add NAME=ADDRESS for each. For a copy of %s, see conclave reset --help.",
+            guess != NULL ? guess : "ADDRESS", host->name);
+    } else {
+        s->text = s->kind == TRUST_COPIED
+                      ? xasprintf("this machine is a copy of the %s %s: its keys belong to "
+                                  "another machine",
+                                  role, host->name)
+                      : xasprintf("this machine may be a copy of the %s %s: it does not have the "
+                                  "address %s",
+                                  role, host->name, host->address);
+        s->advice = xasprintf(
+            "If %s itself has moved here, see --original-is-gone in conclave renumber --help. Otherwise run " RESET_ADVICE
+            ".",
+            host->name);
+    }
+}
+
+struct standing standing_find(const struct admin_settings *settings)
+{
+    struct standing s = {.kind = TRUST_AT_HOME};
+    struct trust_host host;
+    struct trust_error e;
+
+    if (trust_host_read(trust_dir_of(settings), &host, &e) == 0)
+        s.kind = trust_standing(trust_dir_of(settings), &host);
+    if (s.kind == TRUST_AT_HOME)
+        return s;
+    s.original_responds = original_responds(settings, &host);
+    if (s.original_responds)
+        s.kind = TRUST_COPIED;
+    explain(&s, &host);
+    return s;
+}
+
+void standing_fini(struct standing *s)
+{
+    free(s->text);
+    free(s->advice);
+}
+
+int standing_fail(const struct standing *s)
+{
+    return admin_fail("%s. %s", s->text, s->advice);
+}
+
+int standing_require_home(void)
+{
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+    CLEANUP(standing_fini) struct standing s = {0};
+    CLEANUP(freep) char *why = NULL;
+
+    /* A file that cannot be used is the command's to report. */
+    if (admin_config_exists())
+        (void)admin_settings_try(NULL, &settings, &why);
+    s = standing_find(&settings);
+    return s.kind == TRUST_AT_HOME ? 0 : standing_fail(&s);
+}
+
+static json_t *describe_problem(const json_t *host)
+{
+    const char *name = field_text(host, "name"), *address = field_text(host, "address");
+
+    if (!field_is(host, "copy_at", ""))
+        return json_sprintf("a copy of %s runs at %s; run `conclave reset` there", name,
+                            field_text(host, "copy_at"));
+    if (!field_is(host, "shared_at", ""))
+        return json_sprintf(
+            "the machines at %s both use the key of %s; run `conclave reset` on the copy",
+            field_text(host, "shared_at"), name);
+    if (!field_is(host, "displaced_at", ""))
+        return json_sprintf(
+            "the machine at %s has the key of %s, but not its address %s; conclave status there says what to do",
+            field_text(host, "displaced_at"), name, address);
+    if (field_flag(host, "moving"))
+        return json_sprintf(
+            "%s is moving to %s, which needs a quorum and its conclave-trust.service", name,
+            address);
+    if (!field_is(host, "listed_at", ""))
+        return json_sprintf(
+            "the member list has %s at %s, but its certificate is for %s; on %s, run `conclave renumber ADDRESS` with the right one",
+            name, field_text(host, "listed_at"), address, name);
+    return NULL;
+}
+
+json_t *standing_list_problems(const struct admin_settings *settings, const json_t *hosts)
+{
+    const char *configured = admin_setting(settings, "cluster-address");
+    json_t *problems = json_array();
+    struct trust_host own;
+    struct trust_error e;
+
+    if (settings->is_managed && trust_host_read(trust_dir_of(settings), &own, &e) == 0 &&
+        *configured != '\0' && *own.address != '\0' && !host_same_address(configured, own.address))
+        json_array_append_new(
+            problems,
+            json_sprintf(
+                "this host's file has the address %s, but its certificate is for %s; run `conclave renumber ADDRESS` with the right one",
+                configured, own.address));
+    for (size_t i = 0; i < json_array_size(hosts); i++) {
+        json_t *problem = describe_problem(json_array_get(hosts, i));
+
+        if (problem != NULL)
+            json_array_append_new(problems, problem);
+    }
+    return problems;
+}

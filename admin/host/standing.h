@@ -1,0 +1,29 @@
+/*
+ * Whether this host is the one that its keys name, or a copy or a host that has lost its address
+ * (lib/trust/machine.h), and what its user is told then.
+ */
+#ifndef CONCLAVE_ADMIN_STANDING_H
+#define CONCLAVE_ADMIN_STANDING_H
+
+#include "admin/host/config.h"
+#include "lib/trust/machine.h"
+
+struct standing {
+    enum trust_standing kind;
+    bool original_responds; /* at the host's address; the kind is then TRUST_COPIED */
+    char *text, *advice;    /* NULL at home */
+};
+
+/* `settings` may be empty. A host without keys is at home. Reports nothing. */
+struct standing standing_find(const struct admin_settings *settings);
+void standing_fini(struct standing *s);
+/* Reports the text and the advice, and returns -1. */
+int standing_fail(const struct standing *s);
+/* Fails unless this host is at home. Whatever else it did would be done in another host's name. */
+int standing_require_home(void);
+
+/* What is wrong with the addresses and machines of the `hosts` in trustd's overview, and with this
+ * host's file: a new array of sentences. */
+json_t *standing_list_problems(const struct admin_settings *settings, const json_t *hosts);
+
+#endif

@@ -1,0 +1,338 @@
+/*
+ * `conclave renumber`: gives this host another address, and tells it those of the members
+ * (lib/trust/renumber.h). Everything is checked before the first change. A member's command does not
+ * wait for hosts on which it has yet to run, since its trustd finishes the change.
+ */
+#include "lib/trust/renumber.h"
+
+#include <stdlib.h>
+#include "admin/cli/admin.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/cluster.h"
+#include "admin/host/address.h"
+#include "admin/host/standing.h"
+#include "admin/host/system.h"
+#include "admin/host/yaml_edit.h"
+#include "admin/membership/managed.h"
+#include "lib/trust/fields.h"
+#include "lib/util/xmalloc.h"
+
+struct renumber {
+    struct managed m; /* m.self has the new address. */
+    json_t *plan;
+    struct trust_meeting meeting;
+    bool is_copy; /* The user has said that it takes the original's place. */
+};
+
+static void renumber_fini(struct renumber *r)
+{
+    managed_fini(&r->m);
+    json_decref(r->plan);
+    trust_meeting_fini(&r->meeting);
+}
+
+static bool serves(const struct managed *m)
+{
+    return trust_role_serves(m->host.role);
+}
+
+/* ---- checks ---- */
+
+static int check_host(const struct managed *m)
+{
+    if (!m->is_enrolled || !m->settings.is_managed)
+        return admin_fail("this command is for a host with managed certificates and a "
+                          "configuration; for other members, see docs/membership.md");
+    if (m->host.is_removed)
+        return admin_fail("%s was removed from the cluster, and has to join again", m->host.name);
+    if (!m->host.is_secured)
+        return admin_fail("the cluster is being secured; let that finish first");
+    return 0;
+}
+
+static int read_plan(struct renumber *r, const struct ctl_args *args)
+{
+    struct managed *m = &r->m;
+    CLEANUP(freep) struct hosts *hosts = xcalloc(1, sizeof(*hosts));
+    CLEANUP(freep) char *why = NULL;
+
+    r->plan = json_object();
+    for (size_t i = 0; i < args->argc; i++) {
+        const char *word = args->argv[i];
+        CLEANUP(freep) char *pair =
+            strchr(word, '=') != NULL ? xstrdup(word) : xasprintf("%s=%s", m->host.name, word);
+
+        if (hosts_add(hosts, pair, &why) < 0)
+            return admin_fail_usage("%s", why);
+    }
+    if ((why = hosts_find_mistake(hosts)) != NULL)
+        return admin_fail_usage("%s", why);
+    for (size_t i = 0; i < hosts->count; i++) {
+        if (!trust_is_address(hosts->list[i].address))
+            return admin_fail_usage("\"%s\" is neither an IP address nor a DNS name",
+                                    hosts->list[i].address);
+        json_object_set_new(r->plan, hosts->list[i].name, json_string(hosts->list[i].address));
+    }
+    if (hosts->count == 0 && !ctl_args_bool(args, "original-is-gone"))
+        return admin_fail_usage("give this host's new address, or NAME=ADDRESS for each host that "
+                                "has a new one");
+    if (!serves(m) && !field_is(r->plan, m->host.name, ""))
+        return admin_fail_usage("%s is a proxy, which has no address in the cluster; give "
+                                "NAME=ADDRESS for the members",
+                                m->host.name);
+    snprintf(m->self.name, sizeof(m->self.name), "%s", m->host.name);
+    snprintf(m->self.address, sizeof(m->self.address), "%s",
+             field_is(r->plan, m->host.name, "") ? m->host.address
+                                                 : field_text(r->plan, m->host.name));
+    return 0;
+}
+
+static int check_standing(struct renumber *r, bool original_is_gone)
+{
+    CLEANUP(standing_fini) struct standing s = standing_find(&r->m.settings);
+
+    r->is_copy = s.kind == TRUST_COPIED || s.kind == TRUST_UNSURE;
+    if (s.original_responds || (r->is_copy && !original_is_gone))
+        return standing_fail(&s);
+    return serves(&r->m) ? address_check(&r->m.self) : 0;
+}
+
+/* The others may know that this host was removed, or that another machine has taken its place. */
+static int prepare_member(struct renumber *r)
+{
+    const struct managed *m = &r->m;
+    const char *name, *registered;
+    struct trust_error e;
+    json_t *address;
+
+    if (trust_meet(m->trust_dir, r->plan, false, &r->meeting, &e) < 0)
+        return admin_fail("%s", e.text);
+    json_object_foreach(r->plan, name, address) {
+        if (!r->meeting.is_dismissed && field_is(r->meeting.places, name, ""))
+            return admin_fail("the cluster has no member or standby named %s", name);
+    }
+    if (r->meeting.is_dismissed)
+        return admin_fail("%s is no longer a member. Remove it on a member, run "
+                          "`conclave leave --force` here, and join again",
+                          m->host.name);
+    registered = field_text(r->meeting.places, m->host.name);
+    if (strcmp(registered, m->host.address) != 0 && strcmp(registered, m->self.address) != 0 &&
+        !address_is_own(registered) && trust_twin_responds(m->trust_dir, registered))
+        return admin_fail("%s is running at %s, so this machine is a copy. Run "
+                          "`conclave reset`, which changes only this machine",
+                          m->host.name, registered);
+    if (trust_check_place(r->meeting.places, m->host.name, m->self.address, r->plan, &e) < 0)
+        return admin_fail("%s", e.text);
+    return 0;
+}
+
+static bool moves(const struct managed *m)
+{
+    return strcmp(m->host.address, m->self.address) != 0;
+}
+
+static int confirm(const struct renumber *r, bool yes)
+{
+    const struct managed *m = &r->m;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    if (r->is_copy)
+        buf_appendf(&text, "This machine takes the place of %s. Do not start the original again.\n",
+                    m->host.name);
+    if (moves(m))
+        buf_appendf(&text, "%s moves from %s to %s, and its %s restarts.\n", m->host.name,
+                    m->host.address, m->self.address, trust_role_name(m->host.role));
+    return text.len > 0 ? admin_confirm(yes, "%.*s", (int)text.len - 1, (const char *)text.data)
+                        : 0;
+}
+
+/* ---- the configuration ---- */
+
+static char *replace_host(const char *urls, const char *old, const char *address)
+{
+    CLEANUP(freep) char *from = host_url("", old, 0), *to = host_url("", address, 0);
+    struct buf b = BUF_INIT;
+
+    from[strlen(from) - 1] = to[strlen(to) - 1] = '\0'; /* "://HOST:" is left. */
+    for (const char *at; (at = strstr(urls, from)) != NULL; urls = at + strlen(from))
+        buf_appendf(&b, "%.*s%s", (int)(at - urls), urls, to);
+    buf_appendf(&b, "%s", urls);
+    buf_append_u8(&b, '\0');
+    return (char *)b.data;
+}
+
+/* A file from `secure` or `adopt` has URLs of its own. They change together with cluster.address,
+ * from which a repeated command learns the old address. */
+static int move_urls(const struct managed *m)
+{
+    static const char *const keys[] = {
+        "listen-peer-urls",      "initial-advertise-peer-urls", "listen-client-urls",
+        "advertise-client-urls", "listen-client-http-urls",     "listen-metrics-urls",
+        "listen-console-urls",
+    };
+    CLEANUP(freep) char *text = NULL, *address = yaml_quote(m->self.address);
+
+    if (admin_config_read(&text) < 0)
+        return -1;
+    for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
+        const char *urls = admin_setting(&m->settings, keys[i]);
+        CLEANUP(freep) char *once = replace_host(urls, m->host.address, m->self.address);
+        CLEANUP(freep) char *twice =
+            replace_host(once, admin_setting(&m->settings, "cluster-address"), m->self.address);
+        CLEANUP(freep) char *quoted = yaml_quote(twice);
+
+        if (admin_setting_is_given(&m->settings, keys[i]) && strcmp(urls, twice) != 0 &&
+            yaml_edit(&text, keys[i], quoted) < 0)
+            return -1;
+    }
+    if (strcmp(admin_setting(&m->settings, "cluster-address"), m->self.address) != 0 &&
+        yaml_edit(&text, "cluster.address", address) < 0)
+        return -1;
+    return admin_config_write(text);
+}
+
+static bool runs_as_configured(const struct managed *m)
+{
+    static const char *const keys[] = {"cluster-address", "listen-peer-urls", "listen-client-urls"};
+    CLEANUP(admin_settings_fini) struct admin_settings started = {0};
+
+    if (!admin_unit_is_running(UNIT_MEMBER) || !admin_settings_at_start(&started))
+        return false;
+    for (size_t i = 0; i < ARRAY_LEN(keys); i++)
+        if (strcmp(admin_setting(&started, keys[i]), admin_setting(&m->settings, keys[i])) != 0)
+            return false;
+    return true;
+}
+
+/* ---- the change ---- */
+
+static int find_members(const struct renumber *r)
+{
+    struct cluster_wait w = cluster_wait_begin(r->m.timeout_ms);
+    struct trust_error e;
+
+    while (trust_find_members(r->m.trust_dir, r->plan, &e) < 0)
+        if (!cluster_retry(&w, "a member", &e))
+            return admin_fail("Check the addresses, and run this command on the members first");
+    return 0;
+}
+
+static int change_identity(const struct renumber *r)
+{
+    const struct managed *m = &r->m;
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct trust_error e;
+
+    if (trust_machine_record(m->trust_dir, &m->host, serves(m) ? m->self.address : NULL, &e) < 0 ||
+        (m->host.has_authority && trust_renumber_member(m->trust_dir, m->self.address, &e) < 0))
+        return admin_fail("%s", e.text);
+    while (!m->host.has_authority && moves(m) &&
+           trust_renumber_standby(m->trust_dir, m->self.address, r->plan, &e) < 0)
+        if (!cluster_retry(&w, "the cluster", &e))
+            return -1;
+    return 0;
+}
+
+/* The trust unit starts again after a failure too. */
+static int change(struct renumber *r)
+{
+    struct managed *m = &r->m;
+    int result;
+
+    if (admin_systemctl("stop", UNIT_TRUST) < 0)
+        return -1;
+    result = change_identity(r);
+    if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0 || result < 0 ||
+        (serves(m) && move_urls(m) < 0) || managed_configure(m, false) < 0)
+        return -1;
+    /* A member's unit is ready only once there is a quorum. */
+    return serves(m) && !runs_as_configured(m)
+               ? admin_systemctl("restart", "--no-block", UNIT_MEMBER)
+               : 0;
+}
+
+static int await_cluster(const struct managed *m)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+
+    while (m->host.has_authority && trust_is_moving(m->trust_dir, &m->host))
+        if (!cluster_wait_more(&w, "the member list to change", "that needs a quorum"))
+            return admin_fail(
+                "%s keeps its new address, and the member list follows by itself once "
+                "there is a quorum; see conclave status",
+                m->host.name);
+    if ((serves(m) && managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0) ||
+        managed_serve(m, false) < 0)
+        return -1;
+    trust_announce(m->trust_dir, "settled");
+    return 0;
+}
+
+static int report(const struct renumber *r, bool is_complete)
+{
+    const struct managed *m = &r->m;
+    json_auto_t *members = trust_host_members(m->trust_dir);
+    const char *name;
+    json_t *value;
+
+    json_object_foreach(r->meeting.unreached, name, value)
+        admin_warn("%s was not reached: %s", name, json_string_value(value));
+    json_object_foreach(members, name, value) {
+        if (json_object_get(r->meeting.unreached, name) == NULL && !field_is(r->plan, name, "") &&
+            !host_same_address(field_text(r->plan, name), json_string_value(value)))
+            admin_warn("%s is still at %s. A host gets its new address only by a command on it.",
+                       name, json_string_value(value));
+    }
+    return admin_result(
+        json_pack("{ss ss sb sO}", "name", m->host.name, "address", m->host.address, "complete",
+                  is_complete, "members", members),
+        "%s%s%s%s", m->host.name, serves(m) ? " has the address " : "", m->host.address,
+        is_complete
+            ? serves(m) ? ", and reaches the cluster." : " reaches the cluster."
+            : ", but does not reach a majority yet. Run this command on the other members, "
+              "with NAME=ADDRESS for every member that has moved; the change then completes "
+              "by itself.");
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(renumber_fini) struct renumber r = {0};
+    struct managed *m = &r.m;
+    struct trust_error e;
+
+    if (managed_open(m, args) < 0 || check_host(m) < 0 || read_plan(&r, args) < 0 ||
+        check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
+        (m->host.has_authority ? prepare_member(&r) : find_members(&r)) < 0)
+        return -1;
+    if (confirm(&r, ctl_args_bool(args, "yes")) < 0 || change(&r) < 0)
+        return -1;
+    if (m->host.has_authority && trust_meet(m->trust_dir, r.plan, true, &r.meeting, &e) < 0)
+        return admin_fail("%s", e.text);
+    if (m->host.has_authority && !r.meeting.has_majority)
+        return report(&r, false);
+    return await_cluster(m) < 0 ? -1 : report(&r, true);
+}
+
+static const struct ctl_flag flags[] = {
+    {.name = "original-is-gone",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "this host has moved to other hardware, and the old machine will not start again"},
+    ADMIN_FLAG_TIMEOUT("2m"),
+    ADMIN_FLAG_YES,
+    {0},
+};
+
+const struct admin_command admin_renumber = {
+    .cli = {.use = "renumber [ADDRESS] [NAME=ADDRESS ...]",
+            .summary = "Change the address of this host, or of all members",
+            .description =
+                "Run it on a member or standby once that has its new ADDRESS. If most members have "
+                "new ones, run it\non every host, members first, with NAME=ADDRESS for each member "
+                "and standby. Data, keys and\nthe CA stay. Running it again resumes it.",
+            .flags = flags},
+    .run = run,
+    .args_max = HOSTS_MAX,
+    .changes_host = true,
+    .runs_on_copy = true,
+};

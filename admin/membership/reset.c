@@ -1,0 +1,93 @@
+/*
+ * `conclave reset`: makes a copy of a host a machine without a cluster, and leaves the original as it
+ * is. The keys go last, because they show a repeated command that this is a copy.
+ */
+#include "admin/cli/admin.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/cluster.h"
+#include "admin/host/standing.h"
+#include "admin/membership/leave.h"
+#include "lib/trust/fields.h"
+#include "lib/util/xmalloc.h"
+
+enum { OVERVIEW_MS = 3000 };
+
+/* Each member knows only what it has seen itself, and a request goes to a random one. */
+static bool shares_its_key(const struct managed *m)
+{
+    json_auto_t *members = trust_host_members(m->trust_dir);
+
+    for (size_t i = 0; i < 3 * json_object_size(members); i++) {
+        json_auto_t *overview = NULL;
+        struct trust_error e;
+
+        if (trust_request(m->trust_dir, "overview", NULL, OVERVIEW_MS, &overview, &e) < 0)
+            return false;
+        if (!field_is(cluster_find_in(overview, "hosts", "name", m->host.name), "shared_at", ""))
+            return true;
+    }
+    return false;
+}
+
+/* If every member has moved to new hardware, the "copies" have the only CA keys that are left. */
+static int drop_keys(const struct managed *m, bool original_responds)
+{
+    CLEANUP(freep) char *aside = NULL;
+    struct trust_error e;
+
+    trust_announce(m->trust_dir, "settled");
+    if (!original_responds && m->host.has_authority) {
+        if (trust_keep_aside(m->trust_dir, &aside, &e) < 0)
+            return admin_fail("%s", e.text);
+        admin_progress("The keys are kept in %s. They include the CA key, so delete them once you "
+                       "know that %s runs elsewhere.",
+                       aside, m->host.name);
+    }
+    return managed_forget(m);
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(standing_fini) struct standing s = {0};
+
+    if (managed_open(&m, args) < 0)
+        return -1;
+    if (!m.has_config && !m.is_enrolled)
+        return managed_forget(&m) < 0 ? -1
+                                      : admin_result(json_pack("{sb}", "changed", false),
+                                                     "This host is not part of a cluster.");
+    s = standing_find(&m.settings);
+    if (s.kind == TRUST_AT_HOME && (!m.is_enrolled || m.host.has_authority || !shares_its_key(&m)))
+        return admin_fail("nothing shows that this machine is a copy, so it is left as it is. To "
+                          "take it out of its cluster, see conclave leave --help");
+    if (admin_confirm(ctl_args_bool(args, "yes"),
+                      "This machine will stop acting as %s, and its applications lose the local "
+                      "proxy. Its data and configuration will be set aside.\n%s",
+                      m.host.name,
+                      s.original_responds ? "The original keeps running."
+                      : s.kind == TRUST_DISPLACED
+                          ? "This seems to be the original with another address. To keep it in the "
+                            "cluster, see conclave renumber --help."
+                          : "The cluster and the original are not changed.") < 0 ||
+        leave_clear_host(&m) < 0 || drop_keys(&m, s.original_responds) < 0)
+        return -1;
+    return admin_result(json_pack("{sb}", "changed", true),
+                        "This machine is no longer a copy of %s. It may join as a new host, under "
+                        "another --name.",
+                        m.host.name);
+}
+
+static const struct ctl_flag flags[] = {ADMIN_FLAG_TIMEOUT("30s"), ADMIN_FLAG_YES, {0}};
+
+const struct admin_command admin_reset = {
+    .cli = {.use = "reset",
+            .summary = "Make a cloned machine forget the host that it was copied from",
+            .description = "Stops the units, sets the data and the configuration aside, and drops "
+                           "the keys. The cluster and\nthe original are not changed. Refuses on a "
+                           "host that is not a copy.",
+            .flags = flags},
+    .run = run,
+    .changes_host = true,
+    .runs_on_copy = true,
+};

@@ -1,0 +1,270 @@
+/* The steps of an address change that touch the trust directory or other hosts. */
+#include "lib/trust/renumber.h"
+
+#include <stdlib.h>
+#include <time.h>
+#include "lib/trust/authority.h"
+#include "lib/trust/call.h"
+#include "lib/trust/files.h"
+#include "lib/util/hosts.h"
+#include "lib/util/xmalloc.h"
+
+enum { VISIT_MS = 4000, CHANGE_MS = 20000 };
+
+/* ---- the registry ---- */
+
+json_t *registry_places(const json_t *registry)
+{
+    json_t *places = json_object(), *host;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (registry_is_live(host) && !field_is(host, "address", ""))
+            json_object_set_new(places, field_text(host, "name"),
+                                json_string(field_text(host, "address")));
+    }
+    return places;
+}
+
+int trust_check_place(json_t *places, const char *name, const char *address, const json_t *plan,
+                      struct trust_error *e)
+{
+    const char *other;
+    json_t *place;
+
+    json_object_foreach(places, other, place) {
+        if (strcmp(other, name) != 0 && host_same_address(field_text(places, other), address) &&
+            (field_is(plan, other, "") || host_same_address(field_text(plan, other), address)))
+            return trust_fail(
+                e, TRUST_CONFLICT,
+                "the cluster has %s at %s; add %s=ADDRESS if that host moves too, or remove it first",
+                other, address, other);
+    }
+    return 0;
+}
+
+void registry_renumber(json_t *registry, const char *id, const char *address)
+{
+    json_t *record = json_deep_copy(registry_get(registry, "hosts", id));
+
+    json_object_set_new(record, "address", json_string(address));
+    if (registry_is_keeper(record))
+        json_object_set(record, "moving", json_true());
+    registry_put(registry, "hosts", id, record, time(NULL));
+}
+
+/* ---- where the other members are ---- */
+
+int trust_note_place(const char *dir, const char *id, const json_t *record, const char *address,
+                     struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+    json_auto_t *notes = trust_file_read_json(dir, TRUST_MOVED_FILE, NULL);
+
+    if (lock < 0)
+        return -1;
+    if (notes == NULL)
+        notes = json_object();
+    if (field_is(record, "address", address))
+        json_object_del(notes, id);
+    else
+        json_object_set_new(
+            notes, id, json_pack("{ss ss}", "from", field_text(record, "address"), "to", address));
+    return json_object_size(notes) > 0 ? trust_file_write_json(dir, TRUST_MOVED_FILE, notes, e)
+                                       : trust_file_remove(dir, TRUST_MOVED_FILE, e);
+}
+
+char *trust_place_of(const char *dir, const char *id, const json_t *record)
+{
+    json_auto_t *notes = trust_file_read_json(dir, TRUST_MOVED_FILE, NULL);
+    const json_t *note = json_object_get(notes, id);
+    const char *registered = field_text(record, "address");
+    struct trust_error ignored;
+
+    if (note != NULL && field_is(note, "from", registered))
+        return xstrdup(field_text(note, "to"));
+    if (note != NULL) /* It must not apply again if the member moves back. */
+        (void)trust_note_place(dir, id, record, registered, &ignored);
+    return xstrdup(registered);
+}
+
+void trust_meeting_fini(struct trust_meeting *m)
+{
+    json_decref(m->places);
+    json_decref(m->unreached);
+}
+
+static bool ends_meeting(const struct trust_error *e)
+{
+    return e->code == TRUST_REMOVED || e->code == TRUST_NOT_FOUND || e->code == TRUST_FAILED;
+}
+
+static int visit(const char *dir, const struct trust_peer *peer, const json_t *record,
+                 const json_t *request, struct trust_meeting *m, struct trust_error *e)
+{
+    json_auto_t *response = NULL;
+
+    if (trust_call(peer, "announce", request, VISIT_MS, &response, e) < 0)
+        return e->code != TRUST_NOT_FOUND
+                   ? -1
+                   : trust_fail(e, e->code, "%s runs an earlier release; upgrade it first",
+                                field_text(record, "name"));
+    m->is_dismissed |= !field_flag(response, "keeper");
+    json_decref(m->places);
+    m->places = json_incref(json_object_get(response, "places"));
+    return field_is(request, "address", "")
+               ? 0
+               : trust_note_place(dir, peer->key_id, record, peer->address, e);
+}
+
+static int visit_member(const char *dir, struct trust_peer peer, const json_t *record,
+                        const char *planned, const json_t *request, struct trust_meeting *m,
+                        struct trust_error *e)
+{
+    CLEANUP(freep) char *known = trust_place_of(dir, peer.key_id, record);
+    struct trust_error second;
+
+    peer.address = *planned != '\0' ? planned : known;
+    if (visit(dir, &peer, record, request, m, e) == 0)
+        return 0;
+    if (ends_meeting(e) || strcmp(known, peer.address) == 0)
+        return -1;
+    peer.address = known;
+    if (visit(dir, &peer, record, request, m, &second) == 0)
+        return 0;
+    if (ends_meeting(&second))
+        *e = second;
+    return -1;
+}
+
+int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust_meeting *m,
+               struct trust_error *e)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, e);
+    json_auto_t *request = NULL;
+    struct trust_host self;
+    size_t keepers = 1;
+    const char *id;
+    json_t *host;
+
+    trust_meeting_fini(m);
+    *m = (struct trust_meeting){.places = registry_places(registry), .unreached = json_object()};
+    if (key == NULL || registry == NULL || trust_host_read(dir, &self, e) < 0)
+        return -1;
+    request = json_pack("{ss* ss*}", "standing", has_moved ? "settled" : NULL, "address",
+                        has_moved ? self.address : NULL);
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        const struct trust_peer peer = {.port = self.trust_port, .own_key = key, .key_id = id};
+        const char *name = field_text(host, "name");
+
+        if (strcmp(id, self.key_id) == 0 || !registry_is_keeper(host))
+            continue;
+        keepers++;
+        if (visit_member(dir, peer, host, field_text(plan, name), request, m, e) == 0)
+            continue;
+        if (ends_meeting(e))
+            return -1;
+        json_object_set_new(m->unreached, name, json_string(e->text));
+    }
+    m->has_majority = 2 * (keepers - json_object_size(m->unreached)) > keepers;
+    return 0;
+}
+
+/* ---- this member ---- */
+
+bool trust_twin_responds(const char *dir, const char *address)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    json_auto_t *response = NULL;
+    struct trust_host self;
+    struct trust_error e;
+
+    if (key == NULL || trust_host_read(dir, &self, &e) < 0)
+        return false;
+    (void)trust_call(
+        &(struct trust_peer){
+            .address = address, .port = self.trust_port, .own_key = key, .key_id = self.key_id},
+        "ca", NULL, VISIT_MS, &response, &e);
+    return response != NULL; /* A refusal has proved the key too. */
+}
+
+int trust_renumber_member(const char *dir, const char *address, struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
+    CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, e);
+    json_auto_t *members = trust_host_members(dir);
+    json_auto_t *bundle = NULL;
+    struct trust_host self;
+
+    if (lock < 0 || key == NULL || registry == NULL || trust_host_read(dir, &self, e) < 0)
+        return -1;
+    registry_renumber(registry, self.key_id, address);
+    json_object_set_new(members, self.name, json_string(address));
+    bundle = registry_bundle(
+        registry, self.key_id,
+        certificate != NULL && registry_knows_issuer(registry, certificate) ? certificate : "",
+        false, members, time(NULL), e);
+    if (bundle == NULL || trust_file_write_json(dir, TRUST_REGISTRY_FILE, registry, e) < 0)
+        return -1;
+    return trust_bundle_install(dir, key, bundle, e);
+}
+
+bool trust_is_moving(const char *dir, const struct trust_host *host)
+{
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
+
+    return registry == NULL || field_flag(registry_get(registry, "hosts", host->key_id), "moving");
+}
+
+/* ---- other hosts ---- */
+
+int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
+    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
+    json_auto_t *request = json_pack("{ss*}", "certificate", certificate);
+    struct trust_error best = {0};
+    struct trust_host self;
+    const char *name;
+    json_t *address;
+
+    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, e) < 0)
+        return -1;
+    json_object_foreach(plan, name, address) {
+        const struct trust_peer peer = {.address = json_string_value(address),
+                                        .port = self.trust_port,
+                                        .own_key = key,
+                                        .authorities = authorities,
+                                        .revoked = revoked};
+        json_auto_t *bundle = NULL;
+
+        if (strcmp(name, self.name) == 0)
+            continue;
+        if (trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e) == 0)
+            return trust_bundle_update(dir, key, bundle, e);
+        if (!trust_keep_asking(&best, e))
+            return -1;
+    }
+    if (trust_refresh(dir, false, e) == 0)
+        return 0;
+    if (best.code != TRUST_OK && e->code != TRUST_REMOVED)
+        *e = best;
+    return -1;
+}
+
+int trust_renumber_standby(const char *dir, const char *address, json_t *plan,
+                           struct trust_error *e)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
+    json_auto_t *request = json_pack("{ss sO}", "address", address, "plan", plan);
+    json_auto_t *bundle = NULL;
+
+    if (key == NULL || trust_request(dir, "renumber", request, CHANGE_MS, &bundle, e) < 0)
+        return -1;
+    return trust_bundle_update(dir, key, bundle, e);
+}

@@ -1,0 +1,214 @@
+"""Cloned hosts and new addresses, in a cluster of three members, a standby and an application host."""
+
+import json
+
+import machines
+from clients import Load
+from commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, result
+from machines import Host, at_once, expect, expect_in, wait_for
+from runbook import Runbook
+
+SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
+UNITS = "conclave-trust conclave conclave-proxy"
+
+
+class Site(machines.Site):
+    def __init__(self, groups):
+        super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "copy"])
+        self.book = Runbook(self.hosts)
+        self.members = [self.n1, self.n2, self.n3]
+        self.tokens, self.identity = {}, None
+
+
+def move(host, address):
+    ip(host, f"address delete {host.address}/24 dev eth0", f"address add {address}/24 dev eth0")
+    host.address = address
+
+
+def start_clone(s, original, prepare=""):
+    """It has the original's host name and machine ID, as a copied disk has."""
+    machines.shell('cd "$1"; tar c --warning=none etc/conclave etc/machine-id var/lib/conclave var/lib/conclave_trust '
+                   '--ignore-failed-read | tar x -C "$2" || [ $? = 1 ]', original.root, s.copy.root)
+    s.copy.sh(f"hostname {original.name}; {prepare}\nsystemctl start --no-block {UNITS}")
+    s.copy.wait("systemctl is-active conclave-trust")
+
+
+def says(host, words, command="status"):
+    """Returns the output."""
+    outputs = []
+    wait_for(f"{command} on {host.name}",
+             lambda: outputs.append(host.sh(f"conclave {command}", status=None)) or expect_in(words, outputs[-1]), 60)
+    return outputs[-1]
+
+
+def listed(host):
+    return {m["name"]: m for m in json.loads(host.sh("conclavectl --admin member list -w json"))["members"]}
+
+
+def identity(s):
+    """What no step may change: the CA, the member IDs, and the keys of the hosts."""
+    return (s.n1.sh(f"cat {TRUST}/ca.pem"), {name: m["ID"] for name, m in listed(s.n1).items()},
+            [(host.root / TRUST[1:] / "host.key").read_text() for host in (*s.members, s.spare, s.app)])
+
+
+def expect_whole(s):
+    s.n1.wait("conclave status")
+    expect({name: m["peerURLs"] for name, m in listed(s.n1).items()} ==
+           {m.name: [f"https://{m.address}:2380"] for m in s.members}, listed(s.n1))
+    expect(identity(s) == s.identity, "the CA, a member ID or a key has changed")
+
+
+def expect_powerless(s, name, role=""):
+    for command in ("leave --yes", f"join {role} --name n4 --yes {s.tokens[role]}", "rescue --yes --force",
+                    f"join {role} --replace {name} --yes {s.tokens[role]}", "init", "token create",
+                    "restore /root/backup.db --yes", f"renumber {'n1=10.0.0.1' if 'proxy' in role else '10.0.0.6'} --yes"):
+        refused(s.copy, command, f"copy of the {role[2:] or 'member'} {name}", "`conclave reset`")
+    s.copy.sh("! pgrep -x raftd")
+
+
+def cluster_forms(s):
+    at_once(s.hosts, Host.boot)
+    at_once(s.hosts, Host.install)
+    first = result(s.n1, "init")
+    s.tokens = {"": first["member_token"], "--proxy": first["proxy_token"],
+                "--standby": result(s.n1, "token create --role standby")["token"]}
+    roles = {s.n2: "", s.n3: "", s.app: "--proxy", s.spare: "--standby"}
+    at_once(list(roles), lambda host: host.sh(f"conclave join {roles[host]} {s.tokens[roles[host]]}"))
+    s.copy.receive(max(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")
+    s.identity = identity(s)
+    s.load = Load(s.app, [])
+    for host in (s.n1, s.spare, s.app):
+        refused(host, "reset --yes", "nothing shows that this machine is a copy")
+
+
+def clone_of_a_member_is_powerless(s):
+    start_clone(s, s.n3)
+    says(s.copy, "copy of the member n3, which is running at 10.0.0.3")
+    says(s.copy, "copy of the member n3", "doctor")
+    expect_powerless(s, "n3")
+    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
+    says(s.n1, "a copy of n3 runs at 10.0.0.6")
+    says(s.n1, "a copy of n3 runs at 10.0.0.6", "doctor")
+    s.n3.sh(f"systemctl stop {UNITS}")
+    expect_powerless(s, "n3")
+    s.n3.sh(f"systemctl start {UNITS}")
+    s.book.follow("Reset a cloned machine")
+    s.copy.sh(f"{UNTOUCHED}; test -z \"$(grep -rl 'PRIVATE KEY' {TRUST})\"; ! pgrep 'trustd|proxyd'")
+    expect(not result(s.copy, "reset --yes")["changed"], "a second reset has changed something")
+    expect_whole(s)
+
+
+def clones_of_other_hosts_are_powerless(s):
+    for original, role in ((s.spare, "--standby"), (s.app, "--proxy")):
+        start_clone(s, original)
+        expect_powerless(s, original.name, role)
+        follow(s.copy, says(s.n1, f"a copy of {original.name} runs at 10.0.0.6"), "conclave reset", "--yes")
+    expect_whole(s)
+
+
+def typos_change_nothing(s):
+    before = s.n2.sh(f"cat {CONFIG} {TRUST}/host.pem")
+    refused(s.n2, "renumber 10.0.0.22 --yes", "not an address of this host")
+    refused(s.n2, "renumber 10.0.0.256 --yes", "10.0.0.256", status=2)
+    refused(s.n2, "renumber n7=10.0.0.22 --yes", "no member or standby named n7")
+    refused(s.app, "renumber 10.0.0.5 --yes", "is a proxy", status=2)
+    expect_in("n2 is still at 10.0.0.2", s.n1.sh("conclave renumber n2=10.0.0.22 --yes"))
+    expect(s.n2.sh(f"cat {CONFIG} {TRUST}/host.pem") == before, "n2 has changed")
+    expect_whole(s)
+
+
+def one_member_moves(s):
+    with s.load.outage():  # Requests that were on their way to the old address get no response.
+        move(s.n2, "10.0.0.22")
+        says(s.n2, "`conclave renumber 10.0.0.22`")
+        refused(s.n2, "leave --yes", "`conclave renumber 10.0.0.22`")
+        machines.kill_before(s.n2, "timeout", "*conclave-trust*", "conclave renumber 10.0.0.22 --yes")
+        s.book.follow("Change an address")
+    process = s.n2.show("MainPID")
+    s.book.follow("Change an address")
+    expect(s.n2.show("MainPID") == process, "the repeated command has restarted the member")
+    s.app.wait(f"grep n2=10.0.0.22 {TRUST}/members")
+    expect_whole(s)
+
+
+def update(s, name, address):
+    s.n1.wait(f"conclavectl --admin member update {listed(s.n1)[name]['ID']:x} --peer-urls=https://{address}:2380")
+
+
+def member_update_points_to_the_command(s):
+    ip(s.n3, "address add 10.0.0.33/24 dev eth0")
+    update(s, "n3", "10.0.0.33")
+    follow(s.n3, says(s.n3, "the member list has n3 at 10.0.0.33"), "conclave renumber", "--yes", ADDRESS="10.0.0.33")
+    ip(s.n3, "address flush dev eth0", "address add 10.0.0.33/24 dev eth0")
+    s.n3.address = "10.0.0.33"
+    with s.load.outage():
+        expect_whole(s)
+
+
+def all_hosts_move(s):
+    """n2 and n3 exchange their addresses."""
+    with s.load.outage():
+        for host, address in ((s.n1, "10.0.0.11"), (s.n2, "10.0.0.33"), (s.n3, "10.0.0.22"), (s.spare, "10.0.0.44")):
+            move(host, address)
+        line = "renumber n1=10.0.0.11 n2=10.0.0.33 n3=10.0.0.22 spare=10.0.0.44 --yes"
+        refused(s.n2, "renumber 10.0.0.33 --yes", "the cluster has n3 at 10.0.0.33")
+        expect(not result(s.n2, line)["complete"], "one member of three has a quorum")
+        expect(result(s.n3, line)["complete"], "two members of three have no quorum")
+        at_once([s.n1, s.spare, s.app], lambda host: result(host, line))
+        expect_whole(s)
+
+
+def all_hosts_move_back(s):
+    with s.load.outage():
+        for i, host in enumerate((*s.members, s.spare), 1):
+            move(host, f"10.0.0.{i}")
+        s.book.follow("Change all addresses")
+        expect_whole(s)
+
+
+def member_moves_to_another_machine(s):
+    s.n1.sh("conclave cert issue brief --lifetime 30s")  # It expires for the next step.
+    with s.load.outage():
+        s.n3.power_off()
+        start_clone(s, s.n3)
+        expect(result(s.copy, "renumber 10.0.0.6 --original-is-gone --yes")["complete"], "the move is not complete")
+    s.n3.boot()
+    follow(s.n3, says(s.n3, "copy of the member n3, which is running at 10.0.0.6"), "conclave reset", "--yes")
+    expect(listed(s.n1)["n3"]["ID"] == s.identity[1]["n3"], "n3 has another ID")
+
+
+def remove_tells_the_truth(s):
+    n2 = f"{listed(s.n1)['n2']['ID']:x}"
+    s.n3.sh(f"conclave join --proxy --name {n2} {s.tokens['--proxy']}")
+    s.n1.sh("conclave cert issue lasting")
+    update(s, "n3", "10.0.0.66")
+    says(s.n1, "the member list has n3 at 10.0.0.66")
+    output = s.n1.sh("conclave remove n3 --yes")
+    expect(sorted(listed(s.n1)) == ["n1", "n2"], listed(s.n1))
+    expect_in("It had the CA key", output)
+    expect_in("the old CA stays trusted", output)
+    output = s.n1.sh(f"conclave remove {n2} --yes")
+    expect(f"{n2} is removed." in output and "CA" not in output, output)
+    expect_members(s.n1, "n1", "n2")
+    s.n1.wait("! conclave cert list | grep brief")
+    expect(result(s.n1, "remove brief --yes")["revoked"], "the expired client is not revoked")
+
+
+def no_write_was_lost(s):
+    load, s.load = s.load, None
+    return load.finish()
+
+
+STEPS = [
+    cluster_forms,
+    clone_of_a_member_is_powerless,
+    clones_of_other_hosts_are_powerless,
+    typos_change_nothing,
+    one_member_moves,
+    member_update_points_to_the_command,
+    all_hosts_move,
+    all_hosts_move_back,
+    member_moves_to_another_machine,
+    remove_tells_the_truth,
+    no_write_was_lost,
+]
