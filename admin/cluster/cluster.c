@@ -121,9 +121,9 @@ int cluster_check_removal(const json_t *view, const json_t *member)
     }
     buf_append_u8(&missing, '\0');
     if (2 * all.connected <= all.count)
-        return admin_fail("the cluster has no quorum (unreachable: %s). If those members are lost "
-                          "for good, run `conclave rescue` on a surviving member",
-                          (const char *)missing.data);
+        return admin_fail(
+            "the cluster has no quorum (unreachable: %s). For the cause, run `conclave doctor`",
+            (const char *)missing.data);
     return admin_fail("without %s the cluster would lose its quorum (unreachable: %s); start or "
                       "remove those members first",
                       cluster_name_of(member), (const char *)missing.data);

@@ -46,7 +46,7 @@ static bool was_removed(void)
 {
     CLEANUP(host_survey_fini) struct host_survey s = {0};
 
-    return host_survey_within(&s, SURVEY_MS) == 0 && field_flag(s.result, "removed");
+    return host_survey_within(&s, SURVEY_MS) == 0 && s.is_removed;
 }
 
 static int survey(struct leave *l)

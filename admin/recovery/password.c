@@ -5,7 +5,7 @@
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/status/status_survey.h"
+#include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/cli/password.h"
 #include "lib/client/v2_http.h"
@@ -35,7 +35,7 @@ static int member_open(struct member *m)
     const char *path;
 
     /* A file with an error must not keep root out of a member that is running. */
-    path = admin_settings_try(NULL, &settings, &why) == 0 ? host_socket_path(&settings)
+    path = admin_settings_try(NULL, &settings, &why) == 0 ? admin_socket(&settings)
                                                           : admin_path(ADMIN_SOCKET);
     if (access(path, W_OK) < 0)
         return admin_fail("%s: %s; this needs root on a host whose member is running", path,

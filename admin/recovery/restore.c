@@ -12,7 +12,7 @@
 #include "admin/membership/init.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
-#include "admin/cluster/probe.h"
+#include "admin/recovery/guard.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_data.h"
 #include "lib/trust/fields.h"
@@ -33,26 +33,14 @@ static int verify(const char *file, json_t **ret)
     return 0;
 }
 
-/* A majority of the others would keep acknowledging writes that the restored cluster never gets. */
-static int check_others_stopped(const struct managed *m)
+static int check_others_stopped(const struct managed *m, const struct ctl_args *args)
 {
-    json_auto_t *members = trust_host_members(m->trust_dir);
-    CLEANUP(buf_fini) struct buf names = BUF_INIT, body = BUF_INIT;
-    const char *name;
-    json_t *address;
-    size_t running = 0;
+    CLEANUP(guard_fini) struct guard g = {0};
 
-    json_object_foreach(members, name, address) {
-        CLEANUP(freep) char *url = trust_url(json_string_value(address), m->host.client_port);
-
-        if (strcmp(name, m->host.name) != 0 && probe_get(&m->settings, url, "/version", &body))
-            buf_appendf(&names, "%s%s", running++ > 0 ? ", " : "", name);
-    }
-    if (2 * running <= json_object_size(members))
-        return 0;
-    return admin_fail(
-        "%.*s still run, and would keep accepting writes: stop the member there first (systemctl stop conclave)",
-        (int)names.len, (const char *)names.data);
+    if (!m->is_enrolled)
+        return 0; /* This host knows of no others, and the new CA does not concern them. */
+    guard_look(&g, m, GUARD_RESTORE);
+    return guard_check(&g, args);
 }
 
 static int confirm(const struct managed *m, const json_t *backup, bool yes)
@@ -123,8 +111,9 @@ static int run(const struct ctl_args *args)
         return admin_fail_usage("--bump-revision must not be negative");
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
         ((m.has_config || m.is_enrolled) && managed_check_authority(&m) < 0) ||
-        init_plan(&m, args) < 0 || verify(file, &backup) < 0 || check_others_stopped(&m) < 0 ||
-        confirm(&m, backup, ctl_args_bool(args, "yes")) < 0)
+        init_plan(&m, args) < 0 || verify(file, &backup) < 0 ||
+        check_others_stopped(&m, args) < 0 || confirm(&m, backup, ctl_args_bool(args, "yes")) < 0 ||
+        (!ctl_args_bool(args, "yes") && check_others_stopped(&m, args) < 0))
         return -1;
     result = json_pack("{sI}", "revision", (json_int_t)(field_number(backup, "revision") + bump));
     /* With the timer stopped, the new cluster gets a first backup of its own. */
@@ -141,6 +130,7 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_INT,
      .initial = "0",
      .usage = "raise the revision by this much and compact, for clients such as Kubernetes"},
+    GUARD_FLAG,
     INIT_FLAGS,
     ADMIN_FLAG_TIMEOUT("10m"),
     ADMIN_FLAG_YES,

@@ -1,231 +1,278 @@
-/*
- * `conclave doctor`: becomes `conclavectl doctor` with this host's access. It hands over its survey,
- * with the findings that need this host's files, so that there is one report and one verdict.
- */
-#include <errno.h>
+/* `conclave doctor`: the checks of lib/survey with this host's access, and those of this host. */
+#include "admin/status/doctor.h"
+
 #include <stdlib.h>
-#include <sys/mman.h>
-#include <unistd.h>
-#include "admin/cli/admin.h"
+#include <sys/statvfs.h>
 #include "admin/adopt/return.h"
-#include "admin/status/doctor_config.h"
-#include "admin/status/doctor_host.h"
+#include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/status/status_problems.h"
 #include "admin/host/system.h"
+#include "admin/status/status_problems.h"
+#include "lib/client/ctl_secure.h"
+#include "lib/grpc/grpc_channel.h"
+#include "lib/loop/loop.h"
+#include "lib/survey/causes.h"
 #include "lib/survey/doctor_flags.h"
-#include "lib/trust/fields.h"
+#include "lib/survey/report.h"
+#include "lib/survey/visit.h"
 #include "lib/util/tcp.h"
+#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
-enum { WORDS_MAX = 24 };
+enum { EXIT_BAD_FLAG = 128 }; /* as conclavectl doctor; 1 and 2 are verdicts */
+enum { TRUST_FREE_BYTES_MIN = 64 << 10 };
 
-struct words {
-    char *items[WORDS_MAX];
-    size_t count;
-};
-
-static void words_fini(struct words *w)
+static void check_this_host(struct checkup *d)
 {
-    while (w->count > 0)
-        free(w->items[--w->count]);
+    checkup_add(d, GRADE_FAILED, 0, "%s", d->host->failure)->advice = d->host->failure_advice;
 }
 
-static void add_flag(struct words *w, const char *name, const char *value)
+static void check_way_back(struct checkup *d)
 {
-    if (*value != '\0')
-        w->items[w->count++] = xasprintf("--%s=%s", name, value);
-}
-
-/* ---- this host's findings ---- */
-
-static void add_finding(json_t *findings, const char *check, const char *status, const char *text)
-{
-    json_array_append_new(findings,
-                          json_pack("{ss ss ss}", "check", check, "status", status, "text", text));
-}
-
-/* Takes `texts`, and returns their number. */
-static size_t add_warnings(json_t *findings, const char *check, json_t *texts)
-{
-    json_auto_t *owned = texts;
-
-    for (size_t i = 0; i < json_array_size(owned); i++)
-        add_finding(findings, check, "warning", json_string_value(json_array_get(owned, i)));
-    return json_array_size(owned);
-}
-
-static void find_in_config(const struct host_survey *s, json_t *findings)
-{
-    bool has_list = json_array_size(json_object_get(s->result, "members")) > 0;
-    size_t count = add_warnings(findings, "config", doctor_check_file(&s->settings));
-
-    if (has_list)
-        count += add_warnings(findings, "config", doctor_compare_config(s));
-    if (count == 0 && has_list)
-        add_finding(findings, "config", "ok", "this host's file agrees with the cluster");
-    else if (count == 0)
-        add_finding(findings, "config", "skipped", "there is no member list to compare it with");
-    add_warnings(findings, "restart", doctor_check_restart(&s->settings));
-}
-
-static void find_in_commands(const struct host_survey *s, json_t *findings)
-{
-    CLEANUP(freep) char *outage = return_describe_outage(host_socket_path(&s->settings));
+    CLEANUP(freep) char *outage = return_describe_outage(admin_socket(&d->host->settings));
 
     if (outage != NULL)
-        add_finding(findings, "way-back", "failed", outage);
-    else
-        add_warnings(findings, "unfinished", doctor_check_unfinished(&s->settings));
+        checkup_add(d, GRADE_FAILED, 0, "%s", outage);
 }
 
-static void find_in_proxy(const struct host_survey *s, json_t *findings)
+static void check_proxy(struct checkup *d)
 {
-    CLEANUP(freep) char *problem = status_proxy_problem(s);
-    const char *urls = s->settings.has_local_proxy ? "cluster-proxy" : "listen-client-urls";
-    CLEANUP(freep) char *list = xstrdup(admin_setting(&s->settings, urls));
-    bool verifies = *admin_setting(&s->settings, "trusted-ca-file") != '\0';
+    CLEANUP(freep) char *problem = status_proxy_problem(d->host);
 
-    if (s->proxy_url == NULL)
-        return;
-    add_finding(findings, "proxy", problem != NULL ? "warning" : "ok",
-                problem != NULL ? problem : "this host's proxy responds");
-    if (!json_is_false(json_object_get(s->result, "auth_enabled")))
-        return;
-    for (char *rest = list, *url; (url = strsep(&rest, ",")) != NULL;) {
-        CLEANUP(freep) char *text = xasprintf(
-            "anybody who reaches this host's proxy at %s can read and change the data", url);
-
-        if (tcp_url_is_reachable(url) &&
-            !(verifies && strncmp(url, "https:", strlen("https:")) == 0))
-            add_finding(findings, "open", "warning", text);
-    }
+    if (d->host->proxy_url != NULL)
+        checkup_add(d, grade_of(problem != NULL, false), 0, "%s",
+                    problem != NULL ? problem : "this host's proxy responds");
 }
 
-static void find_in_trust(const struct host_survey *s, json_t *findings)
+static void check_open_proxy(struct checkup *d)
 {
-    const char *error = field_text(s->result, "trust_error");
-    CLEANUP(freep) char *rotation = status_rotation(s->result);
+    const struct admin_settings *s = &d->host->settings;
+    bool verifies = *admin_setting(s, "trusted-ca-file") != '\0';
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    if (d->host->proxy_url == NULL || fact(d->survey->replicated, M_AUTH_ENABLED) != 0)
+        return;
+    url_list_split(
+        bytes_str(admin_setting(s, s->has_local_proxy ? "cluster-proxy" : "listen-client-urls")),
+        &urls);
+    FOR_EACH(url, urls.items, urls.count)
+        if (tcp_url_is_reachable(*url) &&
+            !(verifies && strncmp(*url, "https:", strlen("https:")) == 0))
+            checkup_add(d, GRADE_WARNING, 0,
+                        "anybody who reaches this host's proxy at %s can read and change the data",
+                        *url);
+}
+
+static bool has_less_free(const char *dir, uint64_t bytes)
+{
+    struct statvfs fs;
+
+    return statvfs(dir, &fs) == 0 && (uint64_t)fs.f_bavail * fs.f_frsize < bytes;
+}
+
+static void check_renewal(struct checkup *d)
+{
+    const struct host_survey *s = d->host;
+    const char *error = s->trust_error != NULL ? s->trust_error : s->renewal_error;
+    const char *dir = admin_setting(&s->settings, "cluster-trust-dir");
     CLEANUP(freep) char *state = NULL;
 
-    if (rotation != NULL)
-        add_finding(findings, "ca-rotation", "warning", rotation);
     if (!s->settings.is_managed)
         return;
+    if (has_less_free(dir, TRUST_FREE_BYTES_MIN))
+        checkup_add(
+            d, GRADE_WARNING, 1,
+            "the disk of %s is full, so this host can store neither a new certificate nor a revocation",
+            dir)
+            ->advice = "Free some space on that disk.";
     state = admin_unit_property(UNIT_TRUST, "ActiveState");
-    if (*error == '\0')
-        error = field_text(s->result, "renewal_error");
     if (strcmp(state, "active") != 0) /* One that keeps crashing is "activating". */
-        add_finding(findings, "renewal", "warning",
+        checkup_add(d, GRADE_WARNING, 0,
                     UNIT_TRUST " does not run, so this host's certificate is not renewed");
-    add_finding(findings, "renewal", *error != '\0' ? "warning" : "ok",
-                *error != '\0' ? error : "the cluster's CA responds");
+    checkup_add(d, grade_of(error != NULL, false), 0, "%s",
+                error != NULL ? error : "the cluster's CA responds");
 }
 
-static void find_in_hosts(const json_t *result, json_t *findings)
+static void check_trust_port(struct checkup *d, const struct survey_member *m)
 {
-    const json_t *hosts = json_object_get(result, "hosts");
+    const struct source *port = status_trust_failure(d->host, m);
+    struct finding *f;
 
-    if (json_array_size(json_object_get(result, "members")) == 0)
+    if (port == NULL) {
+        if (m->ports[PORT_TRUST] != NULL && m->ports[PORT_TRUST]->contact.reach == REACH_RESPONDS)
+            checkup_add(d, GRADE_OK, 0, "that of %s responds", m->name);
         return;
-    for (size_t i = 0; i < json_array_size(hosts); i++) {
-        const json_t *host = json_array_get(hosts, i);
-        CLEANUP(freep) char *absent = xasprintf(
-            "the standby %s does not offer itself to the members", field_text(host, "name"));
-        CLEANUP(freep) char *former = xasprintf(
-            "%s is no longer a member, but still has the CA key", field_text(host, "name"));
-
-        if (field_flag(host, "keeper") && !status_is_member(result, host))
-            add_finding(findings, "hosts", "warning", former);
-        else if (status_is_absent_standby(result, host))
-            add_finding(findings, "hosts", "warning", absent);
     }
+    f = checkup_add(
+        d, GRADE_WARNING, 0,
+        "%s runs, but %s does not respond, which joins, renewals and revocations need: %s", m->name,
+        port->url, port->contact.why);
+    if (port->contact.reach == REACH_REFUSES)
+        f->advice = cause_advice(MAX(cause_of_member(m), CAUSE_CERTIFICATE));
 }
 
-/* ---- conclavectl ---- */
+static void check_rotation(struct checkup *d)
+{
+    if (d->host->rotation != NULL)
+        checkup_add(d, GRADE_WARNING, 0, "%s", d->host->rotation);
+}
+
+static void check_hosts(struct checkup *d)
+{
+    if (d->survey->member_count == 0)
+        return;
+    FOR_EACH(host, d->host->hosts, d->host->host_count)
+        if (host->is_keeper && !status_is_member(d->survey, host))
+            checkup_add(d, GRADE_WARNING, 0, "%s is no longer a member, but still has the CA key",
+                        host->name);
+        else if (status_is_absent_standby(d->survey, host))
+            checkup_add(d, GRADE_WARNING, 0, "the standby %s does not offer itself to the members",
+                        host->name);
+}
+
+/* A member that cannot start for lack of space has no metrics to say so. */
+static void check_own_disk(struct checkup *d)
+{
+    static const char *const settings[] = {"data-dir", "wal-dir"};
+    const struct source *own =
+        d->host->socket != NULL ? survey_find_source(d->survey, d->host->socket) : NULL;
+
+    if (!d->host->settings.is_member || (own != NULL && facts_disk_free(own->page, "data") >= 0))
+        return;
+    FOR_EACH(name, settings, ARRAY_LEN(settings))
+        if (has_less_free(admin_setting(&d->host->settings, *name), DISK_FULL_BYTES))
+            checkup_add(d, GRADE_FAILED, 0, "this host's %s: its disk is full", *name)->advice =
+                cause_advice(CAUSE_DISK_FULL);
+}
+
+static const struct check checks_of_failed_host[] = {{"this-host", .run = check_this_host}, {0}};
+
+/* These come first, because they can be the cause of the other failures. */
+static const struct check checks_of_causes[] = {
+    {"way-back", .run = check_way_back,
+     .advice = "Settle this first: it can be the cause of the other failures."},
+    {"disk-space", .run = check_own_disk},
+    {0},
+};
+
+#define ADVICE_CONFIG "Correct /etc/conclave/conclave.yml; it counts from the next start."
+
+static const struct check checks_of_host[] = {
+    {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
+    {"config", .run = check_file, .advice = ADVICE_CONFIG},
+    {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG},
+    {"restart", .run = check_restart,
+     .advice =
+         "Restart the member when the cluster can spare it (docs/packages.md), or undo the change."},
+    {"unfinished", .run = check_unfinished,
+     .advice =
+         "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
+    {"proxy", .run = check_proxy, .advice = "See `systemctl status conclave-proxy`."},
+    {"renewal", .run = check_renewal,
+     .advice = "See `systemctl status conclave-trust` here and on the members."},
+    {"trust-port", check_trust_port,
+     .advice =
+         "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
+    {"ca-rotation", .run = check_rotation,
+     .advice =
+         "Start the hosts that it waits for, and issue those clients' certificates again (docs/certificates.md)."},
+    {"hosts", .run = check_hosts,
+     .advice =
+         "Start a standby that is off. For a host that should have no part in the cluster, run `conclave remove NAME` on a member."},
+    {0},
+};
+
+/* ---- the run ---- */
+
+struct access {
+    struct visit visit;
+    struct tls_context
+        *tls; /* NULL: this host's files cannot be used, and no https URL is visited. */
+};
+
+static struct grpc_channel *connect_to(void *user, const char *url, bool logs_in,
+                                       struct grpc_error *error)
+{
+    const struct access *a = user;
+    CLEANUP(freep) char *endpoint = xstrdup(url);
+    const struct grpc_channel_conf conf = {.endpoints = &endpoint,
+                                           .endpoint_count = 1,
+                                           .dial_ms = a->visit.access.timeout_ms,
+                                           .tls = a->tls,
+                                           .user_agent = "conclave-admin"};
+
+    return grpc_channel_new(a->visit.loop, &conf, &error->message);
+}
 
 /* Members that do not respond are left out, because the doctor would wait for each in turn. */
-static char *list_endpoints(const struct host_survey *s)
+static struct texts list_endpoints(struct host_survey *s)
 {
-    const json_t *members = json_object_get(s->result, "members");
-    struct buf list = BUF_INIT;
+    struct texts urls = {0};
 
-    buf_appendf(&list, "%s", s->socket != NULL ? s->socket : "");
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-        const char *url = json_string_value(json_array_get(json_object_get(m, "client_urls"), 0));
-
-        if (url != NULL && field_is(m, "state", "up") && !field_is(m, "role", "learner") &&
-            *field_text(m, "error") == '\0')
-            buf_appendf(&list, "%s%s", list.len > 0 ? "," : "", url);
-    }
-    if (list.len == 0 && json_array_size(s->urls) > 0)
-        buf_appendf(&list, "%s", json_string_value(json_array_get(s->urls, 0)));
-    buf_append_u8(&list, '\0');
-    return (char *)list.data;
+    if (s->socket != NULL)
+        texts_add(&s->cluster.pool, &urls, s->socket);
+    FOR_EACH(m, s->cluster.members, s->cluster.member_count)
+        if (m->state == STATE_UP && !m->listed->is_learner && m->ports[PORT_CLIENT] != NULL &&
+            survey_failure_of(m) == NULL)
+            texts_add(&s->cluster.pool, &urls, m->ports[PORT_CLIENT]->url);
+    if (urls.count == 0 && s->args.client_urls.count > 0)
+        texts_add(&s->cluster.pool, &urls, s->args.client_urls.items[0]);
+    return urls;
 }
 
-static int add_host_flags(struct words *w, const struct ctl_args *args)
+static int examine(struct checkup *d, struct host_survey *s)
 {
-    CLEANUP(host_survey_fini) struct host_survey s = {0};
-    CLEANUP(freep) char *endpoints = NULL;
-    json_t *findings;
-    int fd;
+    const struct tls_files *files = &s->args.access[PORT_CLIENT].tls;
+    struct access a = {.visit = {.checkup = d,
+                                 .loop = loop_new(),
+                                 .endpoints = list_endpoints(s),
+                                 .access = s->args.access[PORT_CLIENT],
+                                 .connect = connect_to,
+                                 .user = &a}};
+    CLEANUP(freep) char *why = NULL;
 
-    if (host_survey_run(&s, args) < 0)
-        return -1;
-    findings = json_array();
-    json_object_set_new(s.result, "findings", findings);
-    find_in_config(&s, findings);
-    find_in_commands(&s, findings);
-    find_in_proxy(&s, findings);
-    find_in_trust(&s, findings);
-    find_in_hosts(s.result, findings);
-    fd = memfd_create("survey", 0); /* conclavectl inherits it */
-    if (fd < 0 || json_dumpfd(s.result, fd, JSON_COMPACT) < 0 || lseek(fd, 0, SEEK_SET) < 0)
-        return admin_fail("cannot pass on the survey: %s", strerror(errno));
-    w->items[w->count++] = xasprintf("--survey-fd=%d", fd);
-    if (json_object_get(s.result, "host_failure") != NULL)
-        return 0; /* conclavectl reports only that, and must not load the files. */
-    endpoints = list_endpoints(&s);
-    add_flag(w, "endpoints", endpoints);
-    add_flag(w, "cacert", s.client_tls.cacert);
-    add_flag(w, "cert", s.client_tls.cert);
-    add_flag(w, "key", s.client_tls.key);
-    add_flag(w, "insecure-skip-tls-verify", s.client_tls.skip_verify ? "true" : "");
+    if (a.visit.loop == NULL)
+        return admin_fail_usage("this process has too many open files");
+    (void)ctl_secure_make(&(struct ctl_secure){files->cert, files->key, files->ca, .wanted = true,
+                                               .skip_verify = files->skip_verify},
+                          &a.tls, &why);
+    a.visit.access.timeout_ms = s->args.timeout_ms;
+    visit_endpoints(&a.visit);
+    visit_members(&a.visit);
+    checkup_run(d, checks_of_causes);
+    checkup_run(d, checks_of_cluster);
+    checkup_run(d, checks_of_host);
+    checkup_run(d, checks_of_members);
+    checkup_run(d, checks_of_writes);
+    d->visit = NULL;
+    visit_fini(&a.visit);
+    loop_free(a.visit.loop);
+    tls_context_free(a.tls);
     return 0;
-}
-
-/* conclavectl refuses a flag beside its variable, and a user would replace root. */
-static void drop_client_variables(void)
-{
-    for (size_t i = 0; environ[i] != NULL;) {
-        CLEANUP(freep) char *name = xstrndup(environ[i], strcspn(environ[i], "="));
-
-        if (strncmp(name, "ETCDCTL_", strlen("ETCDCTL_")) != 0 || getenv(name) == NULL ||
-            unsetenv(name) < 0)
-            i++;
-    }
 }
 
 static int run_doctor(const struct ctl_args *args)
 {
-    static const char *const passed[] = {"dir",      "hot-rate", "max-backup-age",
-                                         "max-sync", "sample",   "write-out"};
-    CLEANUP(words_fini) struct words w = {.items = {xstrdup("conclavectl"), xstrdup("doctor")},
-                                          .count = 2};
+    CLEANUP(host_survey_fini) struct host_survey s = {0};
+    struct checkup d = {.survey = &s.cluster, .host = &s};
+    const char *why = doctor_read_flags(&d, args);
 
-    if (ctl_args_bool(args, "local"))
-        add_flag(&w, "local", "true");
-    else if (add_host_flags(&w, args) < 0)
-        return -1;
-    for (size_t i = 0; i < ARRAY_LEN(passed); i++)
-        if (ctl_args_given(args, passed[i]))
-            add_flag(&w, passed[i], ctl_args_flag(args, passed[i])->text);
-    add_flag(&w, "command-timeout", ctl_args_flag(args, "timeout")->text);
-    drop_client_variables();
-    execv(admin_program("conclavectl"), w.items);
-    return admin_fail_path(admin_program("conclavectl"), errno);
+    if (why != NULL) {
+        admin_fail("%s", why);
+        return EXIT_BAD_FLAG;
+    }
+    if (!ctl_args_bool(args, "local")) {
+        if (host_survey_run(&s, args) < 0)
+            return -1;
+        d.is_managed = s.settings.is_managed;
+        if (s.failure != NULL) /* A host that cannot talk to the cluster would blame the members. */
+            checkup_run(&d, checks_of_failed_host);
+        else if (examine(&d, &s) < 0)
+            return -1;
+    }
+    if (d.dir != NULL)
+        checkup_run(&d, checks_of_machine);
+    return report_print(&d, admin_wants_json());
 }
 
 static const struct ctl_flag flags[] = {DOCTOR_FLAGS, HOST_SURVEY_FLAG("3s"), {0}};

@@ -1,11 +1,11 @@
 /*
- * See doctor_config.h. The list in a file that can no longer bootstrap a cluster only says where to
- * ask, so one current member in it is enough.
+ * Compares this host's file with the cluster. The list in a file that can no longer bootstrap a cluster
+ * only says where to ask, so one current member in it is enough.
  */
-#include "admin/status/doctor_config.h"
+#include "admin/status/doctor.h"
 
-#include "lib/trust/fields.h"
-#include "lib/trust/host.h"
+#include <stdlib.h>
+#include <string.h>
 #include "lib/util/hosts.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -13,52 +13,50 @@
 /* `secure` changes the scheme in the file and in the cluster at different times. */
 static bool same_place(const char *a, const char *b)
 {
-    const char *rest_a = strstr(a, "://"), *rest_b = b != NULL ? strstr(b, "://") : NULL;
+    const char *rest_a = strstr(a, "://"), *rest_b = strstr(b, "://");
 
     return rest_a != NULL && rest_b != NULL && strcasecmp(rest_a, rest_b) == 0;
 }
 
 /* `texts` are URLs, each perhaps behind "NAME=". */
-static bool shares_url(const struct url_list *texts, const json_t *urls)
+static bool shares_url(const struct url_list *texts, const struct texts *urls)
 {
     for (size_t i = 0; i < texts->count; i++)
-        for (size_t k = 0; k < json_array_size(urls); k++)
-            if (same_place(texts->items[i], json_string_value(json_array_get(urls, k))))
+        for (size_t k = 0; k < urls->count; k++)
+            if (same_place(texts->items[i], urls->items[k]))
                 return true;
     return false;
 }
 
-static const json_t *member_at(const json_t *members, const struct url_list *texts)
+static const struct survey_member *member_at(const struct survey *s, const struct url_list *texts)
 {
-    for (size_t i = 0; i < json_array_size(members); i++)
-        if (shares_url(texts, json_object_get(json_array_get(members, i), "peer_urls")))
-            return json_array_get(members, i);
+    FOR_EACH(m, s->members, s->member_count)
+        if (shares_url(texts, &m->listed->peer_urls))
+            return m;
     return NULL;
 }
 
-static void check_self(const struct host_survey *s, const json_t *members, json_t *found)
+static void check_self(struct checkup *d)
 {
+    const struct host_survey *s = d->host;
     const struct admin_settings *settings = &s->settings;
     const char *urls = admin_setting(settings, "initial-advertise-peer-urls"),
                *name = admin_setting(settings, "name");
     bool is_proxy = strcmp(admin_setting(settings, "proxy"), "off") != 0;
     CLEANUP(url_list_fini) struct url_list own = {0};
-    const json_t *self;
+    const struct survey_member *self;
 
     if (!settings->is_member || (is_proxy && s->socket == NULL))
         return;
     url_list_split(bytes_str(urls), &own);
-    self = member_at(members, &own);
+    self = member_at(d->survey, &own);
     /* A member that was replaced stands by, although its file still calls it a member. */
-    if (self == NULL && (s->socket != NULL || field_number(s->result, "standby_count") == 0))
-        json_array_append_new(
-            found,
-            json_sprintf("the file has a member at %s, but the cluster has none there", urls));
-    else if (self != NULL && !field_is(self, "state", "not started") &&
-             !field_is(self, "name", name))
-        json_array_append_new(
-            found, json_sprintf("the file calls this member %s, but the cluster calls it %s", name,
-                                field_text(self, "name")));
+    if (self == NULL && (s->socket != NULL || d->survey->standby_count == 0))
+        checkup_add(d, GRADE_WARNING, 0,
+                    "the file has a member at %s, but the cluster has none there", urls);
+    else if (self != NULL && self->state != STATE_NOT_STARTED && strcmp(self->name, name) != 0)
+        checkup_add(d, GRADE_WARNING, 0,
+                    "the file calls this member %s, but the cluster calls it %s", name, self->name);
 }
 
 static void add_hosts(struct url_list *urls, const struct admin_settings *s, const char *setting)
@@ -76,27 +74,27 @@ static void add_hosts(struct url_list *urls, const struct admin_settings *s, con
     }
 }
 
-static void check_equal(const struct admin_settings *settings, const struct url_list *listed,
-                        const json_t *members, json_t *found)
+static void check_equal(struct checkup *d, const struct url_list *listed)
 {
     CLEANUP(url_list_fini) struct url_list spares = {0};
 
-    add_hosts(&spares, settings, "cluster-spares");
+    add_hosts(&spares, &d->host->settings, "cluster-spares");
     for (size_t i = 0; i < listed->count; i++)
-        if (member_at(members, &(struct url_list){.items = &listed->items[i], .count = 1}) == NULL)
-            json_array_append_new(
-                found, json_sprintf("the file lists %s, which is not a member", listed->items[i]));
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i), *urls = json_object_get(m, "peer_urls");
+        if (member_at(d->survey, &(struct url_list){.items = &listed->items[i], .count = 1}) ==
+            NULL)
+            checkup_add(d, GRADE_WARNING, 0, "the file lists %s, which is not a member",
+                        listed->items[i]);
+    FOR_EACH(m, d->survey->members, d->survey->member_count) {
+        const struct texts *urls = &m->listed->peer_urls;
 
         if (!shares_url(listed, urls) && !shares_url(&spares, urls))
-            json_array_append_new(
-                found, json_sprintf("the file does not list the member %s", field_text(m, "name")));
+            checkup_add(d, GRADE_WARNING, 0, "the file does not list the member %s", m->name);
     }
 }
 
-static void check_list(const struct host_survey *s, const json_t *members, json_t *found)
+static void check_list(struct checkup *d)
 {
+    const struct host_survey *s = d->host;
     const struct admin_settings *settings = &s->settings;
     bool has_block = *admin_setting(settings, "cluster-members") != '\0';
     bool has_role = *admin_setting(settings, "cluster-role") != '\0';
@@ -108,32 +106,31 @@ static void check_list(const struct host_survey *s, const json_t *members, json_
     if (!has_block && !admin_setting_is_given(settings, "initial-cluster"))
         return;
     url_list_split(bytes_str(admin_setting(settings, "initial-cluster")), &listed);
-    for (size_t i = 0; i < json_array_size(s->peer_urls) && settings->is_managed; i++)
-        url_list_add(&listed, bytes_str(json_string_value(json_array_get(s->peer_urls, i))));
-    if (member_at(members, &listed) == NULL)
-        json_array_append_new(
-            found,
-            json_string(
-                "the file lists no current member, so this host may not find the cluster again"));
-    else if (has_role && may_bootstrap && json_array_size(members) > 1)
-        json_array_append_new(
-            found, json_string("the file lacks initial-cluster-state: existing, so this host would "
-                               "start a second cluster if it lost its data"));
+    for (size_t i = 0; i < s->args.peer_urls.count && settings->is_managed; i++)
+        url_list_add(&listed, bytes_str(s->args.peer_urls.items[i]));
+    if (member_at(d->survey, &listed) == NULL)
+        checkup_add(
+            d, GRADE_WARNING, 0,
+            "the file lists no current member, so this host may not find the cluster again");
+    else if (has_role && may_bootstrap && d->survey->member_count > 1)
+        checkup_add(d, GRADE_WARNING, 0,
+                    "the file lacks initial-cluster-state: existing, so this host would "
+                    "start a second cluster if it lost its data");
     else if (!has_role && !settings->is_managed && (has_block || may_bootstrap))
-        check_equal(settings, &listed, members, found);
+        check_equal(d, &listed);
 }
 
-json_t *doctor_compare_config(const struct host_survey *s)
+void check_file_with_cluster(struct checkup *d)
 {
-    const json_t *members = json_object_get(s->result, "members");
-    const json_t *others = json_object_get(s->result, "other_clusters");
-    json_t *found = json_array();
-
-    for (size_t i = 0; i < json_array_size(others); i++)
-        json_array_append_new(found,
-                              json_sprintf("the file leads to %s, which is in another cluster",
-                                           json_string_value(json_array_get(others, i))));
-    check_self(s, members, found);
-    check_list(s, members, found);
-    return found;
+    if (d->survey->member_count == 0) {
+        if (!checkup_has_found(d))
+            checkup_add(d, GRADE_SKIPPED, 0, "there is no member list to compare it with");
+        return;
+    }
+    FOR_EACH(url, d->survey->other_clusters.items, d->survey->other_clusters.count)
+        checkup_add(d, GRADE_WARNING, 0, "the file leads to %s, which is in another cluster", *url);
+    check_self(d);
+    check_list(d);
+    if (!checkup_has_found(d))
+        checkup_add(d, GRADE_OK, 0, "this host's file agrees with the cluster");
 }

@@ -1,10 +1,9 @@
-/* See doctor_host.h. */
-#include "admin/status/doctor_host.h"
+/* Compares this host's file with its unit, its running member and the commands that are under way. */
+#include "admin/status/doctor.h"
 
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/record.h"
-#include "admin/status/status_survey.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
 #include "lib/util/xmalloc.h"
@@ -56,31 +55,30 @@ static bool is_writable_in_unit(const char *dir)
            (starts_with(dir, state_base) && covers(state, dir + strlen(state_base)));
 }
 
-static void check_directory(const struct admin_settings *s, const char *name, json_t *found)
+static void check_directory(struct checkup *d, const char *name)
 {
-    const char *dir = admin_setting(s, name);
+    const char *dir = admin_setting(&d->host->settings, name);
     CLEANUP(freep) char *target = realpath(dir, NULL);
 
     if (*dir != '\0' && !is_writable_in_unit(dir) &&
         (target == NULL || !is_writable_in_unit(target)))
-        json_array_append_new(found, json_sprintf("%s %s is read-only for " UNIT_MEMBER
-                                                  ", which needs ReadWritePaths= for it",
-                                                  name, dir));
+        checkup_add(d, GRADE_WARNING, 0,
+                    "%s %s is read-only for " UNIT_MEMBER ", which needs ReadWritePaths= for it",
+                    name, dir);
 }
 
-json_t *doctor_check_file(const struct admin_settings *s)
+void check_file(struct checkup *d)
 {
-    json_t *found = json_array();
+    const struct admin_settings *s = &d->host->settings;
 
     if (is_on(s, "force-new-cluster"))
-        json_array_append_new(
-            found, json_string("force-new-cluster is still set; it is meant for one "
-                               "start. If `conclave rescue` was interrupted, run it again"));
+        checkup_add(d, GRADE_WARNING, 0,
+                    "force-new-cluster is still set; it is meant for one "
+                    "start. If `conclave rescue` was interrupted, run it again");
     if (s->is_member) {
-        check_directory(s, "data-dir", found);
-        check_directory(s, "wal-dir", found);
+        check_directory(d, "data-dir");
+        check_directory(d, "wal-dir");
     }
-    return found;
 }
 
 /* ---- the running member ---- */
@@ -92,13 +90,14 @@ static bool needs_restart(const struct setting_def *d)
            strcmp(d->name, "cluster-members") != 0 && strcmp(d->name, "config-file") != 0;
 }
 
-json_t *doctor_check_restart(const struct admin_settings *s)
+void check_restart(struct checkup *d)
 {
+    const struct admin_settings *s = &d->host->settings;
     CLEANUP(admin_settings_fini) struct admin_settings started = {0};
     CLEANUP(buf_fini) struct buf names = BUF_INIT;
 
     if (!admin_settings_at_start(&started))
-        return json_array();
+        return;
     for (size_t i = 0; i < setting_count; i++) {
         const char *name = setting_defs[i].name;
 
@@ -106,23 +105,24 @@ json_t *doctor_check_restart(const struct admin_settings *s)
             strcmp(admin_setting(s, name), admin_setting(&started, name)) != 0)
             buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
     }
-    if (names.len == 0)
-        return json_array();
-    return json_pack("[o]", json_sprintf("changed since this host's member started: %.*s",
-                                         (int)names.len, (const char *)names.data));
+    if (names.len > 0)
+        checkup_add(d, GRADE_WARNING, 0, "changed since this host's member started: %.*s",
+                    (int)names.len, (const char *)names.data);
 }
 
 /* ---- commands ---- */
 
-json_t *doctor_check_unfinished(const struct admin_settings *s)
+void check_unfinished(struct checkup *d)
 {
+    const struct admin_settings *s = &d->host->settings;
     const char *adoption = adoption_unfinished();
-    json_t *found = json_array();
 
+    if (d->finding_count > 0 && strcmp(d->findings[0].check, "way-back") == 0)
+        return; /* That finding says what to do. */
     if (adoption != NULL)
-        json_array_append_new(found, json_string(adoption));
+        checkup_add(d, GRADE_WARNING, 0, "%s", adoption);
     if (is_on(s, "cluster-securing"))
-        json_array_append_new(found, json_string("`conclave secure` is not finished, so this host "
-                                                 "does not require certificates yet"));
-    return found;
+        checkup_add(d, GRADE_WARNING, 0,
+                    "`conclave secure` is not finished, so this host "
+                    "does not require certificates yet");
 }

@@ -5,7 +5,8 @@
 #include "admin/cli/output.h"
 #include "admin/status/status_problems.h"
 #include "admin/status/status_survey.h"
-#include "lib/trust/fields.h"
+#include "lib/survey/survey_json.h"
+#include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
@@ -39,35 +40,43 @@ static void put_time(struct buf *b, int64_t when)
 
 /* ---- the members ---- */
 
-static char *cell(const json_t *m, size_t column)
+static char *cell(const struct survey_member *m, size_t column)
 {
     static const char *const titles[COLUMNS] = {"NAME", "ADDRESS", "ROLE",     "STATE",
                                                 "LAG",  "VERSION", "DISK FREE"};
-    static const char *const keys[COLUMNS] = {"name", "peer_urls", "role",           "state",
-                                              "lag",  "version",   "disk_free_bytes"};
-    const json_t *value = json_object_get(m, keys[column]);
+    struct label version;
 
     if (m == NULL)
         return xstrdup(titles[column]);
-    if (json_is_array(value))
-        return status_host_of(json_string_value(json_array_get(value, 0)));
-    if (json_is_integer(value))
-        return column == COLUMNS - 1
-                   ? size_text(json_integer_value(value))
-                   : xasprintf("%" JSON_INTEGER_FORMAT, json_integer_value(value));
-    return xstrdup(json_is_string(value) ? json_string_value(value) : "-");
+    version = fact_label(m->facts, M_VERSION, "version");
+    switch (column) {
+    case 0:
+        return xstrdup(m->name);
+    case 1:
+        return status_host_of(m->listed->peer_urls.count > 0 ? m->listed->peer_urls.items[0] : "-");
+    case 2:
+        return xstrdup(survey_role_name(m));
+    case 3:
+        return xstrdup(survey_state_name(m->state));
+    case 4:
+        return m->lag >= 0 ? xasprintf("%" PRId64, m->lag) : xstrdup("-");
+    case 5:
+        return xstrdup(*version.text != '\0' ? version.text : "-");
+    default:
+        return facts_disk_free(m->facts, "data") >= 0 ? size_text(facts_disk_free(m->facts, "data"))
+                                                      : xstrdup("-");
+    }
 }
 
 /* Row 0 has the titles. */
-static void put_table(struct buf *b, const json_t *members)
+static void put_table(struct buf *b, const struct survey *s)
 {
     int widths[COLUMNS] = {0};
 
     for (int pass = 0; pass < 2; pass++)
-        for (size_t row = 0; row <= json_array_size(members); row++)
+        for (size_t row = 0; row <= s->member_count; row++)
             for (size_t column = 0; column < COLUMNS; column++) {
-                CLEANUP(freep) char *text =
-                    cell(row > 0 ? json_array_get(members, row - 1) : NULL, column);
+                CLEANUP(freep) char *text = cell(row > 0 ? &s->members[row - 1] : NULL, column);
 
                 if (pass == 0)
                     widths[column] = MAX(widths[column], (int)strlen(text) + 2);
@@ -76,218 +85,210 @@ static void put_table(struct buf *b, const json_t *members)
                 else
                     buf_appendf(b, "%s\n", text);
             }
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
+    FOR_EACH(m, s->members, s->member_count) {
+        const struct source *failed = survey_failure_of(m);
 
-        if (field_is(m, "state", "connected") && !field_flag(m, "unreachable") &&
-            *field_text(m, "error") != '\0')
-            buf_appendf(b, "(%s gives this host no details: %s)\n", field_text(m, "name"),
-                        field_text(m, "error"));
+        if (m->state == STATE_CONNECTED && failed != NULL &&
+            !contact_is_unanswered(&failed->contact))
+            buf_appendf(b, "(%s gives this host no details: %s)\n", m->name, failed->contact.why);
     }
 }
 
 /* ---- the lines below ---- */
 
-static void put_redundancy(struct buf *b, const json_t *result)
+static void put_redundancy(struct buf *b, const struct survey *s)
 {
-    const json_t *members = json_object_get(result, "members");
-    int64_t tolerated = field_number(result, "failures_tolerated");
-    int64_t running = field_number(result, "voters_available");
+    int running = s->voters_available;
 
-    for (size_t i = 0; i < json_array_size(members); i++)
-        running += field_is(json_array_get(members, i), "role", "voter") &&
-                   field_is(json_array_get(members, i), "state", "no leader");
-    if (!field_flag(result, "quorum")) {
-        buf_appendf(b, "Voters:       %" PRId64 " of %" PRId64 " running; no quorum\n", running,
-                    field_number(result, "voters"));
+    FOR_EACH(m, s->members, s->member_count)
+        running += !m->listed->is_learner && m->state == STATE_NO_LEADER;
+    if (!s->has_quorum) {
+        buf_appendf(b, "Voters:       %d of %d running; no quorum\n", running, s->voters);
         return;
     }
-    buf_appendf(b, "Voters:       %" PRId64 " of %" PRId64 " available; the cluster can take ",
-                field_number(result, "voters_available"), field_number(result, "voters"));
-    if (tolerated == 0)
+    buf_appendf(b, "Voters:       %d of %d available; the cluster can take ", s->voters_available,
+                s->voters);
+    if (s->failures_tolerated == 0)
         buf_appendf(b, "no failure\n");
     else
-        buf_appendf(b, "%" PRId64 " failure%s\n", tolerated, tolerated > 1 ? "s" : "");
+        buf_appendf(b, "%d failure%s\n", s->failures_tolerated,
+                    s->failures_tolerated > 1 ? "s" : "");
 }
 
-static const char *name_at(const json_t *hosts, const char *address)
+static const char *name_at(const struct host_survey *s, const char *address)
 {
-    for (size_t i = 0; i < json_array_size(hosts); i++)
-        if (field_is(json_array_get(hosts, i), "address", address))
-            return field_text(json_array_get(hosts, i), "name");
+    FOR_EACH(host, s->hosts, s->host_count)
+        if (strcmp(host->address, address) == 0)
+            return host->name;
     return address;
 }
 
-static void put_standbys(struct buf *b, const json_t *result)
+static void put_standbys(struct buf *b, const struct host_survey *s)
 {
-    const json_t *urls = json_object_get(result, "standbys"),
-                 *hosts = json_object_get(result, "hosts");
+    const struct texts *urls = &s->cluster.list.standbys;
+    size_t absent = 0;
 
     buf_appendf(b, "Standbys:     ");
-    for (size_t i = 0; i < json_array_size(urls); i++) {
-        CLEANUP(freep) char *address = status_host_of(json_string_value(json_array_get(urls, i)));
+    for (size_t i = 0; i < urls->count; i++) {
+        CLEANUP(freep) char *address = status_host_of(urls->items[i]);
 
-        buf_appendf(b, "%s%s", i > 0 ? ", " : "", name_at(hosts, address));
+        buf_appendf(b, "%s%s", i > 0 ? ", " : "", name_at(s, address));
     }
-    if (field_number(result, "standby_count") == 0)
+    if (s->cluster.standby_count == 0)
         buf_appendf(b, "none");
-    else if (json_array_size(urls) == 0)
-        buf_appendf(b, "%" PRId64, field_number(result, "standby_count"));
-    for (size_t i = 0, count = 0; i < json_array_size(hosts); i++)
-        if (status_is_absent_standby(result, json_array_get(hosts, i)))
-            buf_appendf(b, "%s%s", count++ == 0 ? "; absent: " : ", ",
-                        field_text(json_array_get(hosts, i), "name"));
+    else if (urls->count == 0)
+        buf_appendf(b, "%" PRId64, s->cluster.standby_count);
+    FOR_EACH(host, s->hosts, s->host_count)
+        if (status_is_absent_standby(&s->cluster, host))
+            buf_appendf(b, "%s%s", absent++ == 0 ? "; absent: " : ", ", host->name);
     buf_append_u8(b, '\n');
 }
 
-static void put_proxies(struct buf *b, const json_t *hosts)
+static void put_proxies(struct buf *b, const struct host_survey *s)
 {
     size_t count = 0;
 
-    for (size_t i = 0; i < json_array_size(hosts); i++)
-        if (field_is(json_array_get(hosts, i), "role", "proxy") && count++ < NAMES_SHOWN)
-            buf_appendf(b, "%s%s", count == 1 ? "Proxy hosts:  " : ", ",
-                        field_text(json_array_get(hosts, i), "name"));
+    FOR_EACH(host, s->hosts, s->host_count)
+        if (strcmp(host->role, "proxy") == 0 && count++ < NAMES_SHOWN)
+            buf_appendf(b, "%s%s", count == 1 ? "Proxy hosts:  " : ", ", host->name);
     if (count > NAMES_SHOWN)
         buf_appendf(b, " and %zu more", count - NAMES_SHOWN);
     if (count > 0)
         buf_append_u8(b, '\n');
 }
 
-static double share_of(const json_t *m)
+static double share_of(const struct facts *f)
 {
-    int64_t quota = field_number(m, "quota_bytes");
-
-    return quota > 0 ? (double)field_number(m, "db_bytes_in_use") / (double)quota : 0;
+    return fact_count(f, M_QUOTA) > 0 ? fact(f, M_DB_BYTES_IN_USE) / fact(f, M_QUOTA) : 0;
 }
 
-static void put_quota(struct buf *b, const json_t *members)
+static void put_quota(struct buf *b, const struct survey *s)
 {
     CLEANUP(freep) char *used = NULL, *quota = NULL;
-    const json_t *fullest = NULL;
+    const struct facts *fullest = NULL;
 
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (json_object_get(m, "db_bytes_in_use") != NULL &&
-            (fullest == NULL || share_of(m) > share_of(fullest)))
-            fullest = m;
-    }
-    used = size_text(field_number(fullest, "db_bytes_in_use"));
-    quota = size_text(field_number(fullest, "quota_bytes"));
+    FOR_EACH(m, s->members, s->member_count)
+        if (fact_count(m->facts, M_DB_BYTES_IN_USE) >= 0 &&
+            (fullest == NULL || share_of(m->facts) > share_of(fullest)))
+            fullest = m->facts;
+    used = size_text(fact_count(fullest, M_DB_BYTES_IN_USE));
+    quota = size_text(fact_count(fullest, M_QUOTA));
     if (fullest == NULL)
         buf_appendf(b, "Quota:        unknown\n");
-    else if (field_number(fullest, "quota_bytes") == 0)
+    else if (fact_count(fullest, M_QUOTA) <= 0)
         buf_appendf(b, "Quota:        none; %s used\n", used);
     else
         buf_appendf(b, "Quota:        %s of %s used (%.0f%%)\n", used, quota,
                     100 * share_of(fullest));
 }
 
-static void put_alarms(struct buf *b, const json_t *alarms)
-{
-    buf_appendf(b, "Alarms:       %s",
-                alarms == NULL                 ? "unknown"
-                : json_array_size(alarms) == 0 ? "none"
-                                               : "");
-    for (size_t i = 0; i < json_array_size(alarms); i++)
-        buf_appendf(b, "%s%s", i > 0 ? ", " : "", json_string_value(json_array_get(alarms, i)));
-    buf_append_u8(b, '\n');
-}
-
-static void put_backup(struct buf *b, const json_t *backup)
+static void put_backup(struct buf *b, const struct survey *s)
 {
     buf_appendf(b, "Last backup:  ");
-    if (backup == NULL) {
+    if (s->backup_time == 0) {
         buf_appendf(b, "none known\n");
         return;
     }
-    put_time(b, field_number(backup, "time"));
-    buf_appendf(b, " on %s\n", field_text(backup, "host"));
+    put_time(b, s->backup_time);
+    buf_appendf(b, " on %s\n", s->backup_host);
 }
 
-static void put_next_expiry(struct buf *b, const json_t *certificates)
+static void put_next_expiry(struct buf *b, const struct survey *s)
 {
-    const json_t *next = json_array_get(certificates, 0);
+    const struct certificate *next = NULL;
 
-    for (size_t i = 1; i < json_array_size(certificates); i++)
-        if (field_number(json_array_get(certificates, i), "expires") <
-            field_number(next, "expires"))
-            next = json_array_get(certificates, i);
+    FOR_EACH(c, s->certificates, s->certificate_count)
+        if (next == NULL || c->expires < next->expires)
+            next = c;
     if (next == NULL) {
         buf_appendf(b, "Certificates: none\n");
         return;
     }
     buf_appendf(b, "Certificates: next expiry ");
-    put_time(b, field_number(next, "expires"));
-    buf_appendf(b, ", %s%s\n", field_text(next, "name"),
-                field_flag(next, "managed") ? "; automatic renewal" : "");
+    put_time(b, next->expires);
+    buf_appendf(b, ", %s%s\n", next->name, next->is_managed ? "; automatic renewal" : "");
 }
 
-static void put_problems(struct buf *b, const json_t *problems)
+static void put_problems(struct buf *b, const struct texts *problems)
 {
-    size_t count = json_array_size(problems);
-
-    for (size_t i = 0; i < MIN(count, (size_t)PROBLEMS_SHOWN); i++)
-        buf_appendf(b, "%s! %s\n", i == 0 ? "\n" : "",
-                    json_string_value(json_array_get(problems, i)));
-    if (count > PROBLEMS_SHOWN)
-        buf_appendf(b, "! and %zu more in -w json\n", count - PROBLEMS_SHOWN);
-    if (count > 0)
+    for (size_t i = 0; i < MIN(problems->count, (size_t)PROBLEMS_SHOWN); i++)
+        buf_appendf(b, "%s! %s\n", i == 0 ? "\n" : "", problems->items[i]);
+    if (problems->count > PROBLEMS_SHOWN)
+        buf_appendf(b, "! and %zu more in -w json\n", problems->count - PROBLEMS_SHOWN);
+    if (problems->count > 0)
         buf_appendf(b, "For advice, run `conclave doctor`.\n");
 }
 
-static void put_cluster(struct buf *b, const json_t *result)
+static void put_cluster(struct buf *b, struct host_survey *host)
 {
-    const json_t *members = json_object_get(result, "members");
-    const char *name = field_text(result, "cluster_name"), *id = field_text(result, "cluster_id");
-    CLEANUP(freep) char *rotation = status_rotation(result);
+    struct survey *s = &host->cluster;
+    const char *name = admin_setting(&host->settings, "cluster-name");
 
-    buf_appendf(b, "Cluster%s%s%s%s%s: %s\n\n", *name != '\0' ? " " : "", name,
-                *id != '\0' ? " (" : "", id, *id != '\0' ? ")" : "", field_text(result, "verdict"));
-    if (json_array_size(members) > 0) {
-        put_table(b, members);
+    buf_appendf(b, "Cluster%s%s", *name != '\0' ? " " : "", name);
+    if (s->history.cluster_id != 0)
+        buf_appendf(b, " (%" PRIx64 ")", s->history.cluster_id);
+    buf_appendf(b, ": %s\n\n", verdict_name(s->verdict));
+    if (s->member_count > 0) {
+        put_table(b, s);
         buf_append_u8(b, '\n');
-        put_redundancy(b, result);
-        put_standbys(b, result);
+        put_redundancy(b, s);
+        put_standbys(b, host);
     }
-    put_proxies(b, json_object_get(result, "hosts"));
-    put_quota(b, members);
-    put_alarms(b, json_object_get(result, "alarms"));
-    put_backup(b, json_object_get(result, "last_backup"));
-    put_next_expiry(b, json_object_get(result, "certificates"));
-    if (rotation != NULL)
-        buf_appendf(b, "              %s\n", rotation);
-    put_problems(b, json_object_get(result, "problems"));
+    put_proxies(b, host);
+    put_quota(b, s);
+    buf_appendf(b, "Alarms:       %s\n",
+                s->alarms.count > 0                        ? texts_join(&s->pool, &s->alarms, ", ")
+                : fact(s->replicated, M_ALARM_ACTIVE) == 0 ? "none"
+                                                           : "unknown");
+    put_backup(b, s);
+    put_next_expiry(b, s);
+    if (host->rotation != NULL)
+        buf_appendf(b, "              %s\n", host->rotation);
+    put_problems(b, &s->problems);
 }
 
-static void put_screen(struct buf *b, const json_t *result)
+static void put_screen(struct buf *b, struct host_survey *s)
 {
-    const json_t *failure = json_object_get(result, "host_failure");
-
-    if (failure != NULL)
-        buf_appendf(b, "Failed: %s\n%s\n", field_text(failure, "text"),
-                    field_text(failure, "advice"));
+    if (s->failure != NULL)
+        buf_appendf(b, "Failed: %s\n%s\n", s->failure, s->failure_advice);
     else
-        put_cluster(b, result);
+        put_cluster(b, s);
     /* Names and errors come from the network, and must not control the terminal. */
     for (size_t i = 0; i < b->len; i++)
         if (b->data[i] != '\n' && (b->data[i] < ' ' || b->data[i] > '~'))
             b->data[i] = '?';
 }
 
+static json_t *to_json(const struct host_survey *s)
+{
+    json_t *o = survey_json(&s->cluster);
+
+    json_put_text(o, "host", s->name);
+    json_object_set_new(o, "managed", json_boolean(s->settings.is_managed));
+    json_put_text(o, "cluster_name", admin_setting(&s->settings, "cluster-name"));
+    json_object_set(o, "hosts", json_object_get(s->overview, "hosts"));
+    json_object_set(o, "authority", json_object_get(s->overview, "authority"));
+    json_put_text(o, "trust_error", s->trust_error);
+    json_put_text(o, "renewal_error", s->renewal_error);
+    if (s->is_removed || s->settings.is_managed)
+        json_object_set_new(o, "removed", json_boolean(s->is_removed));
+    if (s->failure != NULL)
+        json_object_set_new(o, "host_failure",
+                            json_pack("{ss ss}", "text", s->failure, "advice", s->failure_advice));
+    return o;
+}
+
 static int run_status(const struct ctl_args *args)
 {
     CLEANUP(host_survey_fini) struct host_survey s = {0};
     CLEANUP(buf_fini) struct buf screen = BUF_INIT;
-    enum status_verdict verdict;
 
     if (host_survey_run(&s, args) < 0)
         return -1;
-    verdict = status_judge(&s);
-    put_screen(&screen, s.result);
-    admin_result(json_incref(s.result), "%.*s", (int)screen.len - 1, (const char *)screen.data);
-    return (int)verdict;
+    status_judge(&s);
+    put_screen(&screen, &s);
+    admin_result(to_json(&s), "%.*s", (int)screen.len - 1, (const char *)screen.data);
+    return (int)s.cluster.verdict;
 }
 
 static const struct ctl_flag flags[] = {HOST_SURVEY_FLAG("1300ms"), {0}};

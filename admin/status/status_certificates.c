@@ -4,34 +4,24 @@
 #include <errno.h>
 #include <time.h>
 #include <unistd.h>
-#include "admin/host/config.h"
 #include "lib/tls/tls.h"
 #include "lib/trust/fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 
 /* A certificate is renewed by half of its lifetime, and overdue with a quarter of it left. */
-enum { OVERDUE_SHARE = 4 };
+enum { OVERDUE_SHARE = 4, NAMES_SHOWN = 4 };
 
-static void add(json_t *result, const char *name, const char *source, int64_t expires)
+static struct certificate managed(const char *name, int64_t issued, int64_t expires)
 {
-    json_array_append_new(json_object_get(result, "certificates"),
-                          json_pack("{ss ss sI sb}", "name", name, "source", source, "expires",
-                                    (json_int_t)expires, "managed", false));
+    return (struct certificate){
+        name, FROM_REGISTRY, expires, .is_managed = true,
+        .is_overdue = issued != 0 && (expires - time(NULL)) * OVERDUE_SHARE < expires - issued};
 }
 
-static void add_managed(json_t *result, const char *name, const char *source, int64_t issued,
-                        int64_t expires)
+static void add_files(struct host_survey *host)
 {
-    bool is_overdue = issued != 0 && (expires - time(NULL)) * OVERDUE_SHARE < expires - issued;
-
-    json_array_append_new(json_object_get(result, "certificates"),
-                          json_pack("{ss ss sI sb sb}", "name", name, "source", source, "expires",
-                                    (json_int_t)expires, "managed", true, "overdue", is_overdue));
-}
-
-static void add_files(json_t *result, const struct admin_settings *s)
-{
+    const struct admin_settings *s = &host->settings;
     static const struct {
         const char *cert, *key, *ca, *self_signed;
     } files[] = {
@@ -46,8 +36,7 @@ static void add_files(json_t *result, const struct admin_settings *s)
                                       .key_file = admin_setting(s, files[i].key),
                                       .ca_file = admin_setting(s, files[i].ca),
                                       .skip_verify = true};
-        CLEANUP(freep) char *name =
-            xasprintf("%s of %s", files[i].cert, field_text(result, "host"));
+        const char *name = pool_printf(&host->cluster.pool, "%s of %s", files[i].cert, host->name);
         CLEANUP(freep) char *why = NULL;
         struct tls_context *tls;
 
@@ -55,46 +44,88 @@ static void add_files(json_t *result, const struct admin_settings *s)
             strcmp(admin_setting(s, files[i].self_signed), "true") == 0 ||
             tls_context_new(&args, &tls, &why) < 0)
             continue;
-        add(result, name, "file", (int64_t)tls_context_expiry(tls));
+        survey_add_certificate(
+            &host->cluster,
+            (struct certificate){name, FROM_FILE, .expires = (int64_t)tls_context_expiry(tls)});
         tls_context_free(tls);
     }
 }
 
-static void add_registry(json_t *result, const json_t *overview)
+static const char *copy(struct host_survey *s, const json_t *object, const char *key)
 {
-    json_t *hosts = json_object_get(overview, "hosts");
-    const json_t *clients = json_object_get(overview, "clients");
-
-    json_object_set(result, "hosts", hosts);
-    json_object_set(result, "authority", json_object_get(overview, "authority"));
-    for (size_t i = 0; i < json_array_size(hosts); i++) {
-        const json_t *host = json_array_get(hosts, i);
-        CLEANUP(freep) char *name =
-            xasprintf("%s %s", field_text(host, "role"), field_text(host, "name"));
-
-        if (!field_is(host, "name", field_text(result, "host")) &&
-            field_number(host, "expires") != 0)
-            add_managed(result, name, "registry", field_number(host, "issued"),
-                        field_number(host, "expires"));
-    }
-    for (size_t i = 0; i < json_array_size(clients); i++) {
-        const json_t *client = json_array_get(clients, i);
-        CLEANUP(freep) char *name = xasprintf("client %s", field_text(client, "name"));
-
-        add(result, name, "registry", field_number(client, "expires"));
-    }
-    add(result, "the CA", "registry",
-        field_number(json_object_get(overview, "authority"), "expires"));
+    return pool_printf(&s->cluster.pool, "%s", field_text(object, key));
 }
 
-static void set_host_failure(json_t *result, const char *text, const char *advice)
+static void read_hosts(struct host_survey *s)
 {
-    json_object_set_new(result, "host_failure",
-                        json_pack("{ss ss}", "text", text, "advice", advice));
+    struct survey *cluster = &s->cluster;
+    const json_t *item;
+    size_t i;
+
+    json_array_foreach(json_object_get(s->overview, "hosts"), i, item) {
+        struct enrolled *host = POOL_PUSH(&cluster->pool, s->hosts, s->host_count);
+
+        *host = (struct enrolled){copy(s, item, "name"), copy(s, item, "role"),
+                                  copy(s, item, "address"), field_flag(item, "keeper")};
+        if (strcmp(host->name, s->name) != 0)
+            survey_add_certificate(
+                cluster, managed(pool_printf(&cluster->pool, "%s %s", host->role, host->name),
+                                 field_number(item, "issued"), field_number(item, "expires")));
+    }
+    json_array_foreach(json_object_get(s->overview, "clients"), i, item)
+        survey_add_certificate(
+            cluster,
+            (struct certificate){pool_printf(&cluster->pool, "client %s", field_text(item, "name")),
+                                 FROM_REGISTRY, .expires = field_number(item, "expires")});
 }
 
-static void check_managed_files(json_t *result, const struct admin_settings *s, bool has_key)
+static void read_authority(struct host_survey *s)
 {
+    const json_t *authority = json_object_get(s->overview, "authority"), *item;
+    size_t i;
+
+    survey_add_certificate(&s->cluster,
+                           (struct certificate){"the CA", FROM_REGISTRY,
+                                                .expires = field_number(authority, "expires")});
+    if (!field_flag(authority, "rotating"))
+        return;
+    s->rotation = "the CA is being rotated, and the old one is still trusted";
+    json_array_foreach(json_object_get(authority, "behind"), i, item)
+        if (i < NAMES_SHOWN)
+            s->rotation = pool_printf(&s->cluster.pool, "%s%s %s %s", s->rotation,
+                                      i == 0 ? "; it waits for" : ",", field_text(item, "role"),
+                                      field_text(item, "name"));
+        else if (i == NAMES_SHOWN)
+            s->rotation = pool_printf(&s->cluster.pool, "%s and others", s->rotation);
+}
+
+/* The two sides refuse each other's keys, so only trustd knows of the other one. */
+static void read_split(struct host_survey *s)
+{
+    const json_t *item;
+    size_t i;
+
+    json_array_foreach(json_object_get(s->overview, "split"), i, item) {
+        const char *name = field_text(item, "name"), *address = field_text(item, "address");
+        bool took_over = field_flag(item, "took_over");
+
+        *POOL_PUSH(&s->cluster.pool, s->cluster.conflicts,
+                   s->cluster.conflict_count) = (struct conflict){
+            .is_split = true,
+            .text = pool_printf(
+                &s->cluster.pool,
+                took_over ? "%s (%s) has declared this cluster lost, and is a cluster of its own"
+                          : "%s (%s) still serves the cluster that this side has declared lost",
+                name, address),
+            .advice =
+                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/commands.md, rescue).",
+        };
+    }
+}
+
+static void check_managed_files(struct host_survey *host, bool has_key)
+{
+    const struct admin_settings *s = &host->settings;
     const struct tls_args args = {.role = TLS_CLIENT,
                                   .cert_file = admin_setting(s, "peer-cert-file"),
                                   .key_file = admin_setting(s, "peer-key-file"),
@@ -108,8 +139,8 @@ static void check_managed_files(json_t *result, const struct admin_settings *s, 
         return;
     }
     text = xasprintf("this host cannot use its certificate: %s", why);
-    set_host_failure(
-        result, text,
+    host_survey_fail(
+        host, text,
         is_denied ? "Run this command as root."
         : has_key
             ? "On a member, conclave-trust.service writes ca.pem and host.pem again. Otherwise, "
@@ -118,37 +149,53 @@ static void check_managed_files(json_t *result, const struct admin_settings *s, 
               "and its --proxy or --standby, if any.");
 }
 
-void status_add_certificates(json_t *result, const struct admin_settings *settings,
-                             const json_t *overview)
+/* The members know of a removal some seconds before this host's trustd does. One that has taken over
+ * refuses the others too, but then those still respond to each other. */
+static bool is_refused_as_removed(const struct host_survey *s)
 {
-    const char *error = overview != NULL ? field_text(overview, "error") : "no response in time";
+    bool is_refused = false;
+
+    FOR_EACH(source, s->cluster.sources, s->cluster.source_count) {
+        const struct listed *m = view_find_url(&s->cluster.list, (*source)->url);
+
+        if (m != NULL && (*source)->id != 0 && strcmp(m->name, s->name) != 0)
+            return false;
+        is_refused = is_refused || (*source)->contact.refusal == REFUSAL_REMOVED;
+    }
+    return is_refused && !s->cluster.has_quorum && s->cluster.conflict_count == 0;
+}
+
+void status_add_certificates(struct host_survey *s)
+{
+    struct arena *pool = &s->cluster.pool;
+    struct certificate own;
     struct trust_host host;
     struct trust_error e;
 
-    if (!settings->is_managed) {
-        add_files(result, settings);
+    if (!s->settings.is_managed) {
+        add_files(s);
         return;
     }
-    if (*error == '\0')
-        add_registry(result, overview);
-    if (trust_host_read(admin_setting(settings, "cluster-trust-dir"), &host, &e) < 0) {
-        error = e.text;
-        check_managed_files(result, settings, false);
-    } else {
-        CLEANUP(freep) char *name = xasprintf("%s %s", trust_role_name(host.role), host.name);
-
-        add_managed(result, name, "file", host.issued, host.expires);
-        if (*host.error != '\0')
-            json_object_set_new(result, "renewal_error", json_string(host.error));
-        json_object_set_new(result, "removed", json_boolean(host.is_removed));
-        if (host.is_removed)
-            set_host_failure(
-                result, "this host was removed from the cluster",
-                "To return, run `conclave join TOKEN` with a token from the cluster. To "
-                "stay out, run `conclave leave`.");
-        else
-            check_managed_files(result, settings, true);
+    if (s->trust_error == NULL) {
+        read_hosts(s);
+        read_authority(s);
+        read_split(s);
     }
-    if (*error != '\0')
-        json_object_set_new(result, "trust_error", json_string(error));
+    if (trust_host_read(admin_setting(&s->settings, "cluster-trust-dir"), &host, &e) < 0) {
+        s->trust_error = pool_printf(pool, "%s", e.text);
+        check_managed_files(s, false);
+        return;
+    }
+    own = managed(pool_printf(pool, "%s %s", trust_role_name(host.role), host.name), host.issued,
+                  host.expires);
+    own.source = FROM_FILE;
+    survey_add_certificate(&s->cluster, own);
+    s->renewal_error = *host.error != '\0' ? pool_printf(pool, "%s", host.error) : NULL;
+    s->is_removed = host.is_removed || is_refused_as_removed(s);
+    if (s->is_removed)
+        host_survey_fail(s, "this host was removed from the cluster",
+                         "To return, run `conclave join TOKEN` with a token from the cluster. To "
+                         "stay out, run `conclave leave`.");
+    else
+        check_managed_files(s, true);
 }

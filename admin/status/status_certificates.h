@@ -2,13 +2,10 @@
 #ifndef CONCLAVE_ADMIN_STATUS_CERTIFICATES_H
 #define CONCLAVE_ADMIN_STATUS_CERTIFICATES_H
 
-#include <jansson.h>
+#include "admin/status/status_survey.h"
 
-struct admin_settings;
-
-/* Extends `certificates` of a survey's result, and on a managed host adds `hosts`, `authority` or `trust_error`.
- * `overview` is trustd's response, {"error": TEXT}, or NULL if there was none in time. */
-void status_add_certificates(json_t *result, const struct admin_settings *settings,
-                             const json_t *overview);
+/* Extends the survey's certificates, and fills the fields for managed ones. It reads `overview`,
+ * unless `trust_error` is set. */
+void status_add_certificates(struct host_survey *s);
 
 #endif

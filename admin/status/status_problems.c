@@ -1,34 +1,39 @@
 /* See status_problems.h. */
 #include "admin/status/status_problems.h"
 
+#include <strings.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
-#include "lib/trust/fields.h"
-#include "lib/util/buf.h"
+#include "lib/survey/verdict.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
-enum { NAMES_SHOWN = 4 };
-
-static const json_t *find_url(const json_t *list, const char *url)
+char *status_proxy_problem(const struct host_survey *s)
 {
-    for (size_t i = 0; i < json_array_size(list) && url != NULL; i++)
-        if (field_is(json_array_get(list, i), "url", url))
-            return json_array_get(list, i);
+    const struct source *proxy =
+        s->proxy_url != NULL ? survey_find_source(&s->cluster, s->proxy_url) : NULL;
+
+    if (proxy != NULL && contact_is_unanswered(&proxy->contact) &&
+        survey_is_other_failure(&s->cluster, proxy))
+        return xasprintf("this host's proxy does not respond: %s", proxy->contact.why);
+    if (proxy != NULL && fact(proxy->page, M_PROXY_ENDPOINTS) == 0 && s->cluster.has_quorum)
+        return xstrdup("this host's proxy can use no member");
     return NULL;
 }
 
-char *status_proxy_problem(const struct host_survey *s)
+const struct source *status_trust_failure(const struct host_survey *s,
+                                          const struct survey_member *m)
 {
-    const json_t *failure = find_url(json_object_get(s->result, "other_failures"), s->proxy_url);
-    const json_t *proxy = find_url(json_object_get(s->result, "proxies"), s->proxy_url);
+    const struct source *port = m->ports[PORT_TRUST];
 
-    if (field_flag(failure, "unreachable"))
-        return xasprintf("this host's proxy does not respond: %s", field_text(failure, "error"));
-    if (proxy != NULL && field_number(proxy, "members_available") == 0 &&
-        field_flag(s->result, "quorum"))
-        return xstrdup("this host's proxy can use no member");
-    return NULL;
+    if (port == NULL || port->contact.reach == REACH_RESPONDS || m->facts == NULL ||
+        m->listed->is_learner)
+        return NULL;
+    FOR_EACH(host, s->hosts,
+             s->host_count) /* A new member opens the port when it has the CA key. */
+        if (strcmp(host->name, m->name) == 0 && !host->is_keeper)
+            return NULL;
+    return port;
 }
 
 char *status_host_of(const char *url_text)
@@ -36,15 +41,13 @@ char *status_host_of(const char *url_text)
     CLEANUP(url_fini) struct url url = {0};
     CLEANUP(freep) char *why = NULL;
 
-    if (url_text == NULL || url_parse(bytes_str(url_text), &url, &why) < 0)
-        return xstrdup(url_text != NULL ? url_text : "-");
-    return xstrdup(url.host);
+    return xstrdup(url_parse(bytes_str(url_text), &url, &why) < 0 ? url_text : url.host);
 }
 
-static bool has_host(const json_t *urls, const char *address)
+static bool has_host(const struct texts *urls, const char *address)
 {
-    for (size_t i = 0; i < json_array_size(urls); i++) {
-        CLEANUP(freep) char *host = status_host_of(json_string_value(json_array_get(urls, i)));
+    FOR_EACH(url, urls->items, urls->count) {
+        CLEANUP(freep) char *host = status_host_of(*url);
 
         if (strcasecmp(host, address) == 0)
             return true;
@@ -52,76 +55,47 @@ static bool has_host(const json_t *urls, const char *address)
     return false;
 }
 
-bool status_is_member(const json_t *result, const json_t *host)
+bool status_is_member(const struct survey *s, const struct enrolled *host)
 {
-    const json_t *members = json_object_get(result, "members");
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (field_is(m, "name", field_text(host, "name")) ||
-            has_host(json_object_get(m, "peer_urls"), field_text(host, "address")))
+    FOR_EACH(m, s->members, s->member_count)
+        if (strcmp(m->name, host->name) == 0 || has_host(&m->listed->peer_urls, host->address))
             return true;
-    }
     return false;
 }
 
-bool status_is_absent_standby(const json_t *result, const json_t *host)
+bool status_is_absent_standby(const struct survey *s, const struct enrolled *host)
 {
-    return field_is(host, "role", "standby") && !status_is_member(result, host) &&
-           !has_host(json_object_get(result, "standbys"), field_text(host, "address"));
+    return strcmp(host->role, "standby") == 0 && !status_is_member(s, host) &&
+           !has_host(&s->list.standbys, host->address);
 }
 
-char *status_rotation(const json_t *result)
+void status_judge(struct host_survey *s)
 {
-    const json_t *authority = json_object_get(result, "authority");
-    const json_t *behind = json_object_get(authority, "behind");
-    struct buf text = BUF_INIT;
-
-    if (!field_flag(authority, "rotating"))
-        return NULL;
-    buf_appendf(&text, "the CA is being rotated, and the old one is still trusted");
-    for (size_t i = 0; i < MIN(json_array_size(behind), (size_t)NAMES_SHOWN); i++)
-        buf_appendf(&text, "%s%s %s", i == 0 ? "; it waits for " : ", ",
-                    field_text(json_array_get(behind, i), "role"),
-                    field_text(json_array_get(behind, i), "name"));
-    buf_appendf(&text, "%s", json_array_size(behind) > NAMES_SHOWN ? " and others" : "");
-    buf_append_u8(&text, '\0');
-    return (char *)text.data;
-}
-
-static void judge_survey(struct problems *p, const struct host_survey *s)
-{
-    char *proxy = status_proxy_problem(s);
-    char *outage = return_describe_outage(host_socket_path(&s->settings));
+    struct survey *cluster = &s->cluster;
+    CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
     CLEANUP(adoption_fini) struct adoption adoption = {0};
 
+    if (s->failure != NULL) { /* A host that cannot talk to the cluster would blame the members. */
+        problems_add(cluster, STATUS_FAILED, "%s. %s", s->failure, s->failure_advice);
+        return;
+    }
+    outage = return_describe_outage(admin_socket(&s->settings));
     if (outage != NULL)
-        problems_add(p, STATUS_FAILED, outage);
+        problems_add_text(cluster, STATUS_FAILED, outage);
     else if (adoption_peek(&adoption) && adoption.keeping != NULL)
-        problems_add(p, STATUS_DEGRADED, xstrdup(adoption_next_command(&adoption)));
-    problems_of_cluster(p, s->result, "its client URL cannot be reached");
+        problems_add_text(cluster, STATUS_DEGRADED, adoption_next_command(&adoption));
+    problems_of_cluster(cluster, "its client URL cannot be reached");
     if (proxy != NULL)
-        problems_add(p, STATUS_DEGRADED, proxy);
-    if (*field_text(s->result, "trust_error") != '\0')
-        problems_add(p, STATUS_DEGRADED,
-                     xasprintf("the other hosts' certificates are unknown: %s",
-                               field_text(s->result, "trust_error")));
-    problems_of_certificates(p, s->result);
-}
+        problems_add_text(cluster, STATUS_DEGRADED, proxy);
+    FOR_EACH(m, cluster->members, cluster->member_count) {
+        const struct source *port = status_trust_failure(s, m);
 
-enum status_verdict status_judge(const struct host_survey *s)
-{
-    const json_t *failure = json_object_get(s->result, "host_failure");
-    struct problems p = {.texts = json_array()};
-
-    /* A host that cannot talk to the cluster would blame the members. */
-    if (failure != NULL)
-        problems_add(
-            &p, STATUS_FAILED,
-            xasprintf("%s. %s", field_text(failure, "text"), field_text(failure, "advice")));
-    else
-        judge_survey(&p, s);
-    problems_conclude(&p, s->result);
-    return p.verdict;
+        if (port != NULL && port->contact.reach < REACH_SILENT)
+            problems_add(cluster, STATUS_DEGRADED, "%s: its trust port cannot be reached: %s",
+                         m->name, port->contact.why);
+    }
+    if (s->trust_error != NULL)
+        problems_add(cluster, STATUS_DEGRADED, "the other hosts' certificates are unknown: %s",
+                     s->trust_error);
+    problems_of_certificates(cluster);
 }

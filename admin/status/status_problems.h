@@ -3,17 +3,17 @@
 #define CONCLAVE_ADMIN_STATUS_PROBLEMS_H
 
 #include "admin/status/status_survey.h"
-#include "lib/survey/verdict.h"
 
-/* Adds `verdict` and `problems` to the result. */
-enum status_verdict status_judge(const struct host_survey *s);
+/* Fills the verdict and the problems of the survey. */
+void status_judge(struct host_survey *s);
 /* Why this host's proxy does not serve, or NULL; free(). */
 char *status_proxy_problem(const struct host_survey *s);
-/* A sentence about the rotation of the CA, or NULL; free(). */
-char *status_rotation(const json_t *result);
-/* Both take an item of the result's `hosts`. An absent standby does not offer itself to the members. */
-bool status_is_member(const json_t *result, const json_t *host);
-bool status_is_absent_standby(const json_t *result, const json_t *host);
-char *status_host_of(const char *url); /* "-" for NULL; free() */
+/* The trust port of a member that runs and should serve it, if it does not respond; else NULL. */
+const struct source *status_trust_failure(const struct host_survey *s,
+                                          const struct survey_member *m);
+/* An absent standby does not offer itself to the members. */
+bool status_is_member(const struct survey *s, const struct enrolled *host);
+bool status_is_absent_standby(const struct survey *s, const struct enrolled *host);
+char *status_host_of(const char *url); /* free() */
 
 #endif

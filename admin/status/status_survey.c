@@ -12,11 +12,10 @@
 #include <unistd.h>
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
 #include "admin/status/status_backup.h"
 #include "admin/status/status_certificates.h"
 #include "admin/host/system.h"
-#include "lib/survey/survey_run.h"
-#include "lib/trust/fields.h"
 #include "lib/trust/host.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/url.h"
@@ -24,195 +23,176 @@
 
 enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000 };
 
-/* ---- access ---- */
-
-static bool is_set(const struct admin_settings *s, const char *name)
-{
-    return *admin_setting(s, name) != '\0' && strcmp(admin_setting(s, name), "false") != 0;
-}
-
-static struct ctl_secure peer_tls(const struct admin_settings *s)
-{
-    bool has_dialling_cert = is_set(s, "peer-client-cert-file");
-
-    if (is_set(s, "peer-auto-tls"))
-        return (struct ctl_secure){.cert = "", .key = "", .cacert = "", .skip_verify = true};
-    return (struct ctl_secure){
-        .cert = admin_setting(s, has_dialling_cert ? "peer-client-cert-file" : "peer-cert-file"),
-        .key = admin_setting(s, has_dialling_cert ? "peer-client-key-file" : "peer-key-file"),
-        .cacert = admin_setting(s, "peer-trusted-ca-file"),
-        .skip_verify = is_set(s, "cluster-securing"),
-    };
-}
-
-static void override(const char **file, const char *variable)
-{
-    const char *value = getenv(variable);
-
-    if (value != NULL && *value != '\0')
-        *file = value;
-}
-
-/* As this host's proxy chooses. The settings may lack what a client needs, so conclavectl's variables
- * count too. */
-static struct ctl_secure client_tls(const struct admin_settings *s)
-{
-    struct ctl_secure tls = peer_tls(s);
-    const char *ca = admin_setting(s, "trusted-ca-file");
-
-    if (is_set(s, "cert-file") && !is_set(s, "auto-tls") &&
-        (*tls.cert == '\0' || (*ca != '\0' && strcmp(ca, tls.cacert) != 0))) {
-        tls.cert = admin_setting(s, "cert-file");
-        tls.key = admin_setting(s, "key-file");
-    }
-    if (*ca != '\0')
-        tls.cacert = ca;
-    tls.skip_verify = is_set(s, "auto-tls") || is_set(s, "proxy-insecure-skip-tls-verify");
-    if (!s->is_managed) {
-        override(&tls.cacert, "ETCDCTL_CACERT");
-        override(&tls.cert, "ETCDCTL_CERT");
-        override(&tls.key, "ETCDCTL_KEY");
-    }
-    return tls;
-}
-
-const char *host_socket_path(const struct admin_settings *settings)
-{
-    const char *path = admin_setting(settings, "admin-socket");
-
-    return *path != '\0' ? path : admin_path(ADMIN_SOCKET);
-}
+/* ---- whom to ask ---- */
 
 /* Appends the items of a comma list, without any "NAME=" before them. */
-static void add_urls(json_t *urls, const char *list)
+static void add_urls(struct host_survey *s, struct texts *urls, const char *list)
 {
     CLEANUP(url_list_fini) struct url_list items = {0};
 
     url_list_split(bytes_str(list), &items);
-    for (size_t i = 0; i < items.count; i++) {
-        const char *equals = strchr(items.items[i], '=');
-
-        json_array_append_new(urls, json_string(equals != NULL ? equals + 1 : items.items[i]));
-    }
+    FOR_EACH(item, items.items, items.count)
+        texts_add(&s->cluster.pool, urls,
+                  strchr(*item, '=') != NULL ? strchr(*item, '=') + 1 : *item);
 }
 
-static void list_client_urls(struct host_survey *s)
+static void list_client_urls(struct host_survey *s, const struct admin_settings *settings)
 {
-    const struct admin_settings *settings = &s->settings;
     bool is_proxy = strcmp(admin_setting(settings, "proxy"), "off") != 0;
+    struct texts *urls = &s->args.client_urls;
     size_t proxy_at;
 
-    s->urls = json_array();
-    if (settings->is_member && access(host_socket_path(settings), W_OK) == 0) {
-        s->socket = xasprintf("unix://%s", host_socket_path(settings));
-        json_array_append_new(s->urls, json_string(s->socket));
+    if (settings->is_member && access(admin_socket(settings), W_OK) == 0) {
+        s->socket = pool_printf(&s->cluster.pool, "unix://%s", admin_socket(settings));
+        texts_add(&s->cluster.pool, urls, s->socket);
     } else if (settings->is_member && !is_proxy) {
-        add_urls(s->urls, admin_setting(settings, "advertise-client-urls"));
+        add_urls(s, urls, admin_setting(settings, "advertise-client-urls"));
     }
-    proxy_at = json_array_size(s->urls);
+    proxy_at = urls->count;
     if (settings->has_local_proxy)
-        add_urls(s->urls, admin_setting(settings, "cluster-proxy"));
+        add_urls(s, urls, admin_setting(settings, "cluster-proxy"));
     else if (is_proxy && s->socket == NULL)
-        add_urls(s->urls, admin_setting(settings, "listen-client-urls"));
-    s->proxy_url = json_string_value(json_array_get(s->urls, proxy_at));
-    add_urls(s->urls, admin_setting(settings, "proxy-endpoints"));
+        add_urls(s, urls, admin_setting(settings, "listen-client-urls"));
+    s->proxy_url = proxy_at < urls->count ? urls->items[proxy_at] : NULL;
+    add_urls(s, urls, admin_setting(settings, "proxy-endpoints"));
 }
 
-static json_t *list_peer_urls(const struct admin_settings *s)
+static void add_known_member(struct host_survey *s, struct view *known, const char *name,
+                             const char *peer_url)
 {
-    json_auto_t *hosts =
-        s->is_managed ? trust_host_members(admin_setting(s, "cluster-trust-dir")) : NULL;
-    unsigned int port = (unsigned int)strtoul(admin_setting(s, "cluster-peer-port"), NULL, 10);
-    json_t *urls = json_array();
+    struct listed *m = NULL;
 
-    if (admin_setting_is_given(s, "initial-cluster") || is_set(s, "cluster-members"))
-        add_urls(urls, admin_setting(s, "initial-cluster"));
-    for (void *it = json_object_iter(hosts); it != NULL; it = json_object_iter_next(hosts, it)) {
-        CLEANUP(freep) char *url = trust_url(field_text(hosts, json_object_iter_key(it)), port);
+    FOR_EACH(it, known->members, known->count)
+        if (strcmp(it->name, name) == 0)
+            m = it;
+    if (m == NULL)
+        m = POOL_PUSH(&s->cluster.pool, known->members, known->count);
+    m->name = pool_printf(&s->cluster.pool, "%s", name);
+    texts_add(&s->cluster.pool, &m->peer_urls, peer_url);
+    texts_add(&s->cluster.pool, &s->args.peer_urls, peer_url);
+}
 
-        json_array_append_new(urls, json_string(url));
+/* Sets s->args, and returns the members that the configuration and the trust directory name. */
+static struct view plan(struct host_survey *s, const struct admin_settings *settings,
+                        const char *trust_dir, int64_t timeout_ms)
+{
+    struct arena *pool = &s->cluster.pool;
+    CLEANUP(freep) char *list = xstrdup(admin_setting(settings, "initial-cluster"));
+    bool has_list = admin_setting_is_given(settings, "initial-cluster") ||
+                    *admin_setting(settings, "cluster-members") != '\0';
+    json_auto_t *hosts = NULL;
+    struct view known = {0};
+    struct trust_host own;
+    struct trust_error e;
+    const char *name;
+    json_t *address;
+
+    json_object_seed(0);                               /* before there are threads */
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL); /* One may still run at the exit. */
+    s->args.timeout_ms = (uint64_t)timeout_ms;
+    for (enum member_port port = 0; port < PORT_COUNT; port++)
+        s->args.access[port].tls = probe_tls(settings, port);
+    list_client_urls(s, settings);
+    for (char *rest = list, *url; has_list && (url = strsep(&rest, ",")) != NULL;) {
+        name = strsep(&url, "=");
+        if (url != NULL)
+            add_known_member(s, &known, name, url);
     }
-    return urls;
+    if (*trust_dir == '\0' || trust_host_read(trust_dir, &own, &e) < 0)
+        return known;
+    hosts = trust_host_members(trust_dir);
+    json_object_foreach(hosts, name, address) {
+        add_known_member(s, &known, name,
+                         pool_take(pool, trust_url(json_string_value(address), own.peer_port)));
+        texts_add(pool, &s->args.trust_urls,
+                  pool_take(pool, trust_url(json_string_value(address), own.trust_port)));
+        texts_add(pool, &s->args.trust_hosts, name);
+    }
+    return known;
+}
+
+void host_survey_members(struct host_survey *s, const struct admin_settings *settings,
+                         const char *trust_dir, int64_t timeout_ms)
+{
+    struct view known = plan(s, settings, trust_dir, timeout_ms);
+
+    s->args.members = known;
+    s->args.client_url_model = admin_setting(settings, "advertise-client-urls");
+    survey_run(&s->cluster, &s->args);
 }
 
 /* ---- beside the survey ---- */
 
+/* A thread that is late keeps its errand until the program exits. */
 struct errand {
     pthread_t thread;
-    bool is_started;
+    char path[PATH_MAX];
+    const char *environment, *default_dir; /* of the backups; static */
+    long timeout_ms;
+    /* The results: */
+    json_t *overview;
+    struct trust_error error;
+    int64_t backup_time;
+    uint64_t backup_cluster_id;
 };
 
-/* `run` takes `input`, and returns a JSON value or NULL. */
-static struct errand errand_start(void *(*run)(void *input), json_t *input)
+/* NULL if there is no thread for it. */
+static struct errand *errand_start(void *(*run)(void *errand), const char *path, long timeout_ms)
 {
-    struct errand e;
+    struct errand *e = xmalloc(sizeof(*e));
 
-    e.is_started = pthread_create(&e.thread, NULL, run, input) == 0;
-    if (!e.is_started)
-        json_decref(input);
+    *e = (struct errand){.timeout_ms = timeout_ms,
+                         .environment = admin_path("/etc/conclave/backup.env"),
+                         .default_dir = admin_path("/var/lib/conclave-backup")};
+    snprintf(e->path, sizeof(e->path), "%s", path);
+    if (pthread_create(&e->thread, NULL, run, e) != 0)
+        free(TAKE(e));
     return e;
 }
 
-static json_t *errand_finish(const struct errand *e, const struct timespec *deadline)
+/* Returns the errand (free()), or NULL if it is late. A late one stays reachable for leak checks. */
+static struct errand *errand_finish(struct errand *e, const struct timespec *deadline)
 {
-    void *result = NULL;
+    static struct errand *volatile abandoned[2];
 
-    if (e->is_started && pthread_timedjoin_np(e->thread, &result, deadline) != 0)
-        pthread_detach(e->thread);
-    return result;
+    if (e == NULL || pthread_timedjoin_np(e->thread, NULL, deadline) == 0)
+        return e;
+    pthread_detach(e->thread);
+    abandoned[abandoned[0] != NULL] = e;
+    return NULL;
 }
 
 static void *read_registry(void *arg)
 {
-    json_auto_t *input = arg;
-    json_t *overview = NULL;
-    struct trust_error e;
+    struct errand *e = arg;
 
-    if (trust_request(field_text(input, "dir"), "overview", NULL, field_number(input, "timeout_ms"),
-                      &overview, &e) == 0)
-        return overview;
-    json_decref(overview);
-    return json_pack("{ss}", "error", e.text);
+    if (trust_request(e->path, "overview", NULL, e->timeout_ms, &e->overview, &e->error) < 0)
+        json_decref(TAKE(e->overview));
+    return NULL;
 }
 
 static void *read_backups(void *arg)
 {
-    json_auto_t *input = arg;
-    CLEANUP(freep) char *id = status_backup_cluster(field_text(input, "record"));
-    int64_t time = status_newest_backup(field_text(input, "record"),
-                                        field_text(input, "environment"), field_text(input, "dir"));
+    struct errand *e = arg;
+    CLEANUP(freep) char *id = status_backup_cluster(e->path);
 
-    return json_pack("{sI ss*}", "time", (json_int_t)time, "cluster_id", id);
+    e->backup_cluster_id = id != NULL ? strtoull(id, NULL, 16) : 0;
+    e->backup_time = status_newest_backup(e->path, e->environment, e->default_dir);
+    return NULL;
 }
 
 /* The files of this host are better evidence than its member's record, unless they are of a former cluster. */
-static void merge_backup(struct host_survey *s, const json_t *newest)
+static void merge_backup(struct host_survey *s, const struct errand *e)
 {
-    const json_t *members = json_object_get(s->result, "members");
+    uint64_t cluster_id = s->cluster.history.cluster_id;
 
-    if (newest == NULL || (*field_text(newest, "cluster_id") != '\0' &&
-                           *field_text(s->result, "cluster_id") != '\0' &&
-                           !field_is(newest, "cluster_id", field_text(s->result, "cluster_id"))))
+    if (e == NULL ||
+        (e->backup_cluster_id != 0 && cluster_id != 0 && e->backup_cluster_id != cluster_id))
         return;
-    for (size_t i = 0; i < json_array_size(members) && s->settings.is_member; i++)
-        if (field_is(json_array_get(members, i), "name", field_text(s->result, "host")))
-            json_object_del(json_array_get(members, i), "last_backup");
-    survey_choose_backup(s->result, field_text(s->result, "host"), field_number(newest, "time"));
-}
-
-static void name_host(struct host_survey *s)
-{
-    const struct admin_settings *settings = &s->settings;
-    char name[HOST_NAME_MAX + 1] = "";
-    bool has_name = settings->is_member || admin_setting_is_given(settings, "name");
-
-    (void)gethostname(name, sizeof(name) - 1);
-    json_object_set_new(s->result, "host",
-                        json_string(has_name ? admin_setting(settings, "name") : name));
-    json_object_set_new(s->result, "managed", json_boolean(settings->is_managed));
-    if (is_set(settings, "cluster-name"))
-        json_object_set_new(s->result, "cluster_name",
-                            json_string(admin_setting(settings, "cluster-name")));
+    FOR_EACH(m, s->cluster.members, s->cluster.member_count)
+        if (s->settings.is_member && strcmp(m->name, s->name) == 0)
+            m->last_backup = -1;
+    survey_choose_backup(&s->cluster, s->name, e->backup_time);
 }
 
 /* Without managed certificates, the only evidence is that a working cluster with the ID in this
@@ -221,66 +201,56 @@ static bool is_unlisted(const struct host_survey *s)
 {
     CLEANUP(freep) char *dir =
         xasprintf("%s/" DATA_MEMBER, admin_setting(&s->settings, "data-dir"));
-    const json_t *members = json_object_get(s->result, "members");
     struct db_id own;
 
     if (s->settings.is_managed || !s->settings.is_member || s->socket != NULL ||
-        !field_flag(s->result, "quorum") ||
-        json_array_size(json_object_get(s->result, "conflicts")) > 0 || db_id_read(dir, &own) < 0 ||
-        own.cluster_id != strtoull(field_text(s->result, "cluster_id"), NULL, 16))
+        !s->cluster.has_quorum || s->cluster.conflict_count > 0 || db_id_read(dir, &own) < 0 ||
+        own.cluster_id != s->cluster.history.cluster_id)
         return false;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        uint64_t id = strtoull(field_text(json_array_get(members, i), "id"), NULL, 16);
-
-        if (id == 0 || id == own.member_id)
+    FOR_EACH(m, s->cluster.members, s->cluster.member_count)
+        if (m->id == 0 || m->id == own.member_id)
             return false;
-    }
     return true;
-}
-
-static void note_removal(json_t *result)
-{
-    json_object_set_new(result, "removed", json_true());
-    json_object_set_new(
-        result, "host_failure",
-        json_pack("{ss ss}", "text", "this host's member was removed from the cluster", "advice",
-                  "Run `conclave leave`, with --keep-proxy if applications use this host's proxy. "
-                  "To return, see docs/membership.md."));
 }
 
 static void ask(struct host_survey *s, int64_t timeout_ms)
 {
     const struct admin_settings *settings = &s->settings;
-    json_auto_t *newest = NULL, *overview = NULL;
-    struct errand registry = {0}, backups;
+    const char *trust_dir = admin_setting(settings, "cluster-trust-dir");
+    CLEANUP(freep) struct errand *registry = NULL, *backups = NULL;
+    char name[HOST_NAME_MAX + 1] = "";
     struct timespec deadline;
 
-    json_object_seed(0);                               /* before there are threads */
-    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL); /* One may still run at the exit. */
+    (void)gethostname(name, sizeof(name) - 1);
+    s->name = pool_printf(&s->cluster.pool, "%s",
+                          settings->is_member || admin_setting_is_given(settings, "name")
+                              ? admin_setting(settings, "name")
+                              : name);
+    (void)plan(s, settings, trust_dir, timeout_ms);
     clock_gettime(CLOCK_REALTIME, &deadline);
     deadline.tv_sec += (deadline.tv_nsec + timeout_ms * NS_PER_MS) / NS_PER_S;
     deadline.tv_nsec = (deadline.tv_nsec + timeout_ms * NS_PER_MS) % NS_PER_S;
     /* A host without the CA asks the members in turn, and two of five may be gone. */
     if (settings->is_managed)
-        registry = errand_start(
-            read_registry, json_pack("{ss sI}", "dir", admin_setting(settings, "cluster-trust-dir"),
-                                     "timeout_ms", (json_int_t)(timeout_ms / 3 + 1)));
-    backups = errand_start(
-        read_backups, json_pack("{ss ss ss}", "record", admin_setting(settings, "backup-record"),
-                                "environment", admin_path("/etc/conclave/backup.env"), "dir",
-                                admin_path("/var/lib/conclave-backup")));
-    s->result = survey_run(&(struct survey_args){.client_urls = s->urls,
-                                                 .peer_urls = s->peer_urls,
-                                                 .client_tls = s->client_tls,
-                                                 .peer_tls = peer_tls(settings),
-                                                 .timeout_ms = (uint64_t)timeout_ms});
-    name_host(s);
-    newest = errand_finish(&backups, &deadline);
-    merge_backup(s, newest);
-    overview = errand_finish(&registry, &deadline);
-    status_add_certificates(s->result, settings, overview);
-    if (is_unlisted(s))
-        note_removal(s->result);
+        registry = errand_start(read_registry, trust_dir, timeout_ms / 3 + 1);
+    backups = errand_start(read_backups, admin_setting(settings, "backup-record"), 0);
+    survey_run(&s->cluster, &s->args);
+    backups = errand_finish(backups, &deadline);
+    merge_backup(s, backups);
+    registry = errand_finish(registry, &deadline);
+    s->overview = registry != NULL ? registry->overview : NULL;
+    if (settings->is_managed && s->overview == NULL)
+        s->trust_error =
+            pool_printf(&s->cluster.pool, "%s",
+                        registry != NULL ? registry->error.text : "no response in time");
+    status_add_certificates(s);
+    if (is_unlisted(s)) {
+        s->is_removed = true;
+        host_survey_fail(
+            s, "this host's member was removed from the cluster",
+            "Run `conclave leave`, with --keep-proxy if applications use this host's proxy. "
+            "To return, see docs/membership.md.");
+    }
 }
 
 static int fail_without_config(void)
@@ -318,9 +288,6 @@ int host_survey_within(struct host_survey *s, int64_t timeout_ms)
         return fail_without_config();
     if (admin_settings_try(NULL, &s->settings, &why) < 0)
         return admin_fail_usage("%s", why);
-    s->client_tls = client_tls(&s->settings);
-    list_client_urls(s);
-    s->peer_urls = list_peer_urls(&s->settings);
     ask(s, timeout_ms);
     return 0;
 }
@@ -328,8 +295,6 @@ int host_survey_within(struct host_survey *s, int64_t timeout_ms)
 void host_survey_fini(struct host_survey *s)
 {
     admin_settings_fini(&s->settings);
-    free(s->socket);
-    json_decref(s->urls);
-    json_decref(s->peer_urls);
-    json_decref(s->result);
+    json_decref(s->overview);
+    survey_fini(&s->cluster);
 }

@@ -5,15 +5,32 @@
 #include <jansson.h>
 #include "admin/host/config.h"
 #include "lib/cli/ctl_flags.h"
-#include "lib/client/ctl_secure.h"
+#include "lib/survey/survey_run.h"
 
+/* A host of the trust registry. */
+struct enrolled {
+    const char *name, *role, *address;
+    bool is_keeper;
+};
+
+/* Begin with zeros. The strings are in the pool of `cluster`; NULL: none. */
 struct host_survey {
     struct admin_settings settings;
-    char *socket;                 /* NULL: this host has no admin socket now */
-    const char *proxy_url;        /* in `urls`; NULL: this host has no proxy */
-    json_t *urls, *peer_urls;     /* that were asked first */
-    struct ctl_secure client_tls; /* its strings belong to `settings` or to the environment */
-    json_t *result;               /* docs/doctor.md lists the fields */
+    struct survey_args args; /* what was asked first, and how */
+    struct survey cluster;
+    const char *name;
+    const char *socket;    /* the URL of the admin socket, if this host has one now */
+    const char *proxy_url; /* of this host's proxy */
+    /* Why this host cannot talk to the cluster. Then nothing else is reported. */
+    const char *failure, *failure_advice;
+    bool is_removed;
+
+    /* With managed certificates: */
+    json_t *overview; /* trustd's response, only to be passed on in -w json */
+    struct enrolled *hosts;
+    size_t host_count;
+    const char *rotation; /* a sentence, while the CA is being rotated */
+    const char *trust_error, *renewal_error;
 };
 
 #define HOST_SURVEY_FLAG(initial_text)                                                             \
@@ -22,12 +39,20 @@ struct host_survey {
         .usage = "how long to wait for the other hosts"                                            \
     }
 
-/* Fills a zeroed *s. `args` has HOST_SURVEY_FLAG. A failure is reported with admin_fail. */
+/* `args` has HOST_SURVEY_FLAG. A failure is reported with admin_fail. */
 int host_survey_run(struct host_survey *s, const struct ctl_args *args);
 int host_survey_within(struct host_survey *s, int64_t timeout_ms);
+/* Fills only `cluster`, and looks for the members wherever this host has heard of them, even if its
+ * own member does not start. `settings` is borrowed, and may be empty. */
+void host_survey_members(struct host_survey *s, const struct admin_settings *settings,
+                         const char *trust_dir, int64_t timeout_ms);
 void host_survey_fini(struct host_survey *s);
 
-/* The path of the admin socket by these settings, whether or not it exists. */
-const char *host_socket_path(const struct admin_settings *settings);
+/* Sets `failure`. Both texts are copied. */
+static inline void host_survey_fail(struct host_survey *s, const char *text, const char *advice)
+{
+    s->failure = pool_printf(&s->cluster.pool, "%s", text);
+    s->failure_advice = pool_printf(&s->cluster.pool, "%s", advice);
+}
 
 #endif

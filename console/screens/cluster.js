@@ -92,8 +92,8 @@ export function render(view) {
   const refresh = view.poll(2000, async () => {
     const status = await readStatus(view.signal);
     fill(content,
-      !status.quorum && notice('failure', h('span', {}, 'Members cannot be changed without a quorum. Start the missing ones, or, if they are lost, run ',
-        h('code', {}, 'conclave rescue'), ' on a survivor.')),
+      !status.quorum && notice('failure', h('span', {}, 'Members cannot be changed without a quorum. Start the missing ones. For the cause, run ',
+        h('code', {}, 'conclave doctor'), ' on a member.')),
       card('Members', h('span', {class: 'muted'}, `${status.voters_available} of ${plural(status.voters, 'voter')} available`),
         table('Members', [...COLUMNS, ''], status.members.map((member) => [...memberRow(member, COLUMNS), controls(status, member)]))),
       status.standbys?.length ? card('Standbys', null, table('Standbys', ['Peer URL'], status.standbys.map((url) => [h('code', {}, url)]))) : null);

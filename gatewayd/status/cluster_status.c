@@ -9,7 +9,7 @@
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 #include "lib/survey/briefs.h"
-#include "lib/survey/scrape.h"
+#include "lib/survey/facts.h"
 #include "lib/util/xmalloc.h"
 
 enum { CACHE_MS = 1000, REAL_DIGITS = 6 };
@@ -40,10 +40,9 @@ static double unix_time(void)
 
 static double open_descriptors(struct bytes metrics)
 {
-    CLEANUP(scrape_fini)
-    struct scrape s = {.text = xstrndup((const char *)metrics.data, metrics.len)};
+    CLEANUP(freep) char *page = xstrndup((const char *)metrics.data, metrics.len);
 
-    return scrape_value(&s, "process_open_fds");
+    return fact(&(struct facts){.page = page}, M_FDS_OPEN);
 }
 
 /* The limit on descriptors is per process, so the fullest gatewayd counts. Its lines come first in

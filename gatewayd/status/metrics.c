@@ -24,7 +24,7 @@
 #include "lib/server/budget.h"
 #include "lib/server/call.h"
 #include "lib/server/limits.h"
-#include "lib/survey/briefs.h"
+#include "lib/survey/facts.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -394,11 +394,11 @@ static void render(struct scrape *s)
         buf_fini(b);
         return;
     }
-    if (bytes_eq(http_req_path(s->base.req), bytes_str(BRIEF_METRICS_PATH))) {
+    if (bytes_eq(http_req_path(s->base.req), bytes_str(FACTS_PATH))) {
         CLEANUP(buf_fini) struct buf brief = BUF_INIT;
 
         metrics_member_process(b);
-        brief_select_metrics(buf_bytes(b), &brief);
+        facts_select(buf_bytes(b), &brief);
         server_respond(s->base.req, 200, "text/plain; charset=utf-8", buf_bytes(&brief));
         return;
     }

@@ -7,7 +7,7 @@
 #include "gatewayd/status/metrics.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
-#include "lib/survey/briefs.h"
+#include "lib/survey/facts.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -29,7 +29,7 @@ static void put_part(struct buf *part, struct bytes view, struct bytes page)
 {
     CLEANUP(buf_fini) struct buf selected = BUF_INIT;
 
-    brief_select_metrics(page, &selected);
+    facts_select(page, &selected);
     wire_put_bytes(part, view);
     wire_put_bytes(part, buf_bytes(&selected));
 }

@@ -10,9 +10,6 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 
-/* The lines of a brief alone, for slow links. Other servers ignore the query. */
-#define BRIEF_METRICS_PATH "/metrics?brief"
-
 struct brief {
     uint64_t id;
     struct bytes view, metrics;
@@ -27,8 +24,6 @@ struct briefs {
     double asked_s, answered_s; /* Unix time */
 };
 
-/* Appends the lines of `page` that belong in a brief. */
-void brief_select_metrics(struct bytes page, struct buf *out);
 /* NULL if no brief has a view. */
 json_t *briefs_conclude(const struct briefs *briefs);
 

@@ -1,33 +1,52 @@
-/* The state of a checkup. The checks are in checkup_*.c. */
+/* Runs a table of checks. The checks are in checkup_*.c. */
 #include "lib/survey/checkup.h"
 
-#include <stdlib.h>
-#include "lib/util/xmalloc.h"
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
 
-struct patient *checkup_add_patient(struct checkup *d, const char *name, uint64_t id)
+struct finding *checkup_add(struct checkup *d, enum grade grade, double badness, const char *fmt,
+                            ...)
 {
-    d->members = xreallocarray(d->members, d->member_count + 1, sizeof(*d->members));
-    d->members[d->member_count] = (struct patient){.name = xstrdup(name), .id = id};
-    return &d->members[d->member_count++];
+    struct finding *f = POOL_PUSH(&d->survey->pool, d->findings, d->finding_count);
+    char text[1024];
+    va_list args;
+
+    va_start(args, fmt);
+    vsnprintf(text, sizeof(text), fmt, args);
+    va_end(args);
+    /* Names and errors come from the network and must not control the terminal. */
+    for (char *p = text; *p != '\0'; p++)
+        if (*p < ' ' || *p > '~')
+            *p = '?';
+    *f = (struct finding){.check = d->check->name,
+                          .grade = grade,
+                          .badness = badness,
+                          .subject = d->subject,
+                          .text = pool_printf(&d->survey->pool, "%s", text),
+                          .advice = d->check->advice};
+    return f;
 }
 
-void checkup_advise_on_quorum(struct checkup *d, bool is_managed)
+bool checkup_has_found(const struct checkup *d)
 {
-    report_advise(&d->report, CHECK_QUORUM,
-                  is_managed ? "Start a majority of the members. If it is lost for good, run "
-                               "`conclave rescue` on a surviving member."
-                             : "Start a majority of the members. If it is lost for good, see "
-                               "docs/operations.md.");
+    FOR_EACH(f, d->findings, d->finding_count)
+        if (strcmp(f->check, d->check->name) == 0)
+            return true;
+    return false;
 }
 
-void checkup_fini(struct checkup *d)
+void checkup_run(struct checkup *d, const struct check *table)
 {
-    for (size_t i = 0; i < d->member_count; i++) {
-        free(d->members[i].name);
-        free(d->members[i].alarm);
-        scrape_fini(&d->members[i].metrics);
+    for (d->check = table; d->check->name != NULL; d->check++) {
+        for (size_t i = 0; i < d->member_count && d->check->run_each != NULL; i++) {
+            d->subject = d->members[i].name;
+            d->check->run_each(d, &d->members[i]);
+        }
+        d->subject = "";
+        if (d->check->run != NULL)
+            d->check->run(d);
+        if (d->check->needs_metrics && !checkup_has_found(d))
+            checkup_add(d, GRADE_SKIPPED, 0, "no member reports any");
     }
-    free(d->members);
-    json_decref(d->survey);
-    report_fini(&d->report);
 }

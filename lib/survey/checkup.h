@@ -1,13 +1,8 @@
-/*
- * The doctor's checks that need only a survey and the members' metrics. `conclavectl doctor` and
- * /conclave/status both run them. Nothing here blocks.
- */
+/* The doctor's checks, and their findings. A check is a function and a row in a table. */
 #ifndef CONCLAVE_SURVEY_CHECKUP_H
 #define CONCLAVE_SURVEY_CHECKUP_H
 
-#include <stdint.h>
-#include "lib/survey/report.h"
-#include "lib/survey/scrape.h"
+#include "lib/survey/survey.h"
 
 #define DOCTOR_MIB 1048576.0
 /* Room for the log's next segments and for the engine's compactions. */
@@ -18,34 +13,68 @@ enum { DOCTOR_FILES_MIN = 8192 };
 #define CHECKUP_SYNC_MS_MAX 10
 #define CHECKUP_BACKUP_AGE_H_MAX 36
 
-struct patient {
-    char *name;
-    uint64_t id; /* 0: an endpoint stands in for an unknown member */
-    struct scrape metrics;
-    bool has_status; /* It has responded to the Status RPC. */
-    char *alarm;     /* an alarm in that response, or NULL */
+#define ADVICE_OPEN                                                                                \
+    "Require certificates on every port that other hosts reach, or enable authentication for the client ports (docs/access.md)."
+
+enum grade { GRADE_SKIPPED, GRADE_OK, GRADE_WARNING, GRADE_FAILED };
+
+struct checkup;
+struct host_survey;
+struct visit;
+
+/* Rows with the same name make one line of the report. A check without a finding has no line. */
+struct check {
+    const char *name;
+    void (*run_each)(struct checkup *d, const struct survey_member *m); /* Either may be NULL. */
+    void (*run)(struct checkup *d);                                     /* after run_each */
+    const char *advice;
+    bool needs_metrics; /* Without a finding, it is reported as skipped. */
 };
 
+struct finding {
+    const char *check;
+    enum grade grade;
+    double badness;      /* ranks the findings of one check and grade */
+    const char *subject; /* a member's name; "": the cluster */
+    const char *text;
+    const char *advice; /* The row's, unless the check replaces it. */
+};
+
+/* Its memory is the survey's. */
 struct checkup {
-    struct report report;
-    double sync_s_max, backup_age_s_max;
-    json_t *survey;   /* of survey.h */
-    bool is_for_host; /* `conclave doctor` has made the survey, and added what its host knows */
-    struct patient *members;
+    struct survey *survey;
+    struct survey_member *members; /* the survey's, or endpoints that stand in for them */
     size_t member_count;
+    const struct visit *visit;      /* NULL for /conclave/status */
+    const struct host_survey *host; /* Only `conclave doctor` has one. */
+    bool is_managed;
+    double sync_s_max, backup_age_s_max, hot_rate;
+    uint64_t sample_ns;
+    const char *dir; /* for checks_of_machine */
+    struct finding *findings;
+    size_t finding_count;
+    const struct check *check; /* the row that is running */
+    const char *subject;
 };
 
+/* Tables end with an empty row. Only the last two block. */
+extern const struct check checks_of_cluster[], checks_of_members[], checks_of_writes[],
+    checks_of_machine[];
+
+void checkup_run(struct checkup *d, const struct check *table);
 /* The result is valid until the next call. */
-struct patient *checkup_add_patient(struct checkup *d, const char *name, uint64_t id);
-void checkup_fini(struct checkup *d);
+struct finding *checkup_add(struct checkup *d, enum grade grade, double badness, const char *fmt,
+                            ...) PRINTF_LIKE(4, 5);
+/* Whether the running check has a finding. */
+bool checkup_has_found(const struct checkup *d);
 
-void checkup_members(struct checkup *d); /* from their metrics */
-void checkup_cluster(struct checkup *d); /* from the survey */
-/* Replaces the advice for a lost quorum with that for an administrator of the hosts. */
-void checkup_advise_on_quorum(struct checkup *d, bool is_managed);
+static inline enum grade grade_of(bool warns, bool fails)
+{
+    return fails ? GRADE_FAILED : warns ? GRADE_WARNING : GRADE_OK;
+}
 
-/* Parts of checkup_members. */
-void checkup_certificates(struct checkup *d);
-void checkup_repairs(struct checkup *d, const struct patient *m);
+/* checkup_certificates.c */
+void check_member_certificates(struct checkup *d, const struct survey_member *m);
+void check_other_certificates(struct checkup *d);
 
 #endif

@@ -1,142 +1,225 @@
-/* Judges the cluster as a whole, from the survey. */
+/* Checks of the cluster as a whole. */
 #include "lib/survey/checkup.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <time.h>
-#include "lib/trust/fields.h"
+#include "lib/survey/causes.h"
+#include "lib/survey/visit.h"
 #include "lib/util/tcp.h"
-#include "lib/util/xmalloc.h"
 
 enum { HOUR_S = 3600, CAUGHT_UP_ENTRIES = 1000 };
 
-static void check_identity(struct checkup *d)
+#define START "Start a majority of the members. "
+
+/* A rescue is the last resort, and is offered only where it can neither split the cluster nor lose a write. */
+static const char *advise_on_quorum(const struct checkup *d)
 {
-    const json_t *conflicts = json_object_get(d->survey, "conflicts");
+    enum cause cause = cause_of_cluster(d->survey);
 
-    for (size_t i = 0; i < json_array_size(conflicts); i++) {
-        const json_t *conflict = json_array_get(conflicts, i);
-        bool is_split = field_flag(conflict, "split");
-
-        report_add(&d->report, CHECK_SPLIT, grade_of(true, is_split), 0, "%s",
-                   field_text(conflict, "text"));
-        if (is_split)
-            report_advise(&d->report, CHECK_MEMBERS, "The cluster is split; resolve that first.");
-    }
-    if (json_array_size(conflicts) == 0 && *field_text(d->survey, "cluster_id") != '\0')
-        report_add(&d->report, CHECK_SPLIT, GRADE_OK, 0, "all that respond are in cluster %s",
-                   field_text(d->survey, "cluster_id"));
-    if (d->report.lines[CHECK_SPLIT].grade == GRADE_WARNING)
-        report_advise(
-            &d->report, CHECK_SPLIT,
-            "That member has missed a change of the members. Check its log and its network.");
+    if (cause > CAUSE_SILENT)
+        return cause_advice(cause);
+    if (d->visit != NULL && d->host == NULL)
+        return "Check --endpoints, and start a majority of the members.";
+    if (cause > CAUSE_UNREACHABLE)
+        return START
+            "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full.";
+    if (survey_majority_may_work(d->survey))
+        return START
+            "They may be working while this host is cut off, so run `conclave status` on another member, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
+    if (cause < CAUSE_NOT_STARTED)
+        return "The members run, but have no leader. Check that they reach each other's peer ports, and see `systemctl status conclave` on each.";
+    return d->is_managed ? START
+               "If it is lost for good, run `conclave rescue` on a surviving member."
+                         : START "If it is lost for good, see docs/operations.md.";
 }
 
-static void check_open(struct checkup *d, const json_t *m)
+static void check_quorum(struct checkup *d)
 {
-    bool to_clients = field_flag(m, "open_to_clients"), to_peers = field_flag(m, "open_to_peers");
+    struct finding *f;
 
-    if (to_clients || to_peers)
-        report_add(&d->report, CHECK_OPEN, GRADE_WARNING, to_clients + to_peers,
-                   "anybody who reaches the %s of %s can read and change the data",
-                   !to_peers    ? "client port"
-                   : to_clients ? "client or peer port"
-                                : "peer port",
-                   field_text(m, "name"));
-    else if (json_object_get(m, "open_to_clients") != NULL)
-        report_add(&d->report, CHECK_OPEN, GRADE_OK, 0, "%s lets no other host in without %s",
-                   field_text(m, "name"),
-                   field_flag(d->survey, "auth_enabled") ? "a certificate or a login"
-                                                         : "a certificate; users are not enabled");
+    if (d->visit == NULL)
+        f = checkup_add(d, grade_of(false, !d->survey->has_quorum), 0,
+                        "%s majority of the voters follows a leader",
+                        d->survey->has_quorum ? "a" : "no");
+    else if (d->visit->channel != NULL)
+        f = checkup_add(d, GRADE_OK, 0, "a linearizable read is answered");
+    else
+        f = checkup_add(d, GRADE_FAILED, 0, "no endpoint serves a read: %s", d->visit->read_error);
+    f->advice = advise_on_quorum(d);
+}
+
+static void check_split(struct checkup *d)
+{
+    const struct survey *s = d->survey;
+
+    FOR_EACH(c, s->conflicts, s->conflict_count) {
+        struct finding *f =
+            checkup_add(d, grade_of(true, c->is_split), c->advice != NULL, "%s", c->text);
+
+        if (c->advice != NULL)
+            f->advice = c->advice;
+        else if (!c->is_split)
+            f->advice =
+                "That member has missed a change of the members. Check its log and its network.";
+    }
+    if (s->conflict_count == 0 && s->history.cluster_id != 0)
+        checkup_add(d, GRADE_OK, 0, "all that respond are in cluster %" PRIx64,
+                    s->history.cluster_id);
+}
+
+/* NULL if the member does its part. */
+static const char *absence_of(const struct checkup *d, const struct survey_member *m)
+{
+    const struct source *failed = survey_failure_of(m);
+
+    if (m->ports[PORT_CLIENT] == NULL || m->state == STATE_NOT_STARTED)
+        return "it was added but has never started";
+    if (m->is_displaced)
+        return pool_printf(&d->survey->pool, "another member answers at %s",
+                           m->ports[PORT_CLIENT]->url);
+    if (failed != NULL && failed->contact.reach != REACH_RESPONDS && !m->has_status)
+        return failed->contact.why;
+    if (fact(m->facts, M_HAS_LEADER) == 0)
+        return "it has no leader";
+    return d->visit == NULL && !m->is_available ? survey_state_name(m->state) : m->rpc_error;
+}
+
+static void check_member(struct checkup *d, const struct survey_member *m)
+{
+    const char *absence = absence_of(d, m);
+    enum cause cause = MAX(cause_of_member(m), CAUSE_UNWELL);
+
+    if (absence != NULL)
+        checkup_add(d, GRADE_WARNING, cause, "%s: %s", m->name, absence)->advice =
+            cause_advice(cause);
+    FOR_EACH(to, d->members, d->member_count) {
+        char labels[64];
+
+        cause = MAX(cause_of_member(m), cause_of_member(to));
+        snprintf(labels, sizeof(labels), "Local=\"%" PRIx64 "\",Remote=\"%" PRIx64 "\"", m->id,
+                 to->id);
+        if (to->facts != NULL && fact_at(m->facts, M_PEER_ACTIVE, labels) == 0)
+            checkup_add(d, GRADE_WARNING, 0, "%s cannot reach the peer port of %s", m->name,
+                        to->name)
+                ->advice = cause_advice(MAX(cause, CAUSE_PEER_PORT));
+    }
+}
+
+static void count_members(struct checkup *d)
+{
+    if (!checkup_has_found(d) && d->survey->member_count > 0)
+        checkup_add(d, GRADE_OK, 0, "%zu of %zu %s", d->member_count, d->member_count,
+                    d->visit != NULL ? "answer" : "respond");
+}
+
+static void check_redundancy(struct checkup *d)
+{
+    const struct survey *s = d->survey;
+    bool is_on_one_machine =
+        s->member_count == 1 && (s->list.members->peer_urls.count == 0 ||
+                                 !tcp_url_is_reachable(s->list.members->peer_urls.items[0]));
+    bool is_lost =
+        s->voters_available < s->voters || (s->failures_tolerated == 0 && !is_on_one_machine);
+    struct finding *f;
+
+    if (s->member_count == 0 || s->replicated == NULL)
+        return;
+    f = checkup_add(d, grade_of(is_lost, false), 0,
+                    "voters: %d of %d available; the cluster can take %d more failure%s",
+                    s->voters_available, s->voters, s->failures_tolerated,
+                    s->failures_tolerated == 1 ? "" : "s");
+    if (s->voters_available == s->voters)
+        f->advice = "Add members until there are three.";
 }
 
 /* A learner is a step on the way to a voter. The member list does not say since when it is one. */
-static void check_learner(struct checkup *d, const json_t *m)
+static void check_learner(struct checkup *d, const struct survey_member *m)
 {
-    const char *name = field_text(m, "name");
-
-    if (!field_flag(m, "available"))
-        report_add(&d->report, CHECK_LEARNERS, GRADE_WARNING, 2,
-                   "%s is a learner, and its state is: %s", name, field_text(m, "state"));
-    else if (json_object_get(m, "lag") != NULL && field_number(m, "lag") <= CAUGHT_UP_ENTRIES)
-        report_add(&d->report, CHECK_LEARNERS, GRADE_WARNING, 1,
-                   "%s has caught up, but is still a learner and does not vote", name);
+    if (!m->listed->is_learner)
+        return;
+    if (!m->is_available)
+        checkup_add(d, GRADE_WARNING, 2, "%s is a learner, and its state is: %s", m->name,
+                    survey_state_name(m->state));
+    else if (m->lag >= 0 && m->lag <= CAUGHT_UP_ENTRIES)
+        checkup_add(d, GRADE_WARNING, 1,
+                    "%s has caught up, but is still a learner and does not vote", m->name);
     else
-        report_add(&d->report, CHECK_LEARNERS, GRADE_WARNING, 0,
-                   "%s is a learner that has yet to catch up", name);
+        checkup_add(d, GRADE_WARNING, 0, "%s is a learner that has yet to catch up", m->name);
 }
 
-static bool is_on_one_machine(const json_t *members)
+static void count_learners(struct checkup *d)
 {
-    const json_t *urls = json_object_get(json_array_get(members, 0), "peer_urls");
-    const char *url = json_string_value(json_array_get(urls, 0));
-
-    return json_array_size(members) == 1 && (url == NULL || !tcp_url_is_reachable(url));
+    if (!checkup_has_found(d) && d->survey->member_count > 0)
+        checkup_add(d, GRADE_OK, 0, "there is none");
 }
 
-static void check_redundancy(struct checkup *d, const json_t *members)
+static void check_access(struct checkup *d)
 {
-    int voters = (int)field_number(d->survey, "voters");
-    int available = (int)field_number(d->survey, "voters_available");
-    int tolerated = (int)field_number(d->survey, "failures_tolerated");
-    bool is_lost = available < voters || (tolerated == 0 && !is_on_one_machine(members));
+    const struct visit *v = d->visit;
 
-    report_add(&d->report, CHECK_REDUNDANCY, grade_of(is_lost, false), 0,
-               "voters: %d of %d available; the cluster can take %d more failure%s", available,
-               voters, tolerated, tolerated == 1 ? "" : "s");
-    if (available == voters)
-        report_advise(&d->report, CHECK_REDUNDANCY, "Add members until there are three.");
+    if (v == NULL)
+        return;
+    if (v->login_error != NULL)
+        checkup_add(d, v->is_login_denied ? GRADE_WARNING : GRADE_SKIPPED, 1, "%s", v->login_error);
+    if (d->survey->member_count == 0)
+        checkup_add(d, v->channel != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
+                    "there is no member list, so only the endpoints are checked");
+    FOR_EACH(m, d->members, d->member_count)
+        if (survey_failure_of(m) != NULL && absence_of(d, m) == NULL)
+            checkup_add(d, GRADE_WARNING, 0, "%s gives no metrics: %s", m->name,
+                        survey_failure_of(m)->contact.why);
+}
+
+static void check_open(struct checkup *d, const struct survey_member *m)
+{
+    bool to_clients = fact_is(m->facts, M_OPEN_TO_CLIENTS),
+         to_peers = fact_is(m->facts, M_OPEN_TO_PEERS);
+
+    if (to_clients || to_peers)
+        checkup_add(d, GRADE_WARNING, to_clients + to_peers,
+                    "anybody who reaches the %s of %s can read and change the data",
+                    !to_peers    ? "client port"
+                    : to_clients ? "client or peer port"
+                                 : "peer port",
+                    m->name);
+    else if (fact(m->facts, M_OPEN_TO_CLIENTS) == 0)
+        checkup_add(d, GRADE_OK, 0, "%s lets no other host in without a certificate%s", m->name,
+                    fact(m->facts, M_AUTH_ENABLED) == 0 ? "; users are not enabled"
+                                                        : " or a login");
 }
 
 /* Without a record, backups may be made in another way. Only a host's own doctor can tell. */
 static void check_backup(struct checkup *d)
 {
-    const json_t *backup = json_object_get(d->survey, "last_backup");
-    double age_s = MAX((double)(time(NULL) - field_number(backup, "time")), 0.0);
+    double age_s = MAX((double)(time(NULL) - d->survey->backup_time), 0.0);
 
     if (d->backup_age_s_max == 0)
-        report_add(&d->report, CHECK_BACKUP, GRADE_SKIPPED, 0, "--max-backup-age is 0");
-    else if (backup == NULL)
-        report_add(&d->report, CHECK_BACKUP, d->is_for_host ? GRADE_WARNING : GRADE_SKIPPED, 0,
-                   d->is_for_host ? "none on this host, and no member reports one"
-                                  : "no member reports one");
+        checkup_add(d, GRADE_SKIPPED, 0, "--max-backup-age is 0");
+    else if (d->survey->backup_time == 0)
+        checkup_add(d, d->host != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
+                    "%sno member reports one", d->host != NULL ? "none on this host, and " : "");
     else
-        report_add(&d->report, CHECK_BACKUP, grade_of(age_s > d->backup_age_s_max, false), 0,
-                   "the last one was made %.1f h ago on %s", age_s / HOUR_S,
-                   field_text(backup, "host"));
+        checkup_add(d, grade_of(age_s > d->backup_age_s_max, false), 0,
+                    "the last one was made %.1f h ago on %s", age_s / HOUR_S,
+                    d->survey->backup_host);
 }
 
-/* What only `conclave doctor` can see: this host's file, its proxy and its trustd. */
-static void add_host_findings(struct checkup *d)
-{
-    const json_t *findings = json_object_get(d->survey, "findings");
-
-    for (size_t i = 0; i < json_array_size(findings); i++) {
-        const json_t *f = json_array_get(findings, i);
-
-        report_add_named(&d->report, field_text(f, "check"), field_text(f, "status"),
-                         field_text(f, "text"));
-    }
-}
-
-void checkup_cluster(struct checkup *d)
-{
-    const json_t *members = json_object_get(d->survey, "members");
-    bool has_metrics = false;
-
-    check_identity(d);
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        d->report.subject = field_text(m, "name");
-        has_metrics = has_metrics || json_object_get(m, "quota_bytes") != NULL;
-        check_open(d, m);
-        if (field_is(m, "role", "learner"))
-            check_learner(d, m);
-    }
-    d->report.subject = NULL;
-    if (has_metrics)
-        check_redundancy(d, members);
-    if (json_array_size(members) > 0 && d->report.lines[CHECK_LEARNERS].text == NULL)
-        report_add(&d->report, CHECK_LEARNERS, GRADE_OK, 0, "there is none");
-    check_backup(d);
-    add_host_findings(d);
-}
+const struct check checks_of_cluster[] = {
+    {"quorum", .run = check_quorum},
+    {"split", .run = check_split,
+     .advice =
+         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/identity.md)."},
+    {"members", check_member, .run = count_members},
+    {"redundancy", .run = check_redundancy,
+     .advice = "Bring the missing members back, or replace them (docs/operations.md)."},
+    {"learners", check_learner, count_learners,
+     .advice = "Unless it is joining right now, promote it or remove it (docs/membership.md)."},
+    {"access", .run = check_access,
+     .advice = "Give --user and the TLS flags; /metrics must be at the client URL."},
+    {"open", check_open, .advice = ADVICE_OPEN},
+    {"backup", .run = check_backup,
+     .advice =
+         "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`."},
+    {0},
+};

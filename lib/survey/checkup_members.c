@@ -1,175 +1,246 @@
-/*
- * Judges the members by their metrics. An absent metric is NAN, as with etcd or an older release,
- * and yields no finding; a check without any finding is reported as skipped.
- */
+/* Checks of the members' metrics. An absent metric, as with etcd or an older release, yields no finding. */
 #include "lib/survey/checkup.h"
 
 #include <inttypes.h>
 #include <math.h>
+#include <stdio.h>
 #include <string.h>
-#include "lib/util/xmalloc.h"
+#include "lib/survey/causes.h"
 
-enum { CLOCK_OFFSET_S_MAX = 1 };
+enum { CLOCK_OFFSET_S_MAX = 1, HOUR_S = 3600, RECENT_S = 7 * 24 * HOUR_S };
 static const double share_warning = 0.8, share_failed = 0.95, default_heartbeat_s = 0.1;
 
-static void check_alarms(struct checkup *d, const struct patient *m)
+static void check_alarms(struct checkup *d, const struct survey_member *m)
 {
-    double active = scrape_value(&m->metrics, "conclave_alarm_active");
+    double active = fact(m->facts, M_ALARM_ACTIVE);
 
     if (m->alarm != NULL)
-        report_add(&d->report, CHECK_ALARMS, GRADE_FAILED, 1, "%s reports %s", m->name, m->alarm);
+        checkup_add(d, GRADE_FAILED, 1, "%s reports %s", m->name, m->alarm);
     else if (active > 0)
-        report_add(&d->report, CHECK_ALARMS, GRADE_FAILED, 0, "%s reports one; see `alarm list`",
-                   m->name);
+        checkup_add(d, GRADE_FAILED, 0, "%s reports one; see `alarm list`", m->name);
     else if (active == 0 || m->has_status)
-        report_add(&d->report, CHECK_ALARMS, GRADE_OK, 0, "%s reports none", m->name);
+        checkup_add(d, GRADE_OK, 0, "%s reports none", m->name);
 }
 
-static void check_v2_access(struct checkup *d, const struct patient *m)
+static void check_v2_access(struct checkup *d, const struct survey_member *m)
 {
-    double exposed = scrape_value(&m->metrics, "conclave_gateway_v2_anonymous_access");
+    double exposed = fact(m->facts, M_OPEN_TO_V2);
 
     if (!isnan(exposed))
-        report_add(&d->report, CHECK_V2_ACCESS, grade_of(exposed > 0, false), 0,
-                   exposed > 0 ? "%s serves v2 keys without a login, although v3 auth is enabled"
-                               : "%s does not let v2 clients bypass v3 auth",
-                   m->name);
+        checkup_add(d, grade_of(exposed > 0, false), 0,
+                    exposed > 0 ? "%s serves v2 keys without a login, although v3 auth is enabled"
+                                : "%s does not let v2 clients bypass v3 auth",
+                    m->name);
 }
 
-static void check_sync(struct checkup *d, const struct patient *m)
+static void check_repairs(struct checkup *d, const struct survey_member *m)
+{
+    double count = fact_at(m->facts, M_REPAIRS, "cause=\"keyspace\"") +
+                   fact_at(m->facts, M_REPAIRS, "cause=\"wal\""),
+           age_s;
+
+    if (isnan(count))
+        return;
+    age_s = m->facts->answered_s - fact(m->facts, M_LAST_REPAIR);
+    if (fact_is(m->facts, M_UNDER_REPAIR))
+        checkup_add(d, GRADE_FAILED, count, "%s is under repair; its /health has the state",
+                    m->name);
+    else if (count > 0)
+        checkup_add(d, grade_of(age_s < RECENT_S, false), count,
+                    "%s has repaired itself: %.0f in total, the last %.0f h ago", m->name, count,
+                    age_s > 0 ? age_s / HOUR_S : 0);
+    else
+        checkup_add(d, GRADE_OK, 0, "%s reports none", m->name);
+}
+
+static void check_sync(struct checkup *d, const struct survey_member *m)
 {
     struct bucket b;
 
-    if (scrape_quantile(&m->metrics, "etcd_disk_wal_fsync_duration_seconds_bucket", 0.99, &b))
-        report_add(&d->report, CHECK_SYNC, grade_of(b.low >= d->sync_s_max, false), b.low,
-                   "%s: %g to %g ms (99th percentile since its start)", m->name, b.low * 1e3,
-                   b.high * 1e3);
+    if (fact_quantile(m->facts, M_FSYNC, "", 0.99, &b))
+        checkup_add(d, grade_of(b.low >= d->sync_s_max, false), b.low,
+                    "%s: %g to %g ms (99th percentile since its start)", m->name, b.low * 1e3,
+                    b.high * 1e3);
 }
 
-static void check_link(struct checkup *d, const struct patient *m, const struct patient *to)
+static void check_round_trips(struct checkup *d, const struct survey_member *m)
 {
-    double heartbeat_s = scrape_value(&m->metrics, "conclave_raftd_heartbeat_interval_seconds");
-    struct bucket b;
-    char series[128];
+    double heartbeat_s =
+        fact_is(m->facts, M_HEARTBEAT) ? fact(m->facts, M_HEARTBEAT) : default_heartbeat_s;
 
-    if (isnan(heartbeat_s))
-        heartbeat_s = default_heartbeat_s;
-    snprintf(series, sizeof(series),
-             "etcd_network_active_peers{Local=\"%" PRIx64 "\",Remote=\"%" PRIx64 "\"", m->id,
-             to->id);
-    if (to->metrics.text != NULL && scrape_value(&m->metrics, series) == 0)
-        report_add(&d->report, CHECK_MEMBERS, GRADE_WARNING, 0,
-                   "%s cannot reach the peer port of %s", m->name, to->name);
-    snprintf(series, sizeof(series),
-             "etcd_network_peer_round_trip_time_seconds_bucket{To=\"%" PRIx64 "\"", to->id);
-    if (scrape_quantile(&m->metrics, series, 0.9, &b))
-        report_add(&d->report, CHECK_ROUND_TRIP, grade_of(b.low >= heartbeat_s, false), b.low,
-                   "%s to %s: %g to %g ms (90th percentile)", m->name, to->name, b.low * 1e3,
-                   b.high * 1e3);
+    FOR_EACH(to, d->members, d->member_count) {
+        struct bucket b;
+        char labels[32];
+
+        snprintf(labels, sizeof(labels), "To=\"%" PRIx64 "\"", to->id);
+        if (fact_quantile(m->facts, M_ROUND_TRIP, labels, 0.9, &b))
+            checkup_add(d, grade_of(b.low >= heartbeat_s, false), b.low,
+                        "%s to %s: %g to %g ms (90th percentile)", m->name, to->name, b.low * 1e3,
+                        b.high * 1e3);
+    }
 }
 
-/* Only the distance from the request's time span counts, so a slow answer is no offset. */
-static void check_clock(struct checkup *d, const struct patient *m)
+static void check_clock(struct checkup *d, const struct survey_member *m)
 {
-    double told_s = scrape_value(&m->metrics, "conclave_gateway_time_seconds");
-    double offset_s = told_s - fmin(fmax(told_s, m->metrics.asked_s), m->metrics.answered_s);
+    const struct source *failed = survey_failure_of(m);
+    double offset_s =
+        facts_clock_offset_s(m->facts != NULL || failed == NULL ? m->facts : failed->unverified);
 
-    if (!isnan(told_s))
-        report_add(&d->report, CHECK_CLOCK, grade_of(fabs(offset_s) > CLOCK_OFFSET_S_MAX, false),
-                   fabs(offset_s), "%s is %.2f s %s this host", m->name, fabs(offset_s),
-                   offset_s < 0 ? "behind" : "ahead of");
+    if (!isnan(offset_s))
+        checkup_add(d, grade_of(fabs(offset_s) > CLOCK_OFFSET_S_MAX, false), fabs(offset_s),
+                    "%s is %.2f s %s this host", m->name, fabs(offset_s),
+                    offset_s < 0 ? "behind" : "ahead of");
+    else if (cause_of_member(m) == CAUSE_CLOCK)
+        checkup_add(d, GRADE_WARNING, 0,
+                    "%s and this host disagree on whether a certificate is current", m->name);
 }
 
-static void check_files(struct checkup *d, const struct patient *m)
+static void check_files(struct checkup *d, const struct survey_member *m)
 {
-    double used = scrape_value(&m->metrics, "process_open_fds");
-    double limit = scrape_value(&m->metrics, "process_max_fds"), share = used / limit;
+    double used = fact(m->facts, M_FDS_OPEN), limit = fact(m->facts, M_FDS_MAX),
+           share = used / limit;
+    bool is_low = limit < DOCTOR_FILES_MIN;
 
     if (!isnan(share))
-        report_add(&d->report, CHECK_FILES,
-                   grade_of(share > share_warning || limit<DOCTOR_FILES_MIN, share> share_failed),
-                   share, "%s uses %.0f of %.0f", m->name, used, limit);
+        checkup_add(d, grade_of(share > share_warning || is_low, share > share_failed), share,
+                    "%s uses %.0f of %.0f", m->name, used, limit);
 }
 
-static void check_space(struct checkup *d, const struct patient *m)
+/* A member whose disk is full may have lost its stored, and with it these metrics. */
+static bool has_quota(const struct survey_member *m)
 {
-    double used = scrape_value(&m->metrics, "etcd_mvcc_db_total_size_in_use_in_bytes");
-    double quota = scrape_value(&m->metrics, "etcd_server_quota_backend_bytes");
-    double data = scrape_value(&m->metrics, "conclave_raftd_disk_free_bytes{dir=\"data\"");
-    double wal = scrape_value(&m->metrics, "conclave_raftd_disk_free_bytes{dir=\"wal\"");
-    bool has_quota = quota > 0 && quota < 0x1p63 && !isnan(used);
-    double growth = has_quota ? fmax(quota - used, 0) : 0;
-    double files = scrape_value(&m->metrics, "conclave_stored_disk_bytes");
-    /* The bounds of docs/storage.md: the keyspace at its quota, and the WAL with a spare segment. */
-    double keyspace = has_quota ? fmax(2 * quota + 128 * DOCTOR_MIB - files, 0) : 0;
-    double needed = fmax(growth, keyspace) + 384 * DOCTOR_MIB;
+    return fact_count(m->facts, M_QUOTA) > 0 && fact_count(m->facts, M_DB_BYTES_IN_USE) >= 0;
+}
 
-    if (has_quota)
-        report_add(&d->report, CHECK_QUOTA,
-                   grade_of(used / quota > share_warning, used / quota > share_failed),
-                   used / quota, "%s uses %.0f%% of %.0f MiB", m->name, 100 * used / quota,
-                   quota / DOCTOR_MIB);
-    if (!isnan(data))
-        report_add(
-            &d->report, CHECK_SPACE, grade_of(data < needed, data < DOCTOR_FREE_BYTES_MIN), -data,
+static void check_quota(struct checkup *d, const struct survey_member *m)
+{
+    double quota = fact(m->facts, M_QUOTA), share = fact(m->facts, M_DB_BYTES_IN_USE) / quota;
+
+    if (has_quota(m))
+        checkup_add(d, grade_of(share > share_warning, share > share_failed), share,
+                    "%s uses %.0f%% of %.0f MiB", m->name, 100 * share, quota / DOCTOR_MIB);
+}
+
+static void check_space(struct checkup *d, const struct survey_member *m)
+{
+    double data = (double)facts_disk_free(m->facts, "data"),
+           wal = (double)facts_disk_free(m->facts, "wal");
+    double quota = fact(m->facts, M_QUOTA);
+    double growth = has_quota(m) ? fmax(quota - fact(m->facts, M_DB_BYTES_IN_USE), 0) : 0;
+    /* The bounds of docs/storage.md: the keyspace at its quota, and the WAL with a spare segment. */
+    double keyspace =
+        has_quota(m) ? fmax(2 * quota + 128 * DOCTOR_MIB - fact(m->facts, M_DB_FILE_BYTES), 0) : 0;
+    double needed = fmax(growth, keyspace) + 384 * DOCTOR_MIB;
+    enum grade grade = grade_of(data < needed, data < DOCTOR_FREE_BYTES_MIN);
+
+    if (data >= 0 && data < DISK_FULL_BYTES)
+        checkup_add(d, grade, -data, "%s has %.0f MiB free: its disk is full", m->name,
+                    data / DOCTOR_MIB)
+            ->advice = cause_advice(CAUSE_DISK_FULL);
+    else if (data >= 0 && has_quota(m))
+        checkup_add(
+            d, grade, -data,
             "%s has %.0f MiB free for %.0f MiB of unused quota; the files may grow by %.0f MiB",
             m->name, data / DOCTOR_MIB, growth / DOCTOR_MIB, needed / DOCTOR_MIB);
-    if (wal < DOCTOR_FREE_BYTES_MIN && wal != data)
-        report_add(&d->report, CHECK_SPACE, GRADE_FAILED, -wal, "%s has %.0f MiB free for its log",
-                   m->name, wal / DOCTOR_MIB);
+    else if (data >= 0)
+        checkup_add(d, grade, -data, "%s has %.0f MiB free", m->name, data / DOCTOR_MIB);
+    if (wal >= 0 && wal < DOCTOR_FREE_BYTES_MIN && wal != data)
+        checkup_add(d, GRADE_FAILED, -wal, "%s has %.0f MiB free for its log", m->name,
+                    wal / DOCTOR_MIB);
 }
 
-static char *version_of(const struct patient *m)
+/* NULL: unknown. */
+static const char *version_of(struct checkup *d, const struct survey_member *m)
 {
-    CLEANUP(freep) char *own = scrape_first_label(&m->metrics, "conclave_version");
-    CLEANUP(freep) char *api = scrape_first_label(&m->metrics, "etcd_server_version");
+    struct label own = fact_label(m->facts, M_VERSION, "version"),
+                 api = fact_label(m->facts, M_SERVER_VERSION, "server_version");
 
-    if (own != NULL)
-        return xasprintf("Conclave %s", own);
-    return api != NULL ? xasprintf("server version %s", api) : NULL;
+    if (*own.text != '\0')
+        return pool_printf(&d->survey->pool, "Conclave %s", own.text);
+    return *api.text != '\0' ? pool_printf(&d->survey->pool, "server version %s", api.text) : NULL;
 }
 
 static void check_versions(struct checkup *d)
 {
-    CLEANUP(freep) char *first = NULL;
-    const char *first_name = NULL;
+    const char *first = NULL, *first_name = NULL;
 
-    for (size_t i = 0; i < d->member_count; i++) {
-        const struct patient *m = &d->members[i];
-        CLEANUP(freep) char *version = version_of(m);
+    FOR_EACH(m, d->members, d->member_count) {
+        const char *version = version_of(d, m);
 
         if (first == NULL) {
-            first = TAKE(version);
+            first = version;
             first_name = m->name;
         } else if (version != NULL && strcmp(version, first) != 0) {
-            report_add(&d->report, CHECK_VERSIONS, GRADE_WARNING, 0, "%s runs %s, %s runs %s",
-                       first_name, first, m->name, version);
+            checkup_add(d, GRADE_WARNING, 0, "%s runs %s, %s runs %s", first_name, first, m->name,
+                        version);
+        }
+        /* See add_source in briefs.c. */
+        if (d->visit == NULL && m->ports[PORT_CLIENT] != NULL &&
+            m->ports[PORT_CLIENT]->contact.reach == REACH_RESPONDS &&
+            m->ports[PORT_CLIENT]->page == NULL) {
+            d->subject = m->name;
+            checkup_add(d, GRADE_WARNING, 0, "%s runs an earlier release, which sends no reports",
+                        m->name);
+            d->subject = "";
         }
     }
-    if (first != NULL && d->report.lines[CHECK_VERSIONS].text == NULL)
-        report_add(&d->report, CHECK_VERSIONS, GRADE_OK, 0, "%s", first);
+    if (first != NULL && !checkup_has_found(d))
+        checkup_add(d, GRADE_OK, 0, "%s", first);
 }
 
-void checkup_members(struct checkup *d)
+/* Each setting is compared with that of the first member that reports it. */
+static void check_settings(struct checkup *d, const struct survey_member *m)
 {
-    for (size_t i = 0; i < d->member_count; i++) {
-        const struct patient *m = &d->members[i];
+    static const enum metric families[] = {M_STORED_SETTING, M_RAFTD_SETTING, M_GATEWAY_SETTING};
 
-        d->report.subject = m->name;
-        check_alarms(d, m);
-        check_v2_access(d, m);
-        checkup_repairs(d, m);
-        check_sync(d, m);
-        for (size_t k = 0; k < d->member_count; k++)
-            check_link(d, m, &d->members[k]);
-        check_clock(d, m);
-        check_files(d, m);
-        check_space(d, m);
-    }
-    d->report.subject = NULL;
-    checkup_certificates(d);
-    check_versions(d);
-    for (enum check check = CHECK_ALARMS; check <= CHECK_VERSIONS; check++)
-        if (d->report.lines[check].text == NULL)
-            report_add(&d->report, check, GRADE_SKIPPED, 0, "no member reports any");
+    for (size_t i = 0; i < ARRAY_LEN(families); i++)
+        for (struct sample s = {0}; facts_next(m->facts, families[i], &s);) {
+            struct label name = sample_label(&s, "name"), value = sample_label(&s, "value");
+            const struct survey_member *first = d->members;
+
+            while (first != m && *facts_setting(first->facts, name.text).text == '\0')
+                first++;
+            if (*value.text != '\0' &&
+                strcmp(facts_setting(first->facts, name.text).text, value.text) != 0)
+                checkup_add(d, GRADE_WARNING, 0, "%s is %s on %s, but %s on %s", name.text,
+                            facts_setting(first->facts, name.text).text, first->name, value.text,
+                            m->name);
+        }
 }
+
+static void count_settings(struct checkup *d)
+{
+    FOR_EACH(m, d->members, d->member_count)
+        if (fact_is(m->facts, M_RAFTD_SETTING) && !checkup_has_found(d))
+            checkup_add(d, GRADE_OK, 0, "the members that report them agree");
+}
+
+#define OF_METRICS .needs_metrics = true, .advice
+
+const struct check checks_of_members[] = {
+    {"alarms", check_alarms,
+     OF_METRICS =
+         "NOSPACE: delete keys that you can spare, and run `conclavectl compaction --physical REVISION` with the current one. CORRUPT: replace the member. Then run `conclavectl alarm disarm`. Give both the flags of this command."},
+    {"v2-access", check_v2_access,
+     OF_METRICS = "Enable v2 auth and revoke the role guest, or set enable-v2: false."},
+    {"repairs", check_repairs,
+     OF_METRICS = "That member found corruption. Check its log and its disk."},
+    {"disk-sync", check_sync,
+     OF_METRICS =
+         "Writes wait for this. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir."},
+    {"round-trip", check_round_trips,
+     OF_METRICS = "Raise heartbeat-interval to this, and election-timeout to ten times it."},
+    {"clock", check_clock, OF_METRICS = "Run `timedatectl set-ntp true` on both hosts."},
+    {"open-files", check_files,
+     OF_METRICS = "Raise LimitNOFILE, or find the client that leaks connections."},
+    {"quota", check_quota,
+     OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
+    {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes."},
+    {"certificates", check_member_certificates, check_other_certificates,
+     OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
+    {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},
+    {"settings", check_settings, count_settings,
+     OF_METRICS =
+         "Give all members the same value, and restart them one at a time. Otherwise the behavior depends on which member leads or is asked."},
+    {0},
+};

@@ -1,197 +1,204 @@
 /* See conflicts.h. */
 #include "lib/survey/conflicts.h"
 
-#include "lib/trust/fields.h"
-#include "lib/util/xmalloc.h"
+#include <inttypes.h>
+#include <stdlib.h>
 
-/* Earlier releases name neither their cluster nor their incarnation. */
-static bool differs(const json_t *a, const json_t *b, const char *key)
+static uint64_t remote_of(const struct sample *peer)
 {
-    return *field_text(a, key) != '\0' && *field_text(b, key) != '\0' &&
-           !field_is(a, key, field_text(b, key));
+    return strtoull(sample_label(peer, "Remote").text, NULL, 16);
 }
 
-static bool has_other_history(const json_t *a, const json_t *b)
+int source_hears(const struct source *s, uint64_t id)
 {
-    return differs(a, b, "cluster_id") || differs(a, b, "incarnation");
+    /* A connection to a host that has vanished stays active for a long time. */
+    static const enum metric families[] = {M_PEER_RESPONSIVE, M_PEER_ACTIVE};
+
+    for (size_t i = 0; i < ARRAY_LEN(families) && id != s->id; i++)
+        for (struct sample peer = {0}; facts_next(s->page, families[i], &peer);)
+            if (remote_of(&peer) == id)
+                return peer.value > 0;
+    return id != 0 && id == s->id ? 1 : -1;
 }
 
-static bool knows(const json_t *facts, const char *id)
+static bool is_other_cluster(const struct history *a, const struct history *b)
 {
-    return json_object_get(json_object_get(facts, "peers"), id) != NULL;
+    return a->cluster_id != 0 && b->cluster_id != 0 && a->cluster_id != b->cluster_id;
+}
+
+static bool is_other_history(const struct history *a, const struct history *b)
+{
+    return is_other_cluster(a, b) ||
+           (a->has_incarnation && b->has_incarnation && a->incarnation != b->incarnation);
+}
+
+static bool knows_all_of(const struct source *a, const struct source *b)
+{
+    for (struct sample peer = {0}; facts_next(b->page, M_PEER_ACTIVE, &peer);)
+        if (source_hears(a, remote_of(&peer)) < 0)
+            return false;
+    return source_hears(a, b->id) >= 0;
 }
 
 /* etcd lists only the peers that it has met, so its lists cannot be compared. */
-static bool has_other_members(const json_t *a, const json_t *b)
+static bool has_other_members(const struct source *a, const struct source *b)
 {
-    json_t *peers = json_object_get(a, "peers");
-
-    if (*field_text(json_object_get(a, "shown"), "version") == '\0' ||
-        *field_text(json_object_get(b, "shown"), "version") == '\0')
-        return false;
-    for (void *it = json_object_iter(peers); it != NULL; it = json_object_iter_next(peers, it))
-        if (!knows(b, json_object_iter_key(it)))
-            return true;
-    return json_object_size(peers) != json_object_size(json_object_get(b, "peers"));
+    return a->id != 0 && b->id != 0 && fact_is(a->page, M_VERSION) && fact_is(b->page, M_VERSION) &&
+           !(knows_all_of(a, b) && knows_all_of(b, a));
 }
 
 /* Lists also differ for a moment during each change of members, but then the leader is the same. */
-static bool has_other_leader(const struct subject *subject, const json_t *facts)
+static bool has_other_leader(const struct subject *subject, const struct source *s)
 {
-    return subject->leader != NULL && field_flag(facts, "has_leader") &&
-           has_other_members(facts, subject->leader) &&
-           (field_flag(facts, "is_leader") || !knows(facts, field_text(subject->leader, "id")));
+    return subject->leader != NULL && fact_is(s->page, M_HAS_LEADER) &&
+           has_other_members(s, subject->leader) &&
+           (fact_is(s->page, M_IS_LEADER) || source_hears(s, subject->leader->id) < 0);
 }
 
-bool subject_excludes(const struct subject *subject, const json_t *facts)
+bool subject_excludes(const struct subject *subject, const struct source *s)
 {
-    return has_other_history(facts, subject->identity) || has_other_leader(subject, facts);
+    return is_other_history(&s->history, &subject->survey->history) || has_other_leader(subject, s);
 }
 
 /* ---- choosing ---- */
 
-static const json_t *find_leader(const struct subject *subject, const struct sources *all)
+/* etcd names its cluster only at its peer port. */
+static void share_cluster_ids(struct survey *s)
 {
-    const json_t *own = subject->first->facts;
+    FOR_EACH(peer, s->sources, s->source_count) {
+        const struct listed *m =
+            (*peer)->port == PORT_PEER ? view_find_url(&(*peer)->view, (*peer)->url) : NULL;
 
-    if (field_flag(own, "is_leader"))
-        return own;
-    for (size_t i = 0; i < all->count; i++) {
-        const json_t *facts = all->items[i].facts;
-
-        if (field_flag(facts, "is_leader") && !has_other_history(facts, subject->identity))
-            return facts;
+        FOR_EACH(client, s->sources, s->source_count)
+            if (m != NULL && (*client)->id != 0 && (*client)->history.cluster_id == 0 &&
+                listed_has_url(m, (*client)->url))
+                (*client)->history.cluster_id = (*peer)->history.cluster_id;
     }
-    return NULL;
 }
 
-static const json_t *find_view(const struct subject *subject, const struct sources *all)
+static const struct view *find_view(const struct subject *subject)
 {
-    const json_t *found = NULL;
+    const struct view *found = NULL;
 
-    for (size_t i = 0; i < all->count; i++) {
-        const struct source *s = &all->items[i];
+    FOR_EACH(s, subject->survey->sources, subject->survey->source_count) {
+        const struct view *view = &(*s)->view;
 
-        if (json_array_size(s->members) == 0 || s->view == NULL ||
-            has_other_history(s->view, subject->identity) || subject_excludes(subject, s->facts))
-            continue;
-        if (field_is(s->view, "id", field_text(subject->leader, "id")))
-            return s->view;
-        if (found == NULL)
-            found = s->view;
+        if (view->id != 0 && view->count > 0 && !subject_excludes(subject, *s) &&
+            (found == NULL || (subject->leader != NULL && view->id == subject->leader->id)))
+            found = view;
     }
     return found;
 }
 
-static json_t *find_peer_list(const struct subject *subject, const struct sources *all)
+static const struct view *find_peer_list(const struct subject *subject)
 {
-    json_t *found = NULL;
+    const struct view *found = NULL;
 
-    for (size_t i = 0; i < all->count; i++) {
-        json_t *members = all->items[i].members;
-
-        if (subject->first != NULL && members_have_url(members, subject->first->url))
-            return members;
-        if (found == NULL && json_array_size(members) > 0)
-            found = members;
+    FOR_EACH(s, subject->survey->sources, subject->survey->source_count) {
+        if (subject->first != NULL && view_find_url(&(*s)->view, subject->first->url) != NULL)
+            return &(*s)->view;
+        if (found == NULL && (*s)->view.count > 0)
+            found = &(*s)->view;
     }
     return found;
 }
 
-struct subject subject_choose(const struct sources *all, json_t *given_members)
+struct subject subject_choose(struct survey *s, const struct view *given)
 {
-    struct subject subject = {0};
+    struct subject subject = {.survey = s};
+    const struct view *list;
 
-    for (size_t i = 0; i < all->count && subject.identity == NULL; i++) {
-        const struct source *s = &all->items[i];
-
-        subject.identity = s->facts != NULL ? s->facts : s->view;
-        subject.first = subject.identity != NULL ? s : NULL;
-    }
-    if (subject.first != NULL) {
-        subject.leader = find_leader(&subject, all);
-        subject.view = find_view(&subject, all);
-    }
-    if (subject.view != NULL)
-        subject.members = json_object_get(subject.view, "members");
-    else if (json_array_size(given_members) > 0)
-        subject.members = given_members;
-    else
-        subject.members = find_peer_list(&subject, all);
+    share_cluster_ids(s);
+    for (size_t i = 0; i < s->source_count && subject.first == NULL; i++)
+        if (s->sources[i]->id != 0 || s->sources[i]->view.id != 0) {
+            subject.first = s->sources[i];
+            s->history = subject.first->history;
+        }
+    for (size_t i = 0; i < s->source_count && subject.leader == NULL; i++)
+        if (s->sources[i]->id != 0 && fact_is(s->sources[i]->page, M_IS_LEADER) &&
+            !is_other_history(&s->sources[i]->history, &s->history))
+            subject.leader = s->sources[i];
+    list = find_view(&subject);
+    if (list == NULL)
+        list = given != NULL && given->count > 0 ? given : find_peer_list(&subject);
+    if (list != NULL)
+        s->list = *list;
     return subject;
 }
 
 /* ---- conflicts ---- */
 
-static bool overlap(const json_t *members, const json_t *others)
+static bool overlap(const struct view *a, const struct view *b)
 {
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *urls = json_object_get(json_array_get(members, i), "peer_urls");
-        const char *url = json_string_value(json_array_get(urls, 0));
-
-        if (url != NULL && members_have_url(others, url))
+    FOR_EACH(m, a->members, a->count)
+        if (m->peer_urls.count > 0 && view_find_url(b, m->peer_urls.items[0]) != NULL)
             return true;
-    }
     return false;
 }
 
 /* An address in an old file may belong to an unrelated cluster by now. That is no split. */
-static bool is_related(const struct subject *subject, const struct sources *all,
-                       const struct source *s)
+static bool is_related(const struct survey *survey, const struct source *s)
 {
-    for (size_t i = 0; i < all->count; i++)
-        if (members_have_url(all->items[i].members, s->url) &&
-            overlap(all->items[i].members, subject->members))
+    FOR_EACH(other, survey->sources, survey->source_count)
+        if (view_find_url(&(*other)->view, s->url) != NULL &&
+            overlap(&(*other)->view, &survey->list))
             return true;
-    return s->is_given || members_have_url(subject->members, s->url);
+    return s->is_given || view_find_url(&survey->list, s->url) != NULL;
 }
 
-static const char *name_of(const struct subject *subject)
+const char *subject_name_of(const struct subject *subject, const struct source *s)
 {
-    for (size_t i = 0; i < json_array_size(subject->members); i++) {
-        const json_t *m = json_array_get(subject->members, i);
+    uint64_t id = s->id != 0 ? s->id : s->view.id;
 
-        if (field_is(m, "id", field_text(subject->identity, "id")) &&
-            *field_text(m, "name") != '\0')
-            return field_text(m, "name");
-    }
-    return subject->first->url;
+    FOR_EACH(m, subject->survey->list.members, subject->survey->list.count)
+        if (*m->name != '\0' && (id != 0 && m->id != 0 ? m->id == id : listed_has_url(m, s->url)))
+            return m->name;
+    return s->url;
 }
 
-static char *describe(const struct subject *subject, const struct source *s)
+static void add_conflict(const struct subject *subject, const struct source *s, bool is_split)
 {
-    const char *key =
-        differs(s->facts, subject->identity, "cluster_id") ? "cluster_id" : "incarnation";
+    struct survey *survey = subject->survey;
+    const struct history *own = &survey->history;
+    bool is_other = is_other_cluster(&s->history, own);
+    struct conflict *c = POOL_PUSH(&survey->pool, survey->conflicts, survey->conflict_count);
 
-    if (has_other_history(s->facts, subject->identity))
-        return xasprintf("%s is in %s %s, but %s is in %s", s->url,
-                         *key == 'c' ? "cluster" : "incarnation", field_text(s->facts, key),
-                         name_of(subject), field_text(subject->identity, key));
-    return xasprintf("%s has another member list and %s leader", s->url,
-                     field_flag(s->facts, "has_leader") ? "another" : "no");
+    c->is_split = is_split;
+    c->is_outvoted = is_other && survey->has_quorum && view_find_url(&survey->list, s->url) != NULL;
+    if (is_other_history(&s->history, own))
+        c->text = pool_printf(&survey->pool, "%s is in %s %" PRIx64 ", but %s is in %" PRIx64,
+                              s->url, is_other ? "cluster" : "incarnation",
+                              is_other ? s->history.cluster_id : s->history.incarnation,
+                              subject_name_of(subject, subject->first),
+                              is_other ? own->cluster_id : own->incarnation);
+    else
+        c->text = pool_printf(&survey->pool, "%s has another member list and %s leader", s->url,
+                              fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
 }
 
-void subject_list_conflicts(const struct subject *subject, const struct sources *all,
-                            json_t *result)
+void subject_list_conflicts(const struct subject *subject)
 {
-    const json_t *current = subject->leader != NULL ? subject->leader : subject->identity;
-    json_t *conflicts = json_array(), *others = json_array();
+    struct survey *survey = subject->survey;
+    const struct source *current = subject->leader != NULL ? subject->leader : subject->first;
 
-    for (size_t i = 0; i < all->count; i++) {
-        const struct source *s = &all->items[i];
-        bool is_split = s->facts != NULL && subject_excludes(subject, s->facts);
-        CLEANUP(freep) char *text = NULL;
+    for (size_t i = 0; i < survey->source_count && current != NULL; i++) {
+        struct source *s = survey->sources[i];
+        bool is_split = subject_excludes(subject, s);
 
-        if (!is_split &&
-            (field_flag(s->facts, "has_leader") || !has_other_members(s->facts, current)))
-            continue;
-        if (!is_related(subject, all, s)) {
-            json_array_append_new(others, json_string(s->url));
-            continue;
+        if (is_other_history(&s->history, &survey->history)) {
+            s->contact.reach = REACH_REFUSES;
+            s->contact.refusal = REFUSAL_OTHER_CLUSTER;
         }
-        text = describe(subject, s);
-        json_array_append_new(conflicts, json_pack("{ss sb}", "text", text, "split", is_split));
+        if (s->id == 0 ||
+            (!is_split && (fact_is(s->page, M_HAS_LEADER) || !has_other_members(s, current))))
+            continue;
+        if (is_related(survey, s))
+            add_conflict(subject, s, is_split);
+        else
+            texts_add(&survey->pool, &survey->other_clusters, s->url);
     }
-    json_object_set_new(result, "conflicts", conflicts);
-    json_object_set_new(result, "other_clusters", others);
+    FOR_EACH(m, survey->members, survey->member_count)
+        if (m->ports[PORT_PEER] != NULL && subject_excludes(subject, m->ports[PORT_PEER]) &&
+            (m->ports[PORT_CLIENT] == NULL || m->ports[PORT_CLIENT]->id == 0))
+            add_conflict(subject, m->ports[PORT_PEER], true);
 }

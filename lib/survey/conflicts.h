@@ -2,22 +2,24 @@
 #ifndef CONCLAVE_SURVEY_CONFLICTS_H
 #define CONCLAVE_SURVEY_CONFLICTS_H
 
-#include "lib/survey/sources.h"
+#include "lib/survey/survey.h"
 
-/* Everything is borrowed from the sources, and NULL if none has it. */
 struct subject {
-    const struct source *first; /* The first that named a member decides which cluster is meant. */
-    const json_t *identity;     /* its facts or its view */
-    const json_t *leader;       /* the leader's facts */
-    const json_t *view;         /* the leader's if possible */
-    json_t *members;
+    struct survey *survey;
+    const struct source *first;  /* The first that named a member decides which cluster is meant. */
+    const struct source *leader; /* Both may be NULL. */
 };
 
-struct subject subject_choose(const struct sources *all, json_t *given_members);
-/* Whether these facts come from another cluster, or another history of the subject. */
-bool subject_excludes(const struct subject *subject, const json_t *facts);
-/* Adds `conflicts` and `other_clusters` to a survey's result. */
-void subject_list_conflicts(const struct subject *subject, const struct sources *all,
-                            json_t *result);
+/* Also sets the survey's `history` and `list`. */
+struct subject subject_choose(struct survey *s, const struct view *given);
+/* Whether the response comes from another cluster, or another history of the subject. */
+bool subject_excludes(const struct subject *subject, const struct source *s);
+/* The name of the member that has responded there, or else the URL. */
+const char *subject_name_of(const struct subject *subject, const struct source *s);
+/* Fills the survey's `conflicts` and `other_clusters`, once the quorum is known. */
+void subject_list_conflicts(const struct subject *subject);
+
+/* By a member's metrics: 1 if it is connected to that one, 0 if not, -1 if it does not know it. */
+int source_hears(const struct source *s, uint64_t id);
 
 #endif

@@ -1,124 +1,161 @@
-/* See facts.h. */
+/* See facts.h. It reads Prometheus's text format only as far as a survey needs it. */
 #include "lib/survey/facts.h"
 
 #include <math.h>
-#include "lib/trust/fields.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include "lib/util/macros.h"
 
-struct fact {
-    const char *key, *series;
-    bool is_flag;
+static const char *const names[] = {
+#define METRIC(id, name) [id] = (name),
+#include "lib/survey/metrics.def"
+#undef METRIC
 };
 
-static const struct fact internal[] = {
-    {"has_leader", "etcd_server_has_leader", true},
-    {"is_leader", "etcd_server_is_leader", true},
-    {"is_under_repair", "conclave_repair_in_progress", true},
-    {"is_stalled", "conclave_raftd_stored_stalled", true},
-    {"is_hung", "conclave_member_state{state=\"hung\"", true},
-    {"is_joining", "conclave_member_state{state=\"joining\"", true},
-    {"is_replaying", "conclave_member_state{state=\"replaying\"", true},
-    {"is_catching_up", "conclave_member_state{state=\"catching-up\"", true},
-    {"is_lagging", "conclave_member_state{state=\"lagging\"", true},
-    {"has_alarm", "conclave_alarm_active", true},
-    {"auth_enabled", "conclave_gateway_auth_enabled", true},
-    {"commit_index", "etcd_server_proposals_committed_total", false},
-    {"applied_index", "etcd_server_proposals_applied_total", false},
-    {"standby_count", "conclave_raftd_spares", false},
-};
-
-static const struct fact shown[] = {
-    {"db_bytes", "etcd_mvcc_db_total_size_in_bytes", false},
-    {"db_bytes_in_use", "etcd_mvcc_db_total_size_in_use_in_bytes", false},
-    {"quota_bytes", "etcd_server_quota_backend_bytes", false},
-    {"disk_free_bytes", "conclave_raftd_disk_free_bytes{dir=\"data\"", false},
-    {"last_backup", "conclave_backup_last_timestamp_seconds", false},
-    {"certificate_managed", "conclave_certificate_managed", true},
-    {"open_to_clients", "conclave_gateway_anonymous_access", true},
-    {"open_to_peers", "conclave_raftd_anonymous_access", true},
-};
-
-static bool is_count(double value)
+bool facts_next(const struct facts *f, enum metric m, struct sample *s)
 {
-    return value >= 0 && value < 0x1p63;
-}
+    size_t len = strlen(names[m]);
 
-static json_t *read_all(const struct scrape *s, const struct fact *facts, size_t count)
-{
-    json_t *object = json_object();
+    for (const char *p = s->labels != NULL ? s->labels
+                         : f != NULL       ? f->page
+                                           : NULL;
+         p != NULL; p = strchr(p, '\n')) {
+        const char *blank;
 
-    for (size_t i = 0; i < count; i++) {
-        double value = scrape_value(s, facts[i].series);
-
-        if (is_count(value))
-            json_object_set_new(object, facts[i].key,
-                                facts[i].is_flag ? json_boolean(value > 0)
-                                                 : json_integer((json_int_t)value));
+        p += *p == '\n';
+        if (strncmp(p, names[m], len) != 0 || (p[len] != ' ' && p[len] != '{'))
+            continue;
+        blank = memrchr(p, ' ', strcspn(p, "\n"));
+        *s = (struct sample){.labels = p + len, .value = blank != NULL ? strtod(blank, NULL) : NAN};
+        return true;
     }
-    return object;
+    return false;
 }
 
-static void read_label(json_t *to, const char *key, const struct scrape *s, const char *series,
-                       const char *label)
+static bool next_at(const struct facts *f, enum metric m, const char *labels, struct sample *s)
 {
-    json_auto_t *values = scrape_labels(s, series, label);
-    void *first = json_object_iter(values);
-
-    if (first != NULL)
-        json_object_set_new(to, key, json_string(json_object_iter_key(first)));
+    while (facts_next(f, m, s))
+        if (strncmp(s->labels + 1, labels, strlen(labels)) == 0)
+            return true;
+    return false;
 }
 
-int64_t facts_certificate_expiry(const struct scrape *metrics)
+double fact_at(const struct facts *f, enum metric m, const char *labels)
 {
-    static const char *const series[] = {
-        "conclave_gateway_certificate_expiry_seconds",
-        "conclave_raftd_certificate_expiry_seconds",
-        "conclave_proxyd_certificate_expiry_seconds",
-        "conclave_proxyd_member_certificate_expiry_seconds",
-    };
-    double first = NAN;
+    struct sample s = {0};
 
-    for (size_t i = 0; i < ARRAY_LEN(series); i++)
-        first = fmin(first, scrape_value(metrics, series[i]));
-    return is_count(first) ? (int64_t)first : 0;
+    return next_at(f, m, labels, &s) ? s.value : NAN;
 }
 
-json_t *facts_read(const struct scrape *metrics)
+double fact(const struct facts *f, enum metric m)
 {
-    json_auto_t *facts = read_all(metrics, internal, ARRAY_LEN(internal));
-    int64_t expiry = facts_certificate_expiry(metrics);
-    json_t *passed, *peers;
-
-    read_label(facts, "id", metrics, "etcd_server_id", "server_id");
-    if (*field_text(facts, "id") == '\0')
-        return NULL;
-    read_label(facts, "cluster_id", metrics, "conclave_cluster_info", "cluster_id");
-    read_label(facts, "incarnation", metrics, "conclave_cluster_info", "incarnation");
-    json_object_set_new(facts, "alarms", scrape_labels(metrics, "conclave_alarms", "type"));
-    peers = scrape_labels(metrics, "etcd_network_active_peers", "Remote");
-    /* A connection to a host that has vanished stays active for a long time. */
-    json_object_update_new(peers,
-                           scrape_labels(metrics, "conclave_raftd_peer_responsive", "Remote"));
-    json_object_set_new(peers, field_text(facts, "id"), json_real(1));
-    json_object_set_new(facts, "peers", peers);
-    passed = read_all(metrics, shown, ARRAY_LEN(shown));
-    read_label(passed, "version", metrics, "conclave_version", "version");
-    if (expiry != 0)
-        json_object_set_new(passed, "certificate_expires", json_integer(expiry));
-    json_object_set_new(facts, "shown", passed);
-    return json_incref(facts);
+    return fact_at(f, m, "");
 }
 
-json_t *facts_read_proxy(const struct scrape *metrics)
+bool fact_is(const struct facts *f, enum metric m)
 {
-    static const struct fact of_proxy[] = {
-        {"members_available", "conclave_proxyd_endpoints_available", false},
-        {"certificate_managed", "conclave_certificate_managed", true},
-    };
-    json_auto_t *facts = read_all(metrics, of_proxy, ARRAY_LEN(of_proxy));
-    int64_t expiry = facts_certificate_expiry(metrics);
+    return fact(f, m) > 0;
+}
 
-    if (expiry != 0)
-        json_object_set_new(facts, "certificate_expires", json_integer(expiry));
-    return json_object_get(facts, "members_available") != NULL ? json_incref(facts) : NULL;
+static int64_t count_of(double value)
+{
+    return value >= 0 && value < 0x1p63 ? (int64_t)value : -1;
+}
+
+int64_t fact_count(const struct facts *f, enum metric m)
+{
+    return count_of(fact(f, m));
+}
+
+struct label sample_label(const struct sample *s, const char *name)
+{
+    struct label label = {""};
+    size_t len = strlen(name);
+
+    for (const char *p = s->labels; *p == '{' || *p == ','; p += 1 + strcspn(p + 1, ",\n"))
+        if (strncmp(p + 1, name, len) == 0 && strncmp(p + 1 + len, "=\"", 2) == 0)
+            snprintf(label.text, sizeof(label.text), "%.*s", (int)strcspn(p + len + 3, "\"\n"),
+                     p + len + 3);
+    return label;
+}
+
+struct label fact_label(const struct facts *f, enum metric m, const char *name)
+{
+    struct sample s = {0};
+
+    return facts_next(f, m, &s) ? sample_label(&s, name) : (struct label){""};
+}
+
+bool facts_have_state(const struct facts *f, const char *state)
+{
+    for (struct sample s = {0}; facts_next(f, M_STATE, &s);)
+        if (s.value > 0 && strcmp(sample_label(&s, "state").text, state) == 0)
+            return true;
+    return false;
+}
+
+struct label facts_setting(const struct facts *f, const char *flag)
+{
+    static const enum metric families[] = {M_STORED_SETTING, M_RAFTD_SETTING, M_GATEWAY_SETTING};
+
+    for (size_t i = 0; i < ARRAY_LEN(families); i++)
+        for (struct sample s = {0}; facts_next(f, families[i], &s);)
+            if (strcmp(sample_label(&s, "name").text, flag) == 0)
+                return sample_label(&s, "value");
+    return (struct label){""};
+}
+
+bool fact_quantile(const struct facts *f, enum metric m, const char *labels, double quantile,
+                   struct bucket *ret)
+{
+    double rank = 0;
+
+    *ret = (struct bucket){0};
+    for (struct sample s = {0}; next_at(f, m, labels, &s);)
+        rank = floor(s.value * quantile); /* The last bucket counts all samples. */
+    for (struct sample s = {0}; rank > 0 && next_at(f, m, labels, &s);) {
+        *ret = (struct bucket){.low = ret->high, .high = strtod(sample_label(&s, "le").text, NULL)};
+        if (s.value >= rank)
+            return true;
+    }
+    return false;
+}
+
+int64_t facts_disk_free(const struct facts *f, const char *dir)
+{
+    char labels[32];
+
+    snprintf(labels, sizeof(labels), "dir=\"%s\"", dir);
+    return count_of(fact_at(f, M_DISK_FREE, labels));
+}
+
+int64_t facts_certificate_expiry(const struct facts *f)
+{
+    int64_t first = count_of(fmin(fmin(fact(f, M_CLIENT_EXPIRY), fact(f, M_PEER_EXPIRY)),
+                                  fmin(fact(f, M_PROXY_EXPIRY), fact(f, M_PROXY_MEMBER_EXPIRY))));
+
+    return MAX(first, 0);
+}
+
+double facts_clock_offset_s(const struct facts *f)
+{
+    double told_s = fact(f, M_TIME);
+
+    return isnan(told_s) ? NAN : told_s - fmin(fmax(told_s, f->asked_s), f->answered_s);
+}
+
+void facts_select(struct bytes page, struct buf *out)
+{
+    while (page.len > 0) {
+        const uint8_t *end = memchr(page.data, '\n', page.len);
+        size_t line_len = end != NULL ? (size_t)(end - page.data) + 1 : page.len, len = 0;
+
+        while (len < line_len && page.data[len] != ' ' && page.data[len] != '{')
+            len++;
+        for (size_t i = 0; i < ARRAY_LEN(names) && page.data[0] != '#'; i++)
+            if (bytes_eq(bytes_of(page.data, len), bytes_str(names[i])))
+                buf_append(out, page.data, line_len);
+        page = bytes_of(page.data + line_len, page.len - line_len);
+    }
 }

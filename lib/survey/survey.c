@@ -4,278 +4,274 @@
  */
 #include "lib/survey/survey.h"
 
+#include <inttypes.h>
+#include <string.h>
 #include "lib/survey/conflicts.h"
-#include "lib/trust/fields.h"
-#include "lib/util/macros.h"
-#include "lib/util/xmalloc.h"
 
-/* What is known about one member of the list. */
-struct evidence {
-    const json_t *listed;
-    const json_t *facts;         /* its own; NULL: it could not be asked */
-    const struct source *failed; /* a client URL that gave no metrics, if none did */
-    bool is_displaced;           /* another member or cluster responds at its URL */
-    const char *id;              /* "": unknown */
-};
-
-static struct evidence collect(const struct subject *subject, const struct sources *all,
-                               const json_t *listed)
+void survey_fini(struct survey *s)
 {
-    struct evidence e = {.listed = listed, .id = field_text(listed, "id")};
-    bool has_id = *e.id != '\0', has_responded = false;
+    arena_fini(&s->pool);
+    *s = (struct survey){0};
+}
 
-    for (size_t i = 0; i < all->count; i++) {
-        const struct source *s = &all->items[i];
-        bool is_its_url = !s->is_peer_port && member_has_url(listed, s->url);
+struct source *survey_find_source(const struct survey *s, const char *url)
+{
+    FOR_EACH(source, s->sources, s->source_count)
+        if (strcmp((*source)->url, url) == 0)
+            return *source;
+    return NULL;
+}
 
-        if (s->facts == NULL) {
-            if (is_its_url && s->error != NULL && (e.failed == NULL || s->expired != 0))
-                e.failed = s;
-        } else if ((has_id ? field_is(s->facts, "id", e.id) : is_its_url) &&
-                   !subject_excludes(subject, s->facts)) {
-            e.facts = s->facts;
-            e.id = field_text(s->facts, "id");
-            has_responded = has_responded || is_its_url;
-        } else if (is_its_url) {
-            e.is_displaced = true;
+struct source *survey_add_source(struct survey *s, const char *url, enum member_port port)
+{
+    struct source *source;
+
+    if (s->source_count == SOURCES_MAX || survey_find_source(s, url) != NULL)
+        return NULL;
+    source = s->sources[s->source_count++] = arena_alloc(&s->pool, sizeof(*source));
+    *source = (struct source){.url = pool_printf(&s->pool, "%s", url),
+                              .port = port,
+                              .contact = {.reach = REACH_NONE, .why = "no response in time"}};
+    return source;
+}
+
+const char *survey_state_name(enum survey_state state)
+{
+    static const char *const names[] = {
+        [STATE_UP] = "up",
+        [STATE_CONNECTED] = "connected",
+        [STATE_NO_LEADER] = "no leader",
+        [STATE_CUT_OFF] = "cut off",
+        [STATE_CATCHING_UP] = "catching up",
+        [STATE_STALLED] = "stalled",
+        [STATE_UNDER_REPAIR] = "under repair",
+        [STATE_DOWN] = "down",
+        [STATE_NOT_STARTED] = "not started",
+        [STATE_FOREIGN] = "foreign",
+    };
+
+    return names[state];
+}
+
+const char *survey_role_name(const struct survey_member *m)
+{
+    return m->listed->is_learner ? "learner" : m->is_leader ? "leader" : "voter";
+}
+
+const struct source *survey_failure_of(const struct survey_member *m)
+{
+    const struct source *client = m->ports[PORT_CLIENT];
+
+    return client != NULL && *client->contact.why != '\0' ? client : NULL;
+}
+
+bool survey_is_other_failure(const struct survey *s, const struct source *source)
+{
+    return *source->contact.why != '\0' && source->port != PORT_TRUST &&
+           view_find_url(&s->list, source->url) == NULL;
+}
+
+int64_t survey_expired_at(const struct source *source)
+{
+    if (source == NULL || source->unverified == NULL || source->contact.refusal == REFUSAL_CLOCK)
+        return 0;
+    return (double)facts_certificate_expiry(source->unverified) <= source->unverified->answered_s
+               ? facts_certificate_expiry(source->unverified)
+               : 0;
+}
+
+/* ---- a member ---- */
+
+static bool has_more_evidence(const struct source *a, const struct source *b)
+{
+    if (b == NULL || a->contact.reach != b->contact.reach)
+        return b == NULL || a->contact.reach > b->contact.reach;
+    return a->page != NULL || survey_expired_at(a) != 0;
+}
+
+static void collect(const struct subject *subject, struct survey_member *m)
+{
+    const struct listed *listed = m->listed;
+
+    for (size_t i = 0; i < subject->survey->source_count; i++) {
+        const struct source *s = subject->survey->sources[i];
+        bool is_its_url = s->port == PORT_TRUST ? strcmp(s->host, listed->name) == 0
+                                                : listed_has_url(listed, s->url);
+
+        if (is_its_url && has_more_evidence(s, m->ports[s->port]))
+            m->ports[s->port] = s;
+        if (s->id != 0 && (listed->id != 0 ? s->id == listed->id : is_its_url) &&
+            !subject_excludes(subject, s)) {
+            m->facts = s->page;
+            m->id = s->id;
+        } else if (is_its_url && (s->id != 0 || subject_excludes(subject, s))) {
+            m->is_displaced = true;
         }
     }
-    if (has_responded)
-        e.failed = NULL;
-    return e;
 }
 
-static bool has_leaders_view(const struct subject *subject)
+static bool is_connected(const struct subject *subject, const struct survey_member *m)
 {
-    return subject->view != NULL &&
-           field_is(subject->view, "id", field_text(subject->view, "leader"));
-}
-
-static bool is_connected(const struct subject *subject, const struct evidence *e)
-{
-    const json_t *witness = subject->leader != NULL ? subject->leader : subject->identity;
+    const struct source *witness = subject->leader != NULL ? subject->leader : subject->first;
+    const struct source *failed = survey_failure_of(m);
+    const struct view *view = &subject->survey->list;
 
     /* A member without a leader notices too late that another has vanished. */
-    if (e->facts == NULL && e->failed != NULL && e->failed->is_unreachable &&
-        witness != subject->leader && !field_flag(witness, "has_leader") &&
-        *field_text(subject->view, "leader") == '\0')
+    if (m->facts == NULL && failed != NULL && contact_is_unanswered(&failed->contact) &&
+        subject->leader == NULL && witness != NULL && !fact_is(witness->page, M_HAS_LEADER) &&
+        view->leader == 0)
         return false;
-    if (has_leaders_view(subject) || (subject->view != NULL && subject->leader == NULL))
-        return field_flag(e->listed, "connected");
-    return json_real_value(json_object_get(json_object_get(witness, "peers"), e->id)) > 0;
+    if (view->id != 0 && (view->id == view->leader || subject->leader == NULL))
+        return m->listed->is_connected;
+    return witness != NULL && source_hears(witness, m->id) > 0;
 }
 
-static const char *state_of(const struct subject *subject, const struct evidence *e)
+static enum survey_state state_of(const struct subject *subject, const struct survey_member *m)
 {
-    if (e->facts == NULL && is_connected(subject, e))
-        return "connected";
-    if (e->facts == NULL && e->is_displaced)
-        return "foreign";
-    if (e->facts == NULL)
-        return json_array_size(json_object_get(e->listed, "client_urls")) == 0 ? "not started"
-                                                                               : "down";
-    if (field_flag(e->facts, "is_under_repair"))
-        return "under repair";
-    if (field_flag(e->facts, "is_stalled") || field_flag(e->facts, "is_hung"))
-        return "stalled";
-    if (!field_flag(e->facts, "has_leader"))
-        return "no leader";
-    if (field_flag(e->facts, "is_joining") || field_flag(e->facts, "is_replaying") ||
-        field_flag(e->facts, "is_catching_up") || field_flag(e->facts, "is_lagging"))
-        return "catching up";
-    return subject->leader != NULL && !is_connected(subject, e) ? "cut off" : "up";
+    const struct facts *f = m->facts;
+
+    if (f == NULL)
+        return is_connected(subject, m)            ? STATE_CONNECTED
+               : m->is_displaced                   ? STATE_FOREIGN
+               : m->listed->client_urls.count == 0 ? STATE_NOT_STARTED
+                                                   : STATE_DOWN;
+    if (fact_is(f, M_UNDER_REPAIR))
+        return STATE_UNDER_REPAIR;
+    if (fact_is(f, M_STALLED) || facts_have_state(f, "hung"))
+        return STATE_STALLED;
+    if (!fact_is(f, M_HAS_LEADER))
+        return STATE_NO_LEADER;
+    if (facts_have_state(f, "joining") || facts_have_state(f, "replaying") ||
+        facts_have_state(f, "catching-up") || facts_have_state(f, "lagging"))
+        return STATE_CATCHING_UP;
+    return subject->leader != NULL && !is_connected(subject, m) ? STATE_CUT_OFF : STATE_UP;
 }
 
 /* The leader's figure is exact. Indexes from two members are of two moments, and so only close. */
-static void put_lag(const struct subject *subject, const struct evidence *e, json_t *member)
+static int64_t lag_of(const struct subject *subject, const struct survey_member *m)
 {
-    const json_t *told = json_object_get(e->listed, "lag");
-    const json_t *ahead = told != NULL ? e->facts : subject->leader;
-    int64_t lag = json_integer_value(told);
+    const struct facts *ahead = m->listed->has_lag        ? m->facts
+                                : subject->leader != NULL ? subject->leader->page
+                                                          : NULL;
+    int64_t applied = fact_count(m->facts, M_APPLIED_INDEX),
+            committed = fact_count(ahead, M_COMMIT_INDEX);
 
-    if (ahead != NULL && json_object_get(e->facts, "applied_index") != NULL)
-        lag =
-            MAX(lag, field_number(ahead, "commit_index") - field_number(e->facts, "applied_index"));
-    else if (told == NULL)
-        return;
-    json_object_set_new(member, "lag", json_integer(lag));
+    if (ahead != NULL && applied >= 0)
+        return MAX(m->listed->lag, committed - applied);
+    return m->listed->has_lag ? m->listed->lag : -1;
 }
 
-static const char *name_of(const struct evidence *e)
+static void add_member(struct survey *s, const struct subject *subject, const struct listed *listed)
 {
-    const char *url = json_string_value(json_array_get(json_object_get(e->listed, "peer_urls"), 0));
+    struct survey_member *m = POOL_PUSH(&s->pool, s->members, s->member_count);
 
-    if (*field_text(e->listed, "name") != '\0')
-        return field_text(e->listed, "name");
-    return *e->id != '\0' || url == NULL ? e->id : url;
+    *m = (struct survey_member){.listed = listed, .id = listed->id, .name = listed->name};
+    collect(subject, m);
+    if (*m->name == '\0')
+        m->name = m->id == 0 && listed->peer_urls.count > 0
+                      ? listed->peer_urls.items[0]
+                      : pool_printf(&s->pool, "%" PRIx64, m->id);
+    m->state = state_of(subject, m);
+    m->is_available = m->state == STATE_UP || m->state == STATE_CONNECTED;
+    m->is_leader =
+        m->id != 0 && m->id == (subject->leader != NULL ? subject->leader->id : s->list.leader);
+    m->lag = lag_of(subject, m);
+    m->last_backup = fact_count(m->facts, M_LAST_BACKUP);
+    survey_add_certificate(
+        s, (struct certificate){.name = m->name,
+                                .source = FROM_MEMBER,
+                                .is_managed = fact_is(m->facts, M_CERTIFICATE_MANAGED),
+                                .expires = survey_expired_at(survey_failure_of(m)) != 0
+                                               ? survey_expired_at(survey_failure_of(m))
+                                               : facts_certificate_expiry(m->facts)});
 }
 
-static const char *role_of(const struct subject *subject, const struct evidence *e)
+/* ---- the cluster ---- */
+
+static void conclude_quorum(struct survey *s, const struct subject *subject)
 {
-    const char *leader = subject->leader != NULL ? field_text(subject->leader, "id")
-                                                 : field_text(subject->view, "leader");
+    bool has_leader = s->list.leader != 0;
+    int spare;
 
-    if (field_flag(e->listed, "learner"))
-        return "learner";
-    return *leader != '\0' && strcmp(leader, e->id) == 0 ? "leader" : "voter";
-}
+    for (size_t i = 0; i < s->source_count; i++) {
+        const struct source *source = s->sources[i];
+        bool is_led = source->id != 0 && fact_is(source->page, M_HAS_LEADER);
 
-static void put_failure(const struct source *s, json_t *object)
-{
-    if (s->error == NULL)
-        return;
-    json_object_set_new(object, "error", json_string(s->error));
-    json_object_set_new(object, "unreachable", json_boolean(s->is_unreachable));
-    json_object_set_new(object, "unresolved", json_boolean(s->is_unresolved));
-    if (s->expired != 0)
-        json_object_set_new(object, "certificate_expires", json_integer(s->expired));
-}
-
-static json_t *describe(const struct subject *subject, const struct evidence *e)
-{
-    json_t *member =
-        json_pack("{ss ss* ss ss sO* sO*}", "name", name_of(e), "id", *e->id != '\0' ? e->id : NULL,
-                  "role", role_of(subject, e), "state", state_of(subject, e), "peer_urls",
-                  json_object_get(e->listed, "peer_urls"), "client_urls",
-                  json_object_get(e->listed, "client_urls"));
-
-    json_object_set_new(
-        member, "available",
-        json_boolean(field_is(member, "state", "up") || field_is(member, "state", "connected")));
-    put_lag(subject, e, member);
-    json_object_set(member, "rtt_seconds", json_object_get(e->listed, "rtt_seconds"));
-    json_object_update(member, json_object_get(e->facts, "shown"));
-    if (e->failed != NULL)
-        put_failure(e->failed, member);
-    return member;
-}
-
-static void put_quorum(const struct subject *subject, const struct sources *all, json_t *result)
-{
-    const json_t *members = json_object_get(result, "members");
-    int voters = 0, available = 0, spare;
-    bool has_leader = *field_text(subject->view, "leader") != '\0';
-
-    for (size_t i = 0; i < all->count; i++)
-        if (field_flag(all->items[i].facts, "has_leader") &&
-            !subject_excludes(subject, all->items[i].facts))
-            has_leader = true;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (field_is(m, "role", "learner"))
+        if (subject_excludes(subject, source))
             continue;
-        voters++;
-        available += field_flag(m, "available");
-        if (field_is(m, "role", "leader"))
-            json_object_set(result, "leader", json_object_get(m, "name"));
+        has_leader = has_leader || is_led;
+        if (s->led == NULL && (is_led || source->view.leader != 0 || source->peer.leader != 0 ||
+                               fact_is(source->unverified, M_HAS_LEADER)))
+            s->led = subject_name_of(subject, source);
     }
-    spare = available - (voters / 2 + 1);
-    json_object_update_new(result, json_pack("{sb si si si}", "quorum", has_leader && spare >= 0,
-                                             "voters", voters, "voters_available", available,
-                                             "failures_tolerated", has_leader ? MAX(spare, 0) : 0));
+    FOR_EACH(m, s->members, s->member_count) {
+        s->voters += !m->listed->is_learner;
+        s->voters_available += !m->listed->is_learner && m->is_available;
+        if (m->is_leader)
+            s->leader = m->name;
+    }
+    spare = s->voters_available - (s->voters / 2 + 1);
+    s->has_quorum = has_leader && spare >= 0;
+    s->failures_tolerated = s->has_quorum ? spare : 0;
 }
 
 /* Alarms are replicated, but a member that lags may not have applied one, or its end. */
-static void put_replicated(const struct subject *subject, const struct sources *all, json_t *result)
+static void conclude_replicated(struct survey *s, const struct subject *subject)
 {
-    const json_t *facts = subject->leader, *standbys = json_object_get(subject->view, "standbys");
-    json_t *alarms, *types;
-
-    for (size_t i = 0; i < all->count && facts == NULL; i++)
-        if (!subject_excludes(subject, all->items[i].facts))
-            facts = all->items[i].facts;
-    json_object_set(result, "auth_enabled", json_object_get(facts, "auth_enabled"));
-    json_object_set_new(result, "standbys",
-                        standbys != NULL ? json_deep_copy(standbys) : json_array());
-    json_object_set_new(result, "standby_count",
-                        json_integer(standbys != NULL ? (json_int_t)json_array_size(standbys)
-                                                      : field_number(facts, "standby_count")));
-    if (json_object_get(facts, "has_alarm") == NULL)
-        return;
-    alarms = json_array();
-    types = json_object_get(facts, "alarms");
-    for (void *it = json_object_iter(types); it != NULL; it = json_object_iter_next(types, it))
-        if (json_real_value(json_object_iter_value(it)) > 0)
-            json_array_append_new(alarms, json_string(json_object_iter_key(it)));
-    if (json_array_size(alarms) == 0 && field_flag(facts, "has_alarm"))
-        json_array_append_new(alarms, json_string("UNKNOWN"));
-    json_object_set_new(result, "alarms", alarms);
+    s->replicated = subject->leader != NULL ? subject->leader->page : NULL;
+    for (size_t i = 0; i < s->source_count && s->replicated == NULL; i++)
+        if (s->sources[i]->id != 0 && !subject_excludes(subject, s->sources[i]))
+            s->replicated = s->sources[i]->page;
+    s->standby_count = s->list.id != 0 ? (int64_t)s->list.standbys.count
+                                       : MAX(fact_count(s->replicated, M_STANDBYS), 0);
+    for (struct sample alarm = {0}; facts_next(s->replicated, M_ALARMS, &alarm);)
+        if (alarm.value > 0)
+            texts_add(&s->pool, &s->alarms, sample_label(&alarm, "type").text);
+    if (s->alarms.count == 0 && fact_is(s->replicated, M_ALARM_ACTIVE))
+        texts_add(&s->pool, &s->alarms, "UNKNOWN");
 }
 
-/* `about` is a member, a proxy or a failure. */
-static void add_certificate(json_t *result, const char *name, const char *source,
-                            const json_t *about)
+void survey_add_certificate(struct survey *s, struct certificate c)
 {
-    if (field_number(about, "certificate_expires") != 0)
-        json_array_append_new(json_object_get(result, "certificates"),
-                              json_pack("{ss ss sO sb}", "name", name, "source", source, "expires",
-                                        json_object_get(about, "certificate_expires"), "managed",
-                                        field_flag(about, "certificate_managed")));
+    if (c.expires != 0)
+        *POOL_PUSH(&s->pool, s->certificates, s->certificate_count) = c;
 }
 
-/* What the URLs gave that are not a member's. */
-static void put_others(const struct subject *subject, const struct sources *all, json_t *result)
+static void add_endpoint_certificate(struct survey *s, const struct source *source)
 {
-    json_t *failures = json_array(), *proxies = json_array();
-
-    for (size_t i = 0; i < all->count; i++) {
-        const struct source *s = &all->items[i];
-        CLEANUP(freep) char *name =
-            xasprintf("%s%s", s->proxy != NULL ? "the proxy at " : "", s->url);
-        json_t *other;
-
-        if (s->proxy == NULL && (s->error == NULL || members_have_url(subject->members, s->url)))
-            continue;
-        other = json_pack("{ss}", "url", s->url);
-        json_object_update(other, s->proxy);
-        put_failure(s, other);
-        add_certificate(result, name, "endpoint", other);
-        json_array_append_new(s->proxy != NULL ? proxies : failures, other);
-    }
-    json_object_set_new(result, "proxies", proxies);
-    json_object_set_new(result, "other_failures", failures);
+    if (fact_count(source->page, M_PROXY_ENDPOINTS) >= 0)
+        survey_add_certificate(
+            s, (struct certificate){.name = pool_printf(&s->pool, "the proxy at %s", source->url),
+                                    .source = FROM_ENDPOINT,
+                                    .expires = facts_certificate_expiry(source->page),
+                                    .is_managed = fact_is(source->page, M_CERTIFICATE_MANAGED)});
+    else if (survey_is_other_failure(s, source))
+        survey_add_certificate(s, (struct certificate){.name = source->url,
+                                                       .source = FROM_ENDPOINT,
+                                                       .expires = survey_expired_at(source)});
 }
 
-void survey_choose_backup(json_t *result, const char *host, int64_t time)
+void survey_choose_backup(struct survey *s, const char *host, int64_t time)
 {
-    const json_t *members = json_object_get(result, "members");
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (field_number(m, "last_backup") > time) {
-            time = field_number(m, "last_backup");
-            host = field_text(m, "name");
+    s->backup_host = host;
+    s->backup_time = time;
+    FOR_EACH(m, s->members, s->member_count)
+        if (m->last_backup > s->backup_time) {
+            s->backup_host = m->name;
+            s->backup_time = m->last_backup;
         }
-    }
-    if (time > 0)
-        json_object_set_new(result, "last_backup",
-                            json_pack("{ss sI}", "host", host, "time", (json_int_t)time));
-    else
-        json_object_del(result, "last_backup");
 }
 
-json_t *survey_conclude(const struct sources *all, json_t *given_members)
+void survey_conclude(struct survey *s, const struct view *given)
 {
-    json_t *result = json_object(), *members = json_array();
-    struct subject subject = subject_choose(all, given_members);
+    struct subject subject = subject_choose(s, given);
 
-    json_object_set(result, "cluster_id", json_object_get(subject.identity, "cluster_id"));
-    json_object_set(result, "incarnation", json_object_get(subject.identity, "incarnation"));
-    json_object_set_new(result, "certificates", json_array());
-    for (size_t i = 0; i < json_array_size(subject.members); i++) {
-        struct evidence e = collect(&subject, all, json_array_get(subject.members, i));
-        json_t *member = describe(&subject, &e);
-
-        add_certificate(result, name_of(&e), "member", member);
-        json_array_append_new(members, member);
-    }
-    json_object_set_new(result, "members", members);
-    put_quorum(&subject, all, result);
-    put_replicated(&subject, all, result);
-    subject_list_conflicts(&subject, all, result);
-    put_others(&subject, all, result);
-    survey_choose_backup(result, "", 0);
-    return result;
+    FOR_EACH(listed, s->list.members, s->list.count)
+        add_member(s, &subject, listed);
+    conclude_quorum(s, &subject);
+    conclude_replicated(s, &subject);
+    subject_list_conflicts(&subject);
+    FOR_EACH(source, s->sources, s->source_count)
+        add_endpoint_certificate(s, *source);
+    survey_choose_backup(s, "", 0);
 }

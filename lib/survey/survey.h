@@ -1,24 +1,108 @@
-/*
- * The state of a whole cluster, as the JSON object that docs/doctor.md describes. `conclave status`,
- * the doctor and /conclave/status draw their conclusions here, so they agree.
- *
- *   survey_run.c, fetches.c, scrape_get.c   fetch the sources from client URLs; only these block
- *   briefs.c                                makes the sources from what members send each other
- *   scrape.c, facts.c                       read a member's metrics
- *   conflicts.c                             responses that cannot come from one cluster
- *   survey.c, verdict.c                     the conclusions, and the verdict
- *   checkup*.c, report.c                    the doctor's checks, and their findings
- */
+/* The state of a whole cluster. README.md says who fills it and who reads it. */
 #ifndef CONCLAVE_SURVEY_SURVEY_H
 #define CONCLAVE_SURVEY_SURVEY_H
 
-#include <jansson.h>
 #include "lib/survey/sources.h"
 
-/* Never NULL. `given_members` is a list in the form of a view's, or NULL; it counts if no source has
- * a view. The result's `members` is empty if there is no list at all. */
-json_t *survey_conclude(const struct sources *all, json_t *given_members);
-/* Sets `last_backup` to the newest of the members' and this other one, whose time may be 0. */
-void survey_choose_backup(json_t *result, const char *host, int64_t time);
+/* docs/doctor.md explains them. */
+enum survey_state {
+    STATE_UP,
+    STATE_CONNECTED,
+    STATE_NO_LEADER,
+    STATE_CUT_OFF,
+    STATE_CATCHING_UP,
+    STATE_STALLED,
+    STATE_UNDER_REPAIR,
+    STATE_DOWN,
+    STATE_NOT_STARTED,
+    STATE_FOREIGN,
+};
+
+struct survey_member {
+    const struct listed *listed;
+    const char *name; /* Its ID or URL stands in for a missing one. */
+    uint64_t id;      /* 0: unknown */
+    enum survey_state state;
+    bool is_leader;
+    bool is_available;
+    bool is_displaced;         /* Another member or cluster responds at one of its URLs. */
+    const struct facts *facts; /* its own metrics; NULL: it could not be asked */
+    /* For each port, the URL with the most evidence. NULL: none was asked. */
+    const struct source *ports[PORT_COUNT];
+    int64_t lag;         /* -1: unknown */
+    int64_t last_backup; /* Unix time; -1: none */
+    /* From visit.h: */
+    const char *rpc_error, *alarm; /* NULL: none */
+    bool has_status;
+};
+
+/* A response that does not fit the cluster. */
+struct conflict {
+    const char *text;
+    bool is_split;
+    bool is_outvoted;   /* It is one member in another cluster, and the rest has a quorum. */
+    const char *advice; /* NULL: the usual one */
+};
+
+struct certificate {
+    const char *name;
+    enum { FROM_MEMBER, FROM_ENDPOINT, FROM_FILE, FROM_REGISTRY } source;
+    int64_t expires;
+    bool is_managed, is_overdue;
+};
+
+/* They are also exit statuses. */
+enum status_verdict { STATUS_HEALTHY, STATUS_DEGRADED, STATUS_FAILED };
+
+/* Begin with zeros. Everything that it points to is in `pool`. */
+struct survey {
+    struct arena pool;
+    struct source *sources[SOURCES_MAX];
+    size_t source_count;
+
+    /* The conclusions: */
+    struct history history;
+    struct view list; /* the leader's if possible; empty if nobody gave one */
+    struct survey_member *members;
+    size_t member_count;
+    const char *leader; /* its name; NULL: unknown */
+    const char *led;    /* a member or URL that says, on any port, that it has a leader; or NULL */
+    bool has_quorum;
+    int voters, voters_available, failures_tolerated;
+    const struct facts *replicated; /* the best page for what all members share; or NULL */
+    int64_t standby_count;
+    struct texts alarms;
+    struct conflict *conflicts;
+    size_t conflict_count;
+    struct texts other_clusters; /* URLs that lead to unrelated ones */
+    struct certificate *certificates;
+    size_t certificate_count;
+    const char *backup_host;
+    int64_t backup_time; /* 0: none is known */
+
+    /* From verdict.h: */
+    enum status_verdict verdict;
+    struct texts problems;
+};
+
+void survey_fini(struct survey *s);
+/* NULL if the URL is there already, or there is no room. */
+struct source *survey_add_source(struct survey *s, const char *url, enum member_port port);
+struct source *survey_find_source(const struct survey *s, const char *url);
+/* Draws the conclusions from the sources. The list `given` may be NULL; it counts if no source has a view. */
+void survey_conclude(struct survey *s, const struct view *given);
+
+void survey_add_certificate(struct survey *s, struct certificate c); /* unless `expires` is 0 */
+/* Chooses the newest of the members' backups and this other one, whose time may be 0. */
+void survey_choose_backup(struct survey *s, const char *host, int64_t time);
+
+const char *survey_state_name(enum survey_state state);
+const char *survey_role_name(const struct survey_member *m);
+/* The member's client URL if that gave no metrics; else NULL. */
+const struct source *survey_failure_of(const struct survey_member *m);
+/* Whether the source failed, and is no member's. */
+bool survey_is_other_failure(const struct survey *s, const struct source *source);
+/* The end of the source's certificate, if it is known to be over; else 0. */
+int64_t survey_expired_at(const struct source *source);
 
 #endif

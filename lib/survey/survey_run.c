@@ -1,156 +1,157 @@
 /* See survey_run.h. */
 #include "lib/survey/survey_run.h"
 
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
-#include "lib/loop/loop.h"
-#include "lib/survey/facts.h"
 #include "lib/survey/fetches.h"
+#include "lib/util/hosts.h"
+#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
-enum page { PAGE_METRICS, PAGE_UNVERIFIED, PAGE_VIEW, PAGE_PEER_LIST, PAGE_COUNT };
+/* A refused certificate is blamed on the clocks if they differ by more. */
+enum { CLOCK_OFFSET_S_MAX = 60 };
 
-static const char no_response[] = "no response in time";
+enum page { PAGE_FIRST, PAGE_VIEW, PAGE_UNVERIFIED, PAGE_WITHOUT_FILES, PAGE_COUNT };
 
 struct gathering {
-    struct sources *sources;
+    struct survey *survey;
     const struct survey_args *args;
     struct fetches fetches;
 };
 
-static void fetch(struct gathering *g, const struct source *s, enum page page)
+static void fetch(struct gathering *g, size_t index, enum page page)
 {
-    static const char *const paths[PAGE_COUNT] = {"/metrics", "/metrics", "/conclave/view",
-                                                  "/members"};
-    struct fetch_args args = {
-        .tag = (size_t)(s - g->sources->items) * PAGE_COUNT + page,
-        .url = s->url,
-        .path = paths[page],
-        .tls = s->is_peer_port ? g->args->peer_tls : g->args->client_tls,
-        .tls_name = g->args->tls_name,
-    };
+    /* Any response of a trustd will do, so it is not asked for an operation. */
+    static const char *const paths[] = {
+        [PORT_CLIENT] = FACTS_PATH, [PORT_PEER] = "/members", [PORT_TRUST] = "/"};
+    const struct source *s = g->survey->sources[index];
+    struct request_args args = g->args->access[s->port];
 
-    if (page == PAGE_UNVERIFIED)
-        args.tls.skip_verify = true;
-    fetches_start(&g->fetches, &args);
+    args.url = s->url;
+    args.path = page == PAGE_VIEW ? "/conclave/view" : paths[s->port];
+    if (page == PAGE_WITHOUT_FILES)
+        args.tls = (struct tls_files){"", "", "", true};
+    args.tls.skip_verify = args.tls.skip_verify || page == PAGE_UNVERIFIED;
+    fetches_start(&g->fetches, index * PAGE_COUNT + page, &args);
 }
 
-static void add(struct gathering *g, const char *url, bool is_peer_port)
+static struct source *add(struct gathering *g, const char *url, enum member_port port)
 {
-    struct sources *all = g->sources;
-    struct source *s;
+    struct source *s =
+        g->args->access[port].tls.cert != NULL ? survey_add_source(g->survey, url, port) : NULL;
 
-    if (url == NULL || all->count == SOURCES_MAX)
+    if (s != NULL)
+        fetch(g, g->survey->source_count - 1, PAGE_FIRST);
+    if (s != NULL && port == PORT_CLIENT)
+        fetch(g, g->survey->source_count - 1, PAGE_VIEW);
+    return s;
+}
+
+static void add_all(struct gathering *g, const struct texts *urls, enum member_port port)
+{
+    FOR_EACH(url, urls->items, urls->count)
+        add(g, *url, port);
+}
+
+static void guess_client_url(struct gathering *g, struct listed *m)
+{
+    const char *text = g->args->client_url_model;
+    CLEANUP(url_fini) struct url peer = {0}, model = {0};
+    CLEANUP(freep) char *why = NULL, *url = NULL;
+
+    if (text == NULL || m->client_urls.count > 0 || m->peer_urls.count == 0 ||
+        url_parse(bytes_str(m->peer_urls.items[0]), &peer, &why) < 0 ||
+        url_parse(bytes_of(text, strcspn(text, ",")), &model, &why) < 0)
         return;
-    for (size_t i = 0; i < all->count; i++)
-        if (strcmp(all->items[i].url, url) == 0)
-            return;
-    s = &all->items[all->count++];
-    *s = (struct source){.url = xstrdup(url),
-                         .is_peer_port = is_peer_port,
-                         .error = xstrdup(no_response),
-                         .is_unreachable = true};
-    if (is_peer_port) {
-        fetch(g, s, PAGE_PEER_LIST);
-    } else {
-        fetch(g, s, PAGE_METRICS);
-        fetch(g, s, PAGE_VIEW);
+    url = host_url(model.scheme, peer.host, strtoull(model.port, NULL, 10));
+    texts_add(&g->survey->pool, &m->client_urls, url);
+}
+
+static void follow(struct gathering *g, const struct view *v)
+{
+    FOR_EACH(m, v->members, v->count) {
+        guess_client_url(g, m);
+        add_all(g, &m->client_urls, PORT_CLIENT);
+        add_all(g, &m->peer_urls, PORT_PEER);
     }
 }
 
-static void add_all(struct gathering *g, const json_t *urls, bool are_peer_ports)
+static void take_first(struct gathering *g, size_t index, const struct reply *r,
+                       const struct facts *page)
 {
-    for (size_t i = 0; i < json_array_size(urls); i++)
-        add(g, json_string_value(json_array_get(urls, i)), are_peer_ports);
-}
+    struct source *s = g->survey->sources[index];
 
-static void follow(struct gathering *g, const json_t *members)
-{
-    for (size_t i = 0; i < json_array_size(members); i++)
-        add_all(g, json_object_get(json_array_get(members, i), "client_urls"), false);
-}
-
-/* The IDs are decimal numbers of 64 bits, which jansson cannot hold, so the list has none. */
-static json_t *read_peer_list(const char *text)
-{
-    json_auto_t *list = json_loads(text, JSON_DECODE_INT_AS_REAL, NULL);
-    json_t *members = json_array();
-
-    for (size_t i = 0; i < json_array_size(list); i++) {
-        const json_t *m = json_array_get(list, i);
-
-        json_array_append_new(members,
-                              json_pack("{sO* sO* sO* sb}", "name", json_object_get(m, "name"),
-                                        "peer_urls", json_object_get(m, "peerURLs"), "client_urls",
-                                        json_object_get(m, "clientURLs"), "learner",
-                                        json_is_true(json_object_get(m, "isLearner"))));
-    }
-    return members;
-}
-
-static void note_error(const struct gathering *g, struct source *s, const struct scrape *page)
-{
-    if (page->is_unreachable && loop_clock_ns() >= g->fetches.deadline_ns)
-        return;
-    free(s->error);
-    s->error = page->error != NULL ? xstrdup(page->error) : NULL;
-    s->is_unreachable = page->is_unreachable;
-    s->is_unresolved = page->is_unresolved;
-}
-
-static void take(struct gathering *g, struct source *s, enum page kind, const struct scrape *page)
-{
-    int64_t expiry;
-
-    switch (kind) {
-    case PAGE_METRICS:
-        note_error(g, s, page);
-        s->facts = facts_read(page);
-        s->proxy = facts_read_proxy(page);
-        if (page->text == NULL && !page->is_unreachable)
-            fetch(g, s, PAGE_UNVERIFIED);
-        break;
-    case PAGE_UNVERIFIED: /* Anybody may have sent it, so it only explains the failure. */
-        expiry = facts_certificate_expiry(page);
-        s->expired = expiry <= time(NULL) ? expiry : 0;
-        break;
-    case PAGE_VIEW:
-        s->view = page->text != NULL ? json_loads(page->text, 0, NULL) : NULL;
-        s->members = json_incref(json_object_get(s->view, "members"));
-        follow(g, s->members);
-        break;
-    default:
-        note_error(g, s, page);
-        s->members = page->text != NULL ? read_peer_list(page->text) : NULL;
-        follow(g, s->members);
+    s->contact = r->contact;
+    if (r->contact.reach == REACH_UNTRIED) {
+        fetch(g, index, PAGE_WITHOUT_FILES);
+    } else if (s->port == PORT_CLIENT && r->contact.reach == REACH_REFUSES) {
+        fetch(g, index, PAGE_UNVERIFIED);
+    } else if (s->port == PORT_CLIENT && r->text != NULL) {
+        source_read_metrics(&g->survey->pool, s, page);
+    } else if (s->port == PORT_PEER && r->text != NULL) {
+        s->peer = r->peer;
+        s->history = (struct history){r->peer.cluster_id, r->peer.incarnation,
+                                      r->peer.is_conclave && r->peer.cluster_id != 0};
+        view_read_etcd_list(&g->survey->pool, &s->view, r->text);
+        follow(g, &s->view);
     }
 }
 
-static void sources_gather(struct sources *s, const struct survey_args *args)
+/* Anybody may have sent the page, so it only explains the refusal. */
+static void take_unverified(struct gathering *g, struct source *s, const struct facts *page)
 {
-    struct gathering g = {.sources = s, .args = args};
-    struct scrape page;
+    struct source scratch = {0};
+
+    source_read_metrics(&g->survey->pool, &scratch, page);
+    s->unverified = scratch.page;
+    if (s->contact.refusal == REFUSAL_EXPIRED &&
+        fabs(facts_clock_offset_s(page)) > CLOCK_OFFSET_S_MAX &&
+        (double)facts_certificate_expiry(page) > fact(page, M_TIME))
+        s->contact.refusal = REFUSAL_CLOCK;
+}
+
+static void take(struct gathering *g, size_t index, enum page kind, const struct reply *r)
+{
+    const struct facts page = {r->text, r->asked_s, r->answered_s};
+    struct source *s = g->survey->sources[index];
+
+    if (kind == PAGE_FIRST) {
+        take_first(g, index, r, &page);
+    } else if (kind ==
+               PAGE_WITHOUT_FILES) { /* This host's files are unusable, but is anybody there? */
+        s->contact.reach = MIN(r->contact.reach, REACH_REFUSES);
+        s->contact.refusal = s->contact.reach == REACH_REFUSES ? REFUSAL_CERTIFICATE : REFUSAL_NONE;
+    } else if (r->text != NULL && kind == PAGE_UNVERIFIED) {
+        take_unverified(g, s, &page);
+    } else if (r->text != NULL) {
+        source_read_view(&g->survey->pool, s, bytes_str(r->text));
+        follow(g, &s->view);
+    }
+}
+
+void survey_run(struct survey *s, const struct survey_args *args)
+{
+    struct gathering g = {.survey = s, .args = args};
+    struct reply reply;
     size_t tag;
 
-    s->count = 0;
     fetches_init(&g.fetches, args->timeout_ms);
-    add_all(&g, args->client_urls, false);
-    for (size_t i = 0; i < s->count; i++)
-        s->items[i].is_given = true;
-    add_all(&g, args->peer_urls, true);
-    follow(&g, args->members);
-    while (fetches_next(&g.fetches, &tag, &page)) {
-        take(&g, &s->items[tag / PAGE_COUNT], (enum page)(tag % PAGE_COUNT), &page);
-        scrape_fini(&page);
+    add_all(&g, &args->client_urls, PORT_CLIENT);
+    FOR_EACH(source, s->sources, s->source_count)
+        (*source)->is_given = true;
+    add_all(&g, &args->peer_urls, PORT_PEER);
+    for (size_t i = 0; i < args->trust_urls.count; i++) {
+        struct source *source = add(&g, args->trust_urls.items[i], PORT_TRUST);
+
+        if (source != NULL)
+            source->host = args->trust_hosts.items[i];
+    }
+    follow(&g, &args->members);
+    while (fetches_next(&g.fetches, &tag, &reply)) {
+        take(&g, tag / PAGE_COUNT, (enum page)(tag % PAGE_COUNT), &reply);
+        reply_fini(&reply);
     }
     fetches_fini(&g.fetches);
-}
-
-json_t *survey_run(const struct survey_args *args)
-{
-    CLEANUP(sources_fini) struct sources all = {0};
-
-    sources_gather(&all, args);
-    return survey_conclude(&all, args->members);
+    survey_conclude(s, &args->members);
 }

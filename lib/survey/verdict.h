@@ -2,21 +2,14 @@
 #ifndef CONCLAVE_SURVEY_VERDICT_H
 #define CONCLAVE_SURVEY_VERDICT_H
 
-#include <jansson.h>
+#include "lib/survey/survey.h"
 
-/* They are also the exit statuses, as the doctor's. */
-enum status_verdict { STATUS_HEALTHY, STATUS_DEGRADED, STATUS_FAILED };
-
-struct problems {
-    json_t *texts; /* an array */
-    enum status_verdict verdict;
-};
-
-void problems_add(struct problems *p, enum status_verdict verdict, char *text); /* takes `text` */
-/* `result` is a survey's. `unreachable` describes an available member that did not respond. */
-void problems_of_cluster(struct problems *p, const json_t *result, const char *unreachable);
-void problems_of_certificates(struct problems *p, const json_t *result);
-/* Moves the texts into `result` as `problems`, and adds `verdict`. */
-void problems_conclude(struct problems *p, json_t *result);
+#define problems_add(s, verdict, ...)                                                              \
+    problems_add_text(s, verdict, pool_printf(&(s)->pool, __VA_ARGS__))
+void problems_add_text(struct survey *s, enum status_verdict verdict, const char *text);
+/* `unreachable` describes an available member that did not respond. */
+void problems_of_cluster(struct survey *s, const char *unreachable);
+void problems_of_certificates(struct survey *s);
+const char *verdict_name(enum status_verdict verdict);
 
 #endif

@@ -301,14 +301,3 @@ def v2_root(target):
         member.wait_healthy()
         cluster.stop()
     return "only v2's root sees what names v2 keys"
-
-
-@test("reports-have-the-doctors-metrics", 1)
-def briefs_are_complete(_target):
-    def named(*patterns):
-        sources = [path for p in patterns for path in (Path(__file__).parents[2] / "lib/survey").glob(p)]
-        return {name for path in sources for name in re.findall(r'"((?:conclave|etcd|process)_\w+)', path.read_text())}
-
-    wanted = {name for name in named("facts.c", "checkup_*.c") if "_proxyd_" not in name}
-    expect("metrics that only one of the checks and briefs.c name", wanted ^ named("briefs.c"), set())
-    return f"{len(wanted)} metrics"

@@ -96,6 +96,10 @@ def judges_metrics(target):
                        'conclave_raftd_disk_free_bytes{dir="wal"} ': 0, trips + r"\S* ": 100}
         finds(m, clock="warning: n2 .* behind", disk_space="failed.*its log", certificates="failed.*expired",
               round_trip="ok")
+        front.edits = {r"conclave_raftd_disk_free_bytes\S* ": 4096, "etcd_server_quota_backend_bytes ": 0, "etcd_server_has_leader ": 0}
+        finds(m, disk_space="failed: n2 has 0 MiB free: its disk is full", quota="ok")
+        said = must(2, "-> Its disk is full", *ctl(m), "doctor", "--sample=0")
+        expect("firewall" in said, False, f"the advice for a full disk: {said}")
         front.edits = {"etcd_disk[a-z_]*": "{", "conclave_[a-z_]*": ""}
         finds(m, clock="ok: n1", disk_sync="ok: n1")
     return "every limit is noticed"

@@ -6,7 +6,9 @@ import os
 import re
 import shutil
 import subprocess
+import sysconfig
 import time
+import urllib.request
 from pathlib import Path
 
 from admin_socket import curl, enable_auth
@@ -126,7 +128,10 @@ def through_failures(target):
             expect(sorted((m["role"], m["state"], m["quota_bytes"], "lag" in m, "version" in m) for m in status["members"]),
                    [(role, "up", 2 << 30, True, True) for role in ("leader", "voter", "voter")], f"the members at {host.name}")
         finds(app.command("doctor"), quorum="ok", members="ok: 3 of 3", split="ok", redundancy="ok", learners="ok", open="ok",
-              config="ok", proxy="ok", access="absent")
+              config="ok", proxy="ok", access="absent", settings="ok")
+        # Three members' pages have to cross a link of 1 Mbit/s within the timeout of `status`, with room to spare.
+        with urllib.request.urlopen(voters[0].client_url + "/metrics?brief", timeout=30) as page:
+            expect(3 * 8 * len(page.read()) < 400_000, True, "the size of the page for a survey")
         name = until("a leader", lambda: shows(app, "healthy").get("leader"))
         leader = next(h for h in voters if h.name == name)
         hung, other = (h for h in voters if h is not leader)
@@ -162,9 +167,10 @@ def learner_and_file(target):
         finds(doctor, learners="ok", config="ok", redundancy="ok")
         must(0, "", *first.admin("member", "add", "n2", "--learner", "--peer-urls", second.peer_url))
         finds(doctor, learners="warning: .*not started", config="warning: the file does not list the member")
-        second.configure([first, second], more="initial-cluster-state: existing\n")
+        second.configure([first, second], more="initial-cluster-state: existing\nauto-compaction-retention: 168h\nmax-txn-ops: 9\n")
         second.start()
-        finds(doctor, learners="warning: n2 has caught up")
+        finds(doctor, learners="warning: n2 has caught up",
+              settings="warning: auto-compaction-retention is 0 on n1, but 168h on n2\n.*max-txn-ops is 128 on n1, but 9 on n2 ->")
         finds(second.command("doctor"), quorum="ok", config="ok", learners="warning: n2")
         status = shows(second, "healthy", "--timeout=30s", states={"n2": "learner up"}, voters=1)
         second.back_up()
@@ -204,11 +210,72 @@ def split(target):
         n3.start()
         finds(n2.command("doctor"), split=f"failed: {n3.client_url} is in cluster")
         finds(n3.command("doctor"), backup="warning: none")  # Its files are of the former cluster.
-        old_id = next(m["id"] for m in shows(n1, "failed", voters=3)["members"] if m["name"] == "n3")
+        old_id = next(m["id"] for m in shows(n1, "degraded", voters=3)["members"] if m["name"] == "n3")
         must(0, "", *n1.admin("member", "remove", old_id))
         finds(n1.command("doctor"), split="ok", config="warning: .*in another cluster")
         finds([target.program + "ctl", "--endpoints", f"{n1.client_url},{n3.client_url}", "doctor"], split="failed")
     return "another incarnation and another cluster are named"
+
+
+@test("status-left-behind", 4)
+def left_behind(target):
+    """The other member runs etcd under a new cluster ID, which it names only at its peer port."""
+    with site(target, 2).start() as cluster:
+        n1, n2 = cluster.members
+        enable_auth(n1.admin())
+        n2.stop()
+        n2.args = lambda: ["etcd", f"--data-dir={n2.dir}/etcd", "--name=n2", "--peer-auto-tls", f"--initial-cluster=n2={n2.peer_url}",
+                           f"--listen-peer-urls={n2.peer_url}", f"--initial-advertise-peer-urls={n2.peer_url}",
+                           f"--listen-client-urls={n2.client_url}", f"--advertise-client-urls={n2.client_url}"]
+        n2.start()
+        finds(n1.command("doctor", "--timeout=1s"), split=f"failed: {n2.client_url} is in cluster", open="ok: n1 .* or a login",
+              quorum="failed: .* -> The cluster is split")
+    return "etcd is not taken for a member"
+
+
+@test("rescue-needs-evidence", 25)
+def rescue_needs_evidence(target):
+    """n1's member is down, and its systemctl does nothing. No refusal may suggest a command that expels a majority."""
+    with site(target, 3) as cluster:
+        n1, n2, n3 = members = list(cluster.members)
+        ca = Authority(cluster.dir, "ca")
+
+        def certify(host, lifetime_s):
+            Path(host.dir, "new").write_bytes(ca.sign(host.dir + "/key", "/O=test", [f"subjectAltName=IP:{host.ip},IP:127.0.0.1"], lifetime_s))
+            os.rename(host.dir + "/new", host.dir + "/pem")
+
+        for host in members:
+            new_key(host.dir + "/key")
+            certify(host, 3600)
+            host.configure(members, more="".join(f"{side}cert-file: {host.dir}/pem\n{side}key-file: {host.dir}/key\n"
+                                                 f"{side}trusted-ca-file: {ca.dir}/pem\n" for side in ("", "peer-")))
+        cluster.start()
+        systemctl = Path(n1.dir, "systemctl")
+        systemctl.write_text(f'#!/bin/sh\necho "$1" >>{n1.dir}/calls; echo active\n', encoding="utf-8")
+        systemctl.chmod(0o755)
+        mocked = ["env", f"PATH={n1.dir}:{os.environ['PATH']}"]
+
+        def refuses(says, *flags):
+            said = must(1, says, *mocked, *n1.command("rescue", "--force", *flags))
+            expect(("`conclave rescue" in said, set(Path(n1.dir, "calls").read_text(encoding="utf-8").split())), (False, {"show"}), said)
+            return said
+
+        faketime = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
+        for offset in ("+365d", "-365d"):
+            clock = [*mocked, f"LD_PRELOAD={faketime}", f"FAKETIME={offset}", "FAKETIME_DONT_FAKE_MONOTONIC=1",
+                     f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"]
+            finds([*clock, *n1.command("doctor")], members="warning: .* -> A clock is wrong", clock="warning")
+            ports = report([*clock, *n1.command("status", "--timeout=30s")])[1]["members"][0]["ports"]
+            expect(ports["client"], {"state": "refuses", "reason": "clock"}, "the client port")
+        n1.stop()
+        certify(n1, -60)
+        expect("Compare the clocks" in refuses("n2: its client port is open", "--yes"), True, "the advice")
+        refuses("n3: its client port is open", "--yes", "--expel=n2")
+        for host in (n2, n3):
+            host.stop()
+        refuses("n2: its host refuses connections", "--yes")
+        refuses("n1 will become the only member", "--expel=n2,n3")  # Only the confirmation is missing.
+    return "refusals and closed ports are signs of life"
 
 
 @test("status-missed-change", 3)
@@ -374,7 +441,7 @@ def host_without_access(target):
 
         record = {"name": "app", "cluster": "test", "role": "proxy"}
         app.write("host.json", json.dumps(record).encode())
-        finds([*conclave, "doctor"], quorum="failed: .* -> Start a majority.*conclave rescue")
+        finds([*conclave, "doctor"], quorum="failed: .* -> Start a majority[^`]*`conclave status` on another member[^`]*$")
         for name, advice in (("ca.pem", "`conclave join TOKEN`"), ("host.pem", "`conclave join TOKEN`"), ("host.key", "--replace NAME")):
             os.rename(f"{app.trust}/{name}", app.dir + "/aside")
             both_say(name, advice)

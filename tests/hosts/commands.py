@@ -194,11 +194,12 @@ def leader_leaves_and_keeps_its_proxy(s):
 def restore_fences_a_running_member(s):
     s.n2.sh("conclavectl --admin snapshot save backup.db; head -c 5000 backup.db >short.db")
     refused(s.n2, "restore short.db --yes", "cannot be restored")
-    refused(s.n2, "restore backup.db", "--yes")
+    refused(s.n2, "restore backup.db --yes", "n1: it responds", "--expel n1")
+    refused(s.n2, "restore backup.db --expel n1", "--yes")
     refused(s.n3, "restore /etc/hostname --yes", "no CA key")
     load, s.load = s.load, None
     remark = load.finish()
-    restored = result(s.n2, "restore backup.db --yes --bump-revision 1000000")
+    restored = result(s.n2, "restore backup.db --yes --expel n1 --bump-revision 1000000")
     s.n2.sh("test -d " + re.search(r"kept in (\S+/before-restore-\w+)", s.n2.sh("cat stderr"))[1])
     s.n2.sh("find /var/lib/conclave-backup -name '*.db' -newer backup.db | grep .")
     expect("n1" in restored["removed"] and restored["revision"] > 1000000, restored)
@@ -242,9 +243,10 @@ def second_rescue_gives_way(s):
     errors = [refused(host, "rescue --yes") for host in pair]
     expect(sum("run this command there" in error for error in errors) == 1, errors)
     s.n2.sh("systemctl stop conclave-trust")
-    said = s.n1.sh("conclave rescue --yes --force 2>/dev/null")
+    said = s.n1.sh("conclave rescue --yes --force --expel n2 2>/dev/null")
     expect_in("Keep the former members off", said)
-    kill_before(s.n2, "systemctl", "disable*", "conclave rescue --yes --force")
+    refused(s.n2, "rescue --yes --force", "signs of life", "n1: ")
+    kill_before(s.n2, "systemctl", "disable*", "conclave rescue --yes --force --expel n1")
     s.n2.wait("conclave status | grep 'was removed'")
     advice = refused(s.n2, "rescue --yes --force", "was removed")
     s.n2.sh(f"test $(systemctl is-active conclave) = inactive; grep -c force-new {CONFIG} | grep -x 0")
@@ -309,7 +311,8 @@ def rescue_counts_a_keyspace_without_its_wal(s):
     s.n2.sh("systemctl start --no-block conclave")
     s.n2.wait_for_status("the WAL is corrupt; waiting")
     refused(s.n3, "rescue --yes", "n2 has the newest data")
-    s.n2.sh("conclave rescue --yes")
+    refused(s.n2, "rescue --yes", "n1: its host refuses connections", "n3: it responds")
+    s.n2.sh("conclave rescue --yes --expel n1,n3")
     expect_in("hello", s.n2.sh("conclavectl get greeting"))
 
 
@@ -324,8 +327,10 @@ def rescue_names_the_newest_survivor(s):
     s.n2.sh(f"echo 'force-new-cluster: true' >>{CONFIG}")
     refused(s.n2, "rescue --yes", "may still elect a leader")
     s.n2.sh(f"! grep force {CONFIG}")
-    advice = refused(s.n2, "remove n1 --yes", "no quorum")
-    said = follow(s.n2, advice, "conclave rescue", "--yes --force")
+    refused(s.n2, "remove n1 --yes", "no quorum", "`conclave doctor`")
+    expect_in("peer port is blocked", result(s.n2, "doctor --timeout=2s", status=2)["checks"]["quorum"]["advice"])
+    advice = refused(s.n2, "rescue --yes --force", "n3: it responds")
+    said = follow(s.n2, advice, "conclave rescue", "--yes")
     for text in ("This host has the newest data", "n1: does not respond", "are lost"):
         expect_in(text, said)
     expect_members(s.n2, "n2")

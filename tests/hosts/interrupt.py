@@ -86,7 +86,7 @@ def leave_is_interrupted(s):
 
 def rescue_is_interrupted(s):
     s.n2.sh("systemctl stop conclave")
-    s.survive(s.n1, "rescue --yes", done_if="has a quorum")
+    s.survive(s.n1, "rescue --yes --expel n2", done_if="has a quorum")
     s.n3.wait("conclavectl get seed")
     return s.check([s.n1], [s.n3])
 

@@ -10,7 +10,7 @@ from machines import at_once, expect, expect_in, wait_for
 
 CONFIG = "/etc/conclave/conclave.yml"
 OURS = ("quorum", "split", "members", "redundancy", "learners", "access", "open", "backup", "config", "proxy", "renewal",
-        "ca-rotation", "hosts", "certificates", "alarms", "versions", "restart", "unfinished")
+        "ca-rotation", "hosts", "certificates", "alarms", "versions", "restart", "unfinished", "trust-port", "settings")
 
 
 class Site(machines.Site):
@@ -62,6 +62,18 @@ def edits_that_await_a_restart_are_named(s):
         finds(s.n2, config=finding, restart="^warning: .*data-dir")
     s.n2.sh(f"cat saved >{CONFIG}; rm -r /run/systemd/system/conclave.service.d; systemctl daemon-reload")
     finds(s.n2)
+
+
+def blocked_trust_port_is_named(s):
+    rule = "to 10.0.0.2 ipproto tcp dport 2382 prohibit"
+    machines.run(["ip", "-n", s.n1.name, "rule", "add", *rule.split()])
+    finds(s.n1, **{"trust-port": "^ok: that of n1 .*warning: n2 runs, but https://10.0.0.2:2382 does not"})
+    expect_in("n2: its trust port cannot be reached", s.n1.sh("conclave status --timeout=30s", status=1))
+    machines.run(["ip", "-n", s.n1.name, "rule", "delete", *rule.split()])
+    s.app.sh("""cp -a /var/lib/conclave_trust trust; mount -t tmpfs -o size=1m none /var/lib/conclave_trust
+                cp -a trust/. /var/lib/conclave_trust; ! cat /dev/zero >/var/lib/conclave_trust/full""")
+    finds(s.app, renewal="^warning: the disk of /var/lib/conclave_trust is full")
+    s.app.sh("umount /var/lib/conclave_trust")
 
 
 def only_root_uses_the_socket(s):
@@ -196,12 +208,18 @@ def status_needs_no_quorum(s):
              lambda: len(re.findall(r"(?m)^n2 .* down |1 of 2 running; no quorum", s.n1.sh("conclave status", status=2))) == 2)
     start = time.monotonic()
     s.n1.sh("conclave status", status=2)
-    return f"it took {time.monotonic() - start:.1f} s"
+    took = time.monotonic() - start
+    # One of two is no majority, so n2 cannot be working, and n1 has every acknowledged write.
+    advice = as_json(s.n1, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"]
+    s.n1.sh(re.search("`(conclave rescue.*?)`", advice)[1] + " --yes")
+    s.n1.sh("conclavectl --admin put rescued yes")
+    return f"it took {took:.1f} s"
 
 
 STEPS = [
     fresh_cluster_has_no_warning,
     edits_that_await_a_restart_are_named,
+    blocked_trust_port_is_named,
     only_root_uses_the_socket,
     audit_log_names_the_client_behind_a_proxy,
     registered_service_is_listed_while_it_works,

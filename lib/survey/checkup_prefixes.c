@@ -2,7 +2,7 @@
  * Finds the prefix with the most writes by watching all keys for a moment. Counters in the members
  * would cost every write some time and would show key names in /metrics, which needs no login.
  */
-#include "ctl/doctor/doctor.h"
+#include "lib/survey/visit.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -18,7 +18,7 @@ struct prefix {
     uint8_t len, data[63];
 };
 
-struct sample {
+struct writes {
     struct prefix *seen; /* one for each event */
     size_t count, bytes;
     char *error;
@@ -45,7 +45,7 @@ static struct prefix prefix_of(ProtobufCBinaryData key)
 
 static void on_events(void *user, const Etcdserverpb__WatchResponse *response)
 {
-    struct sample *s = user;
+    struct writes *s = user;
 
     for (size_t i = 0; i < response->n_events && s->count < EVENTS_MAX; i++) {
         const Mvccpb__KeyValue *kv = response->events[i]->kv;
@@ -59,25 +59,26 @@ static void on_events(void *user, const Etcdserverpb__WatchResponse *response)
 
 static void on_ended(void *user, const char *message)
 {
-    struct sample *s = user;
+    struct writes *s = user;
 
     s->error = xstrdup(message);
 }
 
 /* Returns the seconds that the sample took. */
-static double take_sample(const struct doctor *d, struct sample *s, uint64_t sample_ns)
+static double take_sample(const struct visit *v, struct writes *s, uint64_t sample_ns)
 {
-    const struct ctl_watch_args args = {.key = ctl_zero_byte(),
-                                        .range_end = ctl_zero_byte(),
+    static uint8_t zero;
+    const struct ctl_watch_args args = {.key = {1, &zero},
+                                        .range_end = {1, &zero},
                                         .on_response = on_events,
                                         .on_ended = on_ended,
                                         .user = s};
-    struct ctl_watch *watch = ctl_watch_new(d->ctl->loop, d->channel, &args);
+    struct ctl_watch *watch = ctl_watch_new(v->loop, v->channel, &args);
     uint64_t start_ns = loop_clock_ns(), took_ns = 0;
 
     while (took_ns < sample_ns && s->error == NULL && s->count < EVENTS_MAX &&
            s->bytes < SAMPLE_BYTES_MAX) {
-        loop_run_once(d->ctl->loop, loop_ms_from_ns(sample_ns - took_ns));
+        loop_run_once(v->loop, loop_ms_from_ns(sample_ns - took_ns));
         took_ns = loop_clock_ns() - start_ns;
     }
     ctl_watch_free(watch);
@@ -89,7 +90,7 @@ static int compare(const void *a, const void *b)
     return memcmp(a, b, sizeof(struct prefix));
 }
 
-static void report_hottest(struct doctor *d, struct sample *s, double took_s, double hot_rate)
+static void report_hottest(struct checkup *d, struct writes *s, double took_s)
 {
     CLEANUP(buf_fini) struct buf name = BUF_INIT;
     size_t best = 0, most = 0;
@@ -106,29 +107,35 @@ static void report_hottest(struct doctor *d, struct sample *s, double took_s, do
     }
     rate = (double)most / took_s;
     ctl_text_quote(&name, s->seen[best].data, s->seen[best].len);
-    report_add(&d->checkup.report, CHECK_PREFIXES, grade_of(rate >= hot_rate, false), rate,
-               "%.*s gets %.0f writes/s, %zu%% of all", (int)name.len, (const char *)name.data,
-               rate, 100 * most / s->count);
+    checkup_add(d, grade_of(rate >= d->hot_rate, false), rate,
+                "%.*s gets %.0f writes/s, %zu%% of all", (int)name.len, (const char *)name.data,
+                rate, 100 * most / s->count);
 }
 
-void doctor_check_prefixes(struct doctor *d, uint64_t sample_ns, double hot_rate)
+static void check_prefixes(struct checkup *d)
 {
-    struct sample s = {0};
+    struct writes s = {0};
     double took_s;
 
-    if (sample_ns == 0 || d->channel == NULL) {
-        report_add(&d->checkup.report, CHECK_PREFIXES, GRADE_SKIPPED, 0, "no sample was taken");
+    if (d->sample_ns == 0 || d->visit->channel == NULL) {
+        checkup_add(d, GRADE_SKIPPED, 0, "no sample was taken");
         return;
     }
     s.seen = xcalloc(EVENTS_MAX, sizeof(*s.seen));
-    took_s = take_sample(d, &s, sample_ns);
+    took_s = take_sample(d->visit, &s, d->sample_ns);
     if (s.count > 0)
-        report_hottest(d, &s, took_s, hot_rate);
+        report_hottest(d, &s, took_s);
     else if (s.error != NULL)
-        report_add(&d->checkup.report, CHECK_PREFIXES, GRADE_SKIPPED, 0,
-                   "cannot watch all keys: %s", s.error);
+        checkup_add(d, GRADE_SKIPPED, 0, "cannot watch all keys: %s", s.error);
     else
-        report_add(&d->checkup.report, CHECK_PREFIXES, GRADE_OK, 0, "no write in %.1f s", took_s);
+        checkup_add(d, GRADE_OK, 0, "no write in %.1f s", took_s);
     free(s.seen);
     free(s.error);
 }
+
+const struct check checks_of_writes[] = {
+    {"hot-prefixes", .run = check_prefixes,
+     .advice =
+         "See what is written with `conclavectl watch --prefix PREFIX` and the flags of this command."},
+    {0},
+};

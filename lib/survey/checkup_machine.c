@@ -1,5 +1,5 @@
 /* Judges whether this host can carry a member: its disk's sync time and space, and its file limit. */
-#include "ctl/doctor/doctor.h"
+#include "lib/survey/checkup.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -43,51 +43,56 @@ static int compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-static void check_sync(struct doctor *d, const char *dir)
+static void check_sync(struct checkup *d)
 {
+    const char *dir = d->dir;
+    struct statfs fs;
     uint64_t took_ns[PROBE_SYNCS_MAX];
     int count = probe(dir, took_ns);
     double slow_s;
 
     if (count <= 0) {
-        report_add(&d->checkup.report, CHECK_LOCAL_SYNC, GRADE_FAILED, 0, "cannot write in %s: %s",
-                   dir, strerror(-count));
+        checkup_add(d, GRADE_FAILED, 0, "cannot write in %s: %s", dir, strerror(-count));
         return;
     }
     qsort(took_ns, (size_t)count, sizeof(*took_ns), compare);
     slow_s = (double)took_ns[(count - 1) * 99 / 100] / 1e9;
-    report_add(&d->checkup.report, CHECK_LOCAL_SYNC,
-               grade_of(slow_s >= d->checkup.sync_s_max, false), slow_s,
-               "%.2f ms in %s (99th percentile of %d)", slow_s * 1e3, dir, count);
+    checkup_add(d, grade_of(slow_s >= d->sync_s_max, false), slow_s,
+                "%.2f ms in %s (99th percentile of %d)", slow_s * 1e3, dir, count);
+    if (statfs(dir, &fs) == 0 && fs.f_type == TMPFS_MAGIC)
+        checkup_add(d, GRADE_WARNING, 0, "%s is in memory, so a reboot loses the data", dir);
 }
 
-static void check_space(struct doctor *d, const char *dir)
+static void check_space(struct checkup *d)
 {
     struct statfs fs;
     double bytes;
 
-    if (statfs(dir, &fs) < 0)
+    if (statfs(d->dir, &fs) < 0)
         return; /* check_sync has reported the reason */
-    if (fs.f_type == TMPFS_MAGIC)
-        report_add(&d->checkup.report, CHECK_LOCAL_SYNC, GRADE_WARNING, 0,
-                   "%s is in memory, so a reboot loses the data", dir);
     bytes = (double)fs.f_bavail * (double)fs.f_frsize;
-    report_add(&d->checkup.report, CHECK_LOCAL_SPACE,
-               grade_of(bytes < DEFAULT_QUOTA_MIB * DOCTOR_MIB + DOCTOR_FREE_BYTES_MIN,
-                        bytes < DOCTOR_FREE_BYTES_MIN),
-               0, "%.0f MiB free for a default quota of %d MiB", bytes / DOCTOR_MIB,
-               DEFAULT_QUOTA_MIB);
+    checkup_add(d,
+                grade_of(bytes < DEFAULT_QUOTA_MIB * DOCTOR_MIB + DOCTOR_FREE_BYTES_MIN,
+                         bytes < DOCTOR_FREE_BYTES_MIN),
+                0, "%.0f MiB free for a default quota of %d MiB", bytes / DOCTOR_MIB,
+                DEFAULT_QUOTA_MIB);
 }
 
-void doctor_check_machine(struct doctor *d, const char *dir)
+static void check_files(struct checkup *d)
 {
     struct rlimit files;
 
-    check_sync(d, dir);
-    check_space(d, dir);
     /* A member raises its soft limit to the hard one. */
     if (getrlimit(RLIMIT_NOFILE, &files) == 0)
-        report_add(&d->checkup.report, CHECK_LOCAL_FILES,
-                   grade_of(files.rlim_max < DOCTOR_FILES_MIN, false), 0, "the hard limit is %ju",
-                   (uintmax_t)files.rlim_max);
+        checkup_add(d, grade_of(files.rlim_max < DOCTOR_FILES_MIN, false), 0,
+                    "the hard limit is %ju", (uintmax_t)files.rlim_max);
 }
+
+const struct check checks_of_machine[] = {
+    {"local-sync", .run = check_sync, .advice = "Choose a writable directory on an SSD (--dir)."},
+    {"local-space", .run = check_space,
+     .advice = "Choose a larger disk, or lower quota-backend-bytes."},
+    {"local-files", .run = check_files,
+     .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own."},
+    {0},
+};

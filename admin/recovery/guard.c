@@ -1,0 +1,148 @@
+/*
+ * See guard.h. A refused connection counts for a rescue, which claims that the others are lost: their
+ * hosts are up, or a firewall rejects. It does not count for a restore, which wants them stopped.
+ */
+#include "admin/recovery/guard.h"
+
+#include <string.h>
+#include "admin/cli/output.h"
+#include "admin/membership/managed.h"
+#include "lib/survey/causes.h"
+#include "lib/util/url.h"
+
+enum { LOOK_MS = 3000 };
+
+void guard_look(struct guard *g, const struct managed *m, enum guard_command command)
+{
+    const struct source *own;
+
+    host_survey_members(&g->host, &m->settings, m->is_enrolled ? m->trust_dir : "", LOOK_MS);
+    own = g->host.socket != NULL ? survey_find_source(&g->host.cluster, g->host.socket) : NULL;
+    g->command = command;
+    g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
+    g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
+}
+
+void guard_fini(struct guard *g)
+{
+    host_survey_fini(&g->host);
+}
+
+bool guard_is_self(const struct guard *g, const struct survey_member *m)
+{
+    return g->own_id != 0 && m->id != 0 ? m->id == g->own_id : strcmp(m->name, g->own_name) == 0;
+}
+
+/* NULL: it shows none. */
+static const char *sign_of_life(struct guard *g, const struct survey_member *m)
+{
+    static const char *const ports[] = {
+        [PORT_CLIENT] = "client", [PORT_PEER] = "peer", [PORT_TRUST] = "trust"};
+    struct arena *pool = &g->host.cluster.pool;
+    enum reach reach = survey_reach_of(m);
+
+    if (m->facts != NULL)
+        return "it responds";
+    for (size_t i = 0; i < PORT_COUNT && reach >= REACH_SILENT; i++) {
+        const struct contact *c = m->ports[i] != NULL ? &m->ports[i]->contact : NULL;
+
+        if (c != NULL && c->reach == reach)
+            return reach == REACH_RESPONDS ? pool_printf(pool, "its %s port responds", ports[i])
+                   : *c->why == '\0'
+                       ? "it is in another cluster"
+                       : pool_printf(pool, "its %s port is open: %s", ports[i], c->why);
+    }
+    if (m->state == STATE_CONNECTED)
+        return "a member is connected to it";
+    return reach == REACH_CLOSED && g->command == GUARD_RESCUE
+               ? "its host refuses connections, so it is up"
+               : NULL;
+}
+
+/* This host's member list may be older than its trust directory. */
+static void add_unlisted_hosts(struct survey *s)
+{
+    static const struct listed unlisted = {.is_learner = true}; /* It is not counted as a voter. */
+
+    FOR_EACH(source, s->sources, s->source_count) {
+        bool is_listed = (*source)->port != PORT_TRUST || (*source)->contact.reach < REACH_SILENT;
+
+        FOR_EACH(m, s->members, s->member_count)
+            is_listed = is_listed || m->ports[PORT_TRUST] == *source;
+        if (!is_listed)
+            *POOL_PUSH(&s->pool, s->members, s->member_count) =
+                (struct survey_member){.listed = &unlisted,
+                                       .name = (*source)->host,
+                                       .state = STATE_DOWN,
+                                       .ports[PORT_TRUST] = *source};
+    }
+}
+
+/* A majority of the others would keep acknowledging writes that the restored cluster never gets. */
+static int refuse_running_majority(struct guard *g)
+{
+    struct survey *s = &g->host.cluster;
+    struct texts names = {0};
+
+    FOR_EACH(m, s->members, s->member_count)
+        if (!guard_is_self(g, m) && !m->listed->is_learner && m->facts != NULL)
+            texts_add(&s->pool, &names, m->name);
+    if (2 * (int)names.count <= s->voters)
+        return 0;
+    return admin_fail(
+        "%s still run, and would keep accepting writes: stop the member there first (systemctl stop conclave conclave-trust)",
+        texts_join(&s->pool, &names, ", "));
+}
+
+/* The whole command is spelled out only if it cannot expel a majority that works. */
+static int advise(struct guard *g, const struct ctl_args *args, const char *names)
+{
+    const struct survey *s = &g->host.cluster;
+    enum cause cause = cause_of_cluster(s);
+
+    if (g->command == GUARD_RESTORE)
+        return admin_fail(
+            "Run `systemctl stop conclave conclave-trust` there first. If they hold nothing of value and cannot be stopped, add --expel %s",
+            names);
+    if (!survey_majority_may_work(s))
+        return admin_fail(
+            "To continue without them, and join them again afterwards, run `conclave rescue --expel %s%s`",
+            names, ctl_args_bool(args, "force") ? " --force" : "");
+    if (cause >= CAUSE_STOPPED)
+        admin_fail("%s", cause_advice(cause));
+    return admin_fail(
+        "A majority may be working, or have writes that this host lacks: run `conclave status` there. Only if their data is lost for good, add --expel %s",
+        names);
+}
+
+int guard_check(struct guard *g, const struct ctl_args *args)
+{
+    struct survey *s = &g->host.cluster;
+    CLEANUP(url_list_fini) struct url_list given = {0};
+    struct texts expelled = {0}, others = {0}, alive = {0};
+    const char *lines = "";
+
+    add_unlisted_hosts(s);
+    url_list_split(bytes_str(ctl_args_string(args, "expel")), &given);
+    FOR_EACH(name, given.items, given.count)
+        texts_add(&s->pool, &expelled, *name);
+    FOR_EACH(m, s->members, s->member_count) {
+        const char *sign = guard_is_self(g, m) ? NULL : sign_of_life(g, m);
+
+        if (!guard_is_self(g, m))
+            texts_add(&s->pool, &others, m->name);
+        if (sign != NULL)
+            texts_add(&s->pool, &alive, m->name);
+        if (sign != NULL && !texts_have(&expelled, m->name))
+            lines = pool_printf(&s->pool, "%s\n  %s: %s", lines, m->name, sign);
+    }
+    if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
+        return -1;
+    if (*lines == '\0')
+        return 0;
+    FOR_EACH(name, expelled.items, expelled.count)
+        if (!texts_have(&others, *name))
+            admin_warn("--expel names %s, which is no other member", *name);
+    admin_fail("other members show signs of life, so nothing was changed:%s", lines);
+    return advise(g, args, texts_join(&s->pool, &alive, ","));
+}

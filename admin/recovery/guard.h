@@ -1,0 +1,35 @@
+/*
+ * The guard of the commands that expel all other members. Any sign of life from one of them, on any
+ * port, stops the command unless --expel names that member. Neither --yes nor --force overrides it.
+ */
+#ifndef CONCLAVE_ADMIN_RECOVERY_GUARD_H
+#define CONCLAVE_ADMIN_RECOVERY_GUARD_H
+
+#include "admin/status/status_survey.h"
+
+struct managed;
+
+#define GUARD_FLAG                                                                                 \
+    {                                                                                              \
+        .name = "expel", .type = CTL_FLAG_STRING, .initial = "",                                   \
+        .usage = "continue although these members, separated by commas, show a sign of life"       \
+    }
+
+enum guard_command { GUARD_RESCUE, GUARD_RESTORE };
+
+/* Begin with zeros. */
+struct guard {
+    struct host_survey host; /* Only `cluster` is filled. */
+    enum guard_command command;
+    const char *own_name;
+    uint64_t own_id; /* 0: this host's member does not respond */
+};
+
+/* Asks every port of every member. It takes a few seconds if one does not respond. */
+void guard_look(struct guard *g, const struct managed *m, enum guard_command command);
+bool guard_is_self(const struct guard *g, const struct survey_member *m);
+/* `args` has GUARD_FLAG. A refusal is reported with admin_fail. */
+int guard_check(struct guard *g, const struct ctl_args *args);
+void guard_fini(struct guard *g);
+
+#endif

@@ -1,0 +1,135 @@
+/* See causes.h. */
+#include "lib/survey/causes.h"
+
+const char *cause_advice(enum cause cause)
+{
+    static const char *const advice[] = {
+        [CAUSE_NONE] = "",
+        [CAUSE_UNWELL] = "See `systemctl status conclave` there.",
+        [CAUSE_NO_LEADER] =
+            "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
+        [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
+        [CAUSE_UNREACHABLE] =
+            "Check that its host is on, and the network and the firewall on both sides.",
+        [CAUSE_STOPPED] =
+            "Its host is up, but the member does not listen. See `systemctl status conclave` there, and check that its disk is not full.",
+        [CAUSE_SILENT] =
+            "It hangs, or the link is slow. See `systemctl status conclave` there, or allow this command more time.",
+        [CAUSE_UNRESOLVED] = "The name does not resolve on this host. Check DNS and /etc/hosts.",
+        [CAUSE_CLIENT_PORT] =
+            "The member runs, but its client port is blocked. Open it in the firewall.",
+        [CAUSE_PEER_PORT] =
+            "The member runs, but a peer port is blocked. Open it in the firewall, in both directions.",
+        [CAUSE_PROTOCOL] =
+            "A server is there, but ends the connection. Check the scheme of the URL, and the member's log.",
+        [CAUSE_CERTIFICATE] =
+            "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
+        [CAUSE_OTHER_CA] =
+            "The member runs, but one side does not know the other's CA. Check the CA file; otherwise that host is in another cluster.",
+        [CAUSE_REMOVED] =
+            "The member runs, and says that this host's key is revoked. Run `conclave status` there.",
+        [CAUSE_DISK_FULL] =
+            "Its disk is full. Free some space there, but delete nothing in the data directory.",
+        [CAUSE_EXPIRED] =
+            "A certificate has expired by this host's clock. If the clock is right, renew it first; otherwise correct the clock.",
+        [CAUSE_CLOCK] =
+            "A clock is wrong, so certificates are refused. Compare the hosts' clocks, and run `timedatectl set-ntp true` on the wrong one.",
+        [CAUSE_SPLIT] = "The cluster is split; resolve that first.",
+    };
+
+    return advice[cause];
+}
+
+static enum cause cause_of_refusal(const struct source *s)
+{
+    static const enum cause causes[] = {
+        [REFUSAL_NONE] = CAUSE_NONE,         [REFUSAL_CLOCK] = CAUSE_CLOCK,
+        [REFUSAL_EXPIRED] = CAUSE_EXPIRED,   [REFUSAL_OTHER_CLUSTER] = CAUSE_OTHER_CA,
+        [REFUSAL_REMOVED] = CAUSE_REMOVED,   [REFUSAL_CERTIFICATE] = CAUSE_CERTIFICATE,
+        [REFUSAL_PROTOCOL] = CAUSE_PROTOCOL,
+    };
+
+    return s != NULL ? causes[s->contact.refusal] : CAUSE_NONE;
+}
+
+static enum reach reach_at(const struct survey_member *m, enum member_port port)
+{
+    return m->ports[port] != NULL ? m->ports[port]->contact.reach : REACH_UNTRIED;
+}
+
+enum reach survey_reach_of(const struct survey_member *m)
+{
+    if (m->facts != NULL)
+        return REACH_RESPONDS;
+    return MAX(reach_at(m, PORT_CLIENT), MAX(reach_at(m, PORT_PEER), reach_at(m, PORT_TRUST)));
+}
+
+static bool is_full(int64_t free_bytes)
+{
+    return free_bytes >= 0 && free_bytes < DISK_FULL_BYTES;
+}
+
+static bool is_shut(enum reach reach)
+{
+    return reach == REACH_NONE || reach == REACH_CLOSED;
+}
+
+enum cause cause_of_member(const struct survey_member *m)
+{
+    enum reach client = reach_at(m, PORT_CLIENT), peer = reach_at(m, PORT_PEER);
+    enum cause refusal = cause_of_refusal(m->ports[PORT_CLIENT]);
+
+    /* This host may lack a peer certificate, so that port's refusal counts only if it names a date. */
+    if (!m->is_available && cause_of_refusal(m->ports[PORT_PEER]) >= CAUSE_EXPIRED)
+        refusal = MAX(refusal, cause_of_refusal(m->ports[PORT_PEER]));
+    if (m->is_displaced)
+        return CAUSE_SPLIT;
+    if (refusal < CAUSE_DISK_FULL &&
+        (is_full(facts_disk_free(m->facts, "data")) || is_full(facts_disk_free(m->facts, "wal"))))
+        return CAUSE_DISK_FULL;
+    if (refusal != CAUSE_NONE)
+        return refusal;
+    if (client == REACH_NONE && m->ports[PORT_CLIENT]->contact.is_unresolved)
+        return CAUSE_UNRESOLVED;
+    if (!m->is_available && is_shut(peer) &&
+        (client == REACH_RESPONDS || (peer == REACH_NONE && survey_reach_of(m) >= REACH_SILENT)))
+        return CAUSE_PEER_PORT;
+    if (client == REACH_NONE && (m->is_available || survey_reach_of(m) >= REACH_SILENT))
+        return m->ports[PORT_CLIENT]->is_relayed ? CAUSE_UNWELL : CAUSE_CLIENT_PORT;
+    if (client == REACH_NONE || client == REACH_CLOSED || client == REACH_SILENT)
+        return client == REACH_NONE     ? CAUSE_UNREACHABLE
+               : client == REACH_CLOSED ? CAUSE_STOPPED
+                                        : CAUSE_SILENT;
+    if (m->state == STATE_NOT_STARTED || m->state == STATE_NO_LEADER)
+        return m->state == STATE_NO_LEADER ? CAUSE_NO_LEADER : CAUSE_NOT_STARTED;
+    return m->is_available && m->rpc_error == NULL ? CAUSE_NONE : CAUSE_UNWELL;
+}
+
+enum cause cause_of_cluster(const struct survey *s)
+{
+    enum cause cause = CAUSE_NONE;
+
+    FOR_EACH(m, s->members, s->member_count)
+        cause = MAX(cause, cause_of_member(m));
+    for (size_t i = 0; i < s->source_count && s->member_count == 0; i++)
+        cause = MAX(cause, cause_of_refusal(s->sources[i]));
+    return cause;
+}
+
+/* A member under repair has no leader either, but may lack writes that it has acknowledged. */
+static bool is_seen_without_leader(const struct survey_member *m)
+{
+    if (m->facts != NULL)
+        return m->state == STATE_NO_LEADER;
+    return !m->is_displaced && m->ports[PORT_PEER] != NULL &&
+           m->ports[PORT_PEER]->peer.last_log_index != 0;
+}
+
+bool survey_majority_may_work(const struct survey *s)
+{
+    int unseen = 0;
+
+    FOR_EACH(m, s->members, s->member_count)
+        unseen += !m->listed->is_learner && !is_seen_without_leader(m);
+    return s->led != NULL || s->voters == 0 || 2 * unseen > s->voters;
+}

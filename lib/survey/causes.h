@@ -1,0 +1,43 @@
+/* Why a member is missing, by what its ports have responded, and what to do about it. */
+#ifndef CONCLAVE_SURVEY_CAUSES_H
+#define CONCLAVE_SURVEY_CAUSES_H
+
+#include "lib/survey/survey.h"
+
+/* A later cause can explain an earlier one, at the same member or at another. */
+enum cause {
+    CAUSE_NONE,
+    CAUSE_UNWELL,
+    CAUSE_NO_LEADER,
+    CAUSE_NOT_STARTED,
+    CAUSE_UNREACHABLE,
+    CAUSE_STOPPED,
+    CAUSE_SILENT,
+    CAUSE_UNRESOLVED,
+    CAUSE_CLIENT_PORT,
+    CAUSE_PEER_PORT,
+    CAUSE_PROTOCOL,
+    CAUSE_CERTIFICATE,
+    CAUSE_OTHER_CA,
+    CAUSE_REMOVED,
+    CAUSE_DISK_FULL,
+    CAUSE_EXPIRED,
+    CAUSE_CLOCK,
+    CAUSE_SPLIT,
+};
+
+/* Below this, a member's state is disk-full. */
+enum { DISK_FULL_BYTES = 16 << 20 };
+
+enum cause cause_of_member(const struct survey_member *m);
+/* The weightiest among the members, and among the refusals at other URLs. */
+enum cause cause_of_cluster(const struct survey *s);
+const char *cause_advice(enum cause cause);
+
+/* The most that any of its ports has shown. */
+enum reach survey_reach_of(const struct survey_member *m);
+/* False only if so many voters are seen without a leader that the rest is no majority. Then each
+ * acknowledged write is at a member that responds. */
+bool survey_majority_may_work(const struct survey *s);
+
+#endif
