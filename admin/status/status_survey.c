@@ -16,6 +16,7 @@
 #include "admin/status/status_backup.h"
 #include "admin/status/status_certificates.h"
 #include "admin/host/system.h"
+#include "lib/trust/files.h"
 #include "lib/trust/host.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/url.h"
@@ -90,8 +91,8 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     json_object_seed(0);                               /* before there are threads */
     OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL); /* One may still run at the exit. */
     s->args.timeout_ms = (uint64_t)timeout_ms;
-    for (enum member_port port = 0; port < PORT_COUNT; port++)
-        s->args.access[port].tls = probe_tls(settings, port);
+    s->args.access[PORT_CLIENT].tls = probe_tls(settings, PORT_CLIENT);
+    s->args.access[PORT_PEER].tls = probe_tls(settings, PORT_PEER);
     list_client_urls(s, settings);
     for (char *rest = list, *url; has_list && (url = strsep(&rest, ",")) != NULL;) {
         name = strsep(&url, "=");
@@ -100,6 +101,10 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     }
     if (*trust_dir == '\0' || trust_host_read(trust_dir, &own, &e) < 0)
         return known;
+    /* Only whether it responds is of interest, so there is nothing to verify. */
+    s->args.access[PORT_TRUST].tls =
+        (struct tls_files){pool_printf(pool, "%s/" TRUST_CERT_FILE, trust_dir),
+                           pool_printf(pool, "%s/" TRUST_KEY_FILE, trust_dir), "", true};
     hosts = trust_host_members(trust_dir);
     json_object_foreach(hosts, name, address) {
         add_known_member(s, &known, name,

@@ -1,6 +1,7 @@
 /* See tls_choice.h. */
 #include "lib/tls/tls_choice.h"
 
+#include <assert.h>
 #include <string.h>
 
 struct tls_files tls_choose_files(const struct tls_settings *s, enum member_port port)
@@ -16,8 +17,9 @@ struct tls_files tls_choose_files(const struct tls_settings *s, enum member_port
         .skip_verify = s->proxy_insecure_skip_tls_verify,
     };
 
-    /* As in etcd's grpc-proxy, the two sides share no setting. trustd knows only the peer key. */
-    if (s->has_proxy_endpoints || port == PORT_TRUST)
+    assert(port != PORT_TRUST);
+    /* As in etcd's grpc-proxy, the two sides share no setting. */
+    if (s->has_proxy_endpoints)
         return f;
     if ((*f.cert == '\0' && *f.ca == '\0') ||
         (!is_peer && *s->cert_file != '\0' && (has_two_cas || s->peer_auto_tls))) {

@@ -22,7 +22,8 @@ struct tls_settings {
 
 enum member_port { PORT_CLIENT, PORT_PEER, PORT_TRUST, PORT_COUNT };
 
-/* A pure function. The result borrows the strings of `s`. */
+/* A pure function. The result borrows the strings of `s`. A trust port takes no settings, but the
+ * files of the trust directory. */
 struct tls_files tls_choose_files(const struct tls_settings *s, enum member_port port);
 
 #endif

@@ -256,8 +256,10 @@ def rescue_needs_evidence(target):
         mocked = ["env", f"PATH={n1.dir}:{os.environ['PATH']}"]
 
         def refuses(says, *flags):
-            said = must(1, says, *mocked, *n1.command("rescue", "--force", *flags))
-            expect(("`conclave rescue" in said, set(Path(n1.dir, "calls").read_text(encoding="utf-8").split())), (False, {"show"}), said)
+            p = subprocess.run([*mocked, *n1.command("rescue", "--force", *flags)], stdin=subprocess.DEVNULL, capture_output=True,
+                               text=True, timeout=120, check=False)
+            said, calls = p.stderr, set(Path(n1.dir, "calls").read_text(encoding="utf-8").split())
+            expect((p.returncode, says in said, "`conclave rescue" in said, calls), (1, True, False, {"show"}), said)
             return said
 
         faketime = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
@@ -269,7 +271,8 @@ def rescue_needs_evidence(target):
             expect(ports["client"], {"state": "refuses", "reason": "clock"}, "the client port")
         n1.stop()
         certify(n1, -60)
-        expect("Compare the clocks" in refuses("n2: its client port is open", "--yes"), True, "the advice")
+        said = refuses("n2: its client port is open", "--yes")
+        expect("Compare the clocks" in said, True, said)
         refuses("n3: its client port is open", "--yes", "--expel=n2")
         for host in (n2, n3):
             host.stop()
