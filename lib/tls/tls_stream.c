@@ -489,7 +489,8 @@ const char *tls_stream_error(const struct tls_stream *s)
 void tls_stream_peer_names(const struct tls_stream *s,
                            void (*visit)(void *user, const char *name, bool is_address), void *user)
 {
-    tls_cert_each_name(SSL_get0_peer_certificate(s->ssl), visit, user);
+    if (!s->is_unverified)
+        tls_cert_each_name(SSL_get0_peer_certificate(s->ssl), visit, user);
 }
 
 bool tls_stream_own_certificate_is_for(const struct tls_stream *s, const char *name)

@@ -11,7 +11,7 @@ import threading
 import grpc
 
 from harness import Failure, until
-from managed_hosts import Authority, Site
+from managed_hosts import Authority, Site, new_key, replace
 from tests import test
 
 GATE = "use `conclave join` and `conclave remove`"
@@ -400,13 +400,27 @@ def settings(target):
     return "contradictions are refused"
 
 
-def securing(target, encrypt):
+def auto_tls(site):
+    return ["--auto-tls", "--proxy-insecure-skip-tls-verify"]
+
+
+def own_certificates(site):
+    ca, key, cert = Authority(site.dir, "own"), new_key(site.dir + "/own.key"), site.dir + "/own.pem"
+    replace(cert, ca.sign(key, "/CN=etcd", ["subjectAltName=IP:127.0.0.1," + ",".join(f"IP:{h.ip}" for h in site.founders)]))
+    return [f"--{side}{flag}" for side in ("", "peer-")
+            for flag in (f"cert-file={cert}", f"key-file={key}", f"trusted-ca-file={ca.dir}/pem")]
+
+
+def securing(target, encrypt, own=lambda site: []):
     """The steps of `conclave secure`. Two members have a quorum only while they reach each other."""
     with Site(target, 2) as site:
         n1, n2 = site.founders
         proxy = site.add("app", "proxy")
-        plain = [f"--cluster-encrypt={encrypt}"]
+        plain = [f"--cluster-encrypt={encrypt}", *own(site)]
+        site.ca = Authority(site.dir, "Conclave CA 1")  # Clients name such a CA in their handshake.
         for host in site.members:
+            host.write("ca.pem", site.ca.pem)
+            host.certify()
             host.flags = [*plain, "--cluster-trust-dir="]
         site.run(*site.members)
 
@@ -432,3 +446,5 @@ def securing(target, encrypt):
 
 test("managed-securing-plain", 5)(lambda target: securing(target, "false"))
 test("managed-securing-encrypted", 5)(lambda target: securing(target, "true"))
+test("managed-securing-auto-tls", 5)(lambda target: securing(target, "true", auto_tls))
+test("managed-securing-own-certificates", 5)(lambda target: securing(target, "true", own_certificates))
