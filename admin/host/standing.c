@@ -129,8 +129,9 @@ static json_t *describe_problem(const json_t *host)
     return NULL;
 }
 
-json_t *standing_list_problems(const struct admin_settings *settings, const json_t *hosts)
+json_t *standing_list_problems(const struct admin_settings *settings, const json_t *overview)
 {
+    const json_t *hosts = json_object_get(overview, "hosts");
     const char *configured = admin_setting(settings, "cluster-address");
     json_t *problems = json_array();
     struct trust_host own;

@@ -22,8 +22,8 @@ int standing_fail(const struct standing *s);
 /* Fails unless this host is at home. Whatever else it did would be done in another host's name. */
 int standing_require_home(void);
 
-/* What is wrong with the addresses and machines of the `hosts` in trustd's overview, and with this
+/* What is wrong with the addresses and machines of the hosts in trustd's overview, and with this
  * host's file: a new array of sentences. */
-json_t *standing_list_problems(const struct admin_settings *settings, const json_t *hosts);
+json_t *standing_list_problems(const struct admin_settings *settings, const json_t *overview);
 
 #endif

@@ -6,6 +6,7 @@
 #include "admin/adopt/return.h"
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/host/standing.h"
 #include "admin/host/system.h"
 #include "admin/status/status_problems.h"
 #include "lib/client/ctl_secure.h"
@@ -130,6 +131,14 @@ static void check_hosts(struct checkup *d)
                         host->name);
 }
 
+static void check_addresses(struct checkup *d)
+{
+    json_auto_t *problems = standing_list_problems(&d->host->settings, d->host->overview);
+
+    for (size_t i = 0; i < json_array_size(problems); i++)
+        checkup_add(d, GRADE_WARNING, 0, "%s", json_string_value(json_array_get(problems, i)));
+}
+
 /* A member that cannot start for lack of space has no metrics to say so. */
 static void check_own_disk(struct checkup *d)
 {
@@ -152,6 +161,8 @@ static const struct check checks_of_causes[] = {
     {"way-back", .run = check_way_back,
      .advice = "Settle this first: it can be the cause of the other failures."},
     {"disk-space", .run = check_own_disk},
+    {"addresses", .run = check_addresses,
+     .advice = "docs/commands.md explains clones and address changes."},
     {0},
 };
 

@@ -4,6 +4,7 @@
 #include <strings.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
+#include "admin/host/standing.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -74,6 +75,7 @@ void status_judge(struct host_survey *s)
     struct survey *cluster = &s->cluster;
     CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
     CLEANUP(adoption_fini) struct adoption adoption = {0};
+    json_auto_t *places = NULL;
 
     if (s->failure != NULL) { /* A host that cannot talk to the cluster would blame the members. */
         problems_add(cluster, STATUS_FAILED, "%s. %s", s->failure, s->failure_advice);
@@ -84,6 +86,9 @@ void status_judge(struct host_survey *s)
         problems_add_text(cluster, STATUS_FAILED, outage);
     else if (adoption_peek(&adoption) && adoption.keeping != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, adoption_next_command(&adoption));
+    places = standing_list_problems(&s->settings, s->overview);
+    for (size_t i = 0; i < json_array_size(places); i++)
+        problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));
     problems_of_cluster(cluster, "its client URL cannot be reached");
     if (proxy != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, proxy);

@@ -15,6 +15,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/status/status_backup.h"
 #include "admin/status/status_certificates.h"
+#include "admin/host/standing.h"
 #include "admin/host/system.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
@@ -218,6 +219,14 @@ static bool is_unlisted(const struct host_survey *s)
     return true;
 }
 
+static void check_standing(struct host_survey *s)
+{
+    CLEANUP(standing_fini) struct standing standing = standing_find(&s->settings);
+
+    if (standing.kind != TRUST_AT_HOME)
+        host_survey_fail(s, standing.text, standing.advice);
+}
+
 static void ask(struct host_survey *s, int64_t timeout_ms)
 {
     const struct admin_settings *settings = &s->settings;
@@ -249,6 +258,8 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
             pool_printf(&s->cluster.pool, "%s",
                         registry != NULL ? registry->error.text : "no response in time");
     status_add_certificates(s);
+    if (settings->is_managed)
+        check_standing(s);
     if (is_unlisted(s)) {
         s->is_removed = true;
         host_survey_fail(
@@ -269,6 +280,8 @@ static int fail_without_config(void)
     if (trust_host_read(admin_path(ADMIN_TRUST_DIR), &host, &e) < 0 || host.is_removed)
         return admin_fail_usage("this host is not part of a cluster: there is no %s",
                                 admin_path(ADMIN_CONFIG));
+    if (standing_require_home() < 0)
+        return admin_fail_usage("%s is missing too", admin_path(ADMIN_CONFIG));
     return admin_fail_usage(
         "this host is the %s %s of the cluster %s, but %s is missing. To write it "
         "again, run `conclave join TOKEN`, with this host's --proxy, --standby or --data-dir, if any",
