@@ -101,34 +101,6 @@ struct cluster_voters cluster_count_voters(const json_t *view, const char *excep
     return voters;
 }
 
-int cluster_check_removal(const json_t *view, const json_t *member)
-{
-    struct cluster_voters all = cluster_count_voters(view, "");
-    struct cluster_voters rest = cluster_count_voters(view, field_text(member, "id"));
-    const json_t *members = json_object_get(view, "members");
-    CLEANUP(buf_fini) struct buf missing = BUF_INIT;
-
-    if (rest.count == 0)
-        return admin_fail("%s is the only voting member, so the cluster cannot continue without it",
-                          cluster_name_of(member));
-    if (2 * all.connected > all.count && 2 * rest.connected > rest.count)
-        return 0;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (!field_flag(m, "connected") && !field_flag(m, "learner"))
-            buf_appendf(&missing, "%s%s", missing.len > 0 ? ", " : "", cluster_name_of(m));
-    }
-    buf_append_u8(&missing, '\0');
-    if (2 * all.connected <= all.count)
-        return admin_fail(
-            "the cluster has no quorum (unreachable: %s). For the cause, run `conclave doctor`",
-            (const char *)missing.data);
-    return admin_fail("without %s the cluster would lose its quorum (unreachable: %s); start or "
-                      "remove those members first",
-                      cluster_name_of(member), (const char *)missing.data);
-}
-
 int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms)
 {
     CLEANUP(freep) char *decimal = xasprintf("%llu", strtoull(id, NULL, 16));

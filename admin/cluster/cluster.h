@@ -48,8 +48,6 @@ struct cluster_voters {
 };
 /* Without the member `except_id`, which may be "". */
 struct cluster_voters cluster_count_voters(const json_t *view, const char *except_id);
-/* Fails, with a report, unless the cluster has a quorum with and without that member. */
-int cluster_check_removal(const json_t *view, const json_t *member);
 /* Removes a member by the admin socket; it may be the local one. Reports a failure. */
 int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms);
 

@@ -8,6 +8,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
+#include "admin/membership/quorum.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/status/status_survey.h"
@@ -69,8 +70,14 @@ static int survey(struct leave *l)
         return admin_fail("this host's member does not respond (%s). Start it, or remove it on "
                           "another member. " FORCE_ADVICE,
                           e.text);
-    if (l->member == NULL || cluster_check_removal(l->view, l->member) == 0)
+    if (l->member == NULL)
         return 0;
+    /* With managed certificates, another member carries out the removal. */
+    if (quorum_check_removal(m, l->view, l->member) == 0)
+        return m->host.is_secured || !quorum_excludes_self(l->view)
+                   ? 0
+                   : admin_fail("the cluster has a quorum, but this member is cut off from it; "
+                                "remove it on another member");
     if (cluster_count_voters(l->view, field_text(l->member, "id")).count == 0)
         return admin_fail(FORCE_ADVICE);
     return admin_fail(

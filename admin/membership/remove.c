@@ -3,6 +3,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
+#include "admin/membership/quorum.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/fields.h"
@@ -132,8 +133,11 @@ static int run(const struct ctl_args *args)
     member = find_member(&m, view, cluster_find_in(overview, "hosts", "name", name), name);
     if (member != NULL && field_is(member, "id", field_text(view, "id")))
         return admin_fail("%s is this host; run `conclave leave` instead", name);
-    if (member != NULL && cluster_check_removal(view, member) < 0)
+    if (member != NULL && quorum_check_removal(&m, view, member) < 0)
         return -1;
+    if (member != NULL && quorum_excludes_self(view))
+        return admin_fail("the cluster has a quorum, but this member is cut off from it; run this "
+                          "command on another member");
     host_name = member != NULL ? host_name_of(&m, overview, member) : "";
     if (*host_name != '\0')
         name = host_name;

@@ -106,6 +106,17 @@ def clones_of_other_hosts_are_powerless(s):
     expect_whole(s)
 
 
+def clone_resolves_the_name_of_its_original_to_itself(s):
+    at_once([s.n1, s.n2, s.spare, s.app], lambda host: host.sh("echo 10.0.0.3 n3 >>/etc/hosts"))
+    s.n3.sh("conclave renumber n3 --yes")
+    s.n3.address = "n3"
+    start_clone(s, s.n3, "echo 127.0.1.1 n3 >>/etc/hosts")
+    s.copy.wait_for_status("seems to be a copy of n3")
+    expect_powerless(s, "n3")
+    follow(s.copy, says(s.copy, "copy of the member n3"), "conclave reset", "--yes")
+    expect_whole(s)
+
+
 def typos_change_nothing(s):
     before = s.n2.sh(f"cat {CONFIG} {TRUST}/host.pem")
     refused(s.n2, "renumber 10.0.0.22 --yes", "not an address of this host")
@@ -156,6 +167,9 @@ def all_hosts_move(s):
         expect(result(s.n3, line)["complete"], "two members of three have no quorum")
         at_once([s.n1, s.spare, s.app], lambda host: result(host, line))
         expect_whole(s)
+    for host in (s.n2, s.spare, s.app):
+        checks = json.loads(host.sh("conclave doctor -w json 2>stderr", status=None))["checks"]
+        expect(checks["config"]["status"] == "ok", checks["config"])
 
 
 def all_hosts_move_back(s):
@@ -194,6 +208,17 @@ def remove_tells_the_truth(s):
     expect(result(s.n1, "remove brief --yes")["revoked"], "the expired client is not revoked")
 
 
+def member_that_is_cut_off_leaves(s):
+    s.spare.sh("conclave leave --yes")
+    s.spare.sh(f"conclave join {result(s.n1, 'token create')['token']}")
+    with s.load.outage():
+        ip(s.spare, "rule add ipproto tcp dport 2380 prohibit", "rule add ipproto tcp sport 2380 prohibit")
+        s.spare.wait_for_status("no leader")
+        wait_for("the refusal", lambda: refused(s.spare, "remove n2", "has a quorum", "cut off"))
+        s.spare.sh("conclave leave --yes")
+    expect_members(s.n1, "n1", "n2")
+
+
 def no_write_was_lost(s):
     load, s.load = s.load, None
     return load.finish()
@@ -203,6 +228,7 @@ STEPS = [
     cluster_forms,
     clone_of_a_member_is_powerless,
     clones_of_other_hosts_are_powerless,
+    clone_resolves_the_name_of_its_original_to_itself,
     typos_change_nothing,
     one_member_moves,
     member_update_points_to_the_command,
@@ -210,5 +236,6 @@ STEPS = [
     all_hosts_move_back,
     member_moves_to_another_machine,
     remove_tells_the_truth,
+    member_that_is_cut_off_leaves,
     no_write_was_lost,
 ]

@@ -28,6 +28,7 @@ SCENARIOS = [
     "adopt_return",
     "adopt",
     "life",
+    "addresses",
     "round_trip",
     "secure",
     "secure_adopted",
