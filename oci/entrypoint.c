@@ -17,10 +17,11 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "lib/datadir/names.h"
 
 #define OWN_DIR "/data"
 #define ETCD_DIR "/var/lib/etcd"
-#define MEMBER_FILES "{,/*}/member/*/*"
+#define MEMBER_FILES "{,/*}/" DATA_MEMBER "/*/*"
 
 static bool exists(const char *pattern)
 {

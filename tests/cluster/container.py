@@ -179,7 +179,7 @@ def working_directory(target):
              "/data /var/lib/etcd": "/var/lib/etcd", "/data /var": "/data", "/data /var/lib": "/data"}
     with tempfile.TemporaryDirectory() as root:
         source = pathlib.Path(__file__).resolve().parents[2] / "oci/entrypoint.c"
-        subprocess.run(["gcc", "-o", f"{root}/entrypoint", source], check=True)
+        subprocess.run(["gcc", f"-I{source.parents[1]}", "-o", f"{root}/entrypoint", source], check=True)
         for name in "lib", "lib64":
             os.symlink(f"usr/{name}", f"{root}/{name}")
         for mounts, wanted in cases.items():
