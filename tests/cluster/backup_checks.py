@@ -172,7 +172,7 @@ def takeover_of_incomplete_history(target):
         cluster.target = target
         m.start()
         m.wait_healthy()
-        expect("etcd's history is incomplete" in m.log(), True, "a warning in the log")
+        expect(" W | conclave: etcd's history is incomplete" in m.log(), True, "a warning in the log")
         must(5, "does not follow", *ctl(m), "snapshot", "backup", "saved", "--min-free-mib=1")
         with m.client() as c:
             expect(c.get("hot", timeout=30)[0].value, b"second", "the value")

@@ -58,7 +58,9 @@ def etcd_runs_in_its_own_unit(s):
 
 def what_cannot_be_adopted_is_refused(s):
     def refusal(flags, part):
-        expect_in(part, s.own.sh(f"conclave adopt --yes {flags}", status=1))
+        said = s.own.sh(f"conclave adopt --yes {flags}", status=1)
+        expect_in(part, said)
+        expect("Usage:" not in said, said)
 
     s.own.wait("conclavectl --endpoints 127.0.0.1:4001 put own data")
     s.own.sh("mkdir /srv/small /srv/full; touch /srv/full/file; mount -t tmpfs -o size=20m none /srv/small")
