@@ -9,6 +9,7 @@
 enum {
     TOKEN_TTL_S_MAX = 3650 * 86400,
     TOKENS_MAX = 10000,
+    TOKEN_USES_MAX = TRUSTD_RECORDS_MAX,
 };
 
 /* ---- tokens ---- */
@@ -22,10 +23,17 @@ static void add_address(struct trust_token *token, const char *address)
         snprintf(token->addresses[token->address_count++], TRUST_ADDRESS_BYTES, "%s", address);
 }
 
+/* Release 0.2.0 would not count the uses, so it must not find the hash of a limited token. */
+static const char *hash_field(int64_t uses)
+{
+    return uses != 0 ? "limited_hash" : "hash";
+}
+
 int op_token_create(struct trustd *t, struct request *r)
 {
     struct trust_token token = {.port = t->self.trust_port};
     int64_t now = time(NULL), ttl_s = field_number(r->in, "ttl_s");
+    int64_t uses = field_number(r->in, "uses");
     json_auto_t *addresses = NULL;
     CLEANUP(freep) char *text = NULL;
     char hash[PKI_ID_BYTES];
@@ -36,6 +44,9 @@ int op_token_create(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID, "a token's role is member, standby or proxy");
     if (ttl_s < 1 || ttl_s > TOKEN_TTL_S_MAX)
         return trust_fail(&r->error, TRUST_INVALID, "a token lives for 1s to 3650d");
+    if (json_object_get(r->in, "uses") != NULL && (uses < 1 || uses > TOKEN_USES_MAX))
+        return trust_fail(&r->error, TRUST_INVALID, "a limited token has 1 to %d uses",
+                          TOKEN_USES_MAX);
     if (json_object_size(registry_table(t->registry, "tokens")) >= TOKENS_MAX)
         return trust_fail(&r->error, TRUST_INVALID,
                           "there are %d tokens, and each is kept for a week after it expires",
@@ -51,16 +62,17 @@ int op_token_create(struct trustd *t, struct request *r)
     json_object_foreach(addresses, name, address)
         add_address(&token, json_string_value(address));
     registry_put(t->registry, "tokens", token.id,
-                 json_pack("{ss ss sI sI}", "role", trust_role_name(token.role), "hash", hash,
-                           "created", (json_int_t)now, "expires", (json_int_t)(now + ttl_s)),
+                 json_pack("{ss ss sI sI sI}", "role", trust_role_name(token.role),
+                           hash_field(uses), hash, "uses", (json_int_t)uses, "created",
+                           (json_int_t)now, "expires", (json_int_t)(now + ttl_s)),
                  now);
     if (sync_after(t, r) < 0)
         return -1;
     log_info("created the %s token %s", trust_role_name(token.role), token.id);
     text = trust_token_format(&token);
-    json_object_update_new(r->out, json_pack("{ss ss ss sI}", "token", text, "id", token.id, "role",
-                                             trust_role_name(token.role), "expires",
-                                             (json_int_t)(now + ttl_s)));
+    json_object_update_new(r->out, json_pack("{ss ss ss sI sI}", "token", text, "id", token.id,
+                                             "role", trust_role_name(token.role), "expires",
+                                             (json_int_t)(now + ttl_s), "uses", (json_int_t)uses));
     return 0;
 }
 
@@ -84,10 +96,12 @@ int op_token_list(struct trustd *t, struct request *r)
     json_object_foreach(registry_table(t->registry, "tokens"), id, token) {
         if (!field_flag(token, "revoked") && field_number(token, "expires") > time(NULL))
             json_array_append_new(
-                tokens, json_pack("{ss ss sI sI so}", "id", id, "role", field_text(token, "role"),
-                                  "created", (json_int_t)field_number(token, "created"), "expires",
-                                  (json_int_t)field_number(token, "expires"), "hosts",
-                                  hosts_admitted_by(t, id)));
+                tokens,
+                json_pack("{ss ss sI sI so sI sI}", "id", id, "role", field_text(token, "role"),
+                          "created", (json_int_t)field_number(token, "created"), "expires",
+                          (json_int_t)field_number(token, "expires"), "hosts",
+                          hosts_admitted_by(t, id), "uses", (json_int_t)field_number(token, "uses"),
+                          "used", (json_int_t)token_uses_count(t, id)));
     }
     json_object_set_new(r->out, "tokens", tokens);
     return 0;
@@ -142,7 +156,8 @@ static int check_token(const struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_BUSY,
                           "%s does not know the token, and cannot reach a majority of the members",
                           t->self.name);
-    if (!pki_hash_matches(field_text(r->in, "secret"), field_text(token, "hash")))
+    if (!pki_hash_matches(field_text(r->in, "secret"),
+                          field_text(token, hash_field(field_number(token, "uses")))))
         return trust_fail(&r->error, TRUST_DENIED, "the cluster does not know this token");
     if (field_flag(token, "revoked"))
         return trust_fail(&r->error, TRUST_DENIED, "the token %s was revoked",
@@ -153,7 +168,7 @@ static int check_token(const struct trustd *t, struct request *r)
     if (!field_is(token, "role", field_text(r->in, "role")))
         return trust_fail(&r->error, TRUST_DENIED, "the token %s can only make a %s",
                           field_text(r->in, "id"), field_text(token, "role"));
-    return 0;
+    return token_uses_check(t, r);
 }
 
 /* Runs on the loop, so that a caller without a token cannot occupy the workers. */
@@ -240,36 +255,27 @@ static int replace_other(struct trustd *t, struct request *r)
     if (!field_is(r->in, "role", "member") && cluster_find(t, "name", replace) != NULL)
         return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
                           field_text(r->in, "role"), replace);
-    if (removal_by_name(t, replace, false, r->caller, r) < 0)
-        return -1;
-    /* That may have taken long enough for the token to be revoked. */
-    return removal_conclude(t, r) < 0 ? -1 : check_token(t, r);
+    return removal_by_name(t, replace, false, r->caller, r) < 0 ? -1 : removal_conclude(t, r);
 }
 
 /* Takes back the record of a host that has not been told of its admission. Returns -1. */
-static int withdraw(struct trustd *t, struct request *r, enum trust_code code)
+static int withdraw(struct trustd *t, struct request *r, const char *claim, enum trust_code code)
 {
     struct trust_error reason = r->error;
 
     r->removes_caller = true;
+    token_uses_end(t, claim, false);
     registry_mark(registry_get(t->registry, "hosts", r->caller), "removed");
     if (sync_after(t, r) < 0)
         log_warn("%s", r->error.text);
     return trust_fail(&r->error, code, "%s", reason.text);
 }
 
-int op_join(struct trustd *t, struct request *r)
+static int admit(struct trustd *t, struct request *r, const char *claim)
 {
     const char *role = field_text(r->in, "role"), *name = field_text(r->in, "name");
-    bool is_new = registry_get(t->registry, "hosts", r->caller) == NULL;
     int64_t now = time(NULL);
 
-    if (is_enrolled_as_asked(t, r) && *field_text(r->in, "replace") == '\0')
-        return check_others(t, r) < 0 ? -1 : certificates_respond(t, r, r->caller);
-    if ((*field_text(r->in, "replace") != '\0' && cluster_read(t, &r->error) < 0) ||
-        (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
-        check_others(t, r) < 0 || replace_other(t, r) < 0)
-        return -1;
     if (strcmp(role, "member") != 0 &&
         json_object_size(registry_table(t->registry, "hosts")) >= TRUSTD_RECORDS_MAX)
         return trust_fail(&r->error, TRUST_INVALID, "the cluster has had %d hosts and clients",
@@ -283,13 +289,36 @@ int op_join(struct trustd *t, struct request *r)
         log_info("admitted %s as a %s, from %s with the token %s", name, role, r->peer,
                  field_text(r->in, "id"));
     }
+    token_uses_end(t, claim, true);
+    certificates_admit_proxy_key(t, r);
+    return 0;
+}
+
+int op_join(struct trustd *t, struct request *r)
+{
+    bool is_new = registry_get(t->registry, "hosts", r->caller) == NULL;
+    bool replaces = *field_text(r->in, "replace") != '\0';
+    char claim[PKI_ID_BYTES] = "";
+
+    if (is_enrolled_as_asked(t, r) && !replaces)
+        return check_others(t, r) < 0 ? -1 : op_refresh_in_turn(t, r);
+    if ((replaces && cluster_read(t, &r->error) < 0) ||
+        (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
+        check_others(t, r) < 0)
+        return -1;
+    /* The token may be revoked during each of these waits. */
+    if (token_uses_claim(t, r, claim) < 0 || check_token(t, r) < 0 || replace_other(t, r) < 0 ||
+        check_token(t, r) < 0 || admit(t, r, claim) < 0) {
+        token_uses_end(t, claim, false);
+        return -1;
+    }
     /* Another member may have admitted a rival meanwhile, or revoked the token. Each has told a
      * majority before it looks, so at least one of them sees the other. */
     if (sync_after(t, r) < 0)
         return -1;
     if (check_others(t, r) < 0)
-        return withdraw(t, r, TRUST_BUSY);
+        return withdraw(t, r, claim, TRUST_BUSY);
     if (is_new && check_token(t, r) < 0)
-        return withdraw(t, r, r->error.code);
+        return withdraw(t, r, claim, r->error.code);
     return certificates_respond(t, r, r->caller);
 }

@@ -1,4 +1,5 @@
 /* Renewals, client certificates, and the rotation of the CA. */
+#include <assert.h>
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -61,13 +62,31 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
 
     if (bundle == NULL)
         return -1;
+    if (registry_certify_proxy(t->registry, id,
+                               field_flag(r->in, "renew") ? ""
+                                                          : field_text(r->in, "proxy_certificate"),
+                               time(NULL), bundle, &r->error) < 0)
+        return -1;
     json_object_update(r->out, bundle);
-    if (r->is_current && registry_is_keeper(registry_get(t->registry, "hosts", id))) {
+    if (r->is_current && !field_flag(r->in, "has_registry") &&
+        registry_is_keeper(registry_get(t->registry, "hosts", id))) {
         log_info("sending the CA key to %s",
                  field_text(registry_get(t->registry, "hosts", id), "name"));
         json_object_set_new(r->out, "registry", json_deep_copy(t->registry));
     }
     return 0;
+}
+
+static bool brings_proxy_key(const struct trustd *t, const struct request *r)
+{
+    return registry_takes_proxy_key(t->registry, r->caller, field_text(r->in, "proxy_key"));
+}
+
+bool certificates_admit_proxy_key(struct trustd *t, struct request *r)
+{
+    assert(r->is_current);
+    return registry_add_proxy_key(t->registry, r->caller, field_text(r->in, "proxy_key"),
+                                  time(NULL));
 }
 
 int op_refresh(struct trustd *t, struct request *r)
@@ -78,12 +97,15 @@ int op_refresh(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
     r->needs_turn = registry_is_keeper(registry_get(t->registry, "hosts", r->caller)) &&
                     strcmp(r->caller, t->self.key_id) != 0 && !field_flag(r->in, "has_registry");
+    r->needs_turn |= brings_proxy_key(t, r);
     return r->needs_turn ? 0 : certificates_respond(t, r, r->caller);
 }
 
 /* The certificate is renewed even if the rest has to wait for a majority. */
 int op_refresh_in_turn(struct trustd *t, struct request *r)
 {
+    if (r->is_current && certificates_admit_proxy_key(t, r) && sync_after(t, r) < 0)
+        return -1;
     return certificates_respond(t, r, r->caller);
 }
 
@@ -94,6 +116,8 @@ int certificates_renew_own(struct trustd *t, struct trust_error *e)
     CLEANUP(closep) int lock = trust_dir_lock(t->dir, e);
     CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *old = trust_file_read(t->dir, TRUST_CERT_FILE, NULL);
+    CLEANUP(freep) char *old_proxy = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
+    CLEANUP(freep) char *proxy_key = trust_proxy_public_key(t->key);
     CLEANUP(freep) char *chain = NULL;
     json_auto_t *bundle = NULL;
 
@@ -105,7 +129,12 @@ int certificates_renew_own(struct trustd *t, struct trust_error *e)
     bundle =
         make_bundle(t, t->self.key_id,
                     old != NULL && registry_knows_issuer(t->registry, old) ? old : "", false, e);
-    if (bundle == NULL || trust_bundle_install(t->dir, t->key, bundle, e) < 0)
+    /* This needs no majority: a host that has the CA key could sign anything. */
+    registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
+    if (bundle == NULL ||
+        registry_certify_proxy(t->registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",
+                               time(NULL), bundle, e) < 0 ||
+        trust_bundle_install(t->dir, t->key, bundle, e) < 0)
         return -1;
     chain = registry_chain(t->registry, field_text(bundle, "certificate"), true);
     return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
@@ -128,11 +157,24 @@ int op_lifetime(struct trustd *t, struct request *r)
     return sync_after(t, r);
 }
 
+/* As few as possible, because a client goes on trusting what it is given. */
+static void add_authorities(const struct trustd *t, const char *anchor, struct request *r)
+{
+    const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
+    const json_t *earlier = registry_get(t->registry, "authorities", anchor);
+
+    json_object_set_new(r->out, "ca",
+                        json_sprintf("%s%s", field_text(signer, "certificate"),
+                                     earlier != signer ? field_text(earlier, "certificate") : ""));
+    json_object_set_new(r->out, "with_earlier_ca", json_boolean(earlier != signer));
+}
+
 int op_issue(struct trustd *t, struct request *r)
 {
     const char *name = field_text(r->in, "name"), *public_key = field_text(r->in, "public_key");
     CLEANUP(freep) char *certificate = NULL;
     const json_t *known;
+    const char *anchor;
     char id[PKI_ID_BYTES];
     int64_t now = time(NULL);
 
@@ -157,12 +199,10 @@ int op_issue(struct trustd *t, struct request *r)
                  now);
     certificate =
         registry_issue(t->registry, id, now, field_number(r->in, "lifetime_s"), &r->error);
-    /* Only the signer, because a client goes on trusting what it is given. */
-    json_object_set_new(r->out, "ca",
-                        json_string(field_text(
-                            registry_get(t->registry, "authorities", registry_signer(t->registry)),
-                            "certificate")));
-    if (certificate == NULL || registry_report(t->registry, id, certificate, now, &r->error) < 0 ||
+    anchor = chain_choose_anchor(t->registry);
+    add_authorities(t, anchor, r);
+    if (certificate == NULL ||
+        registry_report_client(t->registry, id, certificate, anchor, now, &r->error) < 0 ||
         sync_after(t, r) < 0)
         return -1;
     log_info("issued a client certificate for %s", name);
@@ -186,6 +226,34 @@ static void retire(struct trustd *t)
 {
     registry_retire(t->registry);
     log_info("the CA rotation is complete; earlier authorities are no longer trusted");
+}
+
+static bool has_only_clients(const json_t *holders)
+{
+    json_t *holder;
+    size_t i;
+
+    json_array_foreach(holders, i, holder) {
+        if (!field_is(holder, "role", "client"))
+            return false;
+    }
+    return true;
+}
+
+/* Release 0.2.0 ends its chains at a retired authority, so this waits until no member runs it. */
+static void retire_unused(struct trustd *t)
+{
+    json_auto_t *unused = chain_unused_authorities(t->registry, time(NULL));
+    const char *id;
+    json_t *value;
+
+    json_object_foreach(unused, id, value) {
+        json_t *authority = registry_get(t->registry, "authorities", id);
+
+        registry_mark(authority, "retired");
+        log_info("CA %d is no longer trusted, since no certificate needs it",
+                 (int)field_number(authority, "generation"));
+    }
 }
 
 int certificates_rotate_if_exposed(struct trustd *t, struct trust_error *e)
@@ -214,6 +282,8 @@ int certificates_tend_authorities(struct trustd *t, const struct sync_result *sy
     behind = registry_behind(t->registry, time(NULL));
     if (registry_is_rotating(t->registry) && json_array_size(behind) == 0)
         retire(t);
+    else if (sync->all_use_links && has_only_clients(behind))
+        retire_unused(t);
     return 0;
 }
 

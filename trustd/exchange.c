@@ -15,7 +15,7 @@
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange.h"
 
-enum { PULL_MS = 2000, PUSH_MS = 4000, CLOCK_TOLERANCE_S = 60, PASSES_MAX = 3 };
+enum { PULL_MS = 2000, PUSH_MS = 6000, CLOCK_TOLERANCE_S = 60, PASSES_MAX = 3 };
 
 void exchange_fini(struct exchange *x)
 {
@@ -141,6 +141,14 @@ size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
 }
 
 /* A member leaves Raft before its key is revoked, so Raft can vouch for a key at a voter's address. */
+static bool is_at_voters_address(const struct trustd *t, const struct visit *v)
+{
+    const json_t *member = cluster_find(t, "address", v->address);
+
+    return !v->is_push && member != NULL && member == cluster_member_of(t, host_of(t, v->id)) &&
+           cluster_counts(t, v->id);
+}
+
 static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirmed)
 {
     bool has_majority = 2 * exchange_count_heard(x, t) > cluster_count_voters(t);
@@ -148,9 +156,8 @@ static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirm
     for (size_t i = 0; i < x->count; i++) {
         struct visit *v = &x->visits[i];
 
-        v->is_believed =
-            v->error.code == TRUST_OK && !exchange_is_disowned(x, t, v) &&
-            (has_majority || (is_confirmed && !v->is_push && cluster_counts(t, v->id)));
+        v->is_believed = v->error.code == TRUST_OK && !exchange_is_disowned(x, t, v) &&
+                         (has_majority || (is_confirmed && is_at_voters_address(t, v)));
     }
     for (size_t i = 0; i < x->count; i++)
         if (x->visits[i].is_believed)
@@ -167,7 +174,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     const char *id;
     json_t *host;
 
-    *ret = (struct sync_result){.clocks_agree = true, .is_first = heard > 0};
+    *ret = (struct sync_result){.clocks_agree = true, .all_use_links = true, .is_first = heard > 0};
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         size_t used = strlen(ret->unreached);
         const struct visit *v;
@@ -176,6 +183,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
             continue;
         v = find_visit(x, id);
         has_new_voter |= v == NULL;
+        ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
         if (v != NULL && v->is_believed) {
             heard++;
             ret->is_first &= strcmp(t->self.key_id, id) < 0;

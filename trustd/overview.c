@@ -11,9 +11,9 @@ static const char *present_role(const json_t *host)
     return field_flag(host, "dismissed") ? "standby" : field_text(host, "role");
 }
 
-static json_t *describe(const struct trustd *t, const char *id, const json_t *host)
+static json_t *describe(const struct trustd *t, const char *id, const json_t *host,
+                        const json_t *report)
 {
-    const json_t *report = registry_get(t->registry, "reports", id);
     const json_t *authority =
         registry_get(t->registry, "authorities", field_text(report, "authority"));
     const json_t *member = cluster_member_of(t, host);
@@ -22,8 +22,8 @@ static json_t *describe(const struct trustd *t, const char *id, const json_t *ho
                   present_role(host), "address", field_text(host, "address"), "keeper",
                   registry_is_keeper(host), "issued", (json_int_t)field_number(report, "issued"),
                   "expires", (json_int_t)field_number(report, "expires"), "seen",
-                  (json_int_t)field_number(report, "seen"), "generation",
-                  (json_int_t)field_number(authority, "generation"));
+                  (json_int_t)MAX(field_number(report, "seen"), field_number(report, "issued")),
+                  "generation", (json_int_t)field_number(authority, "generation"));
 
     copies_describe(t, id, entry);
     if (field_flag(host, "moving"))
@@ -34,28 +34,43 @@ static json_t *describe(const struct trustd *t, const char *id, const json_t *ho
     return entry;
 }
 
-/* A client without a valid certificate is listed apart: it may still have an open connection. */
-static bool is_valid(const struct trustd *t, const char *id)
+/* Of each client's valid certificates the one that expires last: a new {KEY ID: certificate}. */
+static json_t *longest_lived(const struct trustd *t)
 {
-    const json_t *report = registry_get(t->registry, "reports", id);
+    json_auto_t *certificates = chain_client_certificates(t->registry);
+    json_t *longest = json_object(), *one;
+    size_t i;
 
-    return field_number(report, "expires") >= time(NULL) &&
-           !field_flag(registry_get(t->registry, "authorities", field_text(report, "authority")),
-                       "retired");
+    json_array_foreach(certificates, i, one) {
+        const json_t *other = json_object_get(longest, field_text(one, "key"));
+
+        if (registry_trusts(t->registry, field_text(one, "authority")) &&
+            field_number(one, "expires") >= MAX(time(NULL), field_number(other, "expires")))
+            json_object_set(longest, field_text(one, "key"), one);
+    }
+    return longest;
 }
 
 int op_overview(struct trustd *t, struct request *r)
 {
     const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
     json_t *hosts = json_array(), *clients = json_array(), *expired = json_array(), *host;
+    json_auto_t *valid = longest_lived(t);
     const char *id;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         bool is_client = field_is(host, "role", "client");
-        json_t *list = !is_client ? hosts : is_valid(t, id) ? clients : expired;
+        const json_t *certificate = json_object_get(valid, id);
 
+        /* A client without a valid certificate may still have an open connection. */
         if (registry_is_live(host))
-            json_array_append_new(list, describe(t, id, host));
+            json_array_append_new(!is_client            ? hosts
+                                  : certificate != NULL ? clients
+                                                        : expired,
+                                  describe(t, id, host,
+                                           certificate != NULL
+                                               ? certificate
+                                               : registry_get(t->registry, "reports", id)));
     }
     json_object_update_new(
         r->out, json_pack("{so so s{sI sI sb so} sb sI}", "hosts", hosts, "clients", clients,

@@ -79,15 +79,18 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
     return 0;
 }
 
-static bool is_valid_token(const json_t *token)
+static bool is_valid_token(const struct trustd *t, const char *id)
 {
-    return !field_flag(token, "revoked") && field_number(token, "expires") > time(NULL);
+    const json_t *token = registry_get(t->registry, "tokens", id);
+    int64_t uses = field_number(token, "uses");
+
+    return !field_flag(token, "revoked") && field_number(token, "expires") > time(NULL) &&
+           (uses == 0 || (int64_t)token_uses_count(t, id) < uses);
 }
 
 static bool is_named(const json_t *host, const char *name, bool is_client)
 {
-    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client &&
-           !registry_is_proxy_key(host);
+    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client;
 }
 
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
@@ -121,7 +124,7 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
         revoke_key(host);
-        if (is_valid_token(registry_get(t->registry, "tokens", field_text(host, "token"))))
+        if (is_valid_token(t, field_text(host, "token")))
             json_object_set_new(r->out, "token", json_string(field_text(host, "token")));
     }
     return 0;

@@ -270,6 +270,7 @@ static int start_serving(struct server *s)
 
     /* On a full disk the files of the last run will do. */
     trustd_lock(t);
+    token_uses_withdraw_open(t);
     if (certificates_renew_own(t, &e) < 0)
         log_error("%s", e.text);
     trustd_unlock(t);

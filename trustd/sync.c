@@ -26,6 +26,7 @@ static int write_registry(struct trustd *t, struct trust_error *e)
     received = trust_file_read_json(t->dir, TRUST_RECEIVED_FILE, NULL);
     registry_merge(t->registry, received);
     registry_prune(t->registry, time(NULL));
+    chain_add_links(t->registry, time(NULL));
     if (trust_file_write_json(t->dir, TRUST_REGISTRY_FILE, t->registry, e) < 0)
         return -1;
     return trust_file_remove(t->dir, TRUST_RECEIVED_FILE, e);
@@ -87,6 +88,7 @@ static int respond(struct trustd *t, struct request *r)
     if (json_object_get(r->in, "registry") != NULL && sync_save(t, &r->error) < 0)
         return -1;
     json_object_set_new(r->out, "now", json_integer(time(NULL)));
+    json_object_set(r->out, "links", json_true());
     registry_digest(t->registry, digest);
     if (!field_is(r->in, "digest", digest))
         json_object_set_new(r->out, "registry", json_deep_copy(t->registry));

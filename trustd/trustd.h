@@ -133,7 +133,8 @@ struct sync_result {
      * list that Raft has just confirmed, half of the voters do, or a majority with the caller. */
     bool has_witnesses;
     bool believes_caller;
-    bool is_first; /* it votes, and no voter that responded has a lower key ID */
+    bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */
+    bool is_first;      /* it votes, and no voter that responded has a lower key ID */
     char unreached[TRUSTD_NAMES_BYTES];
 };
 
@@ -198,6 +199,19 @@ int op_members(struct trustd *t, struct request *r);
 int op_add(struct trustd *t, struct request *r);
 int op_promote(struct trustd *t, struct request *r);
 
+/* ---- token_uses.c ---- */
+
+size_t token_uses_count(const struct trustd *t,
+                        const char *token); /* the hosts that it has admitted */
+/* Fails if the token of a join is used up. */
+int token_uses_check(const struct trustd *t, struct request *r);
+/* Reserves one use. `ret_id` is for token_uses_end, also after a failure. Waits. */
+MUST_CHECK int token_uses_claim(struct trustd *t, struct request *r, char ret_id[PKI_ID_BYTES]);
+/* Settles or withdraws a claim; a withdrawal also undoes the former. */
+void token_uses_end(struct trustd *t, const char *id, bool is_used);
+/* At the start: withdraws the claims of joins that a crash has interrupted. */
+void token_uses_withdraw_open(struct trustd *t);
+
 /* ---- admission.c ---- */
 
 int op_ca(struct trustd *t, struct request *r);
@@ -222,6 +236,8 @@ int op_take_over(struct trustd *t, struct request *r);
 
 /* ---- certificates.c ---- */
 
+/* Records the request's `proxy_key` as that of the caller's local proxy. Returns whether it is new. */
+bool certificates_admit_proxy_key(struct trustd *t, struct request *r);
 /* Makes the files of host `id` the response. */
 int certificates_respond(struct trustd *t, struct request *r, const char *id);
 /* Whether a host has shown a certificate of an unknown CA since a majority was last heard. */

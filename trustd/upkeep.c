@@ -28,7 +28,7 @@ struct upkeep {
     uint64_t started_ms, complained_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
-    bool is_failing, is_ready;
+    bool is_failing, is_ready, shares_key;
 };
 
 static uint64_t now_ms(void)
@@ -172,6 +172,17 @@ static void report_unreached(const struct trustd *t, struct upkeep *u)
     snprintf(u->unreached, sizeof(u->unreached), "%s", t->unreached);
 }
 
+static void report_shared_key(const struct trustd *t, struct upkeep *u)
+{
+    CLEANUP(freep) char *text = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
+    bool is_shared = trust_role_serves(t->self.role) && text != NULL && pki_is_key_of(t->key, text);
+
+    if (is_shared && !u->shares_key)
+        log_warn("the local proxy uses this host's key until a majority of the members responds, "
+                 "and one that runs this release certifies a key of its own");
+    u->shares_key = is_shared;
+}
+
 static void run_round(struct trustd *t, struct upkeep *u)
 {
     struct trust_error e;
@@ -189,6 +200,7 @@ static void run_round(struct trustd *t, struct upkeep *u)
             trust_note_outcome(t->dir, t->key, &e, NULL);
     } else {
         r = trust_refresh(t->dir, false, &e);
+        report_shared_key(t, u);
     }
     report(t, u, r < 0 ? &e : NULL);
     copies_check_round(t, r == 0 && is_fresh);
@@ -198,7 +210,10 @@ void *upkeep_run(void *arg)
 {
     struct trustd *t = arg;
     struct upkeep u = {.started_ms = now_ms()};
+    struct trust_error e;
 
+    if (t->registry == NULL && trust_prepare_proxy_file(t->dir, t->key, t->self.role, &e) < 0)
+        log_error("%s", e.text);
     if (t->registry == NULL || t->self.is_removed)
         say_ready(&u);
     if (t->self.is_removed) {

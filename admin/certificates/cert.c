@@ -119,6 +119,10 @@ static int issue(const struct ctl_args *args)
         (key != NULL && write_text(files.key, key, 0600) < 0) ||
         write_text(files.certificate, field_text(issued, "certificate"), 0644) < 0)
         return -1;
+    if (field_flag(issued, "with_earlier_ca"))
+        admin_warn("clients depend on so many earlier CAs that ca.pem has one of them too. Issue "
+                   "this certificate again once the rotation is finished; see --finish in conclave "
+                   "ca rotate --help");
     pki_read(field_text(issued, "certificate"), &facts);
     endpoints = endpoints_of(issued);
     return admin_result(

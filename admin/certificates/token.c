@@ -1,5 +1,6 @@
 /* `conclave token create|list|revoke` */
 #include "lib/trust/token.h"
+#include <inttypes.h>
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
@@ -11,25 +12,36 @@ static int create(const struct ctl_args *args)
 {
     static const char *const join_flags[] = {
         [TRUST_MEMBER] = "", [TRUST_STANDBY] = "--standby ", [TRUST_PROXY] = "--proxy "};
+    int64_t uses = ctl_args_int(args, "uses");
+    CLEANUP(freep) char *hosts = NULL;
     json_auto_t *made = NULL;
     enum trust_role role;
     int64_t ttl_s;
 
     if (!trust_role_parse(ctl_args_string(args, "role"), &role) || role == TRUST_CLIENT)
         return admin_fail_usage("--role must be member, standby or proxy");
+    if (uses < 0 || (uses == 0 && ctl_args_given(args, "uses")))
+        return admin_fail_usage("--uses must be at least 1");
     if (authority_read_duration("--ttl", ctl_args_string(args, "ttl"), &ttl_s) < 0 ||
-        authority_ask(
-            args, true, "token-create",
-            json_pack("{ss sI}", "role", trust_role_name(role), "ttl_s", (json_int_t)ttl_s),
-            &made) < 0)
+        authority_ask(args, true, "token-create",
+                      json_pack("{ss sI so*}", "role", trust_role_name(role), "ttl_s",
+                                (json_int_t)ttl_s, "uses", uses != 0 ? json_integer(uses) : NULL),
+                      &made) < 0)
         return -1;
+    /* Nobody has seen its secret, so the token admits nobody. */
+    if (field_number(made, "uses") != uses)
+        return admin_fail("the member that responded runs an earlier release, which cannot limit "
+                          "the uses of a token. Upgrade the members first");
+    hosts = uses == 0 ? xstrdup("any number of hosts")
+                      : xasprintf("%" PRId64 " host%s", uses, uses == 1 ? "" : "s");
     if (ctl_args_bool(args, "quiet"))
         return admin_result(json_incref(made), "%s", field_text(made, "token"));
     return admin_result(json_incref(made),
                         "To add a %s, run on its host:\n\n    conclave join %s%s\n\n"
-                        "The token %s is secret, and admits any number of hosts until %s.",
+                        "The token %s is secret, and admits %s until %s.",
                         trust_role_name(role), join_flags[role], field_text(made, "token"),
-                        field_text(made, "id"), authority_date(field_number(made, "expires")).text);
+                        field_text(made, "id"), hosts,
+                        authority_date(field_number(made, "expires")).text);
 }
 
 static int list(const struct ctl_args *args)
@@ -48,6 +60,9 @@ static int list(const struct ctl_args *args)
         buf_appendf(&text, "\n%-8s  %-7s  %-23s  %s", field_text(token, "id"),
                     field_text(token, "role"), authority_date(field_number(token, "expires")).text,
                     *hosts != '\0' ? hosts : "-");
+        if (field_number(token, "uses") != 0)
+            buf_appendf(&text, " (%" PRId64 " of %" PRId64 " uses)", field_number(token, "used"),
+                        field_number(token, "uses"));
     }
     return admin_result(json_incref(listed), "%.*s", (int)text.len, (const char *)text.data);
 }
@@ -79,6 +94,10 @@ static const struct ctl_flag create_flags[] = {
      .initial = "member",
      .usage = "role of the joining host: member, standby or proxy"},
     {.name = "ttl", .type = CTL_FLAG_STRING, .initial = "24h", .usage = "lifetime of the token"},
+    {.name = "uses",
+     .type = CTL_FLAG_INT,
+     .initial = "0",
+     .usage = "number of hosts that the token admits (default: any number)"},
     {.name = "quiet",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

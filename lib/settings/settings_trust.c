@@ -11,6 +11,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/util/xmalloc.h"
 
 static const struct {
@@ -82,6 +83,17 @@ static int check(const struct settings *s, struct settings_error *e)
     return r;
 }
 
+/* The local proxy may not read the key of a member's host. An earlier release writes no such file. */
+static void set_proxy_files(struct settings *s, const char *dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/proxy.pem", dir);
+
+    if (access(path, F_OK) < 0)
+        return;
+    settings_set(s, "peer-cert-file", xstrdup(path));
+    settings_set(s, "peer-key-file", xstrdup(path));
+}
+
 static void set_files(struct settings *s)
 {
     const char *dir = settings_text(s, "cluster-trust-dir");
@@ -95,6 +107,8 @@ static void set_files(struct settings *s)
             settings_set(s, managed[i].setting,
                          file != NULL ? xasprintf("%s/%s", dir, file) : xstrdup("true"));
     }
+    if (for_peers && settings_bool(s, "local-proxy"))
+        set_proxy_files(s, dir);
     if (for_peers)
         settings_set(s, "peer-auto-tls", xstrdup("false"));
 }

@@ -10,8 +10,10 @@
 #include "lib/tls/tls_internal.h"
 
 #include <assert.h>
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -136,8 +138,12 @@ bool tls_is_managed_file(const char *file, const char *trust_dir)
 
 int tls_context_new_dual(const struct tls_args *args, struct tls_context **ret, char **ret_error)
 {
-    CLEANUP(freep) char *cert = xasprintf("%s/host.pem", args->trust_dir);
-    CLEANUP(freep) char *key = xasprintf("%s/host.key", args->trust_dir);
+    CLEANUP(freep) char *host_key = xasprintf("%s/host.key", args->trust_dir);
+    /* The local proxy may not read the key of a member's host, and has one file of its own. */
+    bool is_proxy = args->role == TLS_CLIENT && access(host_key, R_OK) < 0 && errno == EACCES;
+    CLEANUP(freep) char *cert =
+        xasprintf("%s/%s", args->trust_dir, is_proxy ? "proxy.pem" : "host.pem");
+    const char *key = is_proxy ? cert : host_key;
     CLEANUP(freep) char *ca = xasprintf("%s/ca.pem", args->trust_dir);
     struct tls_args managed = *args, own = *args;
     struct tls_context *former = NULL;

@@ -7,13 +7,13 @@
  */
 #include "lib/trust/authority.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
 enum {
     AUTHORITY_LIFETIME_S = 20 * 365 * 86400,
-    CHAIN_MAX = 64,
     /* How precise the time of a host's last contact is; each step is a write at every member. */
     SEEN_STEP_S = 3600,
     REFRESH_MS = 5000,
@@ -90,6 +90,8 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
                  now);
     registry_put(registry, "keys", facts.key_id, json_pack("{ss}", "key", key), now);
     registry_prune(registry, now);
+    chain_add_links(registry, now);
+    assert(strcmp(registry_signer(registry), facts.key_id) == 0);
     return 0;
 }
 
@@ -120,13 +122,20 @@ static bool is_behind(const json_t *registry, const json_t *report, int64_t now)
 
 json_t *registry_behind(const json_t *registry, int64_t now)
 {
-    json_t *behind = json_array(), *host;
+    json_auto_t *certificates = chain_client_certificates(registry);
+    json_auto_t *clients = json_object();
+    json_t *behind = json_array(), *host, *certificate;
     const char *id;
+    size_t i;
 
+    json_array_foreach(certificates, i, certificate) {
+        if (is_behind(registry, certificate, now))
+            json_object_set(clients, field_text(certificate, "key"), json_true());
+    }
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
         if (!field_flag(host, "removed") &&
             (is_behind(registry, registry_get(registry, "reports", id), now) ||
-             is_behind(registry, registry_get(registry, "earlier", id), now)))
+             json_object_get(clients, id) != NULL))
             json_array_append_new(behind, json_pack("{ss ss}", "name", field_text(host, "name"),
                                                     "role", field_text(host, "role")));
     }
@@ -172,24 +181,6 @@ char *registry_authorities(const json_t *registry)
     qsort(trusted, count, sizeof(*trusted), compare_texts);
     for (size_t i = 0; i < count; i++)
         buf_appendf(&text, "%s", trusted[i]);
-    return finish_text(&text);
-}
-
-char *registry_chain(const json_t *registry, const char *certificate, bool to_retired)
-{
-    const json_t *authority = authority_of(registry, registry_signer(registry));
-    CLEANUP(freep) char *first = pki_first_certificate(certificate);
-    struct buf text = BUF_INIT;
-
-    buf_appendf(&text, "%s", first != NULL ? first : "");
-    for (size_t i = 0; i < CHAIN_MAX; i++) {
-        const json_t *parent = authority_of(registry, field_text(authority, "parent"));
-
-        if (parent == NULL || !(to_retired || is_trusted(parent)))
-            break;
-        buf_appendf(&text, "%s", field_text(authority, "cross"));
-        authority = parent;
-    }
     return finish_text(&text);
 }
 
@@ -250,10 +241,6 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
     if (authority == NULL || !pki_read(certificate, &facts))
         return trust_fail(e, TRUST_BUSY,
                           "this member does not know the CA of that certificate yet");
-    /* Nobody knows when a client installs its new certificate. */
-    if (field_is(registry_get(registry, "hosts", id), "role", "client") &&
-        is_behind(registry, old, now))
-        registry_put(registry, "earlier", id, json_deep_copy(old), now);
     if (!field_is(old, "authority", authority) || field_number(old, "expires") != facts.expires ||
         field_number(old, "seen") + SEEN_STEP_S <= now)
         registry_put(registry, "reports", id,
@@ -262,6 +249,35 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
                                "seen", (json_int_t)now),
                      now);
     return 0;
+}
+
+int registry_report_client(json_t *registry, const char *id, const char *certificate,
+                           const char *anchor, int64_t now, struct trust_error *e)
+{
+    const json_t *old = registry_get(registry, "reports", id);
+    const char *signer = registry_signer(registry);
+    CLEANUP(freep) char *name = xasprintf("%s:%s", id, signer);
+    struct pki_facts facts;
+
+    if (!pki_read(certificate, &facts))
+        return trust_fail(e, TRUST_FAILED, "OpenSSL cannot read the certificate that it has made");
+    assert(pki_is_issued_by(certificate, signing_issuer(registry).certificate));
+    /* The expiry is the version, so that a merge keeps the longest-lived certificate too. */
+    if (facts.expires > field_number(registry_get(registry, "certificates", name), "expires"))
+        registry_put(registry, "certificates", name,
+                     json_pack("{ss ss ss sI sI}", "key", id, "authority", signer, "anchor", anchor,
+                               "issued", (json_int_t)facts.issued, "expires",
+                               (json_int_t)facts.expires),
+                     facts.expires);
+    /* Release 0.2.0 knows only these two records of a client. */
+    if (is_behind(registry, old, now) &&
+        (!is_behind(registry, registry_get(registry, "earlier", id), now) ||
+         field_number(old, "expires") >
+             field_number(registry_get(registry, "earlier", id), "expires")))
+        registry_put(registry, "earlier", id, json_deep_copy(old), now);
+    if (field_is(old, "authority", signer) && field_number(old, "expires") > facts.expires)
+        return 0;
+    return registry_report(registry, id, certificate, now, e);
 }
 
 /* After a third to a half of the lifetime, by the key, so that hosts do not all expire together. */
@@ -319,4 +335,31 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
                      "certificate", chain, "ca", authorities, "revoked",
                      registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
                      json_is_true(registry_setting(registry, "secured")));
+}
+
+int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,
+                           int64_t now, json_t *bundle, struct trust_error *e)
+{
+    int64_t lifetime_s = json_integer_value(registry_setting(registry, "lifetime"));
+    json_auto_t *keys = registry_keys_of(registry, id);
+    const char *key = json_string_value(json_array_get(keys, 1));
+    struct pki_issuer issuer = signing_issuer(registry);
+    struct pki_subject subject = subject_of(registry, id);
+    CLEANUP(freep) char *issued = NULL;
+    CLEANUP(freep) char *chain = NULL;
+    struct pki_facts facts;
+
+    if (key == NULL)
+        return 0;
+    subject.role = TRUST_PROXY;
+    subject.public_key = field_text(registry_get(registry, "hosts", key), "public_key");
+    if (!pki_read(certificate, &facts) || is_due(&facts, lifetime_s, now) ||
+        !pki_is_for(certificate, &subject) || !pki_is_issued_by(certificate, issuer.certificate))
+        certificate = issued = pki_issue(&subject, now, lifetime_s, &issuer);
+    if (certificate == NULL)
+        return trust_fail(e, TRUST_FAILED, "OpenSSL cannot make a certificate for the proxy of %s",
+                          subject.name);
+    chain = registry_chain(registry, certificate, false);
+    json_object_set_new(bundle, "proxy_certificate", json_string(chain));
+    return 0;
 }

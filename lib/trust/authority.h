@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_TRUST_AUTHORITY_H
 #define CONCLAVE_TRUST_AUTHORITY_H
 
-#include "lib/trust/registry.h"
+#include "lib/trust/chain.h"
 
 /* Whether it knows host `id`, and has the signer's key. */
 bool registry_is_usable(const json_t *registry, const char *id);
@@ -18,9 +18,6 @@ void registry_retire(json_t *registry);
 
 /* The trusted authorities, as ca.pem has them; free() */
 char *registry_authorities(const json_t *registry);
-/* The first certificate of `certificate` with the cross-certificates that lead from the signer to
- * the oldest trusted authority, or with `to_retired` to earlier ones; free() */
-char *registry_chain(const json_t *registry, const char *certificate, bool to_retired);
 /* A new certificate with its chain for the record `id` of `hosts`; free() */
 char *registry_issue(const json_t *registry, const char *id, int64_t now, int64_t lifetime_s,
                      struct trust_error *e);
@@ -29,10 +26,17 @@ bool registry_knows_issuer(const json_t *registry, const char *certificate);
 /* Notes that `id` uses this certificate. */
 int registry_report(json_t *registry, const char *id, const char *certificate, int64_t now,
                     struct trust_error *e);
+/* The same for a client's new certificate, which leaves its earlier ones valid. */
+int registry_report_client(json_t *registry, const char *id, const char *certificate,
+                           const char *anchor, int64_t now, struct trust_error *e);
 
 /* The content of the trust directory of host `id`, which has `certificate` now ("": none). That is
  * renewed if it is due. `members` is {NAME: ADDRESS}. A new object. */
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e);
+/* Adds `proxy_certificate` to the bundle of host `id` if its local proxy has a key of its own. That
+ * has `certificate` now ("": none). */
+int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,
+                           int64_t now, json_t *bundle, struct trust_error *e);
 
 #endif

@@ -16,7 +16,7 @@ static int remove_files(const char *dir, struct trust_error *e)
         TRUST_HOST_FILE,    TRUST_REGISTRY_FILE, TRUST_SERVER_FILE,  TRUST_SECURED_FILE,
         TRUST_KEY_FILE,     TRUST_CERT_FILE,     TRUST_CA_FILE,      TRUST_REVOKED_FILE,
         TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE, TRUST_MACHINE_FILE, TRUST_COPY_FILE,
-        TRUST_MOVED_FILE,
+        TRUST_MOVED_FILE,   TRUST_PROXY_FILE,
     };
 
     for (size_t i = 0; i < ARRAY_LEN(files); i++)
@@ -70,6 +70,7 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
 {
     CLEANUP(freep) char *key = pki_key_new();
     CLEANUP(freep) char *public_key = pki_public_key(key);
+    CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     CLEANUP(closep) int lock = -1;
     json_auto_t *members = json_pack("{ss}", a->name, a->address);
     json_auto_t *registry = NULL;
@@ -102,8 +103,9 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
                            a->address, "public_key", public_key, "created", (json_int_t)now,
                            "keeper", true),
                  now);
+    registry_add_proxy_key(registry, id, proxy_key, now);
     bundle = registry_bundle(registry, id, "", true, members, now, e);
-    if (bundle == NULL)
+    if (bundle == NULL || registry_certify_proxy(registry, id, "", now, bundle, e) < 0)
         return -1;
     json_object_set(bundle, "registry", registry);
     return trust_bundle_install(dir, key, bundle, e);
@@ -175,9 +177,11 @@ static int enroll_at(const char *dir, const char *address, const char *key,
     struct trust_peer peer = {.address = address, .port = token->port, .own_key = key};
     CLEANUP(freep) char *domain = NULL;
     CLEANUP(freep) char *authority = fetch_authority(&peer, token, &domain, e);
-    json_auto_t *request = json_pack("{ss ss ss ss ss* ss*}", "id", token->id, "secret",
-                                     token->secret, "role", trust_role_name(token->role), "name",
-                                     a->name, "address", a->address, "replace", a->replace);
+    CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
+    json_auto_t *request =
+        json_pack("{ss ss ss ss ss* ss* ss}", "id", token->id, "secret", token->secret, "role",
+                  trust_role_name(token->role), "name", a->name, "address", a->address, "replace",
+                  a->replace, "proxy_key", proxy_key);
     json_auto_t *bundle = NULL;
 
     if (authority == NULL)

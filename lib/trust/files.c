@@ -141,7 +141,8 @@ int trust_file_write(const char *dir, const char *name, const char *text, struct
     int r = parent < 0 ? -errno : 0;
 
     if (r == 0 && (old == NULL || strcmp(old, text) != 0))
-        r = replace_at(parent, base, text, base != name ? 0600 : 0640);
+        r = replace_at(parent, base, text,
+                       base != name || strcmp(name, TRUST_KEY_FILE) == 0 ? 0600 : 0640);
     if (r < 0)
         return trust_fail(e, TRUST_FAILED, "cannot write %s/%s: %s", dir, name, strerror(-r));
     return 0;
@@ -164,6 +165,85 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
     if ((parent < 0 || unlinkat(parent, name, 0) < 0) && errno != ENOENT)
         return trust_fail_at(e, path, errno);
     return 0;
+}
+
+/* ---- the local proxy's key ---- */
+
+/* It is derived, so that no crash can part it from the host's key, with which it is revoked. */
+static char *proxy_key_of(const char *key)
+{
+    return pki_key_derive(key, "conclave local proxy");
+}
+
+char *trust_proxy_public_key(const char *key)
+{
+    CLEANUP(freep) char *own = proxy_key_of(key);
+
+    return pki_public_key(own);
+}
+
+/* Without `own_certificate` the proxy uses the host's key, unless it has had its own. That is right on
+ * a proxy host, and the only way as long as all members run release 0.2.0. */
+static int write_proxy_file(const char *dir, const char *key, const char *certificate,
+                            const char *own_certificate, struct trust_error *e)
+{
+    CLEANUP(freep) char *old = trust_file_read(dir, TRUST_PROXY_FILE, NULL);
+    CLEANUP(freep) char *own = proxy_key_of(key);
+    bool has_own = pki_is_key_of(own, own_certificate);
+    CLEANUP(freep) char *text =
+        xasprintf("%s%s", has_own ? own_certificate : certificate, has_own ? own : key);
+
+    if (!has_own && old != NULL && pki_is_key_of(own, old))
+        return 0;
+    return trust_file_write(dir, TRUST_PROXY_FILE, text, e);
+}
+
+/* The proxy's unit reads the directory as a member of the group. */
+static int set_key_mode(const char *dir, bool serves, struct trust_error *e)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" TRUST_KEY_FILE, dir);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    mode_t mode = serves ? 0600 : 0640;
+    struct stat st;
+
+    if (fd < 0 || fstat(fd, &st) < 0)
+        return trust_fail_at(e, path, errno);
+    /* Root must not open up a file that was linked here. */
+    if ((serves || st.st_nlink == 1) && (st.st_mode & 0777) != mode && fchmod(fd, mode) < 0)
+        return trust_fail_at(e, path, errno);
+    return 0;
+}
+
+static bool still_has(const char *dir, const char *key)
+{
+    CLEANUP(freep) char *present = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+
+    return present != NULL && strcmp(present, key) == 0;
+}
+
+static bool is_readable_by_group(const char *dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" TRUST_KEY_FILE, dir);
+    struct stat st;
+
+    return lstat(path, &st) == 0 && (st.st_mode & S_IRGRP) != 0;
+}
+
+int trust_prepare_proxy_file(const char *dir, const char *key, enum trust_role role,
+                             struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+    CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
+
+    if (lock < 0)
+        return -1;
+    /* A file that was lost later comes back with the next refresh, and with the right key. */
+    if (certificate == NULL || !still_has(dir, key) || trust_file_exists(dir, TRUST_PROXY_FILE) ||
+        !is_readable_by_group(dir))
+        return 0;
+    return write_proxy_file(dir, key, certificate, "", e) < 0
+               ? -1
+               : set_key_mode(dir, trust_role_serves(role), e);
 }
 
 /* ---- bundles ---- */
@@ -223,7 +303,9 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
     if (add_revoked(dir, json_object_get(bundle, "revoked"), e) < 0 ||
         trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
+        write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
         trust_file_write(dir, TRUST_KEY_FILE, key, e) < 0 ||
+        set_key_mode(dir, !field_is(json_object_get(bundle, "host"), "role", "proxy"), e) < 0 ||
         trust_file_write(dir, TRUST_CERT_FILE, certificate, e) < 0)
         return -1;
     if (registry != NULL && !trust_file_exists(dir, TRUST_REGISTRY_FILE) &&
@@ -232,13 +314,6 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
     if (field_flag(bundle, "secured") && trust_file_write(dir, TRUST_SECURED_FILE, "", e) < 0)
         return -1;
     return trust_file_write_json(dir, TRUST_HOST_FILE, json_object_get(bundle, "host"), e);
-}
-
-static bool still_has(const char *dir, const char *key)
-{
-    CLEANUP(freep) char *present = trust_file_read(dir, TRUST_KEY_FILE, NULL);
-
-    return present != NULL && strcmp(present, key) == 0;
 }
 
 static bool is_valid_now(const char *certificate)

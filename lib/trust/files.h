@@ -5,10 +5,12 @@
 #include <jansson.h>
 #include <sys/types.h>
 #include "lib/trust/error.h"
+#include "lib/trust/names.h"
 
 #define TRUST_KEY_FILE "host.key"
 #define TRUST_NEXT_KEY_FILE "authority/next.key"
 #define TRUST_CERT_FILE "host.pem"
+#define TRUST_PROXY_FILE "proxy.pem" /* a certificate and its key, so that they change together */
 #define TRUST_CA_FILE "ca.pem"
 #define TRUST_REVOKED_FILE "revoked"
 #define TRUST_MEMBERS_FILE "members"
@@ -35,6 +37,12 @@ int trust_file_write(const char *dir, const char *name, const char *text, struct
 int trust_file_write_json(const char *dir, const char *name, const json_t *value,
                           struct trust_error *e);
 int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
+
+/* The public key of the local proxy on a member's or standby's host that has this key; free() */
+char *trust_proxy_public_key(const char *key);
+/* Gives a directory of release 0.2.0 the proxy's file, with the host's key for now. Takes the lock. */
+int trust_prepare_proxy_file(const char *dir, const char *key, enum trust_role role,
+                             struct trust_error *e);
 
 /* Writes what a member sent for `key` (see registry_bundle), which becomes the host's key. The caller
  * holds the lock. */

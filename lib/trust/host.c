@@ -7,6 +7,7 @@
 #include "lib/trust/fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/machine.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 
 enum { REFRESH_MS = 5000 };
@@ -61,14 +62,14 @@ json_t *trust_host_members(const char *dir)
 }
 
 /* Begins with a random member, to spread the load and so that one with a stale view is not the only
- * one that a host ever hears. The member named `except` is not asked. */
-static int ask_members(const char *dir, const char *except, struct trust_peer *peer,
-                       const char *operation, const json_t *request, long timeout_ms, json_t **ret,
-                       struct trust_error *e)
+ * one that a host ever hears. Takes `members`. */
+static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
+                     const char *operation, const json_t *request, long timeout_ms, json_t **ret,
+                     struct trust_error *e)
 {
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    json_auto_t *members = trust_host_members(dir);
+    json_auto_t *owned = members;
     json_auto_t *addresses = json_array();
     struct trust_error best = {0};
     const char *name;
@@ -77,8 +78,7 @@ static int ask_members(const char *dir, const char *except, struct trust_peer *p
 
     if (authorities == NULL)
         return -1;
-    json_object_del(members, except);
-    json_object_foreach(members, name, address)
+    json_object_foreach(owned, name, address)
         json_array_append(addresses, address);
     count = json_array_size(addresses);
     if (count == 0)
@@ -97,6 +97,17 @@ static int ask_members(const char *dir, const char *except, struct trust_peer *p
     }
     *e = best;
     return -1;
+}
+
+/* The member named `except` is not asked. */
+static int ask_members(const char *dir, const char *except, struct trust_peer *peer,
+                       const char *operation, const json_t *request, long timeout_ms, json_t **ret,
+                       struct trust_error *e)
+{
+    json_t *members = trust_host_members(dir);
+
+    json_object_del(members, except);
+    return ask_among(dir, members, peer, operation, request, timeout_ms, ret, e);
 }
 
 static int ask(const char *dir, const char *key, const char *operation, const json_t *request,
@@ -168,6 +179,40 @@ int trust_request_as(const char *dir, const char *key, const char *operation, js
     return ask_members(dir, "", &peer, operation, NULL, REFRESH_MS, ret, e);
 }
 
+static void add_proxy(const char *dir, const char *key, json_t *request)
+{
+    CLEANUP(freep) char *file = trust_file_read(dir, TRUST_PROXY_FILE, NULL);
+    CLEANUP(freep) char *certificate = file != NULL ? pki_first_certificate(file) : NULL;
+    CLEANUP(freep) char *public_key = trust_proxy_public_key(key);
+
+    json_object_set_new(request, "proxy_key", json_string(public_key));
+    json_object_set_new(request, "proxy_certificate", json_string(certificate));
+}
+
+/* Replaces the bundle of a host that has declared the working members lost by one of theirs. */
+static int stay_with_quorum(const char *dir, const char *key, const json_t *request,
+                            json_t **bundle, struct trust_error *e)
+{
+    json_auto_t *known = trust_host_members(dir);
+    struct trust_peer peer = {.own_key = key};
+    struct trust_host host;
+    json_t *working;
+
+    if (trust_host_read(dir, &host, e) < 0)
+        return -1;
+    working =
+        host.has_authority ? NULL : trust_find_working_members(dir, key, known, *bundle, &host);
+    peer.port = host.trust_port;
+    if (working == NULL ||
+        ask_among(dir, working, &peer, "refresh", request, REFRESH_MS, bundle, e) == 0)
+        return 0;
+    return trust_fail(
+        e, e->code,
+        "the cluster is split: one member has declared the others lost, but they have "
+        "a quorum. This host stays with them, and cannot renew there: %s",
+        e->text);
+}
+
 int trust_refresh(const char *dir, bool renew, struct trust_error *e)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
@@ -182,9 +227,13 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     trust_machine_mark(dir, mark);
     json_object_set_new(request, "machine", json_string(mark));
     json_object_set_new(request, "certificate", json_string(certificate));
+    add_proxy(dir, key, request);
     if (ask(dir, key, "refresh", request, REFRESH_MS, &response, e) == 0 &&
+        stay_with_quorum(dir, key, request, &response, e) == 0 &&
         trust_bundle_update(dir, key, response, e) == 0)
         return 0;
-    trust_note_outcome(dir, key, e, response);
+    /* One member's word does not take the CA key from another; trustd decides that. */
+    if (e->code != TRUST_REMOVED || !trust_file_exists(dir, TRUST_REGISTRY_FILE))
+        trust_note_outcome(dir, key, e, response);
     return -1;
 }

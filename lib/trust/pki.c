@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include <openssl/err.h>
+#include <openssl/hmac.h>
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
@@ -121,6 +122,30 @@ char *pki_key_new(void)
 
     if (key == NULL || PEM_write_bio_PrivateKey(out, key, NULL, NULL, 0, NULL, NULL) != 1)
         PANIC("OpenSSL cannot generate a P-256 key");
+    return text_of(out);
+}
+
+char *pki_key_derive(const char *key, const char *purpose)
+{
+    /* ECPrivateKey (RFC 5915) without the public key, which OpenSSL computes. */
+    static const uint8_t head[] = {0x30, 0x31, 0x02, 0x01, 0x01, 0x04, SHA256_BYTES};
+    static const uint8_t curve[] = {0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86,
+                                    0x48, 0xce, 0x3d, 0x03, 0x01, 0x07};
+    uint8_t der[sizeof(head) + SHA256_BYTES + sizeof(curve)], *scalar = der + sizeof(head);
+    CLEANUP(bio_freep) BIO *out = BIO_new(BIO_s_secmem());
+    CLEANUP(key_freep) EVP_PKEY *derived = NULL;
+    const unsigned char *at = der;
+
+    memcpy(der, head, sizeof(head));
+    memcpy(scalar + SHA256_BYTES, curve, sizeof(curve));
+    if (HMAC(EVP_sha256(), key, (int)strlen(key), (const unsigned char *)purpose, strlen(purpose),
+             scalar, NULL) == NULL)
+        PANIC("OpenSSL cannot compute an HMAC");
+    scalar[0] &= 0x7f; /* below the order of the curve */
+    derived = d2i_PrivateKey(EVP_PKEY_EC, NULL, &at, sizeof(der));
+    OPENSSL_cleanse(der, sizeof(der));
+    if (derived == NULL || PEM_write_bio_PrivateKey(out, derived, NULL, NULL, 0, NULL, NULL) != 1)
+        PANIC("OpenSSL cannot derive a P-256 key");
     return text_of(out);
 }
 

@@ -20,6 +20,8 @@ enum {
 };
 
 char *pki_key_new(void); /* ECDSA P-256 */
+/* Another P-256 key that is always the same for `key` and `purpose`, and reveals nothing of `key`. */
+char *pki_key_derive(const char *key, const char *purpose);
 char *pki_public_key(const char *key);
 char *pki_public_key_from_der(struct bytes der);
 /* The public key of a certificate signing request whose signature is correct. */

@@ -116,23 +116,50 @@ const char *registry_signer(const json_t *registry)
     return best;
 }
 
+bool registry_trusts(const json_t *registry, const char *authority)
+{
+    const json_t *record = registry_get(registry, "authorities", authority);
+
+    return record != NULL && !field_flag(record, "retired");
+}
+
+static bool is_obsolete(const json_t *registry, const char *table, const char *id,
+                        const json_t *record, int64_t now)
+{
+    const char *signer = registry_signer(registry);
+
+    if (strcmp(table, "keys") == 0)
+        return signer != NULL && strcmp(id, signer) != 0 && !registry_trusts(registry, id);
+    if (strcmp(table, "links") == 0)
+        return !registry_trusts(registry, field_text(record, "from")) ||
+               !registry_trusts(registry, field_text(record, "to"));
+    if (strcmp(table, "tokens") == 0)
+        return field_number(record, "expires") + TOKEN_KEEP_S < now;
+    return registry_get(registry, "tokens", field_text(record, "token")) == NULL;
+}
+
 void registry_prune(json_t *registry, int64_t now)
 {
-    const char *signer = registry_signer(registry), *id;
-    json_t *keys = registry_table(registry, "keys"), *tokens = registry_table(registry, "tokens");
+    static const char *const pruned[] = {"keys", "links", "tokens", "claims"};
+    const char *id;
     json_t *record;
     void *next;
 
-    json_object_foreach_safe(keys, next, id, record) {
-        if (signer != NULL && strcmp(id, signer) != 0)
-            json_object_del(keys, id);
+    for (size_t i = 0; i < ARRAY_LEN(pruned); i++) {
+        json_t *table = registry_table(registry, pruned[i]);
+
+        json_object_foreach_safe(table, next, id, record) {
+            if (is_obsolete(registry, pruned[i], id, record, now))
+                json_object_del(table, id);
+        }
+        /* No merge makes an empty table, so copies would differ by it. */
+        if (json_object_size(table) == 0)
+            json_object_del(registry, pruned[i]);
     }
-    json_object_foreach_safe(tokens, next, id, record) {
-        if (field_number(record, "expires") + TOKEN_KEEP_S < now)
-            json_object_del(tokens, id);
+    json_object_foreach(registry_table(registry, "hosts"), id, record) {
+        if (field_flag(registry_get(registry, "hosts", field_text(record, "owner")), "removed"))
+            registry_mark(record, "removed");
     }
-    if (tokens != NULL && json_object_size(tokens) == 0)
-        json_object_del(registry, "tokens");
 }
 
 void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES])
@@ -167,6 +194,39 @@ json_t *registry_keys_of(const json_t *registry, const char *id)
             json_array_append_new(keys, json_string(other));
     }
     return keys;
+}
+
+bool registry_takes_proxy_key(const json_t *registry, const char *owner, const char *public_key)
+{
+    const json_t *host = registry_get(registry, "hosts", owner);
+    json_auto_t *keys = NULL;
+    char id[PKI_ID_BYTES];
+
+    if (*public_key == '\0' || !registry_is_live(host) || field_is(host, "address", ""))
+        return false;
+    keys = registry_keys_of(registry, owner);
+    return json_array_size(keys) == 1 && pki_key_id(public_key, id) && pki_is_strong(public_key) &&
+           registry_get(registry, "hosts", id) == NULL;
+}
+
+/* To release 0.2.0 the record is a client that is leaving and has no valid name: it gives the key
+ * nothing, and lists it nowhere. */
+bool registry_add_proxy_key(json_t *registry, const char *owner, const char *public_key,
+                            int64_t now)
+{
+    char id[PKI_ID_BYTES];
+
+    if (!registry_takes_proxy_key(registry, owner, public_key))
+        return false;
+    pki_key_id(public_key, id);
+    registry_put(registry, "hosts", id,
+                 json_pack("{so ss ss ss ss sI sI}", "name",
+                           json_sprintf("%s/proxy",
+                                        field_text(registry_get(registry, "hosts", owner), "name")),
+                           "role", "client", "address", "", "public_key", public_key, "owner",
+                           owner, "created", (json_int_t)now, "leaves", (json_int_t)INT64_MAX),
+                 now);
+    return true;
 }
 
 json_t *registry_revoked_keys(const json_t *registry)

@@ -4,12 +4,16 @@
  *
  * It is a JSON object of tables, and a table is an object of records:
  *   hosts        key ID: name, role, address, public_key, created; keeper, removed, leaves;
- *                dismissed, dismissals
+ *                dismissed, dismissals; owner, for the key of a member's or standby's local proxy
  *   reports      key ID: the authority and expiry of the certificate in use, and when it was seen
  *   earlier      key ID: the report of a client before its key was certified by a newer authority
- *   tokens       ID: role, hash, created, expires; revoked
+ *   certificates KEY ID:AUTHORITY: key, authority, anchor, issued and expires of a client's
+ *                longest-lived certificate from that authority
+ *   tokens       ID: role, hash or limited_hash, uses, created, expires; revoked
+ *   claims       random ID: token, key and by, for one use of a limited token; settled, revoked
  *   authorities  key ID: generation, certificate, parent, cross, excludes; retired, settled
- *   keys         key ID: the private key, for the signing authority only
+ *   keys         key ID: the private key, for trusted authorities only
+ *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed
  *   lost         key ID of a member that a rescue or restore has declared lost
  *   splits       key ID of a member that has declared the others lost although they had a quorum
  *   settings     name: value
@@ -38,7 +42,8 @@ void registry_mark(json_t *record, const char *flag);
 
 /* Of two records the one with the higher version stays, with the flags of both. */
 void registry_merge(json_t *registry, json_t *other);
-/* Drops superseded CA keys and tokens that expired long ago. */
+/* Drops what belongs to retired authorities and to tokens that expired long ago, and revokes the
+ * proxy's key of each removed host. */
 void registry_prune(json_t *registry, int64_t now);
 void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 
@@ -47,10 +52,16 @@ bool registry_is_live(const json_t *host);
 bool registry_is_keeper(const json_t *host);
 /* Whether the record is that of the local proxy on a member's or standby's host. */
 bool registry_is_proxy_key(const json_t *host);
+/* Whether `owner` is a member or standby that has no such key yet, and this one is usable and new. */
+bool registry_takes_proxy_key(const json_t *registry, const char *owner, const char *public_key);
+/* Returns whether it has added the key. */
+bool registry_add_proxy_key(json_t *registry, const char *owner, const char *public_key,
+                            int64_t now);
 /* The key IDs of a host and its local proxy: a new array. */
 json_t *registry_keys_of(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 
+bool registry_trusts(const json_t *registry, const char *authority);
 /* The key ID of the newest authority, which signs; NULL if the registry is unusable. */
 const char *registry_signer(const json_t *registry);
 

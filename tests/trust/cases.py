@@ -7,7 +7,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from estate import Estate, Failure, Host, Refused, expect, handshake, insist, refuses, until
+from estate import PATIENCE_S, Estate, Failure, Host, Refused, expect, handshake, insist, refuses, until
 
 CASES = []
 KEEPER_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
@@ -199,7 +199,9 @@ def expired_hosts_come_back():
         n3.stop()
         first, expired = n1.read("host.pem"), []
         n1.ask("rotate")
+        deadline = time.monotonic() + 2 * PATIENCE_S
         while not expired or n1.authorities() > 1:
+            expect(time.monotonic() < deadline, True, "the rotation ends")
             n2.reaches(n1)
             expired = [h for h in n1.ask("overview")["hosts"] if h["name"] == "app" and h["expires"] < time.time() - 1]
             time.sleep(0.3)
@@ -379,4 +381,4 @@ def removed_member_drains_before_its_key_is_revoked():
             port.accept()[0].close()
             expect((len(e.raft), n1.read("revoked")), (2, ""), "members and revoked keys while n3 serves")
         removal.result()
-        expect(n1.read("revoked").split(), [n3.key_id()], "revoked keys")
+        expect(set(n1.read("revoked").split()), n3.key_ids(), "revoked keys")

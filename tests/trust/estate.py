@@ -1,12 +1,14 @@
 """Hosts with a real trustd each, on loopback addresses, and a stand-in for the members' admin sockets.
 
-A preloaded connect() cuts a host off from chosen addresses. CONCLAVE_EARLIER names an installed earlier release.
+A preloaded connect() cuts a host off from chosen addresses.
 
 The oracle for certificates is a TLS handshake by Python's ssl module between the files of two hosts.
 """
 
 import atexit
+import copy
 import functools
+import hashlib
 import http.client
 import http.server
 import json
@@ -21,6 +23,7 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "cluster"))
@@ -81,6 +84,11 @@ def refuses(code, phrase, action):
     raise Failure(f"expected {code} with {phrase!r}, but it succeeded")
 
 
+def key_id_in(path):
+    der = subprocess.run(["openssl", "pkey", "-in", path, "-pubout", "-outform", "DER"], check=True, capture_output=True).stdout
+    return hashlib.sha256(der).hexdigest()
+
+
 def handshake(client, server, address):
     """Each side is (ca, certificate, key). Returns the client's certificate as the server has verified it."""
     ends = []
@@ -101,10 +109,31 @@ def handshake(client, server, address):
     return sides[1].getpeercert()
 
 
+def driver_of(prefix):
+    with BUILDING:
+        return DRIVER if prefix == PREFIX else build_driver(prefix)
+
+
 @functools.cache
-def cut_library():
+def scratch():
     folder = tempfile.mkdtemp(prefix="ct-")
     atexit.register(shutil.rmtree, folder)
+    return folder
+
+
+@functools.cache
+def build_driver(prefix):
+    """From the sources and libraries that tests/compat/build_earlier.sh leaves beside the programs."""
+    source, = prefix.glob("src-*")
+    program = f"{scratch()}/driver-{source.name}"
+    subprocess.run(["cc", "-D_GNU_SOURCE", "-I.", "-o", program, "tests/trust/driver.c", "libtrust.a", "libutil.a", "-lcurl",
+                    "-lcrypto", "-ljansson"], check=True, cwd=source)
+    return program
+
+
+@functools.cache
+def cut_library():
+    folder = scratch()
     subprocess.run(["cc", "-shared", "-fPIC", "-o", f"{folder}/cut.so", "-xc", "-"], check=True, text=True, input="""
         #include <arpa/inet.h>
         #include <errno.h>
@@ -131,9 +160,9 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         with estate.lock:
             members, method, error = own.raft or estate.raft, self.path.rsplit("/", 1)[1], None
             voters = [m for m in members.values() if not m.get("isLearner")]
-            running = {host.peer_url for host in estate.hosts if host.process and host.raft is own.raft}
+            running = {host.peer_url for host in estate.hosts if (host.process or host.member_stays) and host.raft is own.raft}
             has_quorum = 2 * sum(m["peerURLs"][0] in running for m in voters) > len(voters)
-            if not own.has_member or all(m["peerURLs"] != [own.peer_url] for m in members.values()):
+            if all(m["peerURLs"] != [own.peer_url] for m in members.values()):
                 error = 14, "no member runs on this host"
             elif not has_quorum and (method != "list" or request["linearizable"]):
                 error = 14, "etcdserver: no leader"
@@ -163,13 +192,14 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
 class Host:
     def __init__(self, estate, name):
         self.estate, self.name, self.process = estate, name, None
-        self.address = f"127.0.21.{len(estate.hosts) + 1}"
+        self.address = f"127.0.{21 + len(estate.hosts) // 250}.{len(estate.hosts) % 250 + 1}"
         self.peer_url = f"https://{self.address}:2380"
         self.root = estate.dir / f"{len(estate.hosts) + 1}-{name}"
         self.dir = self.root / "var/lib/conclave_trust"
         self.root.mkdir()
         self.files = tuple(self.dir / name for name in ("ca.pem", "host.pem", "host.key"))
-        self.prefix, self.has_member, self.server = estate.prefix, True, None
+        self.prefix, self.server = estate.prefix, None
+        self.member_stays = False  # while its trustd is stopped
         self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
         (self.root / "cuts").mkdir()
         with BUILDING:
@@ -181,7 +211,7 @@ class Host:
         return self.name
 
     def drive(self, *args):
-        done = subprocess.run([DRIVER, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
+        done = subprocess.run([driver_of(self.prefix), self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
@@ -224,13 +254,9 @@ class Host:
         return done.stdout if status == 0 else done.stderr
 
     def cut(self, *targets):
-        """From now on it cannot connect to the trust port of exactly these hosts."""
-        names = {f"{target.address}:{self.estate.port}" for target in targets}
-        for name in names:
-            (self.root / "cuts" / name).touch()
-        for path in (self.root / "cuts").iterdir():
-            if path.name not in names:
-                path.unlink()
+        """It can no longer connect to the trust port of these hosts."""
+        for target in targets:
+            (self.root / "cuts" / f"{target.address}:{self.estate.port}").touch()
 
     def start(self):
         if not self.server:
@@ -262,8 +288,17 @@ class Host:
         return (self.dir / "authority/registry.json").exists()
 
     def key_id(self):
-        return subprocess.run("openssl pkey -pubout -outform DER | openssl sha256 -r", shell=True, check=True,
-                              input=self.files[2].read_bytes(), capture_output=True).stdout[:64].decode()
+        return key_id_in(self.files[2])
+
+    def key_ids(self):
+        """With that of its local proxy."""
+        return {self.key_id()} | ({key_id_in(self.dir / "proxy.pem")} if (self.dir / "proxy.pem").exists() else set())
+
+    def registry(self):
+        return json.loads(self.read("authority/registry.json"))
+
+    def log(self):
+        return (self.root / "log").read_text()
 
     def authorities(self):
         return self.read("ca.pem").count("BEGIN CERTIFICATE")
@@ -273,6 +308,8 @@ class Host:
 
 
 class Estate:
+    CURRENT = PREFIX
+
     def __init__(self, lifetime_s=0, prefix=PREFIX):
         self.prefix = prefix
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
@@ -304,21 +341,22 @@ class Estate:
 
     def isolate(self, host):
         """Cuts its trust port off, in both directions."""
-        host.cut(*(other for other in self.hosts if other is not host))
-        for other in self.hosts:
-            if other is not host:
-                other.cut(host)
+        others = [other for other in self.hosts if other is not host]
+        host.cut(*others)
+        for other in others:
+            other.cut(host)
 
     def heal(self):
         for host in self.hosts:
-            host.cut()
+            for path in (host.root / "cuts").iterdir():
+                path.unlink()
 
     def add_member(self, url, **fields):
         self.serial += 1
         self.raft[str(self.serial)] = {"ID": str(self.serial), "peerURLs": [url], **fields}
 
-    def token(self, role="member", at=None, ttl_s=3600):
-        return insist(lambda: (at or self.first).ask("token-create", role=role, ttl_s=ttl_s))["token"]
+    def token(self, role="member", at=None, ttl_s=3600, **more):
+        return insist(lambda: (at or self.first).ask("token-create", role=role, ttl_s=ttl_s, **more))["token"]
 
     def join(self, name, role="member", token=None, replace=""):
         host, token = Host(self, name), token or self.token(role)
@@ -334,6 +372,38 @@ class Estate:
         insist(lambda: host.ask("promote"))
         until(f"{host} has the CA key", host.has_authority)
         until(f"{host} serves", lambda: host.call(host, "refresh"))
+
+    def client(self, name, at=None, *flags):
+        """The holder of a new client certificate."""
+        host = Host(self, name)
+        (at or self.first).conclave("cert", "issue", name, "--out", host.dir, *flags)
+        host.files = tuple(host.dir / file for file in ("ca.pem", "client.pem", "client.key"))
+        return host
+
+    def proxy_of(self, host):
+        """Whoever can read what the local proxy of `host` can."""
+        proxy = copy.copy(host)
+        proxy.name, proxy.files = f"the proxy of {host}", (host.dir / "ca.pem", *[host.dir / "proxy.pem"] * 2)
+        return proxy
+
+    def race(self, pairs, token):
+        """Each (host, member) tries the token at the same time. Returns the hosts that were admitted."""
+        def attempt(pair):
+            fields = token.split("_")
+            try:
+                insist(lambda: pair[0].enroll("_".join([*fields[:2], pair[1].address, *fields[3:]])))
+            except Refused as refusal:
+                if "used up" not in str(refusal):
+                    raise
+                return None
+            return pair[0]
+        with ThreadPoolExecutor(len(pairs)) as pool:
+            return [host for host in pool.map(attempt, pairs) if host]
+
+    def force(self, host):
+        """What a rescue or restore does to its member."""
+        with self.lock:
+            host.raft = {key: m for key, m in self.raft.items() if m["peerURLs"] == [host.peer_url]}
 
     def three(self):
         token = self.token()

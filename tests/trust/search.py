@@ -1,50 +1,172 @@
-"""Random joins, removals, rotations, revocations and kills of trustd.
+"""Random joins, removals, revocations, rotations, kills and cuts, while every removed key keeps trying.
 
-After each step, every running host must complete a TLS handshake with every running member, a revoked token must
-admit nobody, and at the end all hosts must agree and trust no CA whose key a removed member had.
+Safety: once a removal is acknowledged, a majority has the key in its `revoked` file, no request with that key succeeds
+at any host, and no record that it pushes is merged. The exceptions are the four requests that need no majority, at a
+host that has not heard of the removal; they must not return a CA key that the caller did not have. Every remaining host
+and client completes a TLS handshake with every member. A revoked token admits nobody, and a limited one its number.
+
+Progress: every step succeeds while a majority is in contact. At the end all hosts agree, and trust no CA whose key a
+removed member had.
 """
 
+import copy
+import http.client
 import json
 import random
+import shutil
+import subprocess
+import threading
+from collections import Counter
 
-from estate import Estate, Host, expect, insist, refuses, until
+from estate import Estate, Failure, Host, Refused, expect, insist, refuses, until
+
+WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce")
+PLANTED = "feedf00d"
+
+
+class Outcast:
+    """The key of a removed host or client, and what its holder knew."""
+
+    def __init__(self, host):
+        self.host, self.key_id = copy.copy(host), host.key_id()
+        self.registry = host.registry() if host.has_authority() else {}
+        self.host.files = (host.files[0], *(shutil.copy(file, host.root / f"kept-{file.name}") for file in host.files[1:]))
+
+    def requests(self, token, public_key):
+        planted = {"tokens": {PLANTED: {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}
+        fields = token.split("_")
+        return [("refresh", {}), ("overview", {}), ("members", {}), ("add", {}), ("promote", {}), ("sync", {}),
+                ("announce", {}), ("renumber", {"address": "127.0.20.1"}),
+                ("sync", {"registry": planted}), ("leave", {"keep_proxy": True}), ("become-proxy", {"public_key": public_key}),
+                ("join", {"id": fields[5], "secret": fields[6], "role": "proxy", "name": "again"}),
+                ("remove", {"name": "bait", "client": True}), ("take-over", {}), ("token-list", {}),
+                ("token-create", {"role": "member", "ttl_s": 60}), ("token-revoke", {"id": fields[5]}),
+                ("issue", {"name": "root", "public_key": public_key, "lifetime_s": 60}), ("rotate", {}),
+                ("lifetime", {"lifetime_s": 90 * 86400}), ("finish-securing", {})]
 
 
 class Search:
     def __init__(self, estate, seed):
-        self.e, self.rng, self.count = estate, random.Random(seed), 0
-        self.members, self.proxies = list(estate.three()), []
+        self.e, self.rng, self.count, self.seed = estate, random.Random(seed), 0, seed
+        self.members, self.others, self.clients = list(estate.three()), [], [estate.client("bait")]
+        self.cut, self.outcasts, self.ghosts = set(), [], []
         self.revoked_keys, self.exposed, self.steps = set(), set(), []
+        self.token = estate.token("proxy")
+        self.public_key = subprocess.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkey -pubout",
+                                         shell=True, check=True, capture_output=True, text=True).stdout
+        self.outcomes, self.failure, self.ending = Counter(), None, threading.Event()
 
-    def up(self):
-        return [host for host in self.members if host.process]
+    # ---- the removed keys ----
 
-    def any_member(self):
-        return self.rng.choice(self.up())
+    def attempt(self, outcast, target, operation, request):
+        is_stale = outcast.key_id not in target.read("revoked")
+        try:
+            response = outcast.host.call(target, operation, **request)
+        except Refused:
+            self.outcomes["refused by a stale host" if is_stale else "refused"] += 1
+            return
+        except (OSError, http.client.HTTPException):
+            return
+        new_keys = set(response.get("registry", {}).get("keys", {})) - self.exposed
+        if not is_stale or operation not in WITHOUT_MAJORITY or request or new_keys or (
+                operation == "refresh" and "registry" in response):
+            raise Failure(f"{target} has served {operation} {list(request)} for the removed {outcast.host}: {list(response)}")
+
+    def targets(self, outcast):
+        # At its own host, a key can read the files as well.
+        return [host for host in self.members + self.ghosts if host.process and host.root != outcast.host.root]
+
+    def keep_trying(self):
+        rng = random.Random(self.seed)
+        try:
+            while not self.ending.wait(0.1):
+                if self.outcasts and (targets := self.targets(outcast := rng.choice(self.outcasts))):
+                    self.attempt(outcast, rng.choice(targets), *rng.choice(outcast.requests(self.token, self.public_key)))
+        except Exception as failure:
+            self.failure = failure
+
+    def try_everything_at_stale_hosts(self):
+        for outcast in self.outcasts[-3:]:
+            for target in self.targets(outcast):
+                if target in self.members and outcast.key_id not in target.read("revoked"):
+                    requests = outcast.requests(self.token, self.public_key)
+                    for request in random.Random(f"{self.seed} {len(self.steps)}").sample(requests, len(requests)):
+                        self.attempt(outcast, target, *request)
+
+    # ---- the steps ----
+
+    def healthy(self):
+        return [host for host in self.members if host.process and host not in self.cut]
+
+    def any_member(self, but=None):
+        return self.rng.choice([host for host in self.healthy() if host is not but])
 
     def name(self):
         self.count += 1
         return f"h{self.count}"
 
     def can_spare(self):
-        return 2 * (len(self.up()) - 1) > len(self.members)
+        return 2 * (len(self.healthy()) - 1) > len(self.members)
 
     def join(self):
-        role = "member" if len(self.members) < 5 and self.rng.random() < 0.6 else "proxy"
+        role = "member" if len(self.members) < 5 and self.rng.random() < 0.7 else self.rng.choice(["proxy", "standby"])
         host = self.e.join(self.name(), role, self.e.token(role, self.any_member()))
-        (self.members if role == "member" else self.proxies).append(host)
+        (self.members if role == "member" else self.others).append(host)
+
+    def issue(self):
+        self.clients.append(self.e.client(self.name(), self.any_member()))
+
+    def take_out(self, host, request):
+        outcast, keys = Outcast(host), host.key_ids()
+        self.exposed |= {key for member in self.members if host in self.members for key in member.registry()["keys"]}
+        response = insist(request)
+        for group in (self.members, self.others, self.clients):
+            if host in group:
+                group.remove(host)
+        self.outcasts.append(outcast)
+        self.revoked_keys |= keys
+        informed = {member.name for member in self.members if keys <= set(member.read("revoked").split())}
+        expect(2 * len(informed) > len(self.members), True, f"a majority refuses {host}, which {informed} do")
+        if "unreached" in response:
+            expect({member.name for member in self.members} - informed - set(response["unreached"]), set(),
+                   f"members that accept {host} and were not reported")
+        if host.process and host.has_authority() and self.rng.random() < 0.7:
+            self.ghosts.append(host)
+        else:
+            host.stop()
+
+    def removable(self):
+        spared = [host for host in self.members if len(self.members) > 3
+                  and 2 * len([other for other in self.healthy() if other is not host]) > len(self.members) - 1
+                  and 2 * len(self.healthy()) > len(self.members)]
+        return spared + self.others
 
     def remove(self):
-        host = self.rng.choice(self.members + self.proxies)
-        if host in self.members and (len(self.members) <= 3 or not self.can_spare()):
-            return
-        asker = self.any_member()
-        if host in self.members:
-            self.exposed |= set(json.loads(host.read("authority/registry.json"))["keys"])
-        self.revoked_keys.add(host.key_id())
-        (self.members if host in self.members else self.proxies).remove(host)
-        insist(lambda: asker.ask("remove", name=host.name))
-        host.stop()
+        if hosts := self.removable() + self.clients[1:]:
+            host = self.rng.choice(hosts)
+            asker = self.any_member(but=host)
+            self.take_out(host, lambda: asker.call(asker, "remove", name=host.name, client=host in self.clients))
+
+    def leave(self):
+        def request():
+            try:
+                return host.call(asked, "leave")
+            except Refused as refusal:
+                if refusal.code != "removed":
+                    raise
+                return {}
+        if hosts := self.removable():
+            host = self.rng.choice(hosts)
+            asked = self.any_member(but=host)
+            self.take_out(host, request)
+
+    def remove_unnoticed(self):
+        """The steps that matter most, in the order that chance rarely finds."""
+        if not self.removable() or len(self.members) == 4:
+            self.join()
+        self.rng.choice([self.kill, self.isolate, self.isolate])()
+        self.remove()
+        self.revive()
 
     def rotate(self):
         asker = self.any_member()
@@ -58,43 +180,83 @@ class Search:
         host = Host(self.e, self.name())
         refuses("denied", "", lambda: insist(lambda: host.enroll(token)))
 
+    def race_for_token(self):
+        token = self.e.token("proxy", self.any_member(), uses=1)
+        admitted = self.e.race([(Host(self.e, self.name()), member) for member in self.healthy()[:3]], token)
+        expect(len(admitted), 1, "hosts that a token for one has admitted")
+        admitted[0].start()
+        self.others += admitted
+
     def kill(self):
-        host = self.rng.choice(self.members + self.proxies)
-        if host in self.proxies or self.can_spare():
+        host = self.rng.choice(self.members * 2 + self.others)
+        if host not in self.healthy() or self.can_spare():
             host.stop()
 
     def revive(self):
-        if down := [host for host in self.members + self.proxies if not host.process]:
+        if down := [host for host in self.members + self.others if not host.process]:
             self.rng.choice(down).start()
 
+    def isolate(self):
+        host, kind = self.any_member(), self.rng.choice(["trust port", "every port", "inbound"])
+        if not self.can_spare():
+            return
+        self.cut.add(host)
+        for other in self.members:
+            if other is not host:
+                other.cut(host)
+                if kind != "inbound":
+                    host.cut(other)
+        if kind == "every port":
+            with self.e.lock:
+                host.raft = copy.deepcopy(self.e.raft)
+
+    def heal(self):
+        self.e.heal()
+        self.cut.clear()
+        for host in self.members:
+            host.raft = None
+
     def step(self):
-        action = self.rng.choice([self.join, self.join, self.remove, self.remove, self.rotate, self.revoke_token,
-                                  self.kill, self.revive])
+        action = self.rng.choice([self.join, self.join, self.issue, self.remove, self.leave, self.remove_unnoticed,
+                                  self.remove_unnoticed, self.rotate, self.revoke_token, self.kill, self.revive, self.isolate,
+                                  self.heal, self.heal] + [self.race_for_token] * (self.e.prefix == self.e.CURRENT))
         self.steps.append(action.__name__)
         action()
-        for client in self.members + self.proxies:
-            for server in self.members:
+        self.try_everything_at_stale_hosts()
+        self.check()
+
+    def check(self):
+        if self.failure:
+            raise self.failure
+        for server in self.members:
+            expect(PLANTED in server.registry().get("tokens", {}), False, f"{server} has a token that a removed key pushed")
+            for client in self.members + self.others + self.clients:
                 client.reaches(server)
 
     def settle(self):
-        hosts = self.members + self.proxies
+        hosts = self.members + self.others
+        self.heal()
         for host in hosts:
             if not host.process:
                 host.start()
+        for client in list(self.clients):
+            self.take_out(client, lambda c=client: hosts[0].ask("remove", name=c.name, client=True))
         until("all hosts trust one CA", lambda: len({h.read("ca.pem") for h in hosts}) == 1 and hosts[0].authorities() == 1)
-        until("all hosts know the revocations", lambda: all(set(h.read("revoked").split()) == self.revoked_keys for h in hosts))
+        until("all hosts know the revocations", lambda: all(set(h.read("revoked").split()) >= self.revoked_keys for h in hosts))
         for host in self.members:
-            registry = json.loads(host.read("authority/registry.json"))
+            registry = host.registry()
             trusted = {key for key, authority in registry["authorities"].items() if not authority.get("retired")}
             expect((trusted & self.exposed, set(registry["keys"])), (set(), trusted), f"exposed CAs and keys at {host}")
             expect({h["name"] for h in host.ask("overview")["hosts"]}, {h.name for h in hosts}, f"hosts at {host}")
-            for client in hosts:
-                client.reaches(host)
+            expect(set(host.read("revoked").split()), self.revoked_keys, f"revoked keys at {host}")
+        self.check()
 
 
-def run(seed, steps):
-    with Estate() as estate:
+def run(seed, steps, prefix=Estate.CURRENT):
+    with Estate(prefix=prefix) as estate:
         search = Search(estate, seed)
+        trying = threading.Thread(target=search.keep_trying)
+        trying.start()
         try:
             for _ in range(steps):
                 search.step()
@@ -102,3 +264,8 @@ def run(seed, steps):
         except Exception:
             print(f"seed {seed}:", *search.steps)
             raise
+        finally:
+            search.ending.set()
+            trying.join()
+        search.check()
+        return json.dumps(search.outcomes)

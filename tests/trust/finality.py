@@ -1,0 +1,245 @@
+"""A removal is final, whoever has missed it; and a rescue expels nobody who has a quorum."""
+
+import http.server
+import json
+import socket
+import ssl
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from cases import HOST_OPERATIONS, KEEPER_OPERATIONS, case
+from estate import Estate, Host, expect, insist, key_id_in, refuses, until
+
+PLANTED = {"tokens": {"feedf00d": {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}
+
+
+def public_key(folder):
+    return subprocess.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkey -pubout",
+                          shell=True, check=True, capture_output=True, text=True, cwd=folder).stdout
+
+
+def split_at(host):
+    return {(side["name"], side["took_over"]) for side in host.call(host, "overview")["split"]}
+
+
+@case
+def stale_member_grants_nothing():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n4, spare, key = e.join("n4"), e.join("spare", "standby"), public_key(e.dir)
+        n4.member_stays = True
+        for host in (n3, n4, spare):
+            host.stop()
+        expect(insist(lambda: n1.ask("remove", name="n4"))["rotating"], True, "a rotation after a sync with two of four")
+        removal = insist(lambda: n1.ask("remove", name="spare"))
+        expect((removal["rotating"], removal["unreached"]), (False, ["n3"]), "the standby's CA key, and who missed it")
+        for host in (n1, n2):
+            expect(n4.key_ids() | spare.key_ids(), set(host.read("revoked").split()), f"revoked keys at {host}")
+        e.isolate(n3)
+        n3.start()
+        n1.call(n3, "refresh", renew=True)
+        for operation in ("token-create", "issue", "rotate", "lifetime", "finish-securing", "remove", "token-list", "add", "promote"):
+            refuses("busy", "majority", lambda o=operation: n4.call(n3, o, role="member", ttl_s=60, name="n1"))
+        refuses("busy", "majority", lambda: n4.call(n3, "sync", registry=PLANTED))
+        refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))
+        expect("registry" in n4.call(n3, "refresh"), False, "the CA key in a renewal")
+        view = n3.call(n3, "overview")
+        expect((sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2"], False, 0), "n3's view")
+        view = n1.call(n1, "overview")
+        expect((view["unreached"], view["has_majority"], view["majority_at"] > 0), (["n3"], True, True), "n1's view")
+        until("n1 logs n3", lambda: f"revocations with port {e.port} of n3" in n1.log())
+        e.heal()
+        refuses("removed", "n4 was removed", lambda: n4.call(n3, "token-create", role="member", ttl_s=60))
+        expect("feedf00d" in n3.read("authority/registry.json"), False, "the planted token")
+        n2.call(n3, "token-list")
+        expect(f"n2 (key {n2.key_id()[:16]}) at 127." in n3.log() and "refused token-create from n4 (key" in n3.log(), True,
+               f"callers in {n3.log()}")
+
+
+@case
+def member_is_ready_only_with_the_revocations():
+    with Estate() as e:
+        (n1, n2, n3), alice = e.three(), e.client("alice")
+        n3.stop()
+        n1.conclave("cert", "revoke", "alice", "--yes")
+        n2.stop()
+        with socket.create_server((n2.address, e.port)):  # Like a host that is down, it does not respond.
+            n3.start()
+            expect(n3.read("revoked").split(), [alice.key_id()], "revoked keys when the member may start")
+
+
+@case
+def revocation_fails_unless_a_majority_has_written_it():
+    with Estate() as e:
+        (n1, n2, n3), alice, _ = e.three(), e.client("alice"), e.client("bob")
+        insist(lambda: n1.ask("remove", name="bob", client=True))
+        n3.stop()
+        before = n2.read("revoked")
+        (n2.dir / "revoked").rename(n2.root / "revoked")
+        (n2.dir / "revoked").symlink_to(n2.root / "revoked")  # trustd cannot read it now.
+        refuses("busy", "not in force", lambda: n1.call(n1, "remove", name="alice", client=True))
+        expect(((n2.dir / "revoked").is_symlink(), n2.read("revoked")), (True, before), "the file that could not be read")
+        (n2.root / "revoked").rename(n2.dir / "revoked")
+        insist(lambda: n1.call(n1, "remove", name="alice", client=True))
+        expect(n2.read("revoked"), before + alice.key_id() + "\n", "revoked keys")
+
+
+@case
+def removals_during_a_wait_end_the_request():
+    with Estate() as e, ThreadPoolExecutor(1) as pool:
+        n1, n2, n3 = e.three()
+        n4, n5, token = e.join("n4"), e.join("n5"), e.token(at=n1)
+        with socket.create_server((n5.address, e.client_port)) as port:
+            port.settimeout(90)
+            joining = pool.submit(Host(e, "new").enroll, token, replace="n5")
+            port.accept()[0].close()
+            insist(lambda: n2.call(n2, "token-revoke", id=token.split("_")[5]))
+            was_waiting = n5.key_id() not in n1.read("revoked")
+        if was_waiting:
+            refuses("denied", "was revoked", joining.result)
+        n5.stop()
+        with socket.create_server((n4.address, e.client_port)) as port:
+            port.settimeout(90)
+            removing = pool.submit(n3.call, n1, "remove", name="n4")
+            port.accept()[0].close()
+            insist(lambda: n2.call(n2, "remove", name="n3"))
+            was_waiting = n4.key_id() not in n1.read("revoked")
+        if was_waiting:
+            refuses("removed", "n3 was removed", removing.result)
+
+
+@case
+def local_proxy_has_a_key_of_its_own():
+    with Estate() as e:
+        n1, n2, spare, app = e.first, e.join("n2"), e.join("spare", "standby"), e.join("app", "proxy")
+        for host in (n1, n2, spare):
+            proxy = e.proxy_of(host)
+            expect(proxy.reaches(n1)["subjectAltName"], (("URI", f"urn:conclave:proxy:{host}"),), f"names of {proxy}")
+            readable = [file for file in host.dir.iterdir() if file.is_file() and file.stat().st_mode & 0o077]
+            expect([key_id_in(file) == host.key_id() for file in readable if "PRIVATE" in file.read_text()], [False],
+                   f"keys that the group can read on {host}")
+            for operation in (*KEEPER_OPERATIONS, *HOST_OPERATIONS, "join"):
+                refuses("denied", "local proxy", lambda p=proxy, o=operation: p.call(n1, o))
+        expect((app.key_ids(), app.files[2].stat().st_mode & 0o777), ({app.key_id()}, 0o640), "a proxy host's key")
+        view = n1.ask("overview")
+        expect((sorted(h["name"] for h in view["hosts"]), view["clients"], view["lapsed_clients"]),
+               (["app", "n1", "n2", "spare"], [], []), "what is listed")
+        keys, first = spare.key_ids(), spare.read("ca.pem")
+        (spare.dir / "proxy.pem").unlink()
+        insist(lambda: n1.ask("rotate"))
+        until("the CA is replaced", lambda: all(first not in h.read("ca.pem") for h in (n1, n2, spare)))
+        for host in (n1, n2, spare):
+            e.proxy_of(host).reaches(n2)
+        insist(lambda: n1.ask("remove", name="spare"))
+        expect(set(n2.read("revoked").split()), keys, "revoked keys")
+
+
+@case
+def limited_token_admits_exactly_its_number():
+    with Estate() as e:
+        members = n1, n2, n3 = e.three()
+        expect("at least 1" in n1.conclave("token", "create", "--uses", "0", status=2), True, "no uses")
+        refuses("invalid", "1 to 20000 uses", lambda: n1.ask("token-create", role="proxy", ttl_s=60, uses=-1))
+        made = json.loads(n1.conclave("token", "create", "--role", "proxy", "--uses", "2", "-w", "json"))
+        refuses("conflict", "--replace n2", lambda: Host(e, "n2").enroll(made["token"]))
+        admitted = e.race([(Host(e, f"app{i}"), members[i % 3]) for i in range(6)], made["token"])
+        expect(len(admitted), 2, "admitted hosts")
+        admitted[0].enroll(made["token"])
+        expect("(2 of 2 uses)" in n2.conclave("token", "list"), True, "the list")
+        expect("token" in insist(lambda: n3.ask("remove", name=admitted[1].name)), False, "advice to revoke a token that is used up")
+        refuses("denied", "used up", lambda: admitted[1].enroll(made["token"]))
+        # A member that crashed after its claim gives the use back.
+        token = e.token("proxy", uses=1)
+        n3.stop()
+        registry = n3.registry()
+        registry["claims"]["crashed"] = {"token": token.split("_")[5], "key": "0" * 64, "by": n3.key_id(), "version": 1}
+        (n3.dir / "authority/registry.json").write_text(json.dumps(registry))
+        n3.call(n1, "sync", registry=registry)
+        late = Host(e, "late")
+        refuses("busy", "remaining uses", lambda: late.enroll(token))
+        n3.start()
+        insist(lambda: late.enroll(token))
+
+
+@case
+def client_is_listed_until_its_last_certificate_expires():
+    with Estate() as e:
+        n1, key = e.first, public_key(e.dir)
+        for lifetime_s in (86400, 30):
+            n1.ask("issue", name="ops", public_key=key, lifetime_s=lifetime_s)
+        n1.ask("rotate")
+        n1.ask("issue", name="ops", public_key=key, lifetime_s=60)
+        expect([c["expires"] > time.time() + 80000 for c in n1.ask("overview")["clients"]], [True], "the longest lifetime")
+
+
+@case
+def chains_stay_short():
+    with Estate() as e:
+        n1, clients = e.first, [e.client("first")]
+        for _ in range(12):
+            n1.ask("rotate")
+        expect(n1.read("host.pem").count("BEGIN"), 2, "certificates in the chain for one old client")
+        until("the CAs between are dropped", lambda: n1.authorities() == 2)
+        for i in range(12):
+            clients.append(e.client(f"c{i}"))
+            n1.ask("rotate")
+        expect(n1.read("host.pem").count("BEGIN") <= 8, True, "a chain of at most eight for a client of each CA")
+        expect([client.authorities() for client in clients], [1] * 6 + [2] * 7, "CAs that the clients trust")
+        for client in clients:
+            client.reaches(n1)
+        n1.conclave("cert", "revoke", "c2", "--yes")
+        until("its CA is dropped", lambda: clients[3].read("ca.pem") not in n1.read("ca.pem"))
+        for client in clients[:3] + clients[4:]:
+            client.reaches(n1)
+
+
+@case
+def quorum_outlives_a_mistaken_rescue():
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        # Only Raft tells n1 and n3 of each other, and the proxy host reaches only n2's trust port.
+        for host in (n1, n2, n3):
+            host.cut(*(other for other in (n1, n2, n3) if other is not host))
+        app.cut(n1, n3)
+        ready = serve_readiness(n1, e.client_port)
+        e.force(n2)
+        expect(sorted(n2.ask("take-over")["removed"]), ["n1", "n3"], "declared lost")
+        until("the proxy host stays", lambda: "cluster is split" in app.read("host.json"))
+        (n2.root / "cuts" / f"{n1.address}:{e.port}").unlink()
+        (n3.root / "cuts" / f"{n2.address}:{e.port}").unlink()
+        for host in (n1, n3):
+            until(f"{host} reports the split", lambda h=host: split_at(h) == {("n2", True)})
+        e.heal()
+        until("n2 reports the split", lambda: split_at(n2) == {("n1", False), ("n3", False)})
+        e.join("late", "proxy", e.token("proxy", at=n3)).reaches(n1)
+        # Not even an outage makes n1 believe it afterwards.
+        n3.stop()
+        n1.stop()
+        n1.start()
+        expect((n1.has_authority(), split_at(n1)), (True, {("n2", True)}), "n1 without a quorum")
+        n3.start()
+        ready.shutdown()
+        ready.server_close()
+        for _ in range(6):
+            app.conclave("cert", "renew")
+        expect(n1.read("revoked") + n3.read("revoked") + app.read("revoked"), "", "revoked keys on the side with the quorum")
+        insist(lambda: n1.ask("remove", name="n2"))
+        expect(split_at(n1), set(), "the split after the removal")
+
+
+def serve_readiness(host, port):
+    class Ready(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200 if self.path == "/readyz" else 404)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+    server, context = http.server.HTTPServer((host.address, port), Ready), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*host.files[1:])
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server

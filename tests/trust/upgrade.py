@@ -1,0 +1,74 @@
+"""Hosts of release 0.2.0 are upgraded one by one, with their certificates, tokens and registry."""
+
+import json
+
+from estate import Estate, Host, expect, insist, refuses, until
+
+
+def upgrade(host):
+    host.stop()
+    host.prefix = Estate.CURRENT
+    host.start()
+
+
+def at(token, member):
+    fields = token.split("_")
+    return "_".join([*fields[:2], member.address, *fields[3:]])
+
+
+def run(earlier):
+    with Estate(prefix=earlier) as e:
+        members = n1, n2, n3 = e.three()
+        spare, app, gone = e.join("spare", "standby"), e.join("app", "proxy"), e.join("gone", "standby")
+        clients, token, revoked_token = [e.client("kube"), e.client("thief")], e.token("proxy"), e.token("proxy")
+        n1.ask("token-revoke", id=revoked_token.split("_")[5])
+        n1.ask("remove", name="thief", client=True)
+        revoked = {clients.pop().key_id()}
+        n1.ask("rotate")
+        hosts = [*members, spare, app, gone]
+        keys = {host: host.key_id() for host in hosts}
+
+        def works(new, old):
+            for server in members:
+                for client in hosts + clients + [e.proxy_of(h) for h in hosts if h.prefix == Estate.CURRENT]:
+                    client.reaches(server)
+                until(f"{server} has the revocations", lambda s=server: set(s.read("revoked").split()) == revoked)
+                view = server.call(server, "overview")
+                expect(sorted(h["name"] for h in view["hosts"] + view["clients"]), sorted(h.name for h in hosts + clients),
+                       f"what {server} lists")
+            for member in (new, old):
+                refuses("denied", "was revoked", lambda m=member: insist(lambda: Host(e, "x").enroll(at(revoked_token, m))))
+
+        # A standby needs a member of this release for its proxy's key.
+        upgrade(spare)
+        upgrade(gone)
+        expect((spare.key_ids(), spare.files[2].stat().st_mode & 0o777), ({keys[spare]}, 0o600), "the standby's keys")
+        upgrade(n1)
+        expect((len(n1.key_ids()), n1.files[2].stat().st_mode & 0o777), (2, 0o600), "the member's keys when it is ready")
+        for host in (spare, gone):
+            until(f"{host} has a key for its proxy", lambda h=host: h.conclave("cert", "renew") and len(h.key_ids()) == 2)
+        works(n1, n2)
+        refuses("denied", "knows no host", lambda: e.proxy_of(n1).call(n2, "refresh"))
+
+        limited = e.token("proxy", at=n1, uses=1)
+        refuses("denied", "does not know", lambda: Host(e, "x").enroll(at(limited, n2)))
+        for name, text in (("one", at(limited, n1)), ("two", at(token, n1)), ("three", at(token, n2))):
+            hosts.append(e.join(name, "proxy", text))
+        revoked |= gone.key_ids()
+        hosts.remove(gone)
+        n2.ask("remove", name="gone")
+        gone.stop()
+        for member in (n1, n2, n1):
+            insist(lambda m=member: m.ask("rotate"))
+            clients.append(e.client(f"client{len(clients)}", member))
+        works(n1, n3)
+
+        for host in (n2, app, n3):
+            upgrade(host)
+        for _ in range(10):
+            n3.ask("rotate")
+        works(n2, n3)
+        expect(n3.read("host.pem").count("BEGIN") <= 7, True, "a short chain")
+        expect({host: host.key_id() for host in keys}, keys, "the hosts' keys")
+        listed = {t["id"]: t["used"] for t in json.loads(n2.conclave("token", "list", "-w", "json"))["tokens"]}
+        expect((listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1), "uses that were counted")
