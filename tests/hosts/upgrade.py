@@ -7,7 +7,7 @@ import machines
 from clients import Load
 from life import RUNS_INSTALLED_BUILD
 from machines import Host, at_once, expect, expect_in, wait_for
-from managed import reaches, trust_file, voters
+from managed import TRUST, reaches, trust_file, voters
 from runbook import Runbook
 
 
@@ -80,6 +80,15 @@ def earlier_revision_forms_a_cluster(s):
     s.load = Load(s.app, [], others=[s.n1])
 
 
+def proxy_has_only_its_own_key(member):
+    """With the user, the groups and the mounts of the running proxy."""
+    as_proxy = ("p=$(systemctl show --value -p MainPID conclave-proxy); u=$(stat -c %u /proc/$p); "
+                "nsenter -t $p -m setpriv --reuid $u --regid $u --groups conclave")
+    expect_in("Permission denied", member.sh(f"{as_proxy} cat {TRUST}/host.key 2>&1", status=1))
+    expect_in("local proxy is only for the API", member.sh(
+        f"{as_proxy} curl -sSk -m 20 --cert {TRUST}/proxy.pem https://{member.address}:2382/v1/refresh -d '{{}}'"))
+
+
 def upgrade(s, host):
     host.offer("new")
     s.book.follow("Upgrade", only=[host])
@@ -87,6 +96,7 @@ def upgrade(s, host):
     host.sh("test /proc/$(systemctl show --value -p MainPID conclave-trust)/exe -ef /usr/libexec/conclave/conclave-trustd")
     if host in s.members:
         host.sh(RUNS_INSTALLED_BUILD % "conclave")
+        proxy_has_only_its_own_key(host)
     nothing_is_lost(s)
 
 
