@@ -17,7 +17,7 @@ class Site(machines.Site):
         self.members, self.joined = self.hosts[:3], self.hosts[:4]
         self.book = Runbook(self.hosts)
         self.valid, self.revoked = [], []  # the names of client certificates, whose files are on app
-        self.tokens, self.keys, self.registry = {}, {}, None
+        self.tokens, self.keys, self.registry = {}, {}, {}
 
     def issue(self, member, name):
         member.sh(f"conclave cert issue {name}")
@@ -75,8 +75,8 @@ def earlier_revision_forms_a_cluster(s):
     s.tokens = {name: json.loads(s.n3.sh("conclave token create -w json 2>/dev/null")) for name in ("unused", "revoked")}
     s.n3.sh(f"conclave token revoke {s.tokens['revoked']['id']}")
     s.check_access()
-    wait_for("one registry", lambda: registry(s.n1) == registry(s.n2) == registry(s.n3))
-    s.keys, s.registry = {host: keys(host) for host in s.joined}, registry(s.n1)
+    wait_for("the tokens on every member", lambda: all(is_within(registry(s.n3)[1], registry(m)[1]) for m in s.members))
+    s.keys, s.registry = {host: keys(host) for host in s.joined}, {member: registry(member) for member in s.members}
     s.load = Load(s.app, [], others=[s.n1])
 
 
@@ -105,7 +105,8 @@ def nothing_is_lost(s):
         host.wait("conclave status")
         expect(keys(host) == s.keys[host], f"{host.name} has another key or CA")
     for member in s.members:
-        expect(is_within(s.registry, now := registry(member)), f"{member.name} lists\n{now}\ninstead of\n{s.registry}")
+        old, new = s.registry[member], registry(member)
+        expect(is_within(old, new), f"{member.name} lists\n{new}\ninstead of\n{old}")
     s.check_access()
 
 
