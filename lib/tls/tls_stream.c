@@ -454,7 +454,8 @@ void tls_stream_wipe(struct tls_stream *s)
 
 void tls_stream_rest(struct tls_stream *s)
 {
-    if (s->established && !s->rested)
+    /* OpenSSL 3.5 wipes the read buffer even if it has freed it before, so there has to be one. */
+    if (s->established && !s->rested && SSL_alloc_buffers(s->ssl) == 1)
         s->rested = SSL_free_buffers(s->ssl) == 1; /* not with a part of a record in it */
 }
 

@@ -720,6 +720,42 @@ Test(tls, byte_by_byte)
     }
 }
 
+/* As the connection of a watch does. */
+Test(tls, a_stream_rests_between_writes)
+{
+    static uint8_t data[TLS_READ_BYTES_MIN];
+    struct iovec one = {.iov_base = data, .iov_len = 1};
+    struct tls_context *server_tls, *client_tls;
+    struct tls_stream *server, *client;
+    int fds[2];
+
+    make_certs();
+    server_tls = context((struct tls_args){.role = TLS_SERVER,
+                                           .http = true,
+                                           .cert_file = file("server.pem"),
+                                           .key_file = file("server.key")});
+    client_tls = context((struct tls_args){.role = TLS_CLIENT, .skip_verify = true});
+    cr_assert_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fds), 0);
+    server = tls_stream_new(server_tls, fds[0], NULL, NULL);
+    client = tls_stream_new(client_tls, fds[1], "localhost", NULL);
+    while (tls_stream_handshake(client) == -EAGAIN)
+        cr_assert_eq(tls_stream_handshake(server), -EAGAIN);
+    cr_assert_eq(tls_stream_writev(client, &one, 1), 1);
+    cr_assert_eq(tls_stream_read(server, data, sizeof(data)), 1);
+    for (int i = 0; i < 3; i++) {
+        tls_stream_rest(server);
+        cr_assert(server->rested);
+        cr_assert_eq(tls_stream_writev(server, &one, 1), 1);
+        cr_assert_eq(tls_stream_read(client, data, sizeof(data)), 1);
+    }
+    tls_stream_free(server);
+    tls_stream_free(client);
+    tls_context_free(server_tls);
+    tls_context_free(client_tls);
+    close(fds[0]);
+    close(fds[1]);
+}
+
 Test(tls, an_old_client)
 {
     struct raw c;
