@@ -59,22 +59,32 @@ static const char *sign_of_life(struct guard *g, const struct survey_member *m)
                : NULL;
 }
 
+static const struct source *first_source(const struct survey *s, const struct texts *urls)
+{
+    return urls->count > 0 ? survey_find_source(s, urls->items[0]) : NULL;
+}
+
 /* This host's member list may be older than its trust directory. */
-static void add_unlisted_hosts(struct survey *s)
+static void add_unlisted_hosts(struct survey *s, const struct view *known)
 {
     static const struct listed unlisted = {.is_learner = true}; /* It is not counted as a voter. */
 
     FOR_EACH(source, s->sources, s->source_count) {
-        bool is_listed = (*source)->port != PORT_TRUST || (*source)->contact.reach < REACH_SILENT;
+        struct survey_member host = {.listed = &unlisted,
+                                     .name = (*source)->host,
+                                     .state = STATE_DOWN,
+                                     .ports[PORT_TRUST] = *source};
+        bool is_listed = (*source)->port != PORT_TRUST;
 
         FOR_EACH(m, s->members, s->member_count)
             is_listed = is_listed || m->ports[PORT_TRUST] == *source;
-        if (!is_listed)
-            *POOL_PUSH(&s->pool, s->members, s->member_count) =
-                (struct survey_member){.listed = &unlisted,
-                                       .name = (*source)->host,
-                                       .state = STATE_DOWN,
-                                       .ports[PORT_TRUST] = *source};
+        FOR_EACH(m, known->members, known->count)
+            if (!is_listed && strcmp(m->name, host.name) == 0) {
+                host.ports[PORT_CLIENT] = first_source(s, &m->client_urls);
+                host.ports[PORT_PEER] = first_source(s, &m->peer_urls);
+            }
+        if (!is_listed && survey_reach_of(&host) >= REACH_SILENT)
+            *POOL_PUSH(&s->pool, s->members, s->member_count) = host;
     }
 }
 
@@ -122,7 +132,7 @@ int guard_check(struct guard *g, const struct ctl_args *args)
     struct texts expelled = {0}, others = {0}, alive = {0};
     const char *lines = "";
 
-    add_unlisted_hosts(s);
+    add_unlisted_hosts(s, &g->host.args.members);
     url_list_split(bytes_str(ctl_args_string(args, "expel")), &given);
     FOR_EACH(name, given.items, given.count)
         texts_add(&s->pool, &expelled, *name);

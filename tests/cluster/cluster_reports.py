@@ -4,13 +4,11 @@ import base64
 import contextlib
 import json
 import queue
-import re
 import signal
 import ssl
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from backups import ctl
 from console_client import Page, expect, expect_text, start_proxy, wait_connected

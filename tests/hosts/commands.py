@@ -338,6 +338,7 @@ def rescue_names_the_newest_survivor(s):
 
 
 def killed_rescue_is_named_and_finished(s):
+    machines.run(["ip", "link", "set", s.n1.name, "down"])  # The namespace of a host that is off refuses connections.
     s.n2.sh("conclavectl --admin member add n1 --peer-urls https://10.0.0.1:2380")
     s.n2.wait_for_status("no leader")
     kill_before(s.n2, "systemctl", "reset-failed*", "conclave rescue --yes")

@@ -9,6 +9,7 @@ import machines
 from clients import Load
 from life import RUNS_INSTALLED_BUILD
 from machines import Host, at_once, expect, expect_in, wait_for
+from packages import shell
 from runbook import Runbook
 
 TRUST = "/var/lib/conclave_trust"
@@ -259,6 +260,7 @@ def survivor_goes_on_alone(s):
     s.n1.sh("conclavectl --admin get greeting")  # A linearizable read shows that it has those writes.
     with s.load.outage(lasting):
         at_once([s.n2, s.n3], Host.power_off)
+        shell("ip link set n2 down; ip link set n3 down")  # The namespace of a host that is off refuses connections.
         s.n1.wait_for_status("no leader")
         expect_in("n2", s.n1.sh("conclave status", status=None))
         s.book.follow("Recover from quorum loss")
@@ -268,6 +270,7 @@ def survivor_goes_on_alone(s):
 
 
 def former_peers_come_back(s):
+    shell("ip link set n2 up; ip link set n3 up")
     at_once([s.n2, s.n3], Host.boot)
     wait_for("the refusal", lambda: not any(reaches(host, s.n1) for host in (s.n2, s.n3)))
     s.book.follow("Grow", 0)
