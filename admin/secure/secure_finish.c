@@ -134,8 +134,8 @@ static int confirm(const struct secure_host *h, const json_t *members, const jso
                 "  - every client that connects to a member directly, unless it uses https:// "
                 "and a certificate of this cluster, and trusts its CA");
     list_uncertified(h, members, &text);
-    buf_appendf(&text, "\nOn the hosts above, every program can use the cluster at "
-                       "http://127.0.0.1:2379 without a certificate.");
+    buf_appendf(&text, "\nOn each host that has a certificate, every program can use the cluster "
+                       "through the local proxy.");
     if (access(admin_path(ADOPT_RECORD), F_OK) == 0)
         buf_appendf(&text, "\nThere will be no way back to etcd with `conclave adopt --undo`.");
     return admin_confirm(yes, "%.*s", (int)text.len, (const char *)text.data);
