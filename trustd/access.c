@@ -1,61 +1,22 @@
 /*
- * The operations, and who may call them. This is the only place that authorizes a caller.
+ * The lock, and the only place that authorizes a caller.
  *
  * A copy of the registry may lack a removal, and a wait may bring one. So a caller is authorized when
  * its request arrives, after the sync that its operation needs, after every later wait, and once more
  * before the response leaves. A refusal discards whatever the operation has put into the response.
- *
- * Four operations respond without a majority, because the cluster could not recover otherwise:
- * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
- * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
- * `announce` only notes where its caller is.
  */
 #include <assert.h>
 #include <stdio.h>
-#include "lib/log/log.h"
 #include "trustd/trustd.h"
-
-static const struct operation operations[] = {
-    {"ca", ANYBODY, NEEDS_NOTHING, op_ca, NULL, 0},
-    {"join", NOT_REVOKED, NEEDS_WITNESSES, op_join_check, op_join, 0},
-    {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, op_refresh, op_refresh_in_turn, 0},
-    {"overview", ENROLLED_HOST, NEEDS_NOTHING, op_overview, NULL, 0},
-    {"members", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_members, ONLY_READS},
-    {"add", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_add, 0},
-    {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_promote, 0},
-    {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, 0},
-    {"become-proxy", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_become_proxy, 0},
-    {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
-    {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
-    {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},
-    {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
-    {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},
-    {"token-create", KEEPER, NEEDS_MAJORITY, NULL, op_token_create, 0},
-    {"token-list", KEEPER, NEEDS_WITNESSES, NULL, op_token_list, ONLY_READS},
-    {"token-revoke", KEEPER, NEEDS_MAJORITY, NULL, op_token_revoke, 0},
-    {"issue", KEEPER, NEEDS_MAJORITY, NULL, op_issue, 0},
-    {"rotate", KEEPER, NEEDS_MAJORITY, NULL, op_rotate, 0},
-    {"lifetime", KEEPER, NEEDS_MAJORITY, NULL, op_lifetime, 0},
-    {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, op_finish_securing, 0},
-};
 
 static _Thread_local bool holds_lock;
 static _Thread_local struct request *serving;
-
-const struct operation *access_find_operation(struct bytes name)
-{
-    for (size_t i = 0; i < ARRAY_LEN(operations); i++)
-        if (bytes_eq(name, bytes_str(operations[i].name)))
-            return &operations[i];
-    return NULL;
-}
 
 /* ---- authorization ---- */
 
 static int refuse_removed(struct trustd *t, struct request *r, const json_t *host)
 {
-    /* `leave` takes this refusal for its success. */
-    if (r->operation->in_turn == op_leave && !sync_has_spread(t))
+    if ((r->operation->flags & ENDS_IN_REFUSAL) && !trustd_has_spread(t))
         return trust_fail(&r->error, TRUST_BUSY,
                           "the removal of %s has not reached a majority of the members yet",
                           field_text(host, "name"));
@@ -147,7 +108,24 @@ int trustd_resume(struct trustd *t, struct trust_error *e)
     return access_recheck(t, e);
 }
 
-/* ---- running an operation ---- */
+/* ---- a request ---- */
+
+int access_begin(struct trustd *t, struct request *r, bool may_wait)
+{
+    trustd_lock(t);
+    serving = r;
+    r->may_wait = may_wait;
+    return authorize(t, r);
+}
+
+void access_end(struct trustd *t, int result)
+{
+    if (authorize(t, serving) == 0 && result == 0)
+        serving->error.code = TRUST_OK;
+    assert(result == 0 || serving->error.code != TRUST_OK);
+    serving = NULL;
+    trustd_unlock(t);
+}
 
 void access_describe_caller(const struct trustd *t, const struct request *r, char *ret, size_t size)
 {
@@ -156,72 +134,4 @@ void access_describe_caller(const struct trustd *t, const struct request *r, cha
     trustd_assert_locked();
     snprintf(ret, size, "%s (key %.16s) at %s", host != NULL ? field_text(host, "name") : "a host",
              r->caller, r->peer);
-}
-
-/* Before the operation, which may have an effect even if it fails. Commands retry several times a
- * second, so the repetition of a failed request is left out. */
-static void log_caller(struct trustd *t, const struct request *r)
-{
-    char caller[REQUEST_CALLER_BYTES];
-
-    if ((r->operation->flags & SKIPS_QUEUE) ||
-        (t->failed.operation == r->operation && strcmp(t->failed.caller, r->caller) == 0))
-        return;
-    access_describe_caller(t, r, caller, sizeof(caller));
-    log_info("%s requests %s", caller, r->operation->name);
-}
-
-static int catch_up(struct trustd *t, struct request *r)
-{
-    enum needs needs = r->operation->needs;
-    struct sync_result sync;
-
-    /* This host's own key can read the files as well. */
-    if (needs == NEEDS_NOTHING ||
-        ((r->operation->flags & ONLY_READS) && strcmp(r->caller, t->self.key_id) == 0))
-        return 0;
-    if (sync_catch_up(t, r, &sync) < 0)
-        return -1;
-    r->has_majority = sync.has_majority;
-    r->is_current = sync.has_majority || (needs != NEEDS_MAJORITY && sync.has_witnesses);
-    return r->is_current || needs == NEEDS_ATTEMPT ? 0 : sync_fail(t, &sync, &r->error);
-}
-
-static int run_in_turn(struct trustd *t, struct request *r)
-{
-    int result;
-
-    if (catch_up(t, r) < 0)
-        return -1;
-    log_caller(t, r);
-    result = r->operation->in_turn(t, r);
-    if (!(r->operation->flags & SKIPS_QUEUE)) {
-        t->failed.operation = result < 0 ? r->operation : NULL;
-        snprintf(t->failed.caller, sizeof(t->failed.caller), "%s", r->caller);
-    }
-    return result;
-}
-
-static int run_at_once(struct trustd *t, struct request *r)
-{
-    r->needs_turn = r->operation->at_once == NULL;
-    return r->needs_turn ? 0 : r->operation->at_once(t, r);
-}
-
-void access_run(struct trustd *t, struct request *r, bool is_turn)
-{
-    int result;
-
-    trustd_lock(t);
-    serving = r;
-    r->may_wait = is_turn;
-    result = authorize(t, r);
-    if (result == 0)
-        result = is_turn ? run_in_turn(t, r) : run_at_once(t, r);
-    if (authorize(t, r) == 0 && result == 0)
-        r->error.code = TRUST_OK;
-    assert(result == 0 || r->error.code != TRUST_OK);
-    assert(!r->needs_turn || r->operation->in_turn != NULL);
-    serving = NULL;
-    trustd_unlock(t);
 }

@@ -322,3 +322,17 @@ int op_join(struct trustd *t, struct request *r)
         return withdraw(t, r, claim, r->error.code);
     return certificates_respond(t, r, r->caller);
 }
+
+int op_promote(struct trustd *t, struct request *r)
+{
+    struct sync_result sync;
+
+    if (cluster_promote(t, r) < 0)
+        return -1;
+    /* The new keeper does not listen yet, so there may be no majority. */
+    if (sync_save(t, &r->error) < 0 ||
+        exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,
+                              &r->error) < 0)
+        return -1;
+    return sync.has_witnesses ? 0 : sync_fail(t, &sync, &r->error);
+}

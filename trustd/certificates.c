@@ -3,7 +3,6 @@
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -13,14 +12,6 @@ enum {
     /* With so much time left, the CA never cuts a certificate's lifetime short. */
     AUTHORITY_LEFT_S_MIN = TRUST_LIFETIME_S_MAX,
 };
-
-static json_t *make_bundle(struct trustd *t, const char *id, const char *certificate, bool renew,
-                           struct trust_error *e)
-{
-    json_auto_t *members = cluster_addresses(t);
-
-    return registry_bundle(t->registry, id, certificate, renew, members, time(NULL), e);
-}
 
 static bool majority_was_heard_since(const struct trustd *t, const json_t *time_ms)
 {
@@ -56,9 +47,10 @@ static const char *certificate_in_use(struct trustd *t, const char *id, const ch
 
 int certificates_respond(struct trustd *t, struct request *r, const char *id)
 {
-    json_auto_t *bundle =
-        make_bundle(t, id, certificate_in_use(t, id, field_text(r->in, "certificate")),
-                    field_flag(r->in, "renew"), &r->error);
+    json_auto_t *members = cluster_addresses(t);
+    json_auto_t *bundle = registry_bundle(
+        t->registry, id, certificate_in_use(t, id, field_text(r->in, "certificate")),
+        field_flag(r->in, "renew"), members, time(NULL), &r->error);
 
     if (bundle == NULL)
         return -1;
@@ -107,37 +99,6 @@ int op_refresh_in_turn(struct trustd *t, struct request *r)
     if (r->is_current && certificates_admit_proxy_key(t, r) && sync_after(t, r) < 0)
         return -1;
     return certificates_respond(t, r, r->caller);
-}
-
-/* The port's own chain reaches back to retired authorities, for old tokens and for hosts that were
- * off during a rotation. */
-int certificates_renew_own(struct trustd *t, struct trust_error *e)
-{
-    CLEANUP(closep) int lock = trust_dir_lock(t->dir, e);
-    CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
-    CLEANUP(freep) char *old = trust_file_read(t->dir, TRUST_CERT_FILE, NULL);
-    CLEANUP(freep) char *old_proxy = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
-    CLEANUP(freep) char *proxy_key = trust_proxy_public_key(t->key);
-    CLEANUP(freep) char *chain = NULL;
-    json_auto_t *bundle = NULL;
-
-    trustd_assert_locked();
-    if (lock < 0)
-        return -1;
-    if (key == NULL || strcmp(key, t->key) != 0 || !trust_file_exists(t->dir, TRUST_REGISTRY_FILE))
-        return 0;
-    bundle =
-        make_bundle(t, t->self.key_id,
-                    old != NULL && registry_knows_issuer(t->registry, old) ? old : "", false, e);
-    /* This needs no majority: a host that has the CA key could sign anything. */
-    registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
-    if (bundle == NULL ||
-        registry_certify_proxy(t->registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",
-                               time(NULL), bundle, e) < 0 ||
-        trust_bundle_install(t->dir, t->key, bundle, e) < 0)
-        return -1;
-    chain = registry_chain(t->registry, field_text(bundle, "certificate"), true);
-    return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
 }
 
 static int check_lifetime(int64_t lifetime_s, struct trust_error *e)

@@ -450,11 +450,10 @@ int op_add(struct trustd *t, struct request *r)
     return 0;
 }
 
-int op_promote(struct trustd *t, struct request *r)
+int cluster_promote(struct trustd *t, struct request *r)
 {
     json_auto_t *host = read_candidate(t, r);
     const json_t *member = cluster_find(t, "address", field_text(host, "address"));
-    struct sync_result sync;
 
     if (host == NULL)
         return -1;
@@ -468,9 +467,5 @@ int op_promote(struct trustd *t, struct request *r)
         change(t, "/v3/cluster/member/promote", id_request(member), &r->error) < 0)
         return -1;
     cluster_appoint_keepers(t);
-    /* The new keeper does not listen yet, so there may be no majority. */
-    if (sync_save(t, &r->error) < 0 ||
-        sync_exchange(t, &(struct sync_args){.request = r, .push = true}, &sync, &r->error) < 0)
-        return -1;
-    return sync.has_witnesses ? 0 : sync_fail(t, &sync, &r->error);
+    return access_recheck(t, &r->error);
 }

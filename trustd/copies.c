@@ -74,9 +74,9 @@ static NORETURN void stay_out(struct trustd *t, enum trust_standing standing)
         log_error("cannot start a thread to tell the members");
     while (trust_standing(t->dir, &t->self) == standing) {
         usleep(POLL_MS * 1000);
-        upkeep_follow_identity(t);
+        identity_follow(t);
     }
-    upkeep_restart(t);
+    identity_restart(t);
 }
 
 void copies_check_start(struct trustd *t)
@@ -101,7 +101,7 @@ void copies_check_round(struct trustd *t, bool has_reached_cluster)
     struct trust_error ignored;
 
     if (standing != TRUST_AT_HOME && trust_role_serves(t->self.role))
-        upkeep_restart(t);
+        identity_restart(t);
     if (standing != TRUST_AT_HOME)
         announce(t, standing);
     else if (has_reached_cluster || !trust_machine_is_recorded(t->dir, &t->self))

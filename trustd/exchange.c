@@ -13,7 +13,7 @@
 #include "lib/trust/call.h"
 #include "lib/trust/renumber.h"
 #include "lib/util/xmalloc.h"
-#include "trustd/exchange.h"
+#include "trustd/exchange_internal.h"
 
 enum { PULL_MS = 2000, PUSH_MS = 6000, CLOCK_TOLERANCE_S = 60, PASSES_MAX = 3 };
 
@@ -140,6 +140,16 @@ size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
     return heard;
 }
 
+void exchange_merge(struct trustd *t, const json_t *message)
+{
+    trustd_assert_locked();
+    if (json_object_get(message, "registry") == NULL)
+        return;
+    registry_merge(t->registry, json_object_get(message, "registry"));
+    registry_prune(t->registry, time(NULL));
+    t->is_unsaved = true;
+}
+
 /* A member leaves Raft before its key is revoked, so Raft can vouch for a key at a voter's address. */
 static bool is_at_voters_address(const struct trustd *t, const struct visit *v)
 {
@@ -161,7 +171,7 @@ static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirm
     }
     for (size_t i = 0; i < x->count; i++)
         if (x->visits[i].is_believed)
-            sync_merge(t, x->visits[i].response);
+            exchange_merge(t, x->visits[i].response);
 }
 
 /* By the merged registry, which may have other keepers than the one that the exchange began with.
@@ -238,15 +248,15 @@ static int pass(struct trustd *t, const struct sync_args *args, struct sync_resu
     return has_new_voter && !ret->has_majority && !args->vouches;
 }
 
-int sync_exchange(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
-                  struct trust_error *e)
+int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
+                          struct trust_error *e)
 {
     size_t revoked = 0;
     int r = 1;
 
     trustd_assert_locked();
     for (int i = 0; i < PASSES_MAX && r > 0; i++) {
-        revoked = sync_count_revoked(t);
+        revoked = registry_count_revoked(t->registry);
         r = pass(t, args, ret, e);
     }
     if (r < 0)

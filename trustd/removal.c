@@ -138,10 +138,11 @@ int removal_conclude(struct trustd *t, struct request *r)
         size_t revoked;
 
         registry_prune(t->registry, time(NULL));
-        revoked = sync_count_revoked(t);
+        revoked = registry_count_revoked(t->registry);
         if (certificates_rotate_if_exposed(t, &r->error) < 0 || sync_after(t, r) < 0)
             return -1;
-        if (sync_count_revoked(t) == revoked && !registry_signer_is_exposed(t->registry))
+        if (registry_count_revoked(t->registry) == revoked &&
+            !registry_signer_is_exposed(t->registry))
             return cluster_tell_leader(t, &r->error);
     }
 }
@@ -281,7 +282,7 @@ int op_take_over(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
     /* The others may know of revocations and hosts that this member has missed. */
     if (cluster_read(t, &r->error) < 0 ||
-        sync_exchange(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
+        exchange_with_keepers(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
         cluster_read(t, &r->error) < 0)
         return -1;
     if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||

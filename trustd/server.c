@@ -110,7 +110,7 @@ static void on_worker(void *arg)
     struct call *c = arg;
 
     if (c->http != NULL)
-        access_run(c->server->trustd, &c->request, true);
+        operations_run(c->server->trustd, &c->request, true);
 }
 
 static void on_worker_done(void *arg);
@@ -157,7 +157,7 @@ static const struct operation *find_operation(const struct http_req *req)
     if (!bytes_eq(http_req_method(req), bytes_str("POST")) || path.len < prefix ||
         memcmp(path.data, PATH_PREFIX, prefix) != 0)
         return NULL;
-    return access_find_operation(bytes_of(path.data + prefix, path.len - prefix));
+    return operations_find(bytes_of(path.data + prefix, path.len - prefix));
 }
 
 static char *identify(const struct http_req *req, char ret_id[PKI_ID_BYTES])
@@ -207,7 +207,7 @@ static void on_request(void *user, struct http_req *req)
     else if (r->public_key == NULL || !json_is_object(r->in))
         trust_fail(&r->error, TRUST_INVALID, "a request needs a key and a JSON object");
     else
-        access_run(c->server->trustd, r, false);
+        operations_run(c->server->trustd, r, false);
     if (r->error.code == TRUST_OK && r->needs_turn) {
         if (c->server->waiting < WAITING_MAX) {
             http_req_set_user(req, c);
@@ -271,7 +271,7 @@ static int start_serving(struct server *s)
     /* On a full disk the files of the last run will do. */
     trustd_lock(t);
     token_uses_withdraw_open(t);
-    if (certificates_renew_own(t, &e) < 0)
+    if (sync_renew_own(t, &e) < 0)
         log_error("%s", e.text);
     trustd_unlock(t);
     if (tls_context_new(&args, &tls, &why) < 0) {

@@ -13,7 +13,7 @@
 #include "lib/loop/loop.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
-#include "trustd/exchange.h"
+#include "trustd/exchange_internal.h"
 
 enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS };
 
@@ -88,7 +88,7 @@ static void give_way(struct trustd *t, const struct visit *v)
         log_error("%s says: %s; deleting the CA key", v->name, e.text);
         trust_note_outcome(t->dir, t->key, &e, has_taken_over(t, v) ? own : v->response);
     }
-    upkeep_follow_identity(t);
+    identity_follow(t);
 }
 
 static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)

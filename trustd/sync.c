@@ -32,11 +32,43 @@ static int write_registry(struct trustd *t, struct trust_error *e)
     return trust_file_remove(t->dir, TRUST_RECEIVED_FILE, e);
 }
 
+/* The port's own chain reaches back to retired authorities, for old tokens and for hosts that were
+ * off during a rotation. */
+int sync_renew_own(struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(t->dir, e);
+    CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *old = trust_file_read(t->dir, TRUST_CERT_FILE, NULL);
+    CLEANUP(freep) char *old_proxy = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
+    CLEANUP(freep) char *proxy_key = trust_proxy_public_key(t->key);
+    CLEANUP(freep) char *chain = NULL;
+    json_auto_t *members = cluster_addresses(t);
+    json_auto_t *bundle = NULL;
+
+    trustd_assert_locked();
+    if (lock < 0)
+        return -1;
+    if (key == NULL || strcmp(key, t->key) != 0 || !trust_file_exists(t->dir, TRUST_REGISTRY_FILE))
+        return 0;
+    bundle = registry_bundle(t->registry, t->self.key_id,
+                             old != NULL && registry_knows_issuer(t->registry, old) ? old : "",
+                             false, members, time(NULL), e);
+    /* This needs no majority: a host that has the CA key could sign anything. */
+    registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
+    if (bundle == NULL ||
+        registry_certify_proxy(t->registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",
+                               time(NULL), bundle, e) < 0 ||
+        trust_bundle_install(t->dir, t->key, bundle, e) < 0)
+        return -1;
+    chain = registry_chain(t->registry, field_text(bundle, "certificate"), true);
+    return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
+}
+
 /* An authority is durable before a certificate of it is. */
 int sync_save(struct trustd *t, struct trust_error *e)
 {
     trustd_assert_locked();
-    t->is_unsaved = write_registry(t, e) < 0 || certificates_renew_own(t, e) < 0;
+    t->is_unsaved = write_registry(t, e) < 0 || sync_renew_own(t, e) < 0;
     return t->is_unsaved ? -1 : 0;
 }
 
@@ -45,39 +77,12 @@ bool sync_is_fresh(const struct trustd *t)
     return t->majority_at_ms != 0 && loop_clock_ns() / 1000000 < t->majority_at_ms + FRESH_MS;
 }
 
-size_t sync_count_revoked(const struct trustd *t)
-{
-    json_auto_t *keys = registry_revoked_keys(t->registry);
-
-    return json_array_size(keys);
-}
-
-/* No merge takes a revocation back, so equal numbers mean equal keys. */
-bool sync_has_spread(const struct trustd *t)
-{
-    return sync_count_revoked(t) <= t->revoked_spread;
-}
-
-static void merge_into(json_t *registry, const json_t *message)
-{
-    registry_merge(registry, json_object_get(message, "registry"));
-    registry_prune(registry, time(NULL));
-}
-
-void sync_merge(struct trustd *t, const json_t *message)
-{
-    trustd_assert_locked();
-    if (json_object_get(message, "registry") == NULL)
-        return;
-    merge_into(t->registry, message);
-    t->is_unsaved = true;
-}
-
 static bool brings_news(const struct trustd *t, const json_t *message)
 {
     json_auto_t *merged = json_deep_copy(t->registry);
 
-    merge_into(merged, message);
+    registry_merge(merged, json_object_get(message, "registry"));
+    registry_prune(merged, time(NULL));
     return !json_equal(merged, t->registry);
 }
 
@@ -111,12 +116,12 @@ int op_sync_vouch(struct trustd *t, struct request *r)
 {
     struct sync_result result;
 
-    if (sync_exchange(t, &(struct sync_args){.request = r, .vouches = true}, &result, &r->error) <
-        0)
+    if (exchange_with_keepers(t, &(struct sync_args){.request = r, .vouches = true}, &result,
+                              &r->error) < 0)
         return -1;
     if (!result.believes_caller)
         return sync_fail(t, &result, &r->error);
-    sync_merge(t, r->in);
+    exchange_merge(t, r->in);
     return respond(t, r);
 }
 
@@ -128,7 +133,7 @@ int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret)
     (void)cluster_read(t, &e);
     if (access_recheck(t, &r->error) < 0)
         return -1;
-    result = sync_exchange(t, &(struct sync_args){.request = r}, ret, &r->error);
+    result = exchange_with_keepers(t, &(struct sync_args){.request = r}, ret, &r->error);
     /* The periodic work reports a failure, and repeats it. */
     if (t->is_unsaved)
         (void)sync_save(t, &e);
@@ -172,7 +177,8 @@ int sync_after(struct trustd *t, struct request *r)
     struct sync_result result;
 
     if (sync_save(t, &r->error) < 0 ||
-        sync_exchange(t, &(struct sync_args){.request = r, .push = true}, &result, &r->error) < 0)
+        exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &result,
+                              &r->error) < 0)
         return -1;
     if (!result.has_majority)
         return trust_fail(

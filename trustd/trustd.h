@@ -55,6 +55,13 @@ struct trustd {
     } failed;
 };
 
+/* Whether a majority has written every key that this host knows to be revoked. No merge takes a
+ * revocation back, so equal numbers mean equal keys. */
+static inline bool trustd_has_spread(const struct trustd *t)
+{
+    return registry_count_revoked(t->registry) <= t->revoked_spread;
+}
+
 /* ---- access.c ---- */
 
 struct request {
@@ -82,8 +89,9 @@ enum needs {
 };
 
 enum {
-    ONLY_READS = 1,  /* so the host's own key needs no sync for it */
-    SKIPS_QUEUE = 2, /* because another keeper's turn waits for it */
+    ONLY_READS = 1,      /* so the host's own key needs no sync for it */
+    SKIPS_QUEUE = 2,     /* because another keeper's turn waits for it */
+    ENDS_IN_REFUSAL = 4, /* a repetition takes TRUST_REMOVED for its success */
 };
 
 struct operation {
@@ -97,12 +105,12 @@ struct operation {
     unsigned int flags;
 };
 
-/* These three are called without the lock. */
-const struct operation *access_find_operation(struct bytes name); /* NULL: there is none */
-/* Runs `at_once` or `in_turn` for an authorized caller. The outcome is in r->error. */
-void access_run(struct trustd *t, struct request *r, bool is_turn);
+/* These take the lock. The second also authorizes the caller, and makes `r` the thread's request. */
 void trustd_lock(struct trustd *t);
+MUST_CHECK int access_begin(struct trustd *t, struct request *r, bool may_wait);
 
+/* Authorizes the caller a last time, leaves the outcome in the request, and releases the lock. */
+void access_end(struct trustd *t, int result);
 void trustd_unlock(struct trustd *t);
 void trustd_assert_locked(void);
 /* Every wait stands between these two. The second authorizes the thread's request again. */
@@ -112,6 +120,18 @@ MUST_CHECK int trustd_resume(struct trustd *t, struct trust_error *e);
 MUST_CHECK int access_recheck(struct trustd *t, struct trust_error *e);
 void access_describe_caller(const struct trustd *t, const struct request *r, char *ret,
                             size_t size);
+
+/* ---- operations.c; called without the lock ---- */
+
+const struct operation *operations_find(struct bytes name); /* NULL: there is none */
+/* Runs `at_once` or `in_turn` for an authorized caller. The outcome is in r->error. */
+void operations_run(struct trustd *t, struct request *r, bool is_turn);
+
+/* ---- identity.c ---- */
+
+/* Executes the program again if the host has another key, role or address than `self`. */
+void identity_follow(struct trustd *t);
+NORETURN void identity_restart(struct trustd *t);
 
 /* ---- server.c ---- */
 
@@ -139,8 +159,11 @@ struct sync_result {
 };
 
 /* Takes the other keepers' changes, and with `push` gives them this one's. Waits. */
-MUST_CHECK int sync_exchange(struct trustd *t, const struct sync_args *args,
-                             struct sync_result *ret, struct trust_error *e);
+MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *args,
+                                     struct sync_result *ret, struct trust_error *e);
+
+/* Merges the `registry` of a message from a keeper that is believed. */
+void exchange_merge(struct trustd *t, const json_t *message);
 
 /* ---- split.c ---- */
 
@@ -154,11 +177,8 @@ json_t *split_describe(const struct trustd *t); /* a new array */
 
 /* Whether it has heard a majority just now. */
 bool sync_is_fresh(const struct trustd *t);
-size_t sync_count_revoked(const struct trustd *t);
-/* Whether a majority has written every key that this host knows to be revoked. */
-bool sync_has_spread(const struct trustd *t);
-/* Merges the `registry` of a message. */
-void sync_merge(struct trustd *t, const json_t *message);
+/* Renews this host's certificates if they are due, and writes its files. */
+int sync_renew_own(struct trustd *t, struct trust_error *e);
 /* Writes the registry, and this host's files that follow from it. */
 int sync_save(struct trustd *t, struct trust_error *e);
 /* Reads the member list and takes the other keepers' changes. Waits. */
@@ -197,12 +217,13 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
                    struct trust_error *e);
 int op_members(struct trustd *t, struct request *r);
 int op_add(struct trustd *t, struct request *r);
-int op_promote(struct trustd *t, struct request *r);
+/* Makes the caller a voter and a keeper. Waits. */
+MUST_CHECK int cluster_promote(struct trustd *t, struct request *r);
 
 /* ---- token_uses.c ---- */
 
-size_t token_uses_count(const struct trustd *t,
-                        const char *token); /* the hosts that it has admitted */
+/* The hosts that it has admitted. */
+size_t token_uses_count(const struct trustd *t, const char *token);
 /* Fails if the token of a join is used up. */
 int token_uses_check(const struct trustd *t, struct request *r);
 /* Reserves one use. `ret_id` is for token_uses_end, also after a failure. Waits. */
@@ -217,6 +238,7 @@ void token_uses_withdraw_open(struct trustd *t);
 int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
+int op_promote(struct trustd *t, struct request *r);
 int op_token_create(struct trustd *t, struct request *r);
 int op_token_list(struct trustd *t, struct request *r);
 int op_token_revoke(struct trustd *t, struct request *r);
@@ -242,7 +264,6 @@ bool certificates_admit_proxy_key(struct trustd *t, struct request *r);
 int certificates_respond(struct trustd *t, struct request *r, const char *id);
 /* Whether a host has shown a certificate of an unknown CA since a majority was last heard. */
 bool certificates_has_new_strays(const struct trustd *t);
-int certificates_renew_own(struct trustd *t, struct trust_error *e);
 /* Replaces a signer whose key a removed host may have, unless that could fork the CA in a minority. */
 int certificates_rotate_if_exposed(struct trustd *t, struct trust_error *e);
 /* Also replaces an old signer, and retires the authorities that nobody needs any more. */
@@ -284,8 +305,5 @@ int op_finish_securing(struct trustd *t, struct request *r);
 
 /* A thread's function, which takes the lock itself. Its argument is the struct trustd. */
 NORETURN void *upkeep_run(void *arg);
-/* Executes the program again if the host has another key, role or address than `self`. */
-void upkeep_follow_identity(struct trustd *t);
-NORETURN void upkeep_restart(struct trustd *t);
 
 #endif

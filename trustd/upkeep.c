@@ -36,35 +36,6 @@ static uint64_t now_ms(void)
     return loop_clock_ns() / 1000000;
 }
 
-static bool has_same_identity(const struct trustd *t)
-{
-    struct trust_error e;
-    CLEANUP(closep) int lock = trust_dir_lock(t->dir, &e);
-    json_auto_t *host = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
-    CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
-
-    return lock >= 0 && key != NULL && strcmp(key, t->key) == 0 &&
-           field_is(host, "name", t->self.name) && field_is(host, "address", t->self.address) &&
-           field_is(host, "role", trust_role_name(t->self.role)) &&
-           field_flag(host, "removed") == t->self.is_removed &&
-           trust_file_exists(t->dir, TRUST_REGISTRY_FILE) == t->self.has_authority;
-}
-
-void upkeep_restart(struct trustd *t)
-{
-    log_finish();
-    if (t->journal_stream != NULL)
-        setenv("JOURNAL_STREAM", t->journal_stream, 1);
-    execv("/proc/self/exe", t->argv);
-    _exit(EXIT_FAILURE);
-}
-
-void upkeep_follow_identity(struct trustd *t)
-{
-    if (!has_same_identity(t))
-        upkeep_restart(t);
-}
-
 static void say_ready(struct upkeep *u)
 {
     if (!u->is_ready)
@@ -80,7 +51,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
 
     if (cluster_read(t, &ignored) == 0)
         cluster_appoint_keepers(t);
-    if (sync_exchange(t, &(struct sync_args){0}, &sync, e) < 0 ||
+    if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0 ||
         (t->is_unsaved && sync_save(t, e) < 0))
         return -1;
     /* The member starts after this, and so with the revocations that it has missed. */
@@ -99,8 +70,8 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (sync_save(t, e) < 0)
         return -1;
     /* This member may be gone before the others ask for a new CA that hosts already use. */
-    if ((strcmp(before, after) != 0 || (sync.has_majority && !sync_has_spread(t))) &&
-        sync_exchange(t, &(struct sync_args){.push = true}, &sync, e) < 0)
+    if ((strcmp(before, after) != 0 || (sync.has_majority && !trustd_has_spread(t))) &&
+        exchange_with_keepers(t, &(struct sync_args){.push = true}, &sync, e) < 0)
         return -1;
     return split_watch(t, e);
 }
@@ -111,7 +82,7 @@ static uint64_t keeper_pause_ms(struct trustd *t)
 
     trustd_lock(t);
     is_busy = renumber_is_pending(t) || *t->unreached != '\0' || t->is_watching ||
-              !sync_has_spread(t) || !sync_is_fresh(t) || certificates_has_new_strays(t) ||
+              !trustd_has_spread(t) || !sync_is_fresh(t) || certificates_has_new_strays(t) ||
               registry_is_rotating(t->registry) ||
               !json_is_true(registry_setting(t->registry, "secured")) ||
               json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
@@ -225,6 +196,6 @@ void *upkeep_run(void *arg)
             run_round(t, &u);
             last_ms = now_ms();
         }
-        upkeep_follow_identity(t);
+        identity_follow(t);
     }
 }

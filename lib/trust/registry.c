@@ -240,3 +240,10 @@ json_t *registry_revoked_keys(const json_t *registry)
     }
     return keys;
 }
+
+size_t registry_count_revoked(const json_t *registry)
+{
+    json_auto_t *keys = registry_revoked_keys(registry);
+
+    return json_array_size(keys);
+}

@@ -60,6 +60,7 @@ bool registry_add_proxy_key(json_t *registry, const char *owner, const char *pub
 /* The key IDs of a host and its local proxy: a new array. */
 json_t *registry_keys_of(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
+size_t registry_count_revoked(const json_t *registry);
 
 bool registry_trusts(const json_t *registry, const char *authority);
 /* The key ID of the newest authority, which signs; NULL if the registry is unusable. */

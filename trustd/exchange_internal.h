@@ -1,6 +1,6 @@
 /* Requests of `sync` to several hosts at once; for exchange.c and split.c. */
-#ifndef CONCLAVE_TRUSTD_EXCHANGE_H
-#define CONCLAVE_TRUSTD_EXCHANGE_H
+#ifndef CONCLAVE_TRUSTD_EXCHANGE_INTERNAL_H
+#define CONCLAVE_TRUSTD_EXCHANGE_INTERNAL_H
 
 #include "trustd/trustd.h"
 

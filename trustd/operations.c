@@ -1,0 +1,104 @@
+/*
+ * The table of operations, and the steps that every request takes.
+ *
+ * Four operations respond without a majority, because the cluster could not recover otherwise:
+ * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
+ * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
+ * `announce` only notes where its caller is.
+ */
+#include <assert.h>
+#include <stdio.h>
+#include "lib/log/log.h"
+#include "trustd/trustd.h"
+
+static const struct operation operations[] = {
+    {"ca", ANYBODY, NEEDS_NOTHING, op_ca, NULL, 0},
+    {"join", NOT_REVOKED, NEEDS_WITNESSES, op_join_check, op_join, 0},
+    {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, op_refresh, op_refresh_in_turn, 0},
+    {"overview", ENROLLED_HOST, NEEDS_NOTHING, op_overview, NULL, 0},
+    {"members", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_members, ONLY_READS},
+    {"add", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_add, 0},
+    {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_promote, 0},
+    {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, ENDS_IN_REFUSAL},
+    {"become-proxy", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_become_proxy, 0},
+    {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
+    {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
+    {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},
+    {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
+    {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},
+    {"token-create", KEEPER, NEEDS_MAJORITY, NULL, op_token_create, 0},
+    {"token-list", KEEPER, NEEDS_WITNESSES, NULL, op_token_list, ONLY_READS},
+    {"token-revoke", KEEPER, NEEDS_MAJORITY, NULL, op_token_revoke, 0},
+    {"issue", KEEPER, NEEDS_MAJORITY, NULL, op_issue, 0},
+    {"rotate", KEEPER, NEEDS_MAJORITY, NULL, op_rotate, 0},
+    {"lifetime", KEEPER, NEEDS_MAJORITY, NULL, op_lifetime, 0},
+    {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, op_finish_securing, 0},
+};
+
+const struct operation *operations_find(struct bytes name)
+{
+    for (size_t i = 0; i < ARRAY_LEN(operations); i++)
+        if (bytes_eq(name, bytes_str(operations[i].name)))
+            return &operations[i];
+    return NULL;
+}
+
+/* Before the operation, which may have an effect even if it fails. Commands retry several times a
+ * second, so the repetition of a failed request is left out. */
+static void log_caller(struct trustd *t, const struct request *r)
+{
+    char caller[REQUEST_CALLER_BYTES];
+
+    if ((r->operation->flags & SKIPS_QUEUE) ||
+        (t->failed.operation == r->operation && strcmp(t->failed.caller, r->caller) == 0))
+        return;
+    access_describe_caller(t, r, caller, sizeof(caller));
+    log_info("%s requests %s", caller, r->operation->name);
+}
+
+static int catch_up(struct trustd *t, struct request *r)
+{
+    enum needs needs = r->operation->needs;
+    struct sync_result sync;
+
+    /* This host's own key can read the files as well. */
+    if (needs == NEEDS_NOTHING ||
+        ((r->operation->flags & ONLY_READS) && strcmp(r->caller, t->self.key_id) == 0))
+        return 0;
+    if (sync_catch_up(t, r, &sync) < 0)
+        return -1;
+    r->has_majority = sync.has_majority;
+    r->is_current = sync.has_majority || (needs != NEEDS_MAJORITY && sync.has_witnesses);
+    return r->is_current || needs == NEEDS_ATTEMPT ? 0 : sync_fail(t, &sync, &r->error);
+}
+
+static int run_in_turn(struct trustd *t, struct request *r)
+{
+    int result;
+
+    if (catch_up(t, r) < 0)
+        return -1;
+    log_caller(t, r);
+    result = r->operation->in_turn(t, r);
+    if (!(r->operation->flags & SKIPS_QUEUE)) {
+        t->failed.operation = result < 0 ? r->operation : NULL;
+        snprintf(t->failed.caller, sizeof(t->failed.caller), "%s", r->caller);
+    }
+    return result;
+}
+
+static int run_at_once(struct trustd *t, struct request *r)
+{
+    r->needs_turn = r->operation->at_once == NULL;
+    return r->needs_turn ? 0 : r->operation->at_once(t, r);
+}
+
+void operations_run(struct trustd *t, struct request *r, bool is_turn)
+{
+    int result = access_begin(t, r, is_turn);
+
+    if (result == 0)
+        result = is_turn ? run_in_turn(t, r) : run_at_once(t, r);
+    assert(!r->needs_turn || r->operation->in_turn != NULL);
+    access_end(t, result);
+}
