@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "lib/cli/ctl_text.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/key_prefix.h"
 #include "lib/util/xmalloc.h"
 

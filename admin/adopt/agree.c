@@ -11,7 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/etcd/adopt_note.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {

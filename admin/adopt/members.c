@@ -17,7 +17,7 @@
 #include "admin/host/system.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/client/request.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
 #include "lib/datadir/member_files.h"

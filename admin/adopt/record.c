@@ -7,7 +7,7 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define AGAIN                                                                                      \

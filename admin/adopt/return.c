@@ -15,7 +15,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
 

@@ -11,7 +11,7 @@
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/same_file.h"
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"

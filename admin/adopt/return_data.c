@@ -14,7 +14,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/member_id.h"

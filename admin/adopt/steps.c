@@ -21,7 +21,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 

@@ -3,7 +3,7 @@
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
 

@@ -3,7 +3,7 @@
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { POLL_MS = 300 };

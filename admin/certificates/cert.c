@@ -7,7 +7,7 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/small_file.h"

@@ -4,7 +4,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 

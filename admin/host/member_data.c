@@ -8,7 +8,7 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/hosts.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"

@@ -17,7 +17,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"

@@ -14,7 +14,7 @@
 #include "admin/status/status_survey.h"
 #include "admin/host/standing.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"

@@ -10,7 +10,7 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 

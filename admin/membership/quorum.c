@@ -5,7 +5,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/status/status_survey.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 

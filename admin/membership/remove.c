@@ -6,7 +6,7 @@
 #include "admin/membership/quorum.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* A member that has never started has no name in the cluster. trustd knows it by its address.

@@ -14,7 +14,7 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 struct renumber {

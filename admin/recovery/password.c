@@ -10,7 +10,7 @@
 #include "lib/cli/password.h"
 #include "lib/client/v2_http.h"
 #include "lib/loop/loop.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 

@@ -13,7 +13,7 @@
 #include "admin/recovery/guard.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 

@@ -15,7 +15,7 @@
 #include "admin/recovery/guard.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_data.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* The check restores the file in memory, so a bad one is found while the member still serves. */

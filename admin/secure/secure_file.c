@@ -13,7 +13,7 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/settings_table.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/hosts.h"
 #include "lib/util/url.h"

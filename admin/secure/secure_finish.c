@@ -11,7 +11,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"

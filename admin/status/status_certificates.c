@@ -5,7 +5,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/tls/tls.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 

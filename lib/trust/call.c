@@ -4,7 +4,7 @@
 #include <curl/curl.h>
 #include <stdlib.h>
 #include "lib/api/grpc_code.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/pki.h"
 #include "lib/util/base64.h"
 #include "lib/util/xmalloc.h"

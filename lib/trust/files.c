@@ -10,7 +10,7 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/pki.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"

@@ -6,7 +6,7 @@
 
 #include "lib/client/request.h"
 #include "lib/trust/call.h"
-#include "lib/trust/fields.h"
+#include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 
