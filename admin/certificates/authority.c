@@ -33,22 +33,6 @@ char *authority_dir(const struct ctl_args *args, bool needs_member)
     return NULL;
 }
 
-void authority_warn_unreached(const json_t *response, bool is_revocation)
-{
-    CLEANUP(freep) char *names = authority_names(json_object_get(response, "unreached"));
-
-    if (*names != '\0' && is_revocation)
-        admin_warn(
-            "no response from %s on the trust port. A member of this release refuses the key "
-            "as soon as it is in contact with the cluster; one of an earlier release accepts "
-            "it until that port responds",
-            names);
-    else if (*names != '\0')
-        admin_warn("no response from %s on the trust port; a member learns of the change when that "
-                   "port responds",
-                   names);
-}
-
 int authority_ask(const struct ctl_args *args, bool needs_member, const char *operation,
                   json_t *request, json_t **ret)
 {
@@ -60,7 +44,7 @@ int authority_ask(const struct ctl_args *args, bool needs_member, const char *op
         return -1;
     /* That of an overview describes the cluster, and no change. */
     if (strcmp(operation, "overview") != 0)
-        authority_warn_unreached(*ret, strcmp(operation, "remove") == 0);
+        cluster_warn_unreached(*ret, strcmp(operation, "remove") == 0);
     return 0;
 }
 
@@ -91,18 +75,4 @@ struct time_text authority_duration(int64_t seconds)
     else
         snprintf(out.text, sizeof(out.text), "%s", exact);
     return out;
-}
-
-char *authority_names(const json_t *list)
-{
-    struct buf text = BUF_INIT;
-    json_t *item;
-    size_t i;
-
-    json_array_foreach(list, i, item) {
-        buf_appendf(&text, "%s%s", i > 0 ? ", " : "",
-                    json_is_string(item) ? json_string_value(item) : field_text(item, "name"));
-    }
-    buf_append_u8(&text, '\0');
-    return (char *)text.data;
 }

@@ -10,8 +10,6 @@
 
 /* The trust directory of this enrolled host; free(). NULL after a reported failure. */
 char *authority_dir(const struct ctl_args *args, bool needs_member);
-/* Names the members that have not got a change, if the response lists any. */
-void authority_warn_unreached(const json_t *response, bool is_revocation);
 /* cluster_request from that directory. Warns of members that have not got a change. */
 int authority_ask(const struct ctl_args *args, bool needs_member, const char *operation,
                   json_t *request, json_t **ret);
@@ -26,7 +24,5 @@ struct time_text {
 struct time_text authority_date(int64_t time);
 /* "90d", "1h30m0s" */
 struct time_text authority_duration(int64_t seconds);
-/* The `name`s of an array of objects, or its strings, with commas; free(). */
-char *authority_names(const json_t *list);
 
 #endif

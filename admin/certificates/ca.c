@@ -35,8 +35,8 @@ static int read_rotation(const char *dir, uint64_t timeout_ms, struct rotation *
     r->authority = json_incref(json_object_get(overview, "authority"));
     json_array_foreach(json_object_get(r->authority, "behind"), i, holder)
         json_array_append(field_is(holder, "role", "client") ? clients : hosts, holder);
-    r->hosts = authority_names(hosts);
-    r->clients = authority_names(clients);
+    r->hosts = cluster_names(hosts);
+    r->clients = cluster_names(clients);
     return 0;
 }
 

@@ -55,7 +55,7 @@ static int list(const struct ctl_args *args)
         return -1;
     buf_appendf(&text, "%-8s  %-7s  %-23s  %s", "ID", "ROLE", "EXPIRES", "HOSTS");
     json_array_foreach(json_object_get(listed, "tokens"), i, token) {
-        CLEANUP(freep) char *hosts = authority_names(json_object_get(token, "hosts"));
+        CLEANUP(freep) char *hosts = cluster_names(json_object_get(token, "hosts"));
 
         buf_appendf(&text, "\n%-8s  %-7s  %-23s  %s", field_text(token, "id"),
                     field_text(token, "role"), authority_date(field_number(token, "expires")).text,
@@ -81,7 +81,7 @@ static int revoke_token(const struct ctl_args *args)
         return admin_fail_usage("expected a whole token, or its ID of 8 hexadecimal digits");
     if (authority_ask(args, true, "token-revoke", json_pack("{ss}", "id", id), &revoked) < 0)
         return -1;
-    hosts = authority_names(json_object_get(revoked, "hosts"));
+    hosts = cluster_names(json_object_get(revoked, "hosts"));
     json_object_set_new(revoked, "id", json_string(id));
     return admin_result(
         json_incref(revoked), "Revoked the token %s.%s%s", id,

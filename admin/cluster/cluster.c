@@ -116,3 +116,33 @@ int cluster_remove_member(const struct admin_settings *s, const char *id, uint64
             return -1;
     return 0;
 }
+
+char *cluster_names(const json_t *list)
+{
+    struct buf text = BUF_INIT;
+    json_t *item;
+    size_t i;
+
+    json_array_foreach(list, i, item) {
+        buf_appendf(&text, "%s%s", i > 0 ? ", " : "",
+                    json_is_string(item) ? json_string_value(item) : field_text(item, "name"));
+    }
+    buf_append_u8(&text, '\0');
+    return (char *)text.data;
+}
+
+void cluster_warn_unreached(const json_t *response, bool is_revocation)
+{
+    CLEANUP(freep) char *names = cluster_names(json_object_get(response, "unreached"));
+
+    if (*names != '\0' && is_revocation)
+        admin_warn(
+            "no response from %s on the trust port. A member of this release refuses the key "
+            "as soon as it is in contact with the cluster; one of an earlier release accepts "
+            "it until that port responds",
+            names);
+    else if (*names != '\0')
+        admin_warn("no response from %s on the trust port; a member learns of the change when that "
+                   "port responds",
+                   names);
+}

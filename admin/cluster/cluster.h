@@ -42,6 +42,10 @@ const json_t *cluster_find_in(const json_t *object, const char *list, const char
                               const char *value);
 /* The name of a member of a view, or its ID if it has not started. */
 const char *cluster_name_of(const json_t *member);
+/* The `name`s of an array of objects, or its strings, with commas; free(). */
+char *cluster_names(const json_t *list);
+/* Names the members that have not got a change, if the response lists any. */
+void cluster_warn_unreached(const json_t *response, bool is_revocation);
 
 struct cluster_voters {
     size_t count, connected;

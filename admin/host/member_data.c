@@ -13,11 +13,6 @@
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 
-bool member_data_exists(const char *data_dir, const char *wal_dir)
-{
-    return datadir_has_data(data_dir, wal_dir);
-}
-
 bool member_data_is_listed(const char *data_dir, const json_t *list, const char *address)
 {
     CLEANUP(freep) char *member_dir = xasprintf("%s/" DATA_MEMBER, data_dir);

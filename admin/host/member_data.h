@@ -4,9 +4,8 @@
 
 #include <jansson.h>
 #include <stdbool.h>
+#include "lib/datadir/layout.h"
 
-/* Whether there is a WAL or a keyspace, Conclave's or etcd's. */
-bool member_data_exists(const char *data_dir, const char *wal_dir);
 /* Whether the data is that of a current member in `list`, trustd's response to "members". Data
  * that does not name its member yet counts if the list has a member at `address`. */
 bool member_data_is_listed(const char *data_dir, const json_t *list, const char *address);

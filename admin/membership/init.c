@@ -74,7 +74,7 @@ static int check_host(const struct managed *m)
     CLEANUP(freep) char *own = xasprintf("%s=%s", m->self.name, m->self.address);
     CLEANUP(freep) char *advice = advice_set_aside(m->data_dir, m->wal_dir);
     json_auto_t *members = trust_host_members(m->trust_dir);
-    bool has_data = member_data_exists(m->data_dir, m->wal_dir);
+    bool has_data = datadir_has_data(m->data_dir, m->wal_dir);
 
     if (m->has_config && !m->is_enrolled)
         return admin_fail(

@@ -149,7 +149,7 @@ static int survey(struct join *j)
     while (m->is_enrolled && !m->host.is_removed && ask_for_list(j, &e) < 0)
         if (!retry_contact(j, &w, &e))
             return -1;
-    j->has_data = member_data_exists(m->data_dir, m->wal_dir);
+    j->has_data = datadir_has_data(m->data_dir, m->wal_dir);
     j->has_current_data = j->has_data && j->list != NULL &&
                           member_data_is_listed(m->data_dir, j->list, m->host.address);
     j->is_stuck = is_stuck(j);
@@ -262,7 +262,7 @@ static int prepare_data(struct join *j)
         return 0;
     if (admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
-    j->has_current_data = !j->has_data && member_data_exists(m->data_dir, m->wal_dir);
+    j->has_current_data = !j->has_data && datadir_has_data(m->data_dir, m->wal_dir);
     return j->has_current_data ? 0 : member_data_set_aside(m->data_dir, m->wal_dir);
 }
 

@@ -64,7 +64,7 @@ static int survey(struct leave *l)
     if (cluster_view(&m->settings, &l->view, &e) == 0)
         l->member = cluster_find(l->view, "id", field_text(l->view, "id"));
     else if (!m->is_enrolled &&
-             (member_data_exists(m->data_dir, m->wal_dir) ||
+             (datadir_has_data(m->data_dir, m->wal_dir) ||
               strcmp(admin_setting(&m->settings, "proxy"), "off") == 0) &&
              !was_removed())
         return admin_fail("this host's member does not respond (%s). Start it, or remove it on "
@@ -115,7 +115,7 @@ static int confirm(const struct leave *l, bool yes)
                     "\nThe cluster will have %zu voting member%s, and survive %zu failure%s.",
                     rest.count, rest.count == 1 ? "" : "s", (rest.count - 1) / 2,
                     (rest.count - 1) / 2 == 1 ? "" : "s");
-    if (member_data_exists(m->data_dir, m->wal_dir))
+    if (datadir_has_data(m->data_dir, m->wal_dir))
         buf_appendf(&text, "\nThe member's data will be set aside in %s.", m->data_dir);
     if (m->host.has_authority)
         buf_appendf(&text, "\nThis host's copy of the CA key will be deleted.");
@@ -177,7 +177,7 @@ static int clear_member(const struct managed *m)
     if (admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
         admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
-    return m->has_config || member_data_exists(m->data_dir, m->wal_dir)
+    return m->has_config || datadir_has_data(m->data_dir, m->wal_dir)
                ? member_data_set_aside(m->data_dir, m->wal_dir)
                : 0;
 }

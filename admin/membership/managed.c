@@ -70,7 +70,7 @@ static int plan_data_dir(struct managed *m, const char *dir)
         return 0;
     if (!admin_unit_can_name(dir))
         return admin_fail_usage("--data-dir must be an absolute path without \", \\ and %%");
-    if (m->has_config && member_data_exists(m->data_dir, m->wal_dir))
+    if (m->has_config && datadir_has_data(m->data_dir, m->wal_dir))
         return admin_fail("this host's data is in %s, so --data-dir cannot name another directory",
                           m->data_dir);
     free(m->data_dir);

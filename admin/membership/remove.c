@@ -1,5 +1,4 @@
 /* `conclave remove NAME`, on a member: removes another member, and revokes a host's or a client's key. */
-#include "admin/certificates/authority.h"
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
@@ -98,7 +97,7 @@ static int remove_voter(const struct managed *m, const json_t *member)
 
 static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
 {
-    authority_warn_unreached(revoked, true);
+    cluster_warn_unreached(revoked, true);
     if (!field_is(revoked, "token", ""))
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",

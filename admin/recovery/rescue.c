@@ -263,7 +263,7 @@ static int run(const struct ctl_args *args)
 
     if (managed_open(&m, args) < 0)
         return -1;
-    if (!m.settings.is_member || !member_data_exists(m.data_dir, m.wal_dir))
+    if (!m.settings.is_member || !datadir_has_data(m.data_dir, m.wal_dir))
         return admin_fail("this host has no member's data; run this command on a surviving member, "
                           "or see conclave restore --help");
     if (m.settings.is_managed && m.host.is_removed && is_forced(&m)) {

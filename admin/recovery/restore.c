@@ -49,14 +49,13 @@ static int confirm(const struct managed *m, const json_t *backup, bool yes)
         "%s will become the only member of a new cluster, with the backup's data at revision %" PRId64
         ". All later writes are lost.\n%s%s",
         m->self.name, field_number(backup, "revision"),
-        member_data_exists(m->data_dir, m->wal_dir) ? "This host's present data is set aside. "
-                                                    : "",
+        datadir_has_data(m->data_dir, m->wal_dir) ? "This host's present data is set aside. " : "",
         m->is_enrolled ? "Keep the other members stopped until they join again."
                        : "The cluster gets a new CA, so all other hosts and clients need new "
                          "certificates.");
 
     /* A host without data or keys has nothing to lose. */
-    return admin_confirm(yes || (!m->is_enrolled && !member_data_exists(m->data_dir, m->wal_dir)),
+    return admin_confirm(yes || (!m->is_enrolled && !datadir_has_data(m->data_dir, m->wal_dir)),
                          "%s", text);
 }
 

@@ -288,8 +288,8 @@ int secure_update_peer_url(const struct secure_host *h)
 
     /* A host that stands by has no data, and is in no list. */
     if (h->role == TRUST_PROXY || h->state == SECURE_SECURED ||
-        !member_data_exists(admin_setting(&h->settings, "data-dir"),
-                            admin_setting(&h->settings, "wal-dir")))
+        !datadir_has_data(admin_setting(&h->settings, "data-dir"),
+                          admin_setting(&h->settings, "wal-dir")))
         return 0;
     while (try_peer_url(h, &error) < 0)
         if (!cluster_wait_more(&w, "the change of this member's peer URL", error.text))

@@ -1,6 +1,6 @@
 /* Reads fields of JSON objects. A field that is missing or has another type is "", 0 or false. */
-#ifndef CONCLAVE_TRUST_FIELDS_H
-#define CONCLAVE_TRUST_FIELDS_H
+#ifndef CONCLAVE_UTIL_JSON_FIELDS_H
+#define CONCLAVE_UTIL_JSON_FIELDS_H
 
 #include <jansson.h>
 #include <stdbool.h>
