@@ -5,7 +5,7 @@
 #include <sys/stat.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_unmanaged.h"
 #include "admin/setup/setup.h"

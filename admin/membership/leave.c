@@ -12,7 +12,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/status/status_survey.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"

@@ -10,7 +10,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/host/address.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"

@@ -5,7 +5,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/membership/leave.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"

@@ -6,7 +6,7 @@
 #include "admin/adopt/return.h"
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "admin/status/status_problems.h"
 #include "lib/client/ctl_secure.h"

@@ -4,7 +4,7 @@
 #include <strings.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"

@@ -15,7 +15,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/status/status_backup.h"
 #include "admin/status/status_certificates.h"
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"

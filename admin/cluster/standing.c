@@ -1,5 +1,5 @@
 /* See standing.h. */
-#include "admin/host/standing.h"
+#include "admin/cluster/standing.h"
 
 #include <stdlib.h>
 #include "admin/cli/output.h"
