@@ -6,7 +6,6 @@
 #include "lib/trust/call.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
-#include "lib/trust/machine.h"
 #include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 
@@ -213,6 +212,17 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
         e->text);
 }
 
+/* A hash of the record of machine.h, by which the members tell two users of one key apart; "" if
+ * there is none. */
+static void machine_mark(const char *dir, char ret[PKI_ID_BYTES])
+{
+    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_MACHINE_FILE, NULL);
+
+    *ret = '\0';
+    if (text != NULL)
+        pki_hash_hex(bytes_str(text), ret);
+}
+
 int trust_refresh(const char *dir, bool renew, struct trust_error *e)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
@@ -224,7 +234,7 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
 
     if (key == NULL)
         return -1;
-    trust_machine_mark(dir, mark);
+    machine_mark(dir, mark);
     json_object_set_new(request, "machine", json_string(mark));
     json_object_set_new(request, "certificate", json_string(certificate));
     add_proxy(dir, key, request);

@@ -132,15 +132,6 @@ int trust_machine_record(const char *dir, const struct trust_host *host, const c
     return lock < 0 ? -1 : trust_file_write_json(dir, TRUST_MACHINE_FILE, record, e);
 }
 
-void trust_machine_mark(const char *dir, char ret[PKI_ID_BYTES])
-{
-    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_MACHINE_FILE, NULL);
-
-    *ret = '\0';
-    if (text != NULL)
-        pki_hash_hex(bytes_str(text), ret);
-}
-
 /* What is unknown on either side is no difference. */
 static bool is_other_hardware(const json_t *record)
 {

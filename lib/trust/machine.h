@@ -26,8 +26,6 @@ enum trust_standing trust_standing(const char *dir, const struct trust_host *hos
 int trust_machine_record(const char *dir, const struct trust_host *host, const char *next_address,
                          struct trust_error *e);
 bool trust_machine_is_recorded(const char *dir, const struct trust_host *host);
-/* A hash of the record, by which the members tell two users of one key apart; "" if there is none. */
-void trust_machine_mark(const char *dir, char ret[PKI_ID_BYTES]);
 
 /* Links the host's files into a new directory below authority/, which *ret_path names (free()). */
 int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e);
