@@ -325,12 +325,14 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     const struct kv_entry *old = kv_index_find(&kv->index, m->key);
     bool was_live = old != NULL && kv_entry_is_live(old);
     int64_t old_lease = was_live ? old->lease : 0;
+    /* Given `was_live ? old->version + 1 : 1`, gcc 14.2 reads through `old` even if it is NULL. */
+    int64_t old_version = was_live ? old->version : 0;
     struct kv_record record = {
         .key = m->key,
         .value = m->value,
         .create_revision = was_live ? old->create_revision : w->main,
         .mod_revision = w->main,
-        .version = was_live ? old->version + 1 : 1,
+        .version = old_version + 1,
         .lease = m->ignore_lease && was_live ? old->lease : m->lease,
     };
     const struct kv_entry *e;

@@ -58,7 +58,7 @@ serves() {
 
 run() { inside "$(declare -f serves); export -f serves; ./run --version; unshare --net bash -ec serves"; }
 
-quick() { inside './check quick'; }
+quick() { inside './check quick; tests/cross/gcc14_folds.py build/check-quick'; }
 
 hosts() {
     # shellcheck disable=SC2016
