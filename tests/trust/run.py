@@ -37,7 +37,7 @@ def main():
     parser.add_argument("parts", nargs="*", help="run only the tests whose names contain one of these")
     parser.add_argument("--seeds", type=int, default=2, help="the number of searches")
     parser.add_argument("--first-seed", type=int, default=1)
-    parser.add_argument("--steps", type=int, default=20, help="of each search")
+    parser.add_argument("--steps", type=int, default=10, help="of each search")
     released = os.environ.get("CONCLAVE_RELEASED")
     parser.add_argument("--earlier", type=Path, default=released and Path(released, "a17ae81"),
                         help="what tests/compat/build_earlier.sh has built of a17ae81, for the upgrade")

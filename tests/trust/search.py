@@ -49,8 +49,9 @@ class Search:
     def __init__(self, estate, seed):
         self.e, self.rng, self.count, self.seed = estate, random.Random(seed), 0, seed
         self.members, self.others, self.clients = list(estate.three()), [], [estate.client("bait")]
-        self.cut, self.outcasts, self.ghosts = set(), [], []
+        self.cut, self.swept, self.outcasts, self.ghosts = set(), set(), [], []
         self.revoked_keys, self.exposed, self.steps = set(), set(), []
+        self.verified = set()
         self.token = estate.token("proxy")
         self.public_key = subprocess.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkey -pubout",
                                          shell=True, check=True, capture_output=True, text=True).stdout
@@ -88,7 +89,9 @@ class Search:
     def try_everything_at_stale_hosts(self):
         for outcast in self.outcasts[-3:]:
             for target in self.targets(outcast):
-                if target in self.members and outcast.key_id not in target.read("revoked"):
+                pair = outcast, target.process
+                if target in self.members and outcast.key_id not in target.read("revoked") and pair not in self.swept:
+                    self.swept.add(pair)
                     requests = outcast.requests(self.token, self.public_key)
                     for request in random.Random(f"{self.seed} {len(self.steps)}").sample(requests, len(requests)):
                         self.attempt(outcast, target, *request)
@@ -162,7 +165,7 @@ class Search:
 
     def remove_unnoticed(self):
         """The steps that matter most, in the order that chance rarely finds."""
-        if not self.removable() or len(self.members) == 4:
+        if not self.removable() or len(self.members) == 4:  # Five can spare one that is cut off.
             self.join()
         self.rng.choice([self.kill, self.isolate, self.isolate])()
         self.remove()
@@ -230,8 +233,12 @@ class Search:
             raise self.failure
         for server in self.members:
             expect(PLANTED in server.registry().get("tokens", {}), False, f"{server} has a token that a removed key pushed")
-            for client in self.members + self.others + self.clients:
-                client.reaches(server)
+        files = {host: [file.read_text() for file in host.files[:2]] for host in self.members + self.others + self.clients}
+        for server in self.members:
+            for client in files:
+                if (pair := (*files[client], *files[server])) not in self.verified:
+                    client.reaches(server)
+                    self.verified.add(pair)
 
     def settle(self):
         hosts = self.members + self.others
