@@ -49,7 +49,7 @@ class Search:
     def __init__(self, estate, seed):
         self.e, self.rng, self.count, self.seed = estate, random.Random(seed), 0, seed
         self.members, self.others, self.clients = list(estate.three()), [], [estate.client("bait")]
-        self.cut, self.swept, self.outcasts, self.ghosts = set(), set(), [], []
+        self.cut, self.swept, self.outcasts, self.ghosts = {}, set(), [], []
         self.revoked_keys, self.exposed, self.steps = set(), set(), []
         self.verified = set()
         self.token = estate.token("proxy")
@@ -115,6 +115,7 @@ class Search:
         role = "member" if len(self.members) < 5 and self.rng.random() < 0.7 else self.rng.choice(["proxy", "standby"])
         host = self.e.join(self.name(), role, self.e.token(role, self.any_member()))
         (self.members if role == "member" else self.others).append(host)
+        self.apply_cuts()
 
     def issue(self):
         self.clients.append(self.e.client(self.name(), self.any_member()))
@@ -199,16 +200,20 @@ class Search:
         if down := [host for host in self.members + self.others if not host.process]:
             self.rng.choice(down).start()
 
+    def apply_cuts(self):
+        for host, kind in self.cut.items():
+            for other in self.members:
+                if other is not host:
+                    other.cut(host)
+                    if kind != "inbound":
+                        host.cut(other)
+
     def isolate(self):
-        host, kind = self.any_member(), self.rng.choice(["trust port", "every port", "inbound"])
+        host, kind = self.any_member(), self.rng.choice(["trust port", "every port"] * 2 + ["inbound"])
         if not self.can_spare():
             return
-        self.cut.add(host)
-        for other in self.members:
-            if other is not host:
-                other.cut(host)
-                if kind != "inbound":
-                    host.cut(other)
+        self.cut[host] = kind
+        self.apply_cuts()
         if kind == "every port":
             with self.e.lock:
                 host.raft = copy.deepcopy(self.e.raft)
@@ -223,6 +228,8 @@ class Search:
         action = self.rng.choice([self.join, self.join, self.issue, self.remove, self.leave, self.remove_unnoticed,
                                   self.remove_unnoticed, self.rotate, self.revoke_token, self.kill, self.revive, self.isolate,
                                   self.heal, self.heal] + [self.race_for_token] * (self.e.prefix == self.e.CURRENT))
+        if len(self.steps) == 1:
+            action = self.remove_unnoticed
         self.steps.append(action.__name__)
         action()
         self.try_everything_at_stale_hosts()
