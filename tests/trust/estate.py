@@ -373,10 +373,10 @@ class Estate:
         until(f"{host} has the CA key", host.has_authority)
         until(f"{host} serves", lambda: host.call(host, "refresh"))
 
-    def client(self, name, at=None, *flags):
+    def client(self, name, at=None):
         """The holder of a new client certificate."""
         host = Host(self, name)
-        (at or self.first).conclave("cert", "issue", name, "--out", host.dir, *flags)
+        (at or self.first).conclave("cert", "issue", name, "--out", host.dir, "--timeout", f"{PATIENCE_S}s")
         host.files = tuple(host.dir / file for file in ("ca.pem", "client.pem", "client.key"))
         return host
 

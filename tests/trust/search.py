@@ -243,6 +243,9 @@ class Search:
         files = {host: [file.read_text() for file in host.files[:2]] for host in self.members + self.others + self.clients}
         for server in self.members:
             for client in files:
+                # A new client trusts only the newest CA, which a member that is cut off or down may lack.
+                if client in self.clients and files[client][0].split("-----END")[0] not in files[server][0]:
+                    continue
                 if (pair := (*files[client], *files[server])) not in self.verified:
                     client.reaches(server)
                     self.verified.add(pair)
@@ -253,6 +256,8 @@ class Search:
         for host in hosts:
             if not host.process:
                 host.start()
+        for client in self.clients:
+            until(f"{client} reaches all members", lambda c=client: all(c.reaches(member) for member in self.members))
         for client in list(self.clients):
             self.take_out(client, lambda c=client: hosts[0].ask("remove", name=c.name, client=True))
         until("all hosts trust one CA", lambda: len({h.read("ca.pem") for h in hosts}) == 1 and hosts[0].authorities() == 1)
