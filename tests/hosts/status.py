@@ -188,6 +188,23 @@ def promoted_standby_stops_when_it_is_removed(s):
     s.app.sh(f"conclave join --standby --yes {token}; systemctl stop conclave")
 
 
+def split_is_reported_on_both_sides(s):
+    """n3 is cut off completely, so nothing can stop its rescue."""
+    machines.run(["ip", "link", "set", s.n3.name, "down"])
+    s.n3.wait_for_status("no leader")
+    advice = as_json(s.n3, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"]
+    expect("cut off" in advice and "conclave rescue" not in advice, advice)
+    s.n3.sh("conclave rescue --yes")
+    machines.run(["ip", "link", "set", s.n3.name, "up"])
+    for host, other in ((s.n1, "n3 .* has declared this cluster lost"), (s.n3, "n1 .* still serves")):
+        host.wait(f"conclave status --timeout=5s | grep 'the cluster is split: {other}'")
+        finds(host, **{**dict.fromkeys(OURS, ""), "split": f"failed: {other}"})
+    s.n1.sh("conclavectl --admin put majority stays; conclave remove n3 --yes")
+    s.n3.sh(f"conclave join --yes {s.n1.sh('conclave token create --role member -q').strip()}")
+    s.n3.sh("conclavectl --admin get majority | grep stays")
+    finds(s.n1, hosts="")
+
+
 def former_member_keeps_the_ca_key(s):
     s.n1.wait("conclave status | grep 'absent: app'")
     n3_id = next(m["id"] for m in as_json(s.n1, "status --timeout=30s")["members"] if m["name"] == "n3")
@@ -229,6 +246,7 @@ STEPS = [
     proxys_certificate_runs_out,
     standby_is_listed_and_skips_its_backup,
     promoted_standby_stops_when_it_is_removed,
+    split_is_reported_on_both_sides,
     former_member_keeps_the_ca_key,
     status_needs_no_quorum,
 ]
