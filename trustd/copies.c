@@ -181,14 +181,21 @@ void copies_note_refresh(struct trustd *t, const struct request *r)
 int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
     const json_t *shared = recent(t, r->caller, "shared");
+    const json_t *host = registry_get(t->registry, "hosts", r->caller);
 
+    /* The machine that a host has moved away from may not have heard of that. */
+    if (json_object_get(r->in, "at") != NULL && !field_is(r->in, "at", field_text(host, "address")))
+        return trust_fail(&r->error, TRUST_CONFLICT,
+                          "the cluster has %s at %s, not at %s; start conclave-trust.service here, "
+                          "and see conclave status",
+                          field_text(host, "name"), field_text(host, "address"),
+                          field_text(r->in, "at"));
     if (shared == NULL)
         return 0;
     return trust_fail(
         &r->error, TRUST_CONFLICT,
         "the machines at %s both use the key of %s; run `conclave reset` on the copy first",
-        field_text(shared, "where"),
-        field_text(registry_get(t->registry, "hosts", r->caller), "name"));
+        field_text(shared, "where"), field_text(host, "name"));
 }
 
 void copies_describe(const struct trustd *t, const char *id, json_t *host)

@@ -283,7 +283,7 @@ void copies_check_round(struct trustd *t, bool has_reached_cluster);
 
 void copies_note_standing(struct trustd *t, const struct request *r);
 void copies_note_refresh(struct trustd *t, const struct request *r);
-/* Fails while two machines use the caller's key, and neither is known to be the copy. */
+/* Fails while two machines use the caller's key, or if the request is `at` a former address. */
 int copies_refuse_shared(const struct trustd *t, struct request *r);
 /* Adds the sightings of key `id` to its entry in the overview. */
 void copies_describe(const struct trustd *t, const char *id, json_t *host);

@@ -18,7 +18,8 @@ static const char *trust_dir_of(const struct admin_settings *settings)
                                 : admin_path(ADMIN_TRUST_DIR);
 }
 
-/* A standby has no trustd that listens, so its certificate for the address has to do. */
+/* A standby has no trust port, and a member's may be closed. Another host of the cluster may have
+ * moved to the address. */
 static bool original_responds(const struct admin_settings *settings, const struct trust_host *host)
 {
     CLEANUP(freep) char *url = trust_url(host->address, host->client_port);
@@ -26,9 +27,10 @@ static bool original_responds(const struct admin_settings *settings, const struc
 
     if (*host->address == '\0' || address_is_own(host->address))
         return false;
-    if (host->has_authority)
-        return trust_twin_responds(trust_dir_of(settings), host->address);
-    return settings->is_managed && probe_get(settings, url, "/version", &body);
+    if (host->has_authority && trust_twin_responds(trust_dir_of(settings), host->address))
+        return true;
+    return settings->is_managed && probe_get(settings, url, "/version", &body) &&
+           !trust_stranger_serves(trust_dir_of(settings), host->address);
 }
 
 static void explain(struct standing *s, const struct trust_host *host)

@@ -172,10 +172,13 @@ static int check_standing(const struct join *j)
     const struct trust_host *h = &m->host;
     const json_t *own = j->list != NULL ? cluster_find(j->list, "address", h->address) : NULL;
 
-    if (j->list != NULL &&
-        (strcmp(h->name, m->self.name) != 0 ||
-         (h->role != TRUST_PROXY &&
-          (h->role != j->token.role || !host_same_address(h->address, m->self.address)))))
+    if (j->list != NULL && strcmp(h->name, m->self.name) == 0 && h->role == j->token.role &&
+        !host_same_address(h->address, m->self.address))
+        return admin_fail("this host is already the %s %s at %s of this cluster. To change its "
+                          "address, run `conclave renumber %s`",
+                          trust_role_name(h->role), h->name, h->address, m->self.address);
+    if (j->list != NULL && (strcmp(h->name, m->self.name) != 0 ||
+                            (h->role != TRUST_PROXY && h->role != j->token.role)))
         return admin_fail("this host is already the %s %s%s%s of this cluster. To start over, run "
                           "`conclave leave` first",
                           trust_role_name(h->role), h->name, *h->address != '\0' ? " at " : "",

@@ -128,7 +128,8 @@ static int confirm(const struct leave *l, bool yes)
  * Another member's trustd carries it out, because this host's member is stopped or about to end. */
 static int leave_managed(const struct leave *l)
 {
-    json_auto_t *request = json_pack("{sb}", "keep_proxy", l->keep_proxy);
+    json_auto_t *request =
+        json_pack("{sb ss}", "keep_proxy", l->keep_proxy, "at", l->m.host.address);
     struct cluster_wait w = cluster_wait_begin(l->m.timeout_ms);
     struct trust_error e;
 

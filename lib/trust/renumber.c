@@ -173,20 +173,37 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 
 /* ---- this member ---- */
 
-bool trust_twin_responds(const char *dir, const char *address)
+/* Returns whether there was a response. A refusal has proved the key too. */
+static bool call_twin(const char *dir, const char *address, bool at_client_port,
+                      struct trust_error *e)
 {
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
     json_auto_t *response = NULL;
     struct trust_host self;
-    struct trust_error e;
 
-    if (key == NULL || trust_host_read(dir, &self, &e) < 0)
+    if (key == NULL || trust_host_read(dir, &self, e) < 0)
         return false;
     (void)trust_call(
-        &(struct trust_peer){
-            .address = address, .port = self.trust_port, .own_key = key, .key_id = self.key_id},
-        "ca", NULL, VISIT_MS, &response, &e);
-    return response != NULL; /* A refusal has proved the key too. */
+        &(struct trust_peer){.address = address,
+                             .port = at_client_port ? self.client_port : self.trust_port,
+                             .own_key = key,
+                             .key_id = self.key_id},
+        "ca", NULL, VISIT_MS, &response, e);
+    return response != NULL;
+}
+
+bool trust_twin_responds(const char *dir, const char *address)
+{
+    struct trust_error ignored;
+
+    return call_twin(dir, address, false, &ignored);
+}
+
+bool trust_stranger_serves(const char *dir, const char *address)
+{
+    struct trust_error e = {0};
+
+    return !call_twin(dir, address, true, &e) && e.code == TRUST_UNVERIFIED;
 }
 
 int trust_renumber_member(const char *dir, const char *address, struct trust_error *e)

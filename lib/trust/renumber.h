@@ -44,6 +44,8 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
                struct trust_error *e);
 /* Whether a trustd with this host's key responds at the address. */
 bool trust_twin_responds(const char *dir, const char *address);
+/* Whether the client port at the address shows another key than this host's. */
+bool trust_stranger_serves(const char *dir, const char *address);
 /* On a host with the CA, while its trustd is stopped: changes its record and its certificate. */
 int trust_renumber_member(const char *dir, const char *address, struct trust_error *e);
 /* Whether the member's peer URL has yet to follow. */

@@ -23,6 +23,8 @@ class Site(machines.Site):
 def move(host, address):
     ip(host, f"address delete {host.address}/24 dev eth0", f"address add {address}/24 dev eth0")
     host.address = address
+    # As the host's first ARP announcement would, for an address that another host has had.
+    machines.shell('for name in $(ls /run/netns); do ip -n "$name" neighbour flush all; done')
 
 
 def start_clone(s, original, prepare=""):
@@ -89,6 +91,8 @@ def clone_of_a_member_is_powerless(s):
     refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     says(s.n1, "a copy of n3 runs at 10.0.0.6")
     says(s.n1, "a copy of n3 runs at 10.0.0.6", "doctor")
+    s.n3.sh("systemctl stop conclave-trust")
+    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     s.n3.sh(f"systemctl stop {UNITS}")
     expect_powerless(s, "n3")
     s.n3.sh(f"systemctl start {UNITS}")
@@ -148,6 +152,7 @@ def update(s, name, address):
 
 def member_update_points_to_the_command(s):
     ip(s.n3, "address add 10.0.0.33/24 dev eth0")
+    refused(s.n3, f"join --address 10.0.0.33 {s.tokens['']}", "`conclave renumber 10.0.0.33`")
     update(s, "n3", "10.0.0.33")
     follow(s.n3, says(s.n3, "the member list has n3 at 10.0.0.33"), "conclave renumber", "--yes", ADDRESS="10.0.0.33")
     ip(s.n3, "address flush dev eth0", "address add 10.0.0.33/24 dev eth0")
@@ -157,15 +162,16 @@ def member_update_points_to_the_command(s):
 
 
 def all_hosts_move(s):
-    """n2 and n3 exchange their addresses."""
+    """n2 and n3 exchange their addresses, and n1 takes that of the standby."""
     with s.load.outage():
-        for host, address in ((s.n1, "10.0.0.11"), (s.n2, "10.0.0.33"), (s.n3, "10.0.0.22"), (s.spare, "10.0.0.44")):
+        for host, address in ((s.spare, "10.0.0.44"), (s.n1, "10.0.0.4"), (s.n2, "10.0.0.33"), (s.n3, "10.0.0.22")):
             move(host, address)
-        line = "renumber n1=10.0.0.11 n2=10.0.0.33 n3=10.0.0.22 spare=10.0.0.44 --yes"
+        line = "renumber n1=10.0.0.4 n2=10.0.0.33 n3=10.0.0.22 spare=10.0.0.44 --yes"
         refused(s.n2, "renumber 10.0.0.33 --yes", "the cluster has n3 at 10.0.0.33")
         expect(not result(s.n2, line)["complete"], "one member of three has a quorum")
         expect(result(s.n3, line)["complete"], "two members of three have no quorum")
-        at_once([s.n1, s.spare, s.app], lambda host: result(host, line))
+        result(s.n1, line)
+        at_once([s.spare, s.app], lambda host: result(host, line))
         expect_whole(s)
     for host in (s.n2, s.spare, s.app):
         checks = json.loads(host.sh("conclave doctor -w json 2>stderr", status=None))["checks"]
@@ -214,7 +220,7 @@ def member_that_is_cut_off_leaves(s):
     with s.load.outage():
         ip(s.spare, "rule add ipproto tcp dport 2380 prohibit", "rule add ipproto tcp sport 2380 prohibit")
         s.spare.wait_for_status("no leader")
-        wait_for("the refusal", lambda: refused(s.spare, "remove n2", "has a quorum", "cut off"))
+        wait_for("the refusal", lambda: refused(s.spare, "remove n2", "would lose its quorum (unreachable: spare)"))
         s.spare.sh("conclave leave --yes")
     expect_members(s.n1, "n1", "n2")
 
@@ -222,6 +228,16 @@ def member_that_is_cut_off_leaves(s):
 def no_write_was_lost(s):
     load, s.load = s.load, None
     return load.finish()
+
+
+def survivor_with_a_new_address_is_rescued(s):
+    s.n2.power_off()
+    ip(s.n2, "link set eth0 down")
+    move(s.n1, "10.0.0.11")
+    refused(s.n1, "rescue --yes", "`conclave renumber 10.0.0.11`")
+    expect(not result(s.n1, "renumber 10.0.0.11 --yes")["complete"], "one member of two has a quorum")
+    s.n1.sh("conclave rescue --yes")
+    s.n1.wait("conclavectl --admin member list | grep https://10.0.0.11:2380")
 
 
 STEPS = [
@@ -238,4 +254,5 @@ STEPS = [
     remove_tells_the_truth,
     member_that_is_cut_off_leaves,
     no_write_was_lost,
+    survivor_with_a_new_address_is_rescued,
 ]

@@ -44,6 +44,7 @@ def clone_of_a_member_serves_nothing_and_is_reported():
             expect("`conclave reset`" in copy.conclave(*command, status=1), True, f"advice of {command}")
         until("n1 has heard of the copy", lambda: "copy_at" in entry(n1, "n3"))
         n3.conclave("token", "create")
+        refuses("conflict", "not at 127.0.22.3", lambda: n3.call(n1, "leave", at="127.0.22.3"))
 
 
 @case
