@@ -27,12 +27,13 @@ make_root() {
     mv "$root.partial" "$root"
 }
 
-# The files keep their times, so that the builds in the copy are incremental.
+# Writes only the files that have changed, so that the builds in the copy are incremental.
 copy_checkout() {
-    git init -q "$root/conclave"
-    git -C "$root/conclave" clean -qfd
-    git -C "$top" -c safe.directory="$top" ls-files -z --cached --others --exclude-standard |
-        tar -C "$top" --null --ignore-failed-read -T - -c | tar -x --no-same-owner -C "$root/conclave"
+    local copy=$root/conclave
+    local from_top=(env "GIT_INDEX_FILE=$copy/.git/top-index" git "--git-dir=$copy/.git" "--work-tree=$top")
+    git init -q "$copy"
+    "${from_top[@]}" add -A "$top"
+    git -C "$copy" read-tree -u --reset "$("${from_top[@]}" write-tree)"
 }
 
 # inside COMMAND : with pivot_root, because the hosts' units need user namespaces, which chroot rules out
