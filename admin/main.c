@@ -9,6 +9,7 @@
 #include "admin/host/system.h"
 #include "admin/recovery/restore_unmanaged.h"
 #include "admin/setup/setup.h"
+#include "lib/survey/survey_run.h"
 #include "lib/util/buf.h"
 #include "lib/util/process_one.h"
 #include "lib/util/xmalloc.h"
@@ -148,6 +149,7 @@ static int run_standalone(int (*command)(int argc, char **argv), int argc, char 
 int main(int argc, char **argv)
 {
     process_one_exit_on_signals(PROCESS_ONE_COMMAND);
+    survey_prepare_process();
     umask(022); /* The service's user has to read what root writes. */
     signal(SIGPIPE, SIG_IGN);
     if (argc > 1 && strcmp(argv[1], "setup") == 0)

@@ -78,6 +78,7 @@ static int run_doctor(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 0 || why != NULL)
         ctl_die(CTL_EXIT_BAD_ARGS, "%s", a->argc != 0 ? "doctor takes no arguments" : why);
+    survey_prepare_process();
     ctl_globals(c);
     if (c->format == CTL_FORMAT_FIELDS || c->format == CTL_FORMAT_PROTOBUF)
         ctl_die(CTL_EXIT_BAD_FEATURE, "doctor writes simple, table or json");

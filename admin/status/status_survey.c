@@ -5,7 +5,6 @@
 #include "admin/status/status_survey.h"
 
 #include <limits.h>
-#include <openssl/crypto.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <time.h>
@@ -89,8 +88,6 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     const char *name;
     json_t *address;
 
-    json_object_seed(0);                               /* before there are threads */
-    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL); /* One may still run at the exit. */
     s->args.timeout_ms = (uint64_t)timeout_ms;
     s->args.access[PORT_CLIENT].tls = probe_tls(settings, PORT_CLIENT);
     s->args.access[PORT_PEER].tls = probe_tls(settings, PORT_PEER);

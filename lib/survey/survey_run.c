@@ -1,7 +1,9 @@
 /* See survey_run.h. */
 #include "lib/survey/survey_run.h"
 
+#include <jansson.h>
 #include <math.h>
+#include <openssl/crypto.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/survey/fetches.h"
@@ -128,6 +130,12 @@ static void take(struct gathering *g, size_t index, enum page kind, const struct
         source_read_view(&g->survey->pool, s, bytes_str(r->text));
         follow(g, &s->view);
     }
+}
+
+void survey_prepare_process(void)
+{
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
+    json_object_seed(0); /* before there are threads */
 }
 
 void survey_run(struct survey *s, const struct survey_args *args)

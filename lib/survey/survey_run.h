@@ -22,6 +22,9 @@ struct survey_args {
     uint64_t timeout_ms;
 };
 
+/* To be called before anything else uses OpenSSL. Its clean-up at the exit would crash a thread of a
+ * survey that is still running or ending. */
+void survey_prepare_process(void);
 /* Blocks for about args->timeout_ms at most, and concludes. */
 void survey_run(struct survey *s, const struct survey_args *args);
 
