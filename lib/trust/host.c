@@ -205,11 +205,10 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
     if (working == NULL ||
         ask_among(dir, working, &peer, "refresh", request, REFRESH_MS, bundle, e) == 0)
         return 0;
-    return trust_fail(
-        e, e->code,
-        "the cluster is split: one member has declared the others lost, but they have "
-        "a quorum. This host stays with them, and cannot renew there: %s",
-        e->text);
+    return trust_fail(e, e->code,
+                      "the cluster is split: one member has declared the others lost, but they "
+                      "still run. This host stays with them, and cannot renew there: %s",
+                      e->text);
 }
 
 /* A hash of the record of machine.h, by which the members tell two users of one key apart; "" if

@@ -47,19 +47,24 @@ static bool trustd_confirms(const struct trust_peer *peer)
            field_flag(response, "confirmed");
 }
 
-static bool member_is_ready(const char *dir, const char *address, unsigned int port)
+/* A member that accepts the connection and is silent may be merely slow. Counts the responses. */
+static bool member_may_serve(const char *dir, const char *address, unsigned int port,
+                             size_t *responses)
 {
     CLEANUP(freep) char *url = trust_url(address, port);
     CLEANUP(freep) char *certificate = xasprintf("%s/" TRUST_CERT_FILE, dir);
     CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
     CLEANUP(freep) char *authorities = xasprintf("%s/" TRUST_CA_FILE, dir);
     CLEANUP(reply_fini) struct reply reply = {0};
+    bool is_ready =
+        request_send(&(struct request_args){.url = url,
+                                            .tls = {certificate, key, authorities, false},
+                                            .timeout_ms = CLIENT_PORT_MS,
+                                            .path = "/readyz"},
+                     &reply);
 
-    return request_send(&(struct request_args){.url = url,
-                                               .tls = {certificate, key, authorities, false},
-                                               .timeout_ms = CLIENT_PORT_MS,
-                                               .path = "/readyz"},
-                        &reply);
+    *responses += reply.contact.reach == REACH_RESPONDS;
+    return is_ready || reply.contact.reach == REACH_SILENT;
 }
 
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
@@ -72,6 +77,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     json_auto_t *dropped = json_deep_copy(known);
     const char *name;
     json_t *address;
+    size_t responses = 0;
     void *next;
 
     json_object_foreach_safe(dropped, next, name, address) {
@@ -83,8 +89,10 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         return NULL;
     json_object_foreach(dropped, name, address) {
         peer.address = json_string_value(address);
-        if (trustd_confirms(&peer) || member_is_ready(dir, peer.address, host->client_port))
+        if (trustd_confirms(&peer) ||
+            member_may_serve(dir, peer.address, host->client_port, &responses))
             return TAKE(dropped);
     }
-    return NULL;
+    /* They may be in an election. */
+    return 2 * responses > json_object_size(known) ? TAKE(dropped) : NULL;
 }

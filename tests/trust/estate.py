@@ -249,7 +249,7 @@ class Host:
     def conclave(self, *args, status=0):
         done = subprocess.run([self.prefix / "bin/conclave", *map(str, args)], capture_output=True, text=True, cwd=self.root,
                               stdin=subprocess.DEVNULL, timeout=120,
-                              env={**os.environ, "CONCLAVE_ROOT": str(self.root), "PATH": str(self.root)}, check=False)
+                              env={**self.environment, "CONCLAVE_ROOT": str(self.root), "PATH": str(self.root)}, check=False)
         expect(done.returncode, status, f"status of conclave {args}, which said {done.stdout + done.stderr}")
         return done.stdout if status == 0 else done.stderr
 

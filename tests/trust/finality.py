@@ -203,10 +203,13 @@ def quorum_outlives_a_mistaken_rescue():
         for host in (n1, n2, n3):
             host.cut(*(other for other in (n1, n2, n3) if other is not host))
         app.cut(n1, n3)
-        ready = serve_readiness(n1, e.client_port)
+        silent = socket.create_server((n1.address, e.client_port))
         e.force(n2)
         expect(sorted(n2.ask("take-over")["removed"]), ["n1", "n3"], "declared lost")
         until("the proxy host stays", lambda: "cluster is split" in app.read("host.json"))
+        ready = serve_readiness(n3, e.client_port)
+        silent.close()
+        until("it stays with a ready member", lambda: "is split" in app.conclave("cert", "renew", "--timeout=1s", status=1))
         (n2.root / "cuts" / f"{n1.address}:{e.port}").unlink()
         (n3.root / "cuts" / f"{n2.address}:{e.port}").unlink()
         for host in (n1, n3):
