@@ -7,8 +7,6 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/standing.h"
 #include "admin/host/system.h"
-#include "admin/recovery/restore_unmanaged.h"
-#include "admin/setup/setup.h"
 #include "lib/survey/survey_run.h"
 #include "lib/util/buf.h"
 #include "lib/util/process_one.h"

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -26,10 +27,7 @@ struct ctl_keepalive {
 
 uint64_t ctl_lease_clock_ns(void)
 {
-    struct timespec now;
-
-    clock_gettime(CLOCK_BOOTTIME, &now);
-    return (uint64_t)now.tv_sec * UINT64_C(1000000000) + (uint64_t)now.tv_nsec;
+    return (uint64_t)clock_ns(CLOCK_BOOTTIME);
 }
 
 uint64_t ctl_keepalive_valid_until_ns(const struct ctl_keepalive *k)

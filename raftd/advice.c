@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/datadir/advice.h"
+#include "lib/datadir/layout.h"
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"

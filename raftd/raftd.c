@@ -16,6 +16,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/tcp.h"
 #include "lib/util/url.h"
@@ -85,7 +86,7 @@ static int raftd_init(void *state, struct daemon *d)
     r->self.daemon = d;
     r->self.loop = daemon_loop(d);
     r->self.conf = daemon_conf(d);
-    r->self.started_ns = self_unix_ns();
+    r->self.started_ns = clock_unix_ns();
     r->self.name = daemon_common(d)->member_name;
     r->self.generation = daemon_common(d)->generation;
     r->self.request_timeout_ms = REQUEST_TIMEOUT_BASE_MS + 2 * r->self.conf->election_ms;

@@ -47,12 +47,4 @@ static inline uint64_t self_scaled_ms(const struct raftd_self *self, uint64_t de
     return default_ms * MAX(self->conf->election_ms, UINT64_C(1000)) / 1000;
 }
 
-static inline int64_t self_unix_ns(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 #endif

@@ -3,7 +3,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "lib/datadir/names.h"
+#include "lib/datadir/layout.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
@@ -208,26 +207,14 @@ static int exchange_member(const struct takeover_place *p, const char *built, co
     return e == 0 && rmdir(built) != 0 ? -errno : e;
 }
 
-static int is_segment(const struct dirent *entry)
-{
-    return fnmatch(DATA_SEGMENTS, entry->d_name, 0) == 0;
-}
-
 /* After a crash the WAL's disk may not be mounted, or wal-dir may differ. */
 static bool finds_new_wal(const struct takeover_place *p, const char *built)
 {
     CLEANUP(freep) char *inside = in(built, DATA_WAL);
     CLEANUP(freep) char *unexpected = in(p->wal, DATA_TAKING_OVER);
-    struct dirent **names = NULL;
-    int count;
 
-    if (exists(inside) || exists(p->new_wal) || exists(p->complete_wal))
-        return true;
-    count = scandir(p->wal, &names, is_segment, NULL);
-    for (int i = 0; i < count; i++)
-        free(names[i]);
-    free(names);
-    return count > 0 && !exists(unexpected);
+    return exists(inside) || exists(p->new_wal) || exists(p->complete_wal) ||
+           (wal_dir_has_segments(p->wal) && !exists(unexpected));
 }
 
 int takeover_place_exchange(struct takeover_place *p, char **ret_error)

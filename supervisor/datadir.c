@@ -23,6 +23,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/same_file.h"
 #include "lib/datadir/member_files.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
 
@@ -47,21 +48,9 @@ static int explain(char **ret_why, int r, const char *what, const char *path)
 /* mkdir -p, each new directory 0700. */
 static int make_dirs(const char *path)
 {
-    CLEANUP(freep) char *copy = xstrdup(path);
+    CLEANUP(freep) char *inside = xasprintf("%s/", path);
 
-    for (char *p = copy + 1; *copy != '\0'; p++) {
-        char c = *p;
-
-        if (c != '/' && c != '\0')
-            continue;
-        *p = '\0';
-        if (mkdir(copy, 0700) < 0 && errno != EEXIST)
-            return -errno;
-        if (c == '\0')
-            break;
-        *p = c;
-    }
-    return 0;
+    return tree_make_parents(inside, 0700);
 }
 
 static void mode_text(mode_t mode, char text[11])

@@ -14,6 +14,7 @@
 #include "install_dirs.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/util/clock.h"
 #include "lib/util/process_one.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -119,24 +120,16 @@ static void log_settings(const struct settings *s, bool is_proxy)
     }
 }
 
-static uint64_t now_ms(void)
-{
-    struct timespec t;
-
-    clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
-}
-
 /* As listener_set_open, but an address that is in use may become free in a moment. */
 static int open_sockets(struct listener_set *set, const struct settings *s, char **ret_why)
 {
     const struct timespec pause = {.tv_nsec = LOCK_POLL_MS * 1000000L};
-    uint64_t start = now_ms();
+    uint64_t start = clock_monotonic_ms();
     bool told = false;
     int r;
 
     while ((r = listener_set_open(set, s, ret_why)) == -EADDRINUSE &&
-           now_ms() - start < PORT_PATIENCE_MS) {
+           clock_monotonic_ms() - start < PORT_PATIENCE_MS) {
         if (!told)
             log_warn("%s; waiting for it", *ret_why);
         told = true;
@@ -154,17 +147,17 @@ static int open_sockets(struct listener_set *set, const struct settings *s, char
 static int take_hold(struct datadir *d, const struct settings *s, struct listener_set *set)
 {
     const struct timespec pause = {.tv_nsec = LOCK_POLL_MS * 1000000L};
-    uint64_t start = now_ms(), remind_at = start + LOCK_PATIENCE_MS;
+    uint64_t start = clock_monotonic_ms(), remind_at = start + LOCK_PATIENCE_MS;
     CLEANUP(freep) char *why = NULL;
     bool have_sockets = false;
     pid_t holder = 0;
     int r;
 
     while ((r = datadir_try_lock(d, &holder)) == -EWOULDBLOCK) {
-        if (now_ms() >= remind_at) {
+        if (clock_monotonic_ms() >= remind_at) {
             log_warn("data directory %s is in use by another process (started by pid %ld); waiting",
                      d->path, (long)holder);
-            remind_at = now_ms() + LOCK_REMIND_MS;
+            remind_at = clock_monotonic_ms() + LOCK_REMIND_MS;
             if (!have_sockets) {
                 r = listener_set_open(set, s, &why);
                 if (r < 0)

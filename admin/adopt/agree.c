@@ -11,6 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/etcd/adopt_note.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -96,9 +97,9 @@ static void probe(struct round *r)
     if (states != NULL) {
         json_decref(r->states);
         r->states = states;
-        r->probed_ms = admin_now_ms();
+        r->probed_ms = clock_monotonic_ms();
     }
-    if (r->probe.pid != 0 || admin_now_ms() - r->probed_ms < PROBE_EVERY_MS)
+    if (r->probe.pid != 0 || clock_monotonic_ms() - r->probed_ms < PROBE_EVERY_MS)
         return;
     r->a->cluster_id = strtoull(field_text(r->follower->status, "cluster"), NULL, 16);
     json_object_clear(r->a->members);
@@ -118,10 +119,10 @@ static bool runs_etcd(struct round *r, const json_t *member, enum member_state s
     if (field_flag(member, "ready") || state == MEMBER_RUNS_CONCLAVE)
         json_object_del(r->seen_ms, url);
     else if (runs)
-        json_object_set_new(r->seen_ms, url, json_integer((json_int_t)admin_now_ms()));
+        json_object_set_new(r->seen_ms, url, json_integer((json_int_t)clock_monotonic_ms()));
     seen = json_object_get(r->seen_ms, url);
     return runs ||
-           (seen != NULL && admin_now_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
+           (seen != NULL && clock_monotonic_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
 }
 
 static bool has_etcd_quorum(const struct tally *t)
@@ -182,9 +183,9 @@ static void tell_waiting(const struct round *r, const struct tally *t)
 
 static bool is_due(uint64_t *last_ms)
 {
-    if (admin_now_ms() - *last_ms < NOTE_EVERY_MS)
+    if (clock_monotonic_ms() - *last_ms < NOTE_EVERY_MS)
         return false;
-    *last_ms = admin_now_ms();
+    *last_ms = clock_monotonic_ms();
     return true;
 }
 
@@ -224,9 +225,9 @@ static int advance(struct round *r)
  * An etcd that is stopping also responds without the lock, until it has closed its database. */
 static int check_etcd_uses_wal(struct round *r)
 {
-    for (uint64_t began_ms = admin_now_ms(); !field_flag(r->follower->status, "locked");) {
+    for (uint64_t began_ms = clock_monotonic_ms(); !field_flag(r->follower->status, "locked");) {
         CLEANUP(freep) char *version = adopt_members_version(r->a, own_peer_url(r));
-        bool is_late = admin_now_ms() - began_ms > ABSENCE_MS;
+        bool is_late = clock_monotonic_ms() - began_ms > ABSENCE_MS;
 
         if (*version == '\0')
             break;
@@ -241,7 +242,7 @@ static int check_etcd_uses_wal(struct round *r)
 
 static int keep_current(struct round *r, uint64_t ms)
 {
-    for (uint64_t began_ms = admin_now_ms(); admin_now_ms() - began_ms < ms;)
+    for (uint64_t began_ms = clock_monotonic_ms(); clock_monotonic_ms() - began_ms < ms;)
         if (advance(r) < 0)
             return -1;
     return 0;
@@ -288,10 +289,11 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
         result = wait == ADOPT_WAIT_NOT ? AGREED : decide(&r, &t);
         if (result != UNDECIDED || !t.is_complete)
             continue;
-        began_ms = began_ms != 0 ? began_ms : admin_now_ms();
+        began_ms = began_ms != 0 ? began_ms : clock_monotonic_ms();
         tell_waiting(&r, &t);
         if (wait == ADOPT_WAIT_IN_UNIT &&
-            admin_now_ms() - began_ms > (json_array_size(t.pending) > 0 ? 1U : 2U) * PATIENCE_MS) {
+            clock_monotonic_ms() - began_ms >
+                (json_array_size(t.pending) > 0 ? 1U : 2U) * PATIENCE_MS) {
             result = withdraw(&r);
             *ret_pending = json_incref(t.pending);
         }

@@ -25,6 +25,7 @@
 #include "lib/settings/settings.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
+#include "lib/util/text.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -55,11 +56,6 @@ static const char *setting(const struct planner *p, const char *name)
 static bool is_on(const struct planner *p, const char *name)
 {
     return strcmp(setting(p, name), "true") == 0;
-}
-
-static bool starts_with(const char *text, const char *prefix)
-{
-    return strncmp(text, prefix, strlen(prefix)) == 0;
 }
 
 static char *text_of(const struct buf *b)

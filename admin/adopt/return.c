@@ -15,6 +15,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
@@ -78,7 +79,7 @@ static void job_init(struct job *j, struct adoption *a)
 {
     CLEANUP(freep) char *why = NULL;
 
-    *j = (struct job){.a = a, .served_ms = admin_now_ms()};
+    *j = (struct job){.a = a, .served_ms = clock_monotonic_ms()};
     j->vote.socket = admin_config_exists() && admin_settings_try(NULL, &j->settings, &why) == 0
                          ? admin_socket(&j->settings)
                          : admin_path(ADMIN_SOCKET);
@@ -155,7 +156,7 @@ static bool has_export(const struct job *j)
 /* If the state thaws meanwhile, the snapshot has another index, and has_export stays false. */
 static int export(struct job *j)
 {
-    uint64_t began_ms = admin_now_ms();
+    uint64_t began_ms = clock_monotonic_ms();
     struct return_data data;
 
     assert(kept(j, "receipt") == 0);
@@ -163,7 +164,7 @@ static int export(struct job *j)
     if (return_check_unit(j->a) < 0 || return_data_build(j->a, j->vote.socket, "", &data) < 0)
         return -1;
     admin_progress("The restore took %.1f s, and its rehearsal %.1f s.",
-                   (double)(admin_now_ms() - began_ms) / 1000, rehearsal_s(j));
+                   (double)(clock_monotonic_ms() - began_ms) / 1000, rehearsal_s(j));
     return note_export(j, &data);
 }
 
@@ -283,7 +284,7 @@ static size_t count_down(const json_t *pending)
 static int end_round(struct job *j)
 {
     uint64_t timeout_ms = kept(j, "export_timeout_ms"), rounds = kept(j, "late_rounds") + 1;
-    bool is_late = j->exported_ms != 0 && admin_now_ms() > j->exported_ms + timeout_ms / 2;
+    bool is_late = j->exported_ms != 0 && clock_monotonic_ms() > j->exported_ms + timeout_ms / 2;
 
     j->exported_ms = 0;
     if (is_late && rounds >= LATE_ROUNDS_MAX) {
@@ -337,7 +338,7 @@ static int step_open(struct job *j)
 /* Writes must not stay paused for a host that has stopped working. It joins again when it is back. */
 static void withdraw_laggards(struct job *j)
 {
-    bool is_late = admin_now_ms() > j->exported_ms + kept(j, "export_timeout_ms");
+    bool is_late = clock_monotonic_ms() > j->exported_ms + kept(j, "export_timeout_ms");
 
     find_pending(j, FREEZE_EXPORTED);
     for (size_t i = 0; i < json_array_size(j->pending); i++) {
@@ -352,7 +353,7 @@ static void withdraw_laggards(struct job *j)
             field_text(member, "name"));
         withdraw(j, member);
     }
-    j->peers_asked_ms = admin_now_ms();
+    j->peers_asked_ms = clock_monotonic_ms();
 }
 
 static int step_frozen(struct job *j)
@@ -377,13 +378,13 @@ static int step_frozen(struct job *j)
     if (is_final(j))
         return NEXT_SWITCH;
     if (j->exported_ms == 0)
-        j->exported_ms = j->peers_asked_ms = admin_now_ms();
+        j->exported_ms = j->peers_asked_ms = clock_monotonic_ms();
     if (!vote_has(&j->vote, FREEZE_EXPORTED, j->vote.member_id)) {
         /* This vote can make the state final, and the receipt may be an earlier process's. */
         if (return_data_check_restored(j->a) < 0)
             return give_up(j);
         (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_EXPORTED, kept(j, "receipt"));
-    } else if (admin_now_ms() > j->peers_asked_ms + PEERS_POLL_MS) {
+    } else if (clock_monotonic_ms() > j->peers_asked_ms + PEERS_POLL_MS) {
         withdraw_laggards(j);
     }
     return NEXT_AGAIN;
@@ -393,7 +394,7 @@ static int step_frozen(struct job *j)
 static int step_without_leader(struct job *j)
 {
     uint64_t cluster_id = kept(j, "cluster_id");
-    bool is_late = admin_now_ms() >= j->served_ms + MEMBER_TIMEOUT_MS;
+    bool is_late = clock_monotonic_ms() >= j->served_ms + MEMBER_TIMEOUT_MS;
     /* This comes first, or an etcd that starts meanwhile would be taken for one of another state. */
     json_auto_t *foreign = is_late ? adopt_members_in(j->a, MEMBER_FOREIGN) : NULL;
     CLEANUP(freep) char *advice = adopt_members_advise(foreign);
@@ -416,7 +417,7 @@ int return_thaw(struct adoption *a)
 
     job_init(&j, a);
     while (!adopt_has_leader(j.vote.socket) && admin_unit_is_running(UNIT_MEMBER) &&
-           admin_now_ms() < j.served_ms + MEMBER_TIMEOUT_MS)
+           clock_monotonic_ms() < j.served_ms + MEMBER_TIMEOUT_MS)
         admin_sleep_ms(POLL_MS);
     if (!vote_read(&j.vote) || !(vote_has_any(&j.vote, FREEZE_FROZEN) ||
                                  vote_has(&j.vote, FREEZE_READY, j.vote.member_id)))
@@ -462,7 +463,7 @@ static int step(struct job *j)
     if (!vote_read(&j->vote) ||
         !(is_final(j) || (adopt_has_leader(j->vote.socket) && confirm_rows(j))))
         return step_without_leader(j);
-    j->served_ms = admin_now_ms();
+    j->served_ms = clock_monotonic_ms();
     if (is_giving_up(j) && !is_final(j))
         return step_giving_up(j);
     if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
@@ -590,7 +591,7 @@ static int check_cluster(struct job *j)
 static int rehearse(struct job *j)
 {
     json_auto_t *status = vote_call(&j->vote, "/v3/maintenance/status");
-    uint64_t began_ms = admin_now_ms(), took_ms;
+    uint64_t began_ms = clock_monotonic_ms(), took_ms;
     struct return_data data;
     int r;
 
@@ -601,7 +602,7 @@ static int rehearse(struct job *j)
         return -1;
     admin_progress("Rehearsing the export and the restore.");
     r = return_data_build(j->a, j->vote.socket, "", &data);
-    took_ms = admin_now_ms() - began_ms;
+    took_ms = clock_monotonic_ms() - began_ms;
     return_data_discard(j->a);
     keep(j, "rehearsal_ms", took_ms);
     keep(j, "export_timeout_ms",
@@ -624,7 +625,7 @@ static int follow_others(struct job *j)
 {
     struct adoption *a = j->a;
     json_auto_t *returned = adopt_members_in(a, MEMBER_FOREIGN);
-    uint64_t began_ms = admin_now_ms();
+    uint64_t began_ms = clock_monotonic_ms();
     struct return_data data;
     int r;
 
@@ -638,7 +639,7 @@ static int follow_others(struct job *j)
         r = admin_fail("no member runs an etcd that was restored from %s", j->request->from);
     if (r < 0 || j->request->is_dry) {
         return_data_discard_restored(a);
-        keep(j, "rehearsal_ms", admin_now_ms() - began_ms);
+        keep(j, "rehearsal_ms", clock_monotonic_ms() - began_ms);
         return r < 0 ? -1 : show_plan(j);
     }
     if (admin_systemctl("enable", UNIT_ADOPT) < 0 || note_export(j, &data) < 0 ||

@@ -21,6 +21,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -113,14 +114,14 @@ int adopt_check_not_left_behind(const struct adoption *a)
 
 static int report_adopted(const struct adoption *a, bool is_new)
 {
-    uint64_t began_ms = admin_now_ms();
+    uint64_t began_ms = clock_monotonic_ms();
 
     for (;; admin_sleep_ms(POLL_MS)) {
         bool is_serving = adopt_has_leader(admin_path(ADMIN_SOCKET));
         json_auto_t *pending = adopt_members_in(a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
         CLEANUP(freep) char *names = adopt_members_describe(pending);
         CLEANUP(freep) char *state = admin_unit_property(UNIT_MEMBER, "ActiveState");
-        uint64_t waited_ms = admin_now_ms() - began_ms;
+        uint64_t waited_ms = clock_monotonic_ms() - began_ms;
         bool has_pending = json_array_size(pending) > 0;
 
         if (is_serving && is_new && admin_systemctl("start", "--no-block", UNIT_BACKUP) < 0)
@@ -366,8 +367,9 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
         return admin_fail("see `journalctl -u conclave`; then repeat this command, or go back "
                           "with `conclave adopt --undo`");
     /* The rest would compete with the member for the CPU and the disk while clients wait. */
-    for (uint64_t began_ms = admin_now_ms(); !adopt_has_leader(admin_path(ADMIN_SOCKET)) &&
-                                             admin_now_ms() - began_ms < FIRST_LEADER_MS;)
+    for (uint64_t began_ms = clock_monotonic_ms();
+         !adopt_has_leader(admin_path(ADMIN_SOCKET)) &&
+         clock_monotonic_ms() - began_ms < FIRST_LEADER_MS;)
         admin_sleep_ms(POLL_MS);
     adopt_forget_kill(a->unit);
     if (adopt_data_sync(a) < 0 || admin_systemctl("enable", "--now", UNIT_MEMBER) < 0 ||

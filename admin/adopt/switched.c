@@ -3,6 +3,7 @@
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/host/system.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
@@ -38,14 +39,14 @@ bool adopt_have_others_switched(const struct adoption *a, bool may_count_on_us)
         return true;
     if (may_count_on_us)
         admin_sleep_ms(SETTLE_MS);
-    for (uint64_t began_ms = admin_now_ms();; admin_sleep_ms(POLL_MS)) {
+    for (uint64_t began_ms = clock_monotonic_ms();; admin_sleep_ms(POLL_MS)) {
         unsigned int states = probe_others(a);
         bool may_be_switching =
             may_count_on_us && (states & (MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN)) != 0;
 
         if ((states & MEMBER_RUNS_CONCLAVE) != 0)
             return true;
-        if (!may_be_switching || admin_now_ms() - began_ms > START_MS)
+        if (!may_be_switching || clock_monotonic_ms() - began_ms > START_MS)
             return false;
     }
 }

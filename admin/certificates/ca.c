@@ -3,6 +3,7 @@
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -67,10 +68,10 @@ static int report(const struct rotation *r)
 /* A host that is off is no failure, so the wait ends without one. */
 static int await_hosts(const char *dir, uint64_t timeout_ms, bool until_end, struct rotation *r)
 {
-    for (uint64_t end_ms = admin_now_ms() + timeout_ms;; admin_sleep_ms(POLL_MS)) {
+    for (uint64_t end_ms = clock_monotonic_ms() + timeout_ms;; admin_sleep_ms(POLL_MS)) {
         if (read_rotation(dir, timeout_ms, r) < 0)
             return -1;
-        if (!field_flag(r->authority, "rotating") || admin_now_ms() >= end_ms ||
+        if (!field_flag(r->authority, "rotating") || clock_monotonic_ms() >= end_ms ||
             (*r->hosts == '\0' && (*r->clients != '\0' || !until_end)))
             return 0;
         if (*r->hosts != '\0')

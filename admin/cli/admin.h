@@ -35,4 +35,10 @@ extern const struct admin_command admin_secure;
 extern const struct admin_command admin_adopt;
 extern const struct admin_command admin_token, admin_cert, admin_ca;
 
+/* These parse their own flags, and return as admin_command.run does. argv[0] is the command. */
+int setup_run(int argc, char **argv);
+int restore_unmanaged(int argc, char **argv);
+/* False on a managed host, and on one without a configuration unless the flags describe a member. */
+bool restore_is_unmanaged(int argc, char **argv);
+
 #endif

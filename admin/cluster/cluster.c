@@ -4,6 +4,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
@@ -19,12 +20,12 @@ uint64_t cluster_timeout_ms(const struct ctl_args *args)
 
 struct cluster_wait cluster_wait_begin(uint64_t timeout_ms)
 {
-    return (struct cluster_wait){.start_ms = admin_now_ms(), .timeout_ms = timeout_ms};
+    return (struct cluster_wait){.start_ms = clock_monotonic_ms(), .timeout_ms = timeout_ms};
 }
 
 bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why)
 {
-    uint64_t waited_ms = admin_now_ms() - w->start_ms;
+    uint64_t waited_ms = clock_monotonic_ms() - w->start_ms;
 
     if (waited_ms >= w->timeout_ms) {
         admin_fail("timed out waiting for %s: %s", what, why);

@@ -229,14 +229,6 @@ bool admin_unit_is_running(const char *unit)
     return *state != '\0' && strcmp(state, "inactive") != 0 && strcmp(state, "failed") != 0;
 }
 
-uint64_t admin_now_ms(void)
-{
-    struct timespec t;
-
-    clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
-}
-
 void admin_sleep_ms(unsigned int ms)
 {
     nanosleep(&(struct timespec){.tv_sec = ms / 1000, .tv_nsec = (ms % 1000) * 1000000L}, NULL);

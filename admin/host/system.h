@@ -69,7 +69,6 @@ void admin_unit_reset_failed(const char *unit);
 /* Whether the unit runs, or is starting or stopping. */
 bool admin_unit_is_running(const char *unit);
 
-uint64_t admin_now_ms(void); /* Monotonic. */
 void admin_sleep_ms(unsigned int ms);
 
 #endif

@@ -11,7 +11,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/datadir/advice.h"
+#include "lib/datadir/layout.h"
 #include "lib/util/advice.h"
 #include "lib/util/xmalloc.h"
 

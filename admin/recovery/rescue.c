@@ -13,6 +13,7 @@
 #include "admin/recovery/guard.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
@@ -112,7 +113,7 @@ static struct ranking rank(struct guard *g)
 /* Waits for an election unless too few members are connected for one. NULL: this member does not respond. */
 static json_t *look(const struct managed *m, bool has_just_started)
 {
-    uint64_t until_ms = admin_now_ms() + ELECTION_PATIENCE_MS;
+    uint64_t until_ms = clock_monotonic_ms() + ELECTION_PATIENCE_MS;
 
     for (;;) {
         json_auto_t *view = NULL;
@@ -123,7 +124,7 @@ static json_t *look(const struct managed *m, bool has_just_started)
         bool has_majority = 2 * voters.connected > voters.count;
         bool has_leader = !field_is(view, "leader", "");
 
-        if (admin_now_ms() >= until_ms ||
+        if (clock_monotonic_ms() >= until_ms ||
             (responds && has_majority == has_leader && (has_leader || !has_just_started)))
             return responds ? TAKE(view) : NULL;
         admin_sleep_ms(100);

@@ -3,12 +3,11 @@
  * directories as a start would, so the line is the same on every host. It needs neither root nor
  * systemd.
  */
-#include "admin/recovery/restore_unmanaged.h"
-
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_data.h"

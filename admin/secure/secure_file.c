@@ -16,6 +16,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/hosts.h"
+#include "lib/util/text.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -29,11 +30,6 @@ static const char *const replaced[] = {
     "initial-cluster",  "cluster-securing",      "cluster-encrypt",
     "cluster-spares",   "client-crl-file",       "peer-crl-file",
 };
-
-static bool starts_with(const char *text, const char *prefix)
-{
-    return strncmp(text, prefix, strlen(prefix)) == 0;
-}
 
 static bool is_replaced(const struct setting_def *d)
 {

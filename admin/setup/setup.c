@@ -3,14 +3,13 @@
  * so setup never leaves a configuration that the member refuses. The same line may be run again.
  * This file has the dialog and the installation; setup_file.c has the text.
  */
-#include "admin/setup/setup.h"
-
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/host/config.h"
 #include "admin/host/system.h"

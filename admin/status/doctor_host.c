@@ -6,16 +6,12 @@
 #include "admin/adopt/record.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 static bool is_on(const struct admin_settings *s, const char *name)
 {
     return strcmp(admin_setting(s, name), "true") == 0;
-}
-
-static bool starts_with(const char *text, const char *start)
-{
-    return strncmp(text, start, strlen(start)) == 0;
 }
 
 /* ---- the unit's sandbox ---- */

@@ -12,6 +12,7 @@
 #include "gatewayd/status/sampler.h"
 #include "lib/http/http_path.h"
 #include "lib/server/request.h"
+#include "lib/util/clock.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
@@ -191,7 +192,7 @@ void cluster_samples_serve(struct gatewayd *gw, struct http_req *req)
         server_respond_text(req, 400, bytes_str(error));
         return;
     }
-    q->asked_ns = sampler_unix_ns();
+    q->asked_ns = clock_unix_ns();
     rows = fmax((double)q->asked_ns / 1e9 - q->since_s, 0) / SAMPLE_INTERVAL_S + SPARE_ROWS;
     wire_put_u32(&argument, (uint32_t)fmin(rows, SAMPLE_SLOTS));
     q->gather = gather_start(gw, &(struct gather_args){.kind = GATHER_SAMPLES,

@@ -2,7 +2,6 @@
 #include "gatewayd/status/cluster_status.h"
 
 #include <stdlib.h>
-#include <time.h>
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/gather.h"
 #include "gatewayd/backend/probe.h"
@@ -10,6 +9,7 @@
 #include "lib/server/request.h"
 #include "lib/survey/briefs.h"
 #include "lib/survey/facts.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 enum { CACHE_MS = 1000, REAL_DIGITS = 6 };
@@ -27,14 +27,6 @@ struct viewer {
     struct probe base;
     struct list node;
 };
-
-static double unix_time(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
-}
 
 /* ---- from the parts of a member to its brief ---- */
 
@@ -88,7 +80,7 @@ static char *conclude(const struct cluster_status *s, const struct gather_result
                                               .count = result->member_count,
                                               .own_id = backend_status(s->gw->backend)->member_id,
                                               .asked_s = s->asked_s,
-                                              .answered_s = unix_time()});
+                                              .answered_s = clock_unix_s()});
     for (size_t i = 0; i < result->member_count; i++)
         buf_fini(&texts[i]);
     return json_dumps(status, JSON_COMPACT | JSON_REAL_PRECISION(REAL_DIGITS));
@@ -138,7 +130,7 @@ void cluster_status_serve(struct gatewayd *gw, struct http_req *req)
     list_push_back(&s->viewers, &v->node);
     if (s->gather != NULL)
         return;
-    s->asked_s = unix_time();
+    s->asked_s = clock_unix_s();
     s->gather = gather_start(
         gw, &(struct gather_args){.kind = GATHER_STATUS, .done = on_gathered, .user = s});
 }

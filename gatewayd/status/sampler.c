@@ -4,7 +4,6 @@
 #include <errno.h>
 #include <math.h>
 #include <stdlib.h>
-#include <time.h>
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/backend/watches.h"
 #include "gatewayd/gatewayd.h"
@@ -13,6 +12,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -139,14 +139,6 @@ void sampler_free(struct sampler *s)
 
 /* ---- the report ---- */
 
-int64_t sampler_unix_ns(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 void sampler_produce(struct gatewayd *gw, const struct gather_job *job, struct bytes argument)
 {
     const struct sample_ring *ring = &gw->sampler->ring;
@@ -154,7 +146,7 @@ void sampler_produce(struct gatewayd *gw, const struct gather_job *job, struct b
     size_t wanted = wire_get_u32(&r), count = MIN(wanted, sample_ring_count(ring));
     CLEANUP(buf_fini) struct buf part = BUF_INIT;
 
-    wire_put_i64(&part, sampler_unix_ns());
+    wire_put_i64(&part, clock_unix_ns());
     wire_put_i64(&part, (int64_t)loop_clock_ns());
     wire_put_u64(&part, ring->last.slot);
     wire_put_u16(&part, (uint16_t)count);

@@ -25,6 +25,4 @@ int samples_part_decode(struct bytes part, struct samples_part *ret); /* -EBADMS
 /* NAN if the part lacks the slot or the series. */
 double samples_part_value(const struct samples_part *part, uint64_t slot, size_t series);
 
-int64_t sampler_unix_ns(void);
-
 #endif

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <string.h>
 #include "lib/http/http_path.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 static const char *const names[FORM_NAME_COUNT] = {
@@ -155,15 +156,6 @@ int form_u64(const struct form *f, enum form_name name, uint64_t *ret)
 
 /* ---- Content-Type (Go's mime.ParseMediaType) ---- */
 
-static struct bytes trim(struct bytes text)
-{
-    while (text.len != 0 && (text.data[0] == ' ' || text.data[0] == '\t'))
-        text = bytes_of(text.data + 1, text.len - 1);
-    while (text.len != 0 && (text.data[text.len - 1] == ' ' || text.data[text.len - 1] == '\t'))
-        text.len--;
-    return text;
-}
-
 static size_t token_len(struct bytes text)
 {
     size_t len = 0;
@@ -190,15 +182,15 @@ static size_t value_len(struct bytes text)
 /* What stands behind the type and ";": "name=value" any number of times, with ";" between them. */
 static bool parameters_are_right(struct bytes text)
 {
-    for (text = trim(text); text.len != 0; text = trim(text)) {
+    for (text = text_trim(text); text.len != 0; text = text_trim(text)) {
         size_t len = token_len(text);
 
-        text = trim(bytes_of(text.data + len, text.len - len));
+        text = text_trim(bytes_of(text.data + len, text.len - len));
         if (len == 0 || text.len == 0 || text.data[0] != '=')
             return false;
-        text = trim(bytes_of(text.data + 1, text.len - 1));
+        text = text_trim(bytes_of(text.data + 1, text.len - 1));
         len = value_len(text);
-        text = trim(bytes_of(text.data + len, text.len - len));
+        text = text_trim(bytes_of(text.data + len, text.len - len));
         if (len == 0 || (text.len != 0 && text.data[0] != ';'))
             return false;
         text = text.len != 0 ? bytes_of(text.data + 1, text.len - 1) : text;
@@ -228,7 +220,7 @@ static const char *type_error(struct bytes text)
 int form_type_check(struct bytes content_type, bool *ret_is_form, const char **ret_error)
 {
     static const char form[] = "application/x-www-form-urlencoded";
-    struct bytes rest = content_type, type = trim(cut(&rest, ';'));
+    struct bytes rest = content_type, type = text_trim(cut(&rest, ';'));
 
     *ret_is_form =
         type.len == strlen(form) && strncasecmp((const char *)type.data, form, type.len) == 0;

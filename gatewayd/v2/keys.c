@@ -4,7 +4,6 @@
  */
 #include <inttypes.h>
 #include <stdlib.h>
-#include <time.h>
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/quota.h"
@@ -14,6 +13,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
 #include "lib/server/request.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -159,14 +159,6 @@ static enum proto_v2_op op_of(const struct v2_call *call, const struct form *for
     return m->exists ? PROTO_V2_UPDATE : PROTO_V2_SET;
 }
 
-static int64_t unix_time_ns(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 static void on_admitted(struct backend_call *backend, int outcome, struct bytes part,
                         uint64_t total_bytes)
 {
@@ -252,7 +244,7 @@ static void write_key(struct v2_call *call, const struct form *form, const struc
     struct proto_v2_write w = {
         .op = op_of(call, form, m),
         .flags = write_flags(call, form, m, removes),
-        .now_ns = unix_time_ns(),
+        .now_ns = clock_unix_ns(),
         .ttl_s = m->ttl_s,
         .prev_index = m->prev_index,
         .path = key_of(call),

@@ -6,6 +6,7 @@
 #include "gatewayd/v2/v2.h"
 #include "lib/proto/append_stats.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/clock.h"
 #include "lib/util/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
@@ -29,14 +30,6 @@ static bool read_stats(struct v2_call *call, int outcome, struct bytes part,
 
 /* ---- self ---- */
 
-static int64_t unix_time_ns(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 static void put_time(struct buf *b, const char *name, int64_t unix_ns)
 {
     buf_appendf(b, "\"%s\":\"", name);
@@ -50,7 +43,7 @@ static void put_leader(struct buf *b, uint64_t leader_id, int64_t since_ns)
     if (leader_id != 0)
         buf_appendf(b, "%" PRIx64, leader_id);
     buf_appendf(b, "\",\"uptime\":\"");
-    go_text_duration(b, since_ns != 0 ? MAX(unix_time_ns() - since_ns, (int64_t)0) : 0);
+    go_text_duration(b, since_ns != 0 ? MAX(clock_unix_ns() - since_ns, (int64_t)0) : 0);
     buf_appendf(b, "\",");
     put_time(b, "startTime", since_ns);
     buf_append_u8(b, '}');

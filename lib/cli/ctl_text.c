@@ -5,27 +5,21 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/util/base64.h"
 #include "lib/util/go_text.h"
+#include "lib/util/macros.h"
+#include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
 /* The rune at p and its length; 0 length: not UTF-8. */
 static size_t rune_at(const uint8_t *p, size_t len, uint32_t *ret)
 {
-    static const uint32_t least[] = {0, 0, 0x80, 0x800, 0x10000};
-    size_t n = p[0] < 0x80 ? 1 : p[0] >= 0xf0 ? 4 : p[0] >= 0xe0 ? 3 : p[0] >= 0xc2 ? 2 : 0;
-    uint32_t rune;
+    size_t n = utf8_len(bytes_of(p, len));
 
-    if (n == 0 || n > len || p[0] > 0xf4)
-        return 0;
-    rune = n == 1 ? p[0] : p[0] & (0x7fu >> n);
-    for (size_t i = 1; i < n; i++) {
-        if ((p[i] & 0xc0) != 0x80)
-            return 0;
-        rune = rune << 6 | (p[i] & 0x3f);
-    }
-    if (rune < least[n] || rune > 0x10ffff || (rune >= 0xd800 && rune < 0xe000))
-        return 0;
-    *ret = rune;
+    if (n > 0)
+        *ret = n == 1 ? p[0] : p[0] & (0x7fu >> n);
+    for (size_t i = 1; i < n; i++)
+        *ret = *ret << 6 | (p[i] & 0x3f);
     return n;
 }
 
@@ -70,25 +64,6 @@ void ctl_text_quote(struct buf *out, const void *data, size_t len)
         len -= n;
     }
     buf_append_u8(out, '"');
-}
-
-static void utf8_append(struct buf *out, uint32_t rune)
-{
-    if (rune < 0x80) {
-        buf_append_u8(out, (uint8_t)rune);
-    } else if (rune < 0x800) {
-        buf_append_u8(out, (uint8_t)(0xc0 | rune >> 6));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune & 0x3f)));
-    } else if (rune < 0x10000) {
-        buf_append_u8(out, (uint8_t)(0xe0 | rune >> 12));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune >> 6 & 0x3f)));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune & 0x3f)));
-    } else {
-        buf_append_u8(out, (uint8_t)(0xf0 | rune >> 18));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune >> 12 & 0x3f)));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune >> 6 & 0x3f)));
-        buf_append_u8(out, (uint8_t)(0x80 | (rune & 0x3f)));
-    }
 }
 
 /* `count` digits of `base`; -1: not that many. */
@@ -198,20 +173,11 @@ void ctl_text_json_bytes(FILE *out, struct bytes text)
 
 void ctl_text_base64(FILE *out, const void *data, size_t len)
 {
-    static const char letters[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    const uint8_t *p = data;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    for (; len > 0; p += 3) {
-        size_t n = MIN(len, (size_t)3);
-        uint32_t v = (uint32_t)p[0] << 16 | (n > 1 ? (uint32_t)p[1] << 8 : 0) | (n > 2 ? p[2] : 0);
-
-        putc(letters[v >> 18], out);
-        putc(letters[v >> 12 & 63], out);
-        putc(n > 1 ? letters[v >> 6 & 63] : '=', out);
-        putc(n > 2 ? letters[v & 63] : '=', out);
-        len -= n;
-    }
+    base64_encode(&text, bytes_of(data, len));
+    if (text.len > 0)
+        fwrite(text.data, 1, text.len, out);
 }
 
 void ctl_text_hex(FILE *out, const void *data, size_t len)

@@ -3,20 +3,12 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
 #include "lib/client/ctl_secure.h"
 #include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 enum { NS_PER_MS = 1000000, BODY_BYTES_MAX = 32 << 20 };
-
-static double unix_time(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
-}
 
 static enum refusal refusal_of(struct tls_refusal r, struct tls_context *tls)
 {
@@ -28,7 +20,8 @@ static enum refusal refusal_of(struct tls_refusal r, struct tls_context *tls)
     case TLS_DEFECT_EXPIRED:
         if (!r.is_ours)
             return REFUSAL_EXPIRED;
-        return (double)tls_context_expiry(tls) > unix_time() ? REFUSAL_CLOCK : REFUSAL_CERTIFICATE;
+        return (double)tls_context_expiry(tls) > clock_unix_s() ? REFUSAL_CLOCK
+                                                                : REFUSAL_CERTIFICATE;
     case TLS_DEFECT_UNKNOWN_CA:
         return REFUSAL_OTHER_CLUSTER;
     case TLS_DEFECT_REVOKED:
@@ -90,7 +83,7 @@ bool request_send(const struct request_args *args, struct reply *ret)
                            .deadline_ns = loop_clock_ns() + args->timeout_ms * NS_PER_MS};
     CLEANUP(freep) char *why = NULL;
 
-    *ret = (struct reply){.asked_s = unix_time()};
+    *ret = (struct reply){.asked_s = clock_unix_s()};
     if (http.loop == NULL) {
         why = xstrdup("this process has too many open files");
     } else if (http_endpoint_parse(&peer.at, args->url, &why) == 0) {
@@ -103,7 +96,7 @@ bool request_send(const struct request_args *args, struct reply *ret)
         loop_free(http.loop);
     tls_context_free(http.tls);
     snprintf(ret->contact.why, sizeof(ret->contact.why), "%s", why != NULL ? why : "");
-    ret->answered_s = unix_time();
+    ret->answered_s = clock_unix_s();
     return ret->text != NULL;
 }
 

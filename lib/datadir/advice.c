@@ -1,6 +1,4 @@
-/* See advice.h. */
-#include "lib/datadir/advice.h"
-
+/* The shell commands that move a member's files; layout.h declares them. */
 #include <stdlib.h>
 #include "lib/datadir/layout.h"
 #include "lib/util/advice.h"

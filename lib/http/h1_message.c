@@ -1,6 +1,7 @@
 #include "lib/http/h1_message.h"
 
 #include <assert.h>
+#include "lib/util/text.h"
 
 enum {
     CHUNK_DIGITS_MAX = 15, /* 2^60 bytes: no sum of them overflows */
@@ -69,15 +70,6 @@ static bool is_value(struct bytes text)
     return true;
 }
 
-static struct bytes trim(struct bytes text)
-{
-    while (text.len != 0 && (text.data[0] == ' ' || text.data[0] == '\t'))
-        text = bytes_of(text.data + 1, text.len - 1);
-    while (text.len != 0 && (text.data[text.len - 1] == ' ' || text.data[text.len - 1] == '\t'))
-        text.len--;
-    return text;
-}
-
 static bool eq_nocase(struct bytes text, const char *lower)
 {
     return text.len == strlen(lower) && strncasecmp((const char *)text.data, lower, text.len) == 0;
@@ -144,7 +136,7 @@ static void take_connection(struct facts *f, struct bytes value)
     while (value.len != 0) {
         const uint8_t *comma = memchr(value.data, ',', value.len);
         size_t len = comma != NULL ? (size_t)(comma - value.data) : value.len;
-        struct bytes option = trim(bytes_of(value.data, len));
+        struct bytes option = text_trim(bytes_of(value.data, len));
 
         f->close = f->close || eq_nocase(option, "close");
         f->keep_alive = f->keep_alive || eq_nocase(option, "keep-alive");
@@ -193,7 +185,7 @@ static enum h1_fault parse_fields(struct buf *text, size_t at, h1_add_field add,
         if (colon == NULL)
             return H1_FIELD;
         name = bytes_of(line.data, (size_t)(colon - line.data));
-        value = trim(bytes_of(colon + 1, line.len - name.len - 1));
+        value = text_trim(bytes_of(colon + 1, line.len - name.len - 1));
         if (!is_token(name) || !is_value(value))
             return H1_FIELD;
         for (uint8_t *c = text->data + (name.data - text->data); c < colon; c++)
@@ -319,18 +311,9 @@ void h1_begin_body(struct h1_reader *r, enum h1_framing framing, uint64_t length
     };
 }
 
-static int hex_digit(uint8_t c)
-{
-    uint8_t lower = c | 0x20;
-
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
-
 static enum h1_fault take_size(struct h1_reader *r, uint8_t c)
 {
-    int digit = hex_digit(c);
+    int digit = text_hex_digit(c);
 
     if (digit >= 0) {
         r->left = r->left << 4 | (uint64_t)digit;

@@ -60,7 +60,6 @@ void http_format_peer(char *to, size_t size, const struct sockaddr *addr)
 int http_conn_new(struct http_server *server, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional)
 {
-    static uint64_t last_id;
     struct http_conn *conn = xcalloc(1, sizeof(*conn));
 
     conn->io = loop_io_new(server->loop, "http connection", fd, conn_on_io, conn);
@@ -69,7 +68,6 @@ int http_conn_new(struct http_server *server, int fd, const struct sockaddr *add
         return -ENOMEM;
     }
     conn->server = server;
-    conn->id = ++last_id;
     conn->tag = scheme.tag;
     conn->optional = optional;
     conn->read_ms = loop_now_ms(server->loop);

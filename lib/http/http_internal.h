@@ -241,7 +241,6 @@ struct http_conn {
     struct list link;       /* server->conns */
     struct list dirty_link; /* server->dirty */
     struct http_server *server;
-    uint64_t id;
     struct transport transport;
     struct loop_io *io;
     unsigned int io_events;

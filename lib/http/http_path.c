@@ -2,17 +2,9 @@
 
 #include <errno.h>
 #include <string.h>
+#include "lib/util/text.h"
 
 /* ---- escapes ---- */
-
-static int hex_digit(uint8_t c)
-{
-    uint8_t lower = c | 0x20;
-
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
 
 /* Copies what stands before the next escape. */
 static size_t copy_plain(uint8_t *to, const uint8_t *from, size_t len, bool plus_is_blank)
@@ -43,8 +35,8 @@ int http_unescape(struct buf *out, struct bytes text, bool plus_is_blank, struct
             p += len - 1;
             continue;
         }
-        high = end - p > 2 ? hex_digit(p[1]) : -1;
-        low = end - p > 2 ? hex_digit(p[2]) : -1;
+        high = end - p > 2 ? text_hex_digit(p[1]) : -1;
+        low = end - p > 2 ? text_hex_digit(p[2]) : -1;
         if (high < 0 || low < 0) {
             *ret_bad = bytes_of(p, MIN((size_t)(end - p), (size_t)3));
             return -EINVAL;

@@ -6,19 +6,9 @@
 #include "lib/http/http_server.h"
 #include "lib/http/websocket.h"
 #include "lib/util/macros.h"
+#include "lib/util/text.h"
 
 static const struct bytes bearer = BYTES_LIT("Bearer");
-
-static struct bytes trim(struct bytes text)
-{
-    while (text.len > 0 && (text.data[0] == ' ' || text.data[0] == '\t')) {
-        text.data++;
-        text.len--;
-    }
-    while (text.len > 0 && (text.data[text.len - 1] == ' ' || text.data[text.len - 1] == '\t'))
-        text.len--;
-    return text;
-}
 
 /* The next element of a list, blanks around it removed. False: there is none. */
 static bool next_item(struct bytes *list, char separator, struct bytes *ret)
@@ -29,11 +19,11 @@ static bool next_item(struct bytes *list, char separator, struct bytes *ret)
         return false;
     end = memchr(list->data, separator, list->len);
     if (end == NULL) {
-        *ret = trim(*list);
+        *ret = text_trim(*list);
         list->len = 0;
         return true;
     }
-    *ret = trim(bytes_of(list->data, (size_t)(end - list->data)));
+    *ret = text_trim(bytes_of(list->data, (size_t)(end - list->data)));
     list->len -= (size_t)(end + 1 - list->data);
     list->data = end + 1;
     return true;
@@ -128,7 +118,7 @@ struct bytes websocket_protocol_token(const struct http_req *req)
     struct bytes list = http_req_header(req, "sec-websocket-protocol"), item;
 
     if (next_item(&list, ',', &item) && bytes_eq(item, bearer))
-        return trim(list);
+        return text_trim(list);
     return BYTES_EMPTY;
 }
 

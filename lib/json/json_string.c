@@ -14,26 +14,6 @@ static uint32_t hex4(const uint8_t *p)
     return v;
 }
 
-static void put_utf8(struct buf *out, uint32_t c)
-{
-    if (c < 0x80) {
-        buf_append_u8(out, (uint8_t)c);
-        return;
-    }
-    if (c < 0x800) {
-        buf_append_u8(out, (uint8_t)(0xc0 | c >> 6));
-    } else {
-        if (c < 0x10000) {
-            buf_append_u8(out, (uint8_t)(0xe0 | c >> 12));
-        } else {
-            buf_append_u8(out, (uint8_t)(0xf0 | c >> 18));
-            buf_append_u8(out, (uint8_t)(0x80 | (c >> 12 & 0x3f)));
-        }
-        buf_append_u8(out, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
-    }
-    buf_append_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-}
-
 /* p is behind "\u"; returns what is behind the character. Half a pair becomes what is not UTF-8. */
 static const uint8_t *put_escaped_code(struct buf *out, const uint8_t *p, const uint8_t *end)
 {
@@ -47,7 +27,7 @@ static const uint8_t *put_escaped_code(struct buf *out, const uint8_t *p, const 
             p += 6;
         }
     }
-    put_utf8(out, c);
+    utf8_append(out, c);
     return p;
 }
 

@@ -3,10 +3,10 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <time.h>
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/metrics/metrics.h"
+#include "lib/util/clock.h"
 
 /* The log line is `before`, the limit's value, and `after`; only `before` if `after` is NULL. */
 static const struct {
@@ -98,21 +98,13 @@ static struct {
     struct log_pace pace;
 } hits[LIMIT_COUNT];
 
-static uint64_t now_ms(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
 void limit_hit(enum limit limit, uint64_t value, const char *peer)
 {
     char value_text[128] = "", others_text[64] = "";
     uint64_t others;
 
     hits[limit].count++;
-    if (!log_pace_allows(&hits[limit].pace, now_ms(), &others))
+    if (!log_pace_allows(&hits[limit].pace, clock_monotonic_ms(), &others))
         return;
     if (rows[limit].after != NULL)
         snprintf(value_text, sizeof(value_text), " %" PRIu64 " %s", value, rows[limit].after);

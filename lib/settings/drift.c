@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "lib/datadir/advice.h"
 #include "lib/log/log.h"
 #include "lib/util/advice.h"
 #include "lib/util/atomic_file.h"

@@ -10,26 +10,6 @@
 
 /* ---- encodings ---- */
 
-static void put_character(struct buf *b, uint32_t c)
-{
-    if (c < 0x80) {
-        buf_append_u8(b, (uint8_t)c);
-        return;
-    }
-    if (c < 0x800) {
-        buf_append_u8(b, (uint8_t)(0xc0 | c >> 6));
-    } else {
-        if (c < 0x10000) {
-            buf_append_u8(b, (uint8_t)(0xe0 | c >> 12));
-        } else {
-            buf_append_u8(b, (uint8_t)(0xf0 | c >> 18));
-            buf_append_u8(b, (uint8_t)(0x80 | (c >> 12 & 0x3f)));
-        }
-        buf_append_u8(b, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
-    }
-    buf_append_u8(b, (uint8_t)(0x80 | (c & 0x3f)));
-}
-
 /* RFC 2781. What is no pair becomes U+FFFD, which no setting has a use for. */
 static void decode_utf16(struct bytes file, bool is_little, struct buf *ret)
 {
@@ -40,15 +20,15 @@ static void decode_utf16(struct bytes file, bool is_little, struct buf *ret)
                                   : file.data[i + 1] | (uint32_t)file.data[i] << 8;
 
         if (high != 0 && unit >> 10 == 0x37) {
-            put_character(ret, 0x10000 + ((high & 0x3ff) << 10) + (unit & 0x3ff));
+            utf8_append(ret, 0x10000 + ((high & 0x3ff) << 10) + (unit & 0x3ff));
             high = 0;
             continue;
         }
         if (high != 0)
-            put_character(ret, 0xfffd);
+            utf8_append(ret, 0xfffd);
         high = unit >> 10 == 0x36 ? unit : 0;
         if (high == 0)
-            put_character(ret, unit >> 10 == 0x37 ? 0xfffd : unit);
+            utf8_append(ret, unit >> 10 == 0x37 ? 0xfffd : unit);
     }
 }
 

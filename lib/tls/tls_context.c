@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -26,10 +27,7 @@ static const unsigned char http_protocols[] = "\x02h2\x08http/1.1";
 
 static uint64_t clock_ms(clockid_t id)
 {
-    struct timespec t;
-
-    clock_gettime(id, &t);
-    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
+    return (uint64_t)clock_ns(id) / 1000000;
 }
 
 static bool verifies_peer(const struct tls_context *ctx)

@@ -5,18 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
-
-static struct bytes trim(struct bytes v)
-{
-    while (v.len != 0 && (v.data[0] == ' ' || v.data[0] == '\t')) {
-        v.data++;
-        v.len--;
-    }
-    while (v.len != 0 && (v.data[v.len - 1] == ' ' || v.data[v.len - 1] == '\t'))
-        v.len--;
-    return v;
-}
 
 static int refuse(char **ret_error, const char *what, const char *text)
 {
@@ -107,7 +97,7 @@ static int parse_authority(const char *text, const char *rest, struct url *u, ch
 
 int url_parse(struct bytes raw, struct url *ret, char **ret_error)
 {
-    struct bytes v = trim(raw);
+    struct bytes v = text_trim(raw);
     CLEANUP(freep) char *text = xstrndup((const char *)v.data, MIN(v.len, (size_t)URL_BYTES_MAX));
     CLEANUP(url_fini) struct url u = {0};
     size_t len;
@@ -196,11 +186,11 @@ static bool next_item(struct bytes *text, struct bytes *ret)
         return false;
     comma = memchr(text->data, ',', text->len);
     if (comma == NULL) {
-        *ret = trim(*text);
+        *ret = text_trim(*text);
         text->len = 0;
         return true;
     }
-    *ret = trim(bytes_of(text->data, (size_t)(comma - text->data)));
+    *ret = text_trim(bytes_of(text->data, (size_t)(comma - text->data)));
     text->len -= (size_t)(comma - text->data) + 1;
     text->data = comma + 1;
     return true;

@@ -34,3 +34,23 @@ bool utf8_valid(struct bytes text)
     }
     return true;
 }
+
+void utf8_append(struct buf *out, uint32_t c)
+{
+    if (c < 0x80) {
+        buf_append_u8(out, (uint8_t)c);
+        return;
+    }
+    if (c < 0x800) {
+        buf_append_u8(out, (uint8_t)(0xc0 | c >> 6));
+    } else {
+        if (c < 0x10000) {
+            buf_append_u8(out, (uint8_t)(0xe0 | c >> 12));
+        } else {
+            buf_append_u8(out, (uint8_t)(0xf0 | c >> 18));
+            buf_append_u8(out, (uint8_t)(0x80 | (c >> 12 & 0x3f)));
+        }
+        buf_append_u8(out, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
+    }
+    buf_append_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
+}

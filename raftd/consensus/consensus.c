@@ -11,6 +11,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
@@ -295,7 +296,7 @@ void consensus_note_leader(struct consensus *c)
     }
     c->known_leader = leader;
     c->changed_ms = self_now_ms(c->args.self);
-    c->leader_since_ns = leader != 0 ? self_unix_ns() : 0;
+    c->leader_since_ns = leader != 0 ? clock_unix_ns() : 0;
 }
 
 bool consensus_lacks_quorum(const struct consensus *c)

@@ -3,7 +3,6 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
-#include "lib/datadir/advice.h"
 #include "lib/util/advice.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"

@@ -6,6 +6,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
@@ -63,7 +64,7 @@ static uint64_t complete_pass(struct scrub *s)
 
     wal_verify_free(TAKE(s->pass));
     s->pass_count++;
-    s->completed_unix_s = (uint64_t)(self_unix_ns() / 1000000000);
+    s->completed_unix_s = (uint64_t)(clock_unix_ns() / 1000000000);
     return MAX(interval_ms(s), took_ms + PAUSE_MS) - took_ms;
 }
 

@@ -25,6 +25,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
 #include "lib/util/buf.h"
+#include "lib/util/clock.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -103,14 +104,6 @@ struct stored_auth {
 static struct kv *kv_of(const struct stored_auth *auth)
 {
     return stored_state_kv(auth->args.state);
-}
-
-static uint64_t wall_clock_s(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (uint64_t)now.tv_sec;
 }
 
 /* ---- jobs ---- */
@@ -223,7 +216,7 @@ static struct stored_auth_job *job_new(struct stored_auth *auth, struct stored_g
     job->gateway = gw->index;
     job->generation = gw->generation;
     job->request_id = id;
-    job->now_s = wall_clock_s();
+    job->now_s = (uint64_t)(clock_unix_ns() / 1000000000);
     job->queued_ms = loop_now_ms(auth->args.loop);
     job->outcome = OUT_OK;
     buf_append_bytes(&job->secret, secret);
@@ -307,7 +300,7 @@ static int vouch(struct stored_auth *auth, const struct auth_identity *identity,
 static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
 {
     struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
-    uint64_t valid_ms = IDENTITY_MS_MAX, now_s = wall_clock_s();
+    uint64_t valid_ms = IDENTITY_MS_MAX, now_s = (uint64_t)(clock_unix_ns() / 1000000000);
 
     if (job->expires_s != 0) {
         if (job->expires_s <= now_s)

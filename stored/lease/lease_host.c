@@ -11,6 +11,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/server/limits.h"
+#include "lib/util/clock.h"
 #include "stored/lease/lease_service_internal.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
@@ -55,23 +56,15 @@ struct kv *lease_host_kv(const struct stored_leases *leases)
     return stored_state_kv(leases->args.state);
 }
 
-static int64_t read_ns(clockid_t clock)
-{
-    struct timespec now;
-
-    clock_gettime(clock, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 /* CLOCK_MONOTONIC stands still while the host is suspended, and a leader lease would outlast that. */
 uint64_t lease_host_now_ms(const struct stored_leases *leases)
 {
-    return (uint64_t)read_ns(CLOCK_BOOTTIME) / 1000000;
+    return (uint64_t)clock_ns(CLOCK_BOOTTIME) / 1000000;
 }
 
 int64_t lease_host_unix_ns(const struct stored_leases *leases)
 {
-    return read_ns(CLOCK_REALTIME);
+    return clock_ns(CLOCK_REALTIME);
 }
 
 void lease_host_set_timer(struct stored_leases *leases, uint64_t after_ms)

@@ -8,6 +8,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_usage.h"
 #include "stored/links/gateways.h"
@@ -68,10 +69,7 @@ static void finish(struct stored_usage *usage)
 /* With elapsed time, one preemption on a busy host would keep a small result for many seconds. */
 static uint64_t cpu_time_ns(void)
 {
-    struct timespec t = {0};
-
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
-    return (uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec;
+    return (uint64_t)clock_ns(CLOCK_THREAD_CPUTIME_ID);
 }
 
 void stored_usage_work(struct stored_usage *usage)

@@ -9,7 +9,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
 
 #include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
@@ -19,6 +18,7 @@
 #include "lib/proto/v2.h"
 #include "lib/proto/v2_auth.h"
 #include "lib/util/buf.h"
+#include "lib/util/clock.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
@@ -73,14 +73,6 @@ static struct kv *kv_of(const struct stored_v2 *service)
     return stored_state_kv(service->args.state);
 }
 
-static int64_t now_ns(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
-
 /* ---- reads ---- */
 
 int stored_v2_get(struct stored_v2 *service, struct bytes stamp, struct bytes body, struct buf *out,
@@ -100,7 +92,7 @@ int stored_v2_get(struct stored_v2 *service, struct bytes stamp, struct bytes bo
                                             .recursive = (m.flags & PROTO_V2_GET_RECURSIVE) != 0});
     if (outcome != OUT_OK)
         return outcome;
-    if (v2_list_begin(&list, kv_v2(kv_of(service)), &m, raft, now_ns(), out) &&
+    if (v2_list_begin(&list, kv_v2(kv_of(service)), &m, raft, clock_unix_ns(), out) &&
         v2_list_next(&list, STORED_PART_BYTES, out)) {
         *ret_rest = xmemdup(&list, sizeof(list));
         return -EINPROGRESS;
@@ -228,7 +220,8 @@ static void tell(void *user, const struct v2_wait *wait, const struct v2_event *
     struct stored_v2 *service = lane->service;
 
     if (service->event_json.len == 0)
-        v2_json_event(&service->event_json, e, v2_store_now(kv_v2(kv_of(service)), now_ns()));
+        v2_json_event(&service->event_json, e,
+                      v2_store_now(kv_v2(kv_of(service)), clock_unix_ns()));
     send_event(lane, wait->id, e->index,
                &(struct proto_v2_head){.status = 200, .index = wait->index},
                lane->has_event_json ? BYTES_EMPTY : buf_bytes(&service->event_json));
@@ -327,7 +320,7 @@ static void begin_wait(struct v2_lane *lane, uint64_t id, const struct proto_v2_
             ipc_link_send(lane->gw->link, PROTO_V2_WAIT_AGAIN, id, BYTES_EMPTY);
             return;
         }
-        v2_json_event(&json, e, v2_store_now(v2, now_ns()));
+        v2_json_event(&json, e, v2_store_now(v2, clock_unix_ns()));
         send_event(lane, id, e->index, &head, buf_bytes(&json));
         batch_bytes += json.len;
         since = e->index + 1;

@@ -22,13 +22,11 @@
 static int make_dir(const char *path)
 {
     CLEANUP(freep) char *parent = NULL;
-    CLEANUP(closep) int fd = -1;
 
     if (mkdir(path, 0700) != 0)
         return errno != EEXIST ? -errno : 0;
     parent = xasprintf("%s/..", path);
-    fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return fd >= 0 && fsync(fd) == 0 ? 0 : -errno;
+    return tree_sync(parent);
 }
 
 int stored_dir_open(struct stored_dir *d, const char *data_dir)

@@ -33,15 +33,14 @@ static bool is_etcd_segment(const char *dir, const char *name)
            memcmp(head + 1, "\0\0\0\0\0\0", 6) == 0 && head[8] == 0x08 && head[9] == 0x04;
 }
 
-static bool has_segment(const char *wal, bool of_etcd)
+static bool has_etcd_segment(const char *wal)
 {
     DIR *dir = opendir(wal);
     const struct dirent *e;
     bool found = false;
 
     while (dir != NULL && !found && (e = readdir(dir)) != NULL)
-        found = fnmatch(DATA_SEGMENTS, e->d_name, 0) == 0 &&
-                (!of_etcd || is_etcd_segment(wal, e->d_name));
+        found = fnmatch(DATA_SEGMENTS, e->d_name, 0) == 0 && is_etcd_segment(wal, e->d_name);
     if (dir != NULL)
         closedir(dir);
     return found;
@@ -71,10 +70,10 @@ bool takeover_is_due(const char *data_dir, const char *wal)
         return true;
     if (stat(db, &st) != 0 || !S_ISREG(st.st_mode))
         return false;
-    if (has_segment(wal, true))
+    if (has_etcd_segment(wal))
         return true;
     /* etcd's WAL is lost, not mounted or corrupt, which the migration reports. */
-    if (!datadir_has(data_dir, DATA_MEMBER_DB) && (has_segment(wal, false) || !is_blank(db, &st)))
+    if (!datadir_has(data_dir, DATA_MEMBER_DB) && (wal_dir_has_segments(wal) || !is_blank(db, &st)))
         return true;
     log_warn("ignoring %s: etcd or one of its tools left it here, and it is not this member's data",
              db);

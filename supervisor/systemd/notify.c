@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <systemd/sd-daemon.h>
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/systemd/send_text.h"
 
@@ -17,11 +18,6 @@ enum { QUEUE_MAX = 64 };
 
 static char *queue[QUEUE_MAX];
 static size_t queued;
-
-static bool starts_with(const char *text, const char *start)
-{
-    return strncmp(text, start, strlen(start)) == 0;
-}
 
 /* -EAFNOSUPPORT: there is no manager, or its socket is of another kind. */
 static int send_now(const char *text, int passed_fd)
