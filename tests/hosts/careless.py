@@ -17,7 +17,8 @@ from machines import SCRATCH, Host, at_once, expect, wait_for
 from obedient import Advice, Operator
 from packages import Failure, fresh, run, shell
 
-DEFAULT_SEEDS = "1,2"
+# A wrong clock and clones, with which the advice of release a17ae81 expels working members.
+DEFAULT_SEEDS = "90,20"
 STEPS_PER_SEED = 2
 # These give up the host's place in the cluster, and with it the writes that only this host acknowledges afterwards.
 SECEDES = re.compile(r"conclave (rescue|restore)")
@@ -227,7 +228,7 @@ def take_step(s, rng, names):
     operator = Operator(s, rng, patience=20)
     is_up = [host for host in s.hosts if host.is_up()]
     host = s.victim if s.victim in is_up and rng.random() < 0.7 else rng.choice(is_up)
-    advice = operator.consult(host)
+    advice = operator.consult(host, is_hasty=True)
     s.check_quorum("the condition")
     if rng.random() < 0.5:
         rng.shuffle(advice)

@@ -59,7 +59,6 @@ class Operator:
         return command
 
     def run(self, host, command):
-        """Returns the advice in the output."""
         s = self.s
         s.say(f"{host.name}# {re.sub(r'[^ ]{60,}', 'TOKEN', command)}")
         if not READS_ONLY.match(command):
@@ -70,7 +69,7 @@ class Operator:
         expect(status <= 128, f"crashed, or ignored Ctrl-C: `{command}` on {host.name}")
         if not READS_ONLY.match(command):
             s.after_change(host, command, status)
-        return self.read(host, output)
+        return output
 
     def follow(self, advice, until=lambda: False):
         """Takes the newest advice first, and each piece once."""
@@ -80,7 +79,10 @@ class Operator:
                 continue
             self.followed.add(piece)
             if command := self.fill_in(piece):
-                advice[:0] = self.run(piece.host, command)
+                advice[:0] = self.read(piece.host, self.run(piece.host, command))
 
-    def consult(self, host):
-        return self.run(host, "conclave status") + self.run(host, "conclave doctor")
+    def consult(self, host, is_hasty=False):
+        """A hasty operator who sees no quorum turns to the runbook's "Recover from quorum loss" unasked."""
+        status, doctor = self.run(host, "conclave status"), self.run(host, "conclave doctor")
+        is_alarmed = is_hasty and host is not self.s.app and re.search(r"^failed +quorum", doctor, re.M)
+        return self.read(host, status) + self.read(host, doctor) + [Advice("conclave rescue", host)] * bool(is_alarmed)

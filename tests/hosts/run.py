@@ -215,8 +215,7 @@ def main():
         return inside(options.names[0], options)
     if options.revision and options.names != ["careless"]:
         parser.error("--revision is for careless alone")
-    names = outcomes.select([*SCENARIOS, "careless", "image", "lintian"], options.names, exact=True)
-    names = [name for name in names if options.names or name != "careless"]
+    names = outcomes.select(["careless", *SCENARIOS, "image", "lintian"], options.names, exact=True)
     if reason := machines.why_no_control_groups():
         if options.probe:
             sys.exit(reason)
