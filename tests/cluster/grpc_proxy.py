@@ -299,7 +299,8 @@ def tls(target):
             for program in (target.program, ETCD):
                 end = subprocess.run([program, *args], stdin=subprocess.DEVNULL, capture_output=True, text=True,
                                      timeout=30, check=False, cwd=cluster.dir)
-                if end.returncode != 1 or "cert has non empty Common Name (somebody)\n" not in end.stderr:
+                said = end.stderr.replace(f": {certs.path('client.pem')}", "") if program == ETCD else end.stderr  # 3.5
+                if end.returncode != 1 or "cert has non empty Common Name (somebody)\n" not in said:
                     raise Failure(f"{program}: {end}")
     return "1 certificate served, 1 refused"
 
