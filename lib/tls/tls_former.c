@@ -140,7 +140,7 @@ int tls_context_new_dual(const struct tls_args *args, struct tls_context **ret, 
 {
     CLEANUP(freep) char *host_key = xasprintf("%s/host.key", args->trust_dir);
     /* The local proxy may not read the key of a member's host, and has one file of its own. */
-    bool is_proxy = args->role == TLS_CLIENT && access(host_key, R_OK) < 0 && errno == EACCES;
+    bool is_proxy = access(host_key, R_OK) < 0 && errno == EACCES;
     CLEANUP(freep) char *cert =
         xasprintf("%s/%s", args->trust_dir, is_proxy ? "proxy.pem" : "host.pem");
     const char *key = is_proxy ? cert : host_key;
