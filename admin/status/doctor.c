@@ -295,4 +295,5 @@ const struct admin_command admin_doctor = {
                 "The exit status is 0 if all is well, 1 for warnings and 2 for failures.",
             .flags = flags},
     .run = run_doctor,
+    .runs_on_copy = true,
 };

@@ -302,4 +302,5 @@ const struct admin_command admin_status = {
              "no quorum, is split or has an alarm.",
          .flags = flags},
     .run = run_status,
+    .runs_on_copy = true,
 };

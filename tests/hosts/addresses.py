@@ -35,11 +35,13 @@ def start_clone(s, original, prepare=""):
     s.copy.wait("systemctl is-active conclave-trust")
 
 
-def says(host, words, command="status"):
+def says(host, words, command="status", status=None):
     """Returns the output."""
     outputs = []
     wait_for(f"{command} on {host.name}",
              lambda: outputs.append(host.sh(f"conclave {command}", status=None)) or expect_in(words, outputs[-1]), 60)
+    if status is not None:
+        host.sh(f"conclave {command}", status=status)
     return outputs[-1]
 
 
@@ -85,8 +87,8 @@ def cluster_forms(s):
 
 def clone_of_a_member_is_powerless(s):
     start_clone(s, s.n3)
-    says(s.copy, "copy of the member n3, which is running at 10.0.0.3")
-    says(s.copy, "copy of the member n3", "doctor")
+    says(s.copy, "copy of the member n3, which is running at 10.0.0.3", status=2)
+    expect_in("this-host", says(s.copy, "copy of the member n3", "doctor", status=2))
     expect_powerless(s, "n3")
     refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     says(s.n1, "a copy of n3 runs at 10.0.0.6")
@@ -135,7 +137,7 @@ def typos_change_nothing(s):
 def one_member_moves(s):
     with s.load.outage():  # Requests that were on their way to the old address get no response.
         move(s.n2, "10.0.0.22")
-        says(s.n2, "`conclave renumber 10.0.0.22`")
+        says(s.n2, "`conclave renumber 10.0.0.22`", status=2)
         refused(s.n2, "leave --yes", "`conclave renumber 10.0.0.22`")
         machines.kill_before(s.n2, "timeout", "*conclave-trust*", "conclave renumber 10.0.0.22 --yes")
         s.book.follow("Change an address")
