@@ -6,7 +6,7 @@
  *
  * member/self says who the member of a cluster block is. raftd writes it, and the supervisor reads
  * it, because the list in the configuration file may have changed. member/peers has the first peer
- * URL of every member, separated by commas, for the same reason.
+ * URL of every member, separated by commas, for the same reason; a member without a block has it too.
  *
  * A finding is a text that describes corruption. The daemon that finds corruption leaves it in the
  * run directory and exits, and its successor does not open the corrupt files. The data directory is

@@ -131,16 +131,14 @@ static void record_done(void *arg)
     free(r);
 }
 
-/* Returns whether the files are up to date. */
+/* Returns whether the member may go on. Only one with a cluster block needs the files to start again. */
 static bool record(struct publisher *p, const struct raftd_member *own)
 {
-    bool self_changed;
+    bool has_block = p->args.self->conf->list_from_block, self_changed;
 
-    if (!p->args.self->conf->list_from_block)
-        return true;
     if (p->recording != NULL)
-        return false;
-    self_changed = note_self(p, own);
+        return !has_block;
+    self_changed = has_block && note_self(p, own);
     if (!note_peers(p) && !self_changed)
         return true;
     p->recording = xmalloc(sizeof(*p->recording));
@@ -151,7 +149,7 @@ static bool record(struct publisher *p, const struct raftd_member *own)
                            .self = p->recorded};
     loop_submit(p->args.self->loop,
                 &(struct loop_job){.run = record_run, .done = record_done, .arg = p->recording});
-    return false;
+    return !has_block;
 }
 
 void publisher_check_ready(struct publisher *p)
