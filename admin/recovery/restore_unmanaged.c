@@ -9,11 +9,15 @@
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_data.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
+#include "lib/survey/survey_run.h"
 #include "lib/util/xmalloc.h"
+
+enum { LOOK_MS = 2000 };
 
 static const char usage[] =
     "Usage: conclave restore FILE [--bump-revision=N] [--config-file=PATH] [flags of the member]\n\n"
@@ -122,6 +126,52 @@ static int check_members(const struct restore *r)
         listed, known);
 }
 
+static struct admin_settings convert_settings(const struct settings *s)
+{
+    CLEANUP(freep) char *text = NULL;
+    size_t len = 0;
+    FILE *out = open_memstream(&text, &len);
+
+    if (out == NULL)
+        return (struct admin_settings){0};
+    settings_print_json(s, out);
+    fclose(out);
+    return (struct admin_settings){.json = json_loadb(text, len, 0, NULL)};
+}
+
+/* This is no refusal: hosts that are restored already may be serving, and after a second restore of
+ * one file they have the cluster ID of this host's old data. */
+static void warn_of_running_members(const struct restore *r)
+{
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, r->data.data_dir);
+    CLEANUP(freep) char *known = member_peers_read(dir);
+    CLEANUP(admin_settings_fini) struct admin_settings settings = convert_settings(&r->settings);
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+    CLEANUP(survey_fini) struct survey s = {0};
+    struct survey_args args = {.access[PORT_PEER].tls = probe_tls(&settings, PORT_PEER),
+                               .timeout_ms = LOOK_MS};
+    struct texts running = {0};
+    struct member_self self;
+    struct db_id own;
+    bool has_self = member_self_read(dir, &self) == 0, has_id = db_id_read(dir, &own) == 0;
+
+    url_list_split(bytes_str(known != NULL ? known : ""), &urls);
+    FOR_EACH(url, urls.items, urls.count)
+        if (!has_self || strcmp(*url, self.peer_url) != 0)
+            texts_add(&s.pool, &args.peer_urls, *url);
+    survey_run(&s, &args);
+    FOR_EACH(it, s.sources, s.source_count) {
+        uint64_t id = (*it)->history.cluster_id;
+
+        if ((*it)->contact.reach >= REACH_SILENT && (id == 0 || !has_id || id == own.cluster_id))
+            texts_add(&s.pool, &running, (*it)->url);
+    }
+    if (running.count > 0)
+        admin_warn(
+            "other members still run, at %s. Unless they have just been restored from this file, they ignore this member, and a majority of them keeps accepting writes: stop and restore them too. To repair only this member, replace it instead (docs/operations.md)",
+            texts_join(&s.pool, &running, ", "));
+}
+
 static int replace_data(struct restore *r)
 {
     const struct settings *s = &r->settings;
@@ -134,6 +184,7 @@ static int replace_data(struct restore *r)
     };
     bool is_member = !settings_are_proxy(s);
 
+    warn_of_running_members(r);
     if (restore_data_replace(&r->data, is_member ? &member : NULL, stdout) < 0)
         return -1;
     if (is_member)

@@ -148,7 +148,8 @@ def restore_cluster(target):
         old_id = until("a status", split.status).header.cluster_id
 
         def restore(member, status, text, path=good):
-            must(status, text, target.program, "restore", path, config[member], "--bump-revision=1000")
+            return must(status, text, "sh", "-c", '"$@" 2>&1', "sh", target.program, "restore", path, config[member],
+                        "--bump-revision=1000")
 
         restore(split, 1, "is in use")
         split.stop()
@@ -159,7 +160,8 @@ def restore_cluster(target):
         expect(sorted(Path(split.dir).rglob("*")), before, "the files after a refusal")
         Path(split.data_dir, "restore-unfinished").mkdir()
         must(1, "run conclave restore again", *split.args())
-        restore(split, 0, "wal/before-restore-1")
+        said = restore(split, 0, "wal/before-restore-1")
+        expect(f"other members still run, at {forgotten.peer_url}. " in said, True, said)
         restore(split, 0, "data/before-restore-2")
         shutil.rmtree(lost.data_dir)
         restore(lost, 0, "n2 is restored")
@@ -168,7 +170,7 @@ def restore_cluster(target):
         split.wait_healthy()
         expect(until("a status", split.status).header.cluster_id != old_id, True, "the cluster has a new ID")
         forgotten.stop()
-        restore(forgotten, 0, "before-restore-1")
+        expect("still run" in restore(forgotten, 0, "before-restore-1"), False, "a warning of restored members")
         forgotten.start()
         cluster.wait_healthy()
         cluster.check_equal()
