@@ -33,7 +33,27 @@ bool guard_is_self(const struct guard *g, const struct survey_member *m)
     return g->own_id != 0 && m->id != 0 ? m->id == g->own_id : strcmp(m->name, g->own_name) == 0;
 }
 
-/* NULL: it shows none. */
+/* The silence of a member that was not asked proves nothing. NULL: it was asked at all its URLs. */
+static const char *why_unasked(struct survey *s, const struct survey_member *m)
+{
+    if (survey_reach_of(m) == REACH_UNTRIED && m->ports[PORT_PEER] == NULL &&
+        m->ports[PORT_TRUST] == NULL)
+        return "it could not be asked";
+    FOR_EACH(it, s->sources, s->source_count) {
+        const struct source *source = *it;
+        const struct contact *c = &source->contact;
+
+        if (!source->is_asked &&
+            (source == m->ports[PORT_TRUST] || listed_has_url(m->listed, source->url)))
+            return pool_printf(&s->pool, "it could not be asked at %s: %s", source->url,
+                               c->is_unresolved || c->reach == REACH_UNTRIED
+                                   ? c->why
+                                   : "the lookup of its name, or this host, is too slow");
+    }
+    return NULL;
+}
+
+/* NULL: it was asked, and shows none. */
 static const char *sign_of_life(struct guard *g, const struct survey_member *m)
 {
     static const char *const ports[] = {
@@ -56,7 +76,7 @@ static const char *sign_of_life(struct guard *g, const struct survey_member *m)
         return "a member is connected to it";
     return reach == REACH_CLOSED && g->command == GUARD_RESCUE
                ? "its host refuses connections, so it is up"
-               : NULL;
+               : why_unasked(&g->host.cluster, m);
 }
 
 static const struct source *first_source(const struct survey *s, const struct texts *urls)
@@ -83,9 +103,29 @@ static void add_unlisted_hosts(struct survey *s, const struct view *known)
                 host.ports[PORT_CLIENT] = first_source(s, &m->client_urls);
                 host.ports[PORT_PEER] = first_source(s, &m->peer_urls);
             }
-        if (!is_listed && survey_reach_of(&host) >= REACH_SILENT)
+        if (!is_listed && (survey_reach_of(&host) >= REACH_SILENT || !(*source)->is_asked))
             *POOL_PUSH(&s->pool, s->members, s->member_count) = host;
     }
+}
+
+/* One that refuses this host serves others all the same. A trust port alone serves no writes. */
+static bool is_running(const struct survey_member *m)
+{
+    const struct source *client = m->ports[PORT_CLIENT], *peer = m->ports[PORT_PEER];
+
+    if (m->facts != NULL || m->is_displaced)
+        return m->facts != NULL;
+    return (client != NULL && client->contact.reach == REACH_REFUSES &&
+            client->contact.refusal != REFUSAL_OTHER_CLUSTER) ||
+           (peer != NULL && peer->contact.reach >= REACH_REFUSES &&
+            peer->contact.refusal != REFUSAL_OTHER_CLUSTER);
+}
+
+/* The cluster may only seem lost. Stopped members need no explanation: a restore wants them so. */
+static void explain_to_restore(const struct survey *s)
+{
+    if (cause_of_cluster(s) > CAUSE_STOPPED)
+        admin_fail("%s", cause_advice(cause_of_cluster(s)));
 }
 
 /* A majority of the others would keep acknowledging writes that the restored cluster never gets. */
@@ -95,13 +135,15 @@ static int refuse_running_majority(struct guard *g)
     struct texts names = {0};
 
     FOR_EACH(m, s->members, s->member_count)
-        if (!guard_is_self(g, m) && !m->listed->is_learner && m->facts != NULL)
+        if (!guard_is_self(g, m) && !m->listed->is_learner && is_running(m))
             texts_add(&s->pool, &names, m->name);
     if (2 * (int)names.count <= s->voters)
         return 0;
-    return admin_fail(
-        "%s still run, and would keep accepting writes: stop the member there first (systemctl stop conclave conclave-trust)",
+    admin_fail(
+        "%s still run, and would keep accepting writes. If their data is really to be replaced, stop the member there first (systemctl stop conclave conclave-trust)",
         texts_join(&s->pool, &names, ", "));
+    explain_to_restore(s);
+    return -1;
 }
 
 /* The whole command is spelled out only if it cannot expel a majority that works. */
@@ -110,10 +152,12 @@ static int advise(struct guard *g, const struct ctl_args *args, const char *name
     const struct survey *s = &g->host.cluster;
     enum cause cause = cause_of_cluster(s);
 
-    if (g->command == GUARD_RESTORE)
+    if (g->command == GUARD_RESTORE) {
+        explain_to_restore(s);
         return admin_fail(
             "Run `systemctl stop conclave conclave-trust` there first. If they hold nothing of value and cannot be stopped, add --expel %s",
             names);
+    }
     if (!survey_majority_may_work(s))
         return admin_fail(
             "To continue without them, and join them again afterwards, run `conclave rescue --expel %s%s`",
@@ -153,6 +197,7 @@ int guard_check(struct guard *g, const struct ctl_args *args)
     FOR_EACH(name, expelled.items, expelled.count)
         if (!texts_have(&others, *name))
             admin_warn("--expel names %s, which is no other member", *name);
-    admin_fail("other members show signs of life, so nothing was changed:%s", lines);
+    admin_fail("other members show signs of life or could not be asked, so nothing was changed:%s",
+               lines);
     return advise(g, args, texts_join(&s->pool, &alive, ","));
 }

@@ -1,6 +1,7 @@
 /*
  * The guard of the commands that expel all other members. Any sign of life from one of them, on any
- * port, stops the command unless --expel names that member. Neither --yes nor --force overrides it.
+ * port, stops the command unless --expel names that member, and so does a failure to ask it. Neither
+ * --yes nor --force overrides that.
  */
 #ifndef CONCLAVE_ADMIN_RECOVERY_GUARD_H
 #define CONCLAVE_ADMIN_RECOVERY_GUARD_H

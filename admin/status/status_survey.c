@@ -22,7 +22,7 @@
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
-enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000 };
+enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000, GRACE_MS = 2000 };
 
 /* ---- whom to ask ---- */
 
@@ -64,7 +64,7 @@ static void add_known_member(struct host_survey *s, struct view *known, const ch
     struct listed *m = NULL;
 
     FOR_EACH(it, known->members, known->count)
-        if (strcmp(it->name, name) == 0)
+        if (*name != '\0' && strcmp(it->name, name) == 0)
             m = it;
     if (m == NULL)
         m = POOL_PUSH(&s->cluster.pool, known->members, known->count);
@@ -114,12 +114,33 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     return known;
 }
 
+/* The configuration need not list the members that were added later. The data has no names for them. */
+static void add_recorded_members(struct host_survey *s, struct view *known,
+                                 const struct admin_settings *settings)
+{
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, admin_setting(settings, "data-dir"));
+    CLEANUP(freep) char *list = settings->is_member ? member_peers_read(dir) : NULL;
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+    struct member_self self;
+    const char *own = list != NULL && member_self_read(dir, &self) == 0
+                          ? self.peer_url
+                          : admin_setting(settings, "initial-advertise-peer-urls");
+
+    url_list_split(bytes_str(list != NULL ? list : ""), &urls);
+    FOR_EACH(url, urls.items, urls.count)
+        if (view_find_url(known, *url) == NULL)
+            add_known_member(s, known,
+                             strcmp(*url, own) == 0 ? admin_setting(settings, "name") : "", *url);
+}
+
 void host_survey_members(struct host_survey *s, const struct admin_settings *settings,
                          const char *trust_dir, int64_t timeout_ms)
 {
     struct view known = plan(s, settings, trust_dir, timeout_ms);
 
+    add_recorded_members(s, &known, settings);
     s->args.members = known;
+    s->args.grace_ms = GRACE_MS;
     s->args.client_url_model = admin_setting(settings, "advertise-client-urls");
     survey_run(&s->cluster, &s->args);
 }

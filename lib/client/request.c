@@ -90,6 +90,7 @@ bool request_send(const struct request_args *args, struct reply *ret)
         peer.at.tls = peer.at.tls || (args->wants_tls && !peer.at.plain);
         if (!peer.at.tls || ctl_secure_make(&secure, &http.tls, &why) == 0)
             why = exchange(&http, &peer, args, ret);
+        ret->resolved_ns = peer.resolved_ns;
         v2_peer_fini(&peer);
     }
     if (http.loop != NULL)

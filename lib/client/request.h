@@ -25,6 +25,7 @@ struct reply {
     char *text, *error_text;    /* the body, with a status of 2xx and with any other; else NULL */
     struct peer_head peer;      /* of a peer port's response */
     double asked_s, answered_s; /* Unix time on this host */
+    uint64_t resolved_ns;       /* loop_clock_ns() when the address was known; 0: it never was */
 };
 
 /* Fills *ret in any case, and returns whether the status is 2xx. */

@@ -300,6 +300,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
                                                .reach = REACH_NONE};
             return -EIO;
         }
+        peer->resolved_ns = loop_clock_ns();
     }
     for (;; peer->at.address_next++) {
         struct v2_failure failure = {0};

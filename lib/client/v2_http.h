@@ -19,7 +19,8 @@ struct v2_peer {
     const char *url;          /* for messages */
     struct http_client *http; /* NULL: not connected */
     struct v2_exchange *now;
-    int error; /* that ended the connection */
+    int error;            /* that ended the connection */
+    uint64_t resolved_ns; /* loop_clock_ns() at the end of the last successful lookup */
 };
 
 struct v2_http {

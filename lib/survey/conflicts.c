@@ -156,6 +156,13 @@ const char *subject_name_of(const struct subject *subject, const struct source *
     return s->url;
 }
 
+/* By its own word. etcd's peer port does not say. */
+static bool is_without_leader(const struct source *s)
+{
+    return s->page != NULL ? !fact_is(s->page, M_HAS_LEADER)
+                           : s->peer.last_log_index != 0 && s->peer.leader == 0;
+}
+
 static void add_conflict(const struct subject *subject, const struct source *s, bool is_split)
 {
     struct survey *survey = subject->survey;
@@ -164,7 +171,8 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
     struct conflict *c = POOL_PUSH(&survey->pool, survey->conflicts, survey->conflict_count);
 
     c->is_split = is_split;
-    c->is_outvoted = is_other && survey->has_quorum && view_find_url(&survey->list, s->url) != NULL;
+    c->is_outvoted = is_other && is_without_leader(s) && survey->has_quorum &&
+                     view_find_url(&survey->list, s->url) != NULL;
     if (is_other_history(&s->history, own))
         c->text = pool_printf(&survey->pool, "%s is in %s %" PRIx64 ", but %s is in %" PRIx64,
                               s->url, is_other ? "cluster" : "incarnation",

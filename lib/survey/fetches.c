@@ -12,7 +12,7 @@
 #include "lib/survey/pool.h"
 #include "lib/util/xmalloc.h"
 
-enum { NS_PER_MS = 1000000, GRACE_MS = 300 }; /* for threads to report after the deadline */
+enum { NS_PER_MS = 1000000, GRACE_MS = 300 };
 
 struct request {
     struct arena pool;
@@ -50,7 +50,8 @@ static void *run(void *arg)
 
 void fetches_init(struct fetches *f, uint64_t timeout_ms)
 {
-    *f = (struct fetches){.deadline_ms = loop_clock_ns() / NS_PER_MS + timeout_ms};
+    *f = (struct fetches){.deadline_ms = loop_clock_ns() / NS_PER_MS + timeout_ms,
+                          .grace_ms = GRACE_MS};
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, f->fds) < 0)
         f->fds[0] = f->fds[1] = -1; /* No request will start. */
 }
@@ -94,8 +95,8 @@ bool fetches_next(struct fetches *f, size_t *ret_tag, struct reply *ret)
     struct pollfd readable = {.fd = f->fds[0], .events = POLLIN};
 
     while (f->pending > 0) {
-        int ready =
-            poll(&readable, 1, (int)MIN(left_ms(f->deadline_ms + GRACE_MS), (uint64_t)INT32_MAX));
+        int ready = poll(&readable, 1,
+                         (int)MIN(left_ms(f->deadline_ms + f->grace_ms), (uint64_t)INT32_MAX));
         struct request *q;
         void *message;
 

@@ -10,6 +10,7 @@
 struct fetches {
     int fds[2]; /* The threads send their results through this pair. */
     uint64_t deadline_ms;
+    uint64_t grace_ms; /* for threads to report after the deadline */
     size_t pending;
 };
 

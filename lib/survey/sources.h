@@ -42,6 +42,8 @@ struct source {
     const char *host; /* of a trust port: the name of its host */
     bool is_given;    /* one of survey_args.client_urls */
     bool is_relayed;  /* It stands for a report over the peer connections; no port was asked. */
+    bool
+        is_asked; /* A request has reached the host, or has had an address and the time for that. */
     struct contact contact;
     struct history history;
     uint64_t id;                    /* of the member whose metrics `page` has; else 0 */

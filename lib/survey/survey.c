@@ -161,11 +161,25 @@ static int64_t lag_of(const struct subject *subject, const struct survey_member 
     return m->listed->has_lag ? m->listed->lag : -1;
 }
 
+/* For a member that this host knows only by its URL. "": no list names it. */
+static const char *find_name(const struct survey *s, const struct listed *listed)
+{
+    for (size_t i = 0; i < s->source_count && listed->peer_urls.count > 0; i++) {
+        const struct listed *same = view_find_url(&s->sources[i]->view, listed->peer_urls.items[0]);
+
+        if (same != NULL && *same->name != '\0')
+            return same->name;
+    }
+    return "";
+}
+
 static void add_member(struct survey *s, const struct subject *subject, const struct listed *listed)
 {
     struct survey_member *m = POOL_PUSH(&s->pool, s->members, s->member_count);
 
     *m = (struct survey_member){.listed = listed, .id = listed->id, .name = listed->name};
+    if (*m->name == '\0' && m->id == 0)
+        m->name = find_name(s, listed);
     collect(subject, m);
     if (*m->name == '\0')
         m->name = m->id == 0 && listed->peer_urls.count > 0

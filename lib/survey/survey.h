@@ -40,7 +40,7 @@ struct survey_member {
 struct conflict {
     const char *text;
     bool is_split;
-    bool is_outvoted;   /* It is one member in another cluster, and the rest has a quorum. */
+    bool is_outvoted;   /* It is in another cluster and has no leader; the rest has a quorum. */
     const char *advice; /* NULL: the usual one */
 };
 

@@ -13,6 +13,7 @@
 
 /* A refused certificate is blamed on the clocks if they differ by more. */
 enum { CLOCK_OFFSET_S_MAX = 60 };
+enum { NS_PER_MS = 1000000 };
 
 enum page { PAGE_FIRST, PAGE_VIEW, PAGE_UNVERIFIED, PAGE_WITHOUT_FILES, PAGE_COUNT };
 
@@ -113,11 +114,21 @@ static void take_unverified(struct gathering *g, struct source *s, const struct 
         s->contact.refusal = REFUSAL_CLOCK;
 }
 
+/* A slow lookup or a late start may leave the connection too little of the time. */
+static bool has_asked(const struct gathering *g, const struct reply *r)
+{
+    return r->contact.reach > REACH_NONE ||
+           (r->resolved_ns != 0 &&
+            r->resolved_ns / NS_PER_MS + g->args->timeout_ms / 3 <= g->fetches.deadline_ms);
+}
+
 static void take(struct gathering *g, size_t index, enum page kind, const struct reply *r)
 {
     const struct facts page = {r->text, r->asked_s, r->answered_s};
     struct source *s = g->survey->sources[index];
 
+    if (kind == PAGE_FIRST || kind == PAGE_WITHOUT_FILES)
+        s->is_asked = has_asked(g, r);
     if (kind == PAGE_FIRST) {
         take_first(g, index, r, &page);
     } else if (kind ==
@@ -145,6 +156,7 @@ void survey_run(struct survey *s, const struct survey_args *args)
     size_t tag;
 
     fetches_init(&g.fetches, args->timeout_ms);
+    g.fetches.grace_ms += args->grace_ms;
     add_all(&g, &args->client_urls, PORT_CLIENT);
     FOR_EACH(source, s->sources, s->source_count)
         (*source)->is_given = true;

@@ -20,6 +20,7 @@ struct survey_args {
     /* For each port: the TLS settings. A port whose `tls.cert` is NULL is not asked. */
     struct request_args access[PORT_COUNT];
     uint64_t timeout_ms;
+    uint64_t grace_ms; /* more time for late threads to report, as on a busy host */
 };
 
 /* To be called before anything else uses OpenSSL. Its clean-up at the exit would crash a thread of a

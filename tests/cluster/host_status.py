@@ -47,6 +47,13 @@ class Host(Member):
             f"strict-reconfig-check: false\n{more}cluster:\n  name: {cluster_name}\n  members: {listed(members)}\n{block}"
             f"  client-port: {self.cluster.client_port}\n  peer-port: {self.cluster.peer_port}\n", encoding="utf-8")
 
+    def configure_as_etcd(self, initial_cluster):
+        """Without a block, as after an adoption."""
+        self.file.write_text(
+            f"name: {self.name}\ndata-dir: {self.data_dir}\nbcrypt-cost: 4\npeer-auto-tls: true\ninitial-cluster: {initial_cluster}\n"
+            f"listen-client-urls: {self.client_url}\nadvertise-client-urls: {self.client_url}\n"
+            f"listen-peer-urls: {self.peer_url}\ninitial-advertise-peer-urls: {self.peer_url}\n", encoding="utf-8")
+
     def args(self):
         return [self.cluster.target.program, f"--config-file={self.file}",
                 *(["--local-proxy", "--data-dir", self.data_dir] if self.is_proxy else [])]
@@ -109,6 +116,24 @@ def finds(command, **patterns):
         return all(re.match(pattern, last.get(name, "absent"), re.S) for name, pattern in patterns.items())
 
     until(lambda: f"{patterns} in {last}", look, 60, 0.1)
+
+
+def idle_systemctl(host):
+    """Returns the prefix of a command whose systemctl only records its calls."""
+    systemctl = Path(host.dir, "systemctl")
+    systemctl.write_text(f'#!/bin/sh\necho "$1" >>{host.dir}/calls; echo active\n', encoding="utf-8")
+    systemctl.chmod(0o755)
+    return ["env", f"PATH={host.dir}:{os.environ['PATH']}", f"CONCLAVE_ROOT={host.dir}"]
+
+
+def refusal(host, says, *words):
+    """Returns the error output of a command that has changed no unit."""
+    p = subprocess.run([*idle_systemctl(host), host.cluster.target.program, *words], stdin=subprocess.DEVNULL,
+                       capture_output=True, text=True, timeout=120, check=False)
+    calls = Path(host.dir, "calls")
+    expect((p.returncode, says in p.stderr, set(calls.read_text(encoding="utf-8").split()) if calls.exists() else None),
+           (1, True, {"show"}), p.stderr)
+    return p.stderr
 
 
 @test("status-through-failures", 14)
@@ -210,7 +235,10 @@ def split(target):
         n3.start()
         finds(n2.command("doctor"), split=f"failed: {n3.client_url} is in cluster")
         finds(n3.command("doctor"), backup="warning: none")  # Its files are of the former cluster.
-        old_id = next(m["id"] for m in shows(n1, "degraded", voters=3)["members"] if m["name"] == "n3")
+        shows(n1, "failed", "--timeout=30s", states={"n3": "foreign"}, quorum=True)  # Both sides accept writes.
+        must(0, "", *n3.admin("member", "add", "n4", "--peer-urls", f"https://127.0.0.44:{cluster.peer_port}"))
+        status = shows(n1, "degraded", "--timeout=30s", states={"n3": "foreign"}, voters=3)  # n3 has lost its quorum.
+        old_id = next(m["id"] for m in status["members"] if m["name"] == "n3")
         must(0, "", *n1.admin("member", "remove", old_id))
         finds(n1.command("doctor"), split="ok", config="warning: .*in another cluster")
         finds([target.program + "ctl", "--endpoints", f"{n1.client_url},{n3.client_url}", "doctor"], split="failed")
@@ -250,16 +278,11 @@ def rescue_needs_evidence(target):
             host.configure(members, more="".join(f"{side}cert-file: {host.dir}/pem\n{side}key-file: {host.dir}/key\n"
                                                  f"{side}trusted-ca-file: {ca.dir}/pem\n" for side in ("", "peer-")))
         cluster.start()
-        systemctl = Path(n1.dir, "systemctl")
-        systemctl.write_text(f'#!/bin/sh\necho "$1" >>{n1.dir}/calls; echo active\n', encoding="utf-8")
-        systemctl.chmod(0o755)
-        mocked = ["env", f"PATH={n1.dir}:{os.environ['PATH']}"]
+        mocked = idle_systemctl(n1)
 
         def refuses(says, *flags):
-            p = subprocess.run([*mocked, *n1.command("rescue", "--force", *flags)], stdin=subprocess.DEVNULL, capture_output=True,
-                               text=True, timeout=120, check=False)
-            said, calls = p.stderr, set(Path(n1.dir, "calls").read_text(encoding="utf-8").split())
-            expect((p.returncode, says in said, "`conclave rescue" in said, calls), (1, True, False, {"show"}), said)
+            said = refusal(n1, says, "rescue", "--force", *flags)
+            expect("`conclave rescue" in said, False, said)
             return said
 
         faketime = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
@@ -279,6 +302,52 @@ def rescue_needs_evidence(target):
         refuses("n2: its host refuses connections", "--yes")
         refuses("n1 will become the only member", "--expel=n2,n3")  # Only the confirmation is missing.
     return "refusals and closed ports are signs of life"
+
+
+@test("rescue-asks-added-members", 14)
+def rescue_asks_added_members(target):
+    """n1's file lists only n1, and its member is down."""
+    with site(target, 1) as cluster:
+        n1, n2 = cluster.members[0], Host(cluster, "n2", 42)
+        n1.configure_as_etcd(f"n1={n1.peer_url}")
+        n1.start()
+        n1.wait_healthy()
+        must(0, "", *n1.admin("member", "add", "n2", "--peer-urls", n2.peer_url))
+        n2.configure([n1, n2], more="initial-cluster-state: existing\n")
+        n2.start()
+        n2.wait_healthy()
+        enable_auth(n1.admin())  # No member gives its view.
+        peers = Path(n1.data_dir, "member/peers")
+        until("n1 has recorded n2", lambda: peers.exists() and n2.peer_url in peers.read_text(encoding="utf-8"))
+        n1.stop()
+        until("n2 has no leader", lambda: report(n2.command("status"))[1]["members"] and
+              all(m["state"] in ("no leader", "down") for m in report(n2.command("status"))[1]["members"]))
+        refusal(n1, "\n  n2: it responds\n", "rescue", "--force")
+        n2.stop()
+        refusal(n1, f"nothing was changed:\n  {n2.peer_url}: its host refuses connections, so it is up\nconclave", "rescue", "--force")
+    return "by the list in the data directory"
+
+
+@test("restore-under-a-majority-that-refuses", 5)
+def restore_under_refusing_majority(target):
+    with Site(target, 3) as managed:
+        n1 = managed.founders[0]
+        managed.run(*managed.founders)
+        saved = managed.dir + "/backup.db"
+        expect(n1.ctl("snapshot", "save", saved)[0], 0, "the backup")
+        n1.stop()
+        os.makedirs(n1.dir + "/etc/conclave")
+        shutil.copy(n1.dir + "/conclave.yml", n1.dir + "/etc/conclave")
+        os.mkdir(n1.trust + "/authority")
+        n1.write("authority/registry.json", b"{}")
+        n1.write("host.json", json.dumps({"name": "n1", "cluster": "test", "role": "member", "address": n1.ip}).encode())
+        n1.certify(lifetime_s=-60)
+        for flags in ([], ["--expel=n2,n3"]):
+            said = refusal(n1, "n2, n3 still run", "restore", saved, *flags)
+            expect(("Compare the clocks" in said, "--expel" in said), (True, False), said)
+        managed.founders[2].stop()
+        expect("Compare the clocks" in refusal(n1, "add --expel n2", "restore", saved), True, "the cause, with a minority")
+    return "--expel does not override it, and the cause is named"
 
 
 @test("status-missed-change", 3)
@@ -452,11 +521,15 @@ def host_without_access(target):
             os.rename(app.dir + "/aside", f"{app.trust}/{name}")
         app.write("host.json", json.dumps({**record, "removed": True}).encode())
         both_say("this host was removed", "`conclave leave`")
+        app.write("host.json", json.dumps({**record, "address": "no..name"}).encode())  # The resolver sends no query for it.
+        app.write("machine", json.dumps({"key_id": app.key_id, "address": app.ip}).encode())
+        both_say("this machine is a copy", "`conclave reset`")
+        os.unlink(app.trust + "/machine")
         app.write("host.json", json.dumps(record).encode())
         shutil.copytree(app.trust, app.dir + "/var/lib/conclave_trust")
         file.unlink()
         must(2, "is missing. To write it again", *conclave, "status")
-    return "a removed host, and one that has lost a file"
+    return "a removed host, a copy, and one that has lost a file"
 
 
 @test("reset-password", 3)

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from appliance import Manager, expect
 from births import ends
 from harness import Cluster, Failure, Member, Target, until
+from host_status import refusal, site
 from membership import ctl, ids
 from network import ip, run_isolated
 from tests import test
@@ -102,6 +103,18 @@ def srv_records(target, names):
         names.hosts.add("n3.test")
         cluster.wait_healthy()
         cluster.stop()
+
+
+def rescue_without_names(target, names):
+    """A member that cannot be asked is not taken for lost."""
+    with site(target, 1).start() as cluster:
+        host = cluster.members[0]
+        host.stop()
+        names.silent.add("silent.test")
+        host.configure_as_etcd(f"n1={host.peer_url},n2=http://silent.test:1,n3=http://unknown.test:1")
+        said = refusal(host, "n2: it could not be asked", "rescue", "--force")
+        expect("n3: it could not be asked" in said, True, said)
+        refusal(host, "n1 will become the only member", "rescue", "--force", "--expel=n2,n3")
 
 
 def own_name(target, names):
@@ -198,8 +211,8 @@ def main():
     with tempfile.TemporaryDirectory() as directory:
         names = Names(directory)
         with ThreadPoolExecutor() as pool:  # The parts mostly wait, and they share no name.
-            list(pool.map(lambda part: part(target, names), (srv_records, own_name, joins)))
-    print("SRV records, own names and joins", flush=True)
+            list(pool.map(lambda part: part(target, names), (srv_records, own_name, joins, rescue_without_names)))
+    print("SRV records, own names, joins and a rescue", flush=True)
     os._exit(0)  # not waiting for gRPC's threads
 
 
