@@ -58,7 +58,7 @@ static NORETURN void stay_out(struct trustd *t, enum trust_standing standing)
 {
     CLEANUP(freep) char *why =
         standing == TRUST_COPIED
-            ? xasprintf("this machine is a copy of %s; see conclave status", t->self.name)
+            ? xasprintf("this machine seems to be a copy of %s; see conclave status", t->self.name)
             : xasprintf("this host does not have %s, the address of %s; see conclave status",
                         t->self.address, t->self.name);
     pthread_t announcer;
@@ -88,7 +88,7 @@ void copies_check_start(struct trustd *t)
     if (trust_file_exists(t->dir, TRUST_COPY_FILE))
         fence(t, NULL);
     if (standing == TRUST_COPIED)
-        log_warn("this machine is a copy of %s; see conclave status", t->self.name);
+        log_warn("this machine seems to be a copy of %s; see conclave status", t->self.name);
     if (standing == TRUST_AT_HOME)
         copies_check_round(t, false);
 }
@@ -158,24 +158,32 @@ void copies_note_standing(struct trustd *t, const struct request *r)
 }
 
 /* Neither of two machines may know that it is a copy: it was made before there was a record, or has
- * the same MAC address. One machine changes its mark too, but does not return to the one before. */
+ * the same MAC address. One machine changes its mark too, and returns to it when an interface or an
+ * address does. So only two returns in a row count, each to a mark that was in use recently. */
 void copies_note_refresh(struct trustd *t, const struct request *r)
 {
     const char *mark = field_text(r->in, "machine");
     json_auto_t *address = address_of(r);
-    json_t *seen, *last;
+    const json_t *last;
+    bool has_returned;
+    json_t *seen;
 
     if (strlen(mark) != PKI_ID_BYTES - 1)
         return;
     seen = sightings_of(t, r->caller);
-    last = json_object_get(seen, "last");
-    if (field_is(last, "mark", mark))
-        return;
-    if (field_is(json_object_get(seen, "before"), "mark", mark))
-        note(t, r, "shared",
-             json_sprintf("%s and %s", field_text(last, "address"), json_string_value(address)));
-    json_object_set(seen, "before", last);
-    json_object_set_new(seen, "last", json_pack("{ss sO}", "mark", mark, "address", address));
+    last = recent(t, r->caller, "last");
+    has_returned = field_flag(last, "has_returned");
+    if (!field_is(last, "mark", mark)) {
+        has_returned = field_is(recent(t, r->caller, "before"), "mark", mark);
+        if (has_returned && field_flag(last, "has_returned"))
+            note(
+                t, r, "shared",
+                json_sprintf("%s and %s", field_text(last, "address"), json_string_value(address)));
+        json_object_set(seen, "before", json_object_get(seen, "last"));
+    }
+    json_object_set_new(seen, "last",
+                        json_pack("{ss sO sb sI}", "mark", mark, "address", address, "has_returned",
+                                  has_returned, "at_ms", now_ms()));
 }
 
 int copies_refuse_shared(const struct trustd *t, struct request *r)
@@ -194,7 +202,7 @@ int copies_refuse_shared(const struct trustd *t, struct request *r)
         return 0;
     return trust_fail(
         &r->error, TRUST_CONFLICT,
-        "the machines at %s both use the key of %s; run `conclave reset` on the copy first",
+        "the machines at %s both use the key of %s; reset the copy first: see --this-is-a-copy in conclave reset --help",
         field_text(shared, "where"), field_text(host, "name"));
 }
 

@@ -10,8 +10,6 @@
 #include "lib/trust/renumber.h"
 #include "lib/util/xmalloc.h"
 
-#define RESET_ADVICE "`conclave reset`, which changes only this machine"
-
 static const char *trust_dir_of(const struct admin_settings *settings)
 {
     return settings->is_managed ? admin_setting(settings, "cluster-trust-dir")
@@ -19,54 +17,74 @@ static const char *trust_dir_of(const struct admin_settings *settings)
 }
 
 /* A standby has no trust port, and a member's may be closed. Another host of the cluster may have
- * moved to the address. */
-static bool original_responds(const struct admin_settings *settings, const struct trust_host *host)
+ * moved to the address. A certificate for a name is not valid for its IP address. */
+static bool twin_runs_at(const struct admin_settings *settings, const struct trust_host *host,
+                         const char *address)
 {
-    CLEANUP(freep) char *url = trust_url(host->address, host->client_port);
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    CLEANUP(freep) char *url = trust_url(address, host->client_port);
+    CLEANUP(reply_fini) struct reply reply = {0};
 
-    if (*host->address == '\0' || address_is_own(host->address))
+    if (*address == '\0' || address_is_own(address))
         return false;
-    if (host->has_authority && trust_twin_responds(trust_dir_of(settings), host->address))
+    if (host->has_authority && trust_twin_responds(trust_dir_of(settings), address))
         return true;
-    return settings->is_managed && probe_get(settings, url, "/version", &body) &&
-           !trust_stranger_serves(trust_dir_of(settings), host->address);
+    if (!settings->is_managed)
+        return false;
+    (void)probe(settings, PORT_CLIENT, url, "/version", &reply);
+    return (reply.contact.reach == REACH_RESPONDS ||
+            (reply.contact.reach == REACH_REFUSES && reply.contact.refusal == REFUSAL_CERTIFICATE &&
+             strcmp(address, host->address) != 0)) &&
+           !trust_stranger_serves(trust_dir_of(settings), address);
 }
 
-static void explain(struct standing *s, const struct trust_host *host)
+/* Where the original responds, or NULL; free(). A clone may resolve the host's name to itself. */
+static char *find_original(const struct admin_settings *settings, const struct trust_host *host)
+{
+    CLEANUP(freep) char *source = trust_machine_source(trust_dir_of(settings), host);
+
+    if (twin_runs_at(settings, host, host->address))
+        return xstrdup(host->address);
+    return *host->address != '\0' && !trust_is_ip(host->address) &&
+                   twin_runs_at(settings, host, source)
+               ? TAKE(source)
+               : NULL;
+}
+
+/* Only a machine that sees its original is given a command that clears it. */
+static void explain(struct standing *s, const struct trust_host *host, const char *original)
 {
     const char *role = trust_role_name(host->role);
     CLEANUP(freep) char *guess = NULL;
 
-    if (s->original_responds) {
+    if (original != NULL) {
         s->text = xasprintf("this machine is a copy of the %s %s, which is running at %s", role,
-                            host->name, host->address);
-        s->advice = xstrdup("Run " RESET_ADVICE ".");
+                            host->name, original);
+        s->advice = xstrdup("Run `conclave reset`, which changes only this machine.");
     } else if (s->kind == TRUST_DISPLACED) {
         guess = address_guess();
         s->text = xasprintf("this host does not have %s, the address of the %s %s", host->address,
                             role, host->name);
         s->advice = xasprintf(
-            "If its address has changed for good, run `conclave renumber %s`; if the other members' have too, add NAME=ADDRESS for each. For a copy of %s, see conclave reset --help.",
+            "If its address has changed for good, run `conclave renumber %s`; if the other members' have too, add NAME=ADDRESS for each. If this is a copy, start %s, and look again.",
             guess != NULL ? guess : "ADDRESS", host->name);
     } else {
         s->text = s->kind == TRUST_COPIED
-                      ? xasprintf("this machine is a copy of the %s %s: its keys belong to "
-                                  "another machine",
+                      ? xasprintf("this machine may be a copy of the %s %s: its keys were made on "
+                                  "other hardware",
                                   role, host->name)
                       : xasprintf("this machine may be a copy of the %s %s: it does not have the "
                                   "address %s",
                                   role, host->name, host->address);
         s->advice = xasprintf(
-            "If %s itself has moved here, see --original-is-gone in conclave renumber --help. Otherwise run " RESET_ADVICE
-            ".",
-            host->name);
+            "If %s itself has moved here, see --original-is-gone in conclave renumber --help. If %s is another machine, see --this-is-a-copy in conclave reset --help.",
+            host->name, host->name);
     }
 }
 
 struct standing standing_find(const struct admin_settings *settings)
 {
     struct standing s = {.kind = TRUST_AT_HOME};
+    CLEANUP(freep) char *original = NULL;
     struct trust_host host;
     struct trust_error e;
 
@@ -74,10 +92,11 @@ struct standing standing_find(const struct admin_settings *settings)
         s.kind = trust_standing(trust_dir_of(settings), &host);
     if (s.kind == TRUST_AT_HOME)
         return s;
-    s.original_responds = original_responds(settings, &host);
+    original = find_original(settings, &host);
+    s.original_responds = original != NULL;
     if (s.original_responds)
         s.kind = TRUST_COPIED;
-    explain(&s, &host);
+    explain(&s, &host, original);
     return s;
 }
 
@@ -110,11 +129,12 @@ static json_t *describe_problem(const json_t *host)
     const char *name = field_text(host, "name"), *address = field_text(host, "address");
 
     if (!field_is(host, "copy_at", ""))
-        return json_sprintf("a copy of %s runs at %s; run `conclave reset` there", name,
-                            field_text(host, "copy_at"));
+        return json_sprintf(
+            "%s has moved to other hardware at %s, or a copy of it runs there; conclave status there says what to do",
+            name, field_text(host, "copy_at"));
     if (!field_is(host, "shared_at", ""))
         return json_sprintf(
-            "the machines at %s both use the key of %s; run `conclave reset` on the copy",
+            "the machines at %s both use the key of %s; for the copy, see --this-is-a-copy in conclave reset --help",
             field_text(host, "shared_at"), name);
     if (!field_is(host, "displaced_at", ""))
         return json_sprintf(

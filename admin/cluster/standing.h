@@ -10,7 +10,7 @@
 
 struct standing {
     enum trust_standing kind;
-    bool original_responds; /* at the host's address; the kind is then TRUST_COPIED */
+    bool original_responds; /* on another machine; the kind is then TRUST_COPIED */
     char *text, *advice;    /* NULL at home */
 };
 

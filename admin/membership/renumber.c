@@ -118,8 +118,8 @@ static int prepare_member(struct renumber *r)
     registered = field_text(r->meeting.places, m->host.name);
     if (strcmp(registered, m->host.address) != 0 && strcmp(registered, m->self.address) != 0 &&
         !address_is_own(registered) && trust_twin_responds(m->trust_dir, registered))
-        return admin_fail("%s is running at %s, so this machine is a copy. Run "
-                          "`conclave reset`, which changes only this machine",
+        return admin_fail("%s is running at %s, so this machine is a copy; see "
+                          "conclave reset --help",
                           m->host.name, registered);
     if (trust_check_place(r->meeting.places, m->host.name, m->self.address, r->plan, &e) < 0)
         return admin_fail("%s", e.text);

@@ -46,6 +46,26 @@ static int drop_keys(const struct managed *m, bool original_responds)
     return managed_forget(m);
 }
 
+/* A host that has moved looks like its own copy, so without the original only the user can tell. */
+static int check_is_copy(const struct managed *m, const struct standing *s, bool user_says_so)
+{
+    if (s->original_responds)
+        return 0;
+    if (s->kind == TRUST_DISPLACED)
+        return admin_fail("nothing shows that this machine is a copy: %s. %s To take it out of its "
+                          "cluster, see --force in conclave leave --help",
+                          s->text, s->advice);
+    if (s->kind != TRUST_AT_HOME)
+        return user_says_so ? 0 : standing_fail(s);
+    if (!m->is_enrolled || m->host.has_authority || !shares_its_key(m))
+        return admin_fail("nothing shows that this machine is a copy, so it is left as it is. To "
+                          "take it out of its cluster, see conclave leave --help");
+    return user_says_so ? 0
+                        : admin_fail("two machines use the key of %s, and this one may be the "
+                                     "original; see --this-is-a-copy in conclave reset --help",
+                                     m->host.name);
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
@@ -58,18 +78,17 @@ static int run(const struct ctl_args *args)
                                       : admin_result(json_pack("{sb}", "changed", false),
                                                      "This host is not part of a cluster.");
     s = standing_find(&m.settings);
-    if (s.kind == TRUST_AT_HOME && (!m.is_enrolled || m.host.has_authority || !shares_its_key(&m)))
-        return admin_fail("nothing shows that this machine is a copy, so it is left as it is. To "
-                          "take it out of its cluster, see conclave leave --help");
-    if (admin_confirm(ctl_args_bool(args, "yes"),
-                      "This machine will stop acting as %s, and its applications lose the local "
-                      "proxy. Its data and configuration will be set aside.\n%s",
-                      m.host.name,
-                      s.original_responds ? "The original keeps running."
-                      : s.kind == TRUST_DISPLACED
-                          ? "This seems to be the original with another address. To keep it in the "
-                            "cluster, see conclave renumber --help."
-                          : "The cluster and the original are not changed.") < 0 ||
+    if (check_is_copy(&m, &s, ctl_args_bool(args, "this-is-a-copy")) < 0)
+        return -1;
+    if (admin_confirm(
+            ctl_args_bool(args, "yes"),
+            "This machine will stop acting as %s, and its applications lose the local "
+            "proxy. Its data and configuration will be set aside.\n%s",
+            m.host.name,
+            s.original_responds
+                ? "The original keeps running."
+                : "The original was not seen. If there is none, the cluster loses this host.") <
+            0 ||
         leave_clear_host(&m) < 0 || drop_keys(&m, s.original_responds) < 0)
         return -1;
     return admin_result(json_pack("{sb}", "changed", true),
@@ -78,15 +97,25 @@ static int run(const struct ctl_args *args)
                         m.host.name);
 }
 
-static const struct ctl_flag flags[] = {ADMIN_FLAG_TIMEOUT("30s"), ADMIN_FLAG_YES, {0}};
+static const struct ctl_flag flags[] = {
+    {.name = "this-is-a-copy",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "the original is another machine, although it is off or is an application host"},
+    ADMIN_FLAG_TIMEOUT("30s"),
+    ADMIN_FLAG_YES,
+    {0},
+};
 
 const struct admin_command admin_reset = {
-    .cli = {.use = "reset",
-            .summary = "Make a cloned machine forget the host that it was copied from",
-            .description = "Stops the units, sets the data and the configuration aside, and drops "
-                           "the keys. The cluster and\nthe original are not changed. Refuses on a "
-                           "host that is not a copy.",
-            .flags = flags},
+    .cli =
+        {.use = "reset",
+         .summary = "Make a cloned machine forget the host that it was copied from",
+         .description =
+             "Stops the units, sets the data and the configuration aside, and drops "
+             "the keys. The cluster and\nthe original are not changed. Refuses unless "
+             "the original responds, since a host that has moved\nlooks like a copy; for that, see conclave renumber --help.",
+         .flags = flags},
     .run = run,
     .changes_host = true,
     .runs_on_copy = true,

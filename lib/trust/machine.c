@@ -119,6 +119,13 @@ bool trust_machine_is_recorded(const char *dir, const struct trust_host *host)
     return record != NULL;
 }
 
+char *trust_machine_source(const char *dir, const struct trust_host *host)
+{
+    json_auto_t *record = read_record(dir, host);
+
+    return xstrdup(field_text(record, "source"));
+}
+
 int trust_machine_record(const char *dir, const struct trust_host *host, const char *next_address,
                          struct trust_error *e)
 {

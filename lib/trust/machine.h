@@ -26,6 +26,8 @@ enum trust_standing trust_standing(const char *dir, const struct trust_host *hos
 int trust_machine_record(const char *dir, const struct trust_host *host, const char *next_address,
                          struct trust_error *e);
 bool trust_machine_is_recorded(const char *dir, const struct trust_host *host);
+/* The IP address from which the recorded machine has reached the members, or ""; free(). */
+char *trust_machine_source(const char *dir, const struct trust_host *host);
 
 /* Links the host's files into a new directory below authority/, which *ret_path names (free()). */
 int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e);

@@ -62,11 +62,11 @@ def expect_whole(s):
     expect(identity(s) == s.identity, "the CA, a member ID or a key has changed")
 
 
-def expect_powerless(s, name, role=""):
+def expect_powerless(s, name, role="", advice="`conclave reset`"):
     for command in ("leave --yes", f"join {role} --name n4 --yes {s.tokens[role]}", "rescue --yes --force",
                     f"join {role} --replace {name} --yes {s.tokens[role]}", "init", "token create",
                     "restore /root/backup.db --yes", f"renumber {'n1=10.0.0.1' if 'proxy' in role else '10.0.0.6'} --yes"):
-        refused(s.copy, command, f"copy of the {role[2:] or 'member'} {name}", "`conclave reset`")
+        refused(s.copy, command, f"copy of the {role[2:] or 'member'} {name}", advice)
     s.copy.sh("! pgrep -x raftd")
 
 
@@ -91,12 +91,13 @@ def clone_of_a_member_is_powerless(s):
     expect_in("this-host", says(s.copy, "copy of the member n3", "doctor", status=2))
     expect_powerless(s, "n3")
     refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
-    says(s.n1, "a copy of n3 runs at 10.0.0.6")
-    says(s.n1, "a copy of n3 runs at 10.0.0.6", "doctor")
+    says(s.n1, "at 10.0.0.6, or a copy of it")
+    says(s.n1, "at 10.0.0.6, or a copy of it", "doctor")
     s.n3.sh("systemctl stop conclave-trust")
     refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     s.n3.sh(f"systemctl stop {UNITS}")
-    expect_powerless(s, "n3")
+    expect_powerless(s, "n3", advice="--original-is-gone")
+    refused(s.copy, "reset --yes", "--this-is-a-copy")
     s.n3.sh(f"systemctl start {UNITS}")
     s.book.follow("Reset a cloned machine")
     s.copy.sh(f"{UNTOUCHED}; test -z \"$(grep -rl 'PRIVATE KEY' {TRUST})\"; ! pgrep 'trustd|proxyd'")
@@ -105,10 +106,12 @@ def clone_of_a_member_is_powerless(s):
 
 
 def clones_of_other_hosts_are_powerless(s):
-    for original, role in ((s.spare, "--standby"), (s.app, "--proxy")):
+    for original, role, advice, flag in ((s.spare, "--standby", "`conclave reset`", ""),
+                                         (s.app, "--proxy", "--this-is-a-copy", "--this-is-a-copy")):
         start_clone(s, original)
-        expect_powerless(s, original.name, role)
-        follow(s.copy, says(s.n1, f"a copy of {original.name} runs at 10.0.0.6"), "conclave reset", "--yes")
+        expect_powerless(s, original.name, role, advice)
+        says(s.n1, f"{original.name} has moved to other hardware at 10.0.0.6, or a copy of it")
+        s.copy.sh(f"conclave reset --yes {flag}")
     expect_whole(s)
 
 
@@ -119,6 +122,9 @@ def clone_resolves_the_name_of_its_original_to_itself(s):
     start_clone(s, s.n3, "echo 127.0.1.1 n3 >>/etc/hosts")
     s.copy.wait_for_status("seems to be a copy of n3")
     expect_powerless(s, "n3")
+    s.n3.sh("systemctl stop conclave-trust")
+    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running at 10.0.0.3")
+    s.n3.sh("systemctl start conclave-trust")
     follow(s.copy, says(s.copy, "copy of the member n3"), "conclave reset", "--yes")
     expect_whole(s)
 

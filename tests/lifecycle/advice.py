@@ -67,7 +67,7 @@ ELSEWHERE = {
     "is missing. To write it again": "tests/hosts/status.py: lost_files_are_written_again",
     "If the host is gone for good": "tests/hosts/status.py: proxys_certificate_runs_out",
     "To join again as a new member": "tests/hosts/commands.py: lost_data_is_replaced_as_the_log_says",
-    "`conclave reset`": "tests/hosts/addresses.py: clones_of_other_hosts_are_powerless",
+    "`conclave reset`": "tests/hosts/addresses.py: member_moves_to_another_machine",
     "`conclave renumber ": "tests/hosts/addresses.py: member_update_points_to_the_command",
     "`conclave leave`": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
     "`conclave leave --force`": "tests/hosts/commands.py: leave_needs_no_configuration",

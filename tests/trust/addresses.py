@@ -2,9 +2,12 @@
 
 import json
 import shutil
+import sysconfig
 
 from cases import case
-from estate import Estate, Host, expect, insist, refuses, until
+from estate import Estate, Host, expect, free_port, insist, refuses, until
+
+FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
 
 
 def on_machine(host, machine_id):
@@ -32,6 +35,95 @@ def entry(asker, name):
     return next(host for host in asker.ask("overview")["hosts"] if host["name"] == name)
 
 
+def configure(host, address):
+    """As `join` leaves a member at the address, with a systemctl that does nothing."""
+    for name in ("host.json", "machine"):
+        (host.dir / name).write_text(json.dumps({**json.loads(host.read(name)), "address": address}))
+    (host.root / "etc/conclave").mkdir(parents=True, exist_ok=True)
+    (host.root / "etc/conclave/conclave.yml").write_text(
+        f"name: {host.name}\ndata-dir: {host.root}/data\n"
+        f"cluster:\n  name: test\n  role: member\n  address: '{address}'\n  trust-dir: {host.dir}\n"
+        f"  members: {{{host.name}: '{address}'}}\n  client-port: {host.estate.client_port}\n  peer-port: {free_port()}\n")
+    (host.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
+    (host.root / "systemctl").write_text("#!/bin/sh\n")
+    (host.root / "systemctl").chmod(0o755)
+
+
+def expect_refusal(host, command, *phrases):
+    key = host.read("host.key")
+    said = host.conclave(*command.split(), "--yes", status=1)
+    expect([phrase for phrase in phrases if phrase not in said], [], f"what {said!r} lacks")
+    expect((host.read("host.key"), (host.root / "etc/conclave/conclave.yml").exists()), (key, True), "what is left")
+    return said
+
+
+@case
+def reset_spares_a_member_that_lacks_its_address():
+    with Estate() as e:
+        n1 = e.first
+        clone(e, n1)
+        n1.address = "192.0.2.1"
+        n1.cut(n1)
+        (n1.root / "cuts" / f"{n1.address}:{e.client_port}").touch()
+        configure(n1, n1.address)
+        for command in ("reset", "reset --this-is-a-copy"):
+            expect_refusal(n1, command, "nothing shows that this machine is a copy", "`conclave renumber ")
+
+
+@case
+def reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        moved = clone(e, n3)
+        for host, address in ((moved, n3.address), (n1, n1.address)):
+            configure(host, address)
+        moved.start()
+        said = expect_refusal(moved, "reset", "--original-is-gone", "--this-is-a-copy")
+        until("n1 has heard of it", lambda: "copy_at" in entry(n1, "n3"))
+        said += until("status names it", lambda: "other hardware at" in (text := n1.conclave("status", status=None)) and text)
+        expect("`conclave reset" in said, False, f"whether {said!r} advises a reset")
+        moved.stop()
+        moved.conclave("reset", "--this-is-a-copy", "--yes")
+        expect(moved.has_authority(), False, "whether the copy has the CA key")
+
+
+@case
+def clone_that_resolves_the_name_to_itself_finds_the_original():
+    with Estate() as e:
+        copy = clone(e, e.first)
+        (copy.dir / "machine").write_text(json.dumps({**json.loads(copy.read("machine")), "source": e.first.address}))
+        name = "0x7f000101"  # The resolver reads it as 127.0.1.1.
+        configure(copy, name)
+        (copy.dir / "authority/registry.json").write_text(copy.read("authority/registry.json").replace(e.first.address, name))
+        e.first.start()
+        expect_refusal(copy, f"renumber {copy.address} --original-is-gone", f"which is running at {e.first.address}")
+        copy.conclave("reset", "--yes")
+
+
+@case
+def one_machine_whose_mark_returns_is_not_taken_for_two():
+    with Estate() as e:
+        n1, app, clock = e.first, e.join("app", "proxy"), e.dir / "clock"
+        app.stop()
+        n1.stop()
+        clock.write_text("+0")
+        n1.environment |= {"LD_PRELOAD": FAKETIME, "FAKETIME_TIMESTAMP_FILE": str(clock), "FAKETIME_NO_CACHE": "1",
+                           "FAKETIME_DONT_FAKE_MONOTONIC": "0"}
+        n1.start()
+
+        def is_shared_after(marks):
+            for mark in marks:
+                insist(lambda mark=mark: app.call(n1, "refresh", machine=mark * 64))
+            return "shared_at" in entry(app, "app")
+
+        expect(is_shared_after("abaca"), False, "whether interfaces that come and go count")
+        for minutes, mark in ((2, "c"), (4, "a"), (6, "c")):
+            (e.dir / "later").write_text(f"+{minutes}m")
+            (e.dir / "later").replace(clock)
+            expect(is_shared_after(mark), False, "whether a slow alternation counts")
+        expect(is_shared_after("aca"), True, "whether a quick alternation counts")
+
+
 @case
 def clone_of_a_member_serves_nothing_and_is_reported():
     with Estate() as e:
@@ -57,6 +149,7 @@ def proxy_that_was_cloned_before_its_record_cannot_leave():
         until("n1 has seen both", lambda: "shared_at" in entry(e.first, "app"))
         refuses("conflict", "both use the key of app", lambda: copy.ask("leave"))
         copy.stop()
+        expect("may be the original" in app.conclave("reset", "--yes", status=1), True, "whether reset refuses")
         copy.ask("announce", standing="settled")
         insist(lambda: app.ask("leave"))
 

@@ -250,6 +250,8 @@ class Host:
         done = subprocess.run([self.prefix / "bin/conclave", *map(str, args)], capture_output=True, text=True, cwd=self.root,
                               stdin=subprocess.DEVNULL, timeout=120,
                               env={**self.environment, "CONCLAVE_ROOT": str(self.root), "PATH": str(self.root)}, check=False)
+        if status is None:
+            return done.stdout + done.stderr
         expect(done.returncode, status, f"status of conclave {args}, which said {done.stdout + done.stderr}")
         return done.stdout if status == 0 else done.stderr
 
