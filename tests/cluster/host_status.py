@@ -523,7 +523,7 @@ def host_without_access(target):
         both_say("this host was removed", "`conclave leave`")
         app.write("host.json", json.dumps({**record, "address": "no..name"}).encode())  # The resolver sends no query for it.
         app.write("machine", json.dumps({"key_id": app.key_id, "address": app.ip}).encode())
-        both_say("this machine is a copy", "`conclave reset`")
+        both_say("this machine may be a copy", "see --original-is-gone")
         os.unlink(app.trust + "/machine")
         app.write("host.json", json.dumps(record).encode())
         shutil.copytree(app.trust, app.dir + "/var/lib/conclave_trust")

@@ -159,6 +159,7 @@ def clone(s, rng, victim):
     has_joined = "n4" in s.voters(victim if victim is not s.app else s.n1)
     if has_joined:
         s.twin.sh("conclave leave --yes")
+    s.twin.sh("conclave reset --yes --this-is-a-copy", status=None)  # No message advises this.
     s.switch_off(s.twin)
     s.bystanders()[0].sh("conclave remove n4 --yes", status=None)  # a learner, or a proxy host
 
