@@ -43,6 +43,8 @@ void secure_host_fini(struct secure_host *h);
 int secure_host_check(const struct secure_host *h);
 /* Refuses a file whose final form would not load. It changes nothing. */
 int secure_host_try_final_file(const struct secure_host *h);
+/* Whether the first step makes this member or standby serve clients at a new address. */
+bool secure_host_gains_listener(const struct secure_host *h);
 int secure_host_write(const struct secure_host *h, enum secure_state state);
 /* Restarts the units that are older than the file; a member when the cluster can spare it. */
 int secure_host_restart(void);

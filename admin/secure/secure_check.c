@@ -76,6 +76,46 @@ static int check_address(const struct secure_host *h)
     return address_check(&self);
 }
 
+/* A secured host listens at the ports that it advertises. */
+static int check_port(const struct secure_host *h, const char *listened, const char *advertised,
+                      unsigned int port)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    url_list_split(bytes_str(admin_setting(&h->settings, listened)), &urls);
+    for (size_t i = 0; i < urls.count; i++)
+        if (secure_port_in_url(urls.items[i]) == port)
+            return 0;
+    return admin_fail(
+        "%s has the port %u, but %s does not. A secured host listens at the port "
+        "that it advertises: make them agree in %s, restart the member, and try again",
+        advertised, port, listened, admin_path(ADMIN_CONFIG));
+}
+
+/* Without a certificate of its own, a host has only the managed rules for an https listener. */
+static bool has_tls_for_anybody(const struct secure_host *h)
+{
+    return (*admin_setting(&h->settings, "cert-file") != '\0' || secure_is_on(h, "auto-tls")) &&
+           *admin_setting(&h->settings, "trusted-ca-file") == '\0' &&
+           !secure_is_on(h, "client-cert-auth");
+}
+
+static int check_listeners(const struct secure_host *h)
+{
+    if (h->state != SECURE_OPEN || !trust_role_serves(h->role))
+        return 0;
+    if (check_port(h, "listen-client-urls", "advertise-client-urls", h->client_port) < 0 ||
+        check_port(h, "listen-peer-urls", "initial-advertise-peer-urls", h->peer_port) < 0)
+        return -1;
+    if (has_tls_for_anybody(h) && secure_host_gains_listener(h))
+        return admin_fail("this host would begin to serve clients at %s, and its TLS settings "
+                          "admit them without a certificate. In %s, set client-cert-auth and "
+                          "trusted-ca-file, or add that address to listen-client-urls if it may be "
+                          "open until --finish",
+                          h->address, admin_path(ADMIN_CONFIG));
+    return 0;
+}
+
 /* ---- the members ---- */
 
 static char *urls_of(const json_t *member, const char *field)
@@ -158,7 +198,8 @@ int secure_host_check(const struct secure_host *h)
     if (adoption != NULL)
         return admin_fail("%s", adoption);
     if (check_settings(h) < 0 || check_address(h) < 0 ||
-        (h->role == TRUST_MEMBER && h->state == SECURE_OPEN && check_members(h) < 0))
+        (h->role == TRUST_MEMBER && h->state == SECURE_OPEN && check_members(h) < 0) ||
+        check_listeners(h) < 0)
         return -1;
     warn_of_proxy(h);
     return secure_host_try_final_file(h);

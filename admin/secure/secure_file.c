@@ -61,14 +61,18 @@ static void read_urls(const struct secure_host *h, const char *setting, struct u
 
 /* ---- the address of the certificate ---- */
 
+static bool is_wildcard(const char *host)
+{
+    return strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0;
+}
+
 static bool has_url_at(const struct url_list *urls, const char *address, unsigned int port)
 {
     for (size_t i = 0; i < urls->count; i++) {
         CLEANUP(freep) char *host = secure_host_in_url(urls->items[i]);
 
         if (secure_port_in_url(urls->items[i]) == port &&
-            (host_same_address(host, address) || strcmp(host, "0.0.0.0") == 0 ||
-             strcmp(host, "::") == 0))
+            (host_same_address(host, address) || is_wildcard(host)))
             return true;
     }
     return false;
@@ -102,6 +106,24 @@ static void add_client_listeners(const struct secure_host *h, struct url_list *u
 
 /* ---- securing ---- */
 
+static bool has_own_listeners(const struct secure_host *h)
+{
+    return !h->has_block || admin_setting_is_given(&h->settings, "listen-client-urls");
+}
+
+bool secure_host_gains_listener(const struct secure_host *h)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+    size_t count;
+
+    if (!has_own_listeners(h))
+        return h->is_moving;
+    read_urls(h, "listen-client-urls", &urls);
+    count = urls.count;
+    add_client_listeners(h, &urls);
+    return urls.count > count;
+}
+
 /* The certificate is valid only for the address in the peer URL, so clients are served there too. */
 static int add_client_urls(const struct secure_host *h, char **text)
 {
@@ -112,7 +134,7 @@ static int add_client_urls(const struct secure_host *h, char **text)
     read_urls(h, "advertise-client-urls", &advertised);
     listened_count = listened.count;
     advertised_count = advertised.count;
-    if (!h->has_block || admin_setting_is_given(&h->settings, "listen-client-urls"))
+    if (has_own_listeners(h))
         add_client_listeners(h, &listened);
     add_url_at(&advertised, h->address, h->client_port);
     if ((!h->has_block || listened.count > listened_count) &&
@@ -192,6 +214,18 @@ static int edit_for_securing(const struct secure_host *h, char **text)
 
 /* ---- secured ---- */
 
+/* The local proxy takes over only its own port. */
+static void narrow_wildcard(const struct secure_host *h, unsigned int port, struct url_list *kept)
+{
+    enum { PROXY_PORT = 2379 };
+    static const char loopback[] = "127.0.0.1";
+    CLEANUP(freep) char *url = host_url("http", loopback, port);
+
+    if (port != PROXY_PORT && !host_same_address(loopback, h->address) &&
+        !has_url_at(kept, loopback, port))
+        url_list_add(kept, bytes_str(url));
+}
+
 static int keep_loopback_listeners(const struct secure_host *h, char **text)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0}, kept = {0};
@@ -204,6 +238,8 @@ static int keep_loopback_listeners(const struct secure_host *h, char **text)
             (starts_with(urls.items[i], "http://") && secure_is_loopback(host) &&
              !host_same_address(host, h->address)))
             url_list_add(&kept, bytes_str(urls.items[i]));
+        else if (starts_with(urls.items[i], "http://") && is_wildcard(host))
+            narrow_wildcard(h, secure_port_in_url(urls.items[i]), &kept);
     }
     if (kept.count > 0)
         add_client_listeners(h, &kept);

@@ -14,6 +14,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/hosts.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 #define BACKUP_ENVIRONMENT "/etc/conclave/backup.env"
@@ -297,10 +298,22 @@ int secure_update_peer_url(const struct secure_host *h)
     return 0;
 }
 
+/* Members no longer serve plain HTTP, nor show or accept the certificates that they did. */
+static bool is_outdated(const char *line)
+{
+    static const char *const tls[] = {
+        "ETCDCTL_CACERT=", "ETCDCTL_CERT=", "ETCDCTL_KEY=", "ETCDCTL_INSECURE_"};
+
+    line += strspn(line, " \t");
+    for (size_t i = 0; i < ARRAY_LEN(tls); i++)
+        if (starts_with(line, tls[i]))
+            return true;
+    return starts_with(line, "ETCDCTL_ENDPOINTS=") && strstr(line, "unix:") == NULL;
+}
+
 /* Without an endpoint, the scheduled backup uses the admin socket or the local proxy. */
 static int retire_backup_endpoints(void)
 {
-    static const char variable[] = "ETCDCTL_ENDPOINTS=";
     const char *path = admin_path(BACKUP_ENVIRONMENT);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     CLEANUP(freep) char *line = NULL;
@@ -311,16 +324,15 @@ static int retire_backup_endpoints(void)
     if (f == NULL)
         return 0;
     while (getline(&line, &size, f) > 0) {
-        bool is_plain = strncmp(line + strspn(line, " \t"), variable, strlen(variable)) == 0 &&
-                        strstr(line, "https://") == NULL && strstr(line, "unix") == NULL;
+        bool is_old = is_outdated(line);
 
-        buf_appendf(&text, "%s%s", is_plain ? "# Members now require TLS: " : "", line);
-        is_changed = is_changed || is_plain;
+        buf_appendf(&text, "%s%s", is_old ? "# Before conclave secure: " : "", line);
+        is_changed = is_changed || is_old;
     }
     fclose(f);
     if (!is_changed)
         return 0;
-    admin_progress("ETCDCTL_ENDPOINTS in %s is now a comment.", path);
+    admin_progress("The endpoints and TLS settings in %s are now comments.", path);
     return admin_write_file(path, buf_bytes(&text), 0600);
 }
 

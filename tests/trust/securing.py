@@ -1,0 +1,59 @@
+"""What `conclave secure` refuses and writes on one host, below CONCLAVE_ROOT. tests/hosts/secure*.py secure whole clusters."""
+
+import re
+
+from cases import case
+from estate import Estate, Host, expect
+
+
+def configure(host, settings, block=""):
+    """With a systemctl that does nothing, and says that every unit is newer than the file."""
+    file = host.root / "etc/conclave/conclave.yml"
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"name: {host.name}\ndata-dir: {host.root}/data\n{settings}\n"
+                    f"cluster:\n  name: test\n  members: {{{host.name}: {host.address}}}\n{block}")
+    (host.root / "systemctl").write_text("#!/bin/sh\n[ $1 != show ] || echo 999999999999999\n")
+    (host.root / "systemctl").chmod(0o755)
+    return file
+
+
+@case
+def secure_adds_no_listener_that_is_open_or_at_a_foreign_port():
+    passed = "does not respond at its admin socket"  # The next thing after the checks.
+    with Estate() as e:
+        host = Host(e, "n2")
+        ca, cert, key = e.first.files
+        own, local = f"cert-file: {cert}\nkey-file: {key}\n", "listen-client-urls: https://127.0.0.1:2379"
+        for settings, phrase in (
+                (own + local, "admit them without a certificate"),
+                ("auto-tls: true\n" + local, "admit them without a certificate"),
+                (f"{own}trusted-ca-file: {ca}\n{local}", passed),
+                (f"{own}{local},https://{host.address}:2379", passed),
+                ("listen-client-urls: http://127.0.0.1:2379", passed),
+                ("", passed),
+                ("advertise-client-urls: http://127.0.0.1:443", "the port 443, but listen-client-urls does not"),
+                (f"listen-peer-urls: https://{host.address}:2381", "the port 2380, but listen-peer-urls does not")):
+            file = configure(host, settings)
+            before, said = file.read_text(), host.conclave("secure", status=1)
+            expect((phrase in said, file.read_text()), (True, before), f"{said!r} for {settings!r}")
+        file = configure(host, "", f"  encrypt: false\n  spares: {{n2: {host.address}}}\n")
+        file.write_text(file.read_text().replace(f"members: {{n2: {host.address}", f"members: {{n1: {e.first.address}"))
+        said = host.conclave("secure", status=1)
+        expect("a standby, so it needs a token" in said, True, f"{said!r} for a standby")
+
+
+@case
+def secured_host_keeps_its_local_clients_and_its_backup():
+    with Estate() as e:
+        host = e.first
+        (host.dir / "secured").touch()
+        file = configure(host, "listen-client-urls: http://0.0.0.0:2379,http://0.0.0.0:4001,https://0.0.0.0:4002",
+                         f"  role: member\n  address: {host.address}\n  trust-dir: {host.dir}\n  securing: true\n")
+        kept = ["BACKUP_KEEP=3", "ETCDCTL_USER=root:secret"]
+        old = ["ETCDCTL_ENDPOINTS=https://127.0.0.1:4002", "ETCDCTL_CACERT=/a", "ETCDCTL_CERT=/b", " ETCDCTL_KEY=/c"]
+        environment = file.with_name("backup.env")
+        environment.write_text("\n".join(kept + old) + "\n")
+        host.conclave("secure", "--end")
+        expect(re.findall(r"https?://[\d.:]+", file.read_text()), ["http://127.0.0.1:4001", f"https://{host.address}:2379"],
+               "the listeners")
+        expect(environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old], "backup.env")
