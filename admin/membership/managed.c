@@ -1,5 +1,6 @@
 #include "admin/membership/managed.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <unistd.h>
 #include "admin/host/address.h"
@@ -13,6 +14,9 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
+
+/* While it exists, conclave-first-backup.path makes no backup when a standby is promoted. */
+#define BACKUP_RECORD "/var/cache/conclave-backup/last"
 
 enum { CLIENT_PORT = 2379, PEER_PORT = 2380, TOKEN_TTL_S = 24 * 3600 };
 
@@ -335,6 +339,7 @@ int managed_stop_all(void)
 int managed_back_up(const struct managed *m)
 {
     const char *argv[] = {"systemctl", "start", UNIT_BACKUP, NULL};
+    const char *record = admin_path(BACKUP_RECORD);
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
 
     if (admin_unit_is_running(UNIT_BACKUP_TIMER))
@@ -343,6 +348,8 @@ int managed_back_up(const struct managed *m)
         admin_progress("Making the first backup.");
         if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
             admin_warn("the first backup failed; the journal of " UNIT_BACKUP " has the reason.");
+    } else if (unlink(record) < 0 && errno != ENOENT) {
+        return admin_fail_path(record, -errno);
     }
     return admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER);
 }
