@@ -36,6 +36,7 @@ def installing_starts_nothing(s):
     s.operations.follow("Install")
     for package in ("conclave", "conclave-client"):
         s.n1.sh(f"if apt-get install --simulate --no-remove /debs/new/{package}_*.deb; then false; fi")
+    s.n1.sh("dpkg --no-act --unpack /debs/new/conclave-client_*.deb")  # `dpkg -i *.deb` begins with it.
     s.n1.sh("for unit in conclave conclave-proxy; do systemctl is-enabled $unit; systemctl start $unit; done")
     s.n1.sh("pgrep conclave", status=1)
     s.n1.sh("id conclave; test ! -e /var/lib/conclave")
