@@ -60,6 +60,7 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
                                time(NULL), bundle, &r->error) < 0)
         return -1;
     json_object_update(r->out, bundle);
+    json_object_set_new(r->out, "confirmed", json_boolean(r->has_majority));
     if (r->is_current && !field_flag(r->in, "has_registry") &&
         registry_is_keeper(registry_get(t->registry, "hosts", id))) {
         log_info("sending the CA key to %s",
@@ -89,7 +90,7 @@ int op_refresh(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
     r->needs_turn = registry_is_keeper(registry_get(t->registry, "hosts", r->caller)) &&
                     strcmp(r->caller, t->self.key_id) != 0 && !field_flag(r->in, "has_registry");
-    r->needs_turn |= brings_proxy_key(t, r);
+    r->needs_turn |= brings_proxy_key(t, r) || field_flag(r->in, "confirm");
     return r->needs_turn ? 0 : certificates_respond(t, r, r->caller);
 }
 

@@ -191,8 +191,11 @@ static int enroll_at(const char *dir, const char *address, const char *key,
                           "this host is the %s %s of another cluster than the token's",
                           trust_role_name(own->role), own->name);
     peer.authorities = authority;
-    if (trust_call(&peer, "join", request, JOIN_MS, &bundle, e) == 0)
+    if (trust_call(&peer, "join", request, JOIN_MS, &bundle, e) == 0) {
+        /* The token says which side of a split this host belongs to. */
+        json_object_set(bundle, "confirmed", json_true());
         return adopt_key(dir, key, bundle, e);
+    }
     if (e->code == TRUST_UNVERIFIED)
         trust_fail(
             e, e->code,

@@ -248,9 +248,13 @@ int trust_prepare_proxy_file(const char *dir, const char *key, enum trust_role r
 
 /* ---- bundles ---- */
 
-/* The list only grows, because the member that responded may not know the newest revocation. */
-static int add_revoked(const char *dir, const json_t *keys, struct trust_error *e)
+/* The member that responded may not know the newest revocation, so the list grows unless a majority
+ * has confirmed the response. That undoes what the other side of a split has revoked. A keeper's list
+ * is part of the majority that a removal relies on, and always grows. */
+static int write_revoked(const char *dir, const json_t *response, struct trust_error *e)
 {
+    bool replaces =
+        field_flag(response, "confirmed") && !trust_file_exists(dir, TRUST_REGISTRY_FILE);
     CLEANUP(freep) char *old = NULL;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     json_auto_t *all = json_object();
@@ -262,9 +266,9 @@ static int add_revoked(const char *dir, const json_t *keys, struct trust_error *
     old = trust_file_read(dir, TRUST_REVOKED_FILE, &why);
     if (old == NULL && why.code != TRUST_NOT_FOUND)
         return trust_fail(e, why.code, "%s", why.text);
-    for (char *rest = old; (id = strsep(&rest, "\n")) != NULL;)
+    for (char *rest = replaces ? NULL : old; (id = strsep(&rest, "\n")) != NULL;)
         json_object_set(all, id, json_true());
-    json_array_foreach(keys, i, key)
+    json_array_foreach(json_object_get(response, "revoked"), i, key)
         json_object_set(all, json_string_value(key), json_true());
     json_object_foreach(all, id, key) {
         if (strlen(id) == PKI_ID_BYTES - 1 && id[strspn(id, "0123456789abcdef")] == '\0')
@@ -300,7 +304,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
     if (!pki_is_key_of(key, certificate) || !pki_read(field_text(bundle, "ca"), &authority) ||
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
-    if (add_revoked(dir, json_object_get(bundle, "revoked"), e) < 0 ||
+    if (write_revoked(dir, bundle, e) < 0 ||
         trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
@@ -350,7 +354,7 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
         return;
     json_object_set_new(host, "error", json_string(outcome->text));
     if (outcome->code == TRUST_REMOVED) {
-        if (add_revoked(dir, json_object_get(response, "revoked"), &ignored) < 0 ||
+        if (write_revoked(dir, response, &ignored) < 0 ||
             trust_file_remove(dir, TRUST_REGISTRY_FILE, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());

@@ -211,6 +211,41 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
                       e->text);
 }
 
+static bool lacks_a_revoked_key(const char *dir, const json_t *bundle)
+{
+    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    json_auto_t *listed = json_object();
+    json_t *key;
+    size_t i;
+
+    json_array_foreach(json_object_get(bundle, "revoked"), i, key)
+        json_object_set(listed, json_string_value(key), json_true());
+    for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
+        if (*id != '\0' && json_object_get(listed, id) == NULL)
+            return true;
+    return false;
+}
+
+/* Either the member is behind, or this host has followed the other side of a split. Only a majority
+ * can tell, and without one the first bundle serves. */
+static int ask_for_bundle(const char *dir, const char *key, json_t *request, json_t **ret,
+                          struct trust_error *e)
+{
+    json_auto_t *second = NULL;
+    struct trust_error ignored;
+
+    if (ask(dir, key, "refresh", request, REFRESH_MS, ret, e) < 0)
+        return -1;
+    if (field_flag(request, "has_registry") || !lacks_a_revoked_key(dir, *ret))
+        return 0;
+    json_object_set(request, "confirm", json_true());
+    if (ask(dir, key, "refresh", request, REFRESH_MS, &second, &ignored) == 0) {
+        json_decref(*ret);
+        *ret = TAKE(second);
+    }
+    return 0;
+}
+
 /* A hash of the record of machine.h, by which the members tell two users of one key apart; "" if
  * there is none. */
 static void machine_mark(const char *dir, char ret[PKI_ID_BYTES])
@@ -237,7 +272,7 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_object_set_new(request, "machine", json_string(mark));
     json_object_set_new(request, "certificate", json_string(certificate));
     add_proxy(dir, key, request);
-    if (ask(dir, key, "refresh", request, REFRESH_MS, &response, e) == 0 &&
+    if (ask_for_bundle(dir, key, request, &response, e) == 0 &&
         stay_with_quorum(dir, key, request, &response, e) == 0 &&
         trust_bundle_update(dir, key, response, e) == 0)
         return 0;

@@ -1,6 +1,6 @@
 /*
- * See rivals.h. A host never takes a key off its list of revoked ones, so following the wrong side of
- * a split would cut it off from the working members for good.
+ * See rivals.h. A host does not talk to a key on its list of revoked ones, so following the wrong side
+ * of a split would cut it off from the working members until it joins again.
  */
 #include "lib/trust/rivals.h"
 

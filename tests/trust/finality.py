@@ -232,6 +232,40 @@ def quorum_outlives_a_mistaken_rescue():
         expect(split_at(n1), set(), "the split after the removal")
 
 
+@case
+def revocations_of_an_abandoned_rescue_are_undone():
+    with Estate() as e:
+        (n1, n2, n3), spare, app = e.three(), e.join("spare", "standby"), e.join("app", "proxy")
+        n1.conclave("cert", "issue", "keeps-the-first-ca")
+        for host in (n1, spare, app):
+            host.cut(n2, n3)
+        for host in (n2, n3):
+            host.cut(n1)
+        e.force(n1)
+        insist(lambda: n1.ask("take-over"))
+        for host in (spare, app):
+            until(f"{host} follows n1", lambda h=host: h.conclave("cert", "renew") and n3.key_id() in h.read("revoked"))
+            host.stop()
+        n1.stop()
+        gone = n1.key_ids()
+        insist(lambda: n2.ask("remove", name="n1"))
+        e.heal()
+        n1.raft, token = None, e.token(at=n2)
+        insist(lambda: spare.enroll(e.token("standby", at=n2)))
+        expect(set(spare.read("revoked").split()), gone, "revoked keys after a join in place")
+        insist(lambda: n1.enroll(token))
+        expect(set(n1.read("revoked").split()), gone, "revoked keys of the rescued host")
+        n1.start()
+        e.become_member(n1)
+        until("a refresh undoes them", lambda: app.conclave("cert", "renew") and set(app.read("revoked").split()) == gone)
+        # A member without a majority may have missed a revocation.
+        n2.stop()
+        n3.stop()
+        (app.dir / "revoked").write_text("5" * 64 + "\n")
+        app.conclave("cert", "renew")
+        expect(set(app.read("revoked").split()), gone | {"5" * 64}, "revoked keys after a refresh at a minority")
+
+
 def serve_readiness(host, port):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
