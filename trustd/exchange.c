@@ -174,6 +174,18 @@ static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirm
             exchange_merge(t, x->visits[i].response);
 }
 
+/* Half of today's voters need not overlap the majority of a larger membership that removed the caller.
+ * But a member leaves Raft before its key is revoked. */
+static bool raft_vouches_for(const struct trustd *t, const struct request *r)
+{
+    if (r == NULL)
+        return false;
+    if (r->operation->access == KEEPER)
+        return cluster_counts(t, r->caller);
+    return cluster_member_of(t, host_of(t, r->caller)) != NULL ||
+           ((r->operation->flags & ONLY_READS) && json_object_size(t->outside) == 0);
+}
+
 /* By the merged registry, which may have other keepers than the one that the exchange began with.
  * Returns whether it has a voter that was not visited. */
 static bool tally(const struct exchange *x, const struct trustd *t, const struct sync_args *args,
@@ -208,8 +220,8 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     assert(heard <= voters);
     ret->has_majority = 2 * heard > voters;
     ret->has_witnesses =
-        ret->has_majority ||
-        (is_confirmed && (2 * heard >= voters || 2 * (heard + misses_caller) > voters));
+        ret->has_majority || (is_confirmed && raft_vouches_for(t, args->request) &&
+                              (2 * heard >= voters || 2 * (heard + misses_caller) > voters));
     return has_new_voter;
 }
 

@@ -20,7 +20,7 @@ static const struct operation operations[] = {
     {"add", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_add, 0},
     {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_promote, 0},
     {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, ENDS_IN_REFUSAL},
-    {"become-proxy", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_become_proxy, 0},
+    {"become-proxy", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_become_proxy, 0},
     {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
     {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
     {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},

@@ -150,7 +150,8 @@ struct sync_args {
 struct sync_result {
     bool has_majority, clocks_agree;
     /* Those that were heard overlap every majority that could have removed the caller. In a member
-     * list that Raft has just confirmed, half of the voters do, or a majority with the caller. */
+     * list that Raft has just confirmed and that has the caller, half of the voters do, or a majority
+     * with the caller. */
     bool has_witnesses;
     bool believes_caller;
     bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */

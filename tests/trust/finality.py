@@ -266,6 +266,25 @@ def revocations_of_an_abandoned_rescue_are_undone():
         expect(set(app.read("revoked").split()), gone | {"5" * 64}, "revoked keys after a refresh at a minority")
 
 
+@case
+def half_of_a_shrunken_cluster_grants_nothing():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n4, spare, key = e.join("n4"), e.join("spare", "standby"), public_key(e.dir)
+        until("n3 knows all hosts", lambda: n3.registry()["hosts"][n4.key_id()].get("keeper") and spare.key_id() in n3.registry()["hosts"])
+        e.isolate(n3)
+        spare.stop()
+        for name in ("n4", "spare"):
+            insist(lambda n=name: n1.ask("remove", name=n))
+        n1.ask("leave", keep_proxy=True)
+        for operation in ("remove", "add", "token-list", "members"):
+            refuses("busy", "majority", lambda o=operation: n4.call(n3, o, name="n2"))
+        refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))
+        expect([m.get("name") for m in e.raft.values()], ["n2", "n3"], "members")
+        expect("predecessor" in n3.read("authority/registry.json"), False, "a successor of the removed standby")
+        expect(len(n2.call(n3, "members")["members"]), 2, "members that a voter is told of")
+
+
 def serve_readiness(host, port):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
