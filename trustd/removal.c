@@ -20,6 +20,13 @@ static void revoke_key(json_t *host)
     log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
 }
 
+/* Unlike the end of a handover, this extends to a successor that only some member knows of. */
+static void revoke_with_successor(json_t *host)
+{
+    registry_mark(host, "revoked");
+    revoke_key(host);
+}
+
 /* A keeper cannot tell the others of its own removal, since they stop listening to it. */
 static int refuse_own(const struct trustd *t, struct trust_error *e)
 {
@@ -123,7 +130,11 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
-        revoke_key(host);
+        if (field_is(registry_get(t->registry, "hosts", spared), "predecessor",
+                     json_string_value(key)))
+            revoke_key(host);
+        else
+            revoke_with_successor(host);
         if (is_valid_token(t, field_text(host, "token")))
             json_object_set_new(r->out, "token", json_string(field_text(host, "token")));
     }
@@ -214,7 +225,7 @@ int op_leave(struct trustd *t, struct request *r)
     if (field_flag(r->in, "keep_proxy"))
         return 0;
     r->removes_caller = true;
-    revoke_key(registry_get(t->registry, "hosts", r->caller));
+    revoke_with_successor(registry_get(t->registry, "hosts", r->caller));
     return conclude(t, r, is_keeper);
 }
 

@@ -157,7 +157,9 @@ void registry_prune(json_t *registry, int64_t now)
             json_object_del(registry, pruned[i]);
     }
     json_object_foreach(registry_table(registry, "hosts"), id, record) {
-        if (field_flag(registry_get(registry, "hosts", field_text(record, "owner")), "removed"))
+        if (field_flag(registry_get(registry, "hosts", field_text(record, "owner")), "removed") ||
+            field_flag(registry_get(registry, "hosts", field_text(record, "predecessor")),
+                       "revoked"))
             registry_mark(record, "removed");
     }
 }

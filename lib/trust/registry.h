@@ -4,7 +4,8 @@
  *
  * It is a JSON object of tables, and a table is an object of records:
  *   hosts        key ID: name, role, address, public_key, created; keeper, removed, leaves;
- *                dismissed, dismissals; owner, for the key of a member's or standby's local proxy
+ *                dismissed, dismissals; owner, for the key of a member's or standby's local proxy;
+ *                predecessor, for a new proxy's key; revoked, if the host is gone, not only this key
  *   reports      key ID: the authority and expiry of the certificate in use, and when it was seen
  *   earlier      key ID: the report of a client before its key was certified by a newer authority
  *   certificates KEY ID:AUTHORITY: key, authority, anchor, issued and expires of a client's
@@ -43,7 +44,7 @@ void registry_mark(json_t *record, const char *flag);
 /* Of two records the one with the higher version stays, with the flags of both. */
 void registry_merge(json_t *registry, json_t *other);
 /* Drops what belongs to retired authorities and to tokens that expired long ago, and revokes the
- * proxy's key of each removed host. */
+ * proxy's key of each removed host, and the successor of each `revoked` one. */
 void registry_prune(json_t *registry, int64_t now);
 void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 

@@ -285,6 +285,25 @@ def half_of_a_shrunken_cluster_grants_nothing():
         expect(len(n2.call(n3, "members")["members"]), 2, "members that a voter is told of")
 
 
+@case
+def removal_extends_to_an_unknown_successor():
+    with Estate() as e:
+        (n1, _, n3), spare = e.three(), e.join("spare", "standby")
+        spare.stop()
+        n3.stop()
+        # What n3 has on disk if it loses the others in the middle of become-proxy.
+        registry, successor, now = n3.registry(), "5" * 64, int(time.time())
+        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": public_key(e.dir),
+                                        "predecessor": spare.key_id(), "created": now, "version": now}
+        registry["hosts"][spare.key_id()].update(leaves=now + 3600, version=now + 3600)
+        (n3.dir / "authority/registry.json").write_text(json.dumps(registry))
+        insist(lambda: n1.ask("remove", name="spare"))
+        n3.start()
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        for host in (n1, n3):
+            expect(set(host.read("revoked").split()), spare.key_ids() | {successor}, f"revoked keys at {host}")
+
+
 def serve_readiness(host, port):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
