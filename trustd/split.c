@@ -4,6 +4,7 @@
  * After a rescue or restore, one host revokes all other members, and may be wrong about their loss. So
  * a keeper gives way only if the responses show that its cluster has no quorum to lose: those that
  * still accept it are no majority, nor are the silent ones, and Raft does not confirm its membership.
+ * If the silent ones could complete a quorum, the member must have run without one for DOUBT_MS.
  * Otherwise it stays and reports the split. Once Raft has contradicted such a host, the registry's
  * table `splits` has it, and it is never believed, not even during a later outage.
  */
@@ -15,7 +16,7 @@
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
 
-enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS };
+enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS, DOUBT_MS = 30000 };
 
 static json_int_t now_ms(void)
 {
@@ -113,11 +114,21 @@ static bool is_contradicted(const struct exchange *x, const struct trustd *t, co
     return registry_get(t->registry, "splits", id) != NULL;
 }
 
+/* One failed read may be an election, or a member that is starting. */
+static bool has_long_lacked_quorum(struct trustd *t, bool lacks_it)
+{
+    if (!lacks_it || !t->has_member)
+        t->doubted_ms = 0;
+    else if (t->doubted_ms == 0)
+        t->doubted_ms = (uint64_t)now_ms();
+    return t->doubted_ms != 0 && (uint64_t)now_ms() >= t->doubted_ms + DOUBT_MS;
+}
+
 int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
                         struct trust_error *e)
 {
     const struct visit *informant = NULL;
-    bool has_rival = false, is_confirmed = false, has_quorum;
+    bool has_rival = false, is_confirmed = false, has_quorum, is_certain;
     size_t heard, voters, refusals = 0;
 
     for (size_t i = 0; i < x->count; i++)
@@ -131,14 +142,17 @@ int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_o
         if (v->error.code == TRUST_OK)
             json_object_del(t->rivals, v->id);
         if (refuses(t, v) && !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id)) {
-            informant = v;
+            if (informant == NULL || !has_taken_over(t, v))
+                informant = v;
             refusals += cluster_counts(t, v->id);
         }
     }
     heard = exchange_count_heard(x, t);
     voters = cluster_count_voters(t);
+    is_certain = has_long_lacked_quorum(t, has_rival && !is_confirmed) || 2 * refusals >= voters ||
+                 (informant != NULL && !has_taken_over(t, informant));
     if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
-                              (!has_quorum && 2 * (heard + refusals) >= voters &&
+                              (!has_quorum && is_certain && 2 * (heard + refusals) >= voters &&
                                (2 * heard <= voters || !cluster_counts(t, t->self.key_id)))))
         give_way(t, informant);
     for (size_t i = 0; i < x->count; i++)

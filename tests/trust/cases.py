@@ -278,7 +278,7 @@ def survivor_takes_over():
         n1.stop()
         n3.stop()
         with e.lock:
-            e.raft = {key: m for key, m in e.raft.items() if m["name"] == "n2"}
+            n1.raft, e.raft = e.raft, {key: m for key, m in e.raft.items() if m["name"] == "n2"}
         expect(sorted(n2.ask("take-over")["removed"]), ["n1", "n3"], "removed")
         expect(n2.ask("take-over")["removed"], [], "removed by a repetition")
         until("the proxy follows", lambda: proxy.read("members") == f"n2={n2.address}\n" and proxy.reaches(n2))

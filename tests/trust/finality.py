@@ -304,6 +304,20 @@ def removal_extends_to_an_unknown_successor():
             expect(set(host.read("revoked").split()), spare.key_ids() | {successor}, f"revoked keys at {host}")
 
 
+@case
+def brief_loss_of_quorum_expels_nobody():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n2.stop()
+        n3.stop()
+        e.force(n1)
+        insist(lambda: n1.ask("take-over"))
+        n2.start()
+        expect((n2.has_authority(), n2.read("revoked")), (True, ""), "n2 after a read without a quorum")
+        n3.member_stays = True
+        until("Raft contradicts n1", lambda: n1.key_id() in n2.registry().get("splits", {}))
+
+
 def serve_readiness(host, port):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
