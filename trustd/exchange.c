@@ -263,6 +263,7 @@ static int pass(struct trustd *t, const struct sync_args *args, struct sync_resu
 int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
                           struct trust_error *e)
 {
+    json_auto_t *unsettled = registry_unsettled_proxy_keys(t->registry);
     size_t revoked = 0;
     int r = 1;
 
@@ -275,7 +276,10 @@ int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct
         return -1;
     remember(t, ret);
     /* A keeper responds to a push only after it has written its `revoked` file. */
-    if (args->push && ret->has_majority)
+    if (args->push && ret->has_majority) {
         t->revoked_spread = MAX(t->revoked_spread, revoked);
+        registry_settle_proxy_keys(t->registry, unsettled);
+        t->is_unsaved |= json_array_size(unsettled) > 0;
+    }
     return access_recheck(t, e);
 }

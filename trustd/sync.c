@@ -53,7 +53,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
     bundle = registry_bundle(t->registry, t->self.key_id,
                              old != NULL && registry_knows_issuer(t->registry, old) ? old : "",
                              false, members, time(NULL), e);
-    /* This needs no majority: a host that has the CA key could sign anything. */
+    /* The periodic work gives the key to a majority, and only then is it certified. */
     registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
     if (bundle == NULL ||
         registry_certify_proxy(t->registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",

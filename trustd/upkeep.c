@@ -43,6 +43,15 @@ static void say_ready(struct upkeep *u)
     u->is_ready = true;
 }
 
+static int settle_proxy_keys(struct trustd *t, struct sync_result *sync, struct trust_error *e)
+{
+    json_auto_t *unsettled = registry_unsettled_proxy_keys(t->registry);
+
+    if (!sync->has_majority || json_array_size(unsettled) == 0)
+        return 0;
+    return exchange_with_keepers(t, &(struct sync_args){.push = true}, sync, e);
+}
+
 static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
 {
     char before[PKI_ID_BYTES], after[PKI_ID_BYTES];
@@ -52,7 +61,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (cluster_read(t, &ignored) == 0)
         cluster_appoint_keepers(t);
     if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0 ||
-        (t->is_unsaved && sync_save(t, e) < 0))
+        settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
         return -1;
     /* The member starts after this, and so with the revocations that it has missed. */
     say_ready(u);

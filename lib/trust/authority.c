@@ -349,7 +349,8 @@ int registry_certify_proxy(const json_t *registry, const char *id, const char *c
     CLEANUP(freep) char *chain = NULL;
     struct pki_facts facts;
 
-    if (key == NULL)
+    /* A removal would miss a key that no majority has recorded. */
+    if (key == NULL || !field_flag(registry_get(registry, "hosts", key), "settled"))
         return 0;
     subject.role = TRUST_PROXY;
     subject.public_key = field_text(registry_get(registry, "hosts", key), "public_key");

@@ -74,6 +74,7 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
     CLEANUP(closep) int lock = -1;
     json_auto_t *members = json_pack("{ss}", a->name, a->address);
     json_auto_t *registry = NULL;
+    json_auto_t *unsettled = NULL;
     json_auto_t *bundle = NULL;
     int64_t now = time(NULL);
     struct trust_host host;
@@ -104,6 +105,8 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
                            "keeper", true),
                  now);
     registry_add_proxy_key(registry, id, proxy_key, now);
+    unsettled = registry_unsettled_proxy_keys(registry);
+    registry_settle_proxy_keys(registry, unsettled);
     bundle = registry_bundle(registry, id, "", true, members, now, e);
     if (bundle == NULL || registry_certify_proxy(registry, id, "", now, bundle, e) < 0)
         return -1;

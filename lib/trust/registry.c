@@ -231,6 +231,28 @@ bool registry_add_proxy_key(json_t *registry, const char *owner, const char *pub
     return true;
 }
 
+json_t *registry_unsettled_proxy_keys(const json_t *registry)
+{
+    json_t *keys = json_array(), *host;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (registry_is_proxy_key(host) && !field_flag(host, "settled") &&
+            !field_flag(host, "removed"))
+            json_array_append_new(keys, json_string(id));
+    }
+    return keys;
+}
+
+void registry_settle_proxy_keys(json_t *registry, const json_t *keys)
+{
+    json_t *key;
+    size_t i;
+
+    json_array_foreach(keys, i, key)
+        registry_mark(registry_get(registry, "hosts", json_string_value(key)), "settled");
+}
+
 json_t *registry_revoked_keys(const json_t *registry)
 {
     json_t *keys = json_array(), *host;

@@ -58,6 +58,9 @@ bool registry_takes_proxy_key(const json_t *registry, const char *owner, const c
 /* Returns whether it has added the key. */
 bool registry_add_proxy_key(json_t *registry, const char *owner, const char *public_key,
                             int64_t now);
+/* Such a key is certified only once it is `settled`: a majority has its record. A new array. */
+json_t *registry_unsettled_proxy_keys(const json_t *registry);
+void registry_settle_proxy_keys(json_t *registry, const json_t *keys);
 /* The key IDs of a host and its local proxy: a new array. */
 json_t *registry_keys_of(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */

@@ -318,6 +318,26 @@ def brief_loss_of_quorum_expels_nobody():
         until("Raft contradicts n1", lambda: n1.key_id() in n2.registry().get("splits", {}))
 
 
+@case
+def proxy_key_is_used_only_after_a_majority_has_it():
+    with Estate() as e:
+        members = n1, _, n3 = e.three()
+        (proxy_key,) = n3.key_ids() - {n3.key_id()}
+        for host in members:
+            host.stop()
+        for host in members:  # As before the upgrade of n3.
+            registry = host.registry()
+            registry["hosts"].pop(proxy_key, None)
+            (host.dir / "authority/registry.json").write_text(json.dumps(registry))
+        (n3.dir / "proxy.pem").unlink()
+        n3.start()
+        n3.conclave("cert", "renew")
+        expect(n3.key_ids(), {n3.key_id()}, "keys in use without a majority")
+        n1.start()
+        until("the proxy has its own key", lambda: proxy_key in n3.key_ids())
+        expect(proxy_key in n1.registry()["hosts"], True, "n1 knows the key")
+
+
 def serve_readiness(host, port):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
