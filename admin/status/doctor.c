@@ -275,7 +275,6 @@ static int run_doctor(const struct ctl_args *args)
     if (!ctl_args_bool(args, "local")) {
         if (host_survey_run(&s, args) < 0)
             return -1;
-        d.is_managed = s.settings.is_managed;
         if (s.failure != NULL) /* A host that cannot talk to the cluster would blame the members. */
             checkup_run(&d, checks_of_failed_host);
         else if (examine(&d, &s) < 0)

@@ -63,7 +63,6 @@ json_t *briefs_conclude(const struct briefs *briefs)
     problems_of_certificates(&s);
     d.members = s.members;
     d.member_count = s.member_count;
-    d.is_managed = fact_is(s.replicated, M_CERTIFICATE_MANAGED);
     checkup_run(&d, checks_of_cluster);
     checkup_run(&d, checks_of_members);
     result = survey_json(&s);

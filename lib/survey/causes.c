@@ -125,11 +125,16 @@ static bool is_seen_without_leader(const struct survey_member *m)
            m->ports[PORT_PEER]->peer.last_log_index != 0;
 }
 
-bool survey_majority_may_work(const struct survey *s)
+int survey_count_unseen(const struct survey *s)
 {
     int unseen = 0;
 
     FOR_EACH(m, s->members, s->member_count)
         unseen += !m->listed->is_learner && !is_seen_without_leader(m);
-    return s->led != NULL || s->voters == 0 || 2 * unseen > s->voters;
+    return unseen;
+}
+
+bool survey_majority_may_work(const struct survey *s)
+{
+    return s->led != NULL || s->voters == 0 || 2 * survey_count_unseen(s) > s->voters;
 }

@@ -36,6 +36,8 @@ const char *cause_advice(enum cause cause);
 
 /* The most that any of its ports has shown. */
 enum reach survey_reach_of(const struct survey_member *m);
+/* The voters that are not known to be without a leader. */
+int survey_count_unseen(const struct survey *s);
 /* False only if so many voters are seen without a leader that the rest is no majority. Then each
  * acknowledged write is at a member that responds. */
 bool survey_majority_may_work(const struct survey *s);

@@ -47,7 +47,6 @@ struct checkup {
     size_t member_count;
     const struct visit *visit;      /* NULL for /conclave/status */
     const struct host_survey *host; /* Only `conclave doctor` has one. */
-    bool is_managed;
     double sync_s_max, backup_age_s_max, hot_rate;
     uint64_t sample_ns;
     const char *dir; /* for checks_of_machine */

@@ -12,7 +12,7 @@ enum { HOUR_S = 3600, CAUGHT_UP_ENTRIES = 1000 };
 
 #define START "Start a majority of the members. "
 
-/* A rescue is the last resort, and is offered only where it can neither split the cluster nor lose a write. */
+/* A rescue is never spelled out: from one side, lost members look like those behind a partition. */
 static const char *advise_on_quorum(const struct checkup *d)
 {
     enum cause cause = cause_of_cluster(d->survey);
@@ -27,11 +27,10 @@ static const char *advise_on_quorum(const struct checkup *d)
     if (survey_majority_may_work(d->survey))
         return START
             "They may be working while this host is cut off, so run `conclave status` on another member, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
-    if (cause < CAUSE_NOT_STARTED)
-        return "The members run, but have no leader. Check that they reach each other's peer ports, and see `systemctl status conclave` on each.";
-    return d->is_managed ? START
-               "If it is lost for good, run `conclave rescue` on a surviving member."
-                         : START "If it is lost for good, see docs/operations.md.";
+    if (2 * survey_count_unseen(d->survey) == d->survey->voters)
+        return START
+            "The other half may be running while this host is cut off, so run `conclave status` on another member, and check the network. Only if that half is lost for good, see \"Recover from quorum loss\" in docs/operations.md, and recover only one side.";
+    return "The members run, but have no leader. Check that they reach each other's peer ports, and see `systemctl status conclave` on each.";
 }
 
 static void check_quorum(struct checkup *d)

@@ -77,7 +77,6 @@ ELSEWHERE = {
     "To keep the host out": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
     "is still joining": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
     "holds the data of an earlier member; move": "tests/hosts/commands.py: init_refuses_and_changes_nothing",
-    "run `conclave rescue` on a surviving member": "tests/hosts/status.py: status_needs_no_quorum",
     "`conclave rescue --expel": "tests/hosts/commands.py: rescue_names_the_newest_survivor",
     "systemctl stop conclave conclave-trust": "tests/hosts/managed.py: backup_is_restored",
     "`conclave secure`": "tests/hosts/secure.py: first_member_begins",
