@@ -205,6 +205,39 @@ int op_join_check(struct trustd *t, struct request *r)
     return 0;
 }
 
+/* Where the host has just shown that it runs, or NULL. The members were asked for this request. */
+static const char *find_running(const struct trustd *t, const char *id, const json_t *host)
+{
+    json_auto_t *unreached = sync_split_names(t->unreached);
+    json_t *name;
+    size_t i;
+
+    if (!cluster_counts(t, id))
+        return copies_last_address(t, id);
+    json_array_foreach(unreached, i, name) {
+        if (field_is(host, "name", json_string_value(name)))
+            return NULL;
+    }
+    return field_text(host, "address");
+}
+
+/* A clone that was reset still has its original's name. Silence at this member proves no loss. */
+static int fail_taken(const struct trustd *t, struct request *r, const char *id,
+                      const char *conflict, const char *flag)
+{
+    const json_t *host = registry_get(t->registry, "hosts", id);
+    const char *name = field_text(host, "name"), *where = find_running(t, id, host);
+
+    if (where != NULL)
+        return trust_fail(&r->error, TRUST_CONFLICT,
+                          "%s, and %s is running at %s; choose another %s", conflict, name, where,
+                          flag);
+    return trust_fail(
+        &r->error, TRUST_CONFLICT,
+        "%s; choose another %s. Only if %s is gone for good, take its place with --replace %s",
+        conflict, flag, name, name);
+}
+
 /* Compares the request with the other hosts, as they will be after a replacement. */
 static int check_others(const struct trustd *t, struct request *r)
 {
@@ -214,7 +247,8 @@ static int check_others(const struct trustd *t, struct request *r)
     json_t *host;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        const char *other = field_text(host, "name");
+        const char *other = field_text(host, "name"), *role = field_text(host, "role");
+        CLEANUP(freep) char *conflict = NULL;
 
         if (!registry_is_live(host) || field_is(host, "role", "client") ||
             strcmp(id, r->caller) == 0)
@@ -226,16 +260,14 @@ static int check_others(const struct trustd *t, struct request *r)
             return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
                               field_text(r->in, "role"), other);
         }
-        if (strcasecmp(other, name) == 0)
-            return trust_fail(
-                &r->error, TRUST_CONFLICT,
-                "the cluster has a %s named %s; choose another --name, or take its place with --replace %s",
-                field_text(host, "role"), other, other);
-        if (*address != '\0' && strcasecmp(field_text(host, "address"), address) == 0)
-            return trust_fail(
-                &r->error, TRUST_CONFLICT,
-                "the %s %s has the address %s; choose another --address, or take its place with --replace %s",
-                field_text(host, "role"), other, address, other);
+        if (strcasecmp(other, name) == 0) {
+            conflict = xasprintf("the cluster has a %s named %s", role, other);
+            return fail_taken(t, r, id, conflict, "--name");
+        }
+        if (*address != '\0' && strcasecmp(field_text(host, "address"), address) == 0) {
+            conflict = xasprintf("the %s %s has the address %s", role, other, address);
+            return fail_taken(t, r, id, conflict, "--address");
+        }
     }
     if (member != NULL && strcmp(name, replace) != 0 &&
         strcasecmp(field_text(member, "address"), address) != 0)

@@ -186,6 +186,13 @@ void copies_note_refresh(struct trustd *t, const struct request *r)
                                   has_returned, "at_ms", now_ms()));
 }
 
+const char *copies_last_address(const struct trustd *t, const char *id)
+{
+    const json_t *last = recent(t, id, "last");
+
+    return last != NULL ? field_text(last, "address") : NULL;
+}
+
 int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
     const json_t *shared = recent(t, r->caller, "shared");

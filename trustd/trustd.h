@@ -285,6 +285,8 @@ void copies_check_round(struct trustd *t, bool has_reached_cluster);
 
 void copies_note_standing(struct trustd *t, const struct request *r);
 void copies_note_refresh(struct trustd *t, const struct request *r);
+/* From where the key `id` has recently asked this member for a refresh, or NULL. */
+const char *copies_last_address(const struct trustd *t, const char *id);
 /* Fails while two machines use the caller's key, or if the request is `at` a former address. */
 int copies_refuse_shared(const struct trustd *t, struct request *r);
 /* Adds the sightings of key `id` to its entry in the overview. */

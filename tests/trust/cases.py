@@ -110,7 +110,7 @@ def only_members_have_power():
 def names_and_addresses_are_unique():
     with Estate() as e:
         members, token = e.three(), e.token("proxy")
-        refuses("conflict", "--replace n2", lambda: Host(e, "N2").enroll(token))
+        refuses("conflict", "has a member named n2", lambda: Host(e, "N2").enroll(token))
         refuses("conflict", "has the address", lambda: Host(e, "n4").enroll(e.token(), address=members[1].address))
         refuses("not-found", "no host named n9", lambda: Host(e, "n4").enroll(e.token(), replace="n9"))
         refuses("conflict", "has to leave", lambda: members[1].enroll(token))

@@ -143,7 +143,7 @@ def limited_token_admits_exactly_its_number():
         expect("at least 1" in n1.conclave("token", "create", "--uses", "0", status=2), True, "no uses")
         refuses("invalid", "1 to 20000 uses", lambda: n1.ask("token-create", role="proxy", ttl_s=60, uses=-1))
         made = json.loads(n1.conclave("token", "create", "--role", "proxy", "--uses", "2", "-w", "json"))
-        refuses("conflict", "--replace n2", lambda: Host(e, "n2").enroll(made["token"]))
+        refuses("conflict", "has a member named n2", lambda: Host(e, "n2").enroll(made["token"]))
         admitted = e.race([(Host(e, f"app{i}"), members[i % 3]) for i in range(6)], made["token"])
         expect(len(admitted), 2, "admitted hosts")
         admitted[0].enroll(made["token"])
