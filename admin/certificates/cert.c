@@ -8,11 +8,14 @@
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
 #include "lib/util/json_fields.h"
+#include "lib/trust/call.h"
 #include "lib/trust/host.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
+
+enum { AUTH_CALL_MS = 3000 };
 
 /* ---- client certificates ---- */
 
@@ -91,6 +94,36 @@ static char *endpoints_of(const json_t *issued)
     return (char *)text.data;
 }
 
+/* The user may be added afterwards, and a certificate needs no running member, so nothing fails. */
+static void warn_of_unknown_user(const char *name)
+{
+    CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
+    CLEANUP(freep) char *why = NULL;
+    json_auto_t *request = json_object(), *status = NULL, *list = NULL;
+    struct trust_error e;
+    json_t *user;
+    size_t i;
+
+    if (admin_config_exists())
+        (void)admin_settings_try(NULL, &settings, &why);
+    if (trust_call_member(admin_socket(&settings), "/v3/auth/status", request, AUTH_CALL_MS,
+                          &status, &e) < 0 ||
+        (field_flag(status, "enabled") &&
+         trust_call_member(admin_socket(&settings), "/v3/auth/user/list", request, AUTH_CALL_MS,
+                           &list, &e) < 0)) {
+        admin_warn("cannot check whether the cluster needs a user %s: %s", name, e.text);
+        return;
+    }
+    json_array_foreach(json_object_get(list, "users"), i, user) {
+        if (json_is_string(user) && strcmp(json_string_value(user), name) == 0)
+            return;
+    }
+    if (list != NULL)
+        admin_warn(
+            "authentication is enabled, but there is no user %s. The certificate has no permissions until that user is added and given a role (docs/access.md)",
+            name);
+}
+
 static int issue(const struct ctl_args *args)
 {
     const char *name = args->argv[0];
@@ -123,6 +156,7 @@ static int issue(const struct ctl_args *args)
         admin_warn("clients depend on so many earlier CAs that ca.pem has one of them too. Issue "
                    "this certificate again once the rotation is finished; see --finish in conclave "
                    "ca rotate --help");
+    warn_of_unknown_user(name);
     pki_read(field_text(issued, "certificate"), &facts);
     endpoints = endpoints_of(issued);
     return admin_result(
