@@ -1,5 +1,6 @@
 #include "admin/cluster/cluster.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
@@ -60,9 +61,24 @@ int cluster_request(const char *trust_dir, const char *operation, json_t *reques
 
 /* ---- the members ---- */
 
-int cluster_view(const struct admin_settings *s, json_t **ret, struct trust_error *e)
+struct local_view cluster_view(const struct admin_settings *s)
 {
-    return trust_call_member(admin_socket(s), "/conclave/view", NULL, VIEW_MS, ret, e);
+    CLEANUP(freep) char *url = xasprintf("unix://%s", admin_socket(s));
+    CLEANUP(reply_fini) struct reply reply = {0};
+    struct local_view local = {0};
+    struct source source = {0};
+
+    if (request_send(
+            &(struct request_args){.url = url, .path = "/conclave/view", .timeout_ms = VIEW_MS},
+            &reply))
+        source_read_view(&local.pool, &source, bytes_str(reply.text));
+    local.view = source.view;
+    return local;
+}
+
+void local_view_fini(struct local_view *v)
+{
+    arena_fini(&v->pool);
 }
 
 const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
@@ -76,9 +92,9 @@ const json_t *cluster_find_in(const json_t *object, const char *list, const char
     return NULL;
 }
 
-const json_t *cluster_find(const json_t *view, const char *key, const char *value)
+const json_t *cluster_find(const json_t *list, const char *key, const char *value)
 {
-    return cluster_find_in(view, "members", key, value);
+    return cluster_find_in(list, "members", key, value);
 }
 
 const char *cluster_name_of(const json_t *member)
@@ -86,25 +102,9 @@ const char *cluster_name_of(const json_t *member)
     return field_text(member, field_is(member, "name", "") ? "id" : "name");
 }
 
-struct cluster_voters cluster_count_voters(const json_t *view, const char *except_id)
+int cluster_remove_member(const struct admin_settings *s, uint64_t id, uint64_t timeout_ms)
 {
-    const json_t *members = json_object_get(view, "members");
-    struct cluster_voters voters = {0};
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (field_flag(m, "learner") || field_is(m, "id", except_id))
-            continue;
-        voters.count++;
-        voters.connected += field_flag(m, "connected");
-    }
-    return voters;
-}
-
-int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms)
-{
-    CLEANUP(freep) char *decimal = xasprintf("%llu", strtoull(id, NULL, 16));
+    CLEANUP(freep) char *decimal = xasprintf("%" PRIu64, id);
     json_auto_t *request = json_pack("{ss}", "ID", decimal);
     struct cluster_wait w = cluster_wait_begin(timeout_ms);
     struct trust_error e;

@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include "admin/host/config.h"
 #include "lib/cli/ctl_flags.h"
+#include "lib/survey/sources.h"
 #include "lib/trust/error.h"
 
 #define ADMIN_FLAG_TIMEOUT(time)                                                                   \
@@ -33,26 +34,28 @@ bool cluster_retry(const struct cluster_wait *w, const char *what, const struct 
 int cluster_request(const char *trust_dir, const char *operation, json_t *request,
                     uint64_t timeout_ms, json_t **ret);
 
-/* The local member's /conclave/view, which needs no quorum. Reports nothing. */
-int cluster_view(const struct admin_settings *s, json_t **ret, struct trust_error *e);
-/* The member of a view, or of trustd's list, with this value in the field `key`; or NULL. */
-const json_t *cluster_find(const json_t *view, const char *key, const char *value);
+/* What the local member says of the cluster, which needs no quorum. */
+struct local_view {
+    struct arena pool;
+    struct view view; /* empty if the member does not respond */
+};
+/* Reports nothing. */
+struct local_view cluster_view(const struct admin_settings *s);
+void local_view_fini(struct local_view *v);
+
+/* The member of trustd's list with this value in the field `key`; or NULL. */
+const json_t *cluster_find(const json_t *list, const char *key, const char *value);
 /* The same in another array, such as the "hosts" of trustd's overview. */
 const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
                               const char *value);
-/* The name of a member of a view, or its ID if it has not started. */
+/* The name of a member of trustd's list, or its ID if it has not started. */
 const char *cluster_name_of(const json_t *member);
 /* The `name`s of an array of objects, or its strings, with commas; free(). */
 char *cluster_names(const json_t *list);
 /* Names the members that have not got a change, if the response lists any. */
 void cluster_warn_unreached(const json_t *response, bool is_revocation);
 
-struct cluster_voters {
-    size_t count, connected;
-};
-/* Without the member `except_id`, which may be "". */
-struct cluster_voters cluster_count_voters(const json_t *view, const char *except_id);
 /* Removes a member by the admin socket; it may be the local one. Reports a failure. */
-int cluster_remove_member(const struct admin_settings *s, const char *id, uint64_t timeout_ms);
+int cluster_remove_member(const struct admin_settings *s, uint64_t id, uint64_t timeout_ms);
 
 #endif

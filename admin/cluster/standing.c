@@ -51,7 +51,8 @@ static char *find_original(const struct admin_settings *settings, const struct t
 }
 
 /* Only a machine that sees its original is given a command that clears it. */
-static void explain(struct standing *s, const struct trust_host *host, const char *original)
+static void explain(struct standing *s, const char *trust_dir, const struct trust_host *host,
+                    const char *original)
 {
     const char *role = trust_role_name(host->role);
     CLEANUP(freep) char *guess = NULL;
@@ -61,7 +62,10 @@ static void explain(struct standing *s, const struct trust_host *host, const cha
                             host->name, original);
         s->advice = xstrdup("Run `conclave reset`, which changes only this machine.");
     } else if (s->kind == TRUST_DISPLACED) {
-        guess = address_guess();
+        json_auto_t *members = trust_host_members(trust_dir);
+
+        /* The only address that is left may be a local bridge's. */
+        guess = address_toward(members);
         s->text = xasprintf("this host does not have %s, the address of the %s %s", host->address,
                             role, host->name);
         s->advice = xasprintf(
@@ -96,7 +100,7 @@ struct standing standing_find(const struct admin_settings *settings)
     s.original_responds = original != NULL;
     if (s.original_responds)
         s.kind = TRUST_COPIED;
-    explain(&s, &host, original);
+    explain(&s, trust_dir_of(settings), &host, original);
     return s;
 }
 

@@ -85,7 +85,7 @@ static void list_sources(const struct trust_token *token, struct url_list *ret)
     }
 }
 
-char *address_guess(void)
+static char *guess_without_token(void)
 {
     CLEANUP(url_list_fini) struct url_list own = {0}, routed = {0};
     const char *address;
@@ -94,6 +94,36 @@ char *address_guess(void)
     keep_default_route(&own, &routed);
     address = only_address(only_address(&own) != NULL ? &own : &routed);
     return address != NULL ? xstrdup(address) : NULL;
+}
+
+char *address_toward(json_t *members)
+{
+    CLEANUP(url_list_fini) struct url_list sources = {0};
+    const char *name, *source;
+    json_t *address;
+
+    json_object_foreach(members, name, address) {
+        struct host member = {0};
+
+        snprintf(member.address, sizeof(member.address), "%s", json_string_value(address));
+        host_list_source(&member, &sources);
+    }
+    source = only_address(&sources);
+    return source != NULL ? xstrdup(source) : NULL;
+}
+
+void address_list_listeners(const char *address, struct url_list *ips)
+{
+    struct host host = {0};
+    char ip[INET6_ADDRSTRLEN];
+    enum host_place place;
+
+    snprintf(host.address, sizeof(host.address), "%s", address);
+    place = host_locate(&host, ip);
+    if (place == HOST_IS_LOOPBACK)
+        host_list_own(ips);
+    else
+        url_list_add(ips, bytes_str(place == HOST_IS_UNKNOWN ? address : ip));
 }
 
 bool address_is_own(const char *address)
@@ -110,7 +140,7 @@ bool address_is_own(const char *address)
 int address_choose(const struct trust_token *token, char ret[HOST_TEXT_BYTES])
 {
     CLEANUP(url_list_fini) struct url_list own = {0}, routed = {0};
-    CLEANUP(freep) char *all = NULL, *guess = token == NULL ? address_guess() : NULL;
+    CLEANUP(freep) char *all = NULL, *guess = token == NULL ? guess_without_token() : NULL;
     const char *address = guess;
 
     host_list_own(&own);

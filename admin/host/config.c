@@ -206,6 +206,21 @@ static int check_draft(void *user, const char *draft)
     return admin_settings_load(draft, &settings);
 }
 
+static int check_and_drop(void *user, const char *draft)
+{
+    return check_draft(user, draft) < 0 ? -1 : 1;
+}
+
+int admin_config_check(const char *text)
+{
+    CLEANUP(freep) char *copy = NULL;
+
+    return config_file_install(&(struct config_file){.path = admin_path(ADMIN_CONFIG),
+                                                     .text = text,
+                                                     .check = check_and_drop},
+                               &copy);
+}
+
 int admin_config_write(const char *text)
 {
     return admin_config_replace(text, true);

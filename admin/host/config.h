@@ -50,7 +50,9 @@ int admin_config_read(char **ret_text);
 /* Makes `text` this host's file (root:conclave, 0640), unless it already is. `conclave` has to
  * accept the text first. A file that is replaced is kept as conclave.yml.~N~. */
 int admin_config_write(const char *text);
-/* The same, for a change that may not be worth a copy. */
+/* Fails if admin_config_write would not accept the text. */
+int admin_config_check(const char *text);
+/* admin_config_write, for a change that may not be worth a copy. */
 int admin_config_replace(const char *text, bool with_copy);
 /* Sets or removes (`value` NULL) one key of this host's file, as yaml_edit does. */
 int admin_config_set(const char *key, const char *value);

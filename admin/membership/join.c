@@ -157,13 +157,23 @@ static int survey(struct join *j)
     return 0;
 }
 
-static bool serves_another_cluster(const struct join *j)
+/* A host that was rescued by mistake has revoked members that never lost their quorum. */
+static int refuse_working_member(const struct join *j)
 {
-    json_auto_t *view = NULL;
-    struct trust_error e;
+    const struct managed *m = &j->m;
+    CLEANUP(local_view_fini) struct local_view local = {0};
 
-    return j->list == NULL && j->m.is_enrolled && !j->m.host.is_removed && !j->is_revoked &&
-           cluster_view(&j->m.settings, &view, &e) == 0 && !field_is(view, "leader", "");
+    if (j->list == NULL && m->is_enrolled && !m->host.is_removed)
+        local = cluster_view(&m->settings);
+    if (local.view.leader == 0)
+        return 0;
+    if (j->is_revoked)
+        return admin_fail(
+            "the token's cluster has revoked %s, but this member still has a quorum, so the cluster is split. Joining would discard the writes of this side. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members first",
+            m->host.name);
+    return admin_fail(
+        "this host is the member %s of another cluster, which is working. To move it, run `conclave leave` first",
+        m->host.name);
 }
 
 static int check_standing(const struct join *j)
@@ -183,10 +193,8 @@ static int check_standing(const struct join *j)
                           "`conclave leave` first",
                           trust_role_name(h->role), h->name, *h->address != '\0' ? " at " : "",
                           h->address);
-    if (serves_another_cluster(j))
-        return admin_fail(
-            "this host is the member %s of another cluster, which is working. To move it, run `conclave leave` first",
-            h->name);
+    if (refuse_working_member(j) < 0)
+        return -1;
     if (j->has_current_data && j->replace != NULL && strcmp(j->replace, h->name) != 0 &&
         cluster_find(j->list, "name", j->replace) != NULL)
         return admin_fail("this host is the member %s already, so it cannot replace %s", h->name,
@@ -444,6 +452,7 @@ static int run(const struct ctl_args *args)
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
         managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || survey(&j) < 0 ||
         check_standing(&j) < 0 || confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
+        refuse_working_member(&j) < 0 || /* The question may have been open for long. */
         replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
         return -1;
     return report(&j.m);

@@ -14,7 +14,6 @@
 #include "admin/status/status_survey.h"
 #include "admin/cluster/standing.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"
@@ -24,14 +23,13 @@ enum { SURVEY_MS = 3000 };
 struct leave {
     struct managed m;
     bool keep_proxy, force;
-    json_t *view;         /* The local member's; NULL: none responds. */
-    const json_t *member; /* This host's, in `view`. */
+    struct quorum quorum; /* Its `self` is this host's member, if that responds and is listed. */
 };
 
 static void leave_fini(struct leave *l)
 {
     managed_fini(&l->m);
-    json_decref(l->view);
+    quorum_fini(&l->quorum);
 }
 
 static const char *own_name(const struct managed *m)
@@ -55,30 +53,27 @@ static int survey(struct leave *l)
     const struct managed *m = &l->m;
     /* A member keeps running when its configuration is deleted. */
     bool is_member = m->has_config ? m->settings.is_member : m->host.role != TRUST_PROXY;
-    struct trust_error e;
+    struct quorum *q = &l->quorum;
 
     if (l->force || m->host.is_removed || !is_member)
         return 0;
-    l->member = NULL;
-    json_decref(TAKE(l->view));
-    if (cluster_view(&m->settings, &l->view, &e) == 0)
-        l->member = cluster_find(l->view, "id", field_text(l->view, "id"));
-    else if (!m->is_enrolled &&
-             (datadir_has_data(m->data_dir, m->wal_dir) ||
-              strcmp(admin_setting(&m->settings, "proxy"), "off") == 0) &&
-             !was_removed())
+    quorum_look(q, m);
+    if (q->why_no_view != NULL && !m->is_enrolled &&
+        (datadir_has_data(m->data_dir, m->wal_dir) ||
+         strcmp(admin_setting(&m->settings, "proxy"), "off") == 0) &&
+        !was_removed())
         return admin_fail("this host's member does not respond (%s). Start it, or remove it on "
                           "another member. " FORCE_ADVICE,
-                          e.text);
-    if (l->member == NULL)
+                          q->why_no_view);
+    if (q->self == NULL)
         return 0;
     /* With managed certificates, another member carries out the removal. */
-    if (quorum_check_removal(m, l->view, l->member) == 0)
-        return m->host.is_secured || !quorum_excludes_self(l->view)
+    if (quorum_check_removal(q, q->self) == 0)
+        return m->host.is_secured || quorum_counts_on(q, q->self)
                    ? 0
                    : admin_fail("the cluster has a quorum, but this member is cut off from it; "
                                 "remove it on another member");
-    if (cluster_count_voters(l->view, field_text(l->member, "id")).count == 0)
+    if (quorum_count_voters(q, q->self) == 0)
         return admin_fail(FORCE_ADVICE);
     return admin_fail(
         "Bring the missing members back first, then run this command again. Leaving by force would leave the cluster without a quorum");
@@ -101,7 +96,7 @@ static int check_keep_proxy(const struct leave *l)
 static int confirm(const struct leave *l, bool yes)
 {
     const struct managed *m = &l->m;
-    struct cluster_voters rest = cluster_count_voters(l->view, field_text(l->member, "id"));
+    size_t rest = quorum_count_voters(&l->quorum, l->quorum.self);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     buf_appendf(&text, "%s will leave the cluster%s.", own_name(m),
@@ -110,11 +105,10 @@ static int confirm(const struct leave *l, bool yes)
     if (l->force)
         buf_appendf(&text, "\nThe cluster is not told. If it still has this host, it may lose its "
                            "quorum, and the host has to be removed there.");
-    if (l->member != NULL)
+    if (l->quorum.self != NULL)
         buf_appendf(&text,
-                    "\nThe cluster will have %zu voting member%s, and survive %zu failure%s.",
-                    rest.count, rest.count == 1 ? "" : "s", (rest.count - 1) / 2,
-                    (rest.count - 1) / 2 == 1 ? "" : "s");
+                    "\nThe cluster will have %zu voting member%s, and survive %zu failure%s.", rest,
+                    rest == 1 ? "" : "s", (rest - 1) / 2, (rest - 1) / 2 == 1 ? "" : "s");
     if (datadir_has_data(m->data_dir, m->wal_dir))
         buf_appendf(&text, "\nThe member's data will be set aside in %s.", m->data_dir);
     if (m->host.has_authority)
@@ -145,12 +139,12 @@ static int tell_cluster(const struct leave *l)
 {
     const struct managed *m = &l->m;
 
-    if (l->force || m->host.is_removed || (!m->is_enrolled && l->member == NULL))
+    if (l->force || m->host.is_removed || (!m->is_enrolled && l->quorum.self == NULL))
         return 0;
     admin_progress("Asking the cluster to remove %s.", own_name(m));
     /* While a cluster is being secured, its other members may have no trustd yet. */
-    if (l->member != NULL && !m->host.is_secured &&
-        cluster_remove_member(&m->settings, field_text(l->member, "id"), m->timeout_ms) < 0)
+    if (l->quorum.self != NULL && !m->host.is_secured &&
+        cluster_remove_member(&m->settings, l->quorum.self->id, m->timeout_ms) < 0)
         return -1;
     return m->is_enrolled ? leave_managed(l) : 0;
 }

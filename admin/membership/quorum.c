@@ -1,78 +1,112 @@
 /* See quorum.h. */
 #include "admin/membership/quorum.h"
 
-#include <stdlib.h>
+#include <inttypes.h>
 #include "admin/cli/output.h"
-#include "admin/cluster/cluster.h"
-#include "admin/status/status_survey.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/buf.h"
-#include "lib/util/xmalloc.h"
 
 enum { SURVEY_MS = 3000 };
 
-static bool has_quorum(const json_t *view, const char *without_id)
+void quorum_look(struct quorum *q, const struct managed *m)
 {
-    struct cluster_voters voters = cluster_count_voters(view, without_id);
+    struct survey *s = &q->host.cluster;
+    const struct source *own;
 
-    return 2 * voters.connected > voters.count;
+    quorum_fini(q);
+    host_survey_members(&q->host, &m->settings, m->is_enrolled ? m->trust_dir : "", SURVEY_MS);
+    own = q->host.socket != NULL ? survey_find_source(s, q->host.socket) : NULL;
+    if (own == NULL)
+        q->why_no_view = pool_printf(&s->pool, "cannot connect to %s", admin_socket(&m->settings));
+    else if (own->view.id == 0 && own->view.count == 0)
+        q->why_no_view = *own->contact.why != '\0' ? own->contact.why : "it gives no member list";
+    else
+        q->view = own->view;
+    q->self = view_find_id(&q->view, q->view.id);
 }
 
-static void correct_view(const struct managed *m, json_t *view)
+void quorum_fini(struct quorum *q)
 {
-    CLEANUP(host_survey_fini) struct host_survey s = {0};
-    json_t *member;
-    size_t i;
-
-    host_survey_members(&s, &m->settings, m->is_enrolled ? m->trust_dir : "", SURVEY_MS);
-    if (!s.cluster.has_quorum)
-        return;
-    json_array_foreach(json_object_get(view, "members"), i, member) {
-        FOR_EACH(seen, s.cluster.members, s.cluster.member_count)
-            if (seen->id == strtoull(field_text(member, "id"), NULL, 16))
-                json_object_set_new(member, "connected", json_boolean(seen->is_available));
-    }
+    host_survey_fini(&q->host);
+    *q = (struct quorum){0};
 }
 
-static char *list_missing(const json_t *view)
+const char *quorum_name_of(struct quorum *q, const struct listed *member)
 {
-    const json_t *members = json_object_get(view, "members");
-    struct buf missing = BUF_INIT;
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (!field_flag(m, "connected") && !field_flag(m, "learner"))
-            buf_appendf(&missing, "%s%s", missing.len > 0 ? ", " : "", cluster_name_of(m));
-    }
-    buf_append_u8(&missing, '\0');
-    return (char *)missing.data;
+    return *member->name != '\0' ? member->name
+                                 : pool_printf(&q->host.cluster.pool, "%" PRIx64, member->id);
 }
 
-int quorum_check_removal(const struct managed *m, json_t *view, const json_t *member)
+/* The local member may be cut off from a quorum, so its own connections count only while there is
+ * none, as during an election. A member that catches up votes already. */
+bool quorum_counts_on(const struct quorum *q, const struct listed *member)
 {
-    const char *id = field_text(member, "id");
-    CLEANUP(freep) char *missing = NULL;
+    const struct survey *s = &q->host.cluster;
 
-    if (cluster_count_voters(view, id).count == 0)
+    FOR_EACH(m, s->members, s->member_count)
+        if (s->has_quorum && m->id == member->id)
+            return m->is_available || (m->state == STATE_CATCHING_UP && member->is_connected);
+    return member->is_connected;
+}
+
+size_t quorum_count_voters(const struct quorum *q, const struct listed *except)
+{
+    size_t count = 0;
+
+    FOR_EACH(m, q->view.members, q->view.count)
+        count += !m->is_learner && m != except;
+    return count;
+}
+
+static size_t count_working(const struct quorum *q, const struct listed *except)
+{
+    size_t count = 0;
+
+    FOR_EACH(m, q->view.members, q->view.count)
+        count += !m->is_learner && m != except && quorum_counts_on(q, m);
+    return count;
+}
+
+static bool has_quorum(const struct quorum *q, const struct listed *except)
+{
+    return 2 * count_working(q, except) > quorum_count_voters(q, except);
+}
+
+static const char *list_missing(struct quorum *q)
+{
+    struct arena *pool = &q->host.cluster.pool;
+    struct texts missing = {0};
+
+    FOR_EACH(m, q->view.members, q->view.count)
+        if (!m->is_learner && !quorum_counts_on(q, m))
+            texts_add(pool, &missing, quorum_name_of(q, m));
+    return texts_join(pool, &missing, ", ");
+}
+
+int quorum_check_removal(struct quorum *q, const struct listed *member)
+{
+    if (quorum_count_voters(q, member) == 0)
         return admin_fail("%s is the only voting member, so the cluster cannot continue without it",
-                          cluster_name_of(member));
-    if (!has_quorum(view, "") || !has_quorum(view, id))
-        correct_view(m, view);
-    missing = list_missing(view);
-    if (!has_quorum(view, ""))
+                          quorum_name_of(q, member));
+    if (!has_quorum(q, NULL))
         return admin_fail(
             "the cluster has no quorum (unreachable: %s). For the cause, run `conclave doctor`",
-            missing);
-    if (!has_quorum(view, id))
+            list_missing(q));
+    if (!has_quorum(q, member))
         return admin_fail(
             "without %s the cluster would lose its quorum (unreachable: %s); start or "
             "remove those members first",
-            cluster_name_of(member), missing);
+            quorum_name_of(q, member), list_missing(q));
     return 0;
 }
 
-bool quorum_excludes_self(const json_t *view)
+/* A cluster of one or two voters can never spare one. */
+int quorum_check_restart(struct quorum *q)
 {
-    return !field_flag(cluster_find(view, "id", field_text(view, "id")), "connected");
+    size_t voters = quorum_count_voters(q, NULL);
+
+    if (q->view.leader == 0 || voters < 3 || !has_quorum(q, NULL) ||
+        2 * count_working(q, q->self) > voters)
+        return 0;
+    return admin_fail("the cluster would lose its quorum while this member restarts (unreachable: "
+                      "%s); start or remove those members first",
+                      list_missing(q));
 }

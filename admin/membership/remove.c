@@ -1,4 +1,6 @@
 /* `conclave remove NAME`, on a member: removes another member, and revokes a host's or a client's key. */
+#include <inttypes.h>
+#include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
@@ -8,58 +10,73 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+static const struct listed *find_by_name(const struct view *view, const char *name)
+{
+    FOR_EACH(member, view->members, view->count)
+        if (strcmp(member->name, name) == 0)
+            return member;
+    return NULL;
+}
+
+static const struct listed *find_by_id(const struct view *view, const char *text)
+{
+    uint64_t id = strtoull(text, NULL, 16);
+    CLEANUP(freep) char *canonical = xasprintf("%" PRIx64, id);
+
+    return strcmp(canonical, text) == 0 ? view_find_id(view, id) : NULL;
+}
+
 /* A member that has never started has no name in the cluster. trustd knows it by its address.
  * Whoever joins a host chooses its name, so a name that looks like an ID stays a name. */
-static const json_t *find_member(const struct managed *m, const json_t *view, const json_t *host,
-                                 const char *name)
+static const struct listed *find_member(const struct managed *m, const struct view *view,
+                                        const json_t *host, const char *name)
 {
-    const json_t *member = cluster_find(view, "name", name);
+    const struct listed *member = find_by_name(view, name);
     json_auto_t *list = NULL;
     struct trust_error e;
 
     if (host == NULL)
-        return member != NULL ? member : cluster_find(view, "id", name);
+        return member != NULL ? member : find_by_id(view, name);
     if (field_is(host, "address", ""))
         return NULL;
     if (member == NULL &&
         trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) == 0)
-        member = cluster_find(
-            view, "id",
-            field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
+        member = find_by_id(
+            view, field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
     return member;
 }
 
 /* The name of the member's host, which trustd also knows if the member has never started. */
 static const char *host_name_of(const struct managed *m, const json_t *overview,
-                                const json_t *member)
+                                const struct listed *member)
 {
+    CLEANUP(freep) char *id = xasprintf("%" PRIx64, member->id);
     json_auto_t *list = NULL;
     struct trust_error e;
     const char *address;
 
-    if (!field_is(member, "name", "") || overview == NULL ||
+    if (*member->name != '\0' || overview == NULL ||
         trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) < 0)
-        return field_text(member, "name");
-    address = field_text(cluster_find(list, "id", field_text(member, "id")), "address");
+        return member->name;
+    address = field_text(cluster_find(list, "id", id), "address");
     return field_text(cluster_find_in(overview, "hosts", "address", address), "name");
 }
 
-static int fail_unknown(const struct managed *m, const json_t *view, const char *name)
+static int fail_unknown(const struct managed *m, struct quorum *q, const char *name)
 {
-    const json_t *members = json_object_get(view, "members");
     CLEANUP(buf_fini) struct buf names = BUF_INIT;
 
-    for (size_t i = 0; i < json_array_size(members); i++)
-        buf_appendf(&names, "%s%s", i > 0 ? ", " : "", cluster_name_of(json_array_get(members, i)));
+    FOR_EACH(member, q->view.members, q->view.count)
+        buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", quorum_name_of(q, member));
     return admin_fail("the cluster has no member%s named %s; its members are %.*s",
                       m->is_enrolled ? ", host or client certificate" : "", name, (int)names.len,
                       (const char *)names.data);
 }
 
-static int confirm(const json_t *view, const json_t *member, bool has_key, const char *name,
-                   bool yes)
+static int confirm(const struct quorum *q, const struct listed *member, bool has_key,
+                   const char *name, bool yes)
 {
-    size_t rest = cluster_count_voters(view, field_text(member, "id")).count;
+    size_t rest = quorum_count_voters(q, member);
 
     if (member == NULL)
         return admin_confirm(yes, "The certificate of %s will be revoked, which ends its access.",
@@ -68,7 +85,7 @@ static int confirm(const json_t *view, const json_t *member, bool has_key, const
         yes,
         "The member %s, which is %s, will be removed for good.%s\nThe cluster will "
         "have %zu voting member%s, and survive %zu failure%s.",
-        name, field_flag(member, "connected") ? "running" : "unreachable",
+        name, quorum_counts_on(q, member) ? "running" : "unreachable",
         has_key ? " Its host loses access, and so do the applications there." : "", rest,
         rest == 1 ? "" : "s", (rest - 1) / 2, (rest - 1) / 2 == 1 ? "" : "s");
 }
@@ -83,16 +100,13 @@ static void warn_of_clients(const json_t *overview)
 
 /* trustd removes the member that it takes for the host's, and one of an earlier release may find
  * none. So success rests on the member list alone. */
-static int remove_voter(const struct managed *m, const json_t *member)
+static int remove_voter(const struct managed *m, const struct listed *member)
 {
-    json_auto_t *view = NULL;
-    struct trust_error e;
+    CLEANUP(local_view_fini) struct local_view now = cluster_view(&m->settings);
 
-    if (member == NULL || (cluster_view(&m->settings, &view, &e) == 0 &&
-                           json_array_size(json_object_get(view, "members")) > 0 &&
-                           cluster_find(view, "id", field_text(member, "id")) == NULL))
+    if (now.view.count > 0 && view_find_id(&now.view, member->id) == NULL)
         return 0;
-    return cluster_remove_member(&m->settings, field_text(member, "id"), m->timeout_ms);
+    return cluster_remove_member(&m->settings, member->id, m->timeout_ms);
 }
 
 static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
@@ -115,26 +129,27 @@ static int run(const struct ctl_args *args)
 {
     const char *name = args->argv[0], *host_name;
     CLEANUP(managed_fini) struct managed m = {0};
-    json_auto_t *view = NULL, *overview = NULL, *revoked = NULL;
-    const json_t *member;
-    struct trust_error e;
+    CLEANUP(quorum_fini) struct quorum q = {0};
+    json_auto_t *overview = NULL, *revoked = NULL;
+    const struct listed *member;
     bool is_host, is_client, had_ca_key;
 
     if (*name == '\0')
         return admin_fail_usage("the name is empty");
     if (managed_open(&m, args) < 0)
         return -1;
-    if (cluster_view(&m.settings, &view, &e) < 0)
-        return admin_fail("run this command as root on a running member (%s)", e.text);
+    quorum_look(&q, &m);
+    if (q.why_no_view != NULL)
+        return admin_fail("run this command as root on a running member (%s)", q.why_no_view);
     if (m.is_enrolled &&
         cluster_request(m.trust_dir, "overview", NULL, m.timeout_ms, &overview) < 0)
         return -1;
-    member = find_member(&m, view, cluster_find_in(overview, "hosts", "name", name), name);
-    if (member != NULL && field_is(member, "id", field_text(view, "id")))
+    member = find_member(&m, &q.view, cluster_find_in(overview, "hosts", "name", name), name);
+    if (member != NULL && member == q.self)
         return admin_fail("%s is this host; run `conclave leave` instead", name);
-    if (member != NULL && quorum_check_removal(&m, view, member) < 0)
+    if (member != NULL && quorum_check_removal(&q, member) < 0)
         return -1;
-    if (member != NULL && quorum_excludes_self(view))
+    if (member != NULL && (q.self == NULL || !quorum_counts_on(&q, q.self)))
         return admin_fail("the cluster has a quorum, but this member is cut off from it; run this "
                           "command on another member");
     host_name = member != NULL ? host_name_of(&m, overview, member) : "";
@@ -155,8 +170,8 @@ static int run(const struct ctl_args *args)
         member = NULL;
     }
     if (member == NULL && !is_host && !is_client)
-        return fail_unknown(&m, view, name);
-    if (confirm(view, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
+        return fail_unknown(&m, &q, name);
+    if (confirm(&q, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
         return -1;
     had_ca_key = is_host && field_flag(cluster_find_in(overview, "hosts", "name", name), "keeper");
     if ((is_host || is_client) &&
@@ -164,7 +179,7 @@ static int run(const struct ctl_args *args)
                         json_pack("{sssb}", "name", name, "client", is_client), m.timeout_ms,
                         &revoked) < 0)
         return -1;
-    if (remove_voter(&m, member) < 0)
+    if (member != NULL && remove_voter(&m, member) < 0)
         return -1;
     if (had_ca_key)
         warn_of_clients(overview);

@@ -14,13 +14,17 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"
+#include "admin/membership/quorum.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/text.h"
+#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
 struct renumber {
     struct managed m; /* m.self has the new address. */
     json_t *plan;
     struct trust_meeting meeting;
+    json_t *urls; /* {KEY: VALUE} for the lists of URLs that change */
     bool is_copy; /* The user has said that it takes the original's place. */
 };
 
@@ -28,6 +32,7 @@ static void renumber_fini(struct renumber *r)
 {
     managed_fini(&r->m);
     json_decref(r->plan);
+    json_decref(r->urls);
     trust_meeting_fini(&r->meeting);
 }
 
@@ -131,10 +136,40 @@ static bool moves(const struct managed *m)
     return strcmp(m->host.address, m->self.address) != 0;
 }
 
+static bool moves_other_members(const struct renumber *r)
+{
+    json_auto_t *members = trust_host_members(r->m.trust_dir);
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(members, name, address) {
+        if (strcmp(name, r->m.host.name) != 0 && !field_is(r->plan, name, "") &&
+            !host_same_address(field_text(r->plan, name), json_string_value(address)))
+            return true;
+    }
+    return false;
+}
+
+/* Moving several members is an outage anyway, and an interrupted move has to be completed. */
+static int check_quorum(const struct renumber *r)
+{
+    const struct managed *m = &r->m;
+    CLEANUP(quorum_fini) struct quorum q = {0};
+    bool is_resumed = strcmp(admin_setting(&m->settings, "cluster-address"), m->host.address) != 0;
+
+    if (!serves(m) || moves_other_members(r) ||
+        (!moves(m) && (is_resumed || json_object_size(r->urls) == 0)))
+        return 0;
+    quorum_look(&q, m);
+    return quorum_check_restart(&q);
+}
+
 static int confirm(const struct renumber *r, bool yes)
 {
     const struct managed *m = &r->m;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    const char *key;
+    json_t *urls;
 
     if (r->is_copy)
         buf_appendf(&text, "This machine takes the place of %s. Do not start the original again.\n",
@@ -142,66 +177,135 @@ static int confirm(const struct renumber *r, bool yes)
     if (moves(m))
         buf_appendf(&text, "%s moves from %s to %s, and its %s restarts.\n", m->host.name,
                     m->host.address, m->self.address, trust_role_name(m->host.role));
+    else if (json_object_size(r->urls) > 0)
+        buf_appendf(&text, "The %s %s restarts.\n", trust_role_name(m->host.role), m->host.name);
+    json_object_foreach(r->urls, key, urls)
+        buf_appendf(&text, "%s becomes %s.\n", key, json_string_value(urls));
     return text.len > 0 ? admin_confirm(yes, "%.*s", (int)text.len - 1, (const char *)text.data)
                         : 0;
 }
 
 /* ---- the configuration ---- */
 
-static char *replace_host(const char *urls, const char *old, const char *address)
-{
-    CLEANUP(freep) char *from = host_url("", old, 0), *to = host_url("", address, 0);
-    struct buf b = BUF_INIT;
+static const char *const url_keys[] = {
+    "listen-peer-urls",      "initial-advertise-peer-urls", "listen-client-urls",
+    "advertise-client-urls", "listen-client-http-urls",     "listen-metrics-urls",
+    "listen-console-urls",
+};
 
-    from[strlen(from) - 1] = to[strlen(to) - 1] = '\0'; /* "://HOST:" is left. */
-    for (const char *at; (at = strstr(urls, from)) != NULL; urls = at + strlen(from))
-        buf_appendf(&b, "%.*s%s", (int)(at - urls), urls, to);
-    buf_appendf(&b, "%s", urls);
-    buf_append_u8(&b, '\0');
-    return (char *)b.data;
+/* The hosts in one kind of URL. A listener needs an IP address, even if the member has a name. */
+struct move {
+    struct url_list from, to;
+    bool listens;
+};
+
+static void move_fini(struct move *move)
+{
+    url_list_fini(&move->from);
+    url_list_fini(&move->to);
 }
 
-/* A file from `secure` or `adopt` has URLs of its own. They change together with cluster.address,
- * from which a repeated command learns the old address. */
-static int move_urls(const struct managed *m)
+static void add_host(const struct move *move, struct url_list *hosts, const char *address)
 {
-    static const char *const keys[] = {
-        "listen-peer-urls",      "initial-advertise-peer-urls", "listen-client-urls",
-        "advertise-client-urls", "listen-client-http-urls",     "listen-metrics-urls",
-        "listen-console-urls",
-    };
-    CLEANUP(freep) char *text = NULL, *address = yaml_quote(m->self.address);
+    if (move->listens)
+        address_list_listeners(address, hosts);
+    else
+        url_list_add(hosts, bytes_str(address));
+}
+
+static bool has_host(const struct url_list *hosts, const char *host)
+{
+    for (size_t i = 0; i < hosts->count; i++)
+        if (host_same_address(hosts->items[i], host))
+            return true;
+    return false;
+}
+
+/* A name no longer leads to its former IP address, but this host can no longer bind that. */
+static bool is_outdated(const struct move *move, const char *host)
+{
+    return move->to.count > 0 && !has_host(&move->to, host) &&
+           (has_host(&move->from, host) ||
+            (move->listens && trust_is_ip(host) && !host_can_bind(host)));
+}
+
+/* Returns the new value of the key (free()), or NULL if it stays. */
+static char *move_urls(const struct managed *m, const char *key)
+{
+    CLEANUP(move_fini) struct move move = {.listens = starts_with(key, "listen-")};
+    CLEANUP(url_list_fini) struct url_list old = {0}, urls = {0};
+
+    add_host(&move, &move.from, m->host.address);
+    add_host(&move, &move.from, admin_setting(&m->settings, "cluster-address"));
+    add_host(&move, &move.to, m->self.address);
+    url_list_split(bytes_str(admin_setting(&m->settings, key)), &old);
+    for (size_t i = 0; i < old.count; i++) {
+        CLEANUP(url_fini) struct url url = {0};
+        CLEANUP(freep) char *why = NULL;
+
+        if (url_parse(bytes_str(old.items[i]), &url, &why) < 0 || *url.port == '\0' ||
+            !is_outdated(&move, url.host)) {
+            url_list_add(&urls, bytes_str(old.items[i]));
+            continue;
+        }
+        for (size_t k = 0; k < move.to.count; k++) {
+            CLEANUP(freep) char *moved =
+                host_url(url.scheme, move.to.items[k], strtoull(url.port, NULL, 10));
+
+            url_list_add(&urls, bytes_str(moved));
+        }
+    }
+    return url_list_eq(&old, &urls) ? NULL : url_list_join(&urls);
+}
+
+/* The URLs change together with cluster.address, from which a repeated command learns the old one. */
+static int edit_file(const struct renumber *r, int (*use)(const char *text))
+{
+    const struct managed *m = &r->m;
+    CLEANUP(freep) char *text = NULL;
+    const char *key;
+    json_t *urls;
 
     if (admin_config_read(&text) < 0)
         return -1;
-    for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
-        const char *urls = admin_setting(&m->settings, keys[i]);
-        CLEANUP(freep) char *once = replace_host(urls, m->host.address, m->self.address);
-        CLEANUP(freep) char *twice =
-            replace_host(once, admin_setting(&m->settings, "cluster-address"), m->self.address);
-        CLEANUP(freep) char *quoted = yaml_quote(twice);
-
-        if (admin_setting_is_given(&m->settings, keys[i]) && strcmp(urls, twice) != 0 &&
-            yaml_edit(&text, keys[i], quoted) < 0)
+    json_object_foreach(r->urls, key, urls) {
+        if (yaml_set(&text, key, json_string_value(urls)) < 0)
             return -1;
     }
     if (strcmp(admin_setting(&m->settings, "cluster-address"), m->self.address) != 0 &&
-        yaml_edit(&text, "cluster.address", address) < 0)
+        yaml_set(&text, "cluster.address", m->self.address) < 0)
         return -1;
-    return admin_config_write(text);
+    return use(text);
+}
+
+/* A file from `secure` or `adopt` has URLs of its own. */
+static int plan_file(struct renumber *r)
+{
+    if (!serves(&r->m))
+        return 0;
+    r->urls = json_object();
+    for (size_t i = 0; i < ARRAY_LEN(url_keys); i++) {
+        CLEANUP(freep) char *urls = admin_setting_is_given(&r->m.settings, url_keys[i])
+                                        ? move_urls(&r->m, url_keys[i])
+                                        : NULL;
+
+        if (urls != NULL)
+            json_object_set_new(r->urls, url_keys[i], json_string(urls));
+    }
+    return edit_file(r, admin_config_check);
 }
 
 static bool runs_as_configured(const struct managed *m)
 {
-    static const char *const keys[] = {"cluster-address", "listen-peer-urls", "listen-client-urls"};
     CLEANUP(admin_settings_fini) struct admin_settings started = {0};
 
     if (!admin_unit_is_running(UNIT_MEMBER) || !admin_settings_at_start(&started))
         return false;
-    for (size_t i = 0; i < ARRAY_LEN(keys); i++)
-        if (strcmp(admin_setting(&started, keys[i]), admin_setting(&m->settings, keys[i])) != 0)
+    for (size_t i = 0; i < ARRAY_LEN(url_keys); i++)
+        if (strcmp(admin_setting(&started, url_keys[i]),
+                   admin_setting(&m->settings, url_keys[i])) != 0)
             return false;
-    return true;
+    return strcmp(admin_setting(&started, "cluster-address"), m->self.address) == 0;
 }
 
 /* ---- the change ---- */
@@ -243,7 +347,7 @@ static int change(struct renumber *r)
         return -1;
     result = change_identity(r);
     if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0 || result < 0 ||
-        (serves(m) && move_urls(m) < 0) || managed_configure(m, false) < 0)
+        (serves(m) && edit_file(r, admin_config_write) < 0) || managed_configure(m, false) < 0)
         return -1;
     /* A member's unit is ready only once there is a quorum. */
     return serves(m) && !runs_as_configured(m)
@@ -304,7 +408,8 @@ static int run(const struct ctl_args *args)
         check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
         (m->host.has_authority ? prepare_member(&r) : find_members(&r)) < 0)
         return -1;
-    if (confirm(&r, ctl_args_bool(args, "yes")) < 0 || change(&r) < 0)
+    if (plan_file(&r) < 0 || check_quorum(&r) < 0 || confirm(&r, ctl_args_bool(args, "yes")) < 0 ||
+        change(&r) < 0)
         return -1;
     if (m->host.has_authority && trust_meet(m->trust_dir, r.plan, true, &r.meeting, &e) < 0)
         return admin_fail("%s", e.text);

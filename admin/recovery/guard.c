@@ -46,7 +46,7 @@ static const char *why_unasked(struct survey *s, const struct survey_member *m)
         if (!source->is_asked &&
             (source == m->ports[PORT_TRUST] || listed_has_url(m->listed, source->url)))
             return pool_printf(&s->pool, "it could not be asked at %s: %s", source->url,
-                               c->is_unresolved || c->reach == REACH_UNTRIED
+                               c->is_unresolved || c->is_unsent || c->reach == REACH_UNTRIED
                                    ? c->why
                                    : "the lookup of its name, or this host, is too slow");
     }
@@ -147,7 +147,7 @@ static int refuse_running_majority(struct guard *g)
 }
 
 /* The whole command is spelled out only if it cannot expel a majority that works. */
-static int advise(struct guard *g, const struct ctl_args *args, const char *names)
+static int advise(struct guard *g, bool is_forced, const char *names)
 {
     const struct survey *s = &g->host.cluster;
     enum cause cause = cause_of_cluster(s);
@@ -161,7 +161,7 @@ static int advise(struct guard *g, const struct ctl_args *args, const char *name
     if (!survey_majority_may_work(s))
         return admin_fail(
             "To continue without them, and join them again afterwards, run `conclave rescue --expel %s%s`",
-            names, ctl_args_bool(args, "force") ? " --force" : "");
+            names, is_forced ? " --force" : "");
     if (cause >= CAUSE_STOPPED)
         admin_fail("%s", cause_advice(cause));
     return admin_fail(
@@ -169,7 +169,7 @@ static int advise(struct guard *g, const struct ctl_args *args, const char *name
         names);
 }
 
-int guard_check(struct guard *g, const struct ctl_args *args)
+int guard_check(struct guard *g, const char *expel, bool is_forced)
 {
     struct survey *s = &g->host.cluster;
     CLEANUP(url_list_fini) struct url_list given = {0};
@@ -177,7 +177,7 @@ int guard_check(struct guard *g, const struct ctl_args *args)
     const char *lines = "";
 
     add_unlisted_hosts(s, &g->host.args.members);
-    url_list_split(bytes_str(ctl_args_string(args, "expel")), &given);
+    url_list_split(bytes_str(expel), &given);
     FOR_EACH(name, given.items, given.count)
         texts_add(&s->pool, &expelled, *name);
     FOR_EACH(m, s->members, s->member_count) {
@@ -199,5 +199,5 @@ int guard_check(struct guard *g, const struct ctl_args *args)
             admin_warn("--expel names %s, which is no other member", *name);
     admin_fail("other members show signs of life or could not be asked, so nothing was changed:%s",
                lines);
-    return advise(g, args, texts_join(&s->pool, &alive, ","));
+    return advise(g, is_forced, texts_join(&s->pool, &alive, ","));
 }

@@ -29,8 +29,8 @@ struct guard {
 /* Asks every port of every member. It takes a few seconds if one does not respond. */
 void guard_look(struct guard *g, const struct managed *m, enum guard_command command);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);
-/* `args` has GUARD_FLAG. A refusal is reported with admin_fail. */
-int guard_check(struct guard *g, const struct ctl_args *args);
+/* Takes the values of --expel and --force. A refusal is reported with admin_fail. */
+int guard_check(struct guard *g, const char *expel, bool is_forced);
 void guard_fini(struct guard *g);
 
 #endif

@@ -14,7 +14,6 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 
@@ -110,23 +109,30 @@ static struct ranking rank(struct guard *g)
     return s;
 }
 
-/* Waits for an election unless too few members are connected for one. NULL: this member does not respond. */
-static json_t *look(const struct managed *m, bool has_just_started)
+static bool is_connected_to_majority(const struct view *view)
+{
+    int balance = 0;
+
+    FOR_EACH(m, view->members, view->count)
+        balance += m->is_learner ? 0 : m->is_connected ? 1 : -1;
+    return balance > 0;
+}
+
+/* Waits for an election unless too few members are connected for one. Returns whether this member
+ * leads a cluster of its own. */
+static bool await_election(const struct managed *m, bool has_just_started)
 {
     uint64_t until_ms = clock_monotonic_ms() + ELECTION_PATIENCE_MS;
 
     for (;;) {
-        json_auto_t *view = NULL;
-        struct trust_error e;
-        bool responds = cluster_view(&m->settings, &view, &e) == 0 &&
-                        json_array_size(json_object_get(view, "members")) > 0;
-        struct cluster_voters voters = cluster_count_voters(view, "");
-        bool has_majority = 2 * voters.connected > voters.count;
-        bool has_leader = !field_is(view, "leader", "");
+        CLEANUP(local_view_fini) struct local_view local = cluster_view(&m->settings);
+        const struct view *view = &local.view;
+        bool has_leader = view->leader != 0;
 
         if (clock_monotonic_ms() >= until_ms ||
-            (responds && has_majority == has_leader && (has_leader || !has_just_started)))
-            return responds ? TAKE(view) : NULL;
+            (view->count > 0 && is_connected_to_majority(view) == has_leader &&
+             (has_leader || !has_just_started)))
+            return view->count == 1 && has_leader;
         admin_sleep_ms(100);
     }
 }
@@ -168,7 +174,7 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
         return admin_fail("%s has a newer WAL, but its keyspace is corrupt; add --force to lose "
                           "what only that WAL has",
                           s.newest_corrupt.name);
-    if (guard_check(&g, args) < 0)
+    if (guard_check(&g, ctl_args_string(args, "expel"), insists) < 0)
         return -1;
     if (!asks)
         return 0;
@@ -216,11 +222,6 @@ static int restart(const struct managed *m, bool forced)
     return set_forced(forced) < 0 ? -1 : managed_start(UNIT_MEMBER, true, m->timeout_ms);
 }
 
-static bool is_alone(const json_t *view)
-{
-    return json_array_size(json_object_get(view, "members")) == 1 && !field_is(view, "leader", "");
-}
-
 /* A command that was killed before its last restart has left the setting only in the running member. */
 static bool is_forced(const struct managed *m)
 {
@@ -236,15 +237,13 @@ static int force(const struct managed *m, const struct ctl_args *args)
     const char *start[] = {"systemctl", "start", "--no-block", UNIT_MEMBER, NULL};
     bool is_set = is_forced(m);
     bool is_stopped = !admin_unit_is_running(UNIT_MEMBER);
-    json_auto_t *view = NULL;
 
     /* With the setting in place, a start could be the forced one, which nobody has confirmed. */
     if (is_stopped && !is_set) {
         admin_progress("Starting the member, to see whether it finds a quorum.");
         (void)admin_run(&(struct admin_run){.argv = start});
     }
-    view = look(m, is_stopped);
-    if (is_set && is_alone(view))
+    if (await_election(m, is_stopped) && is_set)
         return 0;
     /* The cluster may change while the question is open. */
     if (confirm(m, args, true) < 0 || (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0))

@@ -40,7 +40,7 @@ static int check_others_stopped(const struct managed *m, const struct ctl_args *
     if (!m->is_enrolled)
         return 0; /* This host knows of no others, and the new CA does not concern them. */
     guard_look(&g, m, GUARD_RESTORE);
-    return guard_check(&g, args);
+    return guard_check(&g, ctl_args_string(args, "expel"), false);
 }
 
 static int confirm(const struct managed *m, const json_t *backup, bool yes)

@@ -1,16 +1,19 @@
 /*
  * `conclave restore FILE` on a host without managed certificates. It reads the member's identity and
  * directories as a start would, so the line is the same on every host. It needs neither root nor
- * systemd.
+ * systemd. --config-file leads here on a managed host too, which keeps its guard.
  */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
+#include "admin/membership/managed.h"
+#include "admin/recovery/guard.h"
 #include "admin/recovery/restore_data.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
@@ -25,19 +28,20 @@ static const char usage[] =
     "run this with the same file on every host, and start them again.\n\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
+    "  --expel=NAMES       with managed certificates: continue although these members show a sign of life\n"
     "  --yes               restore with the configured members even if the cluster had others\n";
 
 struct restore {
     struct settings settings;
     struct restore_data data;
-    const char *bump;
+    const char *bump, *expel;
     bool is_confirmed;
 };
 
 /* `argv` starts at the backup's name, which takes the place of the program's. */
 static int load_settings(struct restore *r, int argc, char **argv)
 {
-    static const char bump[] = "--bump-revision=";
+    static const char bump[] = "--bump-revision=", expel[] = "--expel=";
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     enum settings_action action = SETTINGS_START;
     const char *config = admin_path(ADMIN_CONFIG), *state_dir = admin_path(ADMIN_STATE_DIR);
@@ -52,6 +56,10 @@ static int load_settings(struct restore *r, int argc, char **argv)
             r->bump = argv[i] + strlen(bump);
         else if (strcmp(argv[i], "--bump-revision") == 0 && i + 1 < argc)
             r->bump = argv[++i];
+        else if (strncmp(argv[i], expel, strlen(expel)) == 0)
+            r->expel = argv[i] + strlen(expel);
+        else if (strcmp(argv[i], "--expel") == 0 && i + 1 < argc)
+            r->expel = argv[++i];
         else if (strcmp(argv[i], "--yes") == 0)
             r->is_confirmed = true;
         else
@@ -172,6 +180,60 @@ static void warn_of_running_members(const struct restore *r)
             texts_join(&s.pool, &running, ", "));
 }
 
+static bool is_managed(const char *path)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
+
+    setting_layer_init(&layer);
+    return settings_read_file(&layer, path, &error) == 0 &&
+           layer.values[settings_find("cluster-trust-dir")].text != NULL;
+}
+
+static bool is_same_dir(const char *a, const char *b)
+{
+    struct stat first, second;
+
+    return stat(a, &first) == 0 && stat(b, &second) == 0 && first.st_dev == second.st_dev &&
+           first.st_ino == second.st_ino;
+}
+
+/* Those of the managed member whose data is replaced, even if the command was given others. Without
+ * one, ret->is_managed is false. */
+static int find_managed_settings(const struct restore *r, struct admin_settings *ret)
+{
+    if (*settings_text(&r->settings, "cluster-trust-dir") != '\0') {
+        *ret = convert_settings(&r->settings);
+        ret->is_managed = true;
+        ret->is_member = !settings_are_proxy(&r->settings);
+    } else if (is_managed(admin_path(ADMIN_CONFIG))) {
+        if (admin_settings_load(NULL, ret) < 0)
+            return -1;
+        ret->is_managed = is_same_dir(admin_setting(ret, "data-dir"), r->data.data_dir);
+    }
+    return 0;
+}
+
+static int check_others(const struct restore *r)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(guard_fini) struct guard g = {0};
+    struct trust_error e;
+
+    if (find_managed_settings(r, &m.settings) < 0)
+        return -1;
+    if (!m.settings.is_managed) {
+        if (*r->expel != '\0')
+            return admin_fail("--expel is only for a member with managed certificates");
+        warn_of_running_members(r);
+        return 0;
+    }
+    m.trust_dir = xstrdup(admin_setting(&m.settings, "cluster-trust-dir"));
+    m.is_enrolled = trust_host_read(m.trust_dir, &m.host, &e) == 0;
+    guard_look(&g, &m, GUARD_RESTORE);
+    return guard_check(&g, r->expel, false);
+}
+
 static int replace_data(struct restore *r)
 {
     const struct settings *s = &r->settings;
@@ -184,7 +246,6 @@ static int replace_data(struct restore *r)
     };
     bool is_member = !settings_are_proxy(s);
 
-    warn_of_running_members(r);
     if (restore_data_replace(&r->data, is_member ? &member : NULL, stdout) < 0)
         return -1;
     if (is_member)
@@ -206,16 +267,6 @@ static bool has_flag(int argc, char **argv, const char *name)
     return false;
 }
 
-static bool is_managed(const char *path)
-{
-    CLEANUP(settings_error_fini) struct settings_error error = {0};
-    CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
-
-    setting_layer_init(&layer);
-    return settings_read_file(&layer, path, &error) == 0 &&
-           layer.values[settings_find("cluster-trust-dir")].text != NULL;
-}
-
 bool restore_is_unmanaged(int argc, char **argv)
 {
     const char *path = admin_path(ADMIN_CONFIG);
@@ -230,7 +281,7 @@ bool restore_is_unmanaged(int argc, char **argv)
 
 int restore_unmanaged(int argc, char **argv)
 {
-    struct restore r = {.bump = "0"};
+    struct restore r = {.bump = "0", .expel = ""};
     bool names_config = has_flag(argc, argv, "config-file");
     int e = -1;
 
@@ -242,7 +293,7 @@ int restore_unmanaged(int argc, char **argv)
     }
     if (restore_data_open(&r.data, argv[1]) == 0 && load_settings(&r, argc - 1, argv + 1) == 0 &&
         check_settings(&r.settings) == 0 && restore_data_lock(&r.data) == 0 &&
-        check_members(&r) == 0)
+        check_members(&r) == 0 && check_others(&r) == 0)
         e = replace_data(&r);
     if (e == 0 && !names_config && r.settings.file == NULL)
         admin_progress(

@@ -10,6 +10,7 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/host/address.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/settings_table.h"
 #include "lib/trust/call.h"
@@ -90,16 +91,8 @@ static void add_url_at(struct url_list *urls, const char *address, unsigned int 
 static void add_client_listeners(const struct secure_host *h, struct url_list *urls)
 {
     CLEANUP(url_list_fini) struct url_list ips = {0};
-    CLEANUP(freep) char *why = NULL;
-    char ip[INET6_ADDRSTRLEN];
-    struct host self;
-    enum host_place place =
-        host_set(&self, h->name, h->address, &why) == 0 ? host_locate(&self, ip) : HOST_IS_UNKNOWN;
 
-    if (place == HOST_IS_LOOPBACK)
-        host_list_own(&ips);
-    else
-        url_list_add(&ips, bytes_str(place == HOST_IS_UNKNOWN ? h->address : ip));
+    address_list_listeners(h->address, &ips);
     for (size_t i = 0; i < ips.count; i++)
         add_url_at(urls, ips.items[i], h->client_port);
 }

@@ -43,7 +43,9 @@ static void list_client_urls(struct host_survey *s, const struct admin_settings 
     struct texts *urls = &s->args.client_urls;
     size_t proxy_at;
 
-    if (settings->is_member && access(admin_socket(settings), W_OK) == 0) {
+    /* A member keeps running when its configuration is deleted. */
+    if ((settings->is_member || settings->json == NULL) &&
+        access(admin_socket(settings), W_OK) == 0) {
         s->socket = pool_printf(&s->cluster.pool, "unix://%s", admin_socket(settings));
         texts_add(&s->cluster.pool, urls, s->socket);
     } else if (settings->is_member && !is_proxy) {

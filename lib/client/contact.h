@@ -28,6 +28,7 @@ struct contact {
     enum reach reach;
     enum refusal refusal; /* with REACH_REFUSES */
     bool is_unresolved;   /* with REACH_NONE: the name has no address */
+    bool is_unsent;       /* with REACH_NONE: this host has no route or socket, or forbids it */
     char why[512];        /* for people; "" only after a response with a status of 2xx */
 };
 

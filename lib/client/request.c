@@ -47,6 +47,7 @@ static char *exchange(struct v2_http *http, struct v2_peer *peer, const struct r
     if (v2_http_do(http, peer, &call, &answer, &failure) != 0) {
         ret->contact.reach = failure.reach;
         ret->contact.is_unresolved = failure.lookup;
+        ret->contact.is_unsent = failure.unsent;
         if (failure.reach == REACH_REFUSES)
             ret->contact.refusal = refusal_of(failure.tls, http->tls);
         if (!failure.over)

@@ -235,10 +235,18 @@ static struct v2_failure connection_failure(const struct v2_peer *peer, const st
                                .connection = true};
 }
 
+/* Any other error of a connection attempt is about this host or its network, not the other host. */
+static bool is_about_other_host(int error)
+{
+    return error == 0 || error == -ETIMEDOUT || error == -ECONNREFUSED || error == -ECONNRESET ||
+           error == -EHOSTUNREACH || error == -EHOSTDOWN;
+}
+
 static void note_reach(const struct v2_peer *peer, struct v2_failure *failure)
 {
     if (peer->http == NULL || !http_client_was_accepted(peer->http)) {
         failure->reach = peer->error == -ECONNREFUSED ? REACH_CLOSED : REACH_NONE;
+        failure->unsent = !is_about_other_host(peer->error);
         return;
     }
     failure->tls = http_client_tls_refusal(peer->http);
@@ -289,6 +297,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
     uint64_t headers_until = http->headers_ns != 0 ? loop_clock_ns() + http->headers_ns : 0;
     struct v2_failure first = {0};
     enum reach reach = REACH_NONE;
+    bool unsent = true;
 
     if (!peer_is_connected(http, peer)) {
         CLEANUP(freep) char *why = http_endpoint_resolve(&peer->at);
@@ -311,6 +320,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
             return 0;
         }
         reach = MAX(reach, failure.reach);
+        unsent = unsent && failure.unsent;
         if (first.text == NULL || !again) {
             free(first.text);
             first = failure;
@@ -322,6 +332,7 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
     }
     *ret_failure = first;
     ret_failure->reach = reach;
+    ret_failure->unsent = unsent;
     return -EIO;
 }
 

@@ -68,6 +68,7 @@ struct v2_failure {
     bool connection; /* nobody was there, or it took too long: nothing about the request itself */
     bool over;       /* the deadline: no other endpoint is worth a try */
     bool lookup;     /* the host's name did not resolve */
+    bool unsent;     /* no attempt to connect has left this host */
     enum reach reach;
     struct tls_refusal tls;
 };

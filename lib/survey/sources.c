@@ -92,3 +92,11 @@ const struct listed *view_find_url(const struct view *v, const char *url)
             return m;
     return NULL;
 }
+
+const struct listed *view_find_id(const struct view *v, uint64_t id)
+{
+    FOR_EACH(m, v->members, v->count)
+        if (id != 0 && m->id == id)
+            return m;
+    return NULL;
+}

@@ -62,5 +62,6 @@ void view_read_etcd_list(struct arena *pool, struct view *v, const char *json);
 /* Whether this is a peer or client URL of the member, and the member of the list that has it. */
 bool listed_has_url(const struct listed *m, const char *url);
 const struct listed *view_find_url(const struct view *v, const char *url);
+const struct listed *view_find_id(const struct view *v, uint64_t id);
 
 #endif

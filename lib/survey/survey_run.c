@@ -118,7 +118,7 @@ static void take_unverified(struct gathering *g, struct source *s, const struct 
 static bool has_asked(const struct gathering *g, const struct reply *r)
 {
     return r->contact.reach > REACH_NONE ||
-           (r->resolved_ns != 0 &&
+           (!r->contact.is_unsent && r->resolved_ns != 0 &&
             r->resolved_ns / NS_PER_MS + g->args->timeout_ms / 3 <= g->fetches.deadline_ms);
 }
 
@@ -133,6 +133,7 @@ static void take(struct gathering *g, size_t index, enum page kind, const struct
         take_first(g, index, r, &page);
     } else if (kind ==
                PAGE_WITHOUT_FILES) { /* This host's files are unusable, but is anybody there? */
+        s->contact.is_unsent = r->contact.is_unsent;
         s->contact.reach = MIN(r->contact.reach, REACH_REFUSES);
         s->contact.refusal = s->contact.reach == REACH_REFUSES ? REFUSAL_CERTIFICATE : REFUSAL_NONE;
     } else if (r->text != NULL && kind == PAGE_UNVERIFIED) {

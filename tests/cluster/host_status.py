@@ -1,6 +1,7 @@
 """`conclave status`, `doctor` and `reset-password` on hosts whose fixed paths are below CONCLAVE_ROOT. Every finding is
 provoked by its real condition. tests/hosts/status.py does the same for managed hosts."""
 
+import errno
 import json
 import os
 import re
@@ -126,9 +127,9 @@ def idle_systemctl(host):
     return ["env", f"PATH={host.dir}:{os.environ['PATH']}", f"CONCLAVE_ROOT={host.dir}"]
 
 
-def refusal(host, says, *words):
+def refusal(host, says, *words, environment=()):
     """Returns the error output of a command that has changed no unit."""
-    p = subprocess.run([*idle_systemctl(host), host.cluster.target.program, *words], stdin=subprocess.DEVNULL,
+    p = subprocess.run([*idle_systemctl(host), *environment, host.cluster.target.program, *words], stdin=subprocess.DEVNULL,
                        capture_output=True, text=True, timeout=120, check=False)
     calls = Path(host.dir, "calls")
     expect((p.returncode, says in p.stderr, set(calls.read_text(encoding="utf-8").split()) if calls.exists() else None),
@@ -328,6 +329,76 @@ def rescue_asks_added_members(target):
     return "by the list in the data directory"
 
 
+def failing_connect(cluster):
+    """Returns a function that gives the variables with which each connection to a host fails with an error."""
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", cluster.dir + "/fail.so", "-xc", "-"], check=True, text=True, input="""
+        #include <arpa/inet.h>
+        #include <errno.h>
+        #include <stdlib.h>
+        #include <sys/syscall.h>
+        #include <unistd.h>
+        int connect(int fd, const struct sockaddr *to, socklen_t len) {
+            if (to->sa_family != AF_INET || ((const struct sockaddr_in *)to)->sin_addr.s_addr != inet_addr(getenv("FAILING_IP")))
+                return syscall(SYS_connect, fd, to, len);
+            errno = atoi(getenv("FAILING_ERRNO"));
+            return -1;
+        }""")
+    return lambda host, error: [f"LD_PRELOAD={cluster.dir}/fail.so", f"FAILING_IP={host.ip}", f"FAILING_ERRNO={error}",
+                                f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"]
+
+
+def lone_half(cluster):
+    n1, n2 = cluster.members
+    n2.stop()
+    shows(n1, "failed", states={"n1": "no leader"})
+    return n1, n2
+
+
+@test("rescue-without-a-route", 6)
+def rescue_without_a_route(target):
+    with site(target, 2).start() as cluster:
+        (n1, n2), failing = lone_half(cluster), failing_connect(cluster)
+        for error in (errno.ENETUNREACH, errno.EACCES, errno.EPERM, errno.EADDRNOTAVAIL):
+            said = refusal(n1, "n2: it could not be asked", "rescue", environment=failing(n2, error))
+            expect(os.strerror(error).lower() in said, True, said)
+        refusal(n1, "n1 will become the only member", "rescue", "--expel=n2", environment=failing(n2, errno.ENETUNREACH))
+        refusal(n1, "n1 will become the only member", "rescue", environment=failing(n2, errno.EHOSTUNREACH))
+    return "a request that has not left this host is no silence"
+
+
+@test("doctor-of-one-half", 4)
+def doctor_of_one_half(target):
+    with site(target, 2).start() as cluster:
+        n1, n2 = lone_half(cluster)
+        finds(["env", *failing_connect(cluster)(n2, errno.EHOSTUNREACH), *n1.command("doctor", "--timeout=1s")],
+              quorum="failed: (?!.*conclave rescue).*The other half may be running")
+    return "neither side of a partition is told to rescue"
+
+
+@test("remove-and-leave-follow-the-survey", 10)
+def remove_and_leave(target):
+    """The others stay connected to a member whose stored hangs."""
+    with site(target, 3).start() as cluster:
+        name = until("a leader", lambda: shows(cluster.members[0], "healthy").get("leader"))
+        leader, other, hung = sorted(cluster.members, key=lambda host: host.name != name)
+        paused = hung.pause(["stored"])
+        must(0, "OK", *leader.admin("put", "k", "v"))
+        status = shows(other, "degraded", states={hung.name: "stalled"})
+        without = f"the cluster would lose its quorum (unreachable: {hung.name})"
+        must(1, without, *other.command("remove", leader.name))
+        must(1, without, *idle_systemctl(other), target.program, "leave")
+        hung.resume(paused)
+        shows(other, "healthy")
+        hung.stop()
+        must(1, "running member", *hung.command("remove", leader.name))
+        must(0, f"{hung.name} is removed", *other.command("remove", "--yes", next(m["id"] for m in status["members"] if m["name"] == hung.name)))
+        shows(other, "healthy", voters=2)
+        must(1, "will have 1 voting member", *idle_systemctl(other), target.program, "leave")
+        other.file.unlink()
+        must(1, "will have 1 voting member", *other.command("remove", leader.name))
+    return "a stalled member is not counted on"
+
+
 @test("restore-under-a-majority-that-refuses", 5)
 def restore_under_refusing_majority(target):
     with Site(target, 3) as managed:
@@ -345,8 +416,15 @@ def restore_under_refusing_majority(target):
         for flags in ([], ["--expel=n2,n3"]):
             said = refusal(n1, "n2, n3 still run", "restore", saved, *flags)
             expect(("Compare the clocks" in said, "--expel" in said), (True, False), said)
+        with open(n1.dir + "/etc/conclave/conclave.yml", "a", encoding="utf-8") as file:
+            file.write(f"data-dir: {n1.data_dir}\n")
+        by_file = [target.program, "restore", saved, "--config-file", n1.dir + "/conclave.yml", "--data-dir", n1.data_dir]
+        must(1, "n2, n3 still run", *by_file)
+        must(1, "n2, n3 still run", *idle_systemctl(n1), *by_file[:3], "--config-file=", "--data-dir", n1.data_dir)
         managed.founders[2].stop()
         expect("Compare the clocks" in refusal(n1, "add --expel n2", "restore", saved), True, "the cause, with a minority")
+        must(1, "add --expel n2", *by_file)
+        must(0, "n1 is restored", *by_file, "--expel", "n2")
     return "--expel does not override it, and the cause is named"
 
 

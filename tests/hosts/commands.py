@@ -203,7 +203,7 @@ def restore_fences_a_running_member(s):
     s.n2.sh("test -d " + re.search(r"kept in (\S+/before-restore-\w+)", s.n2.sh("cat stderr"))[1])
     s.n2.sh("find /var/lib/conclave-backup -name '*.db' -newer backup.db | grep .")
     expect("n1" in restored["removed"] and restored["revision"] > 1000000, restored)
-    refused(s.n1, f"join {restored['member_token']}", "--yes")
+    wait_for("the end of n1's quorum", lambda: refused(s.n1, f"join {restored['member_token']}", "--yes"))
     s.n1.sh(f"conclave join --yes {restored['member_token']}; ls -d /srv/store/set-aside-*/member")
     get = "conclavectl --user root:secret get greeting -w json"
     for host in s.hosts:
@@ -339,6 +339,8 @@ def rescue_names_the_newest_survivor(s):
 
 def killed_rescue_is_named_and_finished(s):
     machines.run(["ip", "link", "set", s.n1.name, "down"])  # The namespace of a host that is off refuses connections.
+    # A member that this host's own rule keeps it from asking would need --expel.
+    ip(s.n2, "rule delete ipproto tcp dport 2380 prohibit", "rule add to 10.0.0.3 ipproto tcp dport 2380 prohibit")
     s.n2.sh("conclavectl --admin member add n1 --peer-urls https://10.0.0.1:2380")
     s.n2.wait_for_status("no leader")
     kill_before(s.n2, "systemctl", "reset-failed*", "conclave rescue --yes")

@@ -274,7 +274,7 @@ def former_peers_come_back(s):
     at_once([s.n2, s.n3], Host.boot)
     wait_for("the refusal", lambda: not any(reaches(host, s.n1) for host in (s.n2, s.n3)))
     s.book.follow("Grow", 0)
-    s.book.follow("Restore", 2)
+    s.book.follow("Bring former members back")
     s.members += [s.n2, s.n3]
     s.wait_until_whole()
 

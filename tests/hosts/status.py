@@ -200,7 +200,7 @@ def split_is_reported_on_both_sides(s):
         host.wait(f"conclave status --timeout=5s | grep 'the cluster is split: {other}'")
         finds(host, **{**dict.fromkeys(OURS, ""), "split": f"failed: {other}"})
     s.n1.sh("conclavectl --admin put majority stays; conclave remove n3 --yes")
-    s.n3.sh(f"conclave join --yes {s.n1.sh('conclave token create --role member -q').strip()}")
+    s.n3.sh(f"systemctl stop conclave; conclave join --yes {s.n1.sh('conclave token create --role member -q').strip()}")
     s.n3.sh("conclavectl --admin get majority | grep stays")
     finds(s.n1, hosts="")
 
@@ -226,9 +226,10 @@ def status_needs_no_quorum(s):
     start = time.monotonic()
     s.n1.sh("conclave status", status=2)
     took = time.monotonic() - start
-    # One of two is no majority, so n2 cannot be working, and n1 has every acknowledged write.
+    # n2 gets the same advice, and two rescues would split the cluster.
     advice = as_json(s.n1, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"]
-    s.n1.sh(re.search("`(conclave rescue.*?)`", advice)[1] + " --yes")
+    expect("Recover from quorum loss" in advice and "conclave rescue" not in advice, advice)
+    s.n1.sh("conclave rescue --yes")
     s.n1.sh("conclavectl --admin put rescued yes")
     return f"it took {took:.1f} s"
 

@@ -66,8 +66,9 @@ def reset_spares_a_member_that_lacks_its_address():
         n1.cut(n1)
         (n1.root / "cuts" / f"{n1.address}:{e.client_port}").touch()
         configure(n1, n1.address)
+        # None of this machine's addresses leads to a member, so none may be suggested.
         for command in ("reset", "reset --this-is-a-copy"):
-            expect_refusal(n1, command, "nothing shows that this machine is a copy", "`conclave renumber ")
+            expect_refusal(n1, command, "nothing shows that this machine is a copy", "`conclave renumber ADDRESS`")
 
 
 @case

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import addresses  # noqa: F401, for its cases
+import commands  # noqa: F401, for its cases
 import finality  # noqa: F401 (it adds to CASES)
 import search
 import securing  # noqa: F401, for its cases
