@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
+#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/trust/call.h"
 #include "lib/trust/renumber.h"
@@ -174,6 +175,37 @@ static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirm
             exchange_merge(t, x->visits[i].response);
 }
 
+/* Raft cannot confirm anybody while the others refuse this member's CA. So the member uses the CAs of
+ * a keeper that has retired its own, for as long as that keeper responds and is not believed. A removed
+ * keeper gains nothing by this, since it has the key of the CA that the member would trust otherwise. */
+static void borrow_authorities(const struct exchange *x, struct trustd *t, bool is_confirmed)
+{
+    json_auto_t *borrowed = NULL;
+
+    for (size_t i = 0; i < x->count && !is_confirmed; i++) {
+        const struct visit *v = &x->visits[i];
+        const json_t *copy = json_object_get(v->response, "registry");
+        json_auto_t *tables = NULL;
+
+        if (v->is_believed || v->is_push || !exchange_was_heard(t, v) ||
+            exchange_is_disowned(x, t, v) || !registry_is_usable(copy, t->self.key_id) ||
+            !field_flag(registry_get(copy, "authorities", registry_signer(t->registry)), "retired"))
+            continue;
+        if (t->borrowed == NULL)
+            log_warn("%s has retired this member's CA; using its CAs until a majority responds",
+                     v->name);
+        tables =
+            json_pack("{sO sO sO*}", "authorities", registry_table(copy, "authorities"), "keys",
+                      registry_table(copy, "keys"), "links", registry_table(copy, "links"));
+        if (borrowed == NULL)
+            borrowed = json_object();
+        registry_merge(borrowed, tables);
+    }
+    t->is_unsaved |= borrowed != t->borrowed && !json_equal(borrowed, t->borrowed);
+    json_decref(t->borrowed);
+    t->borrowed = TAKE(borrowed);
+}
+
 /* Half of today's voters need not overlap the majority of a larger membership that removed the caller.
  * But a member leaves Raft before its key is revoked. */
 static bool raft_vouches_for(const struct trustd *t, const struct request *r)
@@ -255,6 +287,7 @@ static int pass(struct trustd *t, const struct sync_args *args, struct sync_resu
     if (split_hear_refusals(&x, t, args->takes_over, e) < 0)
         return -1;
     merge_believed(&x, t, is_confirmed);
+    borrow_authorities(&x, t, is_confirmed);
     has_new_voter = tally(&x, t, args, is_confirmed, ret);
     ret->believes_caller = pusher != NULL && pusher->is_believed;
     return has_new_voter && !ret->has_majority && !args->vouches;

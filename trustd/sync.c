@@ -32,6 +32,18 @@ static int write_registry(struct trustd *t, struct trust_error *e)
     return trust_file_remove(t->dir, TRUST_RECEIVED_FILE, e);
 }
 
+/* Returns a new reference. What is borrowed goes into a copy, so no other host is sent it. */
+static json_t *registry_for_own_files(const struct trustd *t)
+{
+    json_auto_t *copy = NULL;
+
+    if (t->borrowed == NULL)
+        return json_incref(t->registry);
+    copy = json_deep_copy(t->registry);
+    registry_merge(copy, t->borrowed);
+    return registry_is_usable(copy, t->self.key_id) ? TAKE(copy) : json_incref(t->registry);
+}
+
 /* The port's own chain reaches back to retired authorities, for old tokens and for hosts that were
  * off during a rotation. */
 int sync_renew_own(struct trustd *t, struct trust_error *e)
@@ -43,6 +55,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(t->key);
     CLEANUP(freep) char *chain = NULL;
     json_auto_t *members = cluster_addresses(t);
+    json_auto_t *registry = registry_for_own_files(t);
     json_auto_t *bundle = NULL;
 
     trustd_assert_locked();
@@ -50,17 +63,17 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
         return -1;
     if (key == NULL || strcmp(key, t->key) != 0 || !trust_file_exists(t->dir, TRUST_REGISTRY_FILE))
         return 0;
-    bundle = registry_bundle(t->registry, t->self.key_id,
-                             old != NULL && registry_knows_issuer(t->registry, old) ? old : "",
-                             false, members, time(NULL), e);
+    bundle = registry_bundle(registry, t->self.key_id,
+                             old != NULL && registry_knows_issuer(registry, old) ? old : "", false,
+                             members, time(NULL), e);
     /* The periodic work gives the key to a majority, and only then is it certified. */
     registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
     if (bundle == NULL ||
-        registry_certify_proxy(t->registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",
+        registry_certify_proxy(registry, t->self.key_id, old_proxy != NULL ? old_proxy : "",
                                time(NULL), bundle, e) < 0 ||
         trust_bundle_install(t->dir, t->key, bundle, e) < 0)
         return -1;
-    chain = registry_chain(t->registry, field_text(bundle, "certificate"), true);
+    chain = registry_chain(registry, field_text(bundle, "certificate"), true);
     return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
 }
 

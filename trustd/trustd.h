@@ -30,6 +30,7 @@ struct trustd {
 
     pthread_mutex_t lock;
     json_t *registry;        /* NULL: this host is no keeper */
+    json_t *borrowed;        /* CAs for its own files, see exchange.c; NULL: none */
     json_t *cluster;         /* the last response to `members`; NULL: there has been none */
     json_t *strays;          /* key ID: since when (ms) it shows a certificate of an unknown CA */
     json_t *outside;         /* key ID: true for a keeper that did not vote in a confirmed list */
