@@ -2,11 +2,11 @@
  * What a keeper does when another says that it is no member, and how both sides notice a split.
  *
  * After a rescue or restore, one host revokes all other members, and may be wrong about their loss. So
- * a keeper gives way only if the responses show that its cluster has no quorum to lose: those that
- * still accept it are no majority, nor are the silent ones, and Raft does not confirm its membership.
- * If the silent ones could complete a quorum, the member must have run without one for DOUBT_MS.
- * Otherwise it stays and reports the split. Once Raft has contradicted such a host, the registry's
- * table `splits` has it, and it is never believed, not even during a later outage.
+ * a keeper gives way only if it has no quorum to lose: those that still accept it are no majority, and
+ * Raft does not confirm its membership. If the silent ones could make or complete a quorum, the member
+ * must have run without one for DOUBT_MS. Otherwise it stays and reports the split. Once Raft has
+ * contradicted such a host, the registry's table `splits` has it, and it is never believed, not even
+ * during a later outage.
  */
 #include <time.h>
 #include <unistd.h>
@@ -92,9 +92,15 @@ static void give_way(struct trustd *t, const struct visit *v)
     identity_follow(t);
 }
 
+static bool is_rival(const struct trustd *t, const char *id)
+{
+    return json_object_get(t->rivals, id) != NULL ||
+           registry_get(t->registry, "splits", id) != NULL;
+}
+
 static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
 {
-    if (!split_is_known(t, v->id))
+    if (!is_rival(t, v->id))
         log_error(
             "the cluster is split: %s at %s has declared this member lost, and continues as a "
             "cluster of its own",
@@ -149,10 +155,11 @@ int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_o
     }
     heard = exchange_count_heard(x, t);
     voters = cluster_count_voters(t);
-    is_certain = has_long_lacked_quorum(t, has_rival && !is_confirmed) || 2 * refusals >= voters ||
-                 (informant != NULL && !has_taken_over(t, informant));
+    is_certain =
+        has_long_lacked_quorum(t, has_rival && !is_confirmed) || 2 * refusals >= voters ||
+        (informant != NULL && !has_taken_over(t, informant) && 2 * (heard + refusals) >= voters);
     if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
-                              (!has_quorum && is_certain && 2 * (heard + refusals) >= voters &&
+                              (!has_quorum && is_certain &&
                                (2 * heard <= voters || !cluster_counts(t, t->self.key_id)))))
         give_way(t, informant);
     for (size_t i = 0; i < x->count; i++)
@@ -162,17 +169,13 @@ int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_o
     return 0;
 }
 
-bool split_is_known(const struct trustd *t, const char *id)
-{
-    return json_object_get(t->rivals, id) != NULL ||
-           registry_get(t->registry, "splits", id) != NULL;
-}
-
 void split_take_notice(struct trustd *t, struct request *r)
 {
     trustd_assert_locked();
     json_object_set_new(t->notices, r->caller, json_integer(now_ms()));
-    json_object_set_new(r->out, "split", json_boolean(split_is_known(t, r->caller)));
+    /* A member that has never had a quorum beside the caller's is only waiting to give way. */
+    json_object_set_new(r->out, "split",
+                        json_boolean(registry_get(t->registry, "splits", r->caller) != NULL));
 }
 
 /* ---- the side that took over ---- */
@@ -233,7 +236,7 @@ json_t *split_describe(const struct trustd *t)
 
     trustd_assert_locked();
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        bool took_over = registry_is_live(host) && split_is_known(t, id);
+        bool took_over = registry_is_live(host) && is_rival(t, id);
 
         if (took_over || json_object_get(t->survivors, id) != NULL)
             json_array_append_new(list, json_pack("{ss ss sb}", "name", field_text(host, "name"),

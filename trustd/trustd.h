@@ -170,7 +170,6 @@ void exchange_merge(struct trustd *t, const json_t *message);
 
 /* ---- split.c ---- */
 
-bool split_is_known(const struct trustd *t, const char *id);
 void split_take_notice(struct trustd *t, struct request *r);
 /* Asks the members that were declared lost whether they go on. Waits. */
 MUST_CHECK int split_watch(struct trustd *t, struct trust_error *e);
