@@ -7,6 +7,7 @@
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -282,6 +283,26 @@ void removal_finish_handovers(struct trustd *t)
     }
 }
 
+/* The file also has the keys that the member had only from its peers (trust_add_revoked). The record
+ * of an unknown key has the lowest version, so that the real one replaces it. */
+static int record_revoked_file(struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(freep) char *text = trust_file_read(t->dir, TRUST_REVOKED_FILE, e);
+
+    if (text == NULL)
+        return e->code == TRUST_NOT_FOUND ? 0 : -1;
+    for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;) {
+        if (strlen(id) != PKI_ID_BYTES - 1 || strcmp(id, t->self.key_id) == 0)
+            continue;
+        if (registry_get(t->registry, "hosts", id) == NULL)
+            registry_put(
+                t->registry, "hosts", id,
+                json_pack("{ss ss ss}", "name", "(unknown)", "role", "client", "address", ""), 0);
+        revoke_key(registry_get(t->registry, "hosts", id));
+    }
+    return 0;
+}
+
 int op_take_over(struct trustd *t, struct request *r)
 {
     json_auto_t *removed = json_array();
@@ -292,7 +313,7 @@ int op_take_over(struct trustd *t, struct request *r)
     if (strcmp(r->caller, t->self.key_id) != 0)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
     /* The others may know of revocations and hosts that this member has missed. */
-    if (cluster_read(t, &r->error) < 0 ||
+    if (record_revoked_file(t, &r->error) < 0 || cluster_read(t, &r->error) < 0 ||
         exchange_with_keepers(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
         cluster_read(t, &r->error) < 0)
         return -1;

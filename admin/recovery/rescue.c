@@ -11,6 +11,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/recovery/guard.h"
+#include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/util/clock.h"
@@ -247,6 +248,8 @@ static int force(const struct managed *m, const struct ctl_args *args)
         return 0;
     /* The cluster may change while the question is open. */
     if (confirm(m, args, true) < 0 || (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0))
+        return disarm();
+    if (revocations_save(m) < 0)
         return disarm();
     admin_progress("Restarting the member as a cluster of its own.");
     /* A setting that has acted before is armed again by a start without it. */

@@ -13,6 +13,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/recovery/guard.h"
+#include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
 #include "admin/recovery/restore_data.h"
 #include "lib/util/json_fields.h"
@@ -87,7 +88,8 @@ static int restore(struct managed *m, const char *file, int64_t bump)
     bool was_running = admin_unit_is_running(UNIT_MEMBER);
 
     admin_progress("Restoring.");
-    if (managed_configure(m, false) < 0 || admin_systemctl("stop", UNIT_MEMBER) < 0)
+    if (revocations_save(m) < 0 || managed_configure(m, false) < 0 ||
+        admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
     if (replace_data(m, file, bump) < 0) {
         if (was_running)

@@ -11,6 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/util/json_fields.h"
+#include "lib/trust/host.h"
 #include "lib/trust/pki.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
@@ -276,6 +277,21 @@ static int write_revoked(const char *dir, const json_t *response, struct trust_e
     }
     buf_append_u8(&text, '\0');
     return trust_file_write(dir, TRUST_REVOKED_FILE, (const char *)text.data, e);
+}
+
+int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
+                      struct trust_error *e)
+{
+    CLEANUP(freep) char *text = trust_file_read(from_dir, name, e);
+    json_auto_t *list = json_pack("{s[]}", "revoked");
+    CLEANUP(closep) int lock = -1;
+
+    if (text == NULL)
+        return e->code == TRUST_NOT_FOUND ? 0 : -1;
+    for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
+        json_array_append_new(json_object_get(list, "revoked"), json_string(id));
+    lock = trust_dir_lock(dir, e);
+    return lock < 0 ? -1 : write_revoked(dir, list, e);
 }
 
 static int write_members(const char *dir, json_t *members, struct trust_error *e)

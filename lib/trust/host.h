@@ -68,6 +68,11 @@ int trust_enroll(const char *dir, const struct trust_enroll_args *args, struct t
 int trust_become_proxy(const char *dir, struct trust_error *e);
 enum { TRUST_HANDOVER_S = 15 };
 
+/* Adds the key IDs in another directory's file, if that exists, to the host's revoked keys. The
+ * operation `take-over` enters them into the registry. */
+int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
+                      struct trust_error *e);
+
 /* Deletes keys and certificates. */
 int trust_forget(const char *dir, struct trust_error *e);
 
