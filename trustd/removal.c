@@ -21,11 +21,25 @@ static void revoke_key(json_t *host)
     log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
 }
 
-/* Unlike the end of a handover, this extends to a successor that only some member knows of. */
-static void revoke_with_successor(json_t *host)
+static bool is_named(const json_t *host, const char *name, bool is_client)
 {
-    registry_mark(host, "revoked");
+    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client;
+}
+
+/* Unlike the end of a handover, this extends to the successors that only some member knows of, also to
+ * those of the host's earlier keys. It does not extend to `spared`. */
+static void revoke_host(struct trustd *t, json_t *host, const char *spared)
+{
+    const char *id;
+    json_t *key;
+
     revoke_key(host);
+    json_object_foreach(registry_table(t->registry, "hosts"), id, key) {
+        if (is_named(key, field_text(host, "name"), field_is(host, "role", "client")) &&
+            !registry_is_live(key) &&
+            !field_is(registry_get(t->registry, "hosts", spared), "predecessor", id))
+            registry_mark(key, "revoked");
+    }
 }
 
 /* A keeper cannot tell the others of its own removal, since they stop listening to it. */
@@ -96,11 +110,6 @@ static bool is_valid_token(const struct trustd *t, const char *id)
            (uses == 0 || (int64_t)token_uses_count(t, id) < uses);
 }
 
-static bool is_named(const json_t *host, const char *name, bool is_client)
-{
-    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client;
-}
-
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
                     struct request *r)
 {
@@ -131,11 +140,7 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
-        if (field_is(registry_get(t->registry, "hosts", spared), "predecessor",
-                     json_string_value(key)))
-            revoke_key(host);
-        else
-            revoke_with_successor(host);
+        revoke_host(t, host, spared);
         if (is_valid_token(t, field_text(host, "token")))
             json_object_set_new(r->out, "token", json_string(field_text(host, "token")));
     }
@@ -226,7 +231,7 @@ int op_leave(struct trustd *t, struct request *r)
     if (field_flag(r->in, "keep_proxy"))
         return 0;
     r->removes_caller = true;
-    revoke_with_successor(registry_get(t->registry, "hosts", r->caller));
+    revoke_host(t, registry_get(t->registry, "hosts", r->caller), "");
     return conclude(t, r, is_keeper);
 }
 
