@@ -120,12 +120,14 @@ bool exchange_was_heard(const struct trustd *t, const struct visit *v)
     return v->error.code == TRUST_OK && cluster_counts(t, v->id);
 }
 
+/* Only a voter can disown a voter. But after a rescue no other host votes, and each can disown the rest. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
     for (size_t i = 0; i < x->count; i++) {
         const json_t *copy = json_object_get(x->visits[i].response, "registry");
 
-        if (exchange_was_heard(t, &x->visits[i]) &&
+        if (x->visits[i].error.code == TRUST_OK &&
+            (cluster_counts(t, x->visits[i].id) || !cluster_counts(t, v->id)) &&
             field_flag(registry_get(copy, "hosts", v->id), "removed"))
             return true;
     }

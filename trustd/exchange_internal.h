@@ -28,7 +28,7 @@ MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
 /* Whether it votes and has accepted this host. */
 bool exchange_was_heard(const struct trustd *t, const struct visit *v);
 size_t exchange_count_heard(const struct exchange *x, const struct trustd *t); /* with this host */
-/* Whether this host or one that was heard knows that the visited one is no keeper. */
+/* Whether this host or one that has responded knows that the visited one is no keeper. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v);
 
 /* Acts on the keepers that have refused this host. Does not return if it gives up the CA. Waits. */
