@@ -7,9 +7,12 @@
  * `announce` only notes where its caller is.
  */
 #include <assert.h>
-#include <stdio.h>
+#include <string.h>
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "trustd/trustd.h"
+
+enum { REPETITION_MS = 10000 };
 
 static const struct operation operations[] = {
     {"ca", ANYBODY, NEEDS_NOTHING, op_ca, NULL, 0},
@@ -44,14 +47,21 @@ const struct operation *operations_find(struct bytes name)
 }
 
 /* Before the operation, which may have an effect even if it fails. Commands retry several times a
- * second, so the repetition of a failed request is left out. */
+ * second, so for a while the exact repetition of a failed request is left out. */
 static void log_caller(struct trustd *t, const struct request *r)
 {
-    char caller[REQUEST_CALLER_BYTES];
+    const char *port = strrchr(r->peer, ':');
+    json_auto_t *whole =
+        json_pack("[s s s% O]", r->operation->name, r->caller, r->peer,
+                  port != NULL ? (size_t)(port - r->peer) : strlen(r->peer), r->in);
+    uint64_t now_ms = loop_clock_ns() / 1000000;
+    char caller[REQUEST_CALLER_BYTES], digest[PKI_ID_BYTES];
 
-    if ((r->operation->flags & SKIPS_QUEUE) ||
-        (t->failed.operation == r->operation && strcmp(t->failed.caller, r->caller) == 0))
+    registry_digest(whole, digest);
+    if (strcmp(t->logged.digest, digest) == 0 && now_ms < t->logged.at_ms + REPETITION_MS)
         return;
+    memcpy(t->logged.digest, digest, sizeof(digest));
+    t->logged.at_ms = now_ms;
     access_describe_caller(t, r, caller, sizeof(caller));
     log_info("%s requests %s", caller, r->operation->name);
 }
@@ -74,17 +84,15 @@ static int catch_up(struct trustd *t, struct request *r)
 
 static int run_in_turn(struct trustd *t, struct request *r)
 {
-    int result;
-
     if (catch_up(t, r) < 0)
         return -1;
+    if (r->operation->flags & SKIPS_QUEUE)
+        return r->operation->in_turn(t, r);
     log_caller(t, r);
-    result = r->operation->in_turn(t, r);
-    if (!(r->operation->flags & SKIPS_QUEUE)) {
-        t->failed.operation = result < 0 ? r->operation : NULL;
-        snprintf(t->failed.caller, sizeof(t->failed.caller), "%s", r->caller);
-    }
-    return result;
+    if (r->operation->in_turn(t, r) < 0)
+        return -1;
+    *t->logged.digest = '\0';
+    return 0;
 }
 
 static int run_at_once(struct trustd *t, struct request *r)

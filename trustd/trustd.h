@@ -52,9 +52,9 @@ struct trustd {
     bool is_watching;    /* a member that was declared lost has responded */
 
     struct {
-        const struct operation *operation; /* NULL: the last request succeeded */
-        char caller[PKI_ID_BYTES];
-    } failed;
+        char digest[PKI_ID_BYTES]; /* "": the request has succeeded */
+        uint64_t at_ms;
+    } logged; /* the last request whose caller was logged */
 };
 
 /* Whether a majority has written every key that this host knows to be revoked. No merge takes a
