@@ -16,7 +16,7 @@ static int remove_files(const char *dir, struct trust_error *e)
         TRUST_HOST_FILE,    TRUST_REGISTRY_FILE, TRUST_SERVER_FILE,  TRUST_SECURED_FILE,
         TRUST_KEY_FILE,     TRUST_CERT_FILE,     TRUST_CA_FILE,      TRUST_REVOKED_FILE,
         TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE, TRUST_MACHINE_FILE, TRUST_COPY_FILE,
-        TRUST_MOVED_FILE,   TRUST_PROXY_FILE,
+        TRUST_MOVED_FILE,   TRUST_PROXY_FILE,    TRUST_DOUBT_FILE,
     };
 
     for (size_t i = 0; i < ARRAY_LEN(files); i++)

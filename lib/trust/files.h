@@ -19,6 +19,7 @@
 #define TRUST_MACHINE_FILE "machine"
 #define TRUST_COPY_FILE "copy"
 #define TRUST_MOVED_FILE "authority/moved.json"
+#define TRUST_DOUBT_FILE "authority/doubt.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"
 /* A copy that a repeated join has brought, for a keeper that knows none of the present ones. */
 #define TRUST_RECEIVED_FILE "authority/received.json"

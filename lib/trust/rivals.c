@@ -4,13 +4,16 @@
  */
 #include "lib/trust/rivals.h"
 
+#include <time.h>
 #include "lib/client/request.h"
 #include "lib/trust/call.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 
-enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000 };
+enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300 };
+
+enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
 static bool has_address(json_t *members, const char *address)
 {
@@ -47,24 +50,53 @@ static bool trustd_confirms(const struct trust_peer *peer)
            field_flag(response, "confirmed");
 }
 
-/* A member that accepts the connection and is silent may be merely slow. Counts the responses. */
-static bool member_may_serve(const char *dir, const char *address, unsigned int port,
-                             size_t *responses)
+static void get(const char *dir, const char *url, const char *path, struct reply *ret)
 {
-    CLEANUP(freep) char *url = trust_url(address, port);
     CLEANUP(freep) char *certificate = xasprintf("%s/" TRUST_CERT_FILE, dir);
     CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
     CLEANUP(freep) char *authorities = xasprintf("%s/" TRUST_CA_FILE, dir);
-    CLEANUP(reply_fini) struct reply reply = {0};
-    bool is_ready =
-        request_send(&(struct request_args){.url = url,
-                                            .tls = {certificate, key, authorities, false},
-                                            .timeout_ms = CLIENT_PORT_MS,
-                                            .path = "/readyz"},
-                     &reply);
 
-    *responses += reply.contact.reach == REACH_RESPONDS;
-    return is_ready || reply.contact.reach == REACH_SILENT;
+    request_send(&(struct request_args){.url = url,
+                                        .tls = {certificate, key, authorities, false},
+                                        .timeout_ms = CLIENT_PORT_MS,
+                                        .path = path},
+                 ret);
+}
+
+/* The address may be a standby's by now, whose proxy is ready whenever the rival is. Certificates
+ * cannot tell, since a standby and the member that it replaces keep theirs. */
+static enum sign ask_member(const char *dir, const char *address, unsigned int port)
+{
+    CLEANUP(freep) char *url = trust_url(address, port);
+    CLEANUP(reply_fini) struct reply ready = {0};
+    CLEANUP(reply_fini) struct reply proxy = {0};
+
+    get(dir, url, "/readyz", &ready);
+    if (ready.contact.reach != REACH_RESPONDS)
+        return ready.contact.reach == REACH_SILENT ? SIGN_SILENT : SIGN_NONE;
+    get(dir, url, "/proxy/health", &proxy);
+    if (proxy.status != 0 && proxy.status != 404) /* A member has no such route. */
+        return SIGN_NONE;
+    return ready.status == 200 ? SIGN_READY : SIGN_RESPONDS;
+}
+
+/* The time is kept in a file, because each refresh stands alone. A rival is known by its CAs. */
+static bool has_doubted_for_long(const char *dir, const json_t *bundle)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    json_auto_t *doubt = trust_file_read_json(dir, TRUST_DOUBT_FILE, NULL);
+    char rival[PKI_ID_BYTES];
+
+    pki_hash_hex(bytes_str(field_text(bundle, "ca")), rival);
+    if (field_is(doubt, "rival", rival) && field_number(doubt, "since") <= time(NULL))
+        return time(NULL) - DOUBT_S >= field_number(doubt, "since");
+    json_decref(doubt);
+    doubt = json_pack("{ss sI}", "rival", rival, "since", (json_int_t)time(NULL));
+    /* A host that cannot write this could not install the bundle either. */
+    if (lock >= 0)
+        trust_file_write_json(dir, TRUST_DOUBT_FILE, doubt, &ignored);
+    return false;
 }
 
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
@@ -77,6 +109,8 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     json_auto_t *dropped = json_deep_copy(known);
     const char *name;
     json_t *address;
+    struct trust_error ignored;
+    bool has_silent = false;
     size_t responses = 0;
     void *next;
 
@@ -88,11 +122,20 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         !revokes_more(bundle, revoked))
         return NULL;
     json_object_foreach(dropped, name, address) {
+        enum sign sign;
+
         peer.address = json_string_value(address);
-        if (trustd_confirms(&peer) ||
-            member_may_serve(dir, peer.address, host->client_port, &responses))
+        sign =
+            trustd_confirms(&peer) ? SIGN_READY : ask_member(dir, peer.address, host->client_port);
+        if (sign == SIGN_READY) {
+            trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
             return TAKE(dropped);
+        }
+        responses += sign == SIGN_RESPONDS;
+        has_silent |= sign == SIGN_SILENT;
     }
-    /* They may be in an election. */
-    return 2 * responses > json_object_size(known) ? TAKE(dropped) : NULL;
+    /* A silent member may be merely slow, and a majority may be in an election. */
+    if (!has_silent && 2 * responses <= json_object_size(known))
+        return NULL;
+    return has_doubted_for_long(dir, bundle) ? NULL : TAKE(dropped);
 }

@@ -5,7 +5,8 @@
 #include "lib/trust/host.h"
 
 /* If the bundle drops most of the members that the host knows, and these may still have a quorum:
- * the dropped ones as a new {NAME: ADDRESS}. Otherwise NULL. Blocks only in the first case. */
+ * the dropped ones as a new {NAME: ADDRESS}. Otherwise NULL, also once they have shown no quorum for
+ * five minutes. Blocks only if the bundle drops them. */
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
                                    const json_t *bundle, const struct trust_host *host);
 
