@@ -90,7 +90,8 @@ int op_refresh(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
     r->needs_turn = registry_is_keeper(registry_get(t->registry, "hosts", r->caller)) &&
                     strcmp(r->caller, t->self.key_id) != 0 && !field_flag(r->in, "has_registry");
-    r->needs_turn |= brings_proxy_key(t, r) || field_flag(r->in, "confirm");
+    /* Without a majority, each host that asks would hold the turn for a sync that fails. */
+    r->needs_turn |= brings_proxy_key(t, r) || (field_flag(r->in, "confirm") && sync_is_fresh(t));
     return r->needs_turn ? 0 : certificates_respond(t, r, r->caller);
 }
 

@@ -15,6 +15,8 @@ enum {
     /* Changes are pushed at once, so a keeper's rounds only have to catch what it has missed. */
     KEEPER_PAUSE_MS = 10000,
     KEEPER_BUSY_PAUSE_MS = 1500,
+    /* A member that is away for longer asks the others itself when it returns. */
+    UNREACHED_BUSY_MS = 30000,
     SHORT_LIFETIME_S = 3600,
     /* A joining member waits for the CA key, which a refresh brings. */
     CANDIDATE_PAUSE_MS = 500,
@@ -25,7 +27,7 @@ enum {
 };
 
 struct upkeep {
-    uint64_t started_ms, complained_ms;
+    uint64_t started_ms, complained_ms, unreached_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
     bool is_failing, is_ready, shares_key;
@@ -85,14 +87,15 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     return split_watch(t, e);
 }
 
-static uint64_t keeper_pause_ms(struct trustd *t)
+static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
 {
     bool is_busy;
 
     trustd_lock(t);
-    is_busy = renumber_is_pending(t) || *t->unreached != '\0' || t->is_watching ||
-              !trustd_has_spread(t) || !sync_is_fresh(t) || certificates_has_new_strays(t) ||
-              registry_is_rotating(t->registry) ||
+    is_busy = renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
+              (*t->unreached != '\0' && now_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
+              t->is_watching || !trustd_has_spread(t) || !sync_is_fresh(t) ||
+              certificates_has_new_strays(t) || registry_is_rotating(t->registry) ||
               !json_is_true(registry_setting(t->registry, "secured")) ||
               json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
     trustd_unlock(t);
@@ -104,7 +107,7 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
     json_auto_t *host = NULL;
 
     if (t->registry != NULL)
-        return keeper_pause_ms(t);
+        return keeper_pause_ms(t, u);
     if (t->self.role == TRUST_MEMBER && now_ms() < u->started_ms + CANDIDATE_FOR_MS)
         return CANDIDATE_PAUSE_MS;
     host = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
@@ -150,6 +153,7 @@ static void report_unreached(const struct trustd *t, struct upkeep *u)
     else
         log_info("all members respond on port %u again", t->self.trust_port);
     snprintf(u->unreached, sizeof(u->unreached), "%s", t->unreached);
+    u->unreached_ms = now_ms();
 }
 
 static void report_shared_key(const struct trustd *t, struct upkeep *u)

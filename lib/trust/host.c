@@ -226,8 +226,32 @@ static bool lacks_a_revoked_key(const char *dir, const json_t *bundle)
     return false;
 }
 
+/* NULL: every member that responds lacks one of this host's revoked keys. */
+static json_t *find_complete_bundle(const char *dir, const char *key, const json_t *request)
+{
+    json_auto_t *members = trust_host_members(dir);
+    struct trust_error ignored;
+    struct trust_host host;
+    const char *name;
+    json_t *address;
+
+    if (trust_host_read(dir, &host, &ignored) < 0)
+        return NULL;
+    json_object_foreach(members, name, address) {
+        struct trust_peer peer = {.own_key = key, .port = host.trust_port};
+        json_auto_t *bundle = NULL;
+
+        if (ask_among(dir, json_pack("{sO}", name, address), &peer, "refresh", request, REFRESH_MS,
+                      &bundle, &ignored) == 0 &&
+            !lacks_a_revoked_key(dir, bundle))
+            return TAKE(bundle);
+    }
+    return NULL;
+}
+
 /* Either the member is behind, or this host has followed the other side of a split. Only a majority
- * can tell, and without one the first bundle serves. */
+ * can tell the latter, and without one the first bundle serves. That takes a member's turn and a sync,
+ * so it comes last. */
 static int ask_for_bundle(const char *dir, const char *key, json_t *request, json_t **ret,
                           struct trust_error *e)
 {
@@ -238,8 +262,10 @@ static int ask_for_bundle(const char *dir, const char *key, json_t *request, jso
         return -1;
     if (field_flag(request, "has_registry") || !lacks_a_revoked_key(dir, *ret))
         return 0;
-    json_object_set(request, "confirm", json_true());
-    if (ask(dir, key, "refresh", request, REFRESH_MS, &second, &ignored) == 0) {
+    second = find_complete_bundle(dir, key, request);
+    if (second == NULL)
+        json_object_set(request, "confirm", json_true());
+    if (second != NULL || ask(dir, key, "refresh", request, REFRESH_MS, &second, &ignored) == 0) {
         json_decref(*ret);
         *ret = TAKE(second);
     }
