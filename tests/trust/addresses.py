@@ -2,12 +2,9 @@
 
 import json
 import shutil
-import sysconfig
 
 from cases import case
 from estate import Estate, Host, expect, free_port, insist, refuses, until
-
-FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
 
 
 def on_machine(host, machine_id):
@@ -104,12 +101,10 @@ def clone_that_resolves_the_name_to_itself_finds_the_original():
 @case
 def one_machine_whose_mark_returns_is_not_taken_for_two():
     with Estate() as e:
-        n1, app, clock = e.first, e.join("app", "proxy"), e.dir / "clock"
+        n1, app = e.first, e.join("app", "proxy")
         app.stop()
         n1.stop()
-        clock.write_text("+0")
-        n1.environment |= {"LD_PRELOAD": FAKETIME, "FAKETIME_TIMESTAMP_FILE": str(clock), "FAKETIME_NO_CACHE": "1",
-                           "FAKETIME_DONT_FAKE_MONOTONIC": "0"}
+        n1.set_clock(0)
         n1.start()
 
         def is_shared_after(marks):
@@ -119,8 +114,7 @@ def one_machine_whose_mark_returns_is_not_taken_for_two():
 
         expect(is_shared_after("abaca"), False, "whether interfaces that come and go count")
         for minutes, mark in ((2, "c"), (4, "a"), (6, "c")):
-            (e.dir / "later").write_text(f"+{minutes}m")
-            (e.dir / "later").replace(clock)
+            n1.set_clock(60 * minutes)
             expect(is_shared_after(mark), False, "whether a slow alternation counts")
         expect(is_shared_after("aca"), True, "whether a quick alternation counts")
 

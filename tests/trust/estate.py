@@ -20,6 +20,7 @@ import socketserver
 import ssl
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import threading
 import time
@@ -31,6 +32,7 @@ from ports import free_port  # noqa: E402
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 DRIVER = os.environ.get("TRUST_DRIVER", PREFIX.parent / "check-gcc/tests/trust/driver")
+FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
 PATIENCE_S = 90
 BUILDING = threading.Lock()
 
@@ -260,6 +262,15 @@ class Host:
         for target in targets:
             (self.root / "cuts" / f"{target.address}:{self.estate.port}").touch()
 
+    def set_clock(self, ahead_s):
+        """The first call affects only the processes that start after it."""
+        clock = self.root / "clock"
+        if not clock.exists():
+            self.environment |= {"LD_PRELOAD": f"{cut_library()} {FAKETIME}", "FAKETIME_TIMESTAMP_FILE": str(clock),
+                                 "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "0"}
+        (self.root / "clock.new").write_text(f"+{ahead_s}")
+        (self.root / "clock.new").rename(clock)
+
     def start(self):
         if not self.server:
             self.server = socketserver.ThreadingUnixStreamServer(str(self.root / "admin.sock"), AdminSocket)
@@ -298,6 +309,9 @@ class Host:
 
     def registry(self):
         return json.loads(self.read("authority/registry.json"))
+
+    def write_registry(self, registry):
+        (self.dir / "authority/registry.json").write_text(json.dumps(registry))
 
     def log(self):
         return (self.root / "log").read_text()

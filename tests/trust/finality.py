@@ -1,7 +1,10 @@
 """A removal is final, whoever has missed it; and a rescue expels nobody who has a quorum."""
 
+import copy
 import http.server
 import json
+import re
+import select
 import socket
 import ssl
 import subprocess
@@ -155,7 +158,7 @@ def limited_token_admits_exactly_its_number():
         n3.stop()
         registry = n3.registry()
         registry["claims"]["crashed"] = {"token": token.split("_")[5], "key": "0" * 64, "by": n3.key_id(), "version": 1}
-        (n3.dir / "authority/registry.json").write_text(json.dumps(registry))
+        n3.write_registry(registry)
         n3.call(n1, "sync", registry=registry)
         late = Host(e, "late")
         refuses("busy", "remaining uses", lambda: late.enroll(token))
@@ -296,7 +299,7 @@ def removal_extends_to_an_unknown_successor():
         registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": public_key(e.dir),
                                         "predecessor": spare.key_id(), "created": now, "version": now}
         registry["hosts"][spare.key_id()].update(leaves=now + 3600, version=now + 3600)
-        (n3.dir / "authority/registry.json").write_text(json.dumps(registry))
+        n3.write_registry(registry)
         insist(lambda: n1.ask("remove", name="spare"))
         n3.start()
         insist(lambda: n3.ask("lifetime", lifetime_s=86400))
@@ -328,7 +331,7 @@ def proxy_key_is_used_only_after_a_majority_has_it():
         for host in members:  # As before the upgrade of n3.
             registry = host.registry()
             registry["hosts"].pop(proxy_key, None)
-            (host.dir / "authority/registry.json").write_text(json.dumps(registry))
+            host.write_registry(registry)
         (n3.dir / "proxy.pem").unlink()
         n3.start()
         n3.conclave("cert", "renew")
@@ -338,10 +341,105 @@ def proxy_key_is_used_only_after_a_majority_has_it():
         expect(proxy_key in n1.registry()["hosts"], True, "n1 knows the key")
 
 
-def serve_readiness(host, port):
+@case
+def member_that_missed_a_finished_rotation_returns_to_a_minority():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n4 = e.join("n4")
+        until("n3 counts n4", lambda: n3.registry()["hosts"][n4.key_id()].get("keeper"))
+        n4.member_stays, n3.raft = True, copy.deepcopy(e.raft)
+        n3.stop()
+        n4.stop()
+        insist(lambda: n1.ask("remove", name="n4"))
+        insist(lambda: n1.ask("rotate", finish=True))
+        n1.stop()
+        n3.start()
+        # Only now can Raft connect the two.
+        n3.reaches(n2)
+        n2.reaches(n3)
+        expect(n3.read("ca.pem"), n2.read("ca.pem"), "the CAs that n3 trusts")
+        expect(len(n2.call(n3, "sync")["registry"]["authorities"]), 1, "CAs that n3 passes on before it believes n2")
+        refuses("busy", "majority", lambda: n3.ask("token-create", role="proxy", ttl_s=60))
+        n3.raft = None
+        e.join("app", "proxy", e.token("proxy", at=n3)).reaches(n3)
+
+
+@case
+def removal_extends_to_the_successor_of_an_earlier_key():
+    with Estate() as e:
+        (n1, _, n3), spare = e.three(), e.join("spare", "standby")
+        spare.stop()
+        n3.stop()
+        # The standby's first become-proxy has reached only n3.
+        registry, successor = n3.registry(), "5" * 64
+        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": public_key(e.dir),
+                                        "predecessor": spare.key_id(), "created": int(time.time()), "version": 1}
+        n3.write_registry(registry)
+        old_key = spare.key_id()
+        insist(lambda: spare.drive("become-proxy"))
+        n1.stop()
+        n1.set_clock(20)
+        n1.start()
+        until("the handover has ended", lambda: old_key in n1.read("revoked"))
+        insist(lambda: n1.ask("remove", name="spare"))
+        n3.start()
+        expect(successor in n3.read("revoked"), True, "whether the first successor is revoked")
+
+
+@case
+def change_after_a_failure_is_logged_with_its_caller():
+    with Estate() as e:
+        n1, _ = e.first, e.client("alice")
+        for _ in range(2):
+            refuses("not-found", "bob", lambda: n1.ask("remove", name="bob", client=True))
+        n1.ask("remove", name="alice", client=True)
+        until("the revocation is logged", lambda: "revoked the key of the client alice" in n1.log())
+        expect(n1.log().count("requests remove") >= 2, True, f"a line for each name in {n1.log()}")
+
+
+@case
+def hosts_do_not_queue_because_one_member_is_behind():
+    with Estate() as e:
+        (n1, n2, n3), app, alice = e.three(), e.join("app", "proxy"), e.client("alice")
+        e.isolate(n3)
+        app.cut(n3)
+        n1.conclave("cert", "revoke", "alice", "--yes")
+        app.conclave("cert", "renew")
+        app.stop()
+        until("n3 has no majority", lambda: not n3.call(n3, "overview")["has_majority"])
+        expect(app.call(n3, "refresh", confirm=True)["confirmed"], False, "whether n3 confirms")
+        (app.root / "cuts" / f"{n3.address}:{e.port}").unlink()
+        for _ in range(12):  # Each begins at a random member.
+            app.conclave("cert", "renew")
+        expect(app.read("revoked").split(), [alice.key_id()], "revoked keys")
+        expect([host for host in (n1, n2, n3) if re.search("app .* requests refresh", host.log())], [], "members that gave it a turn")
+
+
+@case
+def member_that_stays_down_is_tried_less_often():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        for host in (n1, n3):
+            host.stop()
+        n2.cut(n3)
+        (n1.root / "log").unlink()
+        n1.set_clock(0)
+        n1.start()
+        until("n1 misses n3", lambda: f"port {e.port} of n3" in n1.log())
+        n1.set_clock(40)
+        with socket.create_server((n3.address, e.port)) as port:
+            def is_left_alone():
+                if not select.select([port], [], [], 4)[0]:
+                    return True
+                port.accept()[0].close()
+                return False
+            until("n1 pauses for longer than during a change", is_left_alone)
+
+
+def serve_readiness(host, port, paths=("/readyz",)):
     class Ready(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.send_response(200 if self.path == "/readyz" else 404)
+            self.send_response(200 if self.path in paths else 404)
             self.send_header("Content-Length", "0")
             self.end_headers()
 

@@ -1,0 +1,113 @@
+"""After a rightful rescue or restore, all hosts follow the survivor, and no revocation is lost."""
+
+import gzip
+import itertools
+import socket
+from pathlib import Path
+
+from addresses import configure
+from cases import case
+from estate import Estate, expect, insist, refuses, until
+from finality import PLANTED, serve_readiness, split_at
+
+BACKUP = Path(__file__).resolve().parent.parent / "compat/etcd/3.5-raised-revision.db.gz"
+
+
+def take_over(e, survivor):
+    e.force(survivor)
+    return insist(lambda: survivor.ask("take-over"))
+
+
+@case
+def second_survivor_of_five_gives_way():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        for host in (n3, e.join("n4"), e.join("n5"), n2):
+            host.stop()
+        take_over(e, n1)
+        n2.set_clock(0)
+        n2.start()
+        until("n2 knows of the rescue", lambda: split_at(n2) == {("n1", True)})
+        expect(n1.call(n2, "sync", took_over=True)["split"], False, "whether n2 claims to go on")
+        ahead_s = itertools.count(1)
+        until("n2 gives way", lambda: n2.set_clock(next(ahead_s)) or not n2.has_authority())
+        expect(n2.key_id() in n2.read("revoked"), True, "whether n2 has fenced itself")
+
+
+def interrupt_after_the_stop(host, command, keys):
+    """The member has `keys` from its peers. systemd deletes its run directory, and does not start it again."""
+    configure(host, host.address)
+    run_dir = host.root / "run/conclave/conclave-run-abcdef"
+    run_dir.mkdir(parents=True)
+    (run_dir / "revoked").write_text("".join(f"{key}\n" for key in keys))
+    (host.root / "data/wal").mkdir(parents=True, exist_ok=True)
+    (host.root / "data/member/wal").mkdir(parents=True, exist_ok=True)
+    (host.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
+    (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in *stop*|*restart*) /bin/rm -r {run_dir}; exit 1;; esac\n')
+    (host.root / "timeout").unlink(missing_ok=True)
+    (host.root / "timeout").symlink_to("/usr/bin/timeout")
+    said = host.conclave(*command, "--expel=n2,n3", "--yes", status=1)
+    expect(run_dir.exists(), False, f"whether the run directory is left after {said}")
+
+
+@case
+def survivor_keeps_the_revocations_that_it_had_from_its_peers():
+    with Estate() as e:
+        (n1, n2, n3), app, alice = e.three(), e.join("app", "proxy"), e.client("alice")
+        n1.stop()
+        app.stop()
+        bob = e.client("bob", at=n2)
+        for host in (app, alice, bob):
+            insist(lambda h=host: n2.ask("remove", name=h.name, client=h is not app))
+        n2.stop()
+        n3.stop()
+        (n1.root / "backup.db").write_bytes(gzip.decompress(BACKUP.read_bytes()))
+        interrupt_after_the_stop(n1, ("rescue", "--force"), [app.key_id(), bob.key_id()])
+        interrupt_after_the_stop(n1, ("restore", "backup.db"), [alice.key_id()])
+        n1.start()
+        take_over(e, n1)
+        refuses("removed", "app was removed", lambda: app.call(n1, "refresh"))
+        late = e.join("late", "proxy")
+        expect([host for host in (app, alice, bob) if host.key_id() not in late.read("revoked")], [], "keys that a new host accepts")
+        view = n1.ask("overview")
+        expect(view["clients"] + view["lapsed_clients"], [], "clients")
+
+
+@case
+def survivor_hears_of_a_removal_from_a_former_member():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n4 = e.join("n4")
+        for host in (n1, n4):
+            host.member_stays = True
+            host.stop()
+        insist(lambda: n2.ask("remove", name="n4"))
+        n1.member_stays = False
+        n3.stop()
+        n4.write_registry(n4.registry() | PLANTED)
+        n4.cut(n1, n2)
+        n2.cut(n1)
+        n4.start()
+        e.force(n1)
+        n1.start()
+        expect(sorted(take_over(e, n1)["removed"]), ["n2", "n3"], "declared lost")
+        expect("feedf00d" in n1.read("authority/registry.json"), False, "the token of the removed n4")
+
+
+@case
+def hosts_do_not_stay_with_lost_members():
+    with Estate() as e:
+        (n1, n2, n3), app, other = e.three(), e.join("app", "proxy"), e.join("other", "proxy")
+        for host in (n2, n3, app, other):
+            host.stop()
+        take_over(e, n1)
+        standby = serve_readiness(n2, e.client_port, ("/readyz", "/proxy/health"))
+        other.conclave("cert", "renew", "--timeout=1s")
+        standby.shutdown()
+        standby.server_close()
+        with socket.create_server((n3.address, e.client_port)):
+            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it waits for a silent member")
+            app.set_clock(400)
+            app.conclave("cert", "renew", "--timeout=1s")
+        for host in (app, other):
+            expect(host.read("members"), f"n1={n1.address}\n", f"the members of {host}")
