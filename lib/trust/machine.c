@@ -256,6 +256,7 @@ void trust_announce(const char *dir, const char *standing)
     const char *name;
     json_t *address;
     struct trust_error e;
+    size_t refusals = 0;
 
     if (key == NULL || authorities == NULL || trust_host_read(dir, &host, &e) < 0)
         return;
@@ -267,8 +268,12 @@ void trust_announce(const char *dir, const char *standing)
                                         .revoked = revoked};
         json_auto_t *response = NULL;
 
-        if (trust_call(&peer, "announce", request, ANNOUNCE_MS, &response, &e) < 0 &&
-            e.code == TRUST_REMOVED)
+        if (trust_call(&peer, "announce", request, ANNOUNCE_MS, &response, &e) == 0 ||
+            e.code != TRUST_REMOVED)
+            continue;
+        /* Fewer may have been rescued by mistake, while the rest needs this member for a quorum. */
+        if (2 * ++refusals >= json_object_size(members) ||
+            !trust_file_exists(dir, TRUST_REGISTRY_FILE))
             trust_note_outcome(dir, key, &e, response);
     }
 }

@@ -33,7 +33,8 @@ char *trust_machine_source(const char *dir, const struct trust_host *host);
 int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e);
 
 /* Tells each member that responds what became of this key here: "copy", "displaced" or "settled".
- * If one says that the key is revoked, the host records that. */
+ * If one says that the key is revoked, the host records that. A host with the CA key needs the word
+ * of half of the members. */
 void trust_announce(const char *dir, const char *standing);
 
 #endif

@@ -5,7 +5,7 @@ import itertools
 import socket
 from pathlib import Path
 
-from addresses import configure
+from addresses import configure, entry
 from cases import case
 from estate import Estate, expect, insist, refuses, until
 from finality import PLANTED, serve_readiness, split_at
@@ -32,6 +32,32 @@ def second_survivor_of_five_gives_way():
         ahead_s = itertools.count(1)
         until("n2 gives way", lambda: n2.set_clock(next(ahead_s)) or not n2.has_authority())
         expect(n2.key_id() in n2.read("revoked"), True, "whether n2 has fenced itself")
+
+
+@case
+def displaced_member_does_not_believe_a_mistaken_rescue():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n1.stop()
+        n2.cut(n3)
+        take_over(e, n2)
+        configure(n1, "192.0.2.1")
+        n1.start()
+        for _ in range(2):  # Between two announcements to n3, it has made one to n2.
+            n1.call(n3, "announce", standing="settled")
+            until("n3 hears of n1", lambda: "displaced_at" in entry(n3, "n1") or not n1.has_authority())
+        expect((n1.has_authority(), n1.read("revoked")), (True, ""), "n1's CA key and revoked keys")
+
+
+@case
+def displaced_member_learns_of_its_removal():
+    with Estate() as e:
+        n1, n2, _ = e.three()
+        n1.stop()
+        insist(lambda: n2.ask("remove", name="n1"))
+        configure(n1, "192.0.2.1")
+        n1.start()
+        until("n1 gives way", lambda: not n1.has_authority())
 
 
 def interrupt_after_the_stop(host, command, keys):
