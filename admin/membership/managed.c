@@ -234,7 +234,7 @@ static int make_data_dirs(const struct managed *m)
     return 0;
 }
 
-int managed_configure(struct managed *m, bool may_bootstrap)
+static int configure(struct managed *m, bool may_bootstrap, bool makes_dirs)
 {
     CLEANUP(freep) char *text = m->has_config ? NULL : xstrdup(template);
     struct trust_error e;
@@ -242,7 +242,7 @@ int managed_configure(struct managed *m, bool may_bootstrap)
     if (trust_host_read(m->trust_dir, &m->host, &e) < 0)
         return admin_fail("%s", e.text);
     m->is_enrolled = true;
-    if (make_data_dirs(m) < 0)
+    if (makes_dirs && make_data_dirs(m) < 0)
         return -1;
     if ((m->has_config && admin_config_read(&text) < 0) || edit_config(m, &text, may_bootstrap) < 0)
         return -1;
@@ -251,6 +251,16 @@ int managed_configure(struct managed *m, bool may_bootstrap)
             text, strcmp(admin_setting(&m->settings, "initial-cluster-state"), "new") != 0) < 0)
         return -1;
     return load_settings(m);
+}
+
+int managed_configure(struct managed *m, bool may_bootstrap)
+{
+    return configure(m, may_bootstrap, true);
+}
+
+int managed_reconfigure(struct managed *m)
+{
+    return configure(m, false, false);
 }
 
 /* ---- the units ---- */

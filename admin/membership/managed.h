@@ -44,6 +44,8 @@ int managed_plan(struct managed *m, const struct ctl_args *args, const struct tr
 int managed_check_ports(const struct managed *m, enum trust_role role, unsigned int trust_port);
 /* Writes the file for the host that the trust directory describes, or adjusts the existing one. */
 int managed_configure(struct managed *m, bool may_bootstrap);
+/* The same for a member that keeps its data. It creates no directory, whose disk may come later. */
+int managed_reconfigure(struct managed *m);
 
 /* Enables and starts a unit, or restarts it. A failure shows the unit's last log lines. */
 int managed_start(const char *unit, bool restart, uint64_t timeout_ms);

@@ -347,7 +347,7 @@ static int change(struct renumber *r)
         return -1;
     result = change_identity(r);
     if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0 || result < 0 ||
-        (serves(m) && edit_file(r, admin_config_write) < 0) || managed_configure(m, false) < 0)
+        (serves(m) && edit_file(r, admin_config_write) < 0) || managed_reconfigure(m) < 0)
         return -1;
     /* A member's unit is ready only once there is a quorum. */
     return serves(m) && !runs_as_configured(m)

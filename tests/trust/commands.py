@@ -117,6 +117,18 @@ def renumber_gives_listeners_ip_addresses():
 
 
 @case
+def renumber_creates_no_data_directory():
+    """Its disk may not be mounted yet."""
+    with Estate() as e:
+        n1 = e.first
+        n1.stop()
+        file = prepare(n1)
+        (n1.root / "cuts/127.0.22.1:2380").touch()
+        said = n1.conclave("renumber", "127.0.22.1", "--yes", "--timeout=100ms", status=None)
+        expect(("127.0.22.1" in file.read_text(), (n1.root / "data").exists()), (True, False), f"the file and the directory after {said!r}")
+
+
+@case
 def renumber_checks_the_file_before_it_changes_the_certificate():
     with Estate() as e:
         n1, port = e.first, e.client_port
