@@ -42,7 +42,8 @@ bool quorum_counts_on(const struct quorum *q, const struct listed *member)
     const struct survey *s = &q->host.cluster;
 
     FOR_EACH(m, s->members, s->member_count)
-        if (s->has_quorum && m->id == member->id)
+        if (m->id == member->id &&
+            (s->has_quorum || m->state == STATE_STALLED || m->state == STATE_UNDER_REPAIR))
             return m->is_available || (m->state == STATE_CATCHING_UP && member->is_connected);
     return member->is_connected;
 }
@@ -56,12 +57,15 @@ size_t quorum_count_voters(const struct quorum *q, const struct listed *except)
     return count;
 }
 
+/* A stalled member still votes, so its own removal can commit. */
 static size_t count_working(const struct quorum *q, const struct listed *except)
 {
     size_t count = 0;
 
     FOR_EACH(m, q->view.members, q->view.count)
-        count += !m->is_learner && m != except && quorum_counts_on(q, m);
+        count += !m->is_learner && m != except &&
+                 (quorum_counts_on(q, m) ||
+                  (except == NULL && !q->host.cluster.has_quorum && m->is_connected));
     return count;
 }
 

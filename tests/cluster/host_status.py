@@ -399,6 +399,20 @@ def remove_and_leave(target):
     return "a stalled member is not counted on"
 
 
+@test("leave-beside-a-stalled-half", 6)
+def leave_beside_a_stalled_half(target):
+    with site(target, 2).start() as cluster:
+        name = until("a leader", lambda: shows(cluster.members[0], "healthy").get("leader"))
+        leader, hung = sorted(cluster.members, key=lambda host: host.name != name)
+        paused = hung.pause(["stored"])
+        must(0, "OK", *leader.admin("put", "k", "v"))
+        shows(leader, "failed", states={hung.name: "stalled"})
+        must(1, f"would lose its quorum (unreachable: {hung.name})", *idle_systemctl(leader), target.program, "leave")
+        must(1, "will have 1 voting member", *leader.command("remove", hung.name))
+        hung.resume(paused)
+    return "the stalled member can be removed, but not left alone"
+
+
 @test("restore-under-a-majority-that-refuses", 5)
 def restore_under_refusing_majority(target):
     with Site(target, 3) as managed:
