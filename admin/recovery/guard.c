@@ -4,6 +4,7 @@
  */
 #include "admin/recovery/guard.h"
 
+#include <assert.h>
 #include <string.h>
 #include "admin/cli/output.h"
 #include "admin/membership/managed.h"
@@ -21,6 +22,42 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
     g->command = command;
     g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
     g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
+}
+
+static bool is_outside(const struct history *h, const struct history *old)
+{
+    return (h->cluster_id != 0 && old->cluster_id != 0 && h->cluster_id != old->cluster_id) ||
+           (h->has_incarnation && old->has_incarnation && h->incarnation != old->incarnation);
+}
+
+/* A restore may change a URL's scheme, and may leave a proxy at a former member's client port. */
+static bool is_unrelated(const struct survey *s, const struct source *source,
+                         const struct history *old)
+{
+    FOR_EACH(it, s->sources, s->source_count)
+        if (is_outside(&(*it)->history, old) &&
+            strcasecmp(strchrnul((*it)->url, '/'), strchrnul(source->url, '/')) == 0)
+            return true;
+    return source->port == PORT_CLIENT && source->id == 0;
+}
+
+/* The conclusions are drawn again, because they may be about the restored cluster's members. */
+void guard_keep_to_cluster(struct guard *g, const struct history *old)
+{
+    struct survey *s = &g->host.cluster;
+    const struct survey seen = *s;
+
+    *s = (struct survey){.pool = seen.pool};
+    FOR_EACH(it, seen.sources, seen.source_count) {
+        struct source *source = survey_add_source(s, (*it)->url, (*it)->port);
+
+        assert(source != NULL);
+        if (is_unrelated(&seen, *it, old))
+            source->is_asked = true;
+        else
+            *source = **it;
+    }
+    survey_conclude(s, &g->host.args.members);
 }
 
 void guard_fini(struct guard *g)
@@ -158,10 +195,18 @@ static int advise(struct guard *g, bool is_forced, const char *names)
             "Run `systemctl stop conclave conclave-trust` there first. If they hold nothing of value and cannot be stopped, add --expel %s",
             names);
     }
-    if (!survey_majority_may_work(s))
+    if (g->command == GUARD_RESTORE_UNMANAGED)
+        return admin_fail(
+            "Stop the member there first (systemctl stop conclave). To repair only this member, replace it instead (docs/setup.md). If they have just been restored from this file, or hold nothing of value and cannot be stopped, add --expel %s",
+            names);
+    if (!survey_majority_may_work(s)) {
+        if (2 * survey_count_unseen(s) == s->voters)
+            admin_fail(
+                "The other half may be running while this host is cut off, so run `conclave status` on another member, and rescue only one side.");
         return admin_fail(
             "To continue without them, and join them again afterwards, run `conclave rescue --expel %s%s`",
             names, is_forced ? " --force" : "");
+    }
     if (cause >= CAUSE_STOPPED)
         admin_fail("%s", cause_advice(cause));
     return admin_fail(

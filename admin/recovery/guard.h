@@ -16,7 +16,7 @@ struct managed;
         .usage = "continue although these members, separated by commas, show a sign of life"       \
     }
 
-enum guard_command { GUARD_RESCUE, GUARD_RESTORE };
+enum guard_command { GUARD_RESCUE, GUARD_RESTORE, GUARD_RESTORE_UNMANAGED };
 
 /* Begin with zeros. */
 struct guard {
@@ -28,6 +28,9 @@ struct guard {
 
 /* Asks every port of every member. It takes a few seconds if one does not respond. */
 void guard_look(struct guard *g, const struct managed *m, enum guard_command command);
+/* After guard_look: forgets the hosts that are restored already. `old` is what is known of the
+ * cluster whose data is replaced. */
+void guard_keep_to_cluster(struct guard *g, const struct history *old);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);
 /* Takes the values of --expel and --force. A refusal is reported with admin_fail. */
 int guard_check(struct guard *g, const char *expel, bool is_forced);

@@ -10,17 +10,13 @@
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/membership/managed.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_data.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
-#include "lib/survey/survey_run.h"
 #include "lib/util/xmalloc.h"
-
-enum { LOOK_MS = 2000 };
 
 static const char usage[] =
     "Usage: conclave restore FILE [--bump-revision=N] [--config-file=PATH] [flags of the member]\n\n"
@@ -28,14 +24,14 @@ static const char usage[] =
     "run this with the same file on every host, and start them again.\n\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
-    "  --expel=NAMES       with managed certificates: continue although these members show a sign of life\n"
+    "  --expel=NAMES       continue although these members of the old cluster show a sign of life\n"
     "  --yes               restore with the configured members even if the cluster had others\n";
 
 struct restore {
     struct settings settings;
     struct restore_data data;
     const char *bump, *expel;
-    bool is_confirmed;
+    bool is_confirmed, is_managed;
 };
 
 /* `argv` starts at the backup's name, which takes the place of the program's. */
@@ -147,37 +143,27 @@ static struct admin_settings convert_settings(const struct settings *s)
     return (struct admin_settings){.json = json_loadb(text, len, 0, NULL)};
 }
 
-/* This is no refusal: hosts that are restored already may be serving, and after a second restore of
- * one file they have the cluster ID of this host's old data. */
-static void warn_of_running_members(const struct restore *r)
+/* A directory that no member has used, such as one that was only restored, belongs to no cluster yet.
+ * A running majority does not overrule --expel: after a second restore of one file, the hosts that
+ * are done have the cluster ID of this host's old data. */
+static int check_old_cluster(const struct restore *r)
 {
     CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, r->data.data_dir);
-    CLEANUP(freep) char *known = member_peers_read(dir);
-    CLEANUP(admin_settings_fini) struct admin_settings settings = convert_settings(&r->settings);
-    CLEANUP(url_list_fini) struct url_list urls = {0};
-    CLEANUP(survey_fini) struct survey s = {0};
-    struct survey_args args = {.access[PORT_PEER].tls = probe_tls(&settings, PORT_PEER),
-                               .timeout_ms = LOOK_MS};
-    struct texts running = {0};
-    struct member_self self;
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(guard_fini) struct guard g = {0};
+    bool is_etcds = datadir_has(r->data.data_dir, DATA_ETCD_DB);
+    struct history old = {.has_incarnation = is_etcds}; /* A restore never gives it 0. */
     struct db_id own;
-    bool has_self = member_self_read(dir, &self) == 0, has_id = db_id_read(dir, &own) == 0;
 
-    url_list_split(bytes_str(known != NULL ? known : ""), &urls);
-    FOR_EACH(url, urls.items, urls.count)
-        if (!has_self || strcmp(*url, self.peer_url) != 0)
-            texts_add(&s.pool, &args.peer_urls, *url);
-    survey_run(&s, &args);
-    FOR_EACH(it, s.sources, s.source_count) {
-        uint64_t id = (*it)->history.cluster_id;
-
-        if ((*it)->contact.reach >= REACH_SILENT && (id == 0 || !has_id || id == own.cluster_id))
-            texts_add(&s.pool, &running, (*it)->url);
-    }
-    if (running.count > 0)
-        admin_warn(
-            "other members still run, at %s. Unless they have just been restored from this file, they ignore this member, and a majority of them keeps accepting writes: stop and restore them too. To repair only this member, replace it instead (docs/operations.md)",
-            texts_join(&s.pool, &running, ", "));
+    if (!is_etcds && !datadir_has(dir, DATA_RAFTD_LOCK) && !datadir_has(dir, DATA_PEERS))
+        return 0;
+    if (db_id_read(dir, &own) == 0)
+        old = (struct history){.cluster_id = own.cluster_id};
+    m.settings = convert_settings(&r->settings);
+    m.settings.is_member = true;
+    guard_look(&g, &m, GUARD_RESTORE_UNMANAGED);
+    guard_keep_to_cluster(&g, &old);
+    return guard_check(&g, r->expel, false);
 }
 
 static bool is_managed(const char *path)
@@ -198,23 +184,32 @@ static bool is_same_dir(const char *a, const char *b)
            first.st_ino == second.st_ino;
 }
 
+static bool replaces_data_of(const struct restore *r, const struct admin_settings *member)
+{
+    return is_same_dir(admin_setting(member, "data-dir"), r->data.data_dir) ||
+           is_same_dir(admin_setting(member, "wal-dir"), r->data.wal_dir);
+}
+
 /* Those of the managed member whose data is replaced, even if the command was given others. Without
  * one, ret->is_managed is false. */
 static int find_managed_settings(const struct restore *r, struct admin_settings *ret)
 {
-    if (*settings_text(&r->settings, "cluster-trust-dir") != '\0') {
+    bool is_given = *settings_text(&r->settings, "cluster-trust-dir") != '\0';
+    CLEANUP(freep) char *why = NULL;
+
+    if (is_managed(admin_path(ADMIN_CONFIG)) && admin_settings_try(NULL, ret, &why) == 0) {
+        ret->is_managed = replaces_data_of(r, ret);
+    } else if (is_given) {
         *ret = convert_settings(&r->settings);
         ret->is_managed = true;
         ret->is_member = !settings_are_proxy(&r->settings);
-    } else if (is_managed(admin_path(ADMIN_CONFIG))) {
-        if (admin_settings_load(NULL, ret) < 0)
-            return -1;
-        ret->is_managed = is_same_dir(admin_setting(ret, "data-dir"), r->data.data_dir);
+    } else if (why != NULL) {
+        return admin_fail("%s", why);
     }
     return 0;
 }
 
-static int check_others(const struct restore *r)
+static int check_others(struct restore *r)
 {
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(guard_fini) struct guard g = {0};
@@ -222,12 +217,9 @@ static int check_others(const struct restore *r)
 
     if (find_managed_settings(r, &m.settings) < 0)
         return -1;
-    if (!m.settings.is_managed) {
-        if (*r->expel != '\0')
-            return admin_fail("--expel is only for a member with managed certificates");
-        warn_of_running_members(r);
-        return 0;
-    }
+    r->is_managed = m.settings.is_managed;
+    if (!r->is_managed)
+        return check_old_cluster(r);
     m.trust_dir = xstrdup(admin_setting(&m.settings, "cluster-trust-dir"));
     m.is_enrolled = trust_host_read(m.trust_dir, &m.host, &e) == 0;
     guard_look(&g, &m, GUARD_RESTORE);
@@ -250,8 +242,9 @@ static int replace_data(struct restore *r)
         return -1;
     if (is_member)
         admin_progress("The members, which must be the same on every host: %s", member.cluster);
-    printf("%s is %s. When all hosts are done: systemctl start conclave\n", member.name,
-           is_member ? "restored" : "no member and starts without data");
+    printf("%s is %s. When all hosts are done: systemctl start conclave%s\n", member.name,
+           is_member ? "restored" : "no member and starts without data",
+           r->is_managed ? " conclave-trust" : "");
     return 0;
 }
 

@@ -2,12 +2,13 @@
 
 import os
 import pwd
+import re
 import shutil
 import socket
 import subprocess
 from pathlib import Path
 
-from harness import Cluster, Failure, until
+from harness import Cluster, Failure, Target, until
 from tests import test
 from tls import Certs
 
@@ -147,21 +148,25 @@ def restore_cluster(target):
         put(split, "after")
         old_id = until("a status", split.status).header.cluster_id
 
-        def restore(member, status, text, path=good):
+        def restore(member, status, text, *flags, path=good):
             return must(status, text, "sh", "-c", '"$@" 2>&1', "sh", target.program, "restore", path, config[member],
-                        "--bump-revision=1000")
+                        "--bump-revision=1000", *flags)
 
         restore(split, 1, "is in use")
+        for _ in range(2):
+            restore(lost, 0, "n2 is restored", "--data-dir=drill")
         split.stop()
-        lost.stop()
         before = sorted(Path(split.dir).rglob("*"))
-        restore(split, 1, "is unchanged", bad)
-        restore(split, 1, "not a snapshot", "saved")
+        expect(sorted(restore(split, 1, "add --expel ", "--yes").split()[-1].split(",")), ["n2", "n3"], "the members to expel")
+        restore(split, 1, "nothing was changed:\n  n3: ", "--expel=n2")
+        restore(split, 1, "is unchanged", "--expel=n2,n3", path=bad)
+        lost.stop()
+        restore(split, 1, "nothing was changed:\n  n3: ")
+        restore(split, 1, "not a snapshot", path="saved")
         expect(sorted(Path(split.dir).rglob("*")), before, "the files after a refusal")
         Path(split.data_dir, "restore-unfinished").mkdir()
         must(1, "run conclave restore again", *split.args())
-        said = restore(split, 0, "wal/before-restore-1")
-        expect(f"other members still run, at {forgotten.peer_url}. " in said, True, said)
+        restore(split, 0, "wal/before-restore-1", "--expel", "n3")
         restore(split, 0, "data/before-restore-2")
         shutil.rmtree(lost.data_dir)
         restore(lost, 0, "n2 is restored")
@@ -170,7 +175,8 @@ def restore_cluster(target):
         split.wait_healthy()
         expect(until("a status", split.status).header.cluster_id != old_id, True, "the cluster has a new ID")
         forgotten.stop()
-        expect("still run" in restore(forgotten, 0, "before-restore-1"), False, "a warning of restored members")
+        restore(forgotten, 0, "before-restore-1")
+        restore(forgotten, 0, "before-restore-2")
         forgotten.start()
         cluster.wait_healthy()
         cluster.check_equal()
@@ -178,6 +184,59 @@ def restore_cluster(target):
         keys, revision = proxy.contents()
         expect(([k[0] for k in keys], revision), ([b"before"], 1002), "the restored keys")
     return "three members and their proxy serve the backup"
+
+
+def responds(peer_url):
+    return subprocess.run(["curl", "-fsko", "/dev/null", "--max-time", "10", peer_url + "/members"], check=False).returncode == 0
+
+
+@test("restore-command-beside-restored-members", 6)
+def restore_beside_restored(target):
+    """The restored cluster does not list n3, and its members have another scheme."""
+    with Cluster(target, 3).start() as cluster:
+        os.chdir(cluster.dir)
+        n1, n2, n3 = cluster.members
+        saved = backup(n1)
+        until("all have recorded the members", lambda: all(Path(m.data_dir, "member/peers").exists() for m in (n1, n2)))
+        urls = {m: m.peer_url.replace("http:", "https:") for m in (n1, n2)}
+        for m in (n1, n2):
+            m.stop()
+            flags = [re.sub(r"^n\d=.*", ",".join(f"{k.name}={url}" for k, url in urls.items()), flag).replace(m.peer_url, urls[m])
+                     for flag in m.args()]
+            m.args = lambda flags=flags: [*flags, "--peer-auto-tls"]
+
+        def restore(member, status, text, *flags):
+            must(status, text, target.program, "restore", saved, "--config-file=", *member.args()[1:], *flags)
+
+        restore(n1, 0, "n1 is restored", "--expel=n3")
+        n1.start()
+        until("n1 responds", lambda: responds(urls[n1]))
+        restore(n2, 1, "nothing was changed:\n  n3: it responds\nconclave")
+        n3.stop()
+        restore(n2, 0, "n2 is restored")
+        n2.start()
+        n2.wait_healthy()
+    return "only the member of the old cluster stops it"
+
+
+@test("restore-command-over-etcd", 4)
+def restore_over_etcd(target):
+    """etcd's data does not show its cluster ID."""
+    with Cluster(Target("etcd"), 2).start() as cluster:
+        n1, n2 = cluster.members
+        saved = cluster.dir + "/backup.db"
+        must(0, "", target.program + "ctl", "--endpoints", n1.client_url, *PATIENT, "snapshot", "save", saved)
+        restore = {m: [target.program, "restore", saved, "--config-file=", *m.args()[1:]] for m in cluster.members}
+        n1.stop()
+        must(1, "add --expel n2", *restore[n1])
+        n2.stop()
+        cluster.target = target
+        for m in cluster.members:
+            must(0, "is restored", *restore[m])
+            m.start()
+            until("it responds", lambda m=m: responds(m.peer_url))
+        cluster.wait_healthy()
+    return "a running etcd stops it, and a restored member does not"
 
 
 @test("restore-command-owner-and-spare", 2)

@@ -360,7 +360,7 @@ def rescue_without_a_route(target):
         (n1, n2), failing = lone_half(cluster), failing_connect(cluster)
         for error in (errno.ENETUNREACH, errno.EACCES, errno.EPERM, errno.EADDRNOTAVAIL):
             said = refusal(n1, "n2: it could not be asked", "rescue", environment=failing(n2, error))
-            expect(os.strerror(error).lower() in said, True, said)
+            expect((os.strerror(error).lower() in said, "rescue only one side" in said), (True, True), said)
         refusal(n1, "n1 will become the only member", "rescue", "--expel=n2", environment=failing(n2, errno.ENETUNREACH))
         refusal(n1, "n1 will become the only member", "rescue", environment=failing(n2, errno.EHOSTUNREACH))
     return "a request that has not left this host is no silence"
@@ -435,10 +435,15 @@ def restore_under_refusing_majority(target):
         by_file = [target.program, "restore", saved, "--config-file", n1.dir + "/conclave.yml", "--data-dir", n1.data_dir]
         must(1, "n2, n3 still run", *by_file)
         must(1, "n2, n3 still run", *idle_systemctl(n1), *by_file[:3], "--config-file=", "--data-dir", n1.data_dir)
+        drill = [*idle_systemctl(n1), *by_file[:-1], n1.dir + "/drill"]
+        must(0, "n1 is restored", *drill)
+        with open(n1.dir + "/etc/conclave/conclave.yml", "a", encoding="utf-8") as file:
+            file.write(f"wal-dir: {n1.dir}/wal\n")
+        must(1, "n2, n3 still run", *drill, "--wal-dir", n1.dir + "/wal")
         managed.founders[2].stop()
         expect("Compare the clocks" in refusal(n1, "add --expel n2", "restore", saved), True, "the cause, with a minority")
         must(1, "add --expel n2", *by_file)
-        must(0, "n1 is restored", *by_file, "--expel", "n2")
+        must(0, "n1 is restored. When all hosts are done: systemctl start conclave conclave-trust\n", *by_file, "--expel", "n2")
     return "--expel does not override it, and the cause is named"
 
 

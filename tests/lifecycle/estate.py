@@ -274,7 +274,10 @@ class Estate:
         config = os.path.join(host.dir, "conclave.yml")
         with open(config, "w", encoding="ascii") as f:
             f.write(f"name: {host.name}\n")
-        return host.tool(tool, "restore", backup.path, f"--config-file={config}", *flags)
+        command = ("restore", backup.path, f"--config-file={config}", *flags)
+        result = host.tool(tool, *command)
+        alive = re.search(r"add --expel (\S+)", result.stdout)  # The operator insists.
+        return host.tool(tool, *command, "--expel", alive[1]) if alive else result
 
     def restore_properly(self, host, backup, members, tool):
         if tool == "conclavectl":
