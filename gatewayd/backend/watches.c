@@ -233,7 +233,7 @@ void watches_cancel(struct watcher *w)
 {
     struct watches *ws = w->stream->ws;
 
-    if (w->state == WATCHER_CANCELING || w->state == WATCHER_OVER)
+    if (w->cancel_wanted || w->state == WATCHER_OVER)
         return;
     w->cancel_wanted = true;
     if (!ws->linked) {

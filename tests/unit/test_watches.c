@@ -339,6 +339,7 @@ Test(watches, cancel_in_every_state)
     watches_cancel(w);
     expect_sent(0, PROTO_WATCH_CREATE, id);
     expect_sent(1, PROTO_WATCH_CANCEL, id);
+    cr_assert_eq(sent_count, 2, "a second reply would end the next watcher with this number");
     say_created(id, OUT_OK, true, 10, 11);
     cr_assert(told.created == 1 && told.canceled == 0);
     say_event(id, 11);
