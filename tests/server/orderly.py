@@ -50,11 +50,13 @@ class Record:
 class Session:
     """A channel and a token, which is renewed when the server refuses it."""
 
+    options = CHANNEL_OPTIONS
+
     def __init__(self, node, record, name):
         self.endpoint, self.record, self.name = node.endpoint, record, name
         tls = node.cluster.tls
-        self.channel = (grpc.secure_channel(node.address, tls.credentials(), CHANNEL_OPTIONS) if tls else
-                        grpc.insecure_channel(node.address, CHANNEL_OPTIONS))
+        self.channel = (grpc.secure_channel(node.address, tls.credentials(), self.options) if tls else
+                        grpc.insecure_channel(node.address, self.options))
         self.metadata = []
 
     def problem(self, kind, text):
@@ -304,6 +306,9 @@ class V2Waiter(Client):
 
 class Watching(Client):
     """One stream at a time, whose responses go into a transcript."""
+
+    # gRPC 1.51 drops a message that is sent while it replays earlier ones on a stream that the server has refused.
+    options = [*CHANNEL_OPTIONS, ("grpc.enable_retries", 0)]
 
     def open(self):
         self.stream = Stream(self, wire.WATCH)
