@@ -11,7 +11,7 @@
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 
-enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300 };
+enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
 
 enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
@@ -80,17 +80,19 @@ static enum sign ask_member(const char *dir, const char *address, unsigned int p
     return ready.status == 200 ? SIGN_READY : SIGN_RESPONDS;
 }
 
-/* The time is kept in a file, because each refresh stands alone. A rival is known by its CAs. */
+/* The time is kept in a file, because each refresh stands alone. A rival is known by its CAs.
+ * The wait cannot last until GAP_S, so such a time is from an earlier encounter. */
 static bool has_doubted_for_long(const char *dir, const json_t *bundle)
 {
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
     json_auto_t *doubt = trust_file_read_json(dir, TRUST_DOUBT_FILE, NULL);
+    int64_t waited_s = time(NULL) - field_number(doubt, "since");
     char rival[PKI_ID_BYTES];
 
     pki_hash_hex(bytes_str(field_text(bundle, "ca")), rival);
-    if (field_is(doubt, "rival", rival) && field_number(doubt, "since") <= time(NULL))
-        return time(NULL) - DOUBT_S >= field_number(doubt, "since");
+    if (field_is(doubt, "rival", rival) && waited_s >= 0 && waited_s < GAP_S)
+        return waited_s >= DOUBT_S;
     json_decref(doubt);
     doubt = json_pack("{ss sI}", "rival", rival, "since", (json_int_t)time(NULL));
     /* A host that cannot write this could not install the bundle either. */

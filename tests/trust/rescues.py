@@ -133,7 +133,9 @@ def hosts_do_not_stay_with_lost_members():
         standby.server_close()
         with socket.create_server((n3.address, e.client_port)):
             expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it waits for a silent member")
-            app.set_clock(400)
+            app.set_clock(7200)
+            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it waits anew after a gap")
+            app.set_clock(7600)
             app.conclave("cert", "renew", "--timeout=1s")
         for host in (app, other):
             expect(host.read("members"), f"n1={n1.address}\n", f"the members of {host}")
