@@ -104,6 +104,7 @@ int op_token_list(struct trustd *t, struct request *r)
                           "used", (json_int_t)token_uses_count(t, id)));
     }
     json_object_set_new(r->out, "tokens", tokens);
+    json_object_set_new(r->out, "has_majority", json_boolean(sync_is_fresh(t)));
     return 0;
 }
 

@@ -50,6 +50,8 @@ def stale_member_grants_nothing():
         expect("registry" in n4.call(n3, "refresh"), False, "the CA key in a renewal")
         view = n3.call(n3, "overview")
         expect((sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2"], False, 0), "n3's view")
+        for kind in ("cert", "token"):
+            expect(["may be outdated" in host.conclave(kind, "list", status=None) for host in (n1, n3)], [False, True], f"{kind} list")
         view = n1.call(n1, "overview")
         expect((view["unreached"], view["has_majority"], view["majority_at"] > 0), (["n3"], True, True), "n1's view")
         until("n1 logs n3", lambda: f"revocations with port {e.port} of n3" in n1.log())
