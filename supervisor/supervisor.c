@@ -275,11 +275,17 @@ static void on_sigint(void *user)
     on_stop_signal(user, SIGINT);
 }
 
+/* The start began on an empty mount point. A restart finds a log, so it cannot bootstrap. */
+static bool has_disk_arrived(const struct supervisor *sv)
+{
+    return !sv->told_ready && !sv->args.datadir->is_born && datadir_has_log(sv->args.datadir);
+}
+
 /* An orderly stop would write to whatever is at the paths now, so the daemons are killed. */
 static void end_displaced(struct supervisor *sv)
 {
     if (sv->phase == PHASE_RUNNING)
-        sv->end.exit_status = DAEMON_EXIT_DISPLACED;
+        sv->end.exit_status = has_disk_arrived(sv) ? EXIT_FAILURE : DAEMON_EXIT_DISPLACED;
     for (size_t i = 0; i < sv->child_count; i++)
         child_kill(sv->children[i]);
     stop_now(sv);

@@ -31,10 +31,10 @@ def swap(path):
     os.rename(path + ".copy", path)
 
 
-def expect_exit(member, what):
+def expect_exit(member, what, status=STATUS):
     until(f"the member exits after {what}", lambda: member.proc.poll() is not None)
     until("its daemons are gone", lambda: reap() or not member.processes())
-    if member.proc.returncode != STATUS or MESSAGE not in member.log():
+    if member.proc.returncode != status or MESSAGE not in member.log():
         raise Failure(f"after {what}: status {member.proc.returncode}, log: {member.log()[-600:]}")
 
 
@@ -108,6 +108,26 @@ def no_bootstrap(target):
         if os.path.exists(member.data_dir):
             raise Failure("a new data directory was created")
         return "nothing was created"
+
+
+@test("displaced-by-a-late-disk", 6)
+def late_disk(target):
+    """The service manager restarts a member after status 1 only."""
+    if target.is_etcd:
+        return "skipped: etcd does not notice"
+    with Cluster(target, 3).start() as cluster:
+        member, disk = cluster.members[0], cluster.members[0].data_dir + ".disk"
+        for each in cluster.members:
+            each.stop()
+        os.rename(member.data_dir, disk)
+        member.start()
+        pids = member.pause(("raftd", "stored", "supervisor"))
+        rename(member.data_dir)
+        os.rename(disk, member.data_dir)
+        member.resume(pids[2:])
+        expect_exit(member, "the disk has arrived", 1)
+        cluster.start().check_equal()
+        return "it restarted with the disk"
 
 
 @test("displaced-leader-is-replaced", 6)
