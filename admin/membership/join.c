@@ -203,7 +203,7 @@ static int check_standing(const struct join *j)
         h->role == TRUST_MEMBER)
         return admin_fail(
             "the cluster has this host as a member, but %s does not hold that member's "
-            "data; run this command again with --replace %s",
+            "data. If its disk is not mounted, mount it; if the data is lost, run this command again with --replace %s",
             m->data_dir, h->name);
     return 0;
 }

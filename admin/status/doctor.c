@@ -36,6 +36,14 @@ static void check_way_back(struct checkup *d)
         checkup_add(d, GRADE_FAILED, 0, "%s", outage);
 }
 
+static void check_data(struct checkup *d)
+{
+    CLEANUP(freep) char *problem = status_data_problem(d->host);
+
+    if (problem != NULL)
+        checkup_add(d, GRADE_WARNING, 0, "%s", problem);
+}
+
 static void check_proxy(struct checkup *d)
 {
     CLEANUP(freep) char *problem = status_proxy_problem(d->host);
@@ -172,6 +180,9 @@ static const struct check checks_of_host[] = {
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
     {"config", .run = check_file, .advice = ADVICE_CONFIG},
     {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG},
+    {"data", .run = check_data,
+     .advice =
+         "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help."},
     {"restart", .run = check_restart,
      .advice =
          "Restart the member when the cluster can spare it (docs/packages.md), or undo the change."},

@@ -1,10 +1,13 @@
 /* See status_problems.h. */
 #include "admin/status/status_problems.h"
 
+#include <errno.h>
 #include <strings.h>
+#include <unistd.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return.h"
 #include "admin/cluster/standing.h"
+#include "lib/datadir/layout.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -19,6 +22,26 @@ char *status_proxy_problem(const struct host_survey *s)
         return xasprintf("this host's proxy does not respond: %s", proxy->contact.why);
     if (proxy != NULL && fact(proxy->page, M_PROXY_ENDPOINTS) == 0 && s->cluster.has_quorum)
         return xstrdup("this host's proxy can use no member");
+    return NULL;
+}
+
+static bool is_hidden(const char *dir)
+{
+    return access(dir, R_OK | X_OK) != 0 && errno != ENOENT;
+}
+
+char *status_data_problem(const struct host_survey *s)
+{
+    const char *dir = admin_setting(&s->settings, "data-dir");
+    const char *wal_dir = admin_setting(&s->settings, "wal-dir");
+
+    if (!s->settings.is_member || *dir != '/' || is_hidden(dir) || is_hidden(wal_dir) ||
+        datadir_has_data(dir, wal_dir))
+        return NULL;
+    FOR_EACH(m, s->cluster.members, s->cluster.member_count)
+        if (m->state == STATE_DOWN && strcmp(m->name, admin_setting(&s->settings, "name")) == 0)
+            return xasprintf("%s does not hold the data of the member %s",
+                             *wal_dir != '\0' ? wal_dir : dir, m->name);
     return NULL;
 }
 
@@ -74,6 +97,7 @@ void status_judge(struct host_survey *s)
 {
     struct survey *cluster = &s->cluster;
     CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
+    CLEANUP(freep) char *data = status_data_problem(s);
     CLEANUP(adoption_fini) struct adoption adoption = {0};
     json_auto_t *places = NULL;
 
@@ -90,6 +114,8 @@ void status_judge(struct host_survey *s)
     for (size_t i = 0; i < json_array_size(places); i++)
         problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));
     problems_of_cluster(cluster, "its client URL cannot be reached");
+    if (data != NULL)
+        problems_add_text(cluster, STATUS_DEGRADED, data);
     if (proxy != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, proxy);
     FOR_EACH(m, cluster->members, cluster->member_count) {

@@ -10,7 +10,7 @@ from machines import at_once, expect, expect_in, wait_for
 
 CONFIG = "/etc/conclave/conclave.yml"
 OURS = ("quorum", "split", "members", "redundancy", "learners", "access", "open", "backup", "config", "proxy", "renewal",
-        "ca-rotation", "hosts", "certificates", "alarms", "versions", "restart", "unfinished", "trust-port", "settings")
+        "ca-rotation", "hosts", "certificates", "alarms", "versions", "restart", "unfinished", "trust-port", "settings", "data")
 
 
 class Site(machines.Site):
@@ -74,6 +74,14 @@ def blocked_trust_port_is_named(s):
                 cp -a trust/. /var/lib/conclave_trust; ! cat /dev/zero >/var/lib/conclave_trust/full""")
     finds(s.app, renewal="^warning: the disk of /var/lib/conclave_trust is full")
     s.app.sh("umount /var/lib/conclave_trust")
+
+
+def missing_data_disk_is_named(s):
+    s.n3.sh("systemctl stop conclave; mount -t tmpfs none /var/lib/conclave")
+    finds(s.n3, data="^warning: /var/lib/conclave does not hold the data of the member n3", members="", redundancy="", backup="")
+    expect_in("/var/lib/conclave does not hold", s.n3.sh("conclave status", status=1))
+    s.n3.sh("umount /var/lib/conclave; systemctl start conclave")
+    finds(s.n3)
 
 
 def only_root_uses_the_socket(s):
@@ -238,6 +246,7 @@ STEPS = [
     fresh_cluster_has_no_warning,
     edits_that_await_a_restart_are_named,
     blocked_trust_port_is_named,
+    missing_data_disk_is_named,
     only_root_uses_the_socket,
     audit_log_names_the_client_behind_a_proxy,
     registered_service_is_listed_while_it_works,
