@@ -131,6 +131,20 @@ int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e)
     return access_recheck(t, e);
 }
 
+int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e)
+{
+    json_auto_t *view = NULL;
+    struct trust_error ignored;
+    json_t *member;
+    size_t i;
+
+    *ret = false;
+    (void)ask_member(t, "/conclave/view", NULL, LIST_MS, &view, &ignored);
+    json_array_foreach(json_object_get(view, "members"), i, member)
+        *ret |= field_is(member, "name", name) && field_flag(member, "connected");
+    return access_recheck(t, e);
+}
+
 /* raftd sends the keys ahead of its next message, so a round trip takes them to the leader. Without
  * one, the responses to heartbeats do within that time. */
 int cluster_tell_leader(struct trustd *t, struct trust_error *e)

@@ -115,6 +115,23 @@ static void stand_in(struct exchange *x, const struct request *push)
     v->is_push = true;
 }
 
+/* A copy that was renumbered while it reached no member pushes its address later. The original then
+ * responds at the registered address, with a record that still has that address. */
+static int refuse_copy(const struct trustd *t, const struct visit *v, const struct request *push,
+                       struct trust_error *e)
+{
+    const json_t *pushed =
+        registry_get(json_object_get(push->in, "registry"), "hosts", push->caller);
+    const json_t *copy = json_object_get(v->response, "registry");
+    const json_t *pulled = copy != NULL ? registry_get(copy, "hosts", v->id) : host_of(t, v->id);
+
+    if (v->error.code != TRUST_OK || v->is_push || !field_flag(pushed, "moving") ||
+        field_is(pushed, "address", v->address) || !field_is(pulled, "address", v->address))
+        return 0;
+    return trust_fail(e, TRUST_CONFLICT, "%s is running at %s, so the machine at %s is a copy",
+                      v->name, v->address, field_text(pushed, "address"));
+}
+
 bool exchange_was_heard(const struct trustd *t, const struct visit *v)
 {
     return v->error.code == TRUST_OK && cluster_counts(t, v->id);
@@ -282,6 +299,8 @@ static int pass(struct trustd *t, const struct sync_args *args, struct sync_resu
     if (args->vouches) {
         stand_in(&x, args->request);
         pusher = find_visit(&x, args->request->caller);
+        if (pusher != NULL && refuse_copy(t, pusher, args->request, e) < 0)
+            return -1;
     }
     if (2 * exchange_count_heard(&x, t) <= cluster_count_voters(t) &&
         cluster_confirm(t, &is_confirmed, e) < 0)

@@ -1,10 +1,10 @@
 /*
  * The table of operations, and the steps that every request takes.
  *
- * Four operations respond without a majority, because the cluster could not recover otherwise:
+ * Five operations respond without a majority, because the cluster could not recover otherwise:
  * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
  * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
- * `announce` only notes where its caller is.
+ * `announce` only notes where its caller is, and `locate` looks for its caller's original.
  */
 #include <assert.h>
 #include <string.h>
@@ -25,6 +25,7 @@ static const struct operation operations[] = {
     {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, ENDS_IN_REFUSAL},
     {"become-proxy", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_become_proxy, 0},
     {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
+    {"locate", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_locate, SKIPS_QUEUE},
     {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
     {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},
     {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},

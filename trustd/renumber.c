@@ -50,6 +50,25 @@ int op_announce(struct trustd *t, struct request *r)
                                      : 0;
 }
 
+/* A copy that does not reach its original may still reach a member that does. */
+int op_locate(struct trustd *t, struct request *r)
+{
+    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", r->caller));
+    bool responds, is_connected = false;
+
+    if (field_is(host, "address", ""))
+        return trust_fail(&r->error, TRUST_DENIED, "%s has no address", field_text(host, "name"));
+    trustd_pause(t);
+    responds = trust_host_responds(t->dir, r->caller, host, t->self.client_port);
+    if (trustd_resume(t, &r->error) < 0 ||
+        (!responds && cluster_hears(t, field_text(host, "name"), &is_connected, &r->error) < 0))
+        return -1;
+    json_object_update_new(r->out, json_pack("{ss ss sb sb}", "responder", t->self.name, "address",
+                                             field_text(host, "address"), "responds", responds,
+                                             "connected", is_connected));
+    return 0;
+}
+
 static json_t *own_record(const struct trustd *t)
 {
     return registry_get(t->registry, "hosts", t->self.key_id);

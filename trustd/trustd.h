@@ -92,7 +92,7 @@ enum needs {
 
 enum {
     ONLY_READS = 1,      /* so the host's own key needs no sync for it */
-    SKIPS_QUEUE = 2,     /* because another keeper's turn waits for it */
+    SKIPS_QUEUE = 2,     /* because it changes nothing, or another keeper's turn waits for it */
     ENDS_IN_REFUSAL = 4, /* a repetition takes TRUST_REMOVED for its success */
 };
 
@@ -203,6 +203,8 @@ const json_t *cluster_find(const struct trustd *t, const char *field, const char
 const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
 /* Asks for a list that a quorum confirms; *ret says whether there was one. Waits. */
 MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
+/* *ret says whether the local member is connected to the one with this name. Waits. */
+MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);
 /* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
 MUST_CHECK int cluster_tell_leader(struct trustd *t, struct trust_error *e);
 /* Whether it keeps the registry and, as far as is known, votes. */
@@ -298,6 +300,7 @@ bool renumber_is_pending(const struct trustd *t);
 /* Spreads this member's new address, and changes its peer URL. Waits. */
 void renumber_finish(struct trustd *t);
 int op_announce(struct trustd *t, struct request *r);
+int op_locate(struct trustd *t, struct request *r);
 int op_renumber(struct trustd *t, struct request *r);
 
 /* ---- overview.c ---- */

@@ -20,6 +20,9 @@
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
+/* A member counts a silent connection for five seconds. */
+enum { LINGER_MS = 10000 };
+
 struct renumber {
     struct managed m; /* m.self has the new address. */
     json_t *plan;
@@ -129,6 +132,34 @@ static int prepare_member(struct renumber *r)
     if (trust_check_place(r->meeting.places, m->host.name, m->self.address, r->plan, &e) < 0)
         return admin_fail("%s", e.text);
     return 0;
+}
+
+/* Only the way from this machine to the original may be closed. A connection may be that of the local
+ * member, which a copy does not run. */
+static int check_original(const struct renumber *r)
+{
+    const struct managed *m = &r->m;
+    struct cluster_wait w = cluster_wait_begin(MIN(m->timeout_ms, (uint64_t)LINGER_MS));
+    const char *registered = field_is(r->meeting.places, m->host.name, "")
+                                 ? m->host.address
+                                 : field_text(r->meeting.places, m->host.name);
+
+    if (!serves(m) || (!r->is_copy && address_is_own(registered)))
+        return 0;
+    for (;;) {
+        json_auto_t *seen = trust_ask_for_original(m->trust_dir, r->plan, r->meeting.unreached);
+        CLEANUP(freep) char *why =
+            xasprintf("%s is connected to it", field_text(seen, "responder"));
+        bool responds = field_flag(seen, "responds");
+
+        if (seen == NULL || (!responds && !r->is_copy && admin_unit_is_running(UNIT_MEMBER)))
+            return 0;
+        if (responds || !cluster_wait_more(&w, "the original to fall silent", why))
+            return admin_fail(
+                "%s sees %s running at %s, so this machine is a copy. Shut the "
+                "original down first, or see --this-is-a-copy in conclave reset --help",
+                field_text(seen, "responder"), m->host.name, field_text(seen, "address"));
+    }
 }
 
 static bool moves(const struct managed *m)
@@ -360,10 +391,11 @@ static int await_cluster(const struct managed *m)
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
 
     while (m->host.has_authority && trust_is_moving(m->trust_dir, &m->host))
-        if (!cluster_wait_more(&w, "the member list to change", "that needs a quorum"))
+        if (!cluster_wait_more(&w, "the member list to change",
+                               "this member is not in contact with a leader and a majority yet"))
             return admin_fail(
-                "%s keeps its new address, and the member list follows by itself once "
-                "there is a quorum; see conclave status",
+                "%s keeps its new address, and the member list follows by itself once it is. "
+                "For the cause, see conclave doctor on another member",
                 m->host.name);
     if ((serves(m) && managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0) ||
         managed_serve(m, false) < 0)
@@ -402,13 +434,16 @@ static int run(const struct ctl_args *args)
 {
     CLEANUP(renumber_fini) struct renumber r = {0};
     struct managed *m = &r.m;
+    bool yes = ctl_args_bool(args, "yes");
     struct trust_error e;
 
     if (managed_open(m, args) < 0 || check_host(m) < 0 || read_plan(&r, args) < 0 ||
         check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
-        (m->host.has_authority ? prepare_member(&r) : find_members(&r)) < 0)
+        (m->host.has_authority ? prepare_member(&r) : find_members(&r)) < 0 ||
+        check_original(&r) < 0)
         return -1;
-    if (plan_file(&r) < 0 || check_quorum(&r) < 0 || confirm(&r, ctl_args_bool(args, "yes")) < 0 ||
+    if (plan_file(&r) < 0 || check_quorum(&r) < 0 || confirm(&r, yes) < 0 ||
+        (!yes && check_original(&r) < 0) || /* The question may have been open for long. */
         change(&r) < 0)
         return -1;
     if (m->host.has_authority && trust_meet(m->trust_dir, r.plan, true, &r.meeting, &e) < 0)

@@ -3,13 +3,14 @@
 
 #include <stdlib.h>
 #include <time.h>
+#include "lib/client/request.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"
 
-enum { VISIT_MS = 4000, CHANGE_MS = 20000 };
+enum { PROBE_MS = 2000, VISIT_MS = 4000, LOCATE_MS = 8000, CHANGE_MS = 20000 };
 
 /* ---- the registry ---- */
 
@@ -173,8 +174,8 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 
 /* ---- this member ---- */
 
-/* Returns whether there was a response. A refusal has proved the key too. */
-static bool call_twin(const char *dir, const char *address, bool at_client_port,
+/* Returns whether there was a response. A refusal has proved the key too. `id` NULL: this host's. */
+static bool call_twin(const char *dir, const char *id, const char *address, bool at_client_port,
                       struct trust_error *e)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
@@ -187,7 +188,7 @@ static bool call_twin(const char *dir, const char *address, bool at_client_port,
         &(struct trust_peer){.address = address,
                              .port = at_client_port ? self.client_port : self.trust_port,
                              .own_key = key,
-                             .key_id = self.key_id},
+                             .key_id = id != NULL ? id : self.key_id},
         "ca", NULL, VISIT_MS, &response, e);
     return response != NULL;
 }
@@ -196,14 +197,73 @@ bool trust_twin_responds(const char *dir, const char *address)
 {
     struct trust_error ignored;
 
-    return call_twin(dir, address, false, &ignored);
+    return call_twin(dir, NULL, address, false, &ignored);
 }
 
 bool trust_stranger_serves(const char *dir, const char *address)
 {
     struct trust_error e = {0};
 
-    return !call_twin(dir, address, true, &e) && e.code == TRUST_UNVERIFIED;
+    return !call_twin(dir, NULL, address, true, &e) && e.code == TRUST_UNVERIFIED;
+}
+
+bool trust_host_responds(const char *dir, const char *id, const json_t *record,
+                         unsigned int client_port)
+{
+    const char *address = field_text(record, "address");
+    CLEANUP(freep) char *url = trust_url(address, client_port);
+    CLEANUP(freep) char *certificate = xasprintf("%s/" TRUST_CERT_FILE, dir);
+    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
+    CLEANUP(freep) char *authorities = xasprintf("%s/" TRUST_CA_FILE, dir);
+    CLEANUP(reply_fini) struct reply reply = {0};
+    struct trust_error e = {0};
+
+    if (registry_is_keeper(record))
+        return call_twin(dir, id, address, false, &e);
+    /* A standby has no trust port, and another host of the cluster may have moved to its address. */
+    request_send(&(struct request_args){.url = url,
+                                        .tls = {certificate, key, authorities, false},
+                                        .timeout_ms = PROBE_MS,
+                                        .path = "/version"},
+                 &reply);
+    return reply.contact.reach == REACH_RESPONDS &&
+           (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
+}
+
+json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+    json_auto_t *sighting = NULL;
+    struct trust_peer peer = {.own_key = key, .authorities = authorities, .revoked = revoked};
+    struct trust_error ignored;
+    struct trust_host self;
+    const char *name;
+    json_t *known;
+
+    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, &ignored) < 0)
+        return NULL;
+    peer.port = self.trust_port;
+    json_object_foreach(members, name, known) {
+        json_auto_t *response = NULL;
+
+        if (strcmp(name, self.name) == 0 || json_object_get(skipped, name) != NULL)
+            continue;
+        peer.address = field_text(field_is(plan, name, "") ? members : plan, name);
+        if (trust_call(&peer, "locate", NULL, LOCATE_MS, &response, &ignored) < 0 &&
+            !field_is(members, name, peer.address)) {
+            json_decref(TAKE(response));
+            peer.address = json_string_value(known);
+            (void)trust_call(&peer, "locate", NULL, LOCATE_MS, &response, &ignored);
+        }
+        if (field_flag(response, "responds"))
+            return TAKE(response);
+        if (sighting == NULL && field_flag(response, "connected"))
+            sighting = TAKE(response);
+    }
+    return TAKE(sighting);
 }
 
 int trust_renumber_member(const char *dir, const char *address, struct trust_error *e)

@@ -46,6 +46,12 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 bool trust_twin_responds(const char *dir, const char *address);
 /* Whether the client port at the address shows another key than this host's. */
 bool trust_stranger_serves(const char *dir, const char *address);
+/* Whether the host with the key `id` responds at the address of its `record` in the registry. */
+bool trust_host_responds(const char *dir, const char *id, const json_t *record,
+                         unsigned int client_port);
+/* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's
+ * key. Returns the response to `locate` of one that does, preferably one with `responds`, or NULL. */
+json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped);
 /* On a host with the CA, while its trustd is stopped: changes its record and its certificate. */
 int trust_renumber_member(const char *dir, const char *address, struct trust_error *e);
 /* Whether the member's peer URL has yet to follow. */

@@ -9,9 +9,10 @@ import shutil
 import socketserver
 import threading
 
-from addresses import configure, expect_refusal
+from addresses import clone, configure, entry, expect_refusal
 from cases import case
-from estate import Estate, Host, expect, insist, refuses
+from estate import Estate, Host, expect, insist, refuses, until
+from finality import serve_readiness
 
 GONE = "203.0.113.1"  # No machine can bind it.
 
@@ -150,6 +151,61 @@ def renumber_spares_a_quorum_that_needs_the_member():
             for view, others in ((view_of_n1({1, 2}), ["n2=127.0.22.2"]), (view_of_n1({1, 2, 3}), []), (view_of_n1({1}, ""), [])):
                 pages |= view
                 expect("n1 moves from" in n1.conclave("renumber", "127.0.22.1", *others, status=1), True, f"whether it asks with {view}")
+
+
+def cut_off_clone(e, original):
+    """It reaches every host but its original."""
+    copy = clone(e, original)
+    address, copy.address = copy.address, original.address
+    prepare(copy)
+    copy.address = address
+    copy.cut(original)
+    (copy.root / "cuts" / f"{original.address}:{e.client_port}").touch()
+    return copy
+
+
+@case
+def clone_does_not_displace_an_original_that_a_member_sees():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        copy = cut_off_clone(e, n2)
+        command, certificate = f"renumber {copy.address} --original-is-gone --timeout=100ms", copy.read("host.pem")
+        n2.start()
+        n1.stop()
+        expect_refusal(copy, command, f"n3 sees n2 running at {n2.address}")
+        n2.stop()
+        n2.member_stays = True
+        expect_refusal(copy, command, "n3 is connected to it", f"n3 sees n2 running at {n2.address}")
+        expect((copy.read("host.pem"), entry(n3, "n2")["address"]), (certificate, n2.address), "the certificate and the address")
+        n2.member_stays = False
+        said = copy.conclave(*command.split(), "--yes", status=1)  # No trustd completes it.
+        expect(("keeps its new address" in said, "quorum" in said), (True, False), f"what {said!r} names")
+
+
+@case
+def clone_does_not_displace_a_standby_that_a_member_sees():
+    with Estate() as e:
+        spare = e.join("spare", "standby")
+        copy = cut_off_clone(e, spare)
+        server = serve_readiness(spare, e.client_port, ("/version",))
+        command = f"renumber {copy.address} --original-is-gone --timeout=100ms"
+        expect_refusal(copy, command, f"n1 sees spare running at {spare.address}")
+        server.shutdown()
+        server.server_close()
+        until("the standby has moved", lambda: copy.conclave(*command.split(), "--yes", status=None) and
+              entry(e.first, "spare")["address"] == copy.address)
+
+
+@case
+def clone_that_was_renumbered_in_isolation_cannot_push_its_address():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        copy = clone(e, n2)
+        n2.start()
+        copy.drive("renumber", copy.address)
+        for member in (n1, n3):
+            refuses("conflict", f"n2 is running at {n2.address}", lambda m=member: copy.call(m, "sync", registry=copy.registry()))
+        expect(entry(n1, "n2")["address"], n2.address, "the address of n2")
 
 
 @case

@@ -154,7 +154,7 @@ def cut_library():
 
 
 class AdminSocket(http.server.BaseHTTPRequestHandler):
-    """The five methods of membership, with the rules that trustd relies on."""
+    """The five methods of membership, with the rules that trustd relies on, and the view."""
 
     def do_POST(self):
         request, own = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.host
@@ -182,7 +182,18 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
                 del members[request["ID"]]
             body = json.dumps({"code": error[0], "message": error[1]} if error else
                               {"header": {"cluster_id": "7"}, "members": list(members.values())}).encode()
-        self.send_response(503 if error else 200)
+        self.respond(503 if error else 200, body)
+
+    def do_GET(self):
+        own = self.server.host
+        running = {host.peer_url for host in own.estate.hosts if (host.process or host.member_stays) and host.raft is own.raft}
+        with own.estate.lock:
+            members = [{"name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
+                       for m in (own.raft or own.estate.raft).values()]
+        self.respond(200, json.dumps({"members": members}).encode())
+
+    def respond(self, status, body):
+        self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

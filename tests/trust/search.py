@@ -20,7 +20,7 @@ from collections import Counter
 
 from estate import Estate, Failure, Host, Refused, expect, insist, refuses, until
 
-WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce")
+WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce", "locate")
 PLANTED = "feedf00d"
 
 
@@ -36,7 +36,7 @@ class Outcast:
         planted = {"tokens": {PLANTED: {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}
         fields = token.split("_")
         return [("refresh", {}), ("overview", {}), ("members", {}), ("add", {}), ("promote", {}), ("sync", {}),
-                ("announce", {}), ("renumber", {"address": "127.0.20.1"}),
+                ("announce", {}), ("locate", {}), ("renumber", {"address": "127.0.20.1"}),
                 ("sync", {"registry": planted}), ("leave", {"keep_proxy": True}), ("become-proxy", {"public_key": public_key}),
                 ("join", {"id": fields[5], "secret": fields[6], "role": "proxy", "name": "again"}),
                 ("remove", {"name": "bait", "client": True}), ("take-over", {}), ("token-list", {}),
