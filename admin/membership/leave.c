@@ -93,10 +93,9 @@ static int check_keep_proxy(const struct leave *l)
     return 0;
 }
 
-static int confirm(const struct leave *l, bool yes)
+static int confirm(struct leave *l, bool yes)
 {
     const struct managed *m = &l->m;
-    size_t rest = quorum_count_voters(&l->quorum, l->quorum.self);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     buf_appendf(&text, "%s will leave the cluster%s.", own_name(m),
@@ -106,9 +105,7 @@ static int confirm(const struct leave *l, bool yes)
         buf_appendf(&text, "\nThe cluster is not told. If it still has this host, it may lose its "
                            "quorum, and the host has to be removed there.");
     if (l->quorum.self != NULL)
-        buf_appendf(&text,
-                    "\nThe cluster will have %zu voting member%s, and survive %zu failure%s.", rest,
-                    rest == 1 ? "" : "s", (rest - 1) / 2, (rest - 1) / 2 == 1 ? "" : "s");
+        buf_appendf(&text, "\n%s", quorum_describe_rest(&l->quorum, l->quorum.self));
     if (datadir_has_data(m->data_dir, m->wal_dir))
         buf_appendf(&text, "\nThe member's data will be set aside in %s.", m->data_dir);
     if (m->host.has_authority)

@@ -74,13 +74,13 @@ static bool has_quorum(const struct quorum *q, const struct listed *except)
     return 2 * count_working(q, except) > quorum_count_voters(q, except);
 }
 
-static const char *list_missing(struct quorum *q)
+static const char *list_missing(struct quorum *q, const struct listed *except)
 {
     struct arena *pool = &q->host.cluster.pool;
     struct texts missing = {0};
 
     FOR_EACH(m, q->view.members, q->view.count)
-        if (!m->is_learner && !quorum_counts_on(q, m))
+        if (!m->is_learner && m != except && !quorum_counts_on(q, m))
             texts_add(pool, &missing, quorum_name_of(q, m));
     return texts_join(pool, &missing, ", ");
 }
@@ -93,13 +93,24 @@ int quorum_check_removal(struct quorum *q, const struct listed *member)
     if (!has_quorum(q, NULL))
         return admin_fail(
             "the cluster has no quorum (unreachable: %s). For the cause, run `conclave doctor`",
-            list_missing(q));
+            list_missing(q, NULL));
     if (!has_quorum(q, member))
         return admin_fail(
             "without %s the cluster would lose its quorum (unreachable: %s); start or "
             "remove those members first",
-            quorum_name_of(q, member), list_missing(q));
+            quorum_name_of(q, member), list_missing(q, NULL));
     return 0;
+}
+
+const char *quorum_describe_rest(struct quorum *q, const struct listed *member)
+{
+    size_t rest = quorum_count_voters(q, member), working = count_working(q, member);
+    size_t spare = working - MIN(working, rest / 2 + 1);
+
+    return pool_printf(&q->host.cluster.pool,
+                       "The cluster will have %zu voting member%s, and survive %zu failure%s%s%s.",
+                       rest, rest == 1 ? "" : "s", spare, spare == 1 ? "" : "s",
+                       working < rest ? " besides that of " : "", list_missing(q, member));
 }
 
 /* A cluster of one or two voters can never spare one. */
@@ -112,5 +123,5 @@ int quorum_check_restart(struct quorum *q)
         return 0;
     return admin_fail("the cluster would lose its quorum while this member restarts (unreachable: "
                       "%s); start or remove those members first",
-                      list_missing(q));
+                      list_missing(q, NULL));
 }

@@ -24,6 +24,8 @@ bool quorum_counts_on(const struct quorum *q, const struct listed *member);
 size_t quorum_count_voters(const struct quorum *q, const struct listed *except);
 /* Fails, with a report, unless the cluster has a quorum with and without the member. */
 int quorum_check_removal(struct quorum *q, const struct listed *member);
+/* A sentence on the cluster without the member, which `q` owns. */
+const char *quorum_describe_rest(struct quorum *q, const struct listed *member);
 /* Fails, with a report, if a restart of the local member would stop a quorum that could be kept by
  * starting other members first. */
 int quorum_check_restart(struct quorum *q);

@@ -26,11 +26,13 @@ static const struct listed *find_by_id(const struct view *view, const char *text
     return strcmp(canonical, text) == 0 ? view_find_id(view, id) : NULL;
 }
 
-/* A member that has never started has no name in the cluster. trustd knows it by its address.
+/* A member that has never started has no name in the cluster. trustd knows it by its address, but a
+ * host's record may still have an address to which another host has moved.
  * Whoever joins a host chooses its name, so a name that looks like an ID stays a name. */
 static const struct listed *find_member(const struct managed *m, const struct view *view,
-                                        const json_t *host, const char *name)
+                                        const json_t *overview, const char *name)
 {
+    const json_t *host = cluster_find_in(overview, "hosts", "name", name);
     const struct listed *member = find_by_name(view, name);
     json_auto_t *list = NULL;
     struct trust_error e;
@@ -39,11 +41,14 @@ static const struct listed *find_member(const struct managed *m, const struct vi
         return member != NULL ? member : find_by_id(view, name);
     if (field_is(host, "address", ""))
         return NULL;
-    if (member == NULL &&
-        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) == 0)
-        member = find_by_id(
-            view, field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
-    return member;
+    if (member != NULL ||
+        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) < 0)
+        return member;
+    member = find_by_id(
+        view, field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
+    return member != NULL && cluster_find_in(overview, "hosts", "name", member->name) == NULL
+               ? member
+               : NULL;
 }
 
 /* The name of the member's host, which trustd also knows if the member has never started. */
@@ -73,21 +78,16 @@ static int fail_unknown(const struct managed *m, struct quorum *q, const char *n
                       (const char *)names.data);
 }
 
-static int confirm(const struct quorum *q, const struct listed *member, bool has_key,
-                   const char *name, bool yes)
+static int confirm(struct quorum *q, const struct listed *member, bool has_key, const char *name,
+                   bool yes)
 {
-    size_t rest = quorum_count_voters(q, member);
-
     if (member == NULL)
         return admin_confirm(yes, "The certificate of %s will be revoked, which ends its access.",
                              name);
-    return admin_confirm(
-        yes,
-        "The member %s, which is %s, will be removed for good.%s\nThe cluster will "
-        "have %zu voting member%s, and survive %zu failure%s.",
-        name, quorum_counts_on(q, member) ? "running" : "unreachable",
-        has_key ? " Its host loses access, and so do the applications there." : "", rest,
-        rest == 1 ? "" : "s", (rest - 1) / 2, (rest - 1) / 2 == 1 ? "" : "s");
+    return admin_confirm(yes, "The member %s, which is %s, will be removed for good.%s\n%s", name,
+                         quorum_counts_on(q, member) ? "running" : "unreachable",
+                         has_key ? " Its host loses access, and so do the applications there." : "",
+                         quorum_describe_rest(q, member));
 }
 
 /* The removed member's copy of the old CA stays trusted until the rotation is finished. */
@@ -144,7 +144,7 @@ static int run(const struct ctl_args *args)
     if (m.is_enrolled &&
         cluster_request(m.trust_dir, "overview", NULL, m.timeout_ms, &overview) < 0)
         return -1;
-    member = find_member(&m, &q.view, cluster_find_in(overview, "hosts", "name", name), name);
+    member = find_member(&m, &q.view, overview, name);
     if (member != NULL && member == q.self)
         return admin_fail("%s is this host; run `conclave leave` instead", name);
     if (member != NULL && quorum_check_removal(&q, member) < 0)
@@ -153,7 +153,7 @@ static int run(const struct ctl_args *args)
         return admin_fail("the cluster has a quorum, but this member is cut off from it; run this "
                           "command on another member");
     host_name = member != NULL ? host_name_of(&m, overview, member) : "";
-    if (*host_name != '\0')
+    if (*host_name != '\0' && cluster_find_in(overview, "hosts", "name", name) == NULL)
         name = host_name;
     is_host = cluster_find_in(overview, "hosts", "name", name) != NULL;
     is_client = cluster_find_in(overview, "clients", "name", name) != NULL;
