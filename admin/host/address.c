@@ -1,5 +1,6 @@
 #include "admin/host/address.h"
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <ifaddrs.h>
 #include <net/if.h>
@@ -164,6 +165,17 @@ int address_choose(const struct trust_token *token, char ret[HOST_TEXT_BYTES])
     return admin_fail("this host has several addresses (%s); choose one with --address", all);
 }
 
+/* The kernel lets a socket bind such an address, but refuses to connect one. Nothing is sent. */
+static bool is_broadcast(const char *ip)
+{
+    CLEANUP(closep) int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    struct sockaddr_in where = {.sin_family = AF_INET, .sin_port = htons(9)};
+
+    return inet_pton(AF_INET, ip, &where.sin_addr) == 1 &&
+           (IN_MULTICAST(ntohl(where.sin_addr.s_addr)) ||
+            (connect(fd, (const struct sockaddr *)&where, sizeof(where)) < 0 && errno == EACCES));
+}
+
 int address_check(const struct host *host)
 {
     CLEANUP(url_list_fini) struct url_list own = {0};
@@ -175,9 +187,9 @@ int address_check(const struct host *host)
         return admin_fail("cannot resolve %s, the address of this host", host->address);
     if (strcmp(ip, "127.0.0.1") == 0 || strcmp(ip, "::1") == 0)
         return admin_fail("other hosts cannot reach this one at %s, and the local proxy listens "
-                          "there; give another --address",
+                          "there; give another address",
                           host->address);
-    if (place != HOST_IS_ELSEWHERE || host_can_bind(ip))
+    if (place != HOST_IS_ELSEWHERE || (host_can_bind(ip) && !is_broadcast(ip)))
         return 0;
     host_list_own(&own);
     all = url_list_join(&own);

@@ -15,6 +15,7 @@
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"
 #include "admin/membership/quorum.h"
+#include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/text.h"
 #include "lib/util/url.h"
@@ -37,6 +38,12 @@ static void renumber_fini(struct renumber *r)
     json_decref(r->plan);
     json_decref(r->urls);
     trust_meeting_fini(&r->meeting);
+}
+
+/* A member that a standby has replaced in its absence is a standby, which still has the CA key. */
+static bool moves_as_member(const struct renumber *r)
+{
+    return r->m.host.has_authority && !r->meeting.is_dismissed;
 }
 
 static bool serves(const struct managed *m)
@@ -120,9 +127,7 @@ static int prepare_member(struct renumber *r)
             return admin_fail("the cluster has no member or standby named %s", name);
     }
     if (r->meeting.is_dismissed)
-        return admin_fail("%s is no longer a member. Remove it on a member, run "
-                          "`conclave leave --force` here, and join again",
-                          m->host.name);
+        return 0;
     registered = field_text(r->meeting.places, m->host.name);
     if (strcmp(registered, m->host.address) != 0 && strcmp(registered, m->self.address) != 0 &&
         !address_is_own(registered) && trust_twin_responds(m->trust_dir, registered))
@@ -198,6 +203,7 @@ static int check_quorum(const struct renumber *r)
 static int confirm(const struct renumber *r, bool yes)
 {
     const struct managed *m = &r->m;
+    const char *role = moves_as_member(r) ? "member" : "standby";
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     const char *key;
     json_t *urls;
@@ -205,11 +211,16 @@ static int confirm(const struct renumber *r, bool yes)
     if (r->is_copy)
         buf_appendf(&text, "This machine takes the place of %s. Do not start the original again.\n",
                     m->host.name);
+    if (r->meeting.is_dismissed)
+        buf_appendf(
+            &text,
+            "%s is no longer a member. It continues as a standby, and its copy of the CA key is deleted.\n",
+            m->host.name);
     if (moves(m))
         buf_appendf(&text, "%s moves from %s to %s, and its %s restarts.\n", m->host.name,
-                    m->host.address, m->self.address, trust_role_name(m->host.role));
+                    m->host.address, m->self.address, role);
     else if (json_object_size(r->urls) > 0)
-        buf_appendf(&text, "The %s %s restarts.\n", trust_role_name(m->host.role), m->host.name);
+        buf_appendf(&text, "The %s %s restarts.\n", role, m->host.name);
     json_object_foreach(r->urls, key, urls)
         buf_appendf(&text, "%s becomes %s.\n", key, json_string_value(urls));
     return text.len > 0 ? admin_confirm(yes, "%.*s", (int)text.len - 1, (const char *)text.data)
@@ -352,6 +363,16 @@ static int find_members(const struct renumber *r)
     return 0;
 }
 
+static int drop_ca_key(const struct managed *m)
+{
+    struct trust_error e;
+    CLEANUP(closep) int lock = trust_dir_lock(m->trust_dir, &e);
+
+    return lock < 0 || trust_file_remove(m->trust_dir, TRUST_REGISTRY_FILE, &e) < 0
+               ? admin_fail("%s", e.text)
+               : 0;
+}
+
 static int change_identity(const struct renumber *r)
 {
     const struct managed *m = &r->m;
@@ -359,13 +380,14 @@ static int change_identity(const struct renumber *r)
     struct trust_error e;
 
     if (trust_machine_record(m->trust_dir, &m->host, serves(m) ? m->self.address : NULL, &e) < 0 ||
-        (m->host.has_authority && trust_renumber_member(m->trust_dir, m->self.address, &e) < 0))
+        (moves_as_member(r) && trust_renumber_member(m->trust_dir, m->self.address, &e) < 0))
         return admin_fail("%s", e.text);
-    while (!m->host.has_authority && moves(m) &&
+    while (!moves_as_member(r) && (moves(m) || r->meeting.is_dismissed) &&
            trust_renumber_standby(m->trust_dir, m->self.address, r->plan, &e) < 0)
         if (!cluster_retry(&w, "the cluster", &e))
             return -1;
-    return 0;
+    /* A majority has just confirmed that this host is no member. */
+    return r->meeting.is_dismissed ? drop_ca_key(m) : 0;
 }
 
 /* The trust unit starts again after a failure too. */
@@ -416,8 +438,9 @@ static int report(const struct renumber *r, bool is_complete)
     json_object_foreach(members, name, value) {
         if (json_object_get(r->meeting.unreached, name) == NULL && !field_is(r->plan, name, "") &&
             !host_same_address(field_text(r->plan, name), json_string_value(value)))
-            admin_warn("%s is still at %s. A host gets its new address only by a command on it.",
-                       name, json_string_value(value));
+            admin_warn(
+                "%s is still at %s, as far as this host knows. A host gets its new address only by a command on it.",
+                name, json_string_value(value));
     }
     return admin_result(
         json_pack("{ss ss sb sO}", "name", m->host.name, "address", m->host.address, "complete",
@@ -439,8 +462,8 @@ static int run(const struct ctl_args *args)
 
     if (managed_open(m, args) < 0 || check_host(m) < 0 || read_plan(&r, args) < 0 ||
         check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
-        (m->host.has_authority ? prepare_member(&r) : find_members(&r)) < 0 ||
-        check_original(&r) < 0)
+        (m->host.has_authority && prepare_member(&r) < 0) ||
+        (!moves_as_member(&r) && find_members(&r) < 0) || check_original(&r) < 0)
         return -1;
     if (plan_file(&r) < 0 || check_quorum(&r) < 0 || confirm(&r, yes) < 0 ||
         (!yes && check_original(&r) < 0) || /* The question may have been open for long. */
