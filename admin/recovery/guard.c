@@ -9,16 +9,22 @@
 #include "admin/cli/output.h"
 #include "admin/membership/managed.h"
 #include "lib/survey/causes.h"
+#include "lib/trust/renumber.h"
 #include "lib/util/url.h"
 
 enum { LOOK_MS = 3000 };
 
 void guard_look(struct guard *g, const struct managed *m, enum guard_command command)
 {
+    json_auto_t *former = m->is_enrolled ? trust_find_former_members(m->trust_dir) : NULL;
+    struct arena *pool = &g->host.cluster.pool;
     const struct source *own;
 
     host_survey_members(&g->host, &m->settings, m->is_enrolled ? m->trust_dir : "", LOOK_MS);
     own = g->host.socket != NULL ? survey_find_source(&g->host.cluster, g->host.socket) : NULL;
+    for (size_t i = 0; i < json_array_size(former); i++)
+        texts_add(pool, &g->former,
+                  pool_printf(pool, "%s", json_string_value(json_array_get(former, i))));
     g->command = command;
     g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
     g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
@@ -90,8 +96,7 @@ static const char *why_unasked(struct survey *s, const struct survey_member *m)
     return NULL;
 }
 
-/* NULL: it was asked, and shows none. */
-static const char *sign_of_life(struct guard *g, const struct survey_member *m)
+const char *guard_sign_of_life(struct guard *g, const struct survey_member *m)
 {
     static const char *const ports[] = {
         [PORT_CLIENT] = "client", [PORT_PEER] = "peer", [PORT_TRUST] = "trust"};
@@ -226,7 +231,7 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     FOR_EACH(name, given.items, given.count)
         texts_add(&s->pool, &expelled, *name);
     FOR_EACH(m, s->members, s->member_count) {
-        const char *sign = guard_is_self(g, m) ? NULL : sign_of_life(g, m);
+        const char *sign = guard_is_self(g, m) ? NULL : guard_sign_of_life(g, m);
 
         if (!guard_is_self(g, m))
             texts_add(&s->pool, &others, m->name);
@@ -235,13 +240,24 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
         if (sign != NULL && !texts_have(&expelled, m->name))
             lines = pool_printf(&s->pool, "%s\n  %s: %s", lines, m->name, sign);
     }
+    FOR_EACH(name, g->former.items, g->former.count) {
+        if (texts_have(&alive, *name) || strcmp(*name, g->own_name) == 0)
+            continue;
+        texts_add(&s->pool, &others, *name);
+        texts_add(&s->pool, &alive, *name);
+        if (!texts_have(&expelled, *name))
+            lines = pool_printf(
+                &s->pool,
+                "%s\n  %s: it is a member of the former cluster, and its trust port responds",
+                lines, *name);
+    }
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
         return -1;
-    if (*lines == '\0')
-        return 0;
     FOR_EACH(name, expelled.items, expelled.count)
         if (!texts_have(&others, *name))
             admin_warn("--expel names %s, which is no other member", *name);
+    if (*lines == '\0')
+        return 0;
     admin_fail("other members show signs of life or could not be asked, so nothing was changed:%s",
                lines);
     return advise(g, is_forced, texts_join(&s->pool, &alive, ","));

@@ -23,7 +23,8 @@ struct guard {
     struct host_survey host; /* Only `cluster` is filled. */
     enum guard_command command;
     const char *own_name;
-    uint64_t own_id; /* 0: this host's member does not respond */
+    struct texts former; /* members that an earlier run has dropped, and that still respond */
+    uint64_t own_id;     /* 0: this host's member does not respond */
 };
 
 /* Asks every port of every member. It takes a few seconds if one does not respond. */
@@ -32,6 +33,8 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
  * cluster whose data is replaced. */
 void guard_keep_to_cluster(struct guard *g, const struct history *old);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);
+/* NULL: it was asked, and shows none. */
+const char *guard_sign_of_life(struct guard *g, const struct survey_member *m);
 /* Takes the values of --expel and --force. A refusal is reported with admin_fail. */
 int guard_check(struct guard *g, const char *expel, bool is_forced);
 void guard_fini(struct guard *g);

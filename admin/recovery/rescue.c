@@ -20,7 +20,7 @@
 
 #define FORCE "force-new-cluster"
 #define KEEP_OFF_MANAGED                                                                           \
-    "Keep the former members off until they can reach this host, or join them again: until they learn of the rescue, a majority of them can acknowledge writes that will be lost."
+    "Keep the former members off. To bring them back, start one at a time and join it again before the next: a majority of them is a second cluster, even if it reaches this host, and acknowledges writes that will be lost."
 #define KEEP_OFF "Keep the other members stopped: a majority of them would be a second cluster."
 
 /* Several election timeouts: time for a member that has just started to find its leader. */
@@ -37,6 +37,7 @@ struct survivor {
 struct ranking {
     struct survivor self, newest, newest_corrupt; /* The last two are among the others. */
     int survivors, electors;                      /* A survivor without a WAL cannot vote. */
+    bool has_unranked; /* Another member shows a sign of life, but not its log. */
     const char *lines;
 };
 
@@ -92,14 +93,19 @@ static struct ranking rank(struct guard *g)
         struct survivor one = describe(m);
         struct survivor *best = one.lacks_keyspace ? &s.newest_corrupt : &s.newest;
         bool is_self = guard_is_self(g, m);
+        const char *sign = is_self || one.responds ? NULL : guard_sign_of_life(g, m);
 
         if (one.responds)
             s.lines = pool_printf(
                 &survey->pool, "%s  %s%s: log ends at entry %" PRIu64 " of term %" PRIu64 "%s\n",
                 s.lines, one.name, is_self ? " (this host)" : "", one.index, one.term,
                 one.lacks_wal || one.lacks_keyspace ? "; under repair" : "");
+        else if (sign != NULL)
+            s.lines = pool_printf(&survey->pool, "%s  %s: does not respond as a member (%s)\n",
+                                  s.lines, one.name, sign);
         else
             s.lines = pool_printf(&survey->pool, "%s  %s: does not respond\n", s.lines, one.name);
+        s.has_unranked |= sign != NULL;
         s.survivors += one.responds && !one.is_learner;
         s.electors += one.responds && !one.is_learner && !one.lacks_wal;
         if (is_self)
@@ -179,7 +185,9 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
         return -1;
     if (!asks)
         return 0;
-    if (!s.newest.responds)
+    if (!s.newest.responds && s.has_unranked)
+        verdict = xstrdup("Other members may be running, and may have newer data.");
+    else if (!s.newest.responds)
         verdict = xstrdup(s.newest_corrupt.responds ? "No other member with a keyspace responds."
                                                     : "No other member responds.");
     else if (!s.self.responds || is_newer(&s.newest, &s.self))
@@ -235,7 +243,9 @@ static bool is_forced(const struct managed *m)
 
 static int force(const struct managed *m, const struct ctl_args *args)
 {
-    const char *start[] = {"systemctl", "start", "--no-block", UNIT_MEMBER, NULL};
+    const char *start[] = {
+        "systemctl", "start", "--no-block", UNIT_MEMBER, m->settings.is_managed ? UNIT_TRUST : NULL,
+        NULL};
     bool is_set = is_forced(m);
     bool is_stopped = !admin_unit_is_running(UNIT_MEMBER);
 

@@ -44,6 +44,17 @@ static int check_others_stopped(const struct managed *m, const struct ctl_args *
     return guard_check(&g, ctl_args_string(args, "expel"), false);
 }
 
+/* The advice for a host without the CA key makes it forget the members, so they are asked before. */
+static int check_authority(const struct managed *m, const struct ctl_args *args)
+{
+    if (!m->has_config && !m->is_enrolled)
+        return 0;
+    if ((!m->host.has_authority || m->host.is_removed) && check_others_stopped(m, args) < 0)
+        return admin_fail(
+            "This host has no CA key, so a restore here would make a second cluster. Run it on a member");
+    return managed_check_authority(m);
+}
+
 static int confirm(const struct managed *m, const json_t *backup, bool yes)
 {
     CLEANUP(freep) char *text = xasprintf(
@@ -111,8 +122,7 @@ static int run(const struct ctl_args *args)
     if (bump < 0)
         return admin_fail_usage("--bump-revision must not be negative");
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
-        ((m.has_config || m.is_enrolled) && managed_check_authority(&m) < 0) ||
-        init_plan(&m, args) < 0 || verify(file, &backup) < 0 ||
+        check_authority(&m, args) < 0 || init_plan(&m, args) < 0 || verify(file, &backup) < 0 ||
         check_others_stopped(&m, args) < 0 || confirm(&m, backup, ctl_args_bool(args, "yes")) < 0 ||
         (!ctl_args_bool(args, "yes") && check_others_stopped(&m, args) < 0))
         return -1;

@@ -230,6 +230,23 @@ bool trust_host_responds(const char *dir, const char *id, const json_t *record,
            (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
 }
 
+json_t *trust_find_former_members(const char *dir)
+{
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+    json_t *names = json_array(), *host;
+    struct trust_error ignored;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if ((registry_is_keeper(host) || registry_get(registry, "lost", id) != NULL) &&
+            json_object_get(members, field_text(host, "name")) == NULL &&
+            call_twin(dir, id, field_text(host, "address"), false, &ignored))
+            json_array_append_new(names, json_string(field_text(host, "name")));
+    }
+    return names;
+}
+
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
