@@ -13,6 +13,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/trust/files.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
 
@@ -106,6 +107,8 @@ static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
             "cluster of its own",
             v->name, v->address);
     json_object_set(t->rivals, v->id, json_true());
+    if (has_quorum)
+        trust_note_split(t->dir);
     if (has_quorum && registry_get(t->registry, "splits", v->id) == NULL)
         registry_put(t->registry, "splits", v->id, json_object(), time(NULL));
 }

@@ -296,6 +296,7 @@ int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
 
 static int write_members(const char *dir, json_t *members, struct trust_error *e)
 {
+    json_auto_t *old = trust_host_members(dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     const char *name;
     json_t *address;
@@ -305,7 +306,12 @@ static int write_members(const char *dir, json_t *members, struct trust_error *e
             buf_appendf(&text, "%s=%s\n", name, json_string_value(address));
     }
     buf_append_u8(&text, '\0');
-    return text.len > 1 ? trust_file_write(dir, TRUST_MEMBERS_FILE, (const char *)text.data, e) : 0;
+    if (text.len == 1)
+        return 0;
+    /* A split ends with a change of the members. One that goes on is noted again. */
+    if (!json_equal(old, members) && trust_file_remove(dir, TRUST_SPLIT_FILE, e) < 0)
+        return -1;
+    return trust_file_write(dir, TRUST_MEMBERS_FILE, (const char *)text.data, e);
 }
 
 /* The authorities come before the certificate that needs them, and host.json last, because it says

@@ -18,6 +18,7 @@
 #define TRUST_HOST_FILE "host.json"
 #define TRUST_MACHINE_FILE "machine"
 #define TRUST_COPY_FILE "copy"
+#define TRUST_SPLIT_FILE "split"
 #define TRUST_MOVED_FILE "authority/moved.json"
 #define TRUST_DOUBT_FILE "authority/doubt.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"

@@ -101,6 +101,15 @@ static bool has_doubted_for_long(const char *dir, const json_t *bundle)
     return false;
 }
 
+void trust_note_split(const char *dir)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+
+    if (lock >= 0 && trust_file_write(dir, TRUST_SPLIT_FILE, "", &ignored) == 0)
+        trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
+}
+
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
                                    const json_t *bundle, const struct trust_host *host)
 {
@@ -111,7 +120,6 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     json_auto_t *dropped = json_deep_copy(known);
     const char *name;
     json_t *address;
-    struct trust_error ignored;
     bool has_silent = false;
     size_t responses = 0;
     void *next;
@@ -130,14 +138,16 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         sign =
             trustd_confirms(&peer) ? SIGN_READY : ask_member(dir, peer.address, host->client_port);
         if (sign == SIGN_READY) {
-            trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
+            trust_note_split(dir);
             return TAKE(dropped);
         }
         responses += sign == SIGN_RESPONDS;
         has_silent |= sign == SIGN_SILENT;
     }
-    /* A silent member may be merely slow, and a majority may be in an election. */
-    if (!has_silent && 2 * responses <= json_object_size(known))
+    /* A silent member may be merely slow, and a majority may be in an election. Members that have
+     * outlived the rescue may be restarting. */
+    if (!has_silent && 2 * responses <= json_object_size(known) &&
+        !trust_file_exists(dir, TRUST_SPLIT_FILE))
         return NULL;
     return has_doubted_for_long(dir, bundle) ? NULL : TAKE(dropped);
 }

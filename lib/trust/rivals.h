@@ -9,5 +9,8 @@
  * five minutes. Blocks only if the bundle drops them. */
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
                                    const json_t *bundle, const struct trust_host *host);
+/* Notes that this host's members have a quorum beside a rival, so that their next outage does not
+ * take the host or its proxy to the rival. */
+void trust_note_split(const char *dir);
 
 #endif

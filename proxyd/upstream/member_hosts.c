@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "lib/util/macros.h"
 #include "lib/util/url.h"
@@ -41,4 +42,11 @@ void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls)
             add_host(address + 1, conf->peer_port, urls);
     }
     fclose(f);
+}
+
+bool member_hosts_are_split(const struct proxyd_conf *conf)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/split", conf->server.trust_dir);
+
+    return access(path, F_OK) == 0;
 }

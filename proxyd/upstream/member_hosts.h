@@ -2,10 +2,14 @@
 #ifndef CONCLAVE_PROXYD_MEMBER_HOSTS_H
 #define CONCLAVE_PROXYD_MEMBER_HOSTS_H
 
+#include <stdbool.h>
+
 struct proxyd_conf;
 struct url_list;
 
 /* Adds the peer URL of each host in the file. It is only a hint, so a missing file adds nothing. */
 void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls);
+/* Whether these hosts have kept a quorum beside a rescued or restored one: the file `split`. */
+bool member_hosts_are_split(const struct proxyd_conf *conf);
 
 #endif

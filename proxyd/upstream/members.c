@@ -17,6 +17,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/upstream/member_hosts.h"
 #include "proxyd/upstream/endpoint_sync.h"
 #include "proxyd/upstream/members_internal.h"
 #include "proxyd/upstream/peer_poll.h"
@@ -125,11 +126,17 @@ static bool is_outage(const struct members *m)
     return !is_led(m) && m->tick_count - m->led_tick >= OUTAGE_TICKS;
 }
 
+/* During a split, an outage is no sign that the other side has succeeded this one. */
+static bool must_stay(const struct members *m)
+{
+    return is_managed(m) && member_hosts_are_split(m->p->conf);
+}
+
 static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *votes)
 {
     struct pin_ballot ballot = {.votes = votes,
                                 .is_complete = true,
-                                .is_outage = is_outage(m),
+                                .is_outage = is_outage(m) && !must_stay(m),
                                 .is_managed = is_managed(m)};
 
     FOR_EACH_ENDPOINT(e, m) {
@@ -336,6 +343,8 @@ static void on_other_list(void *user, const struct cluster_list *list)
     if (list->cluster_id == m->pin.cluster_id
             ? !is_outage(m) || pin_has_left(&m->pin, list->incarnation)
             : is_led(m) || pin_has_left_cluster(&m->pin, list->cluster_id))
+        return;
+    if (must_stay(m))
         return;
     set_endpoints(m, &list->clients);
     review(m);

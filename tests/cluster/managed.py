@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import shutil
 import ssl
@@ -336,7 +337,7 @@ def renewal(target):
     return f"{len(written)} writes, none failed"
 
 
-def follow_survivor(target, recover):
+def follow_survivor(target, recover, checks_split=False):
     """The survivor joined after the proxy had read the member list, so only the file `members` leads to it."""
     with Site(target, 1) as site:
         n1, n2, proxy = site.founders[0], site.add("n2", "member"), site.add("app", "proxy")
@@ -357,7 +358,11 @@ def follow_survivor(target, recover):
         site.run(n2)
         proxy.start()
         wait_log(proxy, "no member is available")
+        proxy.write("split", b"")
         proxy.write("members", f"n2={n2.ip}\n".encode())
+        if checks_split:
+            expect(proxy.ctl("get", "a", "--command-timeout=10s")[0] == 0, False, "whether it follows during a split")
+        os.unlink(proxy.trust + "/split")
         proxy.wait_healthy()
         expect(must(proxy.ctl("get", "a", "--print-value-only")), "kept\n", "the key")
         expect("following a restore" in proxy.log(), True, "the proxy's log")
@@ -368,7 +373,7 @@ def follow_survivor(target, recover):
 
 @test("managed-proxy-follows-rescue", 9)
 def follows_rescue(target):
-    return follow_survivor(target, lambda _, host: host.flags.append("--force-new-cluster"))
+    return follow_survivor(target, lambda _, host: host.flags.append("--force-new-cluster"), checks_split=True)
 
 
 @test("managed-proxy-follows-restore", 9)
