@@ -176,6 +176,30 @@ static int refuse_working_member(const struct join *j)
         m->host.name);
 }
 
+/* The members of the other side of a split, or ""; free(). */
+static char *find_other_side(const struct managed *m)
+{
+    json_auto_t *overview = NULL;
+    struct trust_error ignored;
+
+    (void)trust_request(m->trust_dir, "overview", NULL, LIST_MS, &overview, &ignored);
+    return cluster_names(json_object_get(overview, "split"));
+}
+
+/* Both sides may accept the key and the token, and the member would stay on its own side. */
+static int refuse_split_member(const struct join *j)
+{
+    const struct managed *m = &j->m;
+    CLEANUP(freep) char *others =
+        j->list != NULL && m->host.has_authority ? find_other_side(m) : NULL;
+
+    if (others == NULL || *others == '\0')
+        return 0;
+    return admin_fail(
+        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side if it is listed there, and use a token that was created there",
+        m->host.name, others, m->host.name);
+}
+
 static int check_standing(const struct join *j)
 {
     const struct managed *m = &j->m;
@@ -193,7 +217,7 @@ static int check_standing(const struct join *j)
                           "`conclave leave` first",
                           trust_role_name(h->role), h->name, *h->address != '\0' ? " at " : "",
                           h->address);
-    if (refuse_working_member(j) < 0)
+    if (refuse_working_member(j) < 0 || refuse_split_member(j) < 0)
         return -1;
     if (j->has_current_data && j->replace != NULL && strcmp(j->replace, h->name) != 0 &&
         cluster_find(j->list, "name", j->replace) != NULL)
@@ -436,7 +460,11 @@ static int report(const struct managed *m)
 {
     const struct trust_host *h = &m->host;
     const char *endpoint = admin_setting(&m->settings, "cluster-proxy");
+    CLEANUP(freep) char *others = find_other_side(m);
 
+    if (*others != '\0')
+        admin_warn("the cluster is split, and %s is not on the side of %s; see conclave status",
+                   h->name, others);
     return admin_result(json_pack("{ssssssssss}", "cluster", h->cluster, "name", h->name, "role",
                                   trust_role_name(h->role), "address", h->address, "endpoint",
                                   endpoint),

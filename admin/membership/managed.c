@@ -60,6 +60,14 @@ int managed_refuse_other_config(const struct managed *m)
 {
     if (!m->has_config || m->settings.is_managed)
         return 0;
+    if (*admin_setting(&m->settings, "cluster-members") == '\0' &&
+        !admin_setting_is_given(&m->settings, "initial-cluster") &&
+        strcmp(admin_setting(&m->settings, "proxy"), "off") == 0 &&
+        !datadir_has_data(m->data_dir, m->wal_dir))
+        return admin_fail(
+            "%s already configures this host, but names no cluster, and %s has no data. Move the file "
+            "aside, run this command again, and add your settings to the new file",
+            admin_path(ADMIN_CONFIG), m->data_dir);
     return admin_fail("%s already configures this host, without managed certificates. To keep that "
                       "cluster, see conclave secure --help. To take this host out of it, run "
                       "`conclave leave`",
