@@ -1,6 +1,7 @@
 """What join, renumber and cert issue refuse, change or warn of. The local member's responses are given."""
 
 import contextlib
+import gzip
 import http.server
 import ipaddress
 import json
@@ -8,11 +9,13 @@ import re
 import shutil
 import socketserver
 import threading
+from functools import partial
 
 from addresses import clone, configure, entry, expect_refusal
 from cases import case
 from estate import Estate, Host, expect, insist, refuses, until
-from finality import serve_readiness
+from finality import serve_readiness, split_at
+from rescues import BACKUP
 
 GONE = "203.0.113.1"  # No machine can bind it.
 
@@ -26,6 +29,16 @@ def prepare(host, more=""):
     for other in host.estate.hosts:  # A server there would not be this test's.
         (host.root / "cuts" / f"{other.address}:2380").touch()
     return file
+
+
+def prepare_proxy(host):
+    identity = host.read("host.json")
+    file = prepare(host)
+    (host.dir / "host.json").write_text(identity)
+    (host.dir / "machine").unlink()
+    first = host.estate.first
+    file.write_text(f"name: {host.name}\ncluster:\n  name: test\n  role: proxy\n  trust-dir: {host.dir}\n"
+                    f"  members: {{n1: '{first.address}'}}\n  client-port: {host.estate.client_port}\n  proxy: http://{host.address}:{host.estate.client_port}\n")
 
 
 @contextlib.contextmanager
@@ -76,6 +89,126 @@ def join_spares_a_quorum_that_a_rescue_has_revoked():
             expect("`" in said, False, f"whether {said!r} spells out a command")
             pages |= view_of_n1({1}, leader="")
             expect("They will be deleted" in n1.conclave("join", token, status=1), True, "whether it asks without a quorum")
+
+
+class QuietFiles(http.server.SimpleHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+
+def prepare_restore(host):
+    (host.root / "backup.db").write_bytes(gzip.decompress(BACKUP.read_bytes()))
+
+
+@case
+def commands_and_hosts_heed_a_split():
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        token, app_token = e.token(), e.token("proxy")
+        app.stop()
+        e.isolate(n3)
+        e.force(n3)
+        insist(lambda: n3.ask("take-over"))
+        e.heal()
+        until("both sides know", lambda: split_at(n1) and split_at(n3))
+        for host, other in ((n3, "n[12]"), (n1, "n3")):
+            prepare(host)
+            (host.root / "systemctl").write_text("#!/bin/sh\necho active\n")
+            said = expect_refusal(host, f"join {token} --timeout=5s", "the cluster is split")
+            expect(bool(re.search(f"the side of {other}", said)), True, f"whether {said!r} names the other side")
+        prepare_restore(n3)
+        expect_refusal(n3, "restore backup.db --timeout=1s", "n2: it is a member of the former cluster", "add --expel")
+        app.cut(n3)
+        prepare_proxy(app)
+        (app.root / "readyz").touch()
+        with http.server.HTTPServer((app.address, e.client_port), partial(QuietFiles, directory=app.root)) as proxy:
+            threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
+            said = app.conclave("join", "--proxy", app_token, "--timeout=20s", status=None)
+            proxy.shutdown()
+        expect(("app is a proxy" in said, "not on the side of n3" in said), (True, True), f"what {said!r} says")
+        # The restart of one member does not take a host to the other side.
+        (app.root / "cuts" / f"{n3.address}:{e.port}").unlink()
+        until("the hosts have noted the split", lambda: app.conclave("cert", "renew", status=None) and
+              all((host.dir / "split").exists() for host in (app, n1, n2)))
+        n1.stop()
+        n2.stop()
+        expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it stays during an outage")
+        app.set_clock(400)
+        app.conclave("cert", "renew", "--timeout=1s")
+        expect((app.read("members"), (app.dir / "split").exists()), (f"n3={n3.address}\n", False), "the side after five minutes")
+
+
+@case
+def restore_without_the_ca_key_names_the_running_members():
+    with Estate() as e:
+        app = e.join("app", "proxy")
+        app.stop()
+        prepare_proxy(app)
+        prepare_restore(app)
+        said = expect_refusal(app, "restore backup.db", "n1", "a second cluster")
+        expect("leave --force" in said, False, f"whether {said!r} leads around the guard")
+        e.first.stop()
+        expect_refusal(app, "restore backup.db --expel=n1", "leave --force")
+
+
+@case
+def rescue_starts_both_units_and_shows_whom_it_expels():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        n1.stop()
+        n3.stop()
+        prepare(n1)
+        (n1.root / "data/member/wal").mkdir(parents=True)
+        (n1.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
+        (n1.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{n1.root}/calls\n')
+        said = n1.conclave("rescue", "--expel=n2,n3,n9", status=None)
+        phrases = ("n2: does not respond as a member (", "--expel names n9", "start one at a time", "No other member responds")
+        expect([phrase in said for phrase in phrases], [True, True, True, False], said)
+        expect("conclave-trust" in (n1.root / "calls").read_text(), True, "whether it has started conclave-trust")
+
+
+@case
+def join_tells_a_file_with_only_settings_from_a_cluster():
+    with Estate() as e:
+        host, token = Host(e, "n2"), e.token()
+        file = host.root / "etc/conclave/conclave.yml"
+        file.parent.mkdir(parents=True)
+        for more, advice in (("", "Move the file aside"), ("initial-cluster: default=http://localhost:2380\n", "`conclave leave`")):
+            file.write_text(f"quota-backend-bytes: 900000000\ndata-dir: {host.root}/data\n{more}")
+            expect(advice in (said := host.conclave("join", token, status=1)), True, said)
+
+
+def replace_by_standby(e, member, standby):
+    member.stop()
+    with e.lock:
+        e.raft = {key: m for key, m in e.raft.items() if m["name"] != member.name}
+        e.add_member(standby.peer_url, name=standby.name)
+    until("the standby has taken its place", lambda: standby.has_authority() and entry(e.first, member.name)["role"] == "standby")
+    until("the standby serves", lambda: standby.call(standby, "refresh"))
+
+
+@case
+def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
+        replace_by_standby(e, n3, spare)
+        prepare(n3)
+        for port in (2380, e.client_port):
+            (n3.root / "cuts" / f"127.0.22.3:{port}").touch()
+        n3.conclave("renumber", "127.0.22.3", "--yes")
+        expect((n3.has_authority(), json.loads(n3.read("host.json"))["address"]), (False, "127.0.22.3"), "the CA key and the address")
+        expect({key: entry(n1, "n3")[key] for key in ("role", "address")}, {"role": "standby", "address": "127.0.22.3"}, "the record")
+        # The member list now has n2 at the address of n3's record.
+        n2.peer_url = "https://127.0.22.3:2380"
+        next(m for m in e.raft.values() if m["name"] == "n2")["peerURLs"] = [n2.peer_url]
+        prepare(n1)
+        members = [{"id": f"{int(key):x}", "name": m["name"], "connected": m["name"] != "spare"} for key, m in e.raft.items()]
+        members += [{"id": name[1:], "name": name, "connected": True} for name in ("n8", "n9")]
+        view = {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
+        with member_responds(n1, {"/conclave/view": view}):
+            expect("4 voting members, and survive 0 failures besides that of spare." in (said := n1.conclave("remove", "n2", status=None)), True, said)
+            expect("n3 is removed" in (said := n1.conclave("remove", "n3", "--yes")), True, said)
+        expect(sorted(host["name"] for host in n1.ask("overview")["hosts"]), ["n1", "n2", "spare"], "the hosts")
 
 
 @case
@@ -137,6 +270,7 @@ def renumber_checks_the_file_before_it_changes_the_certificate():
         prepare(n1, f"listen-client-urls: https://{n1.address}:{port}\nlisten-console-urls: https://127.0.22.1:{port}\n")
         certificate = n1.read("host.pem")
         expect_refusal(n1, "renumber 127.0.22.1 --timeout=100ms", "listen-console-urls")
+        expect_refusal(n1, "renumber 127.255.255.255 --timeout=100ms", "not an address of this host")
         expect(n1.read("host.pem") == certificate, True, "whether the certificate has stayed")
 
 
