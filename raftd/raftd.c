@@ -160,6 +160,7 @@ static void start_peers(struct raftd *r)
                               .round_trip_ms = r->self.conf->heartbeat_ms,
                               .tls = &r->self.conf->tls,
                               .run_dir = daemon_common(r->self.daemon)->run_dir,
+                              .member_dir = disk_member_dir(r->disk),
                               .ops = &raftd_peers_ops,
                               .user = r};
     int e;

@@ -109,6 +109,10 @@ uint64_t tls_context_revoked_version(const struct tls_context *ctx);  /* 0: ther
 bool tls_context_has_revoked(const struct tls_context *ctx, uint64_t key_tag);
 /* Adds to TLS_RELAYED_FILE. Returns the number of new keys, or a negative errno with *ret_error. */
 int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **ret_error);
+/* The same with the keys of another file of that format. */
+int tls_context_add_revoked_file(struct tls_context *ctx, const char *path, char **ret_error);
+/* Appends the content of TLS_RELAYED_FILE. */
+void tls_context_print_relayed(const struct tls_context *ctx, struct buf *ret);
 /* Appends those of `keys` that `sorted` lacks. */
 void tls_keys_subtract(struct bytes keys, struct bytes sorted, struct buf *ret);
 

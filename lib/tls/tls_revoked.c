@@ -116,15 +116,20 @@ int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error
     return 0;
 }
 
+static void print_ids(struct bytes ids, struct buf *ret)
+{
+    for (size_t at = 0; at < ids.len; at += TLS_KEY_ID_CHARS) {
+        buf_append(ret, ids.data + at, TLS_KEY_ID_CHARS);
+        buf_append_u8(ret, '\n');
+    }
+}
+
 static int write_ids(const char *path, struct bytes ids, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     int r;
 
-    for (size_t at = 0; at < ids.len; at += TLS_KEY_ID_CHARS) {
-        buf_append(&text, ids.data + at, TLS_KEY_ID_CHARS);
-        buf_append_u8(&text, '\n');
-    }
+    print_ids(ids, &text);
     r = atomic_file_write(path, buf_bytes(&text), 0600, false);
     if (r < 0)
         *ret_error = xasprintf("cannot write %s: %s", path, strerror(-r));
@@ -163,7 +168,20 @@ int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **r
     return (int)added;
 }
 
+int tls_context_add_revoked_file(struct tls_context *ctx, const char *path, char **ret_error)
+{
+    CLEANUP(buf_fini) struct buf ids = BUF_INIT;
+    int r = read_ids(path, &ids, ret_error);
+
+    return r < 0 ? r : tls_context_add_revoked(ctx, buf_bytes(&ids), ret_error);
+}
+
 /* ---- queries ---- */
+
+void tls_context_print_relayed(const struct tls_context *ctx, struct buf *ret)
+{
+    print_ids(buf_bytes(&ctx->trust->relayed.ids), ret);
+}
 
 bool tls_trust_is_revoked(const struct tls_trust *t, const char *id)
 {

@@ -367,6 +367,7 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     p->user = args->user;
     p->tls_conf = args->tls;
     p->run_dir = args->run_dir;
+    p->member_dir = args->member_dir;
     p->self = (struct peer_header){
         .cluster_id = args->cluster_id, .from = args->member_id, .generation = args->generation};
     p->timeout_ms = MIN(MAX(TIMEOUT_ROUND_TRIPS * args->round_trip_ms, (uint64_t)TIMEOUT_MS_MIN),
@@ -380,17 +381,20 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     p->check = loop_timer_new(p->loop, "peers_check", on_check, p);
     loop_timer_start_chore(p->check, CHECK_MS);
     r = peers_ports_open(p, args, ret_error);
-    if (r != 0)
+    if (r != 0) {
         peers_stop(p);
-    else
-        *ret = p;
-    return r;
+        return r;
+    }
+    peers_revoked_start(p);
+    *ret = p;
+    return 0;
 }
 
 void peers_stop(struct peers *p)
 {
     if (p == NULL)
         return;
+    peers_revoked_stop(p);
     loop_timer_free(p->check);
     loop_hook_free(p->flush);
     peers_ports_close(p);

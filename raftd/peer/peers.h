@@ -79,9 +79,9 @@ struct peers_args {
     uint64_t cluster_id, member_id; /* 0: not known yet; peers_set_identity */
     uint64_t generation;
     uint64_t round_trip_ms; /* the longest that is expected; a long one extends the timeouts */
-    const struct peer_tls_conf *tls; /* for https:// URLs; borrowed. NULL: those are refused */
-    const char *run_dir;             /* borrowed; needed with managed certificates */
-    const struct peers_ops *ops;     /* borrowed */
+    const struct peer_tls_conf *tls;  /* for https:// URLs; borrowed. NULL: those are refused */
+    const char *run_dir, *member_dir; /* borrowed; needed with managed certificates */
+    const struct peers_ops *ops;      /* borrowed */
     void *user;
 };
 

@@ -195,6 +195,9 @@ void peers_strangers_end(struct peers *p);
 
 /* ---- peers_revoked.c ---- */
 
+/* Loads the keys that earlier processes had from other members. */
+void peers_revoked_start(struct peers *p);
+void peers_revoked_stop(struct peers *p);
 /* Queues the revoked keys that have to precede a frame of this type. */
 void peers_revoked_before_frame(struct lane *l, enum peer_type type);
 /* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
@@ -246,8 +249,9 @@ struct peers {
     struct buf scratch; /* what one read brought; empty between callbacks */
     struct peers_totals totals;
 
-    const char *run_dir;
-    struct buf revoked_keys; /* as the lanes have them */
+    const char *run_dir, *member_dir;
+    struct revoked_copy *revoked_copy; /* that is being written */
+    struct buf revoked_keys;           /* as the lanes have them */
     uint64_t revoked_version;
     bool revoked_keys_checked; /* in this turn */
     bool revoked_keys_failed;

@@ -3,16 +3,29 @@
  * them too. README.md ("Revoked keys") says why that is enough.
  *
  * The set is that of the TLS contexts: the keys of this host's trust directory, and those that other
- * members have sent, which are kept in the run directory for gatewayd and for a restart of raftd.
+ * members have sent, which are kept in the run directory for gatewayd, and copied to member/revoked
+ * for the next start.
  */
 #include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
+
+struct revoked_copy {
+    struct peers *peers; /* NULL: stopped */
+    char *path;
+    struct buf text;
+    bool is_outdated;
+    int result;
+};
 
 static void send_keys(struct lane *l, struct bytes keys)
 {
@@ -62,6 +75,70 @@ static bool relays(const struct peers *p)
     return peers_are_managed(p) && p->tls.server != NULL;
 }
 
+static void copy_begin(struct peers *p);
+
+static void copy_run(void *arg)
+{
+    struct revoked_copy *c = arg;
+
+    c->result = atomic_file_write(c->path, buf_bytes(&c->text), 0600, true);
+}
+
+static void copy_done(void *arg)
+{
+    struct revoked_copy *c = arg;
+
+    if (c->result < 0)
+        log_error("cannot write %s: %s", c->path, strerror(-c->result));
+    if (c->peers != NULL) {
+        c->peers->revoked_copy = NULL;
+        if (c->is_outdated)
+            copy_begin(c->peers);
+    }
+    buf_fini(&c->text);
+    free(c->path);
+    free(c);
+}
+
+/* On a worker, so that a slow disk delays no heartbeat. */
+static void copy_begin(struct peers *p)
+{
+    struct revoked_copy *c = p->revoked_copy;
+
+    if (c != NULL) {
+        c->is_outdated = true;
+        return;
+    }
+    p->revoked_copy = c = xmalloc(sizeof(*c));
+    *c = (struct revoked_copy){.peers = p, .path = xasprintf("%s/" DATA_REVOKED, p->member_dir)};
+    tls_context_print_relayed(p->tls.server, &c->text);
+    loop_submit(p->loop, &(struct loop_job){.run = copy_run, .done = copy_done, .arg = c});
+}
+
+void peers_revoked_start(struct peers *p)
+{
+    CLEANUP(freep) char *path = NULL, *error = NULL;
+    CLEANUP(buf_fini) struct buf relayed = BUF_INIT;
+    int r;
+
+    if (!relays(p))
+        return;
+    path = xasprintf("%s/" DATA_REVOKED, p->member_dir);
+    r = tls_context_add_revoked_file(p->tls.server, path, &error);
+    if (r < 0 && r != -ENOENT)
+        log_error("%s; the other members will send their revoked keys again", error);
+    /* The run directory may be ahead, if raftd alone has restarted. */
+    tls_context_print_relayed(p->tls.server, &relayed);
+    if (relayed.len > 0)
+        copy_begin(p);
+}
+
+void peers_revoked_stop(struct peers *p)
+{
+    if (p->revoked_copy != NULL)
+        p->revoked_copy->peers = NULL;
+}
+
 /* Once in a turn is enough, because the turn's input had arrived when it began. */
 static void catch_up_once(struct peers *p)
 {
@@ -104,6 +181,7 @@ int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys)
         return added;
     log_info("member %016" PRIx64 " reports %d revoked %s that this host's trust directory lacks",
              from, added, added == 1 ? "key" : "keys");
+    copy_begin(p);
     catch_up(p);
     return 0;
 }

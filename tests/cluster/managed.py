@@ -278,8 +278,14 @@ def revocation_by_peers(target):
               and three.bob.request(stale, port, "/version") and stale.healthy())
         for client in three.revoked:
             three.expect_refused(client)
+
         site.stop()
-    return "as a follower, as the leader, while paused, and after it was down"
+        stale.start()
+        until("the member serves its own data", lambda: getattr(three.bob.request(stale, port, "/v2/keys/bob"), "status", 0) == 200)
+        for client in three.revoked:
+            expect(client.request(stale, port, "/v2/keys/bob"), None, f"a read of {client.name} after a restart without peers")
+        stale.stop()
+    return "as a follower, as the leader, while paused, after it was down, and after a restart"
 
 
 @test("managed-renewal-and-rotation", 8)

@@ -61,14 +61,14 @@ def displaced_member_learns_of_its_removal():
 
 
 def interrupt_after_the_stop(host, command, keys):
-    """The member has `keys` from its peers. systemd deletes its run directory, and does not start it again."""
+    """The member has `keys` from its peers. systemd stops it, and does not start it again."""
     configure(host, host.address)
     run_dir = host.root / "run/conclave/conclave-run-abcdef"
     run_dir.mkdir(parents=True)
-    (run_dir / "revoked").write_text("".join(f"{key}\n" for key in keys))
     (host.root / "data/wal").mkdir(parents=True, exist_ok=True)
     (host.root / "data/member/wal").mkdir(parents=True, exist_ok=True)
     (host.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
+    (host.root / "data/member/revoked").write_text("".join(f"{key}\n" for key in keys))
     (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in *stop*|*restart*) /bin/rm -r {run_dir}; exit 1;; esac\n')
     (host.root / "timeout").unlink(missing_ok=True)
     (host.root / "timeout").symlink_to("/usr/bin/timeout")
