@@ -12,6 +12,8 @@ enum { POLL_MS = 300 };
 struct rotation {
     json_t *authority;
     char *hosts, *clients; /* those that still have a certificate of an earlier CA */
+    char *others;          /* those of `hosts` that are no members */
+    json_t *unreached;     /* the names of the members that may not have heard of the last step */
 };
 
 static void rotation_fini(struct rotation *r)
@@ -19,14 +21,46 @@ static void rotation_fini(struct rotation *r)
     json_decref(r->authority);
     free(r->hosts);
     free(r->clients);
+    free(r->others);
+    json_decref(r->unreached);
     *r = (struct rotation){0};
 }
 
-static int read_rotation(const char *dir, uint64_t timeout_ms, struct rotation *r)
+static bool has_name(const json_t *names, const char *name)
+{
+    for (size_t i = 0; i < json_array_size(names); i++)
+        if (strcmp(json_string_value(json_array_get(names, i)), name) == 0)
+            return true;
+    return false;
+}
+
+/* `change` is the response to this command's last change, or NULL. */
+static json_t *list_unreached(const json_t *overview, const json_t *change)
+{
+    int64_t newest = field_number(json_object_get(overview, "authority"), "generation");
+    json_t *names = json_array(), *host;
+    size_t i;
+
+    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
+        const char *name = field_text(host, "name");
+        int64_t generation = field_number(host, "generation");
+
+        if (field_is(host, "role", "member") &&
+            ((generation != 0 && generation < newest) ||
+             has_name(json_object_get(overview, "unreached"), name) ||
+             has_name(json_object_get(change, "unreached"), name)))
+            json_array_append_new(names, json_string(name));
+    }
+    return names;
+}
+
+static int read_rotation(const char *dir, uint64_t timeout_ms, const json_t *change,
+                         struct rotation *r)
 {
     json_auto_t *overview = NULL;
     json_auto_t *hosts = json_array();
     json_auto_t *clients = json_array();
+    json_auto_t *others = json_array();
     json_t *holder;
     size_t i;
 
@@ -36,9 +70,27 @@ static int read_rotation(const char *dir, uint64_t timeout_ms, struct rotation *
     r->authority = json_incref(json_object_get(overview, "authority"));
     json_array_foreach(json_object_get(r->authority, "behind"), i, holder)
         json_array_append(field_is(holder, "role", "client") ? clients : hosts, holder);
+    r->unreached = list_unreached(overview, change);
+    json_array_foreach(hosts, i, holder) {
+        if (!has_name(r->unreached, field_text(holder, "name")))
+            json_array_append(others, holder);
+    }
+    r->others = cluster_names(others);
     r->hosts = cluster_names(hosts);
     r->clients = cluster_names(clients);
     return 0;
+}
+
+/* Certificates are checked when a connection opens, so such a member stays in the cluster. */
+static void warn_of_unreached(const struct rotation *r, struct buf *text)
+{
+    CLEANUP(freep) char *names = cluster_names(r->unreached);
+
+    if (*names != '\0')
+        buf_appendf(
+            text,
+            "\nThese members have not been reached: %s. A member that misses the end of the rotation keeps its open peer connections, and goes on accepting the earlier CA, until it is reached on port 2382 or is stopped.",
+            names);
 }
 
 static int report(const struct rotation *r)
@@ -46,9 +98,13 @@ static int report(const struct rotation *r)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     bool is_rotating = field_flag(r->authority, "rotating");
 
-    buf_appendf(&text, "CA %d signs all certificates, and %s.",
+    buf_appendf(&text, "CA %d signs all certificates%s.",
                 (int)field_number(r->authority, "generation"),
-                is_rotating ? "the earlier one is still trusted" : "no earlier one is trusted");
+                is_rotating                          ? ", and the earlier one is still trusted"
+                : json_array_size(r->unreached) == 0 ? ", and no earlier one is trusted"
+                                                     : "");
+    if (!is_rotating)
+        warn_of_unreached(r, &text);
     if (is_rotating && *r->hosts != '\0')
         buf_appendf(&text,
                     "\nThese hosts have not responded, and change over when they are back: %s.",
@@ -62,6 +118,7 @@ static int report(const struct rotation *r)
             r->clients);
     else if (is_rotating)
         buf_appendf(&text, "\nThe rotation then ends by itself.");
+    json_object_set(r->authority, "unreached", r->unreached);
     return admin_result(json_incref(r->authority), "%.*s", (int)text.len, (const char *)text.data);
 }
 
@@ -69,7 +126,7 @@ static int report(const struct rotation *r)
 static int await_hosts(const char *dir, uint64_t timeout_ms, bool until_end, struct rotation *r)
 {
     for (uint64_t end_ms = clock_monotonic_ms() + timeout_ms;; admin_sleep_ms(POLL_MS)) {
-        if (read_rotation(dir, timeout_ms, r) < 0)
+        if (read_rotation(dir, timeout_ms, NULL, r) < 0)
             return -1;
         if (!field_flag(r->authority, "rotating") || clock_monotonic_ms() >= end_ms ||
             (*r->hosts == '\0' && (*r->clients != '\0' || !until_end)))
@@ -91,9 +148,10 @@ static int confirm_finish(const struct ctl_args *args, const struct rotation *r)
             &text,
             " These clients were issued such a certificate, and must have installed a newer one: %s.",
             r->clients);
-    if (*r->hosts != '\0')
+    if (*r->others != '\0')
         buf_appendf(&text, " These hosts have no access until they reach a member's port 2382: %s.",
-                    r->hosts);
+                    r->others);
+    warn_of_unreached(r, &text);
     return admin_confirm(ctl_args_bool(args, "yes"), "%.*s", (int)text.len,
                          (const char *)text.data);
 }
@@ -103,6 +161,7 @@ static int rotate(const struct ctl_args *args)
     CLEANUP(rotation_fini) struct rotation r = {0};
     CLEANUP(freep) char *dir = authority_dir(args, true);
     uint64_t timeout_ms = cluster_timeout_ms(args);
+    json_auto_t *change = NULL;
 
     if (dir == NULL)
         return -1;
@@ -117,8 +176,9 @@ static int rotate(const struct ctl_args *args)
         return -1;
     if (field_flag(r.authority, "rotating") &&
         (confirm_finish(args, &r) < 0 ||
-         cluster_request(dir, "rotate", json_pack("{sb}", "finish", true), timeout_ms, NULL) < 0 ||
-         read_rotation(dir, timeout_ms, &r) < 0))
+         cluster_request(dir, "rotate", json_pack("{sb}", "finish", true), timeout_ms, &change) <
+             0 ||
+         read_rotation(dir, timeout_ms, change, &r) < 0))
         return -1;
     return report(&r);
 }

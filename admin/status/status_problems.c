@@ -8,6 +8,7 @@
 #include "admin/adopt/return.h"
 #include "admin/cluster/standing.h"
 #include "lib/datadir/layout.h"
+#include "lib/survey/causes.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -49,9 +50,10 @@ const struct source *status_trust_failure(const struct host_survey *s,
                                           const struct survey_member *m)
 {
     const struct source *port = m->ports[PORT_TRUST];
+    bool runs = m->facts != NULL || (m->is_available && m->ports[PORT_CLIENT] != NULL &&
+                                     m->ports[PORT_CLIENT]->contact.reach == REACH_REFUSES);
 
-    if (port == NULL || port->contact.reach == REACH_RESPONDS || m->facts == NULL ||
-        m->listed->is_learner)
+    if (port == NULL || port->contact.reach == REACH_RESPONDS || !runs || m->listed->is_learner)
         return NULL;
     FOR_EACH(host, s->hosts,
              s->host_count) /* A new member opens the port when it has the CA key. */
@@ -121,6 +123,11 @@ void status_judge(struct host_survey *s)
     FOR_EACH(m, cluster->members, cluster->member_count) {
         const struct source *port = status_trust_failure(s, m);
 
+        if (cause_of_member(m) == CAUSE_MISSED_ROTATION)
+            problems_add(
+                cluster, STATUS_DEGRADED,
+                "%s: it or this host has missed a rotation of the CA, and still accepts the earlier one",
+                m->name);
         if (port != NULL && port->contact.reach < REACH_SILENT)
             problems_add(cluster, STATUS_DEGRADED, "%s: its trust port cannot be reached: %s",
                          m->name, port->contact.why);

@@ -26,6 +26,8 @@ const char *cause_advice(enum cause cause)
             "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
         [CAUSE_OTHER_CA] =
             "The member runs, but one side does not know the other's CA. Check the CA file; otherwise that host is in another cluster.",
+        [CAUSE_MISSED_ROTATION] =
+            "That member or this host has missed a rotation of the CA. Open the trust port, 2382, between them in both directions, and see `systemctl status conclave-trust` on both.",
         [CAUSE_REMOVED] =
             "The member runs, and says that this host's key is revoked. Run `conclave status` there.",
         [CAUSE_DISK_FULL] =
@@ -87,6 +89,9 @@ enum cause cause_of_member(const struct survey_member *m)
     if (refusal < CAUSE_DISK_FULL &&
         (is_full(facts_disk_free(m->facts, "data")) || is_full(facts_disk_free(m->facts, "wal"))))
         return CAUSE_DISK_FULL;
+    /* Its peers hear it, so it is of this cluster, and a trust port means that the CA is managed. */
+    if (refusal == CAUSE_OTHER_CA && m->is_available && m->ports[PORT_TRUST] != NULL)
+        return CAUSE_MISSED_ROTATION;
     if (refusal != CAUSE_NONE)
         return refusal;
     if (client == REACH_NONE && m->ports[PORT_CLIENT]->contact.is_unresolved)

@@ -15,6 +15,7 @@ import addresses  # noqa: F401, for its cases
 import commands  # noqa: F401, for its cases
 import finality  # noqa: F401 (it adds to CASES)
 import rescues  # noqa: F401, for its cases
+import rotations  # noqa: F401, for its cases
 import search
 import securing  # noqa: F401, for its cases
 import upgrade

@@ -1,0 +1,98 @@
+"""What the commands say of a member that misses a rotation. The responses of the members' API are given."""
+
+import contextlib
+import http.server
+import json
+import socketserver
+import ssl
+import threading
+
+from cases import case
+from commands import prepare
+from estate import PATIENCE_S, Estate, expect, until
+
+STAYS = "have not been reached: n3. A member that misses the end of the rotation keeps its open peer connections"
+
+
+@contextlib.contextmanager
+def serves(host, pages, is_admin=False):
+    """At the admin socket, or at the client port with the host's certificate."""
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            body = pages.get(self.path, "").encode()
+            self.send_response(200 if self.path in pages else 404)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        do_POST = do_GET
+
+        def log_message(self, *_):
+            pass
+
+    if is_admin:
+        (host.root / "run/conclave").mkdir(parents=True, exist_ok=True)
+        server = socketserver.ThreadingUnixStreamServer(str(host.root / "run/conclave/admin.sock"), Handler)
+    else:
+        server = socketserver.ThreadingTCPServer((host.address, host.estate.client_port), Handler)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*host.files[1:])
+        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+    server.handle_error = lambda *_: None
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+
+
+def pages_of(e, number):
+    """n1 leads, and hears all."""
+    members = [{"id": str(i), "name": host.name, "connected": True, "peer_urls": [host.peer_url],
+                "client_urls": [f"https://{host.address}:{e.client_port}"]} for i, host in enumerate(e.hosts, 1)]
+    return {"/conclave/view": json.dumps({"id": str(number), "leader": "1", "members": members}),
+            "/metrics": f'\netcd_server_id{{server_id="{number}"}} 1\netcd_server_has_leader 1\n'
+                        f'etcd_server_is_leader {int(number == 1)}\n'}
+
+
+def behind(host):
+    return [holder["name"] for holder in host.ask("overview")["authority"]["behind"]]
+
+
+@case
+def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        e.isolate(n3)
+        n1.conclave("ca", "rotate", "--timeout=5s")
+        until("only n3 is behind", lambda: behind(n1) == ["n3"])
+        asked = n1.conclave("ca", "rotate", "--finish", "--timeout=1s", status=1)
+        expect((STAYS in asked, "no access" in asked), (True, False), f"what {asked!r} says of n3")
+        for run in ("first", "second"):
+            said = n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=3s")
+            expect((STAYS in said, "no earlier one" in said), (True, False), f"the {run} result, {said!r}")
+        until("n1 and n2 have dropped the CA", lambda: n1.authorities() == n2.authorities() == 1)
+        prepare(n1)
+        with serves(n1, pages_of(e, 1), is_admin=True), serves(n1, pages_of(e, 1)), serves(n2, pages_of(e, 2)), \
+                serves(n3, pages_of(e, 3)):
+            said = n1.conclave("status", f"--timeout={PATIENCE_S}s", status=None)
+            for phrase in ("degraded", "n3: it or this host has missed a rotation", "n3: its trust port cannot be reached"):
+                expect(phrase in said, True, f"whether {said!r} has {phrase!r}")
+            said = " ".join(n1.conclave("doctor", "--sample=0", status=None).split())
+            expect(("missed a rotation of the CA. Open the trust port" in said, "CA file" in said), (True, False), f"advice in {said!r}")
+        e.heal()
+        until("the end is reported", lambda: "no earlier one is trusted" in n1.conclave("ca", "rotate", "--finish"))
+
+
+@case
+def member_that_misses_only_the_end_of_a_rotation_is_named():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        e.client("kube")
+        n1.conclave("ca", "rotate", f"--timeout={PATIENCE_S}s")
+        until("only the client is behind", lambda: behind(n1) == ["kube"])
+        e.isolate(n3)
+        result = json.loads(n1.conclave("ca", "rotate", "--finish", "--yes", "-w", "json"))
+        expect((result["rotating"], result.get("unreached")), (False, ["n3"]), "the result")
