@@ -95,6 +95,15 @@ static const char *first_text(const char *a, const char *b, const char *c)
     return *a != '\0' ? a : *b != '\0' ? b : c;
 }
 
+/* A removed host cannot be renumbered. A name may only fail to resolve for the moment. */
+static bool has_lost_address(const struct managed *m)
+{
+    const char *address = m->host.address;
+
+    return m->host.is_removed && trust_is_ip(address) && !address_is_own(address) &&
+           !host_can_bind(address);
+}
+
 int managed_plan(struct managed *m, const struct ctl_args *args, const struct trust_token *token)
 {
     const struct admin_settings *s = &m->settings;
@@ -118,12 +127,19 @@ int managed_plan(struct managed *m, const struct ctl_args *args, const struct tr
             return admin_fail_usage("a proxy has neither --address nor --data-dir");
         return 0;
     }
+    if (!ctl_args_given(args, "address") && has_lost_address(m)) {
+        admin_warn("%s no longer has its former address %s", m->host.name, address);
+        address = "";
+    }
     if (*address == '\0' && address_choose(token, chosen) < 0)
         return -1;
     if (host_set(&m->self, name, *address != '\0' ? address : chosen, &why) < 0)
         return admin_fail_usage("%s", why);
     if (address_check(&m->self) < 0)
-        return -1;
+        return m->host.is_removed && !ctl_args_given(args, "address")
+                   ? admin_fail(
+                         "if this host has another address or name now, give it with --address")
+                   : -1;
     return plan_data_dir(m, ctl_args_string(args, "data-dir"));
 }
 

@@ -184,3 +184,15 @@ def member_update_neither_dismisses_a_member_nor_hides_it_from_remove():
         expect((entry(n1, "n3")["role"], n1.authorities()), ("member", 1), "the role and the authorities")
         insist(lambda: n1.ask("remove", name="n3"))
         expect(sorted(m["name"] for m in e.raft.values()), ["n1", "n2"], "the members")
+
+
+@case
+def removed_host_does_not_join_at_an_address_that_it_has_lost():
+    with Estate() as e:
+        spare, token = e.join("spare", "standby"), e.token("standby")
+        spare.stop()
+        configure(spare, "203.0.113.1")
+        (spare.dir / "host.json").write_text(json.dumps({**json.loads(spare.read("host.json")), "removed": True}))
+        # Only loopback leads to the members here, so the choice of another address ends in advice.
+        said = expect_refusal(spare, f"join --standby {token}", "spare no longer has its former address 203.0.113.1", "--address")
+        expect("is not an address of this host" in said, False, f"whether {said!r} insists on the former one")
