@@ -327,6 +327,18 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
     return 0;
 }
 
+/* Members may still listen on their former URLs, and a learner that cannot start blocks the end. */
+static int check_secured(const struct trustd *t, struct request *r)
+{
+    if (!field_flag(r->in, "needs_secured") ||
+        json_is_true(registry_setting(t->registry, "secured")))
+        return 0;
+    return trust_fail(
+        &r->error, TRUST_CONFLICT,
+        "the cluster is being secured, and takes no new %s yet. Run `conclave secure --finish` on a member first",
+        field_text(r->in, "role"));
+}
+
 int op_join(struct trustd *t, struct request *r)
 {
     bool is_new = registry_get(t->registry, "hosts", r->caller) == NULL;
@@ -337,7 +349,7 @@ int op_join(struct trustd *t, struct request *r)
         return check_others(t, r) < 0 ? -1 : op_refresh_in_turn(t, r);
     if ((replaces && cluster_read(t, &r->error) < 0) ||
         (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
-        check_others(t, r) < 0)
+        check_secured(t, r) < 0 || check_others(t, r) < 0)
         return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || check_token(t, r) < 0 || replace_other(t, r) < 0 ||

@@ -270,6 +270,7 @@ static int enroll(const struct join *j, const char *dir)
         .name = j->m.self.name,
         .address = trust_role_serves(j->token.role) ? j->m.self.address : NULL,
         .replace = j->has_current_data ? NULL : j->replace,
+        .needs_secured = trust_role_serves(j->token.role),
     };
     struct cluster_wait w = cluster_wait_begin(j->contact_ms);
     struct trust_error e;

@@ -54,12 +54,13 @@ static int check_members(const struct secure_host *h, const json_t *members)
     return r;
 }
 
-static bool is_enrolled(const json_t *hosts, const char *address)
+/* The name of the enrolled host with this address, or NULL. */
+static const char *find_enrolled(const json_t *hosts, const char *address)
 {
     for (size_t i = 0; i < json_array_size(hosts); i++)
         if (host_same_address(field_text(json_array_get(hosts, i), "address"), address))
-            return true;
-    return false;
+            return field_text(json_array_get(hosts, i), "name");
+    return NULL;
 }
 
 /* The effective list of spares has the members too. */
@@ -71,7 +72,7 @@ static void list_open_spares(const struct secure_host *h, const json_t *hosts, s
     while ((address = strsep(&rest, ",")) != NULL) {
         const char *name = strsep(&address, "=");
 
-        if (address != NULL && !is_enrolled(hosts, address))
+        if (address != NULL && find_enrolled(hosts, address) == NULL)
             add_name(names, name);
     }
 }
@@ -92,7 +93,8 @@ static void add_uncertified(const char *metrics, json_t *clients)
     }
 }
 
-static void list_uncertified(const struct secure_host *h, const json_t *members, struct buf *text)
+static void list_uncertified(const struct secure_host *h, const json_t *members,
+                             const json_t *hosts, struct buf *text)
 {
     json_auto_t *clients = json_object();
     const char *client;
@@ -110,8 +112,13 @@ static void list_uncertified(const struct secure_host *h, const json_t *members,
     if (json_object_size(clients) > 0)
         buf_appendf(text, "\nRequests without such a certificate have come from:");
     json_object_foreach(clients, client, idle_s) {
+        const char *name = find_enrolled(hosts, client);
+
         buf_appendf(text, "\n  - %s, last %lld s ago", client,
                     (long long)json_integer_value(idle_s));
+        /* An application may run there as well, so the address stays in the list. */
+        if (name != NULL)
+            buf_appendf(text, " (the host %s, where Conclave's own commands count too)", name);
     }
 }
 
@@ -134,7 +141,7 @@ static int confirm(const struct secure_host *h, const json_t *members, const jso
                 "  - the proxy of every other host\n"
                 "  - every client that connects to a member directly, unless it uses https:// "
                 "and a certificate of this cluster, and trusts its CA");
-    list_uncertified(h, members, &text);
+    list_uncertified(h, members, hosts, &text);
     buf_appendf(&text, "\nOn each host that has a certificate, every program can use the cluster "
                        "through the local proxy.");
     if (access(admin_path(ADOPT_RECORD), F_OK) == 0)

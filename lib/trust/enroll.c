@@ -182,9 +182,9 @@ static int enroll_at(const char *dir, const char *address, const char *key,
     CLEANUP(freep) char *authority = fetch_authority(&peer, token, &domain, e);
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     json_auto_t *request =
-        json_pack("{ss ss ss ss ss* ss* ss}", "id", token->id, "secret", token->secret, "role",
+        json_pack("{ss ss ss ss ss* ss* ss sb}", "id", token->id, "secret", token->secret, "role",
                   trust_role_name(token->role), "name", a->name, "address", a->address, "replace",
-                  a->replace, "proxy_key", proxy_key);
+                  a->replace, "proxy_key", proxy_key, "needs_secured", a->needs_secured);
     json_auto_t *bundle = NULL;
 
     if (authority == NULL)

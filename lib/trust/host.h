@@ -55,6 +55,7 @@ struct trust_enroll_args {
     const char *name;
     const char *address; /* NULL for a proxy */
     const char *replace; /* NULL, or the name of a host whose key is to be revoked */
+    bool needs_secured;  /* A cluster that is still being secured is to refuse. */
 };
 
 /* Makes the directory and a key, verifies the cluster, and gets a certificate. One attempt at each

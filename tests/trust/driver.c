@@ -37,7 +37,7 @@ static int run(int argc, char **argv, json_t **ret, struct trust_error *e)
                    ? -1
                    : trust_enroll(dir,
                                   &(struct trust_enroll_args){&token, argv[4], or_none(argv[5]),
-                                                              or_none(argv[6])},
+                                                              or_none(argv[6]), false},
                                   e);
     if (argc == 5 && strcmp(argv[2], "request") == 0) {
         json_auto_t *request = json_loads(argv[4], 0, NULL);

@@ -1,9 +1,11 @@
 """What `conclave secure` refuses and writes on one host, below CONCLAVE_ROOT. tests/hosts/secure*.py secure whole clusters."""
 
+import json
 import re
 
 from cases import case
-from estate import Estate, Host, expect
+from estate import Estate, Host, expect, insist
+from rotations import serves
 
 
 def configure(host, settings, block=""):
@@ -57,3 +59,45 @@ def secured_host_keeps_its_local_clients_and_its_backup():
         expect(re.findall(r"https?://[\d.:]+", file.read_text()), ["http://127.0.0.1:4001", f"https://{host.address}:2379"],
                "the listeners")
         expect(environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old], "backup.env")
+
+
+def begin_securing(host):
+    host.stop()
+    registry = host.registry()
+    registry["settings"]["secured"]["value"] = False
+    host.write_registry(registry)
+    (host.dir / "secured").unlink()
+    host.start()
+
+
+@case
+def no_member_or_standby_joins_before_the_end():
+    with Estate() as e:
+        n1 = e.first
+        begin_securing(n1)
+        for role, flags in (("member", []), ("standby", ["--standby"])):
+            host = Host(e, role)
+            (host.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
+            (host.root / "systemctl").write_text("#!/bin/sh\n[ $1 != show ] || echo active\n")
+            (host.root / "systemctl").chmod(0o755)
+            token = e.token(role)
+            said = host.conclave("join", token, "--name", role, "--address", host.address, "--timeout=20s", *flags, status=1)
+            expect("`conclave secure --finish`" in said, True, f"whether {said!r} names the command")
+            expect(([h["name"] for h in n1.ask("overview")["hosts"]], (host.root / "etc/conclave/conclave.yml").exists()),
+                   (["n1"], False), "the hosts, and whether there is a file")
+        insist(lambda: host.enroll(token))  # As `conclave secure TOKEN` does.
+
+
+@case
+def finish_says_which_uncertified_address_is_a_members():
+    with Estate() as e:
+        n1, idle = e.first, "conclave_uncertified_client_idle_seconds"
+        begin_securing(n1)
+        configure(n1, "", f"  role: member\n  address: {n1.address}\n  trust-dir: {n1.dir}\n  securing: true\n"
+                          f"  client-port: {e.client_port}\n")
+        pages = {"/v3/cluster/member/list": json.dumps({"members": list(e.raft.values())}), "/version": "{}",
+                 "/metrics": f'\n{idle}{{address="{n1.address}"}} 32\n{idle}{{address="203.0.113.1"}} 0\n'}
+        with serves(n1, pages, is_admin=True), serves(n1, pages):
+            said = n1.conclave("secure", "--finish", status=1)
+        for line in (f"- {n1.address}, last 32 s ago (the host n1, where", "- 203.0.113.1, last 0 s ago\n"):
+            expect(line in said, True, f"whether {said!r} has {line!r}")
