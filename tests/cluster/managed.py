@@ -8,6 +8,7 @@ import shutil
 import ssl
 import subprocess
 import threading
+import time
 
 import grpc
 
@@ -366,8 +367,10 @@ def follow_survivor(target, recover, checks_split=False):
         wait_log(proxy, "no member is available")
         proxy.write("split", b"")
         proxy.write("members", f"n2={n2.ip}\n".encode())
-        if checks_split:
-            expect(proxy.ctl("get", "a", "--command-timeout=10s")[0] == 0, False, "whether it follows during a split")
+        end = time.monotonic() + 8 * checks_split  # An outage lasts five seconds before a proxy leaves its cluster.
+        while time.monotonic() < end:
+            expect(proxy.healthy(), False, "whether it follows during a split")
+            time.sleep(0.5)
         os.unlink(proxy.trust + "/split")
         proxy.wait_healthy()
         expect(must(proxy.ctl("get", "a", "--print-value-only")), "kept\n", "the key")
