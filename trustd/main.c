@@ -1,5 +1,4 @@
 /* conclave-trustd: options, the identity of its host, and its threads. */
-#include <curl/curl.h>
 #include <getopt.h>
 #include <signal.h>
 #include <stdio.h>
@@ -99,8 +98,7 @@ int main(int argc, char **argv)
     prctl(PR_SET_DUMPABLE, 0);
     prctl(PR_SET_NAME, "conclave-trustd"); /* It is "exe" once it has executed itself. */
     json_object_seed(0);
-    if (log_open("trustd", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, "default") < 0 ||
-        curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK)
+    if (log_open("trustd", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, "default") < 0)
         return EXIT_FAILURE;
     t.strays = json_object();
     t.outside = json_object();

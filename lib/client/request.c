@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/client/ctl_secure.h"
 #include "lib/loop/loop.h"
 #include "lib/util/clock.h"
@@ -40,14 +41,17 @@ static char *exchange(struct v2_http *http, struct v2_peer *peer, const struct r
                                  .target = bytes_str(args->path),
                                  .headers = args->headers,
                                  .header_count = args->header_count,
-                                 .body = args->body};
-    CLEANUP(v2_answer_fini) struct v2_answer answer = {0};
+                                 .body = args->body,
+                                 .secret = true};
+    struct v2_answer answer = {0};
     struct v2_failure failure = {0};
 
     if (v2_http_do(http, peer, &call, &answer, &failure) != 0) {
         ret->contact.reach = failure.reach;
         ret->contact.is_unresolved = failure.lookup;
         ret->contact.is_unsent = failure.unsent;
+        ret->connect_error = failure.error;
+        ret->tls = failure.tls;
         if (failure.reach == REACH_REFUSES)
             ret->contact.refusal = refusal_of(failure.tls, http->tls);
         if (!failure.over)
@@ -60,27 +64,35 @@ static char *exchange(struct v2_http *http, struct v2_peer *peer, const struct r
     ret->contact.reach = REACH_RESPONDS;
     ret->status = answer.status;
     ret->peer = answer.peer;
-    buf_append_u8(&answer.body, '\0');
-    if (answer.status / 100 == 2)
-        ret->text = xstrdup((const char *)answer.body.data);
-    else
-        ret->error_text = xstrdup((const char *)answer.body.data);
+    buf_append_secret(&answer.body, "", 1);
+    *(answer.status / 100 == 2 ? &ret->text : &ret->error_text) = (char *)answer.body.data;
     return ret->text != NULL ? NULL : xasprintf("HTTP status %d", answer.status);
 }
 
-bool request_send(const struct request_args *args, struct reply *ret)
+static int make_tls(const struct request_args *args, struct tls_context **ret, char **ret_error)
 {
     const struct ctl_secure secure = {.cert = args->tls.cert,
                                       .key = args->tls.key,
                                       .cacert = args->tls.ca,
                                       .wanted = true,
                                       .skip_verify = args->tls.skip_verify};
+    const struct tls_args keyed = {
+        .role = TLS_CLIENT, .keyed = args->keyed, .min_version = "TLS1.3"};
+
+    return args->keyed != NULL ? tls_context_new(&keyed, ret, ret_error)
+                               : ctl_secure_make(&secure, ret, ret_error);
+}
+
+bool request_send(const struct request_args *args, struct reply *ret)
+{
+    uint64_t connect_ms = args->connect_ms != 0 ? args->connect_ms : 2 * args->timeout_ms;
     struct v2_peer peer = {.url = args->url};
     struct v2_http http = {.loop = loop_new(),
                            .tls_name = args->tls_name,
                            .authorized = args->authorization,
                            .answer_bytes_max = BODY_BYTES_MAX,
-                           .connect_ns = 2 * args->timeout_ms * NS_PER_MS,
+                           .connect_ns = connect_ms * NS_PER_MS,
+                           .shares_connect_ns = args->connect_ms != 0,
                            .deadline_ns = loop_clock_ns() + args->timeout_ms * NS_PER_MS};
     CLEANUP(freep) char *why = NULL;
 
@@ -89,7 +101,7 @@ bool request_send(const struct request_args *args, struct reply *ret)
         why = xstrdup("this process has too many open files");
     } else if (http_endpoint_parse(&peer.at, args->url, &why) == 0) {
         peer.at.tls = peer.at.tls || (args->wants_tls && !peer.at.plain);
-        if (!peer.at.tls || ctl_secure_make(&secure, &http.tls, &why) == 0)
+        if (!peer.at.tls || make_tls(args, &http.tls, &why) == 0)
             why = exchange(&http, &peer, args, ret);
         ret->resolved_ns = peer.resolved_ns;
         v2_peer_fini(&peer);
@@ -104,6 +116,8 @@ bool request_send(const struct request_args *args, struct reply *ret)
 
 void reply_fini(struct reply *r)
 {
+    if (r->text != NULL)
+        explicit_bzero(r->text, strlen(r->text));
     free(TAKE(r->text));
     free(TAKE(r->error_text));
 }

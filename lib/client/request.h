@@ -9,9 +9,11 @@
 struct request_args {
     const char *url; /* as lib/http/http_endpoint.h takes it */
     struct tls_files tls;
-    bool wants_tls;       /* for a URL without a scheme */
-    const char *tls_name; /* NULL: the URL's host */
-    uint64_t timeout_ms;  /* The lookup of a name takes additional time. */
+    const struct tls_keyed *keyed; /* instead of `tls`, with TLS 1.3; may be NULL */
+    bool wants_tls;                /* for a URL without a scheme */
+    const char *tls_name;          /* NULL: the URL's host */
+    uint64_t timeout_ms;           /* The lookup of a name takes additional time. */
+    uint64_t connect_ms;           /* for all addresses together; 0: no limit of its own */
     const char *path;
     const char *authorization;         /* NULL: none */
     const struct http_header *headers; /* at most V2_CALL_HEADERS_MAX */
@@ -21,6 +23,8 @@ struct request_args {
 
 struct reply {
     struct contact contact;
+    int connect_error;          /* errno, if the connection attempt has failed; else 0 */
+    struct tls_refusal tls;     /* with REACH_REFUSES */
     int status;                 /* 0: there was no response */
     char *text, *error_text;    /* the body, with a status of 2xx and with any other; else NULL */
     struct peer_head peer;      /* of a peer port's response */
@@ -30,6 +34,6 @@ struct reply {
 
 /* Fills *ret in any case, and returns whether the status is 2xx. */
 bool request_send(const struct request_args *args, struct reply *ret);
-void reply_fini(struct reply *r);
+void reply_fini(struct reply *r); /* wipes the body, which may have the CA key */
 
 #endif

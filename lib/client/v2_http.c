@@ -1,6 +1,7 @@
 /*
  * See v2_http.h. The loop is turned until the answer is complete, the connection is over, or time is
- * up. Addresses are tried in turn; the first one's failure is told, as it is the one that was meant.
+ * up. Addresses are tried in turn; the first one's failure is told, as it is the one that was meant,
+ * unless a server at a later one has refused.
  */
 #include "lib/client/v2_http.h"
 
@@ -22,7 +23,7 @@ struct v2_exchange {
     struct v2_answer answer;
     size_t bytes_max;
     uint64_t connect_until; /* by loop_clock_ns */
-    bool connected, head, complete, too_large;
+    bool secret, connected, head, complete, too_large;
 };
 
 void v2_answer_fini(struct v2_answer *answer)
@@ -91,7 +92,8 @@ static void on_data(void *user, struct http_call *call, struct bytes data)
         http_call_cancel(call);
         return;
     }
-    buf_append_bytes(&peer->now->answer.body, data);
+    (peer->now->secret ? buf_append_secret : buf_append)(&peer->now->answer.body, data.data,
+                                                         data.len);
 }
 
 static void on_closed(void *user, struct http_call *call, int error)
@@ -128,6 +130,7 @@ static bool call_start(struct v2_http *http, struct v2_peer *peer, const struct 
                                            .header_count = count,
                                            .body = &call->body,
                                            .body_count = call->body.len > 0 ? 1 : 0,
+                                           .secret = call->secret,
                                            .handler = &handler,
                                            .user = peer,
                                        }) != NULL;
@@ -203,6 +206,8 @@ static bool wait_for_answer(struct v2_http *http, struct v2_peer *peer, uint64_t
             peer->error = -ETIMEDOUT;
         if (peer->now->complete || peer->error != 0)
             return true;
+        if (!peer->now->connected)
+            until = MIN(until, peer->now->connect_until);
         if (http->deadline_ns != 0)
             until = MIN(until, http->deadline_ns);
         if (headers_until != 0 && !peer->now->head)
@@ -246,6 +251,7 @@ static void note_reach(const struct v2_peer *peer, struct v2_failure *failure)
 {
     if (peer->http == NULL || !http_client_was_accepted(peer->http)) {
         failure->reach = peer->error == -ECONNREFUSED ? REACH_CLOSED : REACH_NONE;
+        failure->error = -peer->error;
         failure->unsent = !is_about_other_host(peer->error);
         return;
     }
@@ -258,10 +264,12 @@ static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_
                     uint64_t headers_until, struct v2_answer *ret, struct v2_failure *ret_failure,
                     bool *again)
 {
-    struct v2_exchange x = {.connected = peer->http != NULL,
+    size_t shares = http->shares_connect_ns ? peer->at.address_count - peer->at.address_next : 1;
+    struct v2_exchange x = {.secret = call->secret,
+                            .connected = peer->http != NULL,
                             .bytes_max = http->answer_bytes_max != 0 ? http->answer_bytes_max
                                                                      : ANSWER_BYTES_MAX,
-                            .connect_until = loop_clock_ns() + http->connect_ns};
+                            .connect_until = loop_clock_ns() + http->connect_ns / shares};
     int r = 0;
 
     peer->now = &x;
@@ -284,7 +292,7 @@ static int exchange(struct v2_http *http, struct v2_peer *peer, const struct v2_
     if (r < 0) {
         note_reach(peer, ret_failure);
         peer_disconnect(peer);
-        v2_answer_fini(&x.answer);
+        buf_fini_secret(&x.answer.body);
         return r;
     }
     *ret = x.answer;
@@ -319,14 +327,15 @@ int v2_http_do(struct v2_http *http, struct v2_peer *peer, const struct v2_call 
             free(first.text);
             return 0;
         }
-        reach = MAX(reach, failure.reach);
         unsent = unsent && failure.unsent;
-        if (first.text == NULL || !again) {
+        if (first.text == NULL || !again ||
+            (failure.reach == REACH_REFUSES && reach < REACH_REFUSES)) {
             free(first.text);
             first = failure;
         } else {
             free(failure.text);
         }
+        reach = MAX(reach, failure.reach);
         if (!again || peer->at.address_next + 1 >= peer->at.address_count)
             break;
     }

@@ -28,6 +28,7 @@ struct v2_http {
     struct tls_context *tls;
     const char *tls_name;    /* NULL: the endpoint's host */
     uint64_t connect_ns;     /* for one address */
+    bool shares_connect_ns;  /* It is divided among the addresses that are left. */
     uint64_t headers_ns;     /* up to the answer's head, connecting included; 0: no limit */
     uint64_t deadline_ns;    /* by loop_clock_ns; 0: none */
     const char *authorized;  /* the header's value; NULL: none */
@@ -46,6 +47,7 @@ struct v2_call {
     struct bytes body;
     const struct http_header *headers; /* further ones */
     size_t header_count;
+    bool secret; /* No copy of either body stays in freed memory. */
 };
 
 /* What a peer port says of its member in the headers of GET /members. 0: it does not say. */
@@ -69,6 +71,7 @@ struct v2_failure {
     bool over;       /* the deadline: no other endpoint is worth a try */
     bool lookup;     /* the host's name did not resolve */
     bool unsent;     /* no attempt to connect has left this host */
+    int error;       /* errno of a connection attempt that has failed; else 0 */
     enum reach reach;
     struct tls_refusal tls;
 };

@@ -47,8 +47,17 @@ enum {
     TLS_READ_BYTES_MIN = 40 * 1024,
 };
 
+/* A client whose PEM is in memory, and that knows servers by key ID. NULL: none. */
+struct tls_keyed {
+    const char *cert, *key;
+    const char *ca;      /* Without it any chain will do. The system's authorities never count. */
+    const char *key_id;  /* that the server must have */
+    const char *revoked; /* a text with the key IDs that it must not have */
+};
+
 struct tls_args {
     enum tls_role role;
+    const struct tls_keyed *keyed; /* instead of files; borrowed for the context's life */
     /* PEM. Own certificate (with its chain) and key; a client may have none. */
     const char *cert_file;
     const char *key_file;

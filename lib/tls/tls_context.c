@@ -106,6 +106,8 @@ static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret
 
     if (r == 0)
         r = tls_set_suites(ssl, ctx->cipher_suites, ret_error);
+    if (r == 0 && ctx->keyed != NULL)
+        return tls_load_keyed(ssl, ctx->keyed, ret_error);
     if (r == 0 && *ctx->files[TLS_FILE_CERT] != '\0')
         r = tls_load_key_pair(ssl, ctx->files[TLS_FILE_CERT], ctx->files[TLS_FILE_KEY], ret_error);
     if (r == 0 && *ctx->files[TLS_FILE_CA] != '\0')
@@ -290,6 +292,7 @@ int tls_context_new(const struct tls_args *args, struct tls_context **ret, char 
     int r;
 
     ctx->role = args->role;
+    ctx->keyed = args->keyed;
     ctx->files[TLS_FILE_CERT] = copy(args->cert_file);
     ctx->files[TLS_FILE_KEY] = copy(args->key_file);
     ctx->files[TLS_FILE_CA] = copy(args->ca_file);
@@ -300,7 +303,7 @@ int tls_context_new(const struct tls_args *args, struct tls_context **ret, char 
     ctx->min_version = copy(args->min_version);
     ctx->max_version = copy(args->max_version);
     ctx->require_cert = args->require_cert;
-    ctx->skip_verify = args->skip_verify;
+    ctx->skip_verify = args->keyed != NULL ? args->keyed->ca == NULL : args->skip_verify;
     ctx->http = args->http;
     ctx->on_reload = args->on_reload;
     ctx->user = args->user;

@@ -263,9 +263,9 @@ char *tls_cert_expiry(const char *cert_file, unsigned int days)
 }
 
 /* As in Go, the content decides the format, not the block's type. */
-static EVP_PKEY *decode_key(const struct buf *data)
+static EVP_PKEY *decode_key(struct bytes data)
 {
-    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(data)};
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = data};
     const unsigned char *at;
 
     if (!pem_next_private_key(&pem) || pem.der.len == 0)
@@ -286,7 +286,7 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
         r = open_bio(key_file, &data, &bio, ret_error);
     if (r < 0)
         return r;
-    key = decode_key(&data);
+    key = decode_key(buf_bytes(&data));
     if (key == NULL) /* one that only OpenSSL reads, as with an empty passphrase */
         key = PEM_read_bio_PrivateKey(bio, NULL, no_passphrase, NULL);
     if (key == NULL)
@@ -325,6 +325,24 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
                               PEM_KIND_CERTIFICATE);
     ERR_clear_error();
     *ret_skipped = pem.skipped;
+    return 0;
+}
+
+int tls_load_keyed(SSL_CTX *ssl, const struct tls_keyed *keyed, char **ret_error)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader own = {.rest = bytes_str(keyed->cert)};
+    CLEANUP(pem_reader_fini)
+    struct pem_reader cas = {.rest = bytes_str(keyed->ca != NULL ? keyed->ca : "")};
+    CLEANUP(cert_freep) X509 *cert = next_cert(&own);
+    CLEANUP(key_freep) EVP_PKEY *key = decode_key(bytes_str(keyed->key));
+    size_t count = 0;
+
+    if (cert == NULL || key == NULL || SSL_CTX_use_cert_and_key(ssl, cert, key, NULL, 1) != 1)
+        return refuse(ret_error, "this host's key", "it cannot be used for TLS");
+    for (X509 *ca; (ca = next_cert(&cas)) != NULL; X509_free(ca))
+        count += X509_STORE_add_cert(SSL_CTX_get_cert_store(ssl), ca) == 1;
+    if (keyed->ca != NULL && count == 0)
+        return refuse(ret_error, "this host's CAs", "there is no certificate in them");
     return 0;
 }
 

@@ -48,7 +48,8 @@ struct tls_trust {
 
 struct tls_context {
     enum tls_role role;
-    char *files[TLS_FILES]; /* "" where there is none */
+    const struct tls_keyed *keyed; /* usually NULL */
+    char *files[TLS_FILES];        /* "" where there is none */
     char *allowed_cn, *allowed_hostname, *cipher_suites, *min_version, *max_version;
     bool require_cert, skip_verify, http;
     void (*on_reload)(void *user, const char *error);
@@ -98,6 +99,7 @@ struct tls_stream {
 };
 
 /* tls_trust.c */
+void tls_key_id(X509 *cert, char id[TLS_KEY_ID_CHARS + 1]);
 struct tls_trust *tls_trust_new(const char *dir, const char *run_dir);
 void tls_trust_free(struct tls_trust *t);
 void tls_trust_enforce(struct tls_trust *t, X509 *own); /* after either has changed */
@@ -125,6 +127,7 @@ int tls_load_key_pair(SSL_CTX *ssl, const char *cert_file, const char *key_file,
 int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t *ret_skipped,
                          char **ret_error);
 void tls_complete_chain(SSL_CTX *ssl); /* after those two */
+int tls_load_keyed(SSL_CTX *ssl, const struct tls_keyed *keyed, char **ret_error);
 int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error);
 void tls_free_crls(STACK_OF(X509_CRL) * crls);
 

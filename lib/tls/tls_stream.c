@@ -79,7 +79,8 @@ static int bio_create(BIO *bio)
 
 BIO_METHOD *tls_bio_method_new(void)
 {
-    BIO_METHOD *m = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "conclave");
+    /* No BIO_get_new_index: a process has only 127, and each blocking request makes a context. */
+    BIO_METHOD *m = BIO_meth_new(BIO_TYPE_SOURCE_SINK, "conclave");
 
     if (m == NULL)
         PANIC("OpenSSL cannot make a BIO method");

@@ -19,7 +19,7 @@ static const char peer_key_revoked[] = "its key is revoked: it was removed from 
 
 /* ---- certificates ---- */
 
-static void key_id_of(X509 *cert, char id[TLS_KEY_ID_CHARS + 1])
+void tls_key_id(X509 *cert, char id[TLS_KEY_ID_CHARS + 1])
 {
     unsigned char *der = NULL, digest[TLS_KEY_ID_CHARS / 2];
     int len = i2d_X509_PUBKEY(X509_get_X509_PUBKEY(cert), &der);
@@ -86,7 +86,7 @@ void tls_trust_enforce(struct tls_trust *t, X509 *own)
     char id[TLS_KEY_ID_CHARS + 1] = "";
 
     if (own != NULL)
-        key_id_of(own, id);
+        tls_key_id(own, id);
     t->is_fenced = tls_trust_is_revoked(t, id);
     LIST_FOREACH(it, &t->streams) {
         struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
@@ -105,7 +105,7 @@ void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s)
 
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why)
 {
-    key_id_of(cert, s->peer_key_id);
+    tls_key_id(cert, s->peer_key_id);
     s->peer_role = role_of(cert);
     if (tls_trust_is_revoked(s->ctx->trust, s->peer_key_id)) {
         *ret_why = peer_key_revoked;

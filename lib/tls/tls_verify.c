@@ -103,6 +103,20 @@ static int verify(const struct tls_context *ctx, X509_STORE_CTX *store, enum tls
     return X509_V_OK;
 }
 
+static int verify_key(const struct tls_keyed *keyed, X509_STORE_CTX *store)
+{
+    char id[TLS_KEY_ID_CHARS + 1];
+
+    if (keyed == NULL)
+        return 1;
+    tls_key_id(X509_STORE_CTX_get0_cert(store), id);
+    if (keyed->key_id != NULL && strcmp(id, keyed->key_id) != 0)
+        return reject(store, X509_V_ERR_CERT_REJECTED, "it does not have the expected key");
+    if (keyed->revoked != NULL && strstr(keyed->revoked, id) != NULL)
+        return reject(store, X509_V_ERR_CERT_REVOKED, "its key is revoked");
+    return 1;
+}
+
 int tls_verify_peer(X509_STORE_CTX *store, void *arg)
 {
     const struct tls_context *ctx = arg;
@@ -112,7 +126,7 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
 
     tls_cert_ignore_key_usage(leaf);
     if (ctx->skip_verify)
-        return 1;
+        return verify_key(ctx->keyed, store);
     if (ctx->former != NULL && tls_former_claims(stream_of(store), store))
         return tls_former_verify(stream_of(store), store);
     code = verify(ctx, store, ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
@@ -128,7 +142,7 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
         if (code != X509_V_OK)
             return reject(store, code, distrust);
     }
-    return 1;
+    return verify_key(ctx->keyed, store);
 }
 
 /* ---- without a connection ---- */

@@ -1,84 +1,45 @@
-/* Blocking JSON requests, by libcurl, to a member's admin socket and to one trustd. */
+/* See call.h. */
 #include "lib/trust/call.h"
 
-#include <curl/curl.h>
-#include <stdlib.h>
+#include <string.h>
 #include "lib/api/grpc_code.h"
+#include "lib/client/request.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/pki.h"
-#include "lib/util/base64.h"
 #include "lib/util/xmalloc.h"
 
-enum { CONNECT_MS = 2000, RESPONSE_BYTES_MAX = 32 << 20 };
+enum { CONNECT_MS = 2000 };
 
-static size_t on_body(char *data, size_t size, size_t count, void *user)
+static int fail(const struct reply *r, const char *where, struct trust_error *e)
 {
-    struct buf *body = user;
+    enum tls_defect its = r->tls.is_ours ? TLS_DEFECT_NONE : r->tls.defect;
 
-    if (body->len + size * count > RESPONSE_BYTES_MAX)
-        return 0;
-    buf_append_secret(body, data, size * count);
-    return size * count;
+    if (its == TLS_DEFECT_REVOKED)
+        return trust_fail(e, TRUST_UNREACHABLE, "%s was removed from the cluster", where);
+    return trust_fail(e, its != TLS_DEFECT_NONE ? TRUST_UNVERIFIED : TRUST_UNREACHABLE, "%s: %s",
+                      where, r->connect_error != 0 ? strerror(r->connect_error) : r->contact.why);
 }
 
-static CURL *handle_new(void)
+/* Returns the HTTP status. *ret is set only if the body is a JSON object. */
+static int exchange(struct request_args args, const char *where, const json_t *request,
+                    json_t **ret, struct trust_error *e)
 {
-    CURL *curl = curl_easy_init();
-
-    if (curl == NULL)
-        PANIC("libcurl cannot be initialized");
-    return curl;
-}
-
-static void handle_freep(CURL **curl)
-{
-    curl_easy_cleanup(*curl);
-}
-
-/* Returns the HTTP status. *ret is NULL if the body is no JSON object. */
-static int exchange(CURL *curl, const char *url, const char *where, const json_t *request,
-                    long timeout_ms, json_t **ret, struct trust_error *e)
-{
+    const struct http_header type = HTTP_HEADER("content-type", "application/json");
     CLEANUP(freep) char *text = request != NULL ? json_dumps(request, JSON_COMPACT) : NULL;
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    struct curl_slist *headers = curl_slist_append(NULL, "Content-Type: application/json");
-    char why[CURL_ERROR_SIZE] = "";
-    long status = 0, error = 0;
-    CURLcode code;
+    CLEANUP(reply_fini) struct reply r = {0};
+    json_auto_t *response = NULL;
 
-    headers = curl_slist_append(headers, "Expect:");
-    curl_easy_setopt(curl, CURLOPT_URL, url);
-    curl_easy_setopt(curl, CURLOPT_PROXY, "");
-    curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
-    curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
-    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, timeout_ms);
-    curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS,
-                     MIN(timeout_ms, MAX(timeout_ms / 4, (long)CONNECT_MS)));
-    curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
-    curl_easy_setopt(curl, CURLOPT_WRITEDATA, &body);
-    curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, why);
-    if (text != NULL)
-        curl_easy_setopt(curl, CURLOPT_POSTFIELDS, text);
-    code = curl_easy_perform(curl);
-    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
-    curl_easy_getinfo(curl, CURLINFO_OS_ERRNO, &error);
-    curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, NULL);
-    curl_slist_free_all(headers);
-    *ret = code == CURLE_OK ? json_loadb((const char *)body.data, body.len, 0, NULL) : NULL;
-    buf_wipe(&body);
-    if (*ret != NULL && !json_is_object(*ret))
-        json_decref(TAKE(*ret));
-    if (code == CURLE_OK)
-        return (int)status;
-    if (code == CURLE_COULDNT_CONNECT && error != 0)
-        return trust_fail(e, TRUST_UNREACHABLE, "%s: %s", where, strerror((int)error));
-    return trust_fail(e,
-                      code == CURLE_PEER_FAILED_VERIFICATION ||
-                              code == CURLE_SSL_PINNEDPUBKEYNOTMATCH
-                          ? TRUST_UNVERIFIED
-                          : TRUST_UNREACHABLE,
-                      "%s: %s", where, *why != '\0' ? why : curl_easy_strerror(code));
+    args.headers = &type;
+    args.header_count = 1;
+    args.body = bytes_str(text != NULL ? text : "");
+    args.connect_ms = MIN(args.timeout_ms, MAX(args.timeout_ms / 4, (uint64_t)CONNECT_MS));
+    (void)request_send(&args, &r);
+    if (r.contact.reach != REACH_RESPONDS)
+        return fail(&r, where, e);
+    response = json_loads(r.text != NULL ? r.text : r.error_text, 0, NULL);
+    if (json_is_object(response))
+        *ret = TAKE(response);
+    return r.status;
 }
 
 static enum trust_code code_from_grpc(int64_t code)
@@ -99,13 +60,11 @@ static enum trust_code code_from_grpc(int64_t code)
 int trust_call_member(const char *socket, const char *path, const json_t *request, long timeout_ms,
                       json_t **ret, struct trust_error *e)
 {
-    CLEANUP(handle_freep) CURL *curl = handle_new();
-    CLEANUP(freep) char *url = xasprintf("http://localhost%s", path);
+    CLEANUP(freep) char *url = xasprintf("unix://%s", socket);
+    const struct request_args args = {.url = url, .path = path, .timeout_ms = (uint64_t)timeout_ms};
     json_auto_t *response = NULL;
-    int status;
+    int status = exchange(args, socket, request, &response, e);
 
-    curl_easy_setopt(curl, CURLOPT_UNIX_SOCKET_PATH, socket);
-    status = exchange(curl, url, socket, request, timeout_ms, &response, e);
     if (status < 0)
         return -1;
     if (status != 200 && *field_text(response, "message") != '\0')
@@ -119,82 +78,29 @@ int trust_call_member(const char *socket, const char *path, const json_t *reques
     return 0;
 }
 
-static bool set_blob(CURL *curl, CURLoption option, const char *text)
-{
-    CLEANUP(freep) char *copy = xstrdup(text);
-    struct curl_blob blob = {.data = copy, .len = strlen(copy), .flags = CURL_BLOB_COPY};
-
-    return curl_easy_setopt(curl, option, &blob) == CURLE_OK;
-}
-
-static bool pin(CURL *curl, const char *key_id)
-{
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    uint8_t hash[PKI_ID_BYTES / 2];
-
-    if (strlen(key_id) != 2 * sizeof(hash))
-        return false;
-    for (size_t i = 0; i < sizeof(hash); i++)
-        hash[i] = (uint8_t)strtoul((char[]){key_id[2 * i], key_id[2 * i + 1], '\0'}, NULL, 16);
-    buf_appendf(&text, "sha256//");
-    base64_encode(&text, (struct bytes){hash, sizeof(hash)});
-    buf_append_u8(&text, '\0');
-    return curl_easy_setopt(curl, CURLOPT_PINNEDPUBLICKEY, (const char *)text.data) == CURLE_OK;
-}
-
-static bool set_up_tls(CURL *curl, const struct trust_peer *peer)
-{
-    CLEANUP(freep) char *certificate = pki_self_signed(peer->own_key);
-    bool by_authority = peer->key_id == NULL && peer->authorities != NULL;
-
-    /* The system's authorities must not count. */
-    return certificate != NULL && curl_easy_setopt(curl, CURLOPT_CAINFO, NULL) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_CAPATH, NULL) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_3) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_SSL_VERIFYPEER, by_authority ? 1L : 0L) == CURLE_OK &&
-           curl_easy_setopt(curl, CURLOPT_SSL_VERIFYHOST, by_authority ? 2L : 0L) == CURLE_OK &&
-           set_blob(curl, CURLOPT_SSLCERT_BLOB, certificate) &&
-           set_blob(curl, CURLOPT_SSLKEY_BLOB, peer->own_key) &&
-           (!by_authority || set_blob(curl, CURLOPT_CAINFO_BLOB, peer->authorities)) &&
-           (peer->key_id == NULL || pin(curl, peer->key_id));
-}
-
-static bool is_revoked(CURL *curl, const char *revoked)
-{
-    struct curl_certinfo *chain = NULL;
-    struct pki_facts facts;
-
-    if (curl_easy_getinfo(curl, CURLINFO_CERTINFO, &chain) != CURLE_OK || chain == NULL ||
-        chain->num_of_certs < 1)
-        return true;
-    for (const struct curl_slist *line = chain->certinfo[0]; line != NULL; line = line->next)
-        if (strncmp(line->data, "Cert:", strlen("Cert:")) == 0)
-            return !pki_read(line->data + strlen("Cert:"), &facts) ||
-                   strstr(revoked, facts.key_id) != NULL;
-    return true;
-}
-
 int trust_call(const struct trust_peer *peer, const char *operation, const json_t *request,
                long timeout_ms, json_t **ret, struct trust_error *e)
 {
-    CLEANUP(handle_freep) CURL *curl = handle_new();
-    CLEANUP(freep) char *base = trust_url(peer->address, peer->port);
-    CLEANUP(freep) char *url = xasprintf("%s/v1/%s", base, operation);
-    const char *where = base + strlen("https://");
+    CLEANUP(freep) char *url = trust_url(peer->address, peer->port);
+    CLEANUP(freep) char *path = xasprintf("/v1/%s", operation);
+    CLEANUP(freep) char *certificate = pki_self_signed(peer->own_key);
+    const struct tls_keyed keyed = {.cert = certificate,
+                                    .key = peer->own_key,
+                                    .ca = peer->key_id == NULL ? peer->authorities : NULL,
+                                    .key_id = peer->key_id,
+                                    .revoked = peer->revoked};
+    const struct request_args args = {
+        .url = url, .keyed = &keyed, .path = path, .timeout_ms = (uint64_t)timeout_ms};
+    const char *where = url + strlen("https://");
     json_auto_t *empty = json_object();
     int status;
 
     *ret = NULL;
-    if (!set_up_tls(curl, peer))
+    if (certificate == NULL)
         return trust_fail(e, TRUST_FAILED, "this host's key or authorities cannot be used for TLS");
-    curl_easy_setopt(curl, CURLOPT_CERTINFO, peer->revoked != NULL ? 1L : 0L);
-    status = exchange(curl, url, where, request != NULL ? request : empty, timeout_ms, ret, e);
+    status = exchange(args, where, request != NULL ? request : empty, ret, e);
     if (status < 0)
         return -1;
-    if (peer->revoked != NULL && is_revoked(curl, peer->revoked)) {
-        json_decref(TAKE(*ret));
-        return trust_fail(e, TRUST_UNREACHABLE, "%s was removed from the cluster", where);
-    }
     if (status == 200 && *ret != NULL)
         return 0;
     if (*field_text(*ret, "message") == '\0')

@@ -1,6 +1,6 @@
 /*
- * Blocking JSON requests, by libcurl, to a member's admin socket and to one trustd. Requests are
- * borrowed. The caller releases a response with json_decref. Any thread.
+ * Blocking JSON requests to a member's admin socket and to one trustd. Requests are borrowed.
+ * The caller releases a response with json_decref. Any thread.
  */
 #ifndef CONCLAVE_TRUST_CALL_H
 #define CONCLAVE_TRUST_CALL_H
@@ -22,7 +22,7 @@ struct trust_peer {
     /* The server must have this key ID, or else a certificate for `address` from one of these
      * authorities (PEM). With neither, any server will do. */
     const char *key_id, *authorities;
-    const char *revoked; /* key IDs whose response is not believed; may be NULL */
+    const char *revoked; /* key IDs to which nothing is sent; may be NULL */
 };
 
 /* *ret is also set if the server responded with an error, which may have further fields. */
