@@ -304,7 +304,7 @@ static int check_still_adopted(const struct adoption *a)
     if (admin_config_exists() &&
         (admin_settings_try(NULL, &settings, &why) < 0 || !settings.is_managed))
         return 0;
-    if (strcmp(admin_setting(&settings, "cluster-securing"), "true") == 0)
+    if (admin_setting_is_on(&settings, "cluster-securing"))
         return admin_fail("this host is being secured, and %s cannot use managed certificates. To "
                           "go back to it, first roll that back on all hosts "
                           "(docs/access.md#securing-a-running-cluster)",

@@ -53,11 +53,6 @@ static const char *setting(const struct planner *p, const char *name)
     return admin_setting(&p->settings, name);
 }
 
-static bool is_on(const struct planner *p, const char *name)
-{
-    return strcmp(setting(p, name), "true") == 0;
-}
-
 static char *text_of(const struct buf *b)
 {
     return b->len > 0 ? xstrndup((const char *)b->data, b->len) : xstrdup("");
@@ -439,7 +434,7 @@ static bool is_generated(const struct planner *p, const char *name)
     const char *rest = is_peer ? name + strlen("peer-") : name;
 
     return (strcmp(rest, "cert-file") == 0 || strcmp(rest, "key-file") == 0) &&
-           is_on(p, is_peer ? "peer-auto-tls" : "auto-tls");
+           admin_setting_is_on(&p->settings, is_peer ? "peer-auto-tls" : "auto-tls");
 }
 
 static bool is_carried(const struct planner *p, const struct setting_def *d)
@@ -453,7 +448,7 @@ static bool is_carried(const struct planner *p, const struct setting_def *d)
     for (size_t i = 0; i < ARRAY_LEN(replaced); i++)
         if (strcmp(d->name, replaced[i]) == 0)
             return false;
-    if (strcmp(d->name, "force-new-cluster") == 0 && is_on(p, d->name))
+    if (strcmp(d->name, "force-new-cluster") == 0 && admin_setting_is_on(&p->settings, d->name))
         admin_warn("force-new-cluster is left out, because it would act at Conclave's first start");
     /* Discovery and a proxy's settings do not concern a member that has its data. */
     return d->effect == SETTING_ACTIVE && strcmp(d->name, "force-new-cluster") != 0 &&

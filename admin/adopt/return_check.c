@@ -53,7 +53,7 @@ static int read_settings(const struct adoption *a, int64_t *ret_quota)
         return admin_fail(
             "%s now has its data in %s and its WAL in %s: set them to %s and %s again", a->unit,
             data_dir, wal_dir, a->old_data_dir, a->old_wal_dir);
-    if (strcmp(admin_setting(&settings, "force-new-cluster"), "true") == 0)
+    if (admin_setting_is_on(&settings, "force-new-cluster"))
         return admin_fail("%s has force-new-cluster, which would split the cluster: remove it",
                           a->unit);
     *ret_quota = strtoll(admin_setting(&settings, "quota-backend-bytes"), NULL, 10);

@@ -6,15 +6,10 @@
 
 enum { PROBE_MS = 3000 };
 
-static bool is_on(const struct admin_settings *s, const char *name)
-{
-    return strcmp(admin_setting(s, name), "true") == 0;
-}
-
 /* Nobody accepts a self-signed certificate from a client, and it may not have been made yet. */
 static const char *file_of(const struct admin_settings *s, const char *name, const char *auto_tls)
 {
-    return is_on(s, auto_tls) ? "" : admin_setting(s, name);
+    return admin_setting_is_on(s, auto_tls) ? "" : admin_setting(s, name);
 }
 
 static void override(const char **file, const char *variable)
@@ -36,16 +31,16 @@ struct tls_files probe_tls(const struct admin_settings *s, enum member_port port
         .peer_trusted_ca_file = admin_setting(s, "peer-trusted-ca-file"),
         .peer_client_cert_file = file_of(s, "peer-client-cert-file", "peer-auto-tls"),
         .peer_client_key_file = file_of(s, "peer-client-key-file", "peer-auto-tls"),
-        .peer_auto_tls = is_on(s, "peer-auto-tls"),
-        .cluster_securing = is_on(s, "cluster-securing"),
-        .proxy_insecure_skip_tls_verify = is_on(s, "proxy-insecure-skip-tls-verify"),
+        .peer_auto_tls = admin_setting_is_on(s, "peer-auto-tls"),
+        .cluster_securing = admin_setting_is_on(s, "cluster-securing"),
+        .proxy_insecure_skip_tls_verify = admin_setting_is_on(s, "proxy-insecure-skip-tls-verify"),
         .has_proxy_endpoints = *admin_setting(s, "proxy-endpoints") != '\0',
     };
     struct tls_files files = tls_choose_files(&settings, port);
 
     if (port != PORT_CLIENT)
         return files;
-    files.skip_verify = files.skip_verify || is_on(s, "auto-tls");
+    files.skip_verify = files.skip_verify || admin_setting_is_on(s, "auto-tls");
     /* The settings may lack what a client needs, so conclavectl's variables count too. */
     if (!s->is_managed) {
         override(&files.ca, "ETCDCTL_CACERT");

@@ -10,12 +10,6 @@
 #include "lib/trust/renumber.h"
 #include "lib/util/xmalloc.h"
 
-static const char *trust_dir_of(const struct admin_settings *settings)
-{
-    return settings->is_managed ? admin_setting(settings, "cluster-trust-dir")
-                                : admin_path(ADMIN_TRUST_DIR);
-}
-
 /* A standby has no trust port, and a member's may be closed. Another host of the cluster may have
  * moved to the address. A certificate for a name is not valid for its IP address. */
 static bool twin_runs_at(const struct admin_settings *settings, const struct trust_host *host,
@@ -26,7 +20,7 @@ static bool twin_runs_at(const struct admin_settings *settings, const struct tru
 
     if (*address == '\0' || address_is_own(address))
         return false;
-    if (host->has_authority && trust_twin_responds(trust_dir_of(settings), address))
+    if (host->has_authority && trust_twin_responds(admin_trust_dir(settings), address))
         return true;
     if (!settings->is_managed)
         return false;
@@ -34,13 +28,13 @@ static bool twin_runs_at(const struct admin_settings *settings, const struct tru
     return (reply.contact.reach == REACH_RESPONDS ||
             (reply.contact.reach == REACH_REFUSES && reply.contact.refusal == REFUSAL_CERTIFICATE &&
              strcmp(address, host->address) != 0)) &&
-           !trust_stranger_serves(trust_dir_of(settings), address);
+           !trust_stranger_serves(admin_trust_dir(settings), address);
 }
 
 /* Where the original responds, or NULL; free(). A clone may resolve the host's name to itself. */
 static char *find_original(const struct admin_settings *settings, const struct trust_host *host)
 {
-    CLEANUP(freep) char *source = trust_machine_source(trust_dir_of(settings), host);
+    CLEANUP(freep) char *source = trust_machine_source(admin_trust_dir(settings), host);
 
     if (twin_runs_at(settings, host, host->address))
         return xstrdup(host->address);
@@ -92,15 +86,15 @@ struct standing standing_find(const struct admin_settings *settings)
     struct trust_host host;
     struct trust_error e;
 
-    if (trust_host_read(trust_dir_of(settings), &host, &e) == 0)
-        s.kind = trust_standing(trust_dir_of(settings), &host);
+    if (trust_host_read(admin_trust_dir(settings), &host, &e) == 0)
+        s.kind = trust_standing(admin_trust_dir(settings), &host);
     if (s.kind == TRUST_AT_HOME)
         return s;
     original = find_original(settings, &host);
     s.original_responds = original != NULL;
     if (s.original_responds)
         s.kind = TRUST_COPIED;
-    explain(&s, trust_dir_of(settings), &host, original);
+    explain(&s, admin_trust_dir(settings), &host, original);
     return s;
 }
 
@@ -163,7 +157,7 @@ json_t *standing_list_problems(const struct admin_settings *settings, const json
     struct trust_host own;
     struct trust_error e;
 
-    if (settings->is_managed && trust_host_read(trust_dir_of(settings), &own, &e) == 0 &&
+    if (settings->is_managed && trust_host_read(admin_trust_dir(settings), &own, &e) == 0 &&
         *configured != '\0' && *own.address != '\0' && !host_same_address(configured, own.address))
         json_array_append_new(
             problems,

@@ -125,6 +125,16 @@ bool admin_setting_is_given(const struct admin_settings *s, const char *name)
     return false;
 }
 
+bool admin_setting_is_on(const struct admin_settings *s, const char *name)
+{
+    return strcmp(admin_setting(s, name), "true") == 0;
+}
+
+const char *admin_trust_dir(const struct admin_settings *s)
+{
+    return s->is_managed ? admin_setting(s, "cluster-trust-dir") : admin_path(ADMIN_TRUST_DIR);
+}
+
 const char *admin_socket(const struct admin_settings *s)
 {
     const char *path = admin_setting(s, "admin-socket");

@@ -18,6 +18,8 @@ struct admin_settings {
 
 /* The path of the member's admin socket. */
 const char *admin_socket(const struct admin_settings *s);
+/* The trust directory, or where it will be. */
+const char *admin_trust_dir(const struct admin_settings *s);
 
 bool admin_config_exists(void);
 /* `path` NULL: this host's file. The variables of /etc/default/conclave apply. */
@@ -29,6 +31,7 @@ bool admin_settings_at_start(struct admin_settings *ret);
 void admin_settings_fini(struct admin_settings *s);
 /* The effective value by the flag's name, or "". data-dir and wal-dir are absolute. */
 const char *admin_setting(const struct admin_settings *s, const char *name);
+bool admin_setting_is_on(const struct admin_settings *s, const char *name);
 /* Whether the file or a variable sets it. */
 bool admin_setting_is_given(const struct admin_settings *s, const char *name);
 

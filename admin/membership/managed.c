@@ -37,8 +37,7 @@ int managed_open(struct managed *m, const struct ctl_args *args)
     m->timeout_ms = cluster_timeout_ms(args);
     if (load_settings(m) < 0)
         return -1;
-    m->trust_dir = xstrdup(s->is_managed ? admin_setting(s, "cluster-trust-dir")
-                                         : admin_path(ADMIN_TRUST_DIR));
+    m->trust_dir = xstrdup(admin_trust_dir(s));
     m->data_dir =
         xstrdup(m->has_config ? admin_setting(s, "data-dir") : admin_path(ADMIN_STATE_DIR));
     m->wal_dir = xstrdup(admin_setting(s, "wal-dir"));

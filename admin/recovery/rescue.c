@@ -236,9 +236,8 @@ static bool is_forced(const struct managed *m)
 {
     CLEANUP(admin_settings_fini) struct admin_settings started = {0};
 
-    return strcmp(admin_setting(&m->settings, FORCE), "true") == 0 ||
-           (admin_settings_at_start(&started) &&
-            strcmp(admin_setting(&started, FORCE), "true") == 0);
+    return admin_setting_is_on(&m->settings, FORCE) ||
+           (admin_settings_at_start(&started) && admin_setting_is_on(&started, FORCE));
 }
 
 static int force(const struct managed *m, const struct ctl_args *args)

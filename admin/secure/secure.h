@@ -52,7 +52,6 @@ int secure_host_restart(void);
  * shows one of the same CA. *ret_text (free()) is the response, or the reason. */
 bool secure_host_get(const struct secure_host *h, const char *address, const char *path,
                      char **ret_text);
-bool secure_is_on(const struct secure_host *h, const char *setting);
 
 /* Of the first URL of a comma list; "" (free()) and 0 if it is malformed. */
 char *secure_host_in_url(const char *text);

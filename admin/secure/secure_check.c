@@ -95,9 +95,10 @@ static int check_port(const struct secure_host *h, const char *listened, const c
 /* Without a certificate of its own, a host has only the managed rules for an https listener. */
 static bool has_tls_for_anybody(const struct secure_host *h)
 {
-    return (*admin_setting(&h->settings, "cert-file") != '\0' || secure_is_on(h, "auto-tls")) &&
+    return (*admin_setting(&h->settings, "cert-file") != '\0' ||
+            admin_setting_is_on(&h->settings, "auto-tls")) &&
            *admin_setting(&h->settings, "trusted-ca-file") == '\0' &&
-           !secure_is_on(h, "client-cert-auth");
+           !admin_setting_is_on(&h->settings, "client-cert-auth");
 }
 
 static int check_listeners(const struct secure_host *h)

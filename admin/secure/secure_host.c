@@ -59,11 +59,6 @@ unsigned int secure_client_port(const char *list)
     return secure_port_in_url(list);
 }
 
-bool secure_is_on(const struct secure_host *h, const char *setting)
-{
-    return strcmp(admin_setting(&h->settings, setting), "true") == 0;
-}
-
 static char *proxy_name(const struct secure_host *h, const char *given)
 {
     struct trust_host enrolled;
@@ -90,14 +85,13 @@ int secure_host_load(const struct ctl_args *args, struct secure_host *h)
     if (admin_settings_load(NULL, &h->settings) < 0)
         return -1;
     h->has_block = *admin_setting(s, "cluster-members") != '\0';
-    h->trust_dir =
-        s->is_managed ? admin_setting(s, "cluster-trust-dir") : admin_path(ADMIN_TRUST_DIR);
-    h->state = !s->is_managed                        ? SECURE_OPEN
-               : secure_is_on(h, "cluster-securing") ? SECURE_SECURING
-                                                     : SECURE_SECURED;
-    h->role = !s->is_member                ? TRUST_PROXY
-              : secure_is_on(h, "standby") ? TRUST_STANDBY
-                                           : TRUST_MEMBER;
+    h->trust_dir = admin_trust_dir(s);
+    h->state = !s->is_managed                               ? SECURE_OPEN
+               : admin_setting_is_on(s, "cluster-securing") ? SECURE_SECURING
+                                                            : SECURE_SECURED;
+    h->role = !s->is_member                       ? TRUST_PROXY
+              : admin_setting_is_on(s, "standby") ? TRUST_STANDBY
+                                                  : TRUST_MEMBER;
     h->client_port = (unsigned int)strtoul(admin_setting(s, "cluster-client-port"), NULL, 10);
     h->peer_port = (unsigned int)strtoul(admin_setting(s, "cluster-peer-port"), NULL, 10);
     if (*address != '\0' && h->role != TRUST_MEMBER)

@@ -9,11 +9,6 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-static bool is_on(const struct admin_settings *s, const char *name)
-{
-    return strcmp(admin_setting(s, name), "true") == 0;
-}
-
 /* ---- the unit's sandbox ---- */
 
 /* Whether `list`, as `systemctl show` prints it, has `path` or a directory above it. */
@@ -67,7 +62,7 @@ void check_file(struct checkup *d)
 {
     const struct admin_settings *s = &d->host->settings;
 
-    if (is_on(s, "force-new-cluster"))
+    if (admin_setting_is_on(s, "force-new-cluster"))
         checkup_add(d, GRADE_WARNING, 0,
                     "force-new-cluster is still set; it is meant for one "
                     "start. If `conclave rescue` was interrupted, run it again");
@@ -117,7 +112,7 @@ void check_unfinished(struct checkup *d)
         return; /* That finding says what to do. */
     if (adoption != NULL)
         checkup_add(d, GRADE_WARNING, 0, "%s", adoption);
-    if (is_on(s, "cluster-securing"))
+    if (admin_setting_is_on(s, "cluster-securing"))
         checkup_add(d, GRADE_WARNING, 0,
                     "`conclave secure` is not finished, so this host "
                     "does not require certificates yet");

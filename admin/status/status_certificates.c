@@ -40,8 +40,7 @@ static void add_files(struct host_survey *host)
         CLEANUP(freep) char *why = NULL;
         struct tls_context *tls;
 
-        if (*args.cert_file == '\0' ||
-            strcmp(admin_setting(s, files[i].self_signed), "true") == 0 ||
+        if (*args.cert_file == '\0' || admin_setting_is_on(s, files[i].self_signed) ||
             tls_context_new(&args, &tls, &why) < 0)
             continue;
         survey_add_certificate(
