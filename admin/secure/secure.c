@@ -21,12 +21,11 @@ enum { SEARCH_MS = 2000, TOKEN_TTL_S = 24 * 3600 };
 
 static bool has_trustd(const char *address, const char *key)
 {
-    json_auto_t *request = json_object();
     json_auto_t *response = NULL;
     struct trust_error error;
 
     (void)trust_call(&(struct trust_peer){.address = address, .port = TRUST_PORT, .own_key = key},
-                     "ca", request, SEARCH_MS, &response, &error);
+                     "ca", NULL, SEARCH_MS, &response, &error);
     return response != NULL;
 }
 

@@ -170,15 +170,8 @@ bool secure_host_get(const struct secure_host *h, const char *address, const cha
                      char **ret_text)
 {
     CLEANUP(freep) char *url = trust_url(address, h->client_port);
-    CLEANUP(freep) char *cert = xasprintf("%s/" TRUST_CERT_FILE, h->trust_dir);
-    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, h->trust_dir);
-    CLEANUP(freep) char *ca = xasprintf("%s/" TRUST_CA_FILE, h->trust_dir);
     CLEANUP(reply_fini) struct reply r = {0};
-    bool is_ok = request_send(&(struct request_args){.url = url,
-                                                     .path = path,
-                                                     .tls = {.cert = cert, .key = key, .ca = ca},
-                                                     .timeout_ms = REQUEST_MS},
-                              &r);
+    bool is_ok = trust_get(h->trust_dir, url, path, REQUEST_MS, &r);
 
     *ret_text = is_ok
                     ? xstrdup(r.text)

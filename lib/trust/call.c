@@ -3,8 +3,8 @@
 
 #include <string.h>
 #include "lib/api/grpc_code.h"
-#include "lib/client/request.h"
 #include "lib/util/json_fields.h"
+#include "lib/trust/files.h"
 #include "lib/trust/pki.h"
 #include "lib/util/xmalloc.h"
 
@@ -76,6 +76,18 @@ int trust_call_member(const char *socket, const char *path, const json_t *reques
     if (ret != NULL)
         *ret = TAKE(response);
     return 0;
+}
+
+bool trust_get(const char *dir, const char *url, const char *path, uint64_t timeout_ms,
+               struct reply *ret)
+{
+    CLEANUP(freep) char *cert = xasprintf("%s/" TRUST_CERT_FILE, dir);
+    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
+    CLEANUP(freep) char *ca = xasprintf("%s/" TRUST_CA_FILE, dir);
+    const struct request_args args = {
+        .url = url, .tls = {cert, key, ca, false}, .timeout_ms = timeout_ms, .path = path};
+
+    return request_send(&args, ret);
 }
 
 int trust_call(const struct trust_peer *peer, const char *operation, const json_t *request,

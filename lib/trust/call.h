@@ -1,11 +1,12 @@
 /*
- * Blocking JSON requests to a member's admin socket and to one trustd. Requests are borrowed.
+ * Blocking requests to a member's admin socket or client port, and to one trustd. Requests are borrowed.
  * The caller releases a response with json_decref. Any thread.
  */
 #ifndef CONCLAVE_TRUST_CALL_H
 #define CONCLAVE_TRUST_CALL_H
 
 #include <jansson.h>
+#include "lib/client/request.h"
 #include "lib/trust/error.h"
 
 #define TRUST_ADMIN_SOCKET "/run/conclave/admin.sock"
@@ -14,6 +15,10 @@
  * gRPC codes that may pass, such as Unavailable and FailedPrecondition, become TRUST_BUSY. */
 int trust_call_member(const char *socket, const char *path, const json_t *request, long timeout_ms,
                       json_t **ret, struct trust_error *e);
+
+/* A GET at a member's or proxy's URL with the certificate and the CAs of `dir`, as request_send makes it. */
+bool trust_get(const char *dir, const char *url, const char *path, uint64_t timeout_ms,
+               struct reply *ret);
 
 struct trust_peer {
     const char *address;

@@ -5,7 +5,6 @@
 #include "lib/trust/rivals.h"
 
 #include <time.h>
-#include "lib/client/request.h"
 #include "lib/trust/call.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
@@ -50,19 +49,6 @@ static bool trustd_confirms(const struct trust_peer *peer)
            field_flag(response, "confirmed");
 }
 
-static void get(const char *dir, const char *url, const char *path, struct reply *ret)
-{
-    CLEANUP(freep) char *certificate = xasprintf("%s/" TRUST_CERT_FILE, dir);
-    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
-    CLEANUP(freep) char *authorities = xasprintf("%s/" TRUST_CA_FILE, dir);
-
-    request_send(&(struct request_args){.url = url,
-                                        .tls = {certificate, key, authorities, false},
-                                        .timeout_ms = CLIENT_PORT_MS,
-                                        .path = path},
-                 ret);
-}
-
 /* The address may be a standby's by now, whose proxy is ready whenever the rival is. Certificates
  * cannot tell, since a standby and the member that it replaces keep theirs. */
 static enum sign ask_member(const char *dir, const char *address, unsigned int port)
@@ -71,10 +57,10 @@ static enum sign ask_member(const char *dir, const char *address, unsigned int p
     CLEANUP(reply_fini) struct reply ready = {0};
     CLEANUP(reply_fini) struct reply proxy = {0};
 
-    get(dir, url, "/readyz", &ready);
+    trust_get(dir, url, "/readyz", CLIENT_PORT_MS, &ready);
     if (ready.contact.reach != REACH_RESPONDS)
         return ready.contact.reach == REACH_SILENT ? SIGN_SILENT : SIGN_NONE;
-    get(dir, url, "/proxy/health", &proxy);
+    trust_get(dir, url, "/proxy/health", CLIENT_PORT_MS, &proxy);
     if (proxy.status != 0 && proxy.status != 404) /* A member has no such route. */
         return SIGN_NONE;
     return ready.status == 200 ? SIGN_READY : SIGN_RESPONDS;
