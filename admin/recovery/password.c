@@ -8,30 +8,18 @@
 #include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/cli/password.h"
-#include "lib/client/v2_http.h"
-#include "lib/loop/loop.h"
+#include "lib/client/request.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
-enum { TIMEOUT_S = 30, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };
+enum { TIMEOUT_MS = 30000, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };
 
-struct member {
-    struct v2_http http;
-    struct v2_peer peer;
-};
-
-static void member_fini(struct member *m)
-{
-    v2_peer_fini(&m->peer);
-    if (m->http.loop != NULL)
-        loop_free(m->http.loop);
-}
-
-static int member_open(struct member *m)
+/* *ret_url: free() */
+static int find_socket(char **ret_url)
 {
     CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
-    CLEANUP(freep) char *why = NULL, *url = NULL;
+    CLEANUP(freep) char *why = NULL;
     const char *path;
 
     /* A file with an error must not keep root out of a member that is running. */
@@ -40,43 +28,36 @@ static int member_open(struct member *m)
     if (access(path, W_OK) < 0)
         return admin_fail("%s: %s; this needs root on a host whose member is running", path,
                           strerror(errno));
-    url = xasprintf("unix://%s", path);
-    free(TAKE(why));
-    m->http = (struct v2_http){.loop = loop_new(), .connect_ns = TIMEOUT_S * UINT64_C(1000000000)};
-    m->peer.url = "the admin socket";
-    if (m->http.loop == NULL || http_endpoint_parse(&m->peer.at, url, &why) < 0)
-        return admin_fail("cannot connect to %s: %s", path, why != NULL ? why : strerror(errno));
+    *ret_url = xasprintf("unix://%s", path);
     return 0;
 }
 
 /* Takes `request`, which may be NULL. Returns the HTTP status; unless that is `tolerated`, anything but
  * 200 is reported as a failure. `ret` may be NULL. */
-static int call(struct member *m, const char *method, const char *path, json_t *request,
+static int call(const char *url, const char *method, const char *path, json_t *request,
                 int tolerated, json_t **ret)
 {
     CLEANUP(freep) char *body = json_dumps(request, JSON_COMPACT);
-    CLEANUP(v2_answer_fini) struct v2_answer answer = {0};
-    const struct v2_call c = {.method = method,
-                              .target = bytes_str(path),
-                              .content_type = "application/json",
-                              .body = bytes_str(body != NULL ? body : "")};
-    struct v2_failure failure = {0};
+    CLEANUP(reply_fini) struct reply r = {0};
+    const struct request_args args = {.url = url,
+                                      .timeout_ms = TIMEOUT_MS,
+                                      .method = method,
+                                      .path = path,
+                                      .headers = &HTTP_HEADER("content-type", "application/json"),
+                                      .header_count = 1,
+                                      .body = bytes_str(body != NULL ? body : "")};
     json_auto_t *response = NULL;
 
     json_decref(request);
-    m->http.deadline_ns = loop_clock_ns() + m->http.connect_ns;
-    if (v2_http_do(&m->http, &m->peer, &c, &answer, &failure) < 0) {
-        admin_fail("the member does not respond: %s", failure.text);
-        free(failure.text);
-        return -1;
-    }
-    response = json_loadb((const char *)answer.body.data, answer.body.len, 0, NULL);
-    if (answer.status != HTTP_OK && answer.status != tolerated)
-        return admin_fail("%s: HTTP status %d: %s", path, answer.status,
+    if (!request_send(&args, &r) && r.status == 0)
+        return admin_fail("the member does not respond: %s", r.contact.why);
+    response = json_loads(r.text != NULL ? r.text : r.error_text, 0, NULL);
+    if (r.status != HTTP_OK && r.status != tolerated)
+        return admin_fail("%s: HTTP status %d: %s", path, r.status,
                           field_text(response, "message"));
     if (ret != NULL)
         *ret = json_incref(response);
-    return answer.status;
+    return r.status;
 }
 
 /* ---- the password ---- */
@@ -126,12 +107,12 @@ static int read_password(const char *path, char **ret)
 /* ---- the two APIs ---- */
 
 /* Returns 1 if the user exists, 0 if not, or -1. */
-static int has_v3_user(struct member *m, const char *user)
+static int has_v3_user(const char *url, const char *user)
 {
     json_auto_t *response = NULL;
     const json_t *users;
 
-    if (call(m, "POST", "/v3/auth/user/list", json_object(), 0, &response) < 0)
+    if (call(url, "POST", "/v3/auth/user/list", json_object(), 0, &response) < 0)
         return -1;
     users = json_object_get(response, "users");
     for (size_t i = 0; i < json_array_size(users); i++)
@@ -141,16 +122,16 @@ static int has_v3_user(struct member *m, const char *user)
 }
 
 /* A user that was added with --no-password accepts the change, and still cannot log in. */
-static int set_v3(struct member *m, const char *user, const char *password)
+static int set_v3(const char *url, const char *user, const char *password)
 {
     json_auto_t *status = NULL;
 
-    if (call(m, "POST", "/v3/auth/user/changepw",
+    if (call(url, "POST", "/v3/auth/user/changepw",
              json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0 ||
-        call(m, "POST", "/v3/auth/status", json_object(), 0, &status) < 0)
+        call(url, "POST", "/v3/auth/status", json_object(), 0, &status) < 0)
         return -1;
     if (field_flag(status, "enabled") &&
-        call(m, "POST", "/v3/auth/authenticate",
+        call(url, "POST", "/v3/auth/authenticate",
              json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0)
         return admin_fail("the change was accepted, but %s cannot log in with the new password",
                           user);
@@ -171,25 +152,24 @@ static char *v2_path(const char *user)
 static int run_reset(const struct ctl_args *args)
 {
     const char *user = args->argc > 0 ? args->argv[0] : "root", *api = ctl_args_string(args, "api");
-    CLEANUP(member_fini) struct member m = {0};
-    CLEANUP(freep) char *password = NULL, *path = v2_path(user);
+    CLEANUP(freep) char *url = NULL, *password = NULL, *path = v2_path(user);
     int v3 = 0, v2 = 0;
 
     if (*user == '\0' ||
         (strcmp(api, "both") != 0 && strcmp(api, "v2") != 0 && strcmp(api, "v3") != 0))
         return admin_fail_usage(*user == '\0' ? "the user's name is empty"
                                               : "--api must be v2, v3 or both");
-    if (member_open(&m) < 0 || (strcmp(api, "v2") != 0 && (v3 = has_v3_user(&m, user)) < 0) ||
-        (strcmp(api, "v3") != 0 && (v2 = call(&m, "GET", path, NULL, HTTP_NOT_FOUND, NULL)) < 0))
+    if (find_socket(&url) < 0 || (strcmp(api, "v2") != 0 && (v3 = has_v3_user(url, user)) < 0) ||
+        (strcmp(api, "v3") != 0 && (v2 = call(url, "GET", path, NULL, HTTP_NOT_FOUND, NULL)) < 0))
         return -1;
     v2 = v2 == HTTP_OK;
     if (!v3 && !v2)
         return admin_fail("there is no user %s", user);
     if (read_password(ctl_args_string(args, "password-file"), &password) < 0 ||
-        (v3 && set_v3(&m, user, password) < 0))
+        (v3 && set_v3(url, user, password) < 0))
         return -1;
-    if (v2 &&
-        call(&m, "PUT", path, json_pack("{ssss}", "user", user, "password", password), 0, NULL) < 0)
+    if (v2 && call(url, "PUT", path, json_pack("{ssss}", "user", user, "password", password), 0,
+                   NULL) < 0)
         return v3 ? admin_fail("only the v3 password was changed") : -1;
     return admin_result(json_pack("{ss sb sb}", "user", user, "v3", v3, "v2", v2),
                         "The password of %s is changed for the %s.", user,

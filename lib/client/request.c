@@ -37,7 +37,9 @@ static enum refusal refusal_of(struct tls_refusal r, struct tls_context *tls)
 static char *exchange(struct v2_http *http, struct v2_peer *peer, const struct request_args *args,
                       struct reply *ret)
 {
-    const struct v2_call call = {.method = args->body.len > 0 ? "POST" : "GET",
+    const struct v2_call call = {.method = args->method != NULL ? args->method
+                                           : args->body.len > 0 ? "POST"
+                                                                : "GET",
                                  .target = bytes_str(args->path),
                                  .headers = args->headers,
                                  .header_count = args->header_count,

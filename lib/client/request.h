@@ -18,7 +18,8 @@ struct request_args {
     const char *authorization;         /* NULL: none */
     const struct http_header *headers; /* at most V2_CALL_HEADERS_MAX */
     size_t header_count;
-    struct bytes body; /* A request with a body is a POST. */
+    struct bytes body;
+    const char *method; /* NULL: POST with a body, and GET without */
 };
 
 struct reply {
