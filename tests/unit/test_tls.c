@@ -387,6 +387,60 @@ Test(tls, handshakes)
     }
 }
 
+static char *text_of(const char *name)
+{
+    CLEANUP(freep) char *error = NULL;
+    struct buf text = BUF_INIT;
+
+    cr_assert_eq(tls_read_file(file(name), &text, &error), 0, "%s", error);
+    buf_append_u8(&text, '\0');
+    return (char *)text.data;
+}
+
+Test(tls, servers_known_by_key)
+{
+    make_certs();
+    CLEANUP(freep) char *cert = text_of("self.pem"), *key = text_of("self.key");
+    CLEANUP(freep) char *ca = text_of("ca.pem"), *other_ca = text_of("other-ca.pem");
+    char id[TLS_KEY_ID_CHARS + 1], other[TLS_KEY_ID_CHARS + 1];
+    const struct {
+        struct tls_keyed keyed;
+        enum tls_defect defect;
+    } rows[] = {
+        {{.cert = cert, .key = key}, TLS_DEFECT_NONE},
+        {{cert, key, .key_id = id}, TLS_DEFECT_NONE},
+        {{cert, key, .key_id = other}, TLS_DEFECT_OTHER},
+        {{cert, key, ca, .revoked = other}, TLS_DEFECT_NONE},
+        {{cert, key, ca, .revoked = id}, TLS_DEFECT_REVOKED},
+        {{cert, key, .ca = other_ca}, TLS_DEFECT_UNKNOWN_CA},
+    };
+    const struct tls_args without_ca = {.role = TLS_CLIENT,
+                                        .keyed = &(struct tls_keyed){cert, key, .ca = ""}};
+    CLEANUP(freep) char *error = NULL;
+    struct tls_context *unused;
+    struct net n;
+
+    net_init(&n,
+             (struct tls_args){.cert_file = file("server.pem"),
+                               .key_file = file("server.key"),
+                               .require_cert = true,
+                               .skip_verify = true},
+             NULL);
+    tls_key_id(SSL_CTX_get0_certificate(n.server_tls->ssl), id);
+    memcpy(other, id, sizeof(id));
+    other[TLS_KEY_ID_CHARS - 1] ^= 1;
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        dial(&n, (struct tls_args){.keyed = &rows[i].keyed}, HTTP_VERSION_1_1, NULL);
+        cr_expect_eq(ask(&n, "/", BYTES_LIT("secret"), NULL) == 0,
+                     rows[i].defect == TLS_DEFECT_NONE, "row %zu", i);
+        cr_expect_eq(n.connected, rows[i].defect == TLS_DEFECT_NONE, "row %zu", i);
+        cr_expect_eq(http_client_tls_refusal(n.client).defect, rows[i].defect, "row %zu", i);
+        hang_up(&n);
+    }
+    net_fini(&n);
+    cr_expect_lt(tls_context_new(&without_ca, &unused, &error), 0);
+}
+
 /* As Go's crypto/x509 has it. */
 Test(tls, names_of_certificates)
 {
