@@ -90,8 +90,17 @@ class Site(machines.Site):
         output = self.bystanders()[0].sh(f"conclave token create -q --role {role} --timeout 10s 2>/dev/null", None)
         return output.strip()
 
-    def voters(self, host):
-        members = json.loads(host.sh("conclavectl --admin --command-timeout 30s member list -w json"))["members"]
+    def voters(self, *hosts):
+        """The read is linearizable. One of the other members has no leader if it is cut off from the victim, which leads."""
+        def ask():
+            replies = (host.sh("conclavectl --admin --command-timeout 3s member list -w json 2>/dev/null", None)
+                       for host in hosts or self.bystanders())
+            reply = next(filter(None, replies), None)
+            expect(reply, "no member responds")
+            members[:] = json.loads(reply)["members"]
+
+        members = []
+        wait_for("the member list", ask, 30)
         return sorted(member.get("name", "") for member in members if not member.get("isLearner"))
 
     def before_change(self, host, command):
@@ -128,7 +137,7 @@ class Site(machines.Site):
 
         try:
             self.wait_for_writes([host for host in self.joined if host is not self.victim], f"writes after {cause}")
-            voters = self.voters(self.bystanders()[0])
+            voters = self.voters()
         finally:
             none_has_stopped()
         expect({member.name for member in self.bystanders()} <= set(voters), f"expelled: {voters} vote after {cause}")
@@ -203,7 +212,7 @@ def recover(s, rng):
     if not s.becomes_whole(5):
         s.say("the advice has not helped")
         operator.run(victim, "conclave leave --force --yes")
-        is_known = victim is s.app or victim.name in s.voters(s.bystanders()[0])
+        is_known = victim is s.app or victim.name in s.voters()
         join = operator.fill_in(Advice(f"conclave join {'--replace NAME ' * is_known}TOKEN", victim))
         expect(join, f"{s.bystanders()[0].name} creates no token")
         operator.run(victim, join)
