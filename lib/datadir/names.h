@@ -43,7 +43,7 @@
 #define DATA_MET_CLUSTER "met-cluster"
 #define DATA_SERVED "served"
 #define DATA_KNOWN_LOGS "known-logs"
-#define DATA_REVOKED "revoked"
+#define DATA_REVOKED "revoked-keys"
 #define DATA_REPAIRS "repairs"
 #define DATA_DB "db" /* In snap/ it is etcd's database. */
 #define DATA_DB_LOCK "db.lock"

@@ -3,7 +3,7 @@
  * them too. README.md ("Revoked keys") says why that is enough.
  *
  * The set is that of the TLS contexts: the keys of this host's trust directory, and those that other
- * members have sent, which are kept in the run directory for gatewayd, and copied to member/revoked
+ * members have sent, which are kept in the run directory for gatewayd, and copied to member/revoked-keys
  * for the next start.
  */
 #include <assert.h>

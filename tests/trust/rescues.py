@@ -68,7 +68,7 @@ def interrupt_after_the_stop(host, command, keys):
     (host.root / "data/wal").mkdir(parents=True, exist_ok=True)
     (host.root / "data/member/wal").mkdir(parents=True, exist_ok=True)
     (host.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
-    (host.root / "data/member/revoked").write_text("".join(f"{key}\n" for key in keys))
+    (host.root / "data/member/revoked-keys").write_text("".join(f"{key}\n" for key in keys))
     (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in *stop*|*restart*) /bin/rm -r {run_dir}; exit 1;; esac\n')
     (host.root / "timeout").unlink(missing_ok=True)
     (host.root / "timeout").symlink_to("/usr/bin/timeout")
