@@ -294,6 +294,20 @@ int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
     return lock < 0 ? -1 : write_revoked(dir, list, e);
 }
 
+json_t *trust_host_members(const char *dir)
+{
+    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_MEMBERS_FILE, NULL);
+    json_t *members = json_object();
+
+    for (char *rest = text, *line; (line = strsep(&rest, "\n")) != NULL;) {
+        const char *name = strsep(&line, "=");
+
+        if (line != NULL && trust_is_name(name) && trust_is_address(line))
+            json_object_set_new(members, name, json_string(line));
+    }
+    return members;
+}
+
 static int write_members(const char *dir, json_t *members, struct trust_error *e)
 {
     json_auto_t *old = trust_host_members(dir);

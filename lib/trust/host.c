@@ -46,20 +46,6 @@ int trust_host_read(const char *dir, struct trust_host *ret, struct trust_error 
     return 0;
 }
 
-json_t *trust_host_members(const char *dir)
-{
-    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_MEMBERS_FILE, NULL);
-    json_t *members = json_object();
-
-    for (char *rest = text, *line; (line = strsep(&rest, "\n")) != NULL;) {
-        const char *name = strsep(&line, "=");
-
-        if (line != NULL && trust_is_name(name) && trust_is_address(line))
-            json_object_set_new(members, name, json_string(line));
-    }
-    return members;
-}
-
 /* Begins with a random member, to spread the load and so that one with a stale view is not the only
  * one that a host ever hears. Takes `members`. */
 static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
