@@ -355,6 +355,7 @@ static void on_check(void *user)
     }
     peers_callers_check(p);
     peers_check_revocations(p);
+    peers_revoked_check(p);
 }
 
 int peers_start(const struct peers_args *args, struct peers **ret, char **ret_error)

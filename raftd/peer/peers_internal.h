@@ -197,6 +197,7 @@ void peers_strangers_end(struct peers *p);
 
 /* Loads the keys that earlier processes had from other members. */
 void peers_revoked_start(struct peers *p);
+void peers_revoked_check(struct peers *p); /* repeats a failed write */
 void peers_revoked_stop(struct peers *p);
 /* Queues the revoked keys that have to precede a frame of this type. */
 void peers_revoked_before_frame(struct lane *l, enum peer_type type);
@@ -254,7 +255,7 @@ struct peers {
     struct buf revoked_keys;           /* as the lanes have them */
     uint64_t revoked_version;
     bool revoked_keys_checked; /* in this turn */
-    bool revoked_keys_failed;
+    bool revoked_keys_failed, revoked_copy_failed;
 
     struct port *ports;
     size_t port_count;

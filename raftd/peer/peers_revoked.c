@@ -88,9 +88,10 @@ static void copy_done(void *arg)
 {
     struct revoked_copy *c = arg;
 
-    if (c->result < 0)
-        log_error("cannot write %s: %s", c->path, strerror(-c->result));
     if (c->peers != NULL) {
+        if (c->result < 0 && !c->peers->revoked_copy_failed)
+            log_error("cannot write %s: %s", c->path, strerror(-c->result));
+        c->peers->revoked_copy_failed = c->result < 0;
         c->peers->revoked_copy = NULL;
         if (c->is_outdated)
             copy_begin(c->peers);
@@ -130,6 +131,12 @@ void peers_revoked_start(struct peers *p)
     /* The run directory may be ahead, if raftd alone has restarted. */
     tls_context_print_relayed(p->tls.server, &relayed);
     if (relayed.len > 0)
+        copy_begin(p);
+}
+
+void peers_revoked_check(struct peers *p)
+{
+    if (p->revoked_copy_failed && p->revoked_copy == NULL)
         copy_begin(p);
 }
 
