@@ -317,6 +317,31 @@ static int exchange_identity(const struct join *j, const char *staging)
     return r < 0 ? admin_fail_path(m->trust_dir, r) : 0;
 }
 
+/* A host that has followed the other side of a split knows at most half of these members. */
+static bool changes_sides(const struct join *j)
+{
+    const json_t *listed = json_object_get(j->list, "members");
+    json_auto_t *members = trust_host_members(j->m.trust_dir);
+    size_t known = 0;
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(members, name, address)
+        known += cluster_find(j->list, "address", json_string_value(address)) != NULL;
+    return j->list != NULL && j->m.host.role != TRUST_MEMBER && !j->has_current_data &&
+           2 * known <= json_array_size(listed);
+}
+
+/* Its proxies never return to a cluster that they have left, unless they forget it. This precedes
+ * the new member list, so that an interrupted command repeats it. */
+static int leave_other_side(const struct join *j)
+{
+    if (!changes_sides(j))
+        return 0;
+    admin_progress("Stopping the proxy, which knows too few of the token's members.");
+    return managed_stop_all() < 0 ? -1 : member_data_set_aside(j->m.data_dir, j->m.wal_dir);
+}
+
 /* A host that is enrolled already needs no valid token, and gets the current files. */
 static int get_identity(struct join *j)
 {
@@ -327,7 +352,7 @@ static int get_identity(struct join *j)
     if (j->list == NULL && (m->is_enrolled || m->has_config)) {
         if (admin_make_dir(m->trust_dir, 0750) < 0 || exchange_identity(j, staging) < 0)
             return -1;
-    } else if (enroll(j, m->trust_dir) < 0 || prepare_data(j) < 0) {
+    } else if (leave_other_side(j) < 0 || enroll(j, m->trust_dir) < 0 || prepare_data(j) < 0) {
         return -1;
     }
     tree_remove(staging);

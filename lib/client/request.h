@@ -13,7 +13,7 @@ struct request_args {
     bool wants_tls;                /* for a URL without a scheme */
     const char *tls_name;          /* NULL: the URL's host */
     uint64_t timeout_ms;           /* The lookup of a name takes additional time. */
-    uint64_t connect_ms;           /* for all addresses together; 0: no limit of its own */
+    uint64_t connect_ms; /* shared among the addresses that remain; 0: no limit of its own */
     const char *path;
     const char *authorization;         /* NULL: none */
     const struct http_header *headers; /* at most V2_CALL_HEADERS_MAX */

@@ -136,6 +136,16 @@ def commands_and_hosts_heed_a_split():
         app.set_clock(400)
         app.conclave("cert", "renew", "--timeout=1s")
         expect((app.read("members"), (app.dir / "split").exists()), (f"n3={n3.address}\n", False), "the side after five minutes")
+        n1.start()
+        n2.start()
+        (app.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{app.root}/calls\n')
+        for _ in range(2):
+            with http.server.HTTPServer((app.address, e.client_port), partial(QuietFiles, directory=app.root)) as proxy:
+                threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
+                app.conclave("join", "--proxy", app_token, "--timeout=60s")
+                proxy.shutdown()
+            expect((app.root / "calls").read_text().count("clean --what=state"), 1, "how often its proxy has forgotten its cluster")
+        expect(f"n1={n1.address}" in app.read("members"), True, "whether it is back")
 
 
 @case
