@@ -113,6 +113,14 @@ static int check_standing(struct renumber *r, bool original_is_gone)
 }
 
 /* The others may know that this host was removed, or that another machine has taken its place. */
+/* `join` refuses a host without its address until the removal is on record, and trustd, which
+ * would record it in the same way, may be stopped. */
+static void note_removal(const struct managed *m, const struct trust_error *e)
+{
+    if (e->code == TRUST_REMOVED)
+        trust_announce(m->trust_dir, "displaced");
+}
+
 static int prepare_member(struct renumber *r)
 {
     const struct managed *m = &r->m;
@@ -120,8 +128,10 @@ static int prepare_member(struct renumber *r)
     struct trust_error e;
     json_t *address;
 
-    if (trust_meet(m->trust_dir, r->plan, false, &r->meeting, &e) < 0)
+    if (trust_meet(m->trust_dir, r->plan, false, &r->meeting, &e) < 0) {
+        note_removal(m, &e);
         return admin_fail("%s", e.text);
+    }
     json_object_foreach(r->plan, name, address) {
         if (!r->meeting.is_dismissed && field_is(r->meeting.places, name, ""))
             return admin_fail("the cluster has no member or standby named %s", name);
@@ -357,9 +367,11 @@ static int find_members(const struct renumber *r)
     struct cluster_wait w = cluster_wait_begin(r->m.timeout_ms);
     struct trust_error e;
 
-    while (trust_find_members(r->m.trust_dir, r->plan, &e) < 0)
+    while (trust_find_members(r->m.trust_dir, r->plan, &e) < 0) {
+        note_removal(&r->m, &e);
         if (!cluster_retry(&w, "a member", &e))
             return admin_fail("Check the addresses, and run this command on the members first");
+    }
     return 0;
 }
 

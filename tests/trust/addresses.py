@@ -196,3 +196,17 @@ def removed_host_does_not_join_at_an_address_that_it_has_lost():
         # Only loopback leads to the members here, so the choice of another address ends in advice.
         said = expect_refusal(spare, f"join --standby {token}", "spare no longer has its former address 203.0.113.1", "--address")
         expect("is not an address of this host" in said, False, f"whether {said!r} insists on the former one")
+
+
+@case
+def renumber_records_a_removal_so_that_join_can_follow():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n3"))
+        configure(n3, "203.0.113.1")
+        for port in (e.port, e.client_port, 2380):
+            (n3.root / "cuts" / f"203.0.113.1:{port}").touch()
+        until("renumber has recorded the removal", lambda: "n3 was removed" in n3.conclave("renumber", n3.address, "--yes", status=1)
+              and json.loads(n3.read("host.json")).get("removed"))
+        expect_refusal(n3, f"join {e.token()}", "n3 no longer has its former address")
