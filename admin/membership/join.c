@@ -196,7 +196,7 @@ static int refuse_split_member(const struct join *j)
     if (others == NULL || *others == '\0')
         return 0;
     return admin_fail(
-        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side if it is listed there, and use a token that was created there",
+        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side if it is listed there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
         m->host.name, others, m->host.name);
 }
 

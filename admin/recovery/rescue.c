@@ -87,7 +87,7 @@ static bool is_preferred(const struct survivor *a, const struct survivor *b)
 static struct ranking rank(struct guard *g)
 {
     struct survey *survey = &g->host.cluster;
-    struct ranking s = {.lines = ""};
+    struct ranking s = {.lines = "", .has_unranked = g->former.count > 0};
 
     FOR_EACH(m, survey->members, survey->member_count) {
         struct survivor one = describe(m);

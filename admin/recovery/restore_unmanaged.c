@@ -14,6 +14,7 @@
 #include "admin/membership/managed.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_data.h"
+#include "admin/recovery/revocations.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
 #include "lib/util/xmalloc.h"
@@ -221,9 +222,10 @@ static int check_others(struct restore *r)
     if (!r->is_managed)
         return check_old_cluster(r);
     m.trust_dir = xstrdup(admin_setting(&m.settings, "cluster-trust-dir"));
+    m.data_dir = xstrdup(r->data.data_dir);
     m.is_enrolled = trust_host_read(m.trust_dir, &m.host, &e) == 0;
     guard_look(&g, &m, GUARD_RESTORE);
-    return guard_check(&g, r->expel, false);
+    return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m);
 }
 
 static int replace_data(struct restore *r)
