@@ -229,7 +229,8 @@ static int fail_taken(const struct trustd *t, struct request *r, const char *id,
     const json_t *host = registry_get(t->registry, "hosts", id);
     const char *name = field_text(host, "name"), *where = find_running(t, id, host);
 
-    if (where != NULL)
+    /* Only a CA host has proved its key. Any other at the caller's address is the caller. */
+    if (where != NULL && (registry_is_keeper(host) || !field_is(r->in, "address", where)))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "%s, and %s is running at %s; choose another %s", conflict, name, where,
                           flag);

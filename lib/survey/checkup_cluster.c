@@ -213,7 +213,8 @@ const struct check checks_of_cluster[] = {
     {"redundancy", .run = check_redundancy,
      .advice = "Bring the missing members back, or replace them (docs/operations.md)."},
     {"learners", check_learner, count_learners,
-     .advice = "Unless it is joining right now, promote it or remove it (docs/membership.md)."},
+     .advice =
+         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md)."},
     {"access", .run = check_access,
      .advice = "Give --user and the TLS flags; /metrics must be at the client URL."},
     {"open", check_open, .advice = ADVICE_OPEN},
