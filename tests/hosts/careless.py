@@ -90,7 +90,7 @@ class Site(machines.Site):
         output = self.bystanders()[0].sh(f"conclave token create -q --role {role} --timeout 10s 2>/dev/null", None)
         return output.strip()
 
-    def voters(self, *hosts):
+    def voters(self, *hosts, with_learners=False):
         """The read is linearizable. One of the other members has no leader if it is cut off from the victim, which leads."""
         def ask():
             replies = (host.sh("conclavectl --admin --command-timeout 3s member list -w json 2>/dev/null", None)
@@ -101,7 +101,7 @@ class Site(machines.Site):
 
         members = []
         wait_for("the member list", ask, 30)
-        return sorted(member.get("name", "") for member in members if not member.get("isLearner"))
+        return sorted(member.get("name", "") for member in members if with_learners or not member.get("isLearner"))
 
     def before_change(self, host, command):
         if not command.startswith("systemctl"):
@@ -212,7 +212,7 @@ def recover(s, rng):
     if not s.becomes_whole(5):
         s.say("the advice has not helped")
         operator.run(victim, "conclave leave --force --yes")
-        is_known = victim is s.app or victim.name in s.voters()
+        is_known = victim is s.app or victim.name in s.voters(with_learners=True)
         join = operator.fill_in(Advice(f"conclave join {'--replace NAME ' * is_known}TOKEN", victim))
         expect(join, f"{s.bystanders()[0].name} creates no token")
         operator.run(victim, join)
