@@ -310,7 +310,6 @@ json_t *trust_host_members(const char *dir)
 
 static int write_members(const char *dir, json_t *members, struct trust_error *e)
 {
-    json_auto_t *old = trust_host_members(dir);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     const char *name;
     json_t *address;
@@ -320,12 +319,21 @@ static int write_members(const char *dir, json_t *members, struct trust_error *e
             buf_appendf(&text, "%s=%s\n", name, json_string_value(address));
     }
     buf_append_u8(&text, '\0');
-    if (text.len == 1)
+    return text.len == 1 ? 0
+                         : trust_file_write(dir, TRUST_MEMBERS_FILE, (const char *)text.data, e);
+}
+
+/* Either end of a split changes the CAs, but a host that was off may find the same members. A split
+ * that goes on is noted again. */
+static int forget_split(const char *dir, const json_t *bundle, struct trust_error *e)
+{
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+
+    if (authorities != NULL && field_is(bundle, "ca", authorities) &&
+        json_equal(members, json_object_get(bundle, "members")))
         return 0;
-    /* A split ends with a change of the members. One that goes on is noted again. */
-    if (!json_equal(old, members) && trust_file_remove(dir, TRUST_SPLIT_FILE, e) < 0)
-        return -1;
-    return trust_file_write(dir, TRUST_MEMBERS_FILE, (const char *)text.data, e);
+    return trust_file_remove(dir, TRUST_SPLIT_FILE, e);
 }
 
 /* The authorities come before the certificate that needs them, and host.json last, because it says
@@ -340,7 +348,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
     if (!pki_is_key_of(key, certificate) || !pki_read(field_text(bundle, "ca"), &authority) ||
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
-    if (write_revoked(dir, bundle, e) < 0 ||
+    if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
         trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||

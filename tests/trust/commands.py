@@ -146,6 +146,11 @@ def commands_and_hosts_heed_a_split():
                 proxy.shutdown()
             expect((app.root / "calls").read_text().count("clean --what=state"), 1, "how often its proxy has forgotten its cluster")
         expect(f"n1={n1.address}" in app.read("members"), True, "whether it is back")
+        # The members stay the same, as for a host that was off while they joined the other side.
+        app.cut(n3)
+        (app.dir / "split").touch()
+        insist(lambda: n1.ask("rotate"))
+        until("a new CA ends the split", lambda: app.conclave("cert", "renew", status=None) and not (app.dir / "split").exists())
 
 
 @case
