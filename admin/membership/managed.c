@@ -179,17 +179,23 @@ static const char template[] =
     "# A standby, if there is one, replaces a member that has been lost for this long.\n"
     "replace-after: 30m\n";
 
-static char *members_text(const char *trust_dir)
+/* While members exchange addresses, two may have the same one, which the file must list only once. */
+static char *members_text(const struct managed *m)
 {
-    json_auto_t *members = trust_host_members(trust_dir);
+    json_auto_t *members = trust_host_members(m->trust_dir), *names = json_object();
     struct buf b = BUF_INIT;
-    const char *name;
-    json_t *address;
+    const char *name, *at;
+    json_t *item;
 
+    json_object_foreach(members, name, item) {
+        at = json_string_value(item);
+        if (json_object_get(names, at) == NULL || strcmp(name, m->host.name) == 0)
+            json_object_set_new(names, at, json_string(name));
+    }
     buf_append_u8(&b, '{');
-    json_object_foreach(members, name, address) {
-        CLEANUP(freep) char *key = yaml_quote(name);
-        CLEANUP(freep) char *value = yaml_quote(json_string_value(address));
+    json_object_foreach(names, at, item) {
+        CLEANUP(freep) char *key = yaml_quote(json_string_value(item));
+        CLEANUP(freep) char *value = yaml_quote(at);
 
         buf_appendf(&b, "%s%s: %s", b.len > 1 ? ", " : "", key, value);
     }
@@ -226,7 +232,7 @@ static bool lists_a_member(const struct managed *m)
 static int edit_config(const struct managed *m, char **text, bool may_bootstrap)
 {
     const struct trust_host *h = &m->host;
-    CLEANUP(freep) char *members = members_text(m->trust_dir);
+    CLEANUP(freep) char *members = members_text(m);
     const char *data_dir =
         m->has_config ? admin_setting(&m->settings, "data-dir") : admin_path(ADMIN_STATE_DIR);
 

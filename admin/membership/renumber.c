@@ -428,7 +428,7 @@ static int await_cluster(const struct managed *m)
         if (!cluster_wait_more(&w, "the member list to change",
                                "this member is not in contact with a leader and a majority yet"))
             return admin_fail(
-                "%s keeps its new address, and the member list follows by itself once it is. "
+                "%s keeps its new address, and the member list follows by itself once it reaches the others. "
                 "For the cause, see conclave doctor on another member",
                 m->host.name);
     if ((serves(m) && managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0) ||

@@ -280,6 +280,20 @@ def renumber_creates_no_data_directory():
 
 
 @case
+def renumber_takes_an_address_that_the_members_file_still_gives_to_another():
+    """The hosts that the configuration lists have moved, so it gets a new list."""
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        for host in (n1, n2, n3):
+            host.stop()
+        file = prepare(n1)
+        file.write_text(file.read_text().replace(f"members: {{n1: '{n1.address}'}}", "members: {n2: '127.0.22.2'}"))
+        (n1.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{n1.root}/calls\n')
+        said = n1.conclave("renumber", f"n1={n3.address}", f"n3={n1.address}", "--yes", "--timeout=100ms", status=None)
+        expect("restart --no-block conclave" in (n1.root / "calls").read_text(), True, f"whether the member restarts after {said!r}")
+
+
+@case
 def renumber_checks_the_file_before_it_changes_the_certificate():
     with Estate() as e:
         n1, port = e.first, e.client_port
