@@ -643,7 +643,8 @@ static void start_role(struct supervisor *sv, enum host_role role)
     for (size_t i = 0; i < daemon_kind_count; i++)
         if ((daemon_kinds[i].roles & role) != 0 && !has_child(sv, &daemon_kinds[i]))
             make_children(sv, &daemon_kinds[i]);
-    for (size_t i = first; i < sv->child_count; i++)
+    /* The start of one can show that the data directory is gone, which ends the member. */
+    for (size_t i = first; i < sv->child_count && sv->phase == PHASE_RUNNING; i++)
         child_start(sv->children[i]);
 }
 

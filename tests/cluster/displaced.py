@@ -1,5 +1,6 @@
 """A member exits when its directories or its open WAL segment are deleted or replaced."""
 
+import fcntl
 import os
 import shutil
 import signal
@@ -128,6 +129,23 @@ def late_disk(target):
         expect_exit(member, "the disk has arrived", 1)
         cluster.start().check_equal()
         return "it restarted with the disk"
+
+
+@test("displaced-before-the-daemons-start", 3)
+def before_the_daemons(target):
+    """The supervisor has opened the directory, and waits for its lock."""
+    if target.is_etcd:
+        return "skipped: etcd has no daemons"
+    with Cluster(target, 1).start() as cluster:
+        member = cluster.members[0]
+        member.stop()
+        with open(os.path.join(member.data_dir, "lock"), "rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            member.start()
+            until("it waits", lambda: "waiting" in member.log().rpartition("==== start")[2])
+            swap(member.data_dir)
+        expect_exit(member, "the swap")
+        return "no daemon is left"
 
 
 @test("displaced-leader-is-replaced", 6)
