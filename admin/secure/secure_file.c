@@ -5,6 +5,7 @@
  */
 #include "admin/secure/secure.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -87,14 +88,33 @@ static void add_url_at(struct url_list *urls, const char *address, unsigned int 
         url_list_add(urls, bytes_str(url));
 }
 
-/* Where the cluster block would let the member listen. */
-static void add_client_listeners(const struct secure_host *h, struct url_list *urls)
+/* Debian maps a host's own name to 127.0.1.1, so that is where its commands and its proxy connect. */
+static bool find_loopback_alias(const struct secure_host *h, char ret_ip[INET6_ADDRSTRLEN])
+{
+    struct host host = {0};
+
+    snprintf(host.address, sizeof(host.address), "%s", h->address);
+    return host_locate(&host, ret_ip) == HOST_IS_LOOPBACK && strcmp(ret_ip, "127.0.0.1") != 0 &&
+           strcmp(ret_ip, "::1") != 0;
+}
+
+static void add_outer_listeners(const struct secure_host *h, struct url_list *urls)
 {
     CLEANUP(url_list_fini) struct url_list ips = {0};
 
     address_list_listeners(h->address, &ips);
     for (size_t i = 0; i < ips.count; i++)
         add_url_at(urls, ips.items[i], h->client_port);
+}
+
+/* Where the cluster block would let the member listen. */
+static void add_client_listeners(const struct secure_host *h, struct url_list *urls)
+{
+    char alias[INET6_ADDRSTRLEN];
+
+    add_outer_listeners(h, urls);
+    if (find_loopback_alias(h, alias))
+        add_url_at(urls, alias, h->client_port);
 }
 
 /* ---- securing ---- */
@@ -113,7 +133,7 @@ bool secure_host_gains_listener(const struct secure_host *h)
         return h->is_moving;
     read_urls(h, "listen-client-urls", &urls);
     count = urls.count;
-    add_client_listeners(h, &urls);
+    add_outer_listeners(h, &urls);
     return urls.count > count;
 }
 
@@ -222,11 +242,16 @@ static void narrow_wildcard(const struct secure_host *h, unsigned int port, stru
 static int keep_loopback_listeners(const struct secure_host *h, char **text)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0}, kept = {0};
+    char alias[INET6_ADDRSTRLEN];
+    bool has_alias = find_loopback_alias(h, alias);
 
     read_urls(h, "listen-client-urls", &urls);
     for (size_t i = 0; i < urls.count && trust_role_serves(h->role); i++) {
         CLEANUP(freep) char *host = secure_host_in_url(urls.items[i]);
 
+        if (has_alias && strcmp(host, alias) == 0 &&
+            secure_port_in_url(urls.items[i]) == h->client_port)
+            continue;
         if (starts_with(urls.items[i], "unix://") ||
             (starts_with(urls.items[i], "http://") && secure_is_loopback(host) &&
              !host_same_address(host, h->address)))

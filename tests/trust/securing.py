@@ -61,6 +61,22 @@ def secured_host_keeps_its_local_clients_and_its_backup():
         expect(environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old], "backup.env")
 
 
+@case
+def secured_host_serves_tls_where_its_own_name_leads():
+    name = "0x7f000101"  # The resolver reads it as 127.0.1.1, which Debian gives to the host's name.
+    with Estate() as e:
+        host = e.first
+        (host.dir / "secured").touch()
+        host.stop()
+        for given, wanted in (("", []), ("http://127.0.0.1:2379", ["http://127.0.0.1:2379", "https://127.0.1.1:2379"]),
+                              ("http://127.0.1.1:2379", [])):
+            file = configure(host, given and f"listen-client-urls: {given}",
+                             f"  role: member\n  address: '{name}'\n  trust-dir: {host.dir}\n  securing: true\n  proxy: off\n")
+            file.write_text(file.read_text().replace(f": {host.address}}}", f": '{name}'}}"))
+            host.conclave("secure", "--end")
+            expect(re.findall(r"https?://127\.[\d.:]+", file.read_text()), wanted, f"the local listeners for {given!r}")
+
+
 def begin_securing(host):
     host.stop()
     registry = host.registry()
