@@ -320,16 +320,17 @@ static int exchange_identity(const struct join *j, const char *staging)
 /* A host that has followed the other side of a split knows at most half of these members. */
 static bool changes_sides(const struct join *j)
 {
-    const json_t *listed = json_object_get(j->list, "members");
     json_auto_t *members = trust_host_members(j->m.trust_dir);
-    size_t known = 0;
+    size_t known = 0, voters = 0, i;
     const char *name;
-    json_t *address;
+    json_t *address, *listed;
 
+    json_array_foreach(json_object_get(j->list, "members"), i, listed)
+        voters += !field_flag(listed, "learner");
     json_object_foreach(members, name, address)
         known += cluster_find(j->list, "address", json_string_value(address)) != NULL;
     return j->list != NULL && j->m.host.role != TRUST_MEMBER && !j->has_current_data &&
-           2 * known <= json_array_size(listed);
+           2 * known <= voters;
 }
 
 /* Its proxies never return to a cluster that they have left, unless they forget it. This precedes
@@ -338,7 +339,8 @@ static int leave_other_side(const struct join *j)
 {
     if (!changes_sides(j))
         return 0;
-    admin_progress("Stopping the proxy, which knows too few of the token's members.");
+    admin_progress(
+        "Stopping the proxy, which knows too few of the token's members. It stays stopped until this command succeeds.");
     return managed_stop_all() < 0 ? -1 : member_data_set_aside(j->m.data_dir, j->m.wal_dir);
 }
 

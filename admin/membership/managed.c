@@ -369,7 +369,8 @@ int managed_stop_all(void)
         return -1;
     if (admin_systemctl("stop", UNIT_PROXY, UNIT_MEMBER, UNIT_TRUST) < 0)
         return -1;
-    /* If this fails, the proxy takes a few seconds longer to accept another cluster. */
+    admin_unit_reset_failed(UNIT_PROXY); /* systemd cleans no failed unit. */
+    /* If this fails, the proxy is slower to accept another cluster, or keeps to its former one. */
     (void)admin_run(&(struct admin_run){.argv = argv, .err = &err});
     return 0;
 }

@@ -112,7 +112,6 @@ static int check_standing(struct renumber *r, bool original_is_gone)
     return serves(&r->m) ? address_check(&r->m.self) : 0;
 }
 
-/* The others may know that this host was removed, or that another machine has taken its place. */
 /* `join` refuses a host without its address until the removal is on record, and trustd, which
  * would record it in the same way, may be stopped. */
 static void note_removal(const struct managed *m, const struct trust_error *e)
@@ -121,6 +120,7 @@ static void note_removal(const struct managed *m, const struct trust_error *e)
         trust_announce(m->trust_dir, "displaced");
 }
 
+/* The others may know that this host was removed, or that another machine has taken its place. */
 static int prepare_member(struct renumber *r)
 {
     const struct managed *m = &r->m;
