@@ -108,6 +108,8 @@ void operations_run(struct trustd *t, struct request *r, bool is_turn)
 
     if (result == 0)
         result = is_turn ? run_in_turn(t, r) : run_at_once(t, r);
+    else if (field_flag(r->out, "dismissed") && field_flag(r->in, "took_over"))
+        split_take_notice(t, r);
     assert(!r->needs_turn || r->operation->in_turn != NULL);
     access_end(t, result);
 }

@@ -43,10 +43,15 @@ static bool lists(const json_t *keys, const char *id)
     return false;
 }
 
+static bool has_notice(const struct trustd *t, const char *id)
+{
+    return json_object_get(t->notices, id) != NULL &&
+           now_ms() < field_number(t->notices, id) + NOTICE_MS;
+}
+
 static bool has_sent_notice(const struct trustd *t, const struct visit *v)
 {
-    return v->response == NULL && json_object_get(t->notices, v->id) != NULL &&
-           now_ms() < field_number(t->notices, v->id) + NOTICE_MS;
+    return v->response == NULL && has_notice(t, v->id);
 }
 
 /* Earlier releases do not say so, but nothing else revokes half of the voters at once. */
@@ -196,7 +201,7 @@ static bool is_address_in_use(const struct trustd *t, const char *address)
 }
 
 /* The request has no registry, and nothing of the response is merged. A member that has given way no
- * longer listens, and one that has removed this host says so. */
+ * longer listens, and one that has removed or replaced this host says so. */
 int split_watch(struct trustd *t, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
@@ -219,7 +224,8 @@ int split_watch(struct trustd *t, struct trust_error *e)
         const struct visit *v = &x.visits[i];
 
         t->is_watching |= v->response != NULL;
-        if (v->error.code != TRUST_REMOVED && !field_flag(v->response, "split"))
+        if (v->error.code != TRUST_REMOVED && !field_flag(v->response, "split") &&
+            !field_flag(v->response, "dismissed"))
             continue;
         if (json_object_get(t->survivors, v->id) == NULL)
             log_error("the cluster is split: %s at %s was declared lost, but continues in the "
@@ -239,7 +245,9 @@ json_t *split_describe(const struct trustd *t)
 
     trustd_assert_locked();
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        bool took_over = registry_is_live(host) && is_rival(t, id);
+        /* Nobody syncs with a member that a standby has replaced, so only its notices tell. */
+        bool took_over = registry_is_live(host) &&
+                         (is_rival(t, id) || (field_flag(host, "dismissed") && has_notice(t, id)));
 
         if (took_over || json_object_get(t->survivors, id) != NULL)
             json_array_append_new(list, json_pack("{ss ss sb}", "name", field_text(host, "name"),

@@ -239,8 +239,11 @@ json_t *trust_find_former_members(const char *dir)
     const char *id;
 
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if ((registry_is_keeper(host) || registry_get(registry, "lost", id) != NULL) &&
-            json_object_get(members, field_text(host, "name")) == NULL &&
+        bool may_be_member = registry_is_keeper(host) ||
+                             registry_get(registry, "lost", id) != NULL ||
+                             (registry_is_live(host) && field_is(host, "role", "standby"));
+
+        if (may_be_member && json_object_get(members, field_text(host, "name")) == NULL &&
             call_twin(dir, id, field_text(host, "address"), false, &ignored))
             json_array_append_new(names, json_string(field_text(host, "name")));
     }

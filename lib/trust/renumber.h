@@ -49,8 +49,8 @@ bool trust_stranger_serves(const char *dir, const char *address);
 /* Whether the host with the key `id` responds at the address of its `record` in the registry. */
 bool trust_host_responds(const char *dir, const char *id, const json_t *record,
                          unsigned int client_port);
-/* The members that a rescue or restore here has dropped, and whose trust port still responds with
- * their key: a new array of names. */
+/* The members that a rescue or restore here has dropped, and the standbys that have become members
+ * without its knowledge, if their trust port responds with their key: a new array of names. */
 json_t *trust_find_former_members(const char *dir);
 /* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's
  * key. Returns the response to `locate` of one that does, preferably one with `responds`, or NULL. */

@@ -203,6 +203,27 @@ def replace_by_standby(e, member, standby):
 
 
 @case
+def rescue_of_a_replaced_member_is_refused_or_reported():
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
+        token = e.token()
+        n3.stop()
+        e.force(n3)
+        replace_by_standby(e, n3, spare)
+        n3.cut(n1, n2)
+        prepare(n3)
+        prepare_restore(n3)
+        expect_refusal(n3, "restore backup.db --timeout=1s --expel=n1,n2", "spare: it is a member of the former cluster")
+        n3.cut(spare)
+        n3.start()
+        insist(lambda: n3.ask("take-over"))
+        e.heal()
+        until("both sides know", lambda: split_at(n1) == {("n3", True)} and ("n1", False) in split_at(n3))
+        (n3.root / "systemctl").write_text("#!/bin/sh\necho active\n")
+        expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
+
+
+@case
 def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
     with Estate(lifetime_s=600) as e:
         (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
