@@ -737,7 +737,8 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
 struct supervisor_end supervisor_run(struct supervisor *sv)
 {
     start_role(sv, sv->role);
-    loop_run(sv->loop);
+    if (sv->phase != PHASE_DONE)
+        loop_run(sv->loop);
     return sv->end;
 }
 
