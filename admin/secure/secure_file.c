@@ -93,6 +93,8 @@ static bool find_loopback_alias(const struct secure_host *h, char ret_ip[INET6_A
 {
     struct host host = {0};
 
+    if (h->address == NULL)
+        return false;
     snprintf(host.address, sizeof(host.address), "%s", h->address);
     return host_locate(&host, ret_ip) == HOST_IS_LOOPBACK && strcmp(ret_ip, "127.0.0.1") != 0 &&
            strcmp(ret_ip, "::1") != 0;
