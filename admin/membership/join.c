@@ -17,6 +17,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
+#include "lib/trust/renumber.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"
@@ -186,6 +187,24 @@ static char *find_other_side(const struct managed *m)
     return cluster_names(json_object_get(overview, "split"));
 }
 
+/* The same from the files, for a host whose trustd is stopped or has not heard of the other side. */
+static char *find_given_up(const struct join *j)
+{
+    json_auto_t *found = json_array();
+    json_t *member;
+    size_t i;
+
+    json_array_foreach(json_object_get(j->list, "members"), i, member) {
+        if (!field_flag(member, "learner") &&
+            trust_has_given_up(j->m.trust_dir, field_text(member, "name")))
+            json_array_append(found, member);
+    }
+    /* One may have joined again since this host's last sync. */
+    if (2 * json_array_size(found) < json_array_size(json_object_get(j->list, "members")))
+        json_array_clear(found);
+    return cluster_names(found);
+}
+
 /* Both sides may accept the key and the token, and the member would stay on its own side. */
 static int refuse_split_member(const struct join *j)
 {
@@ -193,10 +212,14 @@ static int refuse_split_member(const struct join *j)
     CLEANUP(freep) char *others =
         j->list != NULL && m->host.has_authority ? find_other_side(m) : NULL;
 
+    if (others != NULL && *others == '\0') {
+        free(others);
+        others = find_given_up(j);
+    }
     if (others == NULL || *others == '\0')
         return 0;
     return admin_fail(
-        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side if it is listed there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
+        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side, also if it is a standby there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
         m->host.name, others, m->host.name);
 }
 

@@ -241,13 +241,31 @@ json_t *trust_find_former_members(const char *dir)
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
         bool may_be_member = registry_is_keeper(host) ||
                              registry_get(registry, "lost", id) != NULL ||
-                             (registry_is_live(host) && field_is(host, "role", "standby"));
+                             (registry_is_live(host) &&
+                              (field_is(host, "role", "standby") || field_flag(host, "dismissed")));
 
         if (may_be_member && json_object_get(members, field_text(host, "name")) == NULL &&
             call_twin(dir, id, field_text(host, "address"), false, &ignored))
             json_array_append_new(names, json_string(field_text(host, "name")));
     }
     return names;
+}
+
+bool trust_has_given_up(const char *dir, const char *name)
+{
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
+    bool is_lost = false;
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (!field_is(host, "name", name) || field_is(host, "role", "client"))
+            continue;
+        if (registry_is_live(host))
+            return false;
+        is_lost |= registry_get(registry, "lost", id) != NULL;
+    }
+    return is_lost;
 }
 
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped)

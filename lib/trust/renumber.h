@@ -52,6 +52,8 @@ bool trust_host_responds(const char *dir, const char *id, const json_t *record,
 /* The members that a rescue or restore here has dropped, and the standbys that have become members
  * without its knowledge, if their trust port responds with their key: a new array of names. */
 json_t *trust_find_former_members(const char *dir);
+/* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
+bool trust_has_given_up(const char *dir, const char *name);
 /* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's
  * key. Returns the response to `locate` of one that does, preferably one with `responds`, or NULL. */
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped);

@@ -221,6 +221,22 @@ def rescue_of_a_replaced_member_is_refused_or_reported():
         until("both sides know", lambda: split_at(n1) == {("n3", True)} and ("n1", False) in split_at(n3))
         (n3.root / "systemctl").write_text("#!/bin/sh\necho active\n")
         expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
+        n3.stop()
+        expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
+
+
+@case
+def restore_asks_a_standby_that_was_a_member_before():
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
+        replace_by_standby(e, n3, spare)
+        n3.start()
+        until("n3 is a standby", lambda: not n3.has_authority())
+        until("n2 knows", lambda: entry(n2, "n3")["role"] == "standby" and "n3=" not in n2.read("members"))
+        replace_by_standby(e, n2, n3)
+        prepare(n2)
+        prepare_restore(n2)
+        expect_refusal(n2, "restore backup.db --timeout=1s --expel=n1,spare", "n3: it is a member of the former cluster")
 
 
 @case
