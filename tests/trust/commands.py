@@ -228,7 +228,7 @@ def rescue_of_a_replaced_member_is_refused_or_reported():
 @case
 def restore_asks_a_standby_that_was_a_member_before():
     with Estate(lifetime_s=600) as e:
-        (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
+        (_, n2, n3), spare = e.three(), e.join("spare", "standby")
         replace_by_standby(e, n3, spare)
         n3.start()
         until("n3 is a standby", lambda: not n3.has_authority())
