@@ -275,10 +275,11 @@ static void on_sigint(void *user)
     on_stop_signal(user, SIGINT);
 }
 
-/* The start began on an empty mount point. A restart finds a log, so it cannot bootstrap. */
+/* The start began on an empty mount point, where a promoted standby runs as a proxy. A restart finds a log, so it cannot bootstrap. */
 static bool has_disk_arrived(const struct supervisor *sv)
 {
-    return !sv->told_ready && !sv->args.datadir->is_born && datadir_has_log(sv->args.datadir);
+    return (sv->role == ROLE_PROXY || (!sv->told_ready && !sv->args.datadir->is_born)) &&
+           datadir_has_log(sv->args.datadir);
 }
 
 /* An orderly stop would write to whatever is at the paths now, so the daemons are killed. */
@@ -298,12 +299,17 @@ static void check_directories(struct supervisor *sv)
 {
     const char *path;
 
-    if (sv->phase != PHASE_RUNNING || sv->role == ROLE_PROXY || sv->role != sv->next_role)
+    if (sv->phase != PHASE_RUNNING || sv->args.datadir->path == NULL || sv->role != sv->next_role)
         return;
     path = datadir_displaced(sv->args.datadir);
-    if (path == NULL)
+    /* A proxy may have moved its former WAL aside. */
+    if (path == NULL ||
+        (sv->role == ROLE_PROXY && (path != sv->args.datadir->path || !has_disk_arrived(sv))))
         return;
-    log_error("%s " DAEMON_DISPLACED_TEXT, path);
+    if (sv->role == ROLE_PROXY)
+        log_error("%s was replaced, and now holds a member's data; start this host again", path);
+    else
+        log_error("%s " DAEMON_DISPLACED_TEXT, path);
     end_displaced(sv);
 }
 

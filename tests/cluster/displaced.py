@@ -8,6 +8,7 @@ import signal
 import grpc
 
 from harness import Cluster, Failure, reap, until
+from standby import make_spare
 from tests import test
 from wal_files import segments
 
@@ -129,6 +130,24 @@ def late_disk(target):
         expect_exit(member, "the disk has arrived", 1)
         cluster.start().check_equal()
         return "it restarted with the disk"
+
+
+@test("displaced-standby-gets-its-disk", 4)
+def late_disk_of_a_standby(target):
+    """A standby that has become a member starts as a proxy while its disk is missing."""
+    if target.is_etcd:
+        return "skipped: etcd has no standbys"
+    with Cluster(target, 1).start() as cluster:
+        member, spare = cluster.members[0], make_spare(cluster)
+        spare.start()
+        spare.wait_healthy()
+        member.stop()
+        rename(spare.data_dir)
+        os.rename(member.data_dir, spare.data_dir)
+        until("the standby exits", lambda: spare.proc.poll() is not None)
+        if spare.proc.returncode != 1 or "now holds a member's data" not in spare.log():
+            raise Failure(f"status {spare.proc.returncode}, log: {spare.log()[-600:]}")
+        return "with a status after which it is restarted"
 
 
 @test("displaced-before-the-daemons-start", 3)
