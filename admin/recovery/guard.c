@@ -246,10 +246,9 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
         texts_add(&s->pool, &others, *name);
         texts_add(&s->pool, &alive, *name);
         if (!texts_have(&expelled, *name))
-            lines = pool_printf(
-                &s->pool,
-                "%s\n  %s: it is a member of the former cluster, and its trust port responds",
-                lines, *name);
+            lines = pool_printf(&s->pool,
+                                "%s\n  %s: it is a member of the former cluster, and responds",
+                                lines, *name);
     }
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
         return -1;

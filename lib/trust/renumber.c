@@ -230,6 +230,21 @@ bool trust_host_responds(const char *dir, const char *id, const json_t *record,
            (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
 }
 
+/* A standby's proxy has this route, and a member has not. */
+static bool serves_as_member(const char *dir, const char *address)
+{
+    CLEANUP(reply_fini) struct reply reply = {0};
+    CLEANUP(freep) char *url = NULL;
+    struct trust_error ignored;
+    struct trust_host self;
+
+    if (trust_host_read(dir, &self, &ignored) < 0)
+        return false;
+    url = trust_url(address, self.client_port);
+    trust_get(dir, url, "/proxy/health", PROBE_MS, &reply);
+    return reply.status == 404;
+}
+
 json_t *trust_find_former_members(const char *dir)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
@@ -239,13 +254,15 @@ json_t *trust_find_former_members(const char *dir)
     const char *id;
 
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        bool may_be_member = registry_is_keeper(host) ||
-                             registry_get(registry, "lost", id) != NULL ||
-                             (registry_is_live(host) &&
-                              (field_is(host, "role", "standby") || field_flag(host, "dismissed")));
+        const char *address = field_text(host, "address");
+        bool is_standby = registry_is_live(host) &&
+                          (field_is(host, "role", "standby") || field_flag(host, "dismissed"));
 
-        if (may_be_member && json_object_get(members, field_text(host, "name")) == NULL &&
-            call_twin(dir, id, field_text(host, "address"), false, &ignored))
+        if ((is_standby || registry_is_keeper(host) ||
+             registry_get(registry, "lost", id) != NULL) &&
+            json_object_get(members, field_text(host, "name")) == NULL &&
+            (call_twin(dir, id, address, false, &ignored) ||
+             (is_standby && serves_as_member(dir, address))))
             json_array_append_new(names, json_string(field_text(host, "name")));
     }
     return names;

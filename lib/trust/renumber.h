@@ -50,7 +50,7 @@ bool trust_stranger_serves(const char *dir, const char *address);
 bool trust_host_responds(const char *dir, const char *id, const json_t *record,
                          unsigned int client_port);
 /* The members that a rescue or restore here has dropped, and the standbys that have become members
- * without its knowledge, if their trust port responds with their key: a new array of names. */
+ * without its knowledge, if they respond: a new array of names. */
 json_t *trust_find_former_members(const char *dir);
 /* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
 bool trust_has_given_up(const char *dir, const char *name);
