@@ -212,20 +212,13 @@ bool trust_host_responds(const char *dir, const char *id, const json_t *record,
 {
     const char *address = field_text(record, "address");
     CLEANUP(freep) char *url = trust_url(address, client_port);
-    CLEANUP(freep) char *certificate = xasprintf("%s/" TRUST_CERT_FILE, dir);
-    CLEANUP(freep) char *key = xasprintf("%s/" TRUST_KEY_FILE, dir);
-    CLEANUP(freep) char *authorities = xasprintf("%s/" TRUST_CA_FILE, dir);
     CLEANUP(reply_fini) struct reply reply = {0};
     struct trust_error e = {0};
 
     if (registry_is_keeper(record))
         return call_twin(dir, id, address, false, &e);
     /* A standby has no trust port, and another host of the cluster may have moved to its address. */
-    request_send(&(struct request_args){.url = url,
-                                        .tls = {certificate, key, authorities, false},
-                                        .timeout_ms = PROBE_MS,
-                                        .path = "/version"},
-                 &reply);
+    trust_get(dir, url, "/version", PROBE_MS, &reply);
     return reply.contact.reach == REACH_RESPONDS &&
            (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
 }
