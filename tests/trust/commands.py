@@ -110,7 +110,7 @@ def commands_and_hosts_heed_a_split():
         e.force(n3)
         insist(lambda: n3.ask("take-over"))
         e.heal()
-        until("both sides know", lambda: split_at(n1) and split_at(n3))
+        until("all members know", lambda: all(split_at(host) for host in (n1, n2, n3)))
         for host, other in ((n3, "n[12]"), (n1, "n3")):
             prepare(host)
             (host.root / "systemctl").write_text("#!/bin/sh\necho active\n")
