@@ -12,7 +12,7 @@ enum { POLL_MS = 300 };
 struct rotation {
     json_t *authority;
     char *hosts, *clients; /* those that still have a certificate of an earlier CA */
-    char *others;          /* those of `hosts` that are no members */
+    char *others;          /* those of `hosts` that are not in `unreached` */
     json_t *unreached;     /* the names of the members that may not have heard of the last step */
 };
 
