@@ -28,11 +28,11 @@ class Site(machines.Site):
         while True:
             step += rng.randint(1, STRIDE)
             *_, result, status = ["", *host.sh(
-                f"KILL_AT={step} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} -w json 2>>log && "
+                f"KILL_AT={step} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} -w json 2>log && "
                 "echo 0 || echo $?").splitlines()]
             if status == "0" or (done_if and done_if in result):
                 return json.loads(result)
-            expect(status == "137", f"seed {self.seed}, {host.name}: {command}: {host.sh('tail -30 log')}")
+            expect(status == "137", f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}")
             self.kills += 1
 
     def check(self, members, proxies=()):
@@ -88,6 +88,9 @@ def rescue_is_interrupted(s):
     s.n2.sh("systemctl stop conclave")
     s.survive(s.n1, "rescue --yes --expel n2", done_if="has a quorum")
     s.n3.wait("conclavectl get seed")
+    # Until its trustd gives way, n2 responds as a former member, which stops a restore.
+    s.n2.wait_for_status("removed from the cluster", "conclave-trust")
+    s.n2.sh(f"test ! -e {TRUST}/authority/registry.json")
     return s.check([s.n1], [s.n3])
 
 
