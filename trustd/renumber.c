@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/log/log.h"
+#include "lib/trust/presence.h"
 #include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"

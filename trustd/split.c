@@ -31,18 +31,6 @@ static const json_t *host_of(const struct trustd *t, const char *id)
 
 /* ---- the side that was declared lost ---- */
 
-static bool lists(const json_t *keys, const char *id)
-{
-    json_t *key;
-    size_t i;
-
-    json_array_foreach(keys, i, key) {
-        if (json_is_string(key) && strcmp(json_string_value(key), id) == 0)
-            return true;
-    }
-    return false;
-}
-
 static bool has_notice(const struct trustd *t, const char *id)
 {
     return json_object_get(t->notices, id) != NULL &&
@@ -65,7 +53,7 @@ static bool has_taken_over(const struct trustd *t, const struct visit *v)
     if (v->error.code != TRUST_REMOVED)
         return has_sent_notice(t, v);
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        count += cluster_counts(t, id) && lists(revoked, id);
+        count += cluster_counts(t, id) && list_has_text(revoked, id);
     }
     return 2 * count >= cluster_count_voters(t);
 }
@@ -85,10 +73,8 @@ static void give_way(struct trustd *t, const struct visit *v)
     struct trust_error e;
 
     if (v->error.code == TRUST_DENIED) {
-        CLEANUP(closep) int lock = trust_dir_lock(t->dir, &e);
-
         log_info("%s says that this host is no longer a member; deleting the CA key", v->name);
-        if (lock < 0 || trust_file_remove(t->dir, TRUST_REGISTRY_FILE, &e) < 0)
+        if (trust_drop_authority(t->dir, &e) < 0)
             log_error("%s", e.text);
     } else {
         trust_fail(&e, TRUST_REMOVED, "%s was removed from the cluster", t->self.name);

@@ -26,14 +26,6 @@ static void rotation_fini(struct rotation *r)
     *r = (struct rotation){0};
 }
 
-static bool has_name(const json_t *names, const char *name)
-{
-    for (size_t i = 0; i < json_array_size(names); i++)
-        if (strcmp(json_string_value(json_array_get(names, i)), name) == 0)
-            return true;
-    return false;
-}
-
 /* `change` is the response to this command's last change, or NULL. */
 static json_t *list_unreached(const json_t *overview, const json_t *change)
 {
@@ -47,8 +39,8 @@ static json_t *list_unreached(const json_t *overview, const json_t *change)
 
         if (field_is(host, "role", "member") &&
             ((generation != 0 && generation < newest) ||
-             has_name(json_object_get(overview, "unreached"), name) ||
-             has_name(json_object_get(change, "unreached"), name)))
+             list_has_text(json_object_get(overview, "unreached"), name) ||
+             list_has_text(json_object_get(change, "unreached"), name)))
             json_array_append_new(names, json_string(name));
     }
     return names;
@@ -72,7 +64,7 @@ static int read_rotation(const char *dir, uint64_t timeout_ms, const json_t *cha
         json_array_append(field_is(holder, "role", "client") ? clients : hosts, holder);
     r->unreached = list_unreached(overview, change);
     json_array_foreach(hosts, i, holder) {
-        if (!has_name(r->unreached, field_text(holder, "name")))
+        if (!list_has_text(r->unreached, field_text(holder, "name")))
             json_array_append(others, holder);
     }
     r->others = cluster_names(others);

@@ -101,8 +101,6 @@ static void warn_of_unknown_user(const char *name)
     CLEANUP(freep) char *why = NULL;
     json_auto_t *request = json_object(), *status = NULL, *list = NULL;
     struct trust_error e;
-    json_t *user;
-    size_t i;
 
     if (admin_config_exists())
         (void)admin_settings_try(NULL, &settings, &why);
@@ -114,11 +112,7 @@ static void warn_of_unknown_user(const char *name)
         admin_warn("cannot check whether the cluster needs a user %s: %s", name, e.text);
         return;
     }
-    json_array_foreach(json_object_get(list, "users"), i, user) {
-        if (json_is_string(user) && strcmp(json_string_value(user), name) == 0)
-            return;
-    }
-    if (list != NULL)
+    if (list != NULL && !list_has_text(json_object_get(list, "users"), name))
         admin_warn(
             "authentication is enabled, but there is no user %s. The certificate has no permissions until that user is added and given a role (docs/access.md)",
             name);

@@ -7,7 +7,7 @@
 #include "admin/host/address.h"
 #include "admin/host/system.h"
 #include "lib/util/json_fields.h"
-#include "lib/trust/renumber.h"
+#include "lib/trust/presence.h"
 #include "lib/util/xmalloc.h"
 
 /* A standby has no trust port, and a member's may be closed. Another host of the cluster may have

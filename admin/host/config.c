@@ -8,6 +8,7 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"
@@ -117,12 +118,7 @@ const char *admin_setting(const struct admin_settings *s, const char *name)
 
 bool admin_setting_is_given(const struct admin_settings *s, const char *name)
 {
-    const json_t *given = json_object_get(s->json, "given");
-
-    for (size_t i = 0; i < json_array_size(given); i++)
-        if (strcmp(json_string_value(json_array_get(given, i)), name) == 0)
-            return true;
-    return false;
+    return list_has_text(json_object_get(s->json, "given"), name);
 }
 
 bool admin_setting_is_on(const struct admin_settings *s, const char *name)

@@ -17,7 +17,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
-#include "lib/trust/renumber.h"
+#include "lib/trust/presence.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"

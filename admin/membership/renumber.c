@@ -16,6 +16,7 @@
 #include "admin/membership/managed.h"
 #include "admin/membership/quorum.h"
 #include "lib/trust/files.h"
+#include "lib/trust/presence.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/text.h"
 #include "lib/util/url.h"
@@ -375,16 +376,6 @@ static int find_members(const struct renumber *r)
     return 0;
 }
 
-static int drop_ca_key(const struct managed *m)
-{
-    struct trust_error e;
-    CLEANUP(closep) int lock = trust_dir_lock(m->trust_dir, &e);
-
-    return lock < 0 || trust_file_remove(m->trust_dir, TRUST_REGISTRY_FILE, &e) < 0
-               ? admin_fail("%s", e.text)
-               : 0;
-}
-
 static int change_identity(const struct renumber *r)
 {
     const struct managed *m = &r->m;
@@ -399,7 +390,9 @@ static int change_identity(const struct renumber *r)
         if (!cluster_retry(&w, "the cluster", &e))
             return -1;
     /* A majority has just confirmed that this host is no member. */
-    return r->meeting.is_dismissed ? drop_ca_key(m) : 0;
+    if (r->meeting.is_dismissed && trust_drop_authority(m->trust_dir, &e) < 0)
+        return admin_fail("%s", e.text);
+    return 0;
 }
 
 /* The trust unit starts again after a failure too. */

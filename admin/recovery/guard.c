@@ -9,7 +9,7 @@
 #include "admin/cli/output.h"
 #include "admin/membership/managed.h"
 #include "lib/survey/causes.h"
-#include "lib/trust/renumber.h"
+#include "lib/trust/presence.h"
 #include "lib/util/url.h"
 
 enum { LOOK_MS = 3000 };

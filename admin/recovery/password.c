@@ -110,15 +110,10 @@ static int read_password(const char *path, char **ret)
 static int has_v3_user(const char *url, const char *user)
 {
     json_auto_t *response = NULL;
-    const json_t *users;
 
     if (call(url, "POST", "/v3/auth/user/list", json_object(), 0, &response) < 0)
         return -1;
-    users = json_object_get(response, "users");
-    for (size_t i = 0; i < json_array_size(users); i++)
-        if (strcmp(json_string_value(json_array_get(users, i)), user) == 0)
-            return 1;
-    return 0;
+    return list_has_text(json_object_get(response, "users"), user);
 }
 
 /* A user that was added with --no-password accepts the change, and still cannot log in. */

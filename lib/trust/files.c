@@ -168,6 +168,13 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
     return 0;
 }
 
+int trust_drop_authority(const char *dir, struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+
+    return lock < 0 ? -1 : trust_file_remove(dir, TRUST_REGISTRY_FILE, e);
+}
+
 /* ---- the local proxy's key ---- */
 
 /* It is derived, so that no crash can part it from the host's key, with which it is revoked. */

@@ -40,6 +40,9 @@ int trust_file_write_json(const char *dir, const char *name, const json_t *value
                           struct trust_error *e);
 int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
 
+/* Deletes the registry, and with it the CA key. Takes the lock. */
+int trust_drop_authority(const char *dir, struct trust_error *e);
+
 /* The public key of the local proxy on a member's or standby's host that has this key; free() */
 char *trust_proxy_public_key(const char *key);
 /* Gives a directory of release 0.2.0 the proxy's file, with the host's key for now. Takes the lock. */

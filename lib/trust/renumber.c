@@ -3,14 +3,13 @@
 
 #include <stdlib.h>
 #include <time.h>
-#include "lib/client/request.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"
 
-enum { PROBE_MS = 2000, VISIT_MS = 4000, LOCATE_MS = 8000, CHANGE_MS = 20000 };
+enum { VISIT_MS = 4000, LOCATE_MS = 8000, CHANGE_MS = 20000 };
 
 /* ---- the registry ---- */
 
@@ -173,110 +172,6 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 }
 
 /* ---- this member ---- */
-
-/* Returns whether there was a response. A refusal has proved the key too. `id` NULL: this host's. */
-static bool call_twin(const char *dir, const char *id, const char *address, bool at_client_port,
-                      struct trust_error *e)
-{
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
-    json_auto_t *response = NULL;
-    struct trust_host self;
-
-    if (key == NULL || trust_host_read(dir, &self, e) < 0)
-        return false;
-    (void)trust_call(
-        &(struct trust_peer){.address = address,
-                             .port = at_client_port ? self.client_port : self.trust_port,
-                             .own_key = key,
-                             .key_id = id != NULL ? id : self.key_id},
-        "ca", NULL, VISIT_MS, &response, e);
-    return response != NULL;
-}
-
-bool trust_twin_responds(const char *dir, const char *address)
-{
-    struct trust_error ignored;
-
-    return call_twin(dir, NULL, address, false, &ignored);
-}
-
-bool trust_stranger_serves(const char *dir, const char *address)
-{
-    struct trust_error e = {0};
-
-    return !call_twin(dir, NULL, address, true, &e) && e.code == TRUST_UNVERIFIED;
-}
-
-bool trust_host_responds(const char *dir, const char *id, const json_t *record,
-                         unsigned int client_port)
-{
-    const char *address = field_text(record, "address");
-    CLEANUP(freep) char *url = trust_url(address, client_port);
-    CLEANUP(reply_fini) struct reply reply = {0};
-    struct trust_error e = {0};
-
-    if (registry_is_keeper(record))
-        return call_twin(dir, id, address, false, &e);
-    /* A standby has no trust port, and another host of the cluster may have moved to its address. */
-    trust_get(dir, url, "/version", PROBE_MS, &reply);
-    return reply.contact.reach == REACH_RESPONDS &&
-           (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
-}
-
-/* A standby's proxy has this route, and a member has not. */
-static bool serves_as_member(const char *dir, const char *address)
-{
-    CLEANUP(reply_fini) struct reply reply = {0};
-    CLEANUP(freep) char *url = NULL;
-    struct trust_error ignored;
-    struct trust_host self;
-
-    if (trust_host_read(dir, &self, &ignored) < 0)
-        return false;
-    url = trust_url(address, self.client_port);
-    trust_get(dir, url, "/proxy/health", PROBE_MS, &reply);
-    return reply.status == 404;
-}
-
-json_t *trust_find_former_members(const char *dir)
-{
-    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
-    json_auto_t *members = trust_host_members(dir);
-    json_t *names = json_array(), *host;
-    struct trust_error ignored;
-    const char *id;
-
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        const char *address = field_text(host, "address");
-        bool is_standby = registry_is_live(host) &&
-                          (field_is(host, "role", "standby") || field_flag(host, "dismissed"));
-
-        if ((is_standby || registry_is_keeper(host) ||
-             registry_get(registry, "lost", id) != NULL) &&
-            json_object_get(members, field_text(host, "name")) == NULL &&
-            (call_twin(dir, id, address, false, &ignored) ||
-             (is_standby && serves_as_member(dir, address))))
-            json_array_append_new(names, json_string(field_text(host, "name")));
-    }
-    return names;
-}
-
-bool trust_has_given_up(const char *dir, const char *name)
-{
-    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
-    bool is_lost = false;
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (!field_is(host, "name", name) || field_is(host, "role", "client"))
-            continue;
-        if (registry_is_live(host))
-            return false;
-        is_lost |= registry_get(registry, "lost", id) != NULL;
-    }
-    return is_lost;
-}
 
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped)
 {

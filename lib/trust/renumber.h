@@ -42,18 +42,6 @@ void trust_meeting_fini(struct trust_meeting *m);
  * an earlier release. */
 int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust_meeting *m,
                struct trust_error *e);
-/* Whether a trustd with this host's key responds at the address. */
-bool trust_twin_responds(const char *dir, const char *address);
-/* Whether the client port at the address shows another key than this host's. */
-bool trust_stranger_serves(const char *dir, const char *address);
-/* Whether the host with the key `id` responds at the address of its `record` in the registry. */
-bool trust_host_responds(const char *dir, const char *id, const json_t *record,
-                         unsigned int client_port);
-/* The members that a rescue or restore here has dropped, and the standbys that have become members
- * without its knowledge, if they respond: a new array of names. */
-json_t *trust_find_former_members(const char *dir);
-/* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
-bool trust_has_given_up(const char *dir, const char *name);
 /* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's
  * key. Returns the response to `locate` of one that does, preferably one with `responds`, or NULL. */
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped);

@@ -1,4 +1,4 @@
-/* Reads fields of JSON objects. A field that is missing or has another type is "", 0 or false. */
+/* Reads JSON objects and arrays. A value that is missing or has another type is "", 0 or false. */
 #ifndef CONCLAVE_UTIL_JSON_FIELDS_H
 #define CONCLAVE_UTIL_JSON_FIELDS_H
 
@@ -27,6 +27,17 @@ static inline int64_t field_number(const json_t *object, const char *name)
 static inline bool field_flag(const json_t *object, const char *name)
 {
     return json_is_true(json_object_get(object, name));
+}
+
+static inline bool list_has_text(const json_t *array, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(array); i++) {
+        const char *item = json_string_value(json_array_get(array, i));
+
+        if (item != NULL && strcmp(item, text) == 0)
+            return true;
+    }
+    return false;
 }
 
 #endif

@@ -1,0 +1,20 @@
+/* Finds out who is at an address: this host's twin, a known host, or a member that was given up. */
+#ifndef CONCLAVE_TRUST_PRESENCE_H
+#define CONCLAVE_TRUST_PRESENCE_H
+
+#include "lib/trust/host.h"
+
+/* Whether a trustd with this host's key responds at the address. */
+bool trust_twin_responds(const char *dir, const char *address);
+/* Whether the client port at the address shows another key than this host's. */
+bool trust_stranger_serves(const char *dir, const char *address);
+/* Whether the host with the key `id` responds at the address of its `record` in the registry. */
+bool trust_host_responds(const char *dir, const char *id, const json_t *record,
+                         unsigned int client_port);
+/* The members that a rescue or restore here has dropped, and the standbys that have become members
+ * without its knowledge, if they respond: a new array of names. */
+json_t *trust_find_former_members(const char *dir);
+/* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
+bool trust_has_given_up(const char *dir, const char *name);
+
+#endif
