@@ -153,15 +153,19 @@ class Search:
 
     def leave(self):
         def request():
-            try:
-                return host.call(asked, "leave")
-            except Refused as refusal:
-                if refusal.code != "removed":
-                    raise
-                return {}
+            """As the command does, this asks the next member if one has not heard of the host yet."""
+            for member in asked:
+                try:
+                    return host.call(member, "leave")
+                except Refused as refusal:
+                    if refusal.code == "removed":
+                        return {}
+                    if "knows no host" not in str(refusal) or member is asked[-1]:
+                        raise
         if hosts := self.removable():
             host = self.rng.choice(hosts)
-            asked = self.any_member(but=host)
+            first = self.any_member(but=host)
+            asked = [first, *(member for member in self.healthy() if member not in (first, host))]
             self.take_out(host, request)
 
     def remove_unnoticed(self):
