@@ -163,9 +163,9 @@ def member_update_points_to_the_command(s):
     refused(s.n3, f"join --address 10.0.0.33 {s.tokens['']}", "`conclave renumber 10.0.0.33`")
     update(s, "n3", "10.0.0.33")
     follow(s.n3, says(s.n3, "the member list has n3 at 10.0.0.33"), "conclave renumber", "--yes", ADDRESS="10.0.0.33")
-    ip(s.n3, "address flush dev eth0", "address add 10.0.0.33/24 dev eth0")
-    s.n3.address = "10.0.0.33"
-    with s.load.outage():
+    with s.load.outage():  # The proxy may still have requests on their way to the old address.
+        ip(s.n3, "address flush dev eth0", "address add 10.0.0.33/24 dev eth0")
+        s.n3.address = "10.0.0.33"
         expect_whole(s)
 
 
