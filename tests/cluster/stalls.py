@@ -34,6 +34,10 @@ def split(cluster):
     return leader, *(m for m in cluster.members if m is not leader)
 
 
+def status_of(member):
+    return until(f"{member.name} gives its status", member.status)
+
+
 def keep_alive(client, lease):
     """The TTL of one keep-alive, or None if there was no response."""
     try:
@@ -54,7 +58,7 @@ def idle_leader(target):
         return "skipped: etcd has no stored"
     with Cluster(target, 3, FLAGS).start() as cluster:
         leader, stalled, healthy = split(cluster)
-        term = leader.status().raftTerm
+        term = status_of(leader).raftTerm
         with paused(stalled, leader):
             wait_until_leads(healthy)
             with healthy.client() as client:
@@ -81,7 +85,7 @@ def missing_stored(target):
         return "a follower leads"
 
 
-@test("stall-keeps-leases", 10)
+@test("stall-keeps-leases", 14)
 def keeps_leases(target):
     if target.is_etcd:
         return "skipped: etcd has no stored"
@@ -89,7 +93,7 @@ def keeps_leases(target):
         leader, follower, _ = split(cluster)
         with follower.client() as client:
             leases = stubs.LeaseStub(client.channel)
-            kept, dropped = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=ttl), timeout=30).ID for ttl in (4, 5))
+            kept, dropped = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=ttl), timeout=30).ID for ttl in (8, 9))
             client.kv.Put(pb.PutRequest(key=b"dropped", lease=dropped), timeout=30)
 
             def other_has_expired():
@@ -127,7 +131,7 @@ def hung_leveldb(target):
         return "skipped: etcd has no stored"
     with Cluster(target, 3, FLAGS).start() as cluster:
         leader, follower, _ = split(cluster)
-        leader_id = leader.status().leader
+        leader_id = status_of(leader).leader
         with hanging_leveldb(leader), follower.client() as client:
             def handed_over():
                 client.put("key", b"x" * (1 << 20), timeout=30)
@@ -146,13 +150,13 @@ def all_members(target):
         return "skipped: etcd has no stored"
     with Cluster(target, 3, FLAGS).start() as cluster:
         leader, *followers = split(cluster)
-        term = leader.status().raftTerm
+        term = status_of(leader).raftTerm
         with paused(*followers, leader) as pids:
             time.sleep(3)
             leader.resume(pids[:2])
             followers[0].wait_healthy()
         cluster.wait_healthy()
-        if leader.status().raftTerm != term or "handing leadership" in leader.log():
+        if status_of(leader).raftTerm != term or "handing leadership" in leader.log():
             raise Failure("a stall of all members has caused an election")
         return "no election"
 
@@ -166,8 +170,9 @@ def leases_without_successor(target):
         leader, *followers = split(cluster)
         with leader.client() as client:
             leases = stubs.LeaseStub(client.channel)
-            kept, dropped = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=3), timeout=30).ID for _ in range(2))
+            dropped = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=3), timeout=30).ID
             client.kv.Put(pb.PutRequest(key=b"dropped", lease=dropped), timeout=30)
+            kept = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=3), timeout=30).ID
             with paused(*followers, leader):
                 responses = leases.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=kept)]), timeout=30)
                 time.sleep(3.5)

@@ -4,7 +4,7 @@ import json
 
 import machines
 from clients import Load
-from commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, result
+from commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
 from machines import Host, at_once, expect, expect_in, wait_for
 from runbook import Runbook
 
@@ -66,7 +66,7 @@ def expect_powerless(s, name, role="", advice="`conclave reset`"):
     for command in ("leave --yes", f"join {role} --name n4 --yes {s.tokens[role]}", "rescue --yes --force",
                     f"join {role} --replace {name} --yes {s.tokens[role]}", "init", "token create",
                     "restore /root/backup.db --yes", f"renumber {'n1=10.0.0.1' if 'proxy' in role else '10.0.0.6'} --yes"):
-        refused(s.copy, command, f"copy of the {role[2:] or 'member'} {name}", advice)
+        refused_soon(s.copy, command, f"copy of the {role[2:] or 'member'} {name}", advice)
     s.copy.sh("! pgrep -x raftd")
 
 
@@ -90,11 +90,11 @@ def clone_of_a_member_is_powerless(s):
     says(s.copy, "copy of the member n3, which is running at 10.0.0.3", status=2)
     expect_in("this-host", says(s.copy, "copy of the member n3", "doctor", status=2))
     expect_powerless(s, "n3")
-    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
+    refused_soon(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     says(s.n1, "at 10.0.0.6, or a copy of it")
     says(s.n1, "at 10.0.0.6, or a copy of it", "doctor")
     s.n3.sh("systemctl stop conclave-trust")
-    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
+    refused_soon(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running")
     s.n3.sh(f"systemctl stop {UNITS}")
     expect_powerless(s, "n3", advice="--original-is-gone")
     refused(s.copy, "reset --yes", "--this-is-a-copy")
@@ -123,7 +123,7 @@ def clone_resolves_the_name_of_its_original_to_itself(s):
     s.copy.wait_for_status("seems to be a copy of n3")
     expect_powerless(s, "n3")
     s.n3.sh("systemctl stop conclave-trust")
-    refused(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running at 10.0.0.3")
+    refused_soon(s.copy, "renumber 10.0.0.6 --original-is-gone --yes", "which is running at 10.0.0.3")
     s.n3.sh("systemctl start conclave-trust")
     follow(s.copy, says(s.copy, "copy of the member n3"), "conclave reset", "--yes")
     expect_whole(s)

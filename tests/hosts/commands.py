@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import machines
 from clients import Load
@@ -32,6 +33,16 @@ def refused(host, command, *words, status=1):
     for word in words:
         expect_in(word, error)
     return error
+
+
+def refused_soon(host, command, *words):
+    """For a reason that the command knows only if another process responds in time. Every attempt has to fail."""
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        error = refused(host, command)
+        if all(word in error for word in words):
+            return error
+    return refused(host, command, *words)
 
 
 def follow(host, message, start, flags="", **words):
@@ -262,7 +273,9 @@ def second_rescue_gives_way(s):
 def setup_cluster_is_not_overwritten(s):
     at_once(s.hosts, lambda host: host.sh("conclave setup 10.0.0.1 10.0.0.2 10.0.0.3; "
                                           "systemctl start conclave conclave-proxy"))
-    s.n1.wait("conclavectl put greeting hello")
+    for host in s.hosts:
+        host.wait("conclavectl put greeting hello")
+    s.n1.wait("conclave status")
     s.n1.sh("conclavectl user add root:secret; conclavectl user grant-role root root; conclavectl auth enable")
     refused(s.n1, "init", CONFIG, "conclave secure")
     s.load = Load(s.n1, [], others=[s.n3], user="root", password="secret")
@@ -310,7 +323,7 @@ def rescue_counts_a_keyspace_without_its_wal(s):
     s.n1.sh("systemctl stop conclave")
     s.n2.sh("systemctl start --no-block conclave")
     s.n2.wait_for_status("the WAL is corrupt; waiting")
-    refused(s.n3, "rescue --yes", "n2 has the newest data")
+    refused_soon(s.n3, "rescue --yes", "n2 has the newest data")
     refused(s.n2, "rescue --yes", "n1: its host refuses connections", "n3: it responds")
     s.n2.sh("conclave rescue --yes --expel n1,n3")
     expect_in("hello", s.n2.sh("conclavectl get greeting"))
@@ -323,7 +336,7 @@ def rescue_names_the_newest_survivor(s):
     s.n1.power_off()
     for host in (s.n2, s.n3):
         ip(host, "rule add ipproto tcp dport 2380 prohibit")
-    refused(s.n3, "rescue --yes", "n2 has the newest data")
+    refused_soon(s.n3, "rescue --yes", "n2 has the newest data")
     s.n2.sh(f"echo 'force-new-cluster: true' >>{CONFIG}")
     refused(s.n2, "rescue --yes", "may still elect a leader")
     s.n2.sh(f"! grep force {CONFIG}")

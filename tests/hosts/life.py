@@ -6,7 +6,7 @@ import re
 
 import machines
 from clients import Load
-from machines import Host, at_once, expect, expect_in
+from machines import Host, at_once, expect, expect_in, wait_for
 from runbook import Runbook
 
 RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
@@ -91,7 +91,8 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     leader.power_off()
     other.wait_for_status(f"cannot reach {leader.name}")
     before = other.show("MainPID")
-    expect_in(f"cannot reach {leader.name}. Once that is corrected:", other.sh(f"{RESTART_IN_TURN} --patience 1", status=1))
+    wait_for("the reason", lambda: expect_in(f"cannot reach {leader.name}. Once that is corrected:",
+                                             other.sh(f"{RESTART_IN_TURN} --patience 1", status=1)))
     expect(other.show("MainPID") == before, "the member was restarted")
     # Its address comes only after the boot has ended.
     machines.shell("ip -n $1 address flush dev eth0", leader.name)

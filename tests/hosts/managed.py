@@ -133,7 +133,9 @@ def certificates_renew_and_expire_on_a_host_that_is_off(s):
     wait_for("the expiry", lambda: "will expire" in machines.run(
         ["openssl", "x509", "-in", s.n5.root / TRUST[1:] / "host.pem", "-noout", "-checkend", "0"], status=None))
     for host in running:
-        expect(trust_file(host, "host.pem") != first[host], f"{host.name} has not renewed its certificate")
+        host.sh(f"openssl x509 -in {TRUST}/host.pem -noout -checkend 0")
+    for host in running:
+        wait_for(f"a renewal on {host.name}", lambda host=host: trust_file(host, "host.pem") != first[host])
     expect(processes(running) == before, "a daemon was restarted")
     s.n5.boot()
     s.wait_until_whole()
@@ -225,7 +227,8 @@ def disk_fills_and_is_freed(s):
                systemctl start conclave""")
     s.wait_until_whole()
     s.n2.sh("cd /var/lib/conclave; fallocate -l $(($(df -m --output=avail . | tail -1) - 100))M ballast")
-    s.app.wait("journalctl -u conclave-proxy | grep '10.0.0.2:2379 is low on disk space'")
+    for host in (s.app, s.n1):
+        host.wait("journalctl -u conclave-proxy | grep '10.0.0.2:2379 is low on disk space'")
     s.load.check()
     earlier = set(s.n2.journal().splitlines())
     s.n2.wait("cat /dev/zero >>/var/lib/conclave/ballast || journalctl -u conclave | grep 'No space left'")

@@ -74,13 +74,16 @@ def other_hosts_follow(s):
 def cluster_finishes(s):
     refuses(s.n2, "--finish", "the proxy of every other host")
     s.spare.sh("systemctl mask conclave-backup.timer")
-    s.spare.sh("nohup flock /run/conclave-admin.lock sh -c 'until [ -e release ]; do sleep 0.2; done' >/dev/null 2>&1 &")
+    s.spare.sh("nohup flock /run/conclave-admin.lock sh -c 'touch held; until [ -e release ]; do sleep 0.2; done' >/dev/null 2>&1 &")
+    s.spare.wait("test -e held")
     with ThreadPoolExecutor(1) as pool:
         finish = pool.submit(secure, s.n2, "--finish --yes")
         # Other commands can run while a host waits for its turn.
         s.n3.wait(f"if grep -q securing {CONFIG}; then false; fi")
         s.n3.sh("flock -w 3 /run/conclave-admin.lock true")
         try:
+            for host in s.members:
+                host.wait("test $(systemctl is-enabled conclave-secure.path) = disabled")
             s.n2.wait("grep -q 'restarts: spare$' progress")
         finally:
             s.spare.sh("touch release")

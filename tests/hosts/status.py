@@ -37,6 +37,18 @@ def finds(host, **patterns):
     return checks
 
 
+def expect_advice_without_rescue(host, phrase):
+    """The cause is another while the host's own member is late, but none may lead to a rescue."""
+    said = []
+
+    def look():
+        said.append(as_json(host, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"])
+        expect_in(phrase, said[-1])
+
+    wait_for(f"the advice on {host.name}", look)
+    expect(not any("conclave rescue" in advice for advice in said), said)
+
+
 def fresh_cluster_has_no_warning(s):
     at_once(s.hosts, lambda host: (host.boot(), host.install()))
     tokens = json.loads(s.n1.sh("conclave init -w json 2>/dev/null"))
@@ -79,7 +91,7 @@ def blocked_trust_port_is_named(s):
 def missing_data_disk_is_named(s):
     s.n3.sh("systemctl stop conclave; mount -t tmpfs none /var/lib/conclave")
     finds(s.n3, data="^warning: /var/lib/conclave does not hold the data of the member n3", members="", redundancy="", backup="")
-    expect_in("/var/lib/conclave does not hold", s.n3.sh("conclave status", status=1))
+    expect_in("/var/lib/conclave does not hold", s.n3.sh("conclave status --timeout=10s", status=1))
     s.n3.sh("umount /var/lib/conclave; systemctl start conclave")
     finds(s.n3)
 
@@ -163,7 +175,7 @@ def proxys_certificate_runs_out(s):
     finds(s.n1, certificates="(warning|failed): proxy app .*overdue")
     advice = finds(s.n1, certificates="failed: proxy app has been expired")["certificates"]["advice"]
     # Only the members know the proxy's name, and it reaches them only while a connection from before the expiry lasts.
-    report = s.app.sh("conclave status", status=None)
+    report = s.app.sh("conclave status --timeout=10s", status=None)
     name = "the proxy at http://127.0.0.1:2379" if "no member gives the member list" in report else "proxy app"
     expect_in(f"{name}: the certificate has expired", report)
     expect_in("does not run", as_json(s.app, "doctor --sample=0 --timeout=1s")["checks"]["renewal"]["text"])
@@ -200,8 +212,7 @@ def split_is_reported_on_both_sides(s):
     """n3 is cut off completely, so nothing can stop its rescue."""
     machines.run(["ip", "link", "set", s.n3.name, "down"])
     s.n3.wait_for_status("no leader")
-    advice = as_json(s.n3, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"]
-    expect("cut off" in advice and "conclave rescue" not in advice, advice)
+    expect_advice_without_rescue(s.n3, "cut off")
     s.n3.sh("conclave rescue --yes")
     machines.run(["ip", "link", "set", s.n3.name, "up"])
     for host, other in ((s.n1, "n3 .* has declared this cluster lost"), (s.n3, "n1 .* still serves")):
@@ -235,8 +246,7 @@ def status_needs_no_quorum(s):
     s.n1.sh("conclave status", status=2)
     took = time.monotonic() - start
     # n2 gets the same advice, and two rescues would split the cluster.
-    advice = as_json(s.n1, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"]
-    expect("Recover from quorum loss" in advice and "conclave rescue" not in advice, advice)
+    expect_advice_without_rescue(s.n1, "Recover from quorum loss")
     s.n1.sh("conclave rescue --yes")
     s.n1.sh("conclavectl --admin put rescued yes")
     return f"it took {took:.1f} s"

@@ -223,14 +223,14 @@ class Host:
     def __repr__(self):
         return self.name
 
-    def drive(self, *args):
+    def drive(self, *args, attempts=5):
         done = subprocess.run([driver_of(self.prefix), self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
             return response
-        if re.search("timed? ?out", response["message"], re.I):  # The machine has stalled: no host here hangs.
-            return self.drive(*args)
+        if attempts > 1 and re.search("timed? ?out|no response in time", response["message"], re.I):  # The machine has stalled.
+            return self.drive(*args, attempts=attempts - 1)
         raise Refused(response)
 
     def ask(self, operation, **request):

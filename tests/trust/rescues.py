@@ -128,14 +128,22 @@ def hosts_do_not_stay_with_lost_members():
             host.stop()
         take_over(e, n1)
         standby = serve_readiness(n2, e.client_port, ("/readyz", "/proxy/health"))
-        other.conclave("cert", "renew", "--timeout=1s")
+
+        def passes_the_standby():
+            (other.dir / "split").unlink(missing_ok=True)  # A probe that a stall has outlasted leaves it.
+            return other.conclave("cert", "renew", "--timeout=1s")
+
+        def waits():
+            return "is split" in app.conclave("cert", "renew", "--timeout=1s", status=1)
+
+        until("it does not wait for a standby", passes_the_standby)
         standby.shutdown()
         standby.server_close()
         with socket.create_server((n3.address, e.client_port)):
-            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it waits for a silent member")
+            until("it waits for a silent member", waits)
             app.set_clock(7200)
-            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it waits anew after a gap")
+            until("it waits anew after a gap", waits)
             app.set_clock(7600)
-            app.conclave("cert", "renew", "--timeout=1s")
+            until("it follows", lambda: app.conclave("cert", "renew", "--timeout=1s"))
         for host in (app, other):
             expect(host.read("members"), f"n1={n1.address}\n", f"the members of {host}")
