@@ -82,10 +82,12 @@ def blocked_trust_port_is_named(s):
     finds(s.n1, **{"trust-port": "^ok: that of n1 .*warning: n2 runs, but https://10.0.0.2:2382 does not"})
     expect_in("n2: its trust port cannot be reached", s.n1.sh("conclave status --timeout=30s", status=1))
     machines.run(["ip", "-n", s.n1.name, "rule", "delete", *rule.split()])
-    s.app.sh("""cp -a /var/lib/conclave_trust trust; mount -t tmpfs -o size=1m none /var/lib/conclave_trust
-                cp -a trust/. /var/lib/conclave_trust; ! cat /dev/zero >/var/lib/conclave_trust/full""")
+    # The disk gets its files before it is mounted there: trustd ends if it sees an empty directory.
+    s.app.sh("""mkdir disk; mount -t tmpfs -o size=1m none disk; cp -a /var/lib/conclave_trust/. disk
+                if cat /dev/zero >disk/full; then false; fi; mount --bind disk /var/lib/conclave_trust""")
     finds(s.app, renewal="^warning: the disk of /var/lib/conclave_trust is full")
-    s.app.sh("umount /var/lib/conclave_trust")
+    s.app.sh("umount -l /var/lib/conclave_trust disk")
+    finds(s.app)
 
 
 def missing_data_disk_is_named(s):
