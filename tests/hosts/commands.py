@@ -35,13 +35,14 @@ def refused(host, command, *words, status=1):
     return error
 
 
-def refused_soon(host, command, *words):
+def refused_soon(host, command, *words, undo="true"):
     """For a reason that the command knows only if another process responds in time. Every attempt has to fail."""
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         error = refused(host, command)
         if all(word in error for word in words):
             return error
+        host.sh(undo)
     return refused(host, command, *words)
 
 
@@ -323,7 +324,7 @@ def rescue_counts_a_keyspace_without_its_wal(s):
     s.n1.sh("systemctl stop conclave")
     s.n2.sh("systemctl start --no-block conclave")
     s.n2.wait_for_status("the WAL is corrupt; waiting")
-    refused_soon(s.n3, "rescue --yes", "n2 has the newest data")
+    refused_soon(s.n3, "rescue --yes", "n2 has the newest data", undo="systemctl stop conclave; systemctl reset-failed")
     refused(s.n2, "rescue --yes", "n1: its host refuses connections", "n3: it responds")
     s.n2.sh("conclave rescue --yes --expel n1,n3")
     expect_in("hello", s.n2.sh("conclavectl get greeting"))
@@ -336,7 +337,7 @@ def rescue_names_the_newest_survivor(s):
     s.n1.power_off()
     for host in (s.n2, s.n3):
         ip(host, "rule add ipproto tcp dport 2380 prohibit")
-    refused_soon(s.n3, "rescue --yes", "n2 has the newest data")
+    refused_soon(s.n3, "rescue --yes", "n2 has the newest data", undo="systemctl stop conclave; systemctl reset-failed")
     s.n2.sh(f"echo 'force-new-cluster: true' >>{CONFIG}")
     refused(s.n2, "rescue --yes", "may still elect a leader")
     s.n2.sh(f"! grep force {CONFIG}")

@@ -91,8 +91,8 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     leader.power_off()
     other.wait_for_status(f"cannot reach {leader.name}")
     before = other.show("MainPID")
-    wait_for("the reason", lambda: expect_in(f"cannot reach {leader.name}. Once that is corrected:",
-                                             other.sh(f"{RESTART_IN_TURN} --patience 1", status=1)))
+    attempt = f"systemctl reset-failed conclave-proxy; {RESTART_IN_TURN} --patience 1"  # Each restarts the proxy.
+    wait_for("the reason", lambda: expect_in(f"cannot reach {leader.name}. Once that is corrected:", other.sh(attempt, status=1)))
     expect(other.show("MainPID") == before, "the member was restarted")
     # Its address comes only after the boot has ended.
     machines.shell("ip -n $1 address flush dev eth0", leader.name)

@@ -121,6 +121,7 @@ def adopt_etcd(s, settings):
     at_once(s.hosts, prepare)
     at_once(s.members, lambda host: host.sh("conclave adopt --yes"))
     at_once(s.members, lambda host: host.wait_for_status("/3"))
+    at_once(s.members, lambda host: host.wait("! systemctl is-active conclave-adopt"))  # It may hold the commands' lock.
 
 
 def etcdctl(host, cert, *words):

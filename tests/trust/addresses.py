@@ -35,7 +35,9 @@ def entry(asker, name):
 def configure(host, address):
     """As `join` leaves a member at the address, with a systemctl that does nothing."""
     for name in ("host.json", "machine"):
-        (host.dir / name).write_text(json.dumps({**json.loads(host.read(name)), "address": address}))
+        (host.root / "new.json").write_text(json.dumps({**json.loads(host.read(name)), "address": address}))
+        shutil.copymode(host.dir / name, host.root / "new.json")
+        (host.root / "new.json").rename(host.dir / name)  # A running trustd must not see an empty file.
     (host.root / "etc/conclave").mkdir(parents=True, exist_ok=True)
     (host.root / "etc/conclave/conclave.yml").write_text(
         f"name: {host.name}\ndata-dir: {host.root}/data\n"

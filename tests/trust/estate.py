@@ -6,7 +6,9 @@ The oracle for certificates is a TLS handshake by Python's ssl module between th
 """
 
 import atexit
+import contextlib
 import copy
+import fcntl
 import functools
 import hashlib
 import http.client
@@ -223,13 +225,14 @@ class Host:
     def __repr__(self):
         return self.name
 
-    def drive(self, *args, attempts=5):
+    def drive(self, *args, attempts=2):
         done = subprocess.run([driver_of(self.prefix), self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
             return response
-        if attempts > 1 and re.search("timed? ?out|no response in time", response["message"], re.I):  # The machine has stalled.
+        if attempts > 1 and re.search("timed? ?out|no response in time", response["message"], re.I):
+            print(f"{self}: repeating {args[:2]}, in case the machine has stalled: {response['message']}", flush=True)
             return self.drive(*args, attempts=attempts - 1)
         raise Refused(response)
 
@@ -267,6 +270,16 @@ class Host:
             return done.stdout + done.stderr
         expect(done.returncode, status, f"status of conclave {args}, which said {done.stdout + done.stderr}")
         return done.stdout if status == 0 else done.stderr
+
+    @contextlib.contextmanager
+    def locked(self):
+        """trustd does not see the steps of a change to its directory that is made in here."""
+        fd = os.open(self.dir / "authority", os.O_RDONLY)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(fd)
 
     def cut(self, *targets):
         """It can no longer connect to the trust port of these hosts."""

@@ -82,8 +82,9 @@ def revocation_fails_unless_a_majority_has_written_it():
         insist(lambda: n1.ask("remove", name="bob", client=True))
         n3.stop()
         before = n2.read("revoked")
-        (n2.dir / "revoked").rename(n2.root / "revoked")
-        (n2.dir / "revoked").symlink_to(n2.root / "revoked")  # trustd cannot read it now.
+        with n2.locked():
+            (n2.dir / "revoked").rename(n2.root / "revoked")
+            (n2.dir / "revoked").symlink_to(n2.root / "revoked")  # trustd cannot read it now.
         refuses("busy", "not in force", lambda: n1.call(n1, "remove", name="alice", client=True))
         expect(((n2.dir / "revoked").is_symlink(), n2.read("revoked")), (True, before), "the file that could not be read")
         (n2.root / "revoked").rename(n2.dir / "revoked")
