@@ -23,6 +23,11 @@ def public_key(folder):
                           shell=True, check=True, capture_output=True, text=True, cwd=folder).stdout
 
 
+def take_over(e, survivor):
+    e.force(survivor)
+    return insist(lambda: survivor.ask("take-over"))
+
+
 def split_at(host):
     return {(side["name"], side["took_over"]) for side in host.call(host, "overview")["split"]}
 
@@ -210,8 +215,7 @@ def quorum_outlives_a_mistaken_rescue():
             host.cut(*(other for other in (n1, n2, n3) if other is not host))
         app.cut(n1, n3)
         silent = socket.create_server((n1.address, e.client_port))
-        e.force(n2)
-        expect(sorted(insist(lambda: n2.ask("take-over"))["removed"]), ["n1", "n3"], "declared lost")
+        expect(sorted(take_over(e, n2)["removed"]), ["n1", "n3"], "declared lost")
         until("the proxy host stays", lambda: "cluster is split" in app.read("host.json"))
         ready = serve_readiness(n3, e.client_port)
         silent.close()

@@ -8,14 +8,9 @@ from pathlib import Path
 from addresses import configure, entry
 from cases import case
 from estate import Estate, expect, insist, refuses, until
-from finality import PLANTED, serve_readiness, split_at
+from finality import PLANTED, serve_readiness, split_at, take_over
 
 BACKUP = Path(__file__).resolve().parent.parent / "compat/etcd/3.5-raised-revision.db.gz"
-
-
-def take_over(e, survivor):
-    e.force(survivor)
-    return insist(lambda: survivor.ask("take-over"))
 
 
 @case
