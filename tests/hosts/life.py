@@ -6,7 +6,7 @@ import re
 
 import machines
 from clients import Load
-from machines import Host, at_once, expect, expect_in, wait_for
+from machines import Host, at_once, expect, expect_in
 from runbook import Runbook
 
 RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
@@ -91,8 +91,12 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     leader.power_off()
     other.wait_for_status(f"cannot reach {leader.name}")
     before = other.show("MainPID")
-    attempt = f"systemctl reset-failed conclave-proxy; {RESTART_IN_TURN} --patience 1"  # Each restarts the proxy.
-    wait_for("the reason", lambda: expect_in(f"cannot reach {leader.name}. Once that is corrected:", other.sh(attempt, status=1)))
+    reason = f"cannot reach {leader.name}. Once that is corrected:"
+    for _ in range(3):  # A stall changes the reason. Each attempt has to fail, and restarts the proxy.
+        said = other.sh(f"systemctl reset-failed conclave-proxy; {RESTART_IN_TURN} --patience 1", status=1)
+        if reason in said:
+            break
+    expect_in(reason, said)
     expect(other.show("MainPID") == before, "the member was restarted")
     # Its address comes only after the boot has ended.
     machines.shell("ip -n $1 address flush dev eth0", leader.name)

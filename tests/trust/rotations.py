@@ -80,13 +80,14 @@ def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
             said = n1.conclave("status", f"--timeout={PATIENCE_S}s", status=None)
             for phrase in ("degraded", "n3: it or this host has missed a rotation", "n3: its trust port cannot be reached"):
                 expect(phrase in said, True, f"whether {said!r} has {phrase!r}")
+            reports = []
 
-            def advice():
-                said = " ".join(n1.conclave("doctor", "--sample=0", status=None).split())
-                return "missed a rotation of the CA. Open the trust port" in said and said
+            def names_the_rotation():
+                reports.append(" ".join(n1.conclave("doctor", "--sample=0", status=None).split()))
+                return "missed a rotation of the CA. Open the trust port" in reports[-1]
 
-            said = until("the doctor names the missed rotation", advice)
-            expect("CA file" in said, False, f"whether {said!r} blames the CA file")
+            until("the doctor names the missed rotation", names_the_rotation)
+            expect([report for report in reports if "CA file" in report], [], "reports that blame the CA file")
         e.heal()
         until("the end is reported", lambda: "no earlier one is trusted" in n1.conclave("ca", "rotate", "--finish"))
 
