@@ -29,7 +29,9 @@ PREFIX = b"/services/web/"
 
 def connect() -> etcd3.Etcd3Client:
     host, port = os.environ.get("ETCDCTL_ENDPOINTS", "127.0.0.1:2379").removeprefix("http://").split(":")
-    return etcd3.client(host, int(port), timeout=2, grpc_options=[("grpc.max_reconnect_backoff_ms", 1000)])
+    # This program repeats failed calls itself. gRPC 1.51's retries can block a stream forever when the server stops.
+    options = [("grpc.max_reconnect_backoff_ms", 1000), ("grpc.enable_retries", 0)]
+    return etcd3.client(host, int(port), timeout=2, grpc_options=options)
 
 
 def wait_for_change(etcd: etcd3.Etcd3Client, revision: int, timeout: float) -> None:

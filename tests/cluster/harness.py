@@ -157,17 +157,20 @@ CHANNEL_OPTIONS = [
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
 ]
+# For streams that are opened while their server may stop. gRPC 1.51 repeats a call that the server has declined. If it
+# then cannot connect, the stream's reader waits forever, past any deadline. It also drops a message that is sent while
+# it replays earlier ones.
+WITHOUT_RETRIES = [*CHANNEL_OPTIONS, ("grpc.enable_retries", 0)]
 
 
 class Client:
     """One gRPC channel to one member."""
 
-    def __init__(self, member):
+    def __init__(self, member, options=CHANNEL_OPTIONS):
         if member.cluster.tls:
-            self.channel = grpc.secure_channel(member.address, member.cluster.tls.credentials(),
-                                               options=CHANNEL_OPTIONS)
+            self.channel = grpc.secure_channel(member.address, member.cluster.tls.credentials(), options)
         else:
-            self.channel = grpc.insecure_channel(member.address, options=CHANNEL_OPTIONS)
+            self.channel = grpc.insecure_channel(member.address, options)
         self.kv = stubs.KVStub(self.channel)
         self.maintenance = stubs.MaintenanceStub(self.channel)
         self.cluster = stubs.ClusterStub(self.channel)
@@ -361,8 +364,8 @@ class Member:
 
     # -- what it says --
 
-    def client(self):
-        return Client(self)
+    def client(self, options=CHANNEL_OPTIONS):
+        return Client(self, options)
 
     def healthy(self):
         """Serves a linearizable read on a new connection."""

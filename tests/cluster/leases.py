@@ -14,7 +14,7 @@ from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
 from h2_pipeline import Pipeline
-from harness import Client, Cluster, Failure, until
+from harness import WITHOUT_RETRIES, Client, Cluster, Failure, until
 from protobuf_wire import field, fields_of, msg
 from tests import test
 
@@ -55,7 +55,7 @@ class Holder:
         return False
 
     def _renew(self):
-        with Client(self.member) as client:
+        with Client(self.member, WITHOUT_RETRIES) as client:
             lease, held = stubs.LeaseStub(client.channel), False
             while not self.letting_go.is_set():
                 try:

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 from appliance import Manager
 from backups import ctl, expect, must
-from harness import CHANNEL_OPTIONS, Cluster, Failure, pb, stubs, until
+from harness import WITHOUT_RETRIES, Cluster, Failure, pb, stubs, until
 from tests import test
 
 MIB = 1 << 20
@@ -193,7 +193,7 @@ class Reader:
 
     def __init__(self, member, kind, rate):
         self.relay = Relay(member, rate)
-        self.channel = grpc.insecure_channel(self.relay.address, options=[*CHANNEL_OPTIONS, ("grpc.enable_retries", 0)])
+        self.channel = grpc.insecure_channel(self.relay.address, options=WITHOUT_RETRIES)
         self.future = ThreadPoolExecutor(1).submit(getattr(self, kind))
         until("the response has begun", lambda: self.relay.passed > 100000)
 

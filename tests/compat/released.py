@@ -32,7 +32,7 @@ import outcomes  # noqa: E402
 from console_client import Page  # noqa: E402
 from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
-from harness import Failure, until  # noqa: E402
+from harness import WITHOUT_RETRIES, Failure, until  # noqa: E402
 from membership import add_member  # noqa: E402
 from protobuf_wire import fields_of, msg  # noqa: E402
 
@@ -338,7 +338,7 @@ class Session(threading.Thread):
         while not self.stopping.wait(0.3):
             for member in self.members:
                 try:
-                    with member.client() as c:
+                    with member.client(WITHOUT_RETRIES) as c:
                         requests = iter([pb.LeaseKeepAliveRequest(ID=self.lease)])
                         self.renewals += next(stubs.LeaseStub(c.channel).LeaseKeepAlive(requests, timeout=2)).TTL > 0
                 except grpc.RpcError:

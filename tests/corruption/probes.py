@@ -14,7 +14,7 @@ import grpc
 from etcd3.etcdrpc import kv_pb2
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
-from harness import Client
+from harness import WITHOUT_RETRIES, Client
 from oracle import LEASE_TTL, Refused, Wrong
 from protobuf_wire import fields_of
 
@@ -26,7 +26,7 @@ class Connection(Client):
     """gRPC and HTTP to one member."""
 
     def __init__(self, member):
-        super().__init__(member)
+        super().__init__(member, WITHOUT_RETRIES)
         self.name, self.timeout, self.secure = member.name, 1.0, bool(member.cluster.tls)
         self.lease, self.auth = stubs.LeaseStub(self.channel), stubs.AuthStub(self.channel)
         self.watch = self.channel.unary_stream("/etcdserverpb.Watch/Watch", pb.WatchRequest.SerializeToString,

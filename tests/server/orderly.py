@@ -18,7 +18,7 @@ import wire  # noqa: I001 (it extends the path, so it comes first)
 import checker
 import grpc
 from careless import PASSWORD
-from harness import CHANNEL_OPTIONS, pb
+from harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, pb
 from protobuf_wire import fields_of, msg
 from watch_checker import ALL_WATCHES, Created, Events, Progress
 from watch_stream import Response, create_request, progress_request
@@ -233,6 +233,7 @@ class Registers(Client):
 
 
 class LeaseKeeper(Client):
+    options = WITHOUT_RETRIES
     lease = 0
 
     def step(self):
@@ -307,8 +308,7 @@ class V2Waiter(Client):
 class Watching(Client):
     """One stream at a time, whose responses go into a transcript."""
 
-    # gRPC 1.51 drops a message that is sent while it replays earlier ones on a stream that the server has refused.
-    options = [*CHANNEL_OPTIONS, ("grpc.enable_retries", 0)]
+    options = WITHOUT_RETRIES
 
     def open(self):
         self.stream = Stream(self, wire.WATCH)

@@ -14,7 +14,7 @@ import usage
 from etcd3.etcdrpc import kv_pb2
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
-from harness import Failure, until
+from harness import WITHOUT_RETRIES, Failure, until
 
 WRITERS, WATCHERS = 4, 2
 COMPACTION_S = 3
@@ -123,7 +123,7 @@ class Clients:
         while not self.stop_watching.wait(rng.random() * 0.3):
             member = rng.choice(self.members) if i else self.proxy
             create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=self.watched[i] + 1)
-            with member.client() as client, contextlib.suppress(grpc.RpcError):
+            with member.client(WITHOUT_RETRIES) as client, contextlib.suppress(grpc.RpcError):
                 for response in stubs.WatchStub(client.channel).Watch(iter([pb.WatchRequest(create_request=create)]),
                                                                       timeout=rng.uniform(0.5, 3)):
                     self.reconnections[i] += response.created
