@@ -38,7 +38,11 @@ class Holder:
             t.start()
 
     def _grant(self, lease, kv):
-        lease.LeaseGrant(pb.LeaseGrantRequest(TTL=TTL_S, ID=self.id), timeout=5)
+        try:
+            lease.LeaseGrant(pb.LeaseGrantRequest(TTL=TTL_S, ID=self.id), timeout=5)
+        except grpc.RpcError as e:  # An earlier attempt may have ended before its put.
+            if "already exists" not in (e.details() or ""):
+                raise
         kv.Put(pb.PutRequest(key=self.key, value=b"x", lease=self.id), timeout=5)
         self.grants += 1
 
@@ -63,9 +67,7 @@ class Holder:
                         self._grant(lease, client.kv)
                     held = self._renew_once(lease)
                 except grpc.RpcError as e:
-                    if "already exists" in (e.details() or ""):
-                        held = True
-                    elif "lease not found" in (e.details() or ""):
+                    if "lease not found" in (e.details() or ""):
                         held = False
                 self.letting_go.wait(0.2)
 

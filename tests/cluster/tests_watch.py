@@ -14,7 +14,7 @@ import etcd3
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from harness import Cluster, Failure, until
+from harness import WITHOUT_RETRIES, Cluster, Failure, until
 from raw_watch import RawWatch
 from tests import bulk_put, side_by_side, test
 from watch_stream import Response, WatchStream
@@ -95,7 +95,7 @@ class Follower:
     def _run(self):
         while not self.stop.is_set():
             self.streams += 1
-            with WatchStream(self.member.address) as s:
+            with WatchStream(self.member.address, options=WITHOUT_RETRIES) as s:
                 s.create(key=PREFIX, range_end=PREFIX_END, start_revision=self.next, **self.kw)
                 while not self.stop.is_set():
                     try:

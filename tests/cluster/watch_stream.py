@@ -116,9 +116,9 @@ class Response:
 class WatchStream:
     """One stream on a channel of its own. Responses come from next()."""
 
-    def __init__(self, address, metadata=(), channel=None):
+    def __init__(self, address, metadata=(), channel=None, options=CHANNEL_OPTIONS):
         self.own = channel is None
-        self.channel = channel or grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
+        self.channel = channel or grpc.insecure_channel(address, options)
         self.requests = queue.Queue()
         self.responses = queue.Queue()
         self.going = threading.Event()

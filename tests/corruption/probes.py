@@ -232,6 +232,8 @@ class Probes:
                                 (connection.auth.Authenticate, pb.AuthenticateRequest(name=USER, password="wrong"))):
             try:
                 connection.call(method, request, token)
-            except Refused:
-                continue
+            except Refused as e:
+                if "permission denied" in str(e) or "authentication failed" in str(e):
+                    continue
+                raise
             raise Wrong(f"{connection.name}: a {type(request).__name__} without permission succeeded")

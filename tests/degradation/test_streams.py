@@ -1,4 +1,4 @@
-"""Both ways that docs/availability.md gives for grpcio end a stream whose server stops. With neither, gRPC 1.51 hangs."""
+"""A stream whose server stops ends in both ways that docs/availability.md gives. With neither, gRPC 1.51 hangs."""
 
 import contextlib
 import socket
@@ -12,7 +12,7 @@ WAYS = {"without-retries": (WITHOUT_RETRIES, False), "waiting-for-ready": (CHANN
 
 
 @contextlib.contextmanager
-def stopping_server(declined):
+def stopping_server(declined, reconnections):
     """Yields its address. It declines the first call with GOAWAY, and closes each later connection at once."""
     def decline(connection):
         connection.sendall(wire.frame(wire.SETTINGS, 0, 0))
@@ -29,7 +29,8 @@ def stopping_server(declined):
             with listener.accept()[0] as connection:
                 decline(connection)
             while True:
-                listener.accept()[0].close()
+                with listener.accept()[0]:
+                    reconnections.append(True)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=serve, daemon=True).start()
@@ -46,10 +47,14 @@ def read_stream(channel, has_many_requests, wait_for_ready, errors):
 
 @options(cases=WAYS)
 def test_ends_when_the_server_stops(way):
-    (settings, wait_for_ready), declined = WAYS[way], []
+    (settings, wait_for_ready), declined, reconnections = WAYS[way], [], []
+    idle = grpc.insecure_channel("unix:/dev/null")  # gRPC would shut down after each round, which can hang too.
     while len(declined) < ROUNDS:  # A round does not count if the deadline came first.
-        with stopping_server(declined) as address:
+        with stopping_server(declined, reconnections) as address:
             channel, errors = grpc.insecure_channel(address, settings), []
-            threading.Thread(target=read_stream, args=(channel, len(declined) % 2, wait_for_ready, errors), daemon=True).start()
+            arguments = (channel, len(declined) % 2, wait_for_ready, errors)
+            threading.Thread(target=read_stream, args=arguments, daemon=True).start()
             expect("the stream ends with an error", until("the stream ends", errors.copy)[0])
             channel.close()  # It would block after a failure.
+    expect("gRPC has tried to repeat a call", bool(reconnections) or not wait_for_ready)
+    idle.close()
