@@ -116,9 +116,8 @@ class Response:
 class WatchStream:
     """One stream on a channel of its own. Responses come from next()."""
 
-    def __init__(self, address, metadata=(), channel=None, options=CHANNEL_OPTIONS):
-        self.own = channel is None
-        self.channel = channel or grpc.insecure_channel(address, options)
+    def __init__(self, address, metadata=(), options=CHANNEL_OPTIONS):
+        self.channel = grpc.insecure_channel(address, options)
         self.requests = queue.Queue()
         self.responses = queue.Queue()
         self.going = threading.Event()
@@ -182,8 +181,7 @@ class WatchStream:
         self.going.set()
         self.call.cancel()
         self.requests.put(None)
-        if self.own:
-            self.channel.close()
+        self.channel.close()
 
     def __enter__(self):
         return self

@@ -14,7 +14,7 @@ from functools import partial
 from addresses import clone, configure, entry, expect_refusal
 from cases import case
 from estate import Estate, Host, expect, insist, refuses, until
-from finality import serve_readiness, split_at
+from finality import serve_readiness, split_at, take_over
 from rescues import BACKUP
 
 GONE = "203.0.113.1"  # No machine can bind it.
@@ -107,8 +107,7 @@ def commands_and_hosts_heed_a_split():
         token, app_token = e.token(), e.token("proxy")
         app.stop()
         e.isolate(n3)
-        e.force(n3)
-        insist(lambda: n3.ask("take-over"))
+        take_over(e, n3)
         e.heal()
         until("all members know", lambda: all(split_at(host) for host in (n1, n2, n3)))
         for host, other in ((n3, "n[12]"), (n1, "n3")):

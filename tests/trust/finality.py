@@ -251,8 +251,7 @@ def revocations_of_an_abandoned_rescue_are_undone():
             host.cut(n2, n3)
         for host in (n2, n3):
             host.cut(n1)
-        e.force(n1)
-        insist(lambda: n1.ask("take-over"))
+        take_over(e, n1)
         for host in (spare, app):
             until(f"{host} follows n1", lambda h=host: h.conclave("cert", "renew") and n3.key_id() in h.read("revoked"))
             host.stop()
@@ -320,8 +319,7 @@ def brief_loss_of_quorum_expels_nobody():
         n1, n2, n3 = e.three()
         n2.stop()
         n3.stop()
-        e.force(n1)
-        insist(lambda: n1.ask("take-over"))
+        take_over(e, n1)
         n2.start()
         expect((n2.has_authority(), n2.read("revoked")), (True, ""), "n2 after a read without a quorum")
         n3.member_stays = True
