@@ -26,6 +26,7 @@ include stored/subdir.am
 include gatewayd/subdir.am
 include proxyd/subdir.am
 include restore/subdir.am
+include archive/subdir.am
 include ctl/subdir.am
 include admin/subdir.am
 include discover/subdir.am
