@@ -5,6 +5,7 @@
 
 #include "lib/etcd/fields.h"
 #include "lib/etcd/health.pb-c.h"
+#include "lib/etcd/history.pb-c.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/etcd/v3election.pb-c.h"
 #include "lib/etcd/v3lock.pb-c.h"
@@ -24,6 +25,7 @@
 #define SERVICE_lock(rpc) SERVICE("v3lockpb.Lock", v3lockpb__lock, rpc)
 #define SERVICE_election(rpc) SERVICE("v3electionpb.Election", v3electionpb__election, rpc)
 #define SERVICE_health(rpc) SERVICE("grpc.health.v1.Health", grpc__health__v1__health, rpc)
+#define SERVICE_history(rpc) SERVICE("conclavepb.History", conclavepb__history, rpc)
 
 enum {
     READS = METHOD_READS,

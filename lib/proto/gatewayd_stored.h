@@ -49,6 +49,7 @@ enum proto_read_kind {
                                    NOSPACE alarm that says so is active */
 
     PROTO_READ_SPACE_BY_PREFIX = 52, /* empty -> the JSON of /conclave/space */
+    PROTO_READ_TIMES = 53,           /* TimesRequest -> TimesResponse */
 
     PROTO_READ_MAX = 63,
 };
