@@ -29,16 +29,15 @@ SCENARIOS = [
     "adopt",
     "life",
     "addresses",
-    "round_trip",
     "secure",
     "secure_adopted",
-    "secure_adopted:STEPS_PLAIN",
     "status",
     "adopt_units",
-    "interrupt",
     "commands",
     "commands:STEPS_AFTER_SETUP",
 ]
+# Only with --long or by name: the seeded searches, and a second pass through a scenario.
+LONG = ["careless", "round_trip", "secure_adopted:STEPS_PLAIN", "interrupt"]
 
 
 class Report:
@@ -195,7 +194,8 @@ def build(options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"only these: {', '.join(SCENARIOS)}, careless, image, lintian")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"only these: {', '.join(SCENARIOS + LONG)}, image, lintian")
+    parser.add_argument("--long", action="store_true", help=f"also {', '.join(LONG)}")
     parser.add_argument("-j", type=int, default=4, help="how many run at the same time")
     parser.add_argument("--probe", action="store_true", help="only find out whether this machine runs containers")
     parser.add_argument("--build-only", action="store_true", help="make the packages and the root, and boot nothing")
@@ -215,7 +215,8 @@ def main():
         return inside(options.names[0], options)
     if options.revision and options.names != ["careless"]:
         parser.error("--revision is for careless alone")
-    names = outcomes.select(["careless", *SCENARIOS, "image", "lintian"], options.names, exact=True)
+    long = LONG if options.long or options.names else []
+    names = outcomes.select([*long, *SCENARIOS, "image", "lintian"], options.names, exact=True)
     if reason := machines.why_no_control_groups():
         if options.probe:
             sys.exit(reason)
