@@ -1,0 +1,20 @@
+/*
+ * The CA as it is stored beside encrypted backups: a member's registry (lib/trust/registry.h) as
+ * JSON, without the join tokens, the bucket's credentials and the times of contact. It has the CA
+ * key, so it must never be stored unencrypted.
+ *
+ * Members whose registries agree make the same text. It changes when a host joins, renews its
+ * certificate or is removed, and when the CA or a setting changes. A restore needs the newest one,
+ * whichever moment it goes back to, or a revoked key would be valid again.
+ */
+#ifndef CONCLAVE_OFFSITE_AUTHORITY_H
+#define CONCLAVE_OFFSITE_AUTHORITY_H
+
+/* The registry's setting that has the settings of off-host backups, or null if they are off. */
+#define OFFSITE_REGISTRY_SETTING "offsite"
+
+/* Reads the registry that lies beside the file of the settings. Returns 0 and a text to free(),
+ * -ENOENT if this host has no CA, or another negative errno. */
+int offsite_authority_read(const char *settings_path, char **ret);
+
+#endif

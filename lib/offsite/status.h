@@ -1,0 +1,42 @@
+/*
+ * What conclave-archive knows of the off-host copies, whichever member has uploaded them. It keeps
+ * this in a JSON file of its state directory, with the names of the fields below, and removes the
+ * file while off-host backups are off. The member makes metrics of it. Times are Unix milliseconds,
+ * and 0 is "none".
+ */
+#ifndef CONCLAVE_OFFSITE_STATUS_H
+#define CONCLAVE_OFFSITE_STATUS_H
+
+#include "lib/offsite/settings.h"
+
+#define OFFSITE_STATE_DIR "/var/lib/conclave_archive"
+#define OFFSITE_STATUS_FILE "status.json"
+
+enum { OFFSITE_STATUS_PERIOD_S = 30 }; /* the file is written at least so often */
+
+struct offsite_status {
+    int64_t updated_ms;
+    char location[OFFSITE_ERROR_BYTES]; /* of the settings in use */
+    int64_t interval_s;                 /* the same */
+    bool archive;                       /* the same */
+    bool is_uploader;                   /* this member does the uploads now */
+
+    int64_t backup_ms, backup_revision; /* the newest verified backup in the location */
+    /* The newest moment that a restore can reach. It also advances while nobody writes. */
+    int64_t archive_ms, archive_revision;
+    bool has_authority; /* the location has the current CA */
+    /* When the newest gap in the archive was found, and the first and last revision that it lacks;
+     * 0 once retention has removed what precedes it. */
+    int64_t gap_ms, gap_first, gap_last;
+    int64_t failing_since_ms;        /* 0: the last attempt succeeded */
+    char error[OFFSITE_ERROR_BYTES]; /* why it failed */
+};
+
+/* Both return 0 or a negative errno. Saving is atomic, and does not fsync. */
+int offsite_status_load(const char *path, struct offsite_status *ret);
+int offsite_status_save(const char *path, const struct offsite_status *s);
+
+json_t *offsite_status_to_json(const struct offsite_status *s); /* a new object */
+void offsite_status_from_json(const json_t *object, struct offsite_status *ret);
+
+#endif
