@@ -1,0 +1,30 @@
+/*
+ * Packs objects in standard formats, so that `age -d | zstd -d` opens them: first compression, then
+ * encryption by the program age. Both steps are optional. The filters own their input, also if they
+ * fail and return NULL.
+ */
+#ifndef CONCLAVE_ARCHIVE_STORE_PACK_H
+#define CONCLAVE_ARCHIVE_STORE_PACK_H
+
+#include "lib/stream/source.h"
+
+struct pack_options {
+    bool compress;
+    const char *const *recipients; /* public keys: "age1...", "ssh-ed25519 ...", "ssh-rsa ..." */
+    size_t recipient_count;        /* 0: no encryption */
+};
+
+/* Has age try the key. The error never quotes it, because it may be a private one. 0 or -1. */
+int pack_check_recipient(const char *recipient, struct io_error *e);
+const char *pack_suffix(const struct pack_options *o); /* "", ".zst", ".age" or ".zst.age" */
+struct source *pack(struct source *in, const struct pack_options *o, struct io_error *e);
+
+/* Reads a file of private keys once, for any number of objects; it may be a pipe. If age has
+ * encrypted it, age asks for the passphrase. Free it with buf_fini_secret. 0 or -1. */
+int pack_read_identity(const char *path, struct buf *ret, struct io_error *e);
+/* Recognizes the steps by content, so the data itself must not begin like a packed format. A missing
+ * (empty) or wrong identity is IO_DENIED. Only a read that returns 0 proves the data complete;
+ * truncation is IO_CORRUPT, except of data that is neither compressed nor encrypted. */
+struct source *unpack(struct source *in, struct bytes identity, struct io_error *e);
+
+#endif

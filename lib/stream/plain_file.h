@@ -1,0 +1,22 @@
+/*
+ * Makes a user's input, which may be compressed or a pipe, into a regular file that can be mapped.
+ * A copy is private and has no name, so it disappears however the process ends.
+ */
+#ifndef CONCLAVE_STREAM_PLAIN_FILE_H
+#define CONCLAVE_STREAM_PLAIN_FILE_H
+
+#include "lib/stream/source.h"
+
+struct plain_file {
+    char *path; /* to open: the input itself, or /proc/self/fd/N of the copy */
+    bool is_copy;
+    int fd; /* of the copy, with FD_CLOEXEC; clear that for a child that opens `path` */
+};
+
+/* `input` is as for source_open, in a format that source_decompress accepts. A copy is made in
+ * `dir` or its nearest existing ancestor, or if that is NULL or not writable in $TMPDIR or /var/tmp.
+ * It fails before it fills the disk. Returns 0, or -1 with a text that does not name the input. */
+int plain_file_open(const char *input, const char *dir, struct plain_file *ret, struct io_error *e);
+void plain_file_close(struct plain_file *f); /* accepts a zeroed one */
+
+#endif
