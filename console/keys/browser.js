@@ -129,7 +129,7 @@ export class Browser {
     return [
       [twisty, h('a', {href: keyAddress(this.store, key), title: show(key), tabindex: -1}, this.#name(node))],
       [entry.lease && badge('plain', 'lease'), entry.ttl !== undefined && badge('plain', `TTL ${duration(entry.ttl)}`), preview?.summary],
-      preview && size(preview.bytes), count(entry.version ?? entry.created), count(entry.mod),
+      preview && size(preview.bytes), entry.version ? count(entry.version) : String(entry.created), String(entry.mod),
     ];
   }
 

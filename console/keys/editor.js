@@ -1,7 +1,6 @@
 // Edits a value, or creates a key. A save applies only to the version that the user has seen; otherwise it shows the conflict.
 import {compare, parse, show} from '../lib/bytes.js';
 import {announce, badge, button, card, field, fill, h, input, messageOf, notice, select} from '../lib/dom.js';
-import {count} from '../lib/units.js';
 import {MODES, bestDraft, fromDraft, toDraft} from './draft.js';
 import {expires, expiryControls} from './expiry.js';
 import {formatsOf} from './formats.js';
@@ -138,7 +137,7 @@ export class Editor {
     /** @param {Uint8Array} value @param {string} label */
     const changes = (value, label) => opened ? diffView(opened.value, value, label) : plain(value);
     /** @param {Entry | null} entry */
-    const revision = (entry) => entry && h('small', {}, `${this.store.api === 'v3' ? 'revision' : 'index'} ${count(entry.mod)}`);
+    const revision = (entry) => entry && h('small', {}, `${this.store.api === 'v3' ? 'revision' : 'index'} ${entry.mod}`);
     fill(this.#conflict,
       h('div', {class: 'notice warning', role: 'alert'}, h('span', {}, `${show(key)} ${what}. Nothing was written.${expiryRemark(opened, theirs)}`),
         h('span', {class: 'actions'}, button('Take theirs', () => this.onClose(key)), button('Save mine', () => this.save(theirs)))),

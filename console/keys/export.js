@@ -2,7 +2,7 @@
 import {show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, field, fill, h, select} from '../lib/dom.js';
-import {count, plural} from '../lib/units.js';
+import {plural} from '../lib/units.js';
 import {download, fileNameOf} from './download.js';
 import {WRITERS} from './exchange.js';
 import {restartIfCompacted} from './listing.js';
@@ -42,7 +42,7 @@ export function exportKeys(store, prefix) {
         fill(status, progress('Read', done, listing.count ?? 0));
       }
       download(`${fileNameOf(prefix)}-${listing.revision}.${extension}`, [...parts, tail], type);
-      announce(`Exported ${plural(done, 'key')} at ${store.api === 'v3' ? 'revision' : 'index'} ${count(listing.revision)}.`);
+      announce(`Exported ${plural(done, 'key')} at ${store.api === 'v3' ? 'revision' : 'index'} ${listing.revision}.`);
     }),
   });
 }

@@ -4,7 +4,7 @@ import {reindent, syntaxError} from './json.js';
 import {openEnvelope} from './kubernetes.js';
 import {startsWith} from './ranges.js';
 
-/** @typedef {'Kubernetes' | 'JSON' | 'YAML' | 'Text' | 'Hex'} Format */
+/** @typedef {'Kubernetes' | 'Kubernetes in full' | 'JSON' | 'YAML' | 'Text' | 'Hex'} Format */
 
 const ENCRYPTED = encode('k8s:enc:');
 const SUMMARY_CHARS = 200;
@@ -20,7 +20,7 @@ export const withoutBom = (text) => text.replace(/^\ufeff/, '');
 
 /** @param {Uint8Array} bytes @returns {Format[]} those that can show the value, the best one first */
 export function formatsOf(bytes) {
-  if (openEnvelope(bytes)) return ['Kubernetes', 'Text', 'Hex'];
+  if (openEnvelope(bytes)) return ['Kubernetes', 'Kubernetes in full', 'Text', 'Hex'];
   const decoded = decode(bytes);
   if (decoded === null || hasControls(decoded)) return ['Hex', 'Text'];
   const text = withoutBom(decoded);
@@ -42,7 +42,7 @@ export function escapeLines(bytes) {
 
 /** @param {Uint8Array} bytes @param {Format} format one of `formatsOf(bytes)` @returns {string} */
 export function textOf(bytes, format) {
-  if (format === 'Kubernetes') return openEnvelope(bytes)?.text() ?? '';
+  if (format.startsWith('Kubernetes')) return openEnvelope(bytes)?.text(format !== 'Kubernetes') ?? '';
   if (format === 'Hex') {
     return hexLines(bytes).map((line, i) => {
       const letters = String.fromCharCode(...bytes.subarray(i * 16, i * 16 + 16)).replace(/[^ -~]/g, '.');

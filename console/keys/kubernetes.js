@@ -57,9 +57,15 @@ const MESSAGES = {
   Reference: '1 kind, 2 namespace, 3 name, 4 uid, 5 apiVersion, 6 resourceVersion, 7 fieldPath',
   EventSource: '1 component, 2 host',
   Selector: '1 matchLabels:map, 2 matchExpressions*:message',
-  Service: '1 metadata:Meta, 2 spec:ServiceSpec, 3 status:message',
-  ServiceSpec: '1 ports*:ServicePort, 2 selector:map, 3 clusterIP, 4 type, 7 sessionAffinity',
-  ServicePort: '1 name, 2 protocol, 3 port, 4 targetPort:intOrString, 5 nodePort',
+  Service: '1 metadata:Meta, 2 spec:ServiceSpec, 3 status:ServiceStatus',
+  ServiceSpec: '1 ports*:ServicePort, 2 selector:map, 3 clusterIP, 4 type, 5 externalIPs*, 7 sessionAffinity, 8 loadBalancerIP, ' +
+    '9 loadBalancerSourceRanges*, 10 externalName, 11 externalTrafficPolicy, 12 healthCheckNodePort, 13 publishNotReadyAddresses:bool, ' +
+    '14 sessionAffinityConfig:message, 17 ipFamilyPolicy, 18 clusterIPs*, 19 ipFamilies*, 20 allocateLoadBalancerNodePorts:bool, ' +
+    '21 loadBalancerClass, 22 internalTrafficPolicy, 23 trafficDistribution',
+  ServiceStatus: '1 loadBalancer:LoadBalancer, 2 conditions*:message',
+  LoadBalancer: '1 ingress*:LoadBalancerIngress',
+  LoadBalancerIngress: '1 ip, 2 hostname, 3 ipMode',
+  ServicePort: '1 name, 2 protocol, 3 port, 4 targetPort:intOrString, 5 nodePort, 6 appProtocol',
 };
 
 /** @param {Field[] | null} fields @param {number} number @returns {Uint8Array} */
@@ -114,9 +120,13 @@ function linesOf(fields, message, depth) {
   });
 }
 
+/** As kubectl does, because they would fill the screen. @param {string} text @returns {string} */
+const foldManagedFields = (text) =>
+  text.replace(/^( {2}managedFields:)(?:\n {4}.*)+/m, '$1 # folded; see the format "Kubernetes in full"');
+
 /**
  * @param {Uint8Array} bytes
- * @returns {{title: string, text: () => string} | null} null unless it is a Kubernetes object
+ * @returns {{title: string, text: (inFull?: boolean) => string} | null} null unless it is a Kubernetes object
  */
 export function openEnvelope(bytes) {
   const envelope = startsWith(bytes, MAGIC) ? parseFields(bytes.subarray(MAGIC.length)) : null;
@@ -127,8 +137,6 @@ export function openEnvelope(bytes) {
   const metadata = parseFields(bytesOf(object, 1));
   const path = [bytesOf(metadata, 3), bytesOf(metadata, 1)].filter((part) => part.length).map(scalar).join('/');
   const message = Object.hasOwn(MESSAGES, kind) && MESSAGES[kind].startsWith(MESSAGES.Object) ? kind : 'Object';
-  return {
-    title: `${kind} ${path}`,
-    text: () => `apiVersion: ${scalar(bytesOf(type, 1))}\nkind: ${kind}\n${linesOf(object, message, 0).join('\n')}\n`,
-  };
+  const text = () => `apiVersion: ${scalar(bytesOf(type, 1))}\nkind: ${kind}\n${linesOf(object, message, 0).join('\n')}\n`;
+  return {title: `${kind} ${path}`, text: (inFull) => inFull ? text() : foldManagedFields(text())};
 }

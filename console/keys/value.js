@@ -30,7 +30,7 @@ function highlight(line, format) {
       return kind ? h('span', {class: `token-${kind}`}, visible(token)) : token;
     });
   }
-  const [, indent, name] = (format === 'YAML' || format === 'Kubernetes') && /^( *(?:- )?)([\w./][\w./-]*)(?=:(?: |$))/.exec(line) || [];
+  const [, indent, name] = (format === 'YAML' || format.startsWith('Kubernetes')) && /^( *(?:- )?)([\w./][\w./-]*)(?=:(?: |$))/.exec(line) || [];
   return name ? [indent, h('span', {class: 'token-name'}, name), ...visible(line.slice(indent.length + name.length))] : visible(line);
 }
 

@@ -2,7 +2,7 @@
 import {show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, badge, button, card, fill, h, notice} from '../lib/dom.js';
-import {count, size} from '../lib/units.js';
+import {size} from '../lib/units.js';
 import {arrange} from './arrange.js';
 import {expires} from './expiry.js';
 import {formatsOf} from './formats.js';
@@ -53,7 +53,7 @@ export class VersionList {
   /** The style sheet hides the badge "current" on all but the first. @param {Version} version @returns {HTMLElement} */
   #itemOf(version) {
     const {revision, entry} = version;
-    return h('li', {}, h('button', {type: 'button', onclick: () => this.onSelect(version)}, `Revision ${count(revision)} `,
+    return h('li', {}, h('button', {type: 'button', onclick: () => this.onSelect(version)}, `Revision ${revision} `,
       entry ? [badge('ok', 'current'), entry.version === 1n && badge('plain', 'created')] : badge('failure', 'deleted'),
       h('small', {}, entry && ` ${size(entry.value.length)}`)));
   }
@@ -62,7 +62,7 @@ export class VersionList {
 /** @param {import('./store.js').Store} store @param {Entry} old @param {Entry | null} current @returns {Promise<boolean>} */
 export function restore(store, old, current) {
   return dialog({
-    title: `Restore ${show(old.key)} to revision ${count(old.mod)}?`, action: 'Restore', wide: true,
+    title: `Restore ${show(old.key)} to revision ${old.mod}?`, action: 'Restore', wide: true,
     body: [
       h('p', {}, `The old value is written as a new version.${expires(current) ? ' The key keeps its current lease.' : ''}`),
       expires(old) && !expires(current) && notice('warning', 'That version had a lease. The restored key has none, so it will not expire.'),
@@ -73,7 +73,7 @@ export function restore(store, old, current) {
       if (!await store.writeAll([{key: old.key, value: old.value, expected: current}], 'keep')) {
         throw new Error('Another client has just changed this key, so nothing was written. Cancel to see the change.');
       }
-      announce(`Restored revision ${count(old.mod)}.`);
+      announce(`Restored revision ${old.mod}.`);
     },
   });
 }

@@ -1,7 +1,6 @@
 // The card that shows one version of a key: its value in a format, or its changes since another version.
 import {compare, decode, show} from '../lib/bytes.js';
 import {badge, button, card, fill, h, select} from '../lib/dom.js';
-import {count} from '../lib/units.js';
 import {download, fileNameOf} from './download.js';
 import {formatsOf, isEncrypted} from './formats.js';
 import {diffView, valueView} from './value.js';
@@ -41,7 +40,7 @@ export class Viewer {
       this.#showsChanges = isChanges;
       this.#redraw();
     }, {'aria-pressed': String(isChanges === showsChanges)});
-    const title = isCurrent && version.entry ? 'Current value' : `Revision ${count(version.revision)}`;
+    const title = isCurrent && version.entry ? 'Current value' : `Revision ${version.revision}`;
     const tabs = base && version.entry && h('span', {class: 'segments'}, tab('Value', false), tab('Changes', true));
     const {controls, body} = showsChanges ? this.#changes(version, base, others) : this.#value(version, value);
     fill(this.element, card(title, [controls, tabs, actions].flat(2), body));
@@ -49,7 +48,7 @@ export class Viewer {
 
   /** @param {Version} version @param {Version} base @param {Version[]} others */
   #changes(version, base, others) {
-    const choice = select(others.map(({revision, entry}) => [String(revision), `Compared with ${count(revision)}${entry ? '' : ' (deleted)'}`]), {
+    const choice = select(others.map(({revision, entry}) => [String(revision), `Compared with ${revision}${entry ? '' : ' (deleted)'}`]), {
       'aria-label': 'Compare with revision',
       onchange: () => {
         this.#base = choice.value;

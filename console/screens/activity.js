@@ -29,7 +29,7 @@ const nameCell = ({name}) => name ? h('span', {class: 'mono'}, name) : h('span',
 function spaceTable(space) {
   if (space.prefixes.length === 0) return empty('There are no keys', 'The largest prefixes appear here.');
   return [
-    h('p', {class: 'muted'}, `${plural(space.keys, 'key')} and ${size(space.bytes)} at revision ${count(space.revision)}. A compaction would free ${size(space.history_bytes)}.`,
+    h('p', {class: 'muted'}, `${plural(space.keys, 'key')} and ${size(space.bytes)} at revision ${space.revision}. A compaction would free ${size(space.history_bytes)}.`,
       !space.exact && ' The figures of the prefixes are estimates.'),
     table('Space by prefix', ['Prefix', '>Keys', '>History', '>Total'], space.prefixes.slice(0, ROWS).map((row) =>
       [prefixCell(row), count(row.keys), size(row.history_bytes), [size(row.bytes), meter(row.bytes / space.bytes)]])),

@@ -179,12 +179,12 @@ class KeyScreen {
       return h('div', {class: 'card'}, empty('This key does not exist', help[end]));
     }
     const {entry} = newest;
-    if (!entry) return notice('warning', `This key was deleted at revision ${count(newest.revision)}.`);
+    if (!entry) return notice('warning', `This key was deleted at revision ${newest.revision}.`);
     const unit = this.store.api === 'v3' ? 'revision' : 'index';
     /** @type {[string, import('../lib/dom.js').Child][]} */
     const version = entry.version ? [['Version', count(entry.version)]] : [];
-    return h('div', {class: 'card key-facts'}, facts(...version, [`Modified at ${unit}`, count(entry.mod)],
-      [`Created at ${unit}`, count(entry.created)], ['Size', size(entry.value.length)], ['Expires', this.#countdown(entry)]));
+    return h('div', {class: 'card key-facts'}, facts(...version, [`Modified at ${unit}`, String(entry.mod)],
+      [`Created at ${unit}`, String(entry.created)], ['Size', size(entry.value.length)], ['Expires', this.#countdown(entry)]));
   }
 }
 

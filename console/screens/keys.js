@@ -213,8 +213,8 @@ class KeysScreen {
     const all = session.isRoot || store.api === 'v2' ? 'All keys' : 'Your keys';
     this.view.setTitle(show(prefix) || 'Keys');
     fill(this.#title, prefix.length ? [h('a', {href: this.#addressOf(EMPTY)}, all), path(prefix, this.#separator(), (folder) => this.#addressOf(folder))] : all);
-    fill(this.#total, store.api === 'v2' ? `Index ${count(listing.revision)}`
-      : listing.revision > 0n && `${plural(listing.count, 'key')} at revision ${count(listing.revision)}`);
+    fill(this.#total, store.api === 'v2' ? `Index ${listing.revision}`
+      : listing.revision > 0n && `${plural(listing.count, 'key')} at revision ${listing.revision}`);
     const mayWrite = intersect(access.writable, [prefixRange(prefix)]).length > 0;
     this.#newLink.href = addressIn('key', store, {new: show(prefix)});
     this.#newLink.hidden = !mayWrite;

@@ -112,7 +112,7 @@ export function render(view) {
       h('a', {class: 'mono', href: address('key', {key})}, key),
       value.length > 0 && h('span', {class: 'mono'}, show(value.subarray(0, 80)), value.length > 80 && '…'),
       entry.lease ? h('a', {class: 'mono', href: address('leases', {id: hex(entry.lease)})}, hex(entry.lease)) : badge('warning', 'never expires'),
-      count(entry.create_revision),
+      entry.create_revision,
       button('Remove', async () => {
         if (await remove(entry, place === 0)) announce('The key was deleted.');
         refresh();

@@ -54,7 +54,7 @@ function compactHistory({oldest, current}) {
     run() {
       const text = revision.value.replaceAll(',', '').trim();
       if (!/^\d+$/.test(text) || BigInt(text) <= oldest || BigInt(text) > current) {
-        throw new Error(`Enter a revision from ${count(oldest + 1n)} to ${count(current)}.`);
+        throw new Error(`Enter a revision from ${oldest + 1n} to ${current}.`);
       }
       return change('kv/compaction', {revision: text}, LONG);
     },
@@ -90,9 +90,9 @@ function hashTable({revision, members}) {
   const differ = known.some((a) => known.some((b) => a.compact_revision === b.compact_revision && a.hash !== b.hash));
   const isComplete = known.length === members.length && new Set(known.map((member) => member.compact_revision)).size === 1;
   return [
-    h('p', {}, differ ? badge('failure', 'Different') : isComplete ? badge('ok', 'Equal') : badge('warning', 'Not all comparable'), ` at revision ${count(revision)}`),
+    h('p', {}, differ ? badge('failure', 'Different') : isComplete ? badge('ok', 'Equal') : badge('warning', 'Not all comparable'), ` at revision ${revision}`),
     table('Hashes', ['Member', 'Hash', '>Compacted to'], members.map((member) =>
-      [nameOf(member), member.error ?? h('code', {}, member.hash), member.error ? '–' : count(BigInt(member.compact_revision ?? 0) > 0n ? member.compact_revision : 0)])),
+      [nameOf(member), member.error ?? h('code', {}, member.hash), member.error ? '–' : String(BigInt(member.compact_revision ?? 0) > 0n ? member.compact_revision : 0)])),
   ];
 }
 
@@ -133,7 +133,7 @@ export function render(view) {
 
     history = await readHistory(history.oldest, signal);
     compactButton.disabled = history.oldest === history.current;
-    fill(historyFacts, facts(['Current revision', count(history.current)], ['Oldest revision', count(history.oldest)],
+    fill(historyFacts, facts(['Current revision', String(history.current)], ['Oldest revision', String(history.oldest)],
       ['Revisions kept', count(history.current - history.oldest + 1n)]));
 
     /** @type {Alarm[]} */

@@ -2,13 +2,14 @@
 import {parse, show} from '../lib/bytes.js';
 import {address, badge, button, card, empty, field, fill, h, heading, input, notice} from '../lib/dom.js';
 import {session} from '../lib/session.js';
-import {clock, count, plural} from '../lib/units.js';
+import {clock, count, hex, plural} from '../lib/units.js';
 import {download, fileNameOf} from '../keys/download.js';
 import {jsonMember} from '../keys/exchange.js';
 import {summaryOf} from '../keys/formats.js';
 import {Grid} from '../keys/grid.js';
 import {SLASH, addressIn, foldersOf, keyAddress} from '../keys/links.js';
 import {entryOf} from '../keys/listing.js';
+import {parseRevision} from '../keys/moment.js';
 import {intersect, prefixRange} from '../keys/ranges.js';
 import {indexOf} from '../keys/search.js';
 import {Watch} from '../keys/stream.js';
@@ -31,7 +32,7 @@ function cellsOf(row, folder) {
   const {isDelete, entry, previous, received} = row;
   row.summary ??= summaryOf((isDelete ? previous ?? entry : entry).value);
   return [
-    clock(received), count(entry.mod),
+    clock(received), String(entry.mod),
     isDelete ? badge('failure', 'delete') : entry.version === 1n ? badge('ok', 'create') : badge('info', 'update'),
     h('a', {href: keyAddress(v3, entry.key), title: show(entry.key), tabindex: -1},
       h('span', {class: 'cell-prefix cell-optional'}, show(folder)), show(entry.key.subarray(folder.length))),
@@ -52,11 +53,12 @@ function matches(row, filter) {
 const lineOf = ({isDelete, entry, previous, received}) => `${JSON.stringify({
   received, revision: String(entry.mod), type: isDelete ? 'DELETE' : 'PUT', ...jsonMember('key', entry.key),
   ...!isDelete && jsonMember('value', entry.value), ...previous && jsonMember('previous_value', previous.value),
+  lease: entry.lease && hex(entry.lease), previous_lease: previous?.lease && hex(previous.lease),
 })}\n`;
 
 class WatchScreen {
   #prefixInput = input({class: 'mono', placeholder: 'All keys'});
-  #fromInput = input({placeholder: 'Now', inputmode: 'numeric', pattern: '[1-9][0-9]{0,17}', title: 'A revision, in digits', size: 12});
+  #fromInput = input({placeholder: 'Now', inputmode: 'numeric', size: 12});
   #filter = input({class: 'mono', type: 'search', placeholder: 'Text in key or value', oninput: () => this.#draw()});
   #pause = button('Pause', () => this.#running.signal.aborted ? this.#resume() : this.#stop());
   #state = h('span', {role: 'status'});
@@ -104,12 +106,13 @@ class WatchScreen {
   }
 
   async start() {
-    if (!this.#fromInput.validity.valid) throw new Error(`"${this.#fromInput.value}" is not a revision.`);
+    const from = this.#fromInput.value ? parseRevision(this.#fromInput.value) : 0n;
+    if (from === null) throw new Error(`"${this.#fromInput.value}" is not a revision.`);
     const ranges = intersect((await v3.access()).readable, [prefixRange(this.prefix)]);
     this.#draw();
     this.#pause.disabled = !ranges.length;
     if (!ranges.length) return fill(this.#nothing, empty('No permission', `The roles of ${session.user} permit no reads here.`));
-    this.#watch = new Watch(ranges, BigInt(this.#fromInput.value), true, {
+    this.#watch = new Watch(ranges, from, true, {
       onEvents: (events) => this.#onEvents(events),
       onGap: (reason) => {
         this.#epoch++;
@@ -207,7 +210,7 @@ class WatchScreen {
     }
     const {entry, previous} = row;
     fill(this.#detail, card(h('a', {class: 'path', href: address('key', {key: show(entry.key)})}, show(entry.key)),
-      [h('small', {}, `revision ${count(entry.mod)}`), button('Close', () => this.#showDetail(undefined), {class: 'quiet'})],
+      [h('small', {}, `revision ${entry.mod}`), button('Close', () => this.#showDetail(undefined), {class: 'quiet'})],
       !previous && entry.version !== 1n && h('p', {class: 'code-note'}, 'The previous value has been compacted.'),
       diffView(previous?.value ?? new Uint8Array(), entry.value)));
   }
