@@ -5,7 +5,26 @@
 #include <libgen.h>
 #include <stdio.h>
 #include "lib/offsite/settings.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
+
+/* No record of these tables is ever deleted, its version only grows, and these flags stay set. */
+static int64_t version_of(json_t *registry)
+{
+    static const char *const tables[] = {"hosts", "authorities", "certificates", "settings"};
+    static const char *const flags[] = {"keeper", "removed", "revoked", "retired", "settled"};
+    uint64_t sum = 0;
+    const char *id;
+    json_t *record;
+
+    for (size_t i = 0; i < ARRAY_LEN(tables); i++)
+        json_object_foreach(json_object_get(registry, tables[i]), id, record) {
+            sum += (uint64_t)field_number(record, "version");
+            for (size_t k = 0; k < ARRAY_LEN(flags); k++)
+                sum += field_flag(record, flags[k]);
+        }
+    return (int64_t)sum;
+}
 
 static void reduce(json_t *registry)
 {
@@ -14,6 +33,7 @@ static void reduce(json_t *registry)
     json_t *report;
     const char *id;
 
+    json_object_set_new(registry, "version", json_integer(version_of(registry)));
     json_object_del(registry, "tokens");
     json_object_del(registry, "claims");
     offsite_settings_drop_secrets(json_object_get(setting, "value"));

@@ -5,7 +5,9 @@
  *
  * Members whose registries agree make the same text. It changes when a host joins, renews its
  * certificate or is removed, and when the CA or a setting changes. A restore needs the newest one,
- * whichever moment it goes back to, or a revoked key would be valid again.
+ * whichever moment it goes back to, or a revoked key would be valid again. The additional field
+ * "version" is a number that no merge or change of a registry lowers, and that every new host,
+ * revocation, CA and setting raises. Those of different CAs cannot be compared.
  */
 #ifndef CONCLAVE_OFFSITE_AUTHORITY_H
 #define CONCLAVE_OFFSITE_AUTHORITY_H

@@ -44,6 +44,7 @@ int offsite_settings_from_json(json_t *object, struct offsite_settings *ret,
         .secret_access_key = text_or_null(object, "secret_access_key"),
         .session_token = text_or_null(object, "session_token"),
         .ca_bundle = text_or_null(object, "ca_bundle"),
+        .continues = text_or_null(object, "continues"),
         .compress = !json_is_false(json_object_get(object, "compress")),
         .archive = !json_is_false(json_object_get(object, "archive")),
         .keep = number_or(object, "keep", OFFSITE_KEEP_DEFAULT),
@@ -94,12 +95,12 @@ json_t *offsite_settings_to_json(const struct offsite_settings *s)
 
     for (size_t i = 0; i < s->recipient_count; i++)
         json_array_append_new(recipients, json_string(s->recipients[i]));
-    return json_pack("{ss* ss* ss* ss* ss* ss* ss* so sb sb sI sI}", "location", s->location,
+    return json_pack("{ss* ss* ss* ss* ss* ss* ss* ss* so sb sb sI sI}", "location", s->location,
                      "endpoint", s->endpoint, "region", s->region, "access_key_id",
                      s->access_key_id, "secret_access_key", s->secret_access_key, "session_token",
-                     s->session_token, "ca_bundle", s->ca_bundle, "recipients", recipients,
-                     "compress", s->compress, "archive", s->archive, "keep", (json_int_t)s->keep,
-                     "interval_s", (json_int_t)s->interval_s);
+                     s->session_token, "ca_bundle", s->ca_bundle, "continues", s->continues,
+                     "recipients", recipients, "compress", s->compress, "archive", s->archive,
+                     "keep", (json_int_t)s->keep, "interval_s", (json_int_t)s->interval_s);
 }
 
 void offsite_settings_drop_secrets(json_t *object)

@@ -2,19 +2,26 @@
 #include "lib/offsite/status.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include "lib/util/atomic_file.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
-#define NUMBERS(X)                                                                                 \
-    X(updated_ms)                                                                                  \
-    X(interval_s)                                                                                  \
-    X(backup_ms)                                                                                   \
-    X(backup_revision)                                                                             \
-    X(archive_ms) X(archive_revision) X(gap_ms) X(gap_first) X(gap_last) X(failing_since_ms)
-#define FLAGS(X) X(archive) X(is_uploader) X(has_authority)
+#define FIELD(name)                                                                                \
+    {                                                                                              \
+#name, offsetof(struct offsite_status, name)                                               \
+    }
+
+static const struct {
+    const char *name;
+    size_t offset;
+} numbers[] = {FIELD(updated_ms), FIELD(interval_s),       FIELD(backup_ms), FIELD(backup_revision),
+               FIELD(archive_ms), FIELD(archive_revision), FIELD(gap_ms),    FIELD(gap_first),
+               FIELD(gap_last),   FIELD(failing_since_ms)},
+  flags[] = {FIELD(archive), FIELD(is_uploader), FIELD(has_authority)};
 
 /* A message may quote a server, or be cut in the middle of a character. */
 static json_t *text_to_json(const char *text)
@@ -30,24 +37,32 @@ static json_t *text_to_json(const char *text)
 
 json_t *offsite_status_to_json(const struct offsite_status *s)
 {
-    json_t *object = json_pack("{so so}", "location", text_to_json(s->location), "error",
-                               text_to_json(s->error));
+    json_t *object =
+        json_pack("{so so so}", "cluster_id", json_sprintf("%" PRIx64, s->cluster_id), "location",
+                  text_to_json(s->location), "error", text_to_json(s->error));
+    const char *base = (const char *)s;
 
-#define PUT_NUMBER(name) json_object_set_new(object, #name, json_integer(s->name));
-#define PUT_FLAG(name) json_object_set_new(object, #name, json_boolean(s->name));
-    NUMBERS(PUT_NUMBER)
-    FLAGS(PUT_FLAG)
+    for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
+        json_object_set_new(
+            object, numbers[i].name,
+            json_integer(*(const int64_t *)(const void *)(base + numbers[i].offset)));
+    for (size_t i = 0; i < ARRAY_LEN(flags); i++)
+        json_object_set_new(object, flags[i].name,
+                            json_boolean(*(const bool *)(base + flags[i].offset)));
     return object;
 }
 
 void offsite_status_from_json(const json_t *object, struct offsite_status *ret)
 {
+    char *base = (char *)ret;
+
+    ret->cluster_id = strtoull(field_text(object, "cluster_id"), NULL, 16);
     snprintf(ret->location, sizeof(ret->location), "%s", field_text(object, "location"));
     snprintf(ret->error, sizeof(ret->error), "%s", field_text(object, "error"));
-#define GET_NUMBER(name) ret->name = field_number(object, #name);
-#define GET_FLAG(name) ret->name = field_flag(object, #name);
-    NUMBERS(GET_NUMBER)
-    FLAGS(GET_FLAG)
+    for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
+        *(int64_t *)(void *)(base + numbers[i].offset) = field_number(object, numbers[i].name);
+    for (size_t i = 0; i < ARRAY_LEN(flags); i++)
+        *(bool *)(base + flags[i].offset) = field_flag(object, flags[i].name);
 }
 
 int offsite_status_load(const char *path, struct offsite_status *ret)

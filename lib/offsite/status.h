@@ -16,6 +16,7 @@ enum { OFFSITE_STATUS_PERIOD_S = 30 }; /* the file is written at least so often 
 
 struct offsite_status {
     int64_t updated_ms;
+    uint64_t cluster_id; /* of the local member; 0: unknown. A hexadecimal text in the file */
     char location[OFFSITE_ERROR_BYTES]; /* of the settings in use */
     int64_t interval_s;                 /* the same */
     bool archive;                       /* the same */

@@ -137,7 +137,8 @@ def root_packages():
     wanted = re.findall(r"^ (\S+-dev),", (TOP / "debian/control").read_text(), re.M)
     depends = run(["dpkg-query", "-W", "-f", "${Depends}\n", *wanted])
     libraries = sorted(set(re.findall(r"(\S+) \(= ", depends)))
-    return ",".join(["systemd", "systemd-sysv", "dbus", "procps", "curl", "openssl", "iproute2", "adduser", *libraries])
+    return ",".join(["systemd", "systemd-sysv", "dbus", "procps", "curl", "openssl", "iproute2", "adduser", "age",
+                     *libraries])
 
 
 def root():
