@@ -21,8 +21,9 @@ enum ctl_exit {
     CTL_EXIT_INVALID_INPUT = 3,
     CTL_EXIT_BAD_FEATURE = 4,
     CTL_EXIT_INTERRUPTED = 5,
-    CTL_EXIT_LOCK_TIMEOUT = 75, /* These two are our own, and rare among other programs. */
+    CTL_EXIT_LOCK_TIMEOUT = 75, /* These three are our own, and rare among other programs. */
     CTL_EXIT_LOCK_LOST = 76,
+    CTL_EXIT_KEYS_LEFT = 77,
     CTL_EXIT_BAD_ARGS = 128,
 };
 

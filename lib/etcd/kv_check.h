@@ -35,7 +35,7 @@ struct kv_range_request {
     bool skips_count; /* the count may be too low; never set by kv_decode_range */
 };
 
-/* A bool that gatewayd may add to a RangeRequest with a limit and a revision: sets skips_count. */
+/* A bool that our readers add to a RangeRequest with a limit and a revision: sets skips_count. */
 enum { KV_RANGE_FIELD_SKIP_COUNT = 1000 };
 
 struct kv_put_request {

@@ -72,6 +72,7 @@ struct grpc_rpc {
     struct endpoint *endpoint;
     struct buf requests; /* framed */
     struct buf answer;
+    uint64_t answer_bytes_max;
     uint64_t deadline_ns;     /* by loop_clock_ns; 0: none */
     struct loop_timer *timer; /* wakes the loop at the deadline */
     struct loop_timer *retry;
@@ -447,7 +448,7 @@ static void on_http_data(void *user, struct http_call *http, struct bytes data)
         bool compressed = grpc_frame_is_compressed(rest.data);
         size_t size = grpc_frame_len(rest.data);
 
-        if (compressed || size > call->channel->answer_bytes_max) {
+        if (compressed || size > call->answer_bytes_max) {
             call->code = compressed ? GRPC_INTERNAL : GRPC_RESOURCE_EXHAUSTED;
             call->too_large = compressed ? 0 : size;
             http_call_cancel(http);
@@ -567,7 +568,7 @@ static void on_http_closed(void *user, struct http_call *http, int error)
     if (call->code >= 0) {
         if (call->too_large != 0)
             message = xasprintf("grpc: received message larger than max (%zu vs. %" PRIu64 ")",
-                                call->too_large, call->channel->answer_bytes_max);
+                                call->too_large, call->answer_bytes_max);
         call_done(call, call->code, message != NULL ? message : "malformed answer");
         return;
     }
@@ -675,6 +676,9 @@ struct grpc_rpc *grpc_rpc_start(struct grpc_channel *channel, const struct grpc_
     call->stream = args->stream;
     call->finished = !args->stream;
     call->require_leader = args->require_leader;
+    call->answer_bytes_max = channel->answer_bytes_max;
+    if (args->answer_bytes_max != 0)
+        call->answer_bytes_max = MIN(call->answer_bytes_max, args->answer_bytes_max);
     call->code = -1;
     list_init(&call->link);
     if (args->request != NULL)

@@ -72,7 +72,8 @@ struct grpc_rpc_args {
     const ProtobufCMessage *request; /* NULL: none yet (streams) */
     bool stream;                     /* more requests follow; is never sent again by itself */
     bool require_leader;
-    uint64_t timeout_ns; /* 0: none. One that is over before it began sends nothing */
+    uint64_t timeout_ns;       /* 0: none. One that is over before it began sends nothing */
+    uint64_t answer_bytes_max; /* if it is lower than the channel's; 0: that one */
     const struct grpc_rpc_handler *handler;
     void *user;
 };

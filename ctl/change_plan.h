@@ -1,0 +1,42 @@
+/*
+ * The changes that take keys from their present state to a wanted one: found, shown, confirmed and
+ * then written by guarded_writer.h. What is written is exactly what was counted. A large plan is
+ * kept in a temporary file without a name.
+ *
+ * A key with a lease, on either side, is left alone: a revived lock would have no holder, and a
+ * present one would lose its own.
+ */
+#ifndef CONCLAVE_CTL_CHANGE_PLAN_H
+#define CONCLAVE_CTL_CHANGE_PLAN_H
+
+#include "ctl/cmd.h"
+#include "ctl/key_range.h"
+
+/* The command must have these flags. It may also have the flag "delete-newer". */
+#define CHANGE_PLAN_FLAGS                                                                          \
+    CTL_BOOL("dry-run", "show what would change, and change nothing"),                             \
+        CTL_BOOL("list", "list all keys that differ, instead of a sample"),                        \
+        CTL_BOOL("overwrite", "also overwrite keys that have another value now"),                  \
+        CTL_BOOL("yes", "do not ask for confirmation")
+
+struct change_plan;
+
+/* Call it before ctl_connect, because it lifts the client's default limit on a request's size. */
+struct change_plan *change_plan_new(struct ctl *c);
+
+/* Adds one key, in any order but only once. NULL means absent. Prints it if it is in the sample. */
+void change_plan_add(struct change_plan *p, const struct key_value *wanted,
+                     const struct key_value *present);
+
+struct change_plan_origin {
+    int64_t wanted_revision;  /* for the output; 0 if there is none */
+    int64_t present_revision; /* at which the present keys were read */
+    /* Contains all keys, and the user may read it. It is watched for keys that are created and
+     * deleted after present_revision. NULL: such keys are written. */
+    const struct key_range *range;
+};
+
+/* Prints the counts, asks, writes, prints the result and frees the plan. Returns the exit status. */
+int change_plan_run(struct change_plan *p, const struct change_plan_origin *origin);
+
+#endif
