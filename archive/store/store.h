@@ -21,14 +21,14 @@ struct store_options {
     const char *access_key_id, *secret_access_key, *session_token;
     const char *region;     /* NULL: us-east-1 */
     const char *endpoint;   /* http[s]://HOST[:PORT][/PATH]; NULL: Amazon's for the region */
-    const char *ca_bundle;  /* a file; NULL: the system's CAs */
+    const char *ca_bundle;  /* PEM text, or a file of it; NULL: the system's CAs */
     const char *addressing; /* "path" or "virtual"; NULL: virtual only at Amazon's endpoints */
 
     /* The name of an object that proves a directory to be the right one. Without it, every call
      * fails with IO_TRANSIENT, so an absent mount is neither filled nor taken for empty. */
     const char *marker;
     /* Once another thread or a signal handler sets it, calls and reads end with IO_CANCELLED within
-     * a second, unless the kernel holds them on a hung mount. NULL is fine. */
+     * 2 s, unless the kernel holds them on a hung mount. NULL is fine. */
     const atomic_bool *cancel;
     unsigned int attempts; /* of one request; 0: six, with about 5 s of back-off in all */
     unsigned int stall_s;  /* an attempt fails after so long without progress; 0: 20 */
