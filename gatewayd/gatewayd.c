@@ -23,6 +23,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/server/audit_request.h"
 #include "lib/util/macros.h"
 
 enum { INFLIGHT_BYTES_MAX = 256 << 20 }; /* request bodies waiting for raftd or stored */
@@ -48,6 +49,13 @@ static void on_auth_changed(void *user)
     if (gw->auth_cache != NULL)
         auth_cache_clear(gw->auth_cache);
     v2_gate_auth_changed(gw);
+}
+
+static void on_lease_ended(void *user, struct bytes message)
+{
+    const struct gatewayd *gw = user;
+
+    audit_lease_ended(gw->server, message);
 }
 
 int gatewayd_init(void *state, struct daemon *d)
@@ -81,6 +89,7 @@ int gatewayd_init(void *state, struct daemon *d)
         .v2_wait_ops = &v2_wait_backend_ops,
         .report_ops = &gather_backend_ops,
         .on_auth_changed = on_auth_changed,
+        .on_lease_ended = on_lease_ended,
         .user = gw,
     };
     r = backend_new(&args, &gw->backend);

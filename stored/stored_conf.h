@@ -24,6 +24,7 @@ struct stored_conf {
     uint64_t scrub_interval_ns; /* 0: never */
     uint64_t watch_stall_ns;    /* 0: never */
     char *auto_compaction_mode, *auto_compaction_retention;
+    char *audit_log;  /* lib/audit/target.h; NULL: off */
     char *auth_token; /* "simple" or "jwt,..." */
     uint64_t auth_token_ttl_s;
     uint64_t bcrypt_cost;

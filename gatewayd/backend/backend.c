@@ -649,6 +649,10 @@ static void on_frame(void *user, const struct ipc_frame *frame)
     case PROTO_SPACE:
         on_space(b, frame);
         break;
+    case PROTO_LEASE_ENDED:
+        if (b->args.on_lease_ended != NULL)
+            b->args.on_lease_ended(b->args.user, frame->body);
+        break;
     case PROTO_AUTH_CHANGED:
         on_auth_changed(b, frame);
         break;

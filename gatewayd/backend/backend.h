@@ -96,6 +96,8 @@ struct backend_args {
     void (*on_change)(void *user); /* links or raft status changed; may be NULL */
     /* identities handed out are not good any more; may be NULL */
     void (*on_auth_changed)(void *user);
+    /* `message` is a proto_lease_end; may be NULL */
+    void (*on_lease_ended)(void *user, struct bytes message);
     /* The conversation with stored about watches (lib/proto/watch.h), no call; may be NULL */
     const struct backend_watch_ops *watch_ops;
     const struct backend_watch_ops *v2_wait_ops; /* the same of API 2 (lib/proto/v2.h) */

@@ -8,7 +8,7 @@
 /* Where a message has its key. Field number 0 stands for a field that it does not have. */
 struct layout {
     enum request_key_use use;
-    uint32_t key, range_end, lease;
+    uint32_t key, range_end, lease, ignore_lease;
     uint32_t within; /* the field of the request that holds this message */
 };
 
@@ -18,7 +18,8 @@ static const struct layout layouts[ETCD_METHOD_COUNT] = {
     [ETCD_METHOD_range_stream] = {REQUEST_KEY_READ, .key = PB_RANGE_REQUEST__KEY,
                                   .range_end = PB_RANGE_REQUEST__RANGE_END},
     [ETCD_METHOD_put] = {REQUEST_KEY_PUT, .key = PB_PUT_REQUEST__KEY,
-                         .lease = PB_PUT_REQUEST__LEASE},
+                         .lease = PB_PUT_REQUEST__LEASE,
+                         .ignore_lease = PB_PUT_REQUEST__IGNORE_LEASE},
     [ETCD_METHOD_delete] = {REQUEST_KEY_DELETE, .key = PB_DELETE_RANGE_REQUEST__KEY,
                             .range_end = PB_DELETE_RANGE_REQUEST__RANGE_END},
     [ETCD_METHOD_watch] = {REQUEST_KEY_READ, .key = PB_WATCH_CREATE_REQUEST__KEY,
@@ -55,6 +56,8 @@ static bool walk_message(const struct layout *layout, struct bytes message,
             key.range_end = f.bytes;
         else if (f.number == layout->lease && f.type == PB_VARINT)
             key.lease = (int64_t)f.value;
+        else if (f.number == layout->ignore_lease && f.type == PB_VARINT)
+            key.keeps_lease = f.value != 0;
     }
     return v->visit(v->user, &key);
 }

@@ -20,6 +20,7 @@ struct request_key {
     enum request_key_use use;
     struct bytes key, range_end; /* borrowed from the message */
     int64_t lease;               /* of a put or a lock; 0: none */
+    bool keeps_lease;            /* a put with ignore_lease */
 };
 
 enum request_branches { REQUEST_SUCCESS = 1, REQUEST_FAILURE = 2, REQUEST_BOTH = 3 };

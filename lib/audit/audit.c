@@ -43,7 +43,7 @@ struct window {
 struct audit {
     struct loop *loop;
     struct loop_timer *chore;
-    struct buf line, text;
+    struct buf line, text, revocation;
     struct audit_effects effects;
     struct window windows[TOPIC_COUNT];
 
@@ -212,6 +212,7 @@ void audit_free(struct audit *a)
     }
     loop_timer_free(a->chore);
     audit_effects_fini(&a->effects);
+    buf_fini(&a->revocation);
     buf_fini(&a->text);
     buf_fini(&a->line);
     free(a);
@@ -231,4 +232,9 @@ struct buf *audit_scratch_text(struct audit *a)
 {
     buf_clear(&a->text);
     return &a->text;
+}
+
+struct buf *audit_last_revocation(struct audit *a)
+{
+    return &a->revocation;
 }

@@ -24,6 +24,8 @@ void audit_write(struct audit *a, const struct audit_record *record);
 /* Memory for the record that is being made, so that none is allocated for it. The text is empty. */
 struct audit_effects *audit_scratch_effects(struct audit *a);
 struct buf *audit_scratch_text(struct audit *a);
+/* Holds the proto_lease_end of a revocation until its call ends. */
+struct buf *audit_last_revocation(struct audit *a);
 void audit_put_metrics(const struct audit *a, struct buf *out);
 
 #endif

@@ -5,6 +5,7 @@
 #include "lib/audit/record.h"
 
 struct audit_effects;
+struct proto_lease_end;
 struct server_request;
 
 /* v3.c. Whether a transaction writes is known only from its keys. */
@@ -16,6 +17,8 @@ void audit_describe_status(struct audit_record *record, int code, const char *te
 bool audit_describe_message(struct audit_record *record, const struct etcd_method *method,
                             struct bytes message, struct audit_effects *effects,
                             struct bytes reply);
+/* Adds the keys that ended with a lease, with the same room in record->keys. */
+void audit_describe_lease_end(struct audit_record *record, const struct proto_lease_end *end);
 
 /* http.c: the v2 API and other routes. */
 void audit_describe_http(struct audit_record *record, const struct server_request *r);

@@ -132,6 +132,16 @@ static void put_id(const struct writer *w, const char *name, uint64_t id)
 
 /* ---- records ---- */
 
+void audit_span_add(struct audit_span *span, const struct request_key *key)
+{
+    struct bytes to = key->range_end.len != 0 ? key->range_end : key->key, no_end = BYTES_LIT("\0");
+
+    if (span->from.len == 0 || bytes_cmp(key->key, span->from) < 0)
+        span->from = key->key;
+    if (!bytes_eq(span->to, no_end) && (bytes_eq(to, no_end) || bytes_cmp(to, span->to) > 0))
+        span->to = to;
+}
+
 static void put_key(const struct writer *w, const struct audit_key *key)
 {
     static const char *const ops[] = {[REQUEST_KEY_READ] = "read",
@@ -146,6 +156,7 @@ static void put_key(const struct writer *w, const struct audit_key *key)
     put_text_if_any(w, "range_end", key->named.range_end);
     put_flag(w, "recursive", key->is_recursive);
     put_id(w, "lease", (uint64_t)key->named.lease);
+    put_flag(w, "ignore_lease", key->named.keeps_lease);
     if (key->has_deleted)
         put_number(w, "deleted", key->deleted);
     put(w, w->is_json ? "}" : "");
@@ -154,6 +165,7 @@ static void put_key(const struct writer *w, const struct audit_key *key)
 static void put_keys(const struct writer *w, const struct audit_record *r, size_t line_start)
 {
     size_t count = MIN(r->key_count, (size_t)(w->is_json ? AUDIT_KEYS_MAX : SUMMARY_KEYS_MAX)), i;
+    struct audit_span omitted = r->omitted;
 
     for (i = 0; i < count && w->out->len - line_start < AUDIT_LINE_BYTES; i++) {
         if (w->is_json)
@@ -162,8 +174,14 @@ static void put_keys(const struct writer *w, const struct audit_record *r, size_
     }
     if (w->is_json && i > 0)
         put(w, "]");
-    if (i < r->key_count)
-        put_number(w, "keys_omitted", r->key_count - i);
+    if (i < r->key_count + r->omitted_count)
+        put_number(w, "keys_omitted", r->key_count + r->omitted_count - i);
+    if (!w->is_json)
+        return;
+    for (; i < count; i++)
+        audit_span_add(&omitted, &r->keys[i].named);
+    put_text_if_any(w, "omitted_from", omitted.from);
+    put_text_if_any(w, "omitted_to", omitted.to);
 }
 
 static void put_record(const struct writer *w, const struct audit_record *r, size_t line_start)
@@ -194,6 +212,8 @@ static void put_record(const struct writer *w, const struct audit_record *r, siz
     if (r->compact_revision != 0)
         put_number(w, "compact_revision", r->compact_revision);
     put_keys(w, r, line_start);
+    if (r->has_ended_keys)
+        put_number(w, "deleted", r->key_count + r->omitted_count);
     if (r->revision != 0)
         put_number(w, "revision", r->revision);
     put_word(w, "result", results[r->result]);
@@ -229,7 +249,8 @@ void audit_put_line(struct buf *out, struct audit_stamp *stamp, struct timespec 
     static const char *const kinds[] = {[AUDIT_READ] = "read",
                                         [AUDIT_WRITE] = "write",
                                         [AUDIT_ADMIN] = "admin",
-                                        [AUDIT_LOGIN] = "login"};
+                                        [AUDIT_LOGIN] = "login",
+                                        [AUDIT_EXPIRY] = "expiry"};
     const struct writer w = {.out = out, .is_json = true};
     size_t start = out->len;
 

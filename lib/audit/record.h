@@ -17,7 +17,7 @@ enum {
     AUDIT_LINE_BYTES = 32 * 1024, /* a line that has reached this length gets no further key */
 };
 
-enum audit_kind { AUDIT_READ, AUDIT_WRITE, AUDIT_ADMIN, AUDIT_LOGIN };
+enum audit_kind { AUDIT_READ, AUDIT_WRITE, AUDIT_ADMIN, AUDIT_LOGIN, AUDIT_EXPIRY };
 enum audit_result { AUDIT_OK, AUDIT_FAILED, AUDIT_DENIED, AUDIT_UNKNOWN };
 
 struct audit_key {
@@ -26,6 +26,12 @@ struct audit_key {
     bool has_deleted;
     uint64_t deleted;
 };
+
+/* Bounds of keys and ranges, both inclusive. As in a range, a `to` of "\0" means no end. */
+struct audit_span {
+    struct bytes from, to; /* empty: it contains nothing yet */
+};
+void audit_span_add(struct audit_span *span, const struct request_key *key);
 
 /* Everything is borrowed. Empty, NULL and 0 mean that the line does not have the field. */
 struct audit_record {
@@ -43,6 +49,9 @@ struct audit_record {
     int64_t lease;
     struct audit_key *keys; /* the first AUDIT_KEYS_MAX of key_count */
     size_t key_count;
+    uint64_t omitted_count;    /* further keys of a lease, which stored has not named */
+    struct audit_span omitted; /* of all that are not in `keys`; empty if unknown */
+    bool has_ended_keys; /* The keys are those that ended with the lease, even if there are none. */
 
     uint64_t revision;
     enum audit_result result;

@@ -4,7 +4,9 @@
 #include "lib/api/errors.h"
 #include "lib/audit/effects.h"
 #include "lib/etcd/fields.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/wire/pb.h"
+#include "lib/wire/wire.h"
 
 /* A method that is added later and changes anything is administrative, until it is listed here. */
 enum audit_kind audit_kind_of_method(const struct etcd_method *method, struct bytes message)
@@ -115,8 +117,24 @@ static bool collect_key(void *user, const struct request_key *named)
     c->has_change = c->has_change || named->use == REQUEST_KEY_PUT || key.deleted != 0;
     if (c->record->key_count < AUDIT_KEYS_MAX)
         c->record->keys[c->record->key_count] = key;
+    else
+        audit_span_add(&c->record->omitted, named);
     c->record->key_count++;
     return true;
+}
+
+void audit_describe_lease_end(struct audit_record *record, const struct proto_lease_end *end)
+{
+    struct wire_reader r = wire_reader(end->keys);
+
+    while (r.pos < r.end && !r.bad && record->key_count < AUDIT_KEYS_MAX)
+        record->keys[record->key_count++] =
+            (struct audit_key){.named = {REQUEST_KEY_DELETE, .key = wire_get_bytes(&r)},
+                               .has_deleted = true,
+                               .deleted = 1};
+    record->omitted_count = end->key_count - record->key_count;
+    record->omitted = (struct audit_span){end->omitted_from, end->omitted_to};
+    record->has_ended_keys = true;
 }
 
 /* ---- targets ---- */

@@ -366,7 +366,8 @@ const struct setting_def setting_defs[] = {
     {.name = "log-package-levels", .type = SETTING_STRING, .effect = SETTING_MEANINGLESS,
      .series = "2.3-3.4", .group = "Profiling, monitoring, logging",
      .help = "Use log-level to set a level per daemon."},
-    {.name = "audit-log", .type = SETTING_STRING, .def = "off", .daemons = FOR_GATEWAYD | FOR_PROXYD,
+    {.name = "audit-log", .type = SETTING_STRING, .def = "off",
+     .daemons = FOR_STORED | FOR_GATEWAYD | FOR_PROXYD,
      .series = "", .group = "Profiling, monitoring, logging",
      .help = "Where to record writes, logins, denied requests and administrative changes: off, "
              "journal, or the path of a file.", .in_sample = true},

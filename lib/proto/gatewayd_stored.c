@@ -163,6 +163,31 @@ int proto_auth_login_decode(struct bytes body, struct proto_auth_login *ret)
     return wire_reader_done(&r);
 }
 
+void proto_lease_end_encode(struct buf *b, const struct proto_lease_end *m)
+{
+    wire_put_i64(b, m->lease);
+    wire_put_i64(b, m->revision);
+    wire_put_u8(b, m->is_expiry);
+    wire_put_u64(b, m->key_count);
+    wire_put_bytes(b, m->keys);
+    wire_put_bytes(b, m->omitted_from);
+    wire_put_bytes(b, m->omitted_to);
+}
+
+int proto_lease_end_decode(struct bytes body, struct proto_lease_end *ret)
+{
+    struct wire_reader r = wire_reader(body);
+
+    ret->lease = wire_get_i64(&r);
+    ret->revision = wire_get_i64(&r);
+    ret->is_expiry = get_bool(&r);
+    ret->key_count = wire_get_u64(&r);
+    ret->keys = wire_get_bytes(&r);
+    ret->omitted_from = wire_get_bytes(&r);
+    ret->omitted_to = wire_get_bytes(&r);
+    return wire_reader_done(&r);
+}
+
 void proto_space_encode(struct buf *b, const struct proto_space *m)
 {
     wire_put_u64(b, m->used_bytes);

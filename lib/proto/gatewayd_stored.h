@@ -152,6 +152,21 @@ struct proto_auth_login {
 void proto_auth_login_encode(struct buf *b, const struct proto_auth_login *m);
 int proto_auth_login_decode(struct bytes body, struct proto_auth_login *ret);
 
+/* ---- the audit log ---- */
+
+/* The keys that a lease took with it. The message of a revocation directly precedes its RESULT. */
+enum { PROTO_LEASE_END_KEYS_MAX = 128, PROTO_LEASE_END_BYTES_MAX = 32 << 10 };
+struct proto_lease_end {
+    int64_t lease, revision;
+    bool is_expiry;
+    uint64_t key_count;
+    struct bytes keys; /* the lowest ones, within both limits, each as wire_put_bytes writes it */
+    /* The lowest and the highest of the others, cut at the limit of bytes; empty if unknown. */
+    struct bytes omitted_from, omitted_to;
+};
+void proto_lease_end_encode(struct buf *b, const struct proto_lease_end *m);
+int proto_lease_end_decode(struct bytes body, struct proto_lease_end *ret);
+
 /* ---- quota ---- */
 
 /* How much more the keyspace may grow before writes are refused (etcd --quota-backend-bytes).

@@ -6,6 +6,7 @@
 #include "lib/audit/audit.h"
 #include "lib/audit/describe.h"
 #include "lib/audit/effects.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/server/client.h"
 #include "lib/server/server_private.h"
 #include "lib/util/xmalloc.h"
@@ -75,6 +76,16 @@ static struct audit_effects *effects_of(struct audit *a, const struct etcd_metho
 
 /* ---- the completion hook ---- */
 
+static void add_revoked_keys(struct audit *a, struct audit_record *record)
+{
+    struct proto_lease_end end;
+
+    if (proto_lease_end_decode(buf_bytes(audit_last_revocation(a)), &end) == 0 &&
+        end.lease == record->lease &&
+        (uint64_t)end.revision == record->revision + (end.key_count == 0))
+        audit_describe_lease_end(record, &end);
+}
+
 /* `call` is NULL if the request was refused by its headers. */
 static void record_call(const struct server_request *r, const struct server_call *call)
 {
@@ -106,6 +117,8 @@ static void record_call(const struct server_request *r, const struct server_call
     if ((c->has_run || message.len != 0) && !c->is_compressed &&
         !audit_describe_message(&record, method, message, effects, c->audit.reply))
         record.kind = AUDIT_READ;
+    if (method->index == ETCD_METHOD_lease_revoke && record.result == AUDIT_OK)
+        add_revoked_keys(r->server->audit, &record);
     submit(r, &record);
 }
 
@@ -175,6 +188,25 @@ void audit_watch_refused(const struct server_call *call, struct bytes key, struc
     record.key_count = 1;
     audit_describe_status(&record, (int)status.code, status.text);
     submit(call->request, &record);
+}
+
+void audit_lease_ended(struct server *s, struct bytes message)
+{
+    struct audit_key keys[AUDIT_KEYS_MAX];
+    struct audit_record record = {.kind = AUDIT_EXPIRY, .keys = keys};
+    struct proto_lease_end end;
+
+    if (proto_lease_end_decode(message, &end) != 0)
+        return;
+    if (end.is_expiry) {
+        record.lease = end.lease;
+        record.revision = (uint64_t)end.revision;
+        audit_describe_lease_end(&record, &end);
+        audit_write(s->audit, &record);
+    } else {
+        buf_clear(audit_last_revocation(s->audit));
+        buf_append_bytes(audit_last_revocation(s->audit), message);
+    }
 }
 
 static void record_step(struct audit *a, struct audit_record record, const struct etcd_method *step,

@@ -10,6 +10,7 @@
 
 struct audit_deferred;
 struct audit_effects;
+struct server;
 struct server_call;
 struct server_request;
 
@@ -33,6 +34,10 @@ void audit_password_checked(const struct server_request *r, struct bytes name, i
 /* A watch was refused, and its stream continues. Only denials are recorded. */
 void audit_watch_refused(const struct server_call *call, struct bytes key, struct bytes range_end,
                          int outcome);
+
+/* `message` is stored's proto_lease_end. An expiry gets a line, and the keys of a revocation are kept
+ * for the line of its call, which ends next. */
+void audit_lease_ended(struct server *s, struct bytes message);
 
 /* A lock or an election writes in steps, possibly long before its call ends. Each step is recorded
  * with its own revision. `message` is borrowed until the step or the call has ended. */

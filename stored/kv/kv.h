@@ -200,6 +200,11 @@ struct kv_event {
 typedef void (*kv_observer)(void *user, const struct kv_event *event);
 void kv_set_observer(struct kv *kv, kv_observer fn, void *user);
 
+/* Likewise for each lease that is revoked or expires. */
+struct proto_lease_end;
+typedef void (*kv_lease_observer)(void *user, const struct proto_lease_end *end);
+void kv_set_lease_observer(struct kv *kv, kv_lease_observer fn, void *user);
+
 /* Events of one key with from <= main <= to, oldest first, from the index; at most max (0: none
  * are left). Records are not read: kv_event_record does. */
 struct kv_event_place {

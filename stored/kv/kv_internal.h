@@ -190,6 +190,8 @@ struct kv {
     struct kv_hashes asked_hashes, compacted_hashes; /* of this process, not of the state */
     kv_observer observer;
     void *observer_user;
+    kv_lease_observer lease_observer;
+    void *lease_observer_user;
     bool lease_seen; /* some put ever carried one: a checkpoint must look it up */
 
     struct arena arena; /* of the request at hand */

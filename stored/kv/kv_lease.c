@@ -10,6 +10,7 @@
 
 #include "lib/etcd/fields.h"
 #include "lib/proto/entry.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
@@ -63,19 +64,53 @@ int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_heade
     return OUT_OK;
 }
 
-/* Deletes what hung on it; w->sub says how much that was. */
-static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l)
+void kv_set_lease_observer(struct kv *kv, kv_lease_observer fn, void *user)
 {
+    kv->lease_observer = fn;
+    kv->lease_observer_user = user;
+}
+
+static struct bytes cut_key(struct bytes key)
+{
+    return bytes_of(key.data, MIN(key.len, (size_t)PROTO_LEASE_END_BYTES_MAX));
+}
+
+/* `sorted` is NULL for a lease that ends in steps, whose order is not known yet. */
+static void observe_end(struct kv *kv, struct proto_lease_end end, const struct bytes *sorted)
+{
+    CLEANUP(buf_fini) struct buf listed = BUF_INIT;
+
+    if (kv->lease_observer == NULL)
+        return;
+    for (size_t i = 0; sorted != NULL && i < end.key_count; i++) {
+        if (i == PROTO_LEASE_END_KEYS_MAX ||
+            listed.len + sorted[i].len > PROTO_LEASE_END_BYTES_MAX) {
+            end.omitted_from = cut_key(sorted[i]);
+            end.omitted_to = cut_key(sorted[end.key_count - 1]);
+            break;
+        }
+        wire_put_bytes(&listed, sorted[i]);
+    }
+    end.keys = buf_bytes(&listed);
+    kv->lease_observer(kv->lease_observer_user, &end);
+}
+
+/* Deletes what hung on it; w->sub says how much that was. */
+static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool is_expiry)
+{
+    struct proto_lease_end end = {.lease = l->id, .revision = w->main, .is_expiry = is_expiry};
     struct lease_keys keys;
     struct bytes *sorted;
-    int64_t id = l->id;
 
     lease_table_remove(&kv->leases, l, &keys);
+    end.key_count = keys.count;
     if (keys.count > kv->endings.keys_at_once) {
-        kv_ending_begin(kv, w, id, &keys);
+        observe_end(kv, end, NULL);
+        kv_ending_begin(kv, w, end.lease, &keys);
         return;
     }
     sorted = lease_keys_sorted(&keys);
+    observe_end(kv, end, sorted);
     for (size_t i = SIM_BUG(LEASE_KEY_LEFT) ? 1 : 0; i < keys.count; i++)
         kv_write_delete_key(kv, w, sorted[i]);
     free(sorted);
@@ -109,7 +144,7 @@ int kv_apply_lease_revoke(struct kv *kv, struct kv_writer *w, struct bytes body,
     if (l == NULL)
         return OUT_LEASE_NOT_FOUND;
     kv->lease_revoked_total++;
-    end_lease(kv, w, l);
+    end_lease(kv, w, l, false);
     if (message != NULL)
         kv_put_header(message, header, w->sub > 0 ? w->main : w->main - 1);
     return OUT_OK;
@@ -171,7 +206,7 @@ int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, str
             continue;
         }
         kv->lease_expired_total++;
-        end_lease(kv, w, l);
+        end_lease(kv, w, l, true);
         if (w->sub > 0)
             kv->revision = w->main;
         *w = (struct kv_writer){.main = kv->revision + 1};
