@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
-#include "archive/store/pack.h"
+#include "lib/stream/pack.h"
 #include "archive/store/store.h"
 
 static atomic_bool cancel;

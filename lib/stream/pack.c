@@ -2,7 +2,7 @@
  * See pack.h. age is a child whose input is fed while its output is read. It gets no variable but
  * PATH, and private keys through a descriptor.
  */
-#include "archive/store/pack.h"
+#include "lib/stream/pack.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,8 +3,8 @@
  * encryption by the program age. Both steps are optional. The filters own their input, also if they
  * fail and return NULL.
  */
-#ifndef CONCLAVE_ARCHIVE_STORE_PACK_H
-#define CONCLAVE_ARCHIVE_STORE_PACK_H
+#ifndef CONCLAVE_STREAM_PACK_H
+#define CONCLAVE_STREAM_PACK_H
 
 #include "lib/stream/source.h"
 
