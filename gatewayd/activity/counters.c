@@ -6,6 +6,7 @@
  */
 #include "gatewayd/activity/counters.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "gatewayd/gatewayd.h"
@@ -14,8 +15,12 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
+#define HEALTH_CHECKS "(health checks)"
+
 enum {
     PERIOD_MS = 2000,
+    /* A proxy sends about 8 per second by default, and 53 at the shortest election timeout. */
+    ROUTINE_CHECKS_MAX = 60 * PERIOD_MS / 1000,
     PERIOD_COUNT = 6, /* five complete ones and the current one */
     IDLE_MS = 60000,
     RATE_WINDOW_MS_MIN = 1000, /* One request in the first millisecond is not 1000 per second. */
@@ -35,6 +40,15 @@ struct activity {
 struct activity_counts *activity_current(struct activity *a)
 {
     return &a->periods[a->current];
+}
+
+void activity_add_health_check(struct activity *a, struct bytes client,
+                               const uint64_t counts[HITTER_COLUMNS])
+{
+    char name[HITTER_NAME_BYTES_MAX + 1];
+
+    snprintf(name, sizeof(name), "%.*s " HEALTH_CHECKS, (int)client.len, (const char *)client.data);
+    heavy_hitters_add(&activity_current(a)->lists[ACTIVITY_CLIENTS], bytes_str(name), counts);
 }
 
 void activity_free(struct activity *a)
@@ -81,6 +95,18 @@ static void put_columns(struct buf *out, const uint64_t values[HITTER_COLUMNS])
         wire_put_u64(out, values[column]);
 }
 
+/* Routine health checks share one row, or a proxy on every host would fill the list. An address that
+ * sends more keeps its own. */
+static struct bytes reported_name(const struct hitter *row, size_t list)
+{
+    struct bytes name = hitter_name(row), mark = BYTES_LIT(HEALTH_CHECKS);
+    bool is_routine = list == ACTIVITY_CLIENTS &&
+                      row->counts[ACTIVITY_REQUESTS] <= ROUTINE_CHECKS_MAX &&
+                      memmem(name.data, name.len, mark.data, mark.len) != NULL;
+
+    return is_routine ? mark : name;
+}
+
 static void put_list(struct buf *out, const struct activity *a, size_t list)
 {
     CLEANUP(freep) struct heavy_hitters *sum = xmalloc(sizeof(*sum));
@@ -90,7 +116,7 @@ static void put_list(struct buf *out, const struct activity *a, size_t list)
         const struct heavy_hitters *h = &a->periods[period].lists[list];
 
         for (const struct hitter *row = h->rows; row < h->rows + h->count; row++)
-            heavy_hitters_merge(sum, hitter_name(row), row->counts, row->credits);
+            heavy_hitters_merge(sum, reported_name(row, list), row->counts, row->credits);
     }
     heavy_hitters_shrink(sum);
     wire_put_u16(out, (uint16_t)sum->count);

@@ -24,6 +24,9 @@ struct activity_counts {
 
 /* Where to count what happens now. */
 struct activity_counts *activity_current(struct activity *a);
+/* Counts in the list of clients, but apart from that client's other requests. */
+void activity_add_health_check(struct activity *a, struct bytes client,
+                               const uint64_t counts[HITTER_COLUMNS]);
 void activity_free(struct activity *a); /* accepts NULL */
 
 /* The producer of GATHER_ACTIVITY. It starts the counting, or prolongs it. */

@@ -9,6 +9,20 @@
 #include "lib/server/client.h"
 #include "lib/util/key_prefix.h"
 
+enum { HEALTH_CHECK_BYTES_MAX = 256 };
+
+/* The route and the size decide, and no header, so that other load cannot pass for a health check. */
+static bool is_health_check(const struct server_request *r, const uint64_t counts[HITTER_COLUMNS])
+{
+    if (counts[ACTIVITY_BYTES_IN] > HEALTH_CHECK_BYTES_MAX)
+        return false;
+    if (r->method != NULL)
+        return r->method == &etcd_method_health_check || r->method == &etcd_method_status;
+    return r->route != NULL &&
+           (strcmp(r->route, "/health") == 0 || strcmp(r->route, "/livez") == 0 ||
+            strcmp(r->route, "/readyz") == 0);
+}
+
 static void count_caller(struct activity *a, const struct server_request *r,
                          const uint64_t counts[HITTER_COLUMNS])
 {
@@ -16,7 +30,10 @@ static void count_caller(struct activity *a, const struct server_request *r,
 
     for (size_t column = 0; column < HITTER_COLUMNS; column++)
         now->total[column] += counts[column];
-    heavy_hitters_add(&now->lists[ACTIVITY_CLIENTS], server_request_client(r), counts);
+    if (is_health_check(r, counts))
+        activity_add_health_check(a, server_request_client(r), counts);
+    else
+        heavy_hitters_add(&now->lists[ACTIVITY_CLIENTS], server_request_client(r), counts);
     if (r->user != NULL)
         heavy_hitters_add(&now->lists[ACTIVITY_USERS], bytes_str(r->user), counts);
 }

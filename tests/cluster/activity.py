@@ -330,6 +330,43 @@ def of_all_protocols(target):
     return f"{len(wanted)} prefixes are exact"
 
 
+@test("activity-of-health-checks", 3)
+def of_health_checks(target):
+    if target.is_etcd:
+        return "skipped: etcd has no such route"
+    with Cluster(target, 1).start() as cluster, proxy_of(cluster) as proxies:
+        member, asked = cluster.members[0], itertools.count(1)
+
+        def has_checks_of_proxy():
+            """The proxy has the address of this test, whose own requests are all that may count for it."""
+            time.sleep(0.5)
+            now = activity(member)
+            counts = collections.Counter({r["name"]: counted(now, "clients", r["name"], "requests") for r in now["clients"]})
+            expect(counts["127.0.0.1"] <= next(asked), True, f"the clients {counts}")
+            return counts["(health checks)"] >= 16
+        until("the proxy's checks are counted", has_checks_of_proxy, WAIT_S)
+
+        def load(n):
+            with Client(member, f"127.0.{n}.2") as monitor, Client(member, f"127.0.{n}.3") as flood:
+                for path in "/health", "/livez", "/readyz/linearizable_read", "/version", "/health?" + "x" * 300:
+                    monitor.ask("GET", path)
+                began = time.monotonic()
+                for _ in range(400):
+                    flood.ask("GET", "/livez")
+            return n, time.monotonic() - began
+
+        if not (measured := measure(member, load)) or measured[0][1] > 2:
+            return TOO_BUSY
+        (n, _), found = measured
+        expect_counts(found, "clients", f"127.0.{n}.2", requests=2)
+        expect(counted(found, "clients", f"127.0.{n}.3 (health checks)", "requests") >= 280, True, f"the flood in {found}")
+        expect(f"127.0.{n}.2 (health checks)" in str(found), False, "a row for routine checks")
+        must(0, "(health checks)", *ctl(member), "top", "--interval=1s")
+        proxies.stop()
+        cluster.stop()
+    return None
+
+
 def check_space(member, caller, model):
     """model: {prefix: ({key: bytes}, bytes of history)}"""
     wanted = {prefix: {"name": prefix, "keys": len(live), "bytes": sum(live.values()) + history[0],
