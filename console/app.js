@@ -1,5 +1,6 @@
 // The frame of the console: header, navigation, and the screen that the address names.
-import {get, identify, listenForInput, revokeToken} from './lib/api.js';
+import {get, identify, isDenied, listenForInput, revokeToken} from './lib/api.js';
+import {showName} from './lib/bytes.js';
 import {dialog} from './lib/dialog.js';
 import {address, badge, button, empty, fill, h, heading, messageOf, notice, protectClicks} from './lib/dom.js';
 import {listenForShortcuts, showShortcuts} from './lib/keyboard.js';
@@ -82,8 +83,8 @@ function drawFrame() {
     h('a', {class: 'brand', href: address('overview')}, h('img', {src: 'icon.svg', alt: '', width: 22, height: 22}), 'Conclave'),
     label && badge('info', label), namespace && badge('plain', 'Namespace'),
     h('div', {class: 'actions'}, changesControl(),
-      session.user && !session.token && h('span', {class: 'muted'}, session.user),
-      session.token && button(`Log out ${session.user}`, logOut, {class: 'quiet'}),
+      session.user && !session.token && h('span', {class: 'muted'}, showName(session.user)),
+      session.token && button(`Log out ${showName(session.user)}`, logOut, {class: 'quiet'}),
       button('◐', switchTheme, {class: 'quiet', 'aria-label': 'Switch between light and dark', title: 'Light or dark'}),
       button('?', () => showShortcuts(DESTINATIONS), {class: 'quiet for-keyboard', 'aria-label': 'Keyboard shortcuts', title: 'Keyboard shortcuts'})));
   if (hadFocus) document.getElementById('changes')?.focus();
@@ -95,7 +96,11 @@ function drawFrame() {
         'aria-current': screen.name === (shown?.parent ?? shown?.name) && 'page',
       }, screen.title),
     ]),
-    h('small', {}, `${server} ${server === 'member' ? name : ''}`, h('br'), `Conclave ${version}`));
+    h('small', {}, `${server} ${server === 'member' ? showName(name) : ''}`, h('br'), `Conclave ${version}`));
+  scrollToCurrentTab();
+}
+
+function scrollToCurrentTab() {
   const current = nav.querySelector('[aria-current]');
   if (current instanceof HTMLElement) nav.scrollLeft = current.offsetLeft - (nav.clientWidth - current.offsetWidth) / 2;
 }
@@ -117,7 +122,7 @@ function showScreen() {
   if (!screen) {
     fill(next.root, heading('Not found'), empty('There is no such screen', h('a', {href: address('overview')}, 'Go to Overview')));
   } else if (screen.needsRoot && !session.isRoot) {
-    fill(next.root, heading(screen.title), empty('For administrators only', `The user ${session.user} does not have the root role.`));
+    fill(next.root, heading(screen.title), empty('For administrators only', `The user ${showName(session.user)} does not have the root role.`));
   } else {
     next.run(async () => {
       const {render} = await import(`./screens/${screen.name}.js`);
@@ -126,9 +131,9 @@ function showScreen() {
   }
 }
 
-/** Repeats until the cluster responds. The screens report why it does not. */
+/** Repeats until the cluster responds. The screens report why it does not, or why it refuses. */
 async function keepIdentifying() {
-  while (!await identify().then(() => true, () => false)) await new Promise((resolve) => setTimeout(resolve, 2000));
+  while (!await identify().then(() => true, isDenied)) await new Promise((resolve) => setTimeout(resolve, 2000));
 }
 
 async function start() {
@@ -143,6 +148,7 @@ async function start() {
   sessionEvents.addEventListener('change', () => identity() === shownIdentity || view?.hasUnsavedText() ? drawFrame() : showScreen());
   addEventListener('hashchange', (event) => mayLeave() ? showScreen() : history.pushState(null, '', event.oldURL));
   addEventListener('beforeunload', (event) => view?.hasUnsavedText() && event.preventDefault());
+  new ResizeObserver(scrollToCurrentTab).observe(nav);
   protectClicks();
   listenForShortcuts(DESTINATIONS, () => view?.shortcuts);
 }

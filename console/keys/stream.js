@@ -1,6 +1,6 @@
 // A watch that outlives its connection. It resumes after the last revision that it has delivered, and reports a
 // gap where that is impossible.
-import {ApiError, Code, call, openSocket} from '../lib/api.js';
+import {ApiError, Code, call, isDenied, openSocket} from '../lib/api.js';
 import {toBase64} from '../lib/bytes.js';
 import {messageOf} from '../lib/dom.js';
 import {isCompacted} from './listing.js';
@@ -100,7 +100,7 @@ export class Watch {
         await this.#stream(signal);
       } catch (error) {
         if (signal.aborted) return;
-        if (!(error instanceof ApiError) || /permission denied/.test(error.text)) throw error;
+        if (!(error instanceof ApiError) || isDenied(error) || /permission denied/.test(error.text)) throw error;
         this.handlers.onState(messageOf(error));
         await new Promise((resolve) => setTimeout(resolve, this.#retryMs));
         this.#retryMs = Math.min(2 * this.#retryMs, LAST_RETRY_MS);

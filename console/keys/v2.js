@@ -1,8 +1,7 @@
 // The v2 keyspace as a Store. It has its own users, real directories, no paging and no history.
-import {compare, decode, encode, show, toBase64} from '../lib/bytes.js';
-import {dialog} from '../lib/dialog.js';
-import {field, h, input} from '../lib/dom.js';
+import {compare, decode, encode, show} from '../lib/bytes.js';
 import {requireChanges} from '../lib/session.js';
+import {askForV2Login, v2Authorization} from '../lib/v2login.js';
 import {FULL_ACCESS} from './access.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
@@ -10,20 +9,6 @@ import {FULL_ACCESS} from './access.js';
 
 const KEY_NOT_FOUND = 100, COMPARE_FAILED = 101, NOT_A_FILE = 102, NODE_EXISTS = 105, DIRECTORY_NOT_EMPTY = 108;
 const TIMEOUT_MS = 60000;
-
-/** The v2 API takes the password with every request. It is kept only in memory. */
-let authorization = '';
-
-/** @param {string} reason @returns {Promise<boolean>} whether the user has entered a password */
-function askForLogin(reason) {
-  const name = input({required: true, autocomplete: 'username'});
-  const password = input({type: 'password', autocomplete: 'current-password'});
-  return dialog({
-    title: 'Log in to the v2 API', action: 'Log in',
-    body: [h('p', {}, `The server responded: ${reason}`), field('User', name), field('Password', password)],
-    run: () => authorization = `Basic ${toBase64(encode(`${name.value}:${password.value}`))}`,
-  });
-}
 
 /** @param {Uint8Array} key @returns {string} */
 function urlOf(key) {
@@ -46,7 +31,7 @@ async function request(method, key, fields, expected, signal) {
   const url = method === 'PUT' ? urlOf(key) : `${urlOf(key)}?${form}`;
   for (;;) {
     const response = await fetch(url, {
-      method, body: method === 'PUT' ? form : null, headers: authorization ? {authorization} : {},
+      method, body: method === 'PUT' ? form : null, headers: v2Authorization ? {authorization: v2Authorization} : {},
       signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...signal ? [signal] : []]),
     }).catch(() => {
       signal?.throwIfAborted();
@@ -59,7 +44,7 @@ async function request(method, key, fields, expected, signal) {
     }
     if (response.status === 404 && !json.errorCode) throw new Error('The v2 API is disabled on this server (enable-v2).');
     const reason = [json.message ?? (text.trim() || `HTTP status ${response.status}`), json.cause].filter(Boolean).join(': ');
-    if (response.status !== 401 || !await askForLogin(reason)) throw new Error(reason);
+    if (response.status !== 401 || !await askForV2Login(`The server responded: ${reason}`)) throw new Error(reason);
   }
 }
 

@@ -2,6 +2,7 @@
 import {dialog} from './dialog.js';
 import {field, h, input} from './dom.js';
 import {requireChanges, session, updateSession} from './session.js';
+import {askForV2Root, v2Authorization} from './v2login.js';
 
 /** @typedef {{signal?: AbortSignal, timeoutMs?: number, maxBytes?: number}} Options */
 
@@ -40,6 +41,9 @@ export class ApiError extends Error {
     return (this.code === Code.UNAVAILABLE || this.code === Code.DEADLINE) && !/unhealthy cluster/.test(this.text);
   }
 }
+
+/** @param {unknown} error @returns {boolean} whether the same request would be refused again, and add to the audit log */
+export const isDenied = (error) => error instanceof ApiError && error.code === Code.DENIED && !error.needsLogin;
 
 /** The response exceeds the request's `maxBytes`. */
 export class TooLarge extends Error {}
@@ -99,12 +103,15 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
   return JSON.parse(text);
 }
 
-/** Sends a request, and again after a login if it needs one. @param {string} path @param {object | undefined} body @param {Options} options @returns {Promise<any>} */
-async function request(path, body, options) {
+/**
+ * Sends a request, and again after a login if it needs one.
+ * @param {string} path @param {object | undefined} body @param {Options} options @param {string} [v2] sent if there is no v3 user @returns {Promise<any>}
+ */
+async function request(path, body, options, v2 = '') {
   for (;;) {
     const token = session.token;
     try {
-      return await send(path, body, token, options);
+      return await send(path, body, session.user ? token : v2, options);
     } catch (error) {
       if (!(error instanceof ApiError && error.needsLogin)) throw error;
       if (token === session.token) await login();
@@ -131,6 +138,18 @@ export async function change(method, body = {}, options = {}) {
 
 /** @param {string} route such as "conclave/status" @param {Options} [options] @returns {Promise<any>} */
 export const get = (route, options = {}) => request(route, undefined, options);
+
+/** A route that needs the root role of v3, or without v3 authentication that of v2. @param {string} route @param {Options} options @returns {Promise<any>} */
+export async function getAsRoot(route, options) {
+  for (;;) {
+    const authorization = v2Authorization;
+    try {
+      return await request(route, undefined, options, authorization);
+    } catch (error) {
+      if (!isDenied(error) || session.user || (authorization === v2Authorization && !await askForV2Root())) throw error;
+    }
+  }
+}
 
 /** @param {string} method a streaming one, such as "watch" @returns {WebSocket} */
 export function openSocket(method) {

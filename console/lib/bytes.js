@@ -57,6 +57,16 @@ export function show(bytes) {
 /** Like `show`, for the end of a key, where a space would be invisible. @param {Uint8Array} bytes @returns {string} */
 export const showEnd = (bytes) => show(bytes).replace(/ $/, '\\x20');
 
+/** A name of a user, role or member, in which no space can be overlooked. @param {string} name @returns {string} */
+export const showName = (name) => show(encode(name)).replace(/^ | $|(?<= ) /g, '\\x20');
+
+/** @param {Uint8Array} bytes @returns {string} one argument of a command in Bash */
+export function shellWord(bytes) {
+  const text = show(bytes);
+  if (/^[\w/.:@%+,=-]+$/.test(text)) return text;
+  return /['\\]/.test(text) ? `$'${text.replaceAll("'", '\\x27')}'` : `'${text}'`;
+}
+
 /** The inverse of `show`. Any other backslash stands for itself. @param {string} text @returns {Uint8Array} */
 export function parse(text) {
   return concat(...text.split(/(\\\\|\\x[0-9a-fA-F]{2})/).map((part, i) => {

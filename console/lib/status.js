@@ -1,5 +1,6 @@
 // The cluster's status as /conclave/status reports it (docs/doctor.md), and the cells that show a member.
 import {get} from './api.js';
+import {showName} from './bytes.js';
 import {badge, h, meter} from './dom.js';
 import {count, latency, size} from './units.js';
 
@@ -47,7 +48,7 @@ export async function readStatus(signal) {
 }
 
 /** @param {{name?: string, id: string}} member @returns {string} a member that has not started has no name */
-export const nameOf = (member) => member.name || member.id;
+export const nameOf = (member) => showName(member.name || member.id);
 
 /** @template T @param {T | undefined} value @param {(value: T) => string} format @returns {string} */
 const known = (value, format) => value === undefined ? '–' : format(value);

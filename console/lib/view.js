@@ -1,15 +1,21 @@
 // One visit to a screen: its element, its requests, timers and shortcuts. All of them end when the user leaves.
+import {isDenied} from './api.js';
 import {button, fill, h, isAbort, messageOf, notice} from './dom.js';
 import {clock} from './units.js';
+
+/** @param {Element} place @param {unknown} error @param {...import('./dom.js').Child} more */
+function report(place, error, ...more) {
+  if (!isAbort(error)) fill(place, notice('failure', h('span', {}, messageOf(error)), ...more));
+}
 
 export class View {
   #controller = new AbortController();
   #problem = h('div', {class: 'problem'});
+  #pollProblem = h('div', {class: 'problem'});
   #pending = 0;
-  #stale = false;
   /** The screen fills this. */
   root = h('div', {class: 'screen'});
-  element = h('div', {}, this.#problem, this.root);
+  element = h('div', {}, this.#problem, this.#pollProblem, this.root);
   /** Pass it to every read. */
   signal = this.#controller.signal;
   /** @type {Map<string, () => void>} by `KeyboardEvent.key`, such as "e", "/", "Escape" or "Ctrl+s" */
@@ -27,11 +33,6 @@ export class View {
     this.#controller.abort();
   }
 
-  /** @param {unknown} error @param {...import('./dom.js').Child} more */
-  #report(error, ...more) {
-    if (!isAbort(error)) fill(this.#problem, notice('failure', h('span', {}, messageOf(error)), ...more));
-  }
-
   /**
    * Runs a task behind the progress bar. An error appears above the old content, which stays.
    * @param {() => unknown} task @returns {Promise<boolean>} whether it succeeded
@@ -43,7 +44,7 @@ export class View {
       await task();
       return true;
     } catch (error) {
-      this.#report(error, button('Dismiss', () => fill(this.#problem)));
+      report(this.#problem, error, button('Dismiss', () => fill(this.#problem)));
       return false;
     } finally {
       this.element.classList.toggle('loading', --this.#pending > 0);
@@ -52,30 +53,32 @@ export class View {
 
   /**
    * Runs a task now, and again `ms` after each run while the tab is visible. Runs never overlap.
+   * After a refusal it runs only on request.
    * @param {number} ms @param {() => Promise<unknown>} task @returns {() => void} runs it again at once
    */
   poll(ms, task) {
-    let timer = 0, isRunning = false, isDue = false, succeededAt = '';
+    let timer = 0, isRunning = false, isDue = false, isRefused = false, succeededAt = '';
     const tick = async () => {
       clearTimeout(timer);
       isDue = isRunning;
       if (isRunning || this.signal.aborted || (document.hidden && succeededAt)) return;
       isRunning = true;
+      isRefused = false;
       this.element.classList.toggle('loading', succeededAt === '');
       try {
         await task();
         succeededAt = clock();
-        if (this.#stale) fill(this.#problem);
-        this.#stale = false;
+        fill(this.#pollProblem);
       } catch (error) {
-        this.#stale = true;
-        this.#report(error, h('span', {}, succeededAt ? `Showing the state of ${succeededAt}; retrying.` : 'Retrying.'));
+        isRefused = isDenied(error);
+        if (isRefused) report(this.#pollProblem, error, succeededAt && h('span', {}, `Showing the state of ${succeededAt}.`), button('Try again', tick));
+        else report(this.#pollProblem, error, h('span', {}, succeededAt ? `Showing the state of ${succeededAt}; retrying.` : 'Retrying.'));
       }
       this.element.classList.remove('loading');
       isRunning = false;
-      timer = setTimeout(tick, isDue ? 0 : ms);
+      if (isDue || !isRefused) timer = setTimeout(tick, isDue ? 0 : ms);
     };
-    document.addEventListener('visibilitychange', tick, {signal: this.signal});
+    document.addEventListener('visibilitychange', () => isRefused || tick(), {signal: this.signal});
     tick();
     return tick;
   }

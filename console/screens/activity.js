@@ -1,5 +1,6 @@
 // Activity: who causes the most requests and bytes now, and which prefixes take the most space.
-import {get} from '../lib/api.js';
+import {getAsRoot} from '../lib/api.js';
+import {parse, showEnd} from '../lib/bytes.js';
 import {address, button, card, empty, fill, h, heading, meter, notice, table} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {compact, count, duration, plural, size} from '../lib/units.js';
@@ -15,15 +16,18 @@ const ROWS = 12;
 /** @type {[Figure, string, (n: number) => string][]} */
 const FIGURES = [['requests', 'Requests', compact], ['writes', 'Writes', compact], ['bytes_in', 'Received', size], ['bytes_out', 'Sent', size]];
 
+/** The server escapes fewer characters than the console. @param {string} name @returns {(string | HTMLElement)[]} it may wrap after a slash */
+const nameText = (name) => showEnd(parse(name)).split(/(?<=\/)/).flatMap((part) => [part, h('wbr')]);
+
 /** @param {{name: string}} row @returns {import('../lib/dom.js').Child} */
 function prefixCell({name}) {
   if (name === '(v2 event history)') return h('span', {class: 'muted'}, name);
   const prefix = name === '(all keys)' ? '' : name.replace(/ \(v2\)$/, '');
-  return h('a', {class: 'mono', href: address('keys', name.endsWith(' (v2)') ? {prefix, api: 'v2'} : {prefix})}, name || '(no prefix)');
+  return h('a', {class: 'mono', href: address('keys', name.endsWith(' (v2)') ? {prefix, api: 'v2'} : {prefix})}, nameText(name || '(no prefix)'));
 }
 
 /** @param {Row} row @returns {import('../lib/dom.js').Child} */
-const nameCell = ({name}) => name ? h('span', {class: 'mono'}, name) : h('span', {class: 'muted'}, 'anonymous');
+const nameCell = ({name}) => name ? h('span', {class: 'mono'}, nameText(name)) : h('span', {class: 'muted'}, 'anonymous');
 
 /** @param {Space} space @returns {import('../lib/dom.js').Child} */
 function spaceTable(space) {
@@ -71,11 +75,16 @@ export function render(view) {
     fill(users, ranking('User', activity.users, nameCell));
   }
 
-  const measure = () => view.run(async () => fill(space, spaceTable(await get('conclave/space', {signal: view.signal, timeoutMs: 120000}))));
+  const measure = () => view.run(async () => fill(space, spaceTable(await getAsRoot('conclave/space', {signal: view.signal, timeoutMs: 120000}))));
   fill(view.root, heading('Activity', caption, pause), totals,
-    h('div', {class: 'columns'},
-      h('div', {class: 'stack'}, card('Prefixes', null, prefixes), card('Users', null, users)),
-      h('div', {class: 'stack'}, card('Clients', null, clients), card('Space', button('Measure again', measure), space))));
-  measure();
-  view.poll(2000, async () => isPaused || draw(await get('conclave/activity', {signal: view.signal})));
+    card('Prefixes', null, prefixes),
+    h('div', {class: 'columns callers'}, card('Clients', null, clients), card('Users', null, users)),
+    card('Space', button('Measure again', measure), space));
+  let isMeasured = false;
+  view.poll(2000, async () => {
+    if (!isPaused) draw(await getAsRoot('conclave/activity', {signal: view.signal}));
+    // Only now, so that a refusal is not met twice.
+    if (!isMeasured) measure();
+    isMeasured = true;
+  });
 }

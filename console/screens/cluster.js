@@ -1,5 +1,6 @@
 // Cluster: the members in detail; adding, promoting and removing one, and moving the leadership.
 import {ApiError, change} from '../lib/api.js';
+import {encode, shellWord, showName} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, button, card, field, fill, h, heading, input, notice, table} from '../lib/dom.js';
 import {memberRow, nameOf, readStatus} from '../lib/status.js';
@@ -24,7 +25,7 @@ const remove = (status, member) => dialog({
     h('p', {}, 'It stops serving, and can only return as a new member without its data. ',
       member.role !== 'learner' && outlook(status.voters - 1, status.voters_available - Number(member.available))),
     h('p', {class: 'muted'}, 'If its host was added with ', h('code', {}, 'conclave join'), ', use ',
-      h('code', {}, `conclave remove ${nameOf(member)}`), ' instead, which also revokes its certificate.'),
+      h('code', {}, `conclave remove ${shellWord(encode(member.name || member.id))}`), ' instead, which also revokes its certificate.'),
   ],
   run: () => change('cluster/member/remove', {ID: unhex(member.id)}),
 });
@@ -41,7 +42,7 @@ const moveLeader = (status, member) => dialog({
   title: `Make ${nameOf(member)} the leader?`, action: 'Move leader',
   body: h('p', {}, 'Writes wait during the transfer.'),
   run: () => change('maintenance/transfer-leadership', {targetID: unhex(member.id)}).catch((error) => {
-    if (error instanceof ApiError && /not leader/.test(error.text)) error.message += `. Open the console of ${status.leader}, or of a proxy.`;
+    if (error instanceof ApiError && /not leader/.test(error.text)) error.message += `. Open the console of ${showName(status.leader ?? 'the leader')}, or of a proxy.`;
     throw error;
   }),
 });

@@ -1,5 +1,5 @@
 // The Keys screen: the keys with a prefix as a tree or a list, search, export, import, and deletion of a prefix.
-import {parse, show} from '../lib/bytes.js';
+import {parse, show, showName} from '../lib/bytes.js';
 import {announce, button, empty, field, fill, h, heading, input, isAbort, messageOf, notice, select} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {count, plural} from '../lib/units.js';
@@ -157,7 +157,7 @@ class KeysScreen {
     const {readable} = await this.#drawFrame(prefix, listing, false, signal);
     this.#showOr(!tree.root.children?.length && (
       isTooLarge ? empty('Too many keys to sort', `Choose a prefix with at most ${plural(MAX_SORTED, 'key')}.`)
-      : !intersect(readable, [prefixRange(prefix)]).length ? empty('No permission', `The roles of ${session.user} permit no reads here.`)
+      : !intersect(readable, [prefixRange(prefix)]).length ? empty('No permission', `The roles of ${showName(session.user)} permit no reads here.`)
       : prefix.length ? empty('No keys with this prefix', 'To find text in the middle of keys, use Search.')
       : empty('No keys yet', `Allow changes and select New key, or run conclavectl ${this.store.api === 'v3' ? 'put' : 'set'} /hello world.`)));
     this.#browser.show(tree, EMPTY, place);

@@ -1,32 +1,36 @@
 // Leases: the time left and the keys of each; granting, renewing and revoking one.
 import {change, mapLimited} from '../lib/api.js';
-import {compare, show} from '../lib/bytes.js';
+import {compare, show, showEnd} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {address, announce, button, card, empty, facts, field, fill, h, heading, input, meter, notice, table} from '../lib/dom.js';
-import {listLeases, readLease} from '../lib/leases.js';
+import {listLeases, readLease, sortIds} from '../lib/leases.js';
 import {session} from '../lib/session.js';
 import {count, duration, hex, plural, unhex} from '../lib/units.js';
+import {LeasedKeys} from '../keys/leased.js';
 
 /** @typedef {import('../lib/leases.js').Lease} Lease */
 /** @typedef {import('../lib/view.js').View} View */
 
 const PAGE = 25;
 const KEYS_SHOWN = 500;
+const TYPING_MS = 250;
+/** @type {Map<string, Uint8Array[]>} */
+const NO_KEYS = new Map();
 
 /** Above this many leases or keys, a list is too large to be read again at each poll. */
 const POLLED_MAX = 1000;
 
 /** @param {Uint8Array} key @returns {HTMLElement} */
-const keyLink = (key) => h('a', {class: 'mono', href: address('key', {key: show(key)})}, show(key));
+const keyLink = (key) => h('a', {class: 'mono', href: address('key', {key: show(key)})}, showEnd(key));
 
 /** @param {Lease} lease @returns {import('../lib/dom.js').Child} */
 const timeLeft = ({ttl, granted}) => ttl < 0 ? 'expired' : [duration(ttl), meter(ttl / granted)];
 
-/** @param {string} id @param {Lease | undefined} before @param {AbortSignal} signal @returns {Promise<Lease>} */
+/** Keys that were refused, or too many, are not read again. @param {string} id @param {Lease | undefined} before @param {AbortSignal} signal @returns {Promise<Lease>} */
 async function reread(id, before, signal) {
-  const isLarge = (before?.keys?.length ?? 0) > POLLED_MAX;
-  const lease = await readLease(id, !isLarge, signal);
-  return isLarge && before && lease.ttl >= 0 ? {...lease, keys: before.keys} : lease;
+  const keepsKeys = before !== undefined && (before.keys === null || before.keys.length > POLLED_MAX);
+  const lease = await readLease(id, !keepsKeys, signal);
+  return keepsKeys && lease.ttl >= 0 ? {...lease, keys: before.keys} : lease;
 }
 
 async function grant() {
@@ -92,13 +96,23 @@ function renderOne(view, id) {
 
 /** @param {View} view */
 function renderList(view) {
-  const list = h('div');
-  const filter = input({type: 'search', class: 'mono', placeholder: 'Filter by ID', 'aria-label': 'Filter by ID', oninput: () => turnTo(0)});
-  /** @type {string[]} */
+  const list = h('div', {class: 'stack'});
+  const filter = input({type: 'search', class: 'mono', placeholder: 'ID or key prefix', 'aria-label': 'Filter by ID or key prefix', oninput});
+  /** @type {string[] | null} null: the user may not list them */
   let ids = [];
+  const own = new LeasedKeys('');
+  let scan = own, typing = 0;
   /** @type {Lease[]} */
   let shown = [];
   let first = 0;
+
+  function oninput() {
+    clearTimeout(typing);
+    typing = setTimeout(() => {
+      scan = filter.value ? new LeasedKeys(filter.value) : own;
+      turnTo(0);
+    }, TYPING_MS);
+  }
 
   /** @param {number} index */
   function turnTo(index) {
@@ -106,11 +120,11 @@ function renderList(view) {
     refresh();
   }
 
-  /** @param {Lease} lease @returns {import('../lib/dom.js').Child[]} */
-  const row = (lease) => [
+  /** @param {Lease} lease @param {Uint8Array | undefined} match the key that the filter has found @returns {import('../lib/dom.js').Child[]} */
+  const row = (lease, match) => [
     h('a', {class: 'mono', href: address('leases', {id: hex(lease.id)})}, hex(lease.id)),
     lease.keys === null ? h('span', {class: 'muted'}, 'not permitted')
-      : [lease.keys.length > 0 && keyLink(lease.keys.reduce((a, b) => compare(a, b) <= 0 ? a : b)),
+      : [lease.keys.length > 0 && keyLink(match ?? lease.keys.reduce((a, b) => compare(a, b) <= 0 ? a : b)),
         lease.keys.length !== 1 && h('span', {class: 'muted'}, lease.keys.length ? ` and ${count(lease.keys.length - 1)} more` : 'none')],
     timeLeft(lease), lease.ttl < 0 ? '–' : duration(lease.granted), lease.ttl >= 0 && controls(view, lease.id, refresh),
   ];
@@ -118,21 +132,27 @@ function renderList(view) {
   view.shortcuts.set('/', () => filter.focus()).set('n', () => session.changesAllowed && grant());
   fill(view.root, heading('Leases', filter, button('Grant lease', grant, {class: 'writes primary'})), list);
   const refresh = view.poll(2000, async () => {
-    if (ids.length <= POLLED_MAX) ids = await listLeases(view.signal);
-    const text = filter.value.trim().toLowerCase().replace(/^0+/, '');
-    const matching = text ? ids.filter((id) => hex(id).includes(text)) : ids;
+    const {signal} = view, byKey = scan;
+    const all = ids = ids && ids.length > POLLED_MAX ? ids : await listLeases(signal);
+    const ownKeysOf = all ? NO_KEYS : await own.read(signal), keysOf = byKey === own ? ownKeysOf : await byKey.read(signal);
+    const digits = byKey.prefix.trim().toLowerCase().replace(/^0+/, '');
+    const matching = sortIds([...keysOf.keys(), ...(all ?? [...ownKeysOf.keys()]).filter((id) => hex(id).includes(digits))]);
     if (first >= matching.length) first = 0;
-    shown = await mapLimited(matching.slice(first, first + PAGE), (id) => reread(id, shown.find((lease) => lease.id === id), view.signal));
+    shown = await mapLimited(matching.slice(first, first + PAGE), async (id) => {
+      if (all) return reread(id, shown.find((lease) => lease.id === id), signal);
+      return {...await readLease(id, false, signal), keys: keysOf.get(id) ?? ownKeysOf.get(id) ?? []};
+    });
+    const notes = [!all && notice('info', 'These are the leases of the keys that you may read.'), byKey.note && notice('info', byKey.note)];
     if (shown.length === 0) {
-      return fill(list, h('div', {class: 'card'}, text ? empty('No lease matches', 'IDs are hexadecimal, as conclavectl prints them.')
+      return fill(list, notes, h('div', {class: 'card'}, byKey.prefix ? empty('No lease matches', 'Enter the start of a key, or hexadecimal digits of an ID.')
         : empty('There are no leases', 'A lease deletes its keys when its client stops renewing it. Locks, elections and service registrations use one.')));
     }
-    fill(list, card(plural(matching.length, 'lease'), [
-      ids.length > POLLED_MAX && button('Refresh list', () => (ids = [], refresh())),
+    fill(list, notes, card(plural(matching.length, 'lease'), [
+      all && all.length > POLLED_MAX && button('Refresh list', () => (ids = [], refresh())),
       matching.length > PAGE && h('span', {class: 'muted'}, `${count(first + 1)} to ${count(first + shown.length)}`),
       matching.length > PAGE && button('Previous', () => turnTo(first - PAGE), {disabled: first === 0}),
       matching.length > PAGE && button('Next', () => turnTo(first + PAGE), {disabled: first + PAGE >= matching.length}),
-    ], table('Leases', ['ID', 'Keys', '>Time left', '>Granted for', ''], shown.map(row))));
+    ], table('Leases', ['ID', 'Keys', '>Time left', '>Granted for', ''], shown.map((lease) => row(lease, keysOf.get(lease.id)?.[0])))));
   });
 }
 

@@ -1,18 +1,21 @@
 // Locks and elections: who holds each, and who waits. Both are keys NAME/<lease ID in hexadecimal>, attached to that
 // lease. Of all keys below NAME/, the one with the lowest create revision holds the lock or leads the election.
-import {ApiError, Code, call, change, mapLimited} from '../lib/api.js';
-import {ZERO, compare, encode, fromBase64, parse, prefixEnd, show, toBase64} from '../lib/bytes.js';
+import {call, change, isDenied, mapLimited} from '../lib/api.js';
+import {compare, encode, fromBase64, parse, shellWord, show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {address, announce, badge, button, card, empty, fill, h, heading, input, notice, table} from '../lib/dom.js';
 import {listLeases, readLease} from '../lib/leases.js';
+import {session} from '../lib/session.js';
 import {count, hex, plural} from '../lib/units.js';
+import {LeasedKeys} from '../keys/leased.js';
+import {prefixRange, toRequest} from '../keys/ranges.js';
 
 /** @typedef {{key: string, value?: string, lease?: string, create_revision: string}} Entry as the API sends it */
-/** @typedef {{name: string, total: number, entries: Entry[] | null}} Queue `entries` is null if the queue is too long to sort */
+/** @typedef {{name: string, total: number, entries: Entry[] | null, isRefused?: boolean}} Queue `entries` is null if the queue is too long to sort */
 
 const NAMES_SHOWN = 30;
 const ENTRIES_SHOWN = 20;
-/** The leases or keys that are examined for names: at first, and at each later poll. */
+/** The leases that are examined for names: at first, and at each later poll. */
 const FIRST_BATCH = 1000, BATCH = 50;
 /** Sorting more keys, or listing a lease with more, would load the server at each poll. */
 const KEYS_MAX = 10000;
@@ -23,53 +26,36 @@ function nameIn(key, lease) {
   return lease && at >= 0 && compare(key.subarray(at), suffix) === 0 ? [show(key.subarray(0, at))] : [];
 }
 
-/** @param {Uint8Array} prefix @returns {{key: string, range_end: string}} */
-const below = (prefix) => ({key: toBase64(prefix.length ? prefix : ZERO), range_end: toBase64(prefixEnd(prefix))});
-
-/** Finds names through the keys of leases, a batch at a time. */
+/** Reads the keys of all leases, a batch at a time. */
 class LeaseScan {
   /** @type {string[]} */
   #waiting = [];
-  /** @type {Set<string>} */
-  #large = new Set();
+  /** @type {Set<string>} leases whose keys were refused, or too many */
+  #skipped = new Set();
   #examined = 0;
   note = '';
 
-  /** @param {AbortSignal} signal @returns {Promise<string[]>} */
-  async next(signal) {
-    if (this.#waiting.length === 0) this.#waiting = (await listLeases(signal)).filter((id) => !this.#large.has(id));
+  /** @param {AbortSignal} signal @returns {Promise<Map<string, Uint8Array[]> | null>} null if the user may not list the leases */
+  async read(signal) {
+    if (this.#waiting.length === 0) {
+      const ids = await listLeases(signal);
+      if (!ids) return null;
+      this.#waiting = ids.filter((id) => !this.#skipped.has(id));
+    }
     const isFirstPass = this.#examined === 0 || this.note !== '';
     const batch = this.#waiting.splice(0, this.#examined ? BATCH : FIRST_BATCH);
     const leases = await mapLimited(batch, (id) => readLease(id, true, signal));
     this.#examined += batch.length;
     this.note = isFirstPass && this.#waiting.length
       ? `Examined ${count(this.#examined)} of ${count(this.#examined + this.#waiting.length)} leases so far. Enter a name to find a lock at once.` : '';
-    for (const {id, keys} of leases) if (keys && keys.length > KEYS_MAX) this.#large.add(id);
-    return leases.flatMap(({id, keys}) => (keys ?? []).flatMap((key) => nameIn(key, id)));
-  }
-}
-
-/** Finds possible names among the keys with a prefix. A read without values has no leases either. */
-class PrefixScan {
-  note = '';
-
-  /** @param {string} prefix */
-  constructor(prefix) {
-    this.range = below(parse(prefix));
-  }
-
-  /** @param {AbortSignal} signal @returns {Promise<string[]>} */
-  async next(signal) {
-    /** @type {{kvs?: Entry[], more?: boolean, count?: string}} */
-    const {kvs = [], more, count: total} = await call('kv/range', {...this.range, keys_only: true, limit: FIRST_BATCH}, {signal});
-    this.note = more ? `Examined the first ${count(FIRST_BATCH)} of ${count(total)} keys. Enter a longer prefix.` : '';
-    return kvs.flatMap((entry) => /^(.*)\/[0-9a-f]{1,16}$/.exec(show(fromBase64(entry.key)))?.[1] ?? []);
+    for (const {id, keys} of leases) if (!keys || keys.length > KEYS_MAX) this.#skipped.add(id);
+    return new Map(leases.map(({id, keys}) => [id, keys ?? []]));
   }
 }
 
 /** @param {string} name @param {AbortSignal} signal @returns {Promise<Queue>} */
 async function readQueue(name, signal) {
-  const range = below(parse(`${name}/`));
+  const range = toRequest(prefixRange(parse(`${name}/`)));
   try {
     const total = Number((await call('kv/range', {...range, count_only: true}, {signal})).count ?? 0);
     if (total === 0 || total > KEYS_MAX) return {name, total, entries: null};
@@ -78,9 +64,16 @@ async function readQueue(name, signal) {
     const isQueue = kvs.some((entry) => nameIn(fromBase64(entry.key), entry.lease).includes(name));
     return {name, total: isQueue ? Number(now) : 0, entries: kvs};
   } catch (error) {
-    if (error instanceof ApiError && error.code === Code.DENIED) return {name, total: 0, entries: null};
+    if (isDenied(error)) return {name, total: 0, entries: null, isRefused: true};
     throw error;
   }
+}
+
+/** The keyspace records no users or addresses. @param {Entry} holder @returns {HTMLElement} */
+function auditHint(holder) {
+  const key = shellWord(fromBase64(holder.key));
+  return h('p', {class: 'muted'}, 'The audit log, if it is enabled, has the user and address of the holder. On the members, run ',
+    h('code', {}, `sudo conclavectl audit ${/^\$?'?-/.test(key) ? '-- ' : ''}${key}`), session.config.namespace && ' with the namespace before the key');
 }
 
 /** The comparison spares a key that the same client has made again since. @param {Entry} entry @param {boolean} isHolder @returns {Promise<boolean>} */
@@ -98,11 +91,11 @@ const remove = ({key, create_revision}, isHolder) => dialog({
 /** @param {import('../lib/view.js').View} view */
 export function render(view) {
   const prefix = view.params.get('prefix') ?? '';
-  const scan = prefix ? new PrefixScan(prefix) : new LeaseScan();
+  const byLease = new LeaseScan(), byKey = new LeasedKeys(prefix);
   const search = input({type: 'search', class: 'mono', value: prefix, placeholder: 'Name or prefix', 'aria-label': 'Name or prefix'});
   const list = h('div', {class: 'stack queues'});
   /** @type {Set<string>} */
-  const names = new Set();
+  const names = new Set(), refused = new Set();
 
   /** @param {Entry} entry @param {number} place @returns {import('../lib/dom.js').Child[]} */
   function row(entry, place) {
@@ -123,7 +116,7 @@ export function render(view) {
   /** @param {Queue} queue @returns {HTMLElement} */
   const queueCard = ({name, total, entries}) => card(h('span', {class: 'mono'}, name || '(empty name)'),
     h('span', {class: 'muted'}, plural(total - 1, 'waiter'), entries && total > entries.length && `; the first ${entries.length - 1} are shown`),
-    entries ? table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Since revision', ''], entries.map(row))
+    entries ? [table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Since revision', ''], entries.map(row)), auditHint(entries[0])]
       : h('p', {class: 'muted'}, 'There are too many keys below this name to sort them.'));
 
   /** @param {Event} event */
@@ -135,11 +128,19 @@ export function render(view) {
   view.shortcuts.set('/', () => search.focus());
   fill(view.root, heading('Locks and elections', h('form', {class: 'actions', onsubmit}, search, h('button', {}, 'Find'))), list);
   const refresh = view.poll(2000, async () => {
-    for (const name of await scan.next(view.signal)) names.add(name);
+    const ofAllLeases = prefix ? null : await byLease.read(view.signal);
+    for (const [id, keys] of ofAllLeases ?? await byKey.read(view.signal)) {
+      for (const name of keys.flatMap((key) => nameIn(key, id))) if (!refused.has(name)) names.add(name);
+    }
+    const {note} = ofAllLeases ? byLease : byKey;
     const queues = await mapLimited([...names].sort().slice(0, NAMES_SHOWN), (name) => readQueue(name, view.signal));
-    for (const {name, total} of queues) if (total === 0) names.delete(name);
+    for (const {name, total, isRefused} of queues) {
+      if (total === 0) names.delete(name);
+      if (isRefused) refused.add(name);
+    }
     fill(list,
-      scan.note && notice('info', scan.note),
+      !ofAllLeases && !session.isRoot && notice('info', 'These are the locks and elections among the keys that you may read.'),
+      note && notice('info', note),
       names.size > NAMES_SHOWN && notice('info', `The first ${NAMES_SHOWN} of ${count(names.size)} names are shown. Enter a prefix to see others.`),
       queues.filter((queue) => queue.total > 0).map(queueCard),
       names.size === 0 && h('div', {class: 'card'}, empty('No lock or election was found',

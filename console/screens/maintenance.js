@@ -1,11 +1,12 @@
 // Maintenance: alarms, history and compaction, snapshots, space, and the members' hashes.
 import {ApiError, Code, call, change, get} from '../lib/api.js';
-import {ZERO, toBase64} from '../lib/bytes.js';
+import {ZERO, showName, toBase64} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, badge, button, card, facts, field, fill, h, heading, input, notice, table} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {memberRow, nameOf, readStatus} from '../lib/status.js';
 import {count, duration, hex} from '../lib/units.js';
+import {askForV2Root, v2Authorization} from '../lib/v2login.js';
 
 /** @typedef {{oldest: bigint, current: bigint}} History */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
@@ -64,7 +65,7 @@ function compactHistory({oldest, current}) {
 /** @returns {Promise<boolean>} */
 const defragment = () => dialog({
   title: 'Defragment?', action: 'Defragment',
-  body: h('p', {}, session.config.server === 'member' ? `The member ${session.config.name}` : 'One member, which the proxy chooses,',
+  body: h('p', {}, session.config.server === 'member' ? `The member ${showName(session.config.name)}` : 'One member, which the proxy chooses,',
     ' rewrites its files while it serves. This is rarely needed: members reclaim compacted space by themselves.'),
   run: () => change('maintenance/defragment', {}, LONG),
 });
@@ -75,11 +76,23 @@ const disarm = (alarm, raised) => dialog({
   run: () => Promise.all(raised.map(({memberID}) => change('maintenance/alarm', {action: 'DEACTIVATE', memberID, alarm}))),
 });
 
-/** A form lets the browser write the file as it arrives. The call before it renews an expired login. */
+/**
+ * A form lets the browser write the file as it arrives. Its target is a hidden frame, which loads only if the response
+ * is an error. No event tells that the download has begun, so the frame stays. The first call renews an expired login.
+ */
 async function downloadSnapshot() {
   if (session.authEnabled) await call('maintenance/status');
-  const form = h('form', {method: 'post', action: 'snapshot', hidden: true}, h('input', {name: 'token', value: session.token}));
-  document.body.append(form);
+  const frame = h('iframe', {name: `snapshot-${performance.now()}`, hidden: true});
+  const form = h('form', {method: 'post', action: 'snapshot', target: frame.name, hidden: true},
+    h('input', {name: 'token', value: session.user ? session.token : v2Authorization}));
+  document.body.append(frame, form);
+  frame.addEventListener('load', async () => {
+    if (frame.contentDocument?.URL === 'about:blank') return;
+    const text = frame.contentDocument?.body.textContent || `${location.host} cannot be reached, or has refused the request.`;
+    frame.remove();
+    if (session.user || !/permission denied: v2 /.test(text)) dialog({title: 'The download failed', body: notice('failure', text)});
+    else if (await askForV2Root()) downloadSnapshot();
+  });
   form.submit();
   form.remove();
 }
@@ -129,7 +142,7 @@ export function render(view) {
     const status = await readStatus(signal);
     const last = status.last_backup;
     fill(space, table('Space', COLUMNS, status.members.map((member) => memberRow(member, COLUMNS))));
-    fill(backup, facts(['Last scheduled backup', last?.time ? `${duration(Date.now() / 1000 - last.time)} ago${last.host ? `, on ${last.host}` : ''}` : 'none']));
+    fill(backup, facts(['Last scheduled backup', last?.time ? `${duration(Date.now() / 1000 - last.time)} ago${last.host ? `, on ${showName(last.host)}` : ''}` : 'none']));
 
     history = await readHistory(history.oldest, signal);
     compactButton.disabled = history.oldest === history.current;

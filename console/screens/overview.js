@@ -1,5 +1,6 @@
 // Overview: the cluster's health in one sentence, its members, the doctor's findings, and the last hour as plots.
 import {get} from '../lib/api.js';
+import {showName} from '../lib/bytes.js';
 import {address, badge, button, card, empty, facts, fill, h, notice, table} from '../lib/dom.js';
 import {Plots, plotTable} from '../lib/plot.js';
 import {session} from '../lib/session.js';
@@ -60,7 +61,7 @@ function verdict(status) {
     h('div', {},
       h('h2', {}, status.verdict[0].toUpperCase() + status.verdict.slice(1)), h('p', {}, sentence(status)),
       status.quorum && status.problems?.filter((problem) => problem !== sentence(status)).map((problem) => h('p', {class: 'muted'}, problem))),
-    facts(['Leader', (status.quorum && status.leader) || 'none'],
+    facts(['Leader', showName((status.quorum && status.leader) || 'none')],
       ['Alarms', status.alarms?.length ? h('a', {href: address('maintenance')}, status.alarms.join(', ')) : 'none'],
       ['Last backup', backup ? `${duration(Date.now() / 1000 - backup)} ago` : 'none'],
       ['Cluster ID', h('code', {}, status.cluster_id ?? '–')]));

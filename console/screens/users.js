@@ -1,6 +1,6 @@
 // Users: v3 users, roles and their permissions (RBAC), a test of who may use a key, and the switch for authentication.
 import {call, change, identify, mapLimited} from '../lib/api.js';
-import {ZERO, compare, fromBase64, parse, prefixEnd, show, toBase64} from '../lib/bytes.js';
+import {ZERO, compare, decode, fromBase64, parse, prefixEnd, showEnd, showName, toBase64} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, badge, button, card, empty, field, fill, h, heading, input, notice, select, table} from '../lib/dom.js';
 import {session} from '../lib/session.js';
@@ -21,9 +21,9 @@ const permissionsOf = async (role) => role === 'root' ? [] : (await call('auth/r
 /** @param {Permission} permission @returns {string} */
 function describe(permission) {
   const key = fromBase64(permission.key), end = fromBase64(permission.range_end);
-  if (end.length === 0) return `key ${show(key)}`;
-  if (compare(end, ZERO) === 0) return compare(key, ZERO) <= 0 ? 'all keys' : `from ${show(key)}`;
-  return compare(end, prefixEnd(key)) === 0 ? `prefix ${show(key)}` : `from ${show(key)} to before ${show(end)}`;
+  if (end.length === 0) return `key ${showEnd(key)}`;
+  if (compare(end, ZERO) === 0) return compare(key, ZERO) <= 0 ? 'all keys' : `from ${showEnd(key)}`;
+  return compare(end, prefixEnd(key)) === 0 ? `prefix ${showEnd(key)}` : `from ${showEnd(key)} to before ${showEnd(end)}`;
 }
 
 /** @param {Permission} permission @param {Uint8Array} key @returns {boolean} */
@@ -38,7 +38,7 @@ async function explainAccess(user, key) {
   return ['READ', 'WRITE'].map((access) => {
     const granting = roles.filter((role, i) => role === 'root' || permissions[i].some((p) => (p.permType ?? 'READ').includes(access) && covers(p, key)));
     return h('div', {}, badge(granting.length ? 'ok' : 'failure', `may ${granting.length ? '' : 'not '}${access.toLowerCase()}`),
-      granting.length > 0 && ` by the role ${granting.join(', ')}`);
+      granting.length > 0 && ` by the role ${granting.map(showName).join(', ')}`);
   });
 }
 
@@ -68,8 +68,8 @@ function addRole() {
 
 /** @param {string} user @param {string[]} roles that it does not have @returns {Promise<boolean>} */
 function grantRole(user, roles) {
-  const role = select([['', ''], ...roles.map((name) => /** @type {[string, string]} */ ([name, name]))], {required: true});
-  return dialog({title: `Grant a role to ${user}`, action: 'Grant', body: field('Role', role), run: () => change('auth/user/grant', {user, role: role.value})});
+  const role = select([['', ''], ...roles.map((name) => /** @type {[string, string]} */ ([name, showName(name)]))], {required: true});
+  return dialog({title: `Grant a role to ${showName(user)}`, action: 'Grant', body: field('Role', role), run: () => change('auth/user/grant', {user, role: role.value})});
 }
 
 /** @param {string} name @returns {Promise<boolean>} */
@@ -85,7 +85,7 @@ function grantPermission(name) {
   }
   update();
   return dialog({
-    title: `Grant a permission to ${name}`, action: 'Grant', body: [field('Access', access), field('Scope', scope), keyField, endField],
+    title: `Grant a permission to ${showName(name)}`, action: 'Grant', body: [field('Access', access), field('Scope', scope), keyField, endField],
     run() {
       const start = scope.value === 'all' ? ZERO : parse(key.value);
       const stop = {all: ZERO, prefix: prefixEnd(start), range: parse(end.value)}[scope.value] ?? new Uint8Array();
@@ -108,7 +108,7 @@ const switchAuth = () => session.authEnabled
 export async function render(view) {
   if (!session.isRoot) {
     await identify();
-    return fill(view.root, heading('Users'), card(`Permissions of ${session.user}`, null,
+    return fill(view.root, heading('Users'), card(`Permissions of ${showName(session.user)}`, null,
       session.permissions.length ? table('Permissions', ['Keys', 'Access'], session.permissions.map((p) => [h('code', {}, describe(p)), ACCESS[p.permType ?? 'READ']]))
         : empty('No permissions', 'Ask an administrator to grant you a role.')));
   }
@@ -129,32 +129,32 @@ export async function render(view) {
 
   /** @param {string} name @param {string[]} held @param {string[]} all @returns {Child[]} */
   const userRow = (name, held, all) => [
-    h('strong', {}, name),
-    held.length ? held.map((role) => chip(role, `Revoke ${role} from ${name}`, () =>
-      confirmChange(`Revoke ${role} from ${name}?`, 'Revoke', 'Its clients lose these permissions at once.', 'auth/user/revoke', {name, role})))
+    h('strong', {}, showName(name)),
+    held.length ? held.map((role) => chip(showName(role), `Revoke ${showName(role)} from ${showName(name)}`, () =>
+      confirmChange(`Revoke ${showName(role)} from ${showName(name)}?`, 'Revoke', 'Its clients lose these permissions at once.', 'auth/user/revoke', {name, role})))
       : h('span', {class: 'muted'}, 'none'),
-    [control('Grant', `Grant a role to ${name}`, () => grantRole(name, [...new Set([...all, 'root'])].filter((role) => !held.includes(role)))),
-      control('Password', `Change the password of ${name}`, () =>
-        askPassword(`New password for ${name}`, 'Change password', null, (password) => change('auth/user/changepw', {name, password}))),
-      control('Delete', `Delete the user ${name}`, () =>
-        confirmChange(`Delete the user ${name}?`, 'Delete user', 'Its clients are refused at once.', 'auth/user/delete', {name}), 'danger')],
+    [control('Grant', `Grant a role to ${showName(name)}`, () => grantRole(name, [...new Set([...all, 'root'])].filter((role) => !held.includes(role)))),
+      control('Password', `Change the password of ${showName(name)}`, () =>
+        askPassword(`New password for ${showName(name)}`, 'Change password', null, (password) => change('auth/user/changepw', {name, password}))),
+      control('Delete', `Delete the user ${showName(name)}`, () =>
+        confirmChange(`Delete the user ${showName(name)}?`, 'Delete user', 'Its clients are refused at once.', 'auth/user/delete', {name}), 'danger')],
   ];
 
   /** @param {string} role @param {Permission[]} permissions @returns {Child[]} */
   const roleRow = (role, permissions) => [
-    h('strong', {}, role),
+    h('strong', {}, showName(role)),
     permissions.length ? permissions.map((p) => chip([h('code', {}, describe(p)), h('span', {class: 'muted'}, ACCESS[p.permType ?? 'READ'])],
-      `Revoke ${describe(p)} from ${role}`, () => confirmChange(`Revoke ${describe(p)} from ${role}?`, 'Revoke',
+      `Revoke ${describe(p)} from ${showName(role)}`, () => confirmChange(`Revoke ${describe(p)} from ${showName(role)}?`, 'Revoke',
         'The users of this role lose this permission at once.', 'auth/role/revoke', {role, key: p.key, range_end: p.range_end})))
       : h('span', {class: 'muted'}, role === 'root' ? 'everything' : 'none'),
-    [role !== 'root' && control('Grant', `Grant a permission to ${role}`, () => grantPermission(role)),
-      control('Delete', `Delete the role ${role}`, () =>
-        confirmChange(`Delete the role ${role}?`, 'Delete role', 'All its users lose its permissions at once.', 'auth/role/delete', {role}), 'danger')],
+    [role !== 'root' && control('Grant', `Grant a permission to ${showName(role)}`, () => grantPermission(role)),
+      control('Delete', `Delete the role ${showName(role)}`, () =>
+        confirmChange(`Delete the role ${showName(role)}?`, 'Delete role', 'All its users lose its permissions at once.', 'auth/role/delete', {role}), 'danger')],
   ];
 
   /** @template T @param {string} noun @param {string[]} all @param {(name: string) => Promise<T>} read @param {string[]} columns @param {(name: string, detail: T) => Child[]} row @returns {Promise<Child>} */
   async function listing(noun, all, read, columns, row) {
-    const names = all.filter((name) => name.includes(filter.value)), shown = names.slice(0, SHOWN);
+    const names = all.filter((name) => name.includes(filter.value) || showName(name).includes(filter.value)), shown = names.slice(0, SHOWN);
     if (names.length === 0) return all.length ? empty(`No ${noun} matches`, 'Change the filter.') : empty(`There are no ${noun}s`, 'Roles permit ranges of keys, and users have roles.');
     const details = await mapLimited(shown, read);
     return [table(`${columns[0]}s`, columns, shown.map((name, i) => row(name, details[i]))),
@@ -165,7 +165,7 @@ export async function render(view) {
   function onsubmit(event) {
     event.preventDefault();
     fill(answer);
-    view.run(async () => fill(answer, await explainAccess(testUser.value, parse(testKey.value))));
+    view.run(async () => fill(answer, await explainAccess(decode(parse(testUser.value)) ?? testUser.value, parse(testKey.value))));
   }
 
   view.shortcuts.set('/', () => filter.focus());

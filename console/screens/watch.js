@@ -1,5 +1,5 @@
 // The Watch screen: the changes of a prefix as they happen, each with its previous value.
-import {parse, show} from '../lib/bytes.js';
+import {parse, show, showName} from '../lib/bytes.js';
 import {address, badge, button, card, empty, field, fill, h, heading, input, notice} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {clock, count, hex, plural} from '../lib/units.js';
@@ -111,7 +111,7 @@ class WatchScreen {
     const ranges = intersect((await v3.access()).readable, [prefixRange(this.prefix)]);
     this.#draw();
     this.#pause.disabled = !ranges.length;
-    if (!ranges.length) return fill(this.#nothing, empty('No permission', `The roles of ${session.user} permit no reads here.`));
+    if (!ranges.length) return fill(this.#nothing, empty('No permission', `The roles of ${showName(session.user)} permit no reads here.`));
     this.#watch = new Watch(ranges, from, true, {
       onEvents: (events) => this.#onEvents(events),
       onGap: (reason) => {

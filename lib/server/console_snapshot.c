@@ -26,18 +26,22 @@ struct download {
 
 /* ---- the response ---- */
 
+/* The form's target is a hidden frame, from which the page reads an error. */
+static const struct http_header framing =
+    HTTP_HEADER("content-security-policy", "default-src 'none'; frame-ancestors 'self'");
+
 static void begin_file(struct server_request *r, uint64_t total_bytes)
 {
-    struct http_header disposition = {.name = BYTES_LIT("content-disposition")};
+    struct http_header fields[] = {{.name = BYTES_LIT("content-disposition")}, framing};
     time_t now = time(NULL);
     char text[96];
     struct tm utc;
 
     strftime(text, sizeof(text), "attachment; filename=\"snapshot-%Y%m%dT%H%M%SZ.db\"",
              gmtime_r(&now, &utc));
-    disposition.value = bytes_str(text);
+    fields[0].value = bytes_str(text);
     http_req_set_response_length(r->http, total_bytes);
-    server_respond_begin(r->http, 200, "application/octet-stream", &disposition, 1);
+    server_respond_begin(r->http, 200, "application/octet-stream", fields, ARRAY_LEN(fields));
 }
 
 static struct bytes blob_of(struct bytes message)
@@ -87,7 +91,8 @@ static void write_end(struct server_call *call, enum grpc_code code, const char 
     char *line = xasprintf("No snapshot: %s\n", code != GRPC_OK ? text : "the member sent no data");
 
     if (!http_req_answered(req))
-        server_respond_text(req, code != GRPC_OK ? json_http_status(code) : 502, bytes_str(line));
+        server_respond_with(req, code != GRPC_OK ? json_http_status(code) : 502,
+                            "text/plain; charset=utf-8", &framing, 1, bytes_str(line));
     else if (code == GRPC_OK && d->left_bytes == 0)
         http_respond_end(req, NULL, 0);
     else

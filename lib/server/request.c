@@ -73,7 +73,8 @@ void server_request_finish(struct server_request *r)
 const struct http_header server_console_fields[SERVER_CONSOLE_FIELDS] = {
     HTTP_HEADER("content-security-policy",
                 "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
-                "connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"),
+                "connect-src 'self'; form-action 'self'; frame-src 'self'; frame-ancestors 'none'; "
+                "base-uri 'none'"),
     HTTP_HEADER("x-content-type-options", "nosniff"),
     HTTP_HEADER("referrer-policy", "same-origin"),
     HTTP_HEADER("cross-origin-resource-policy", "same-origin"),

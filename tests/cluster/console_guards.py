@@ -24,7 +24,8 @@ FOREIGN = "http://other.example"
 HTML = {"Accept": "text/html,*/*"}
 HEADERS = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
-                               "connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+                               "connect-src 'self'; form-action 'self'; frame-src 'self'; frame-ancestors 'none'; "
+                               "base-uri 'none'",
     "x-content-type-options": "nosniff",
     "referrer-policy": "same-origin",
     "cross-origin-resource-policy": "same-origin",
@@ -70,7 +71,10 @@ def check_headers(page):
         "refusal": page.get("/console/config", {"Origin": FOREIGN}),
     }
     for what, response in responses.items():
-        for name, value in {**HEADERS, "cache-control": "no-cache" if what == "file" else "no-store"}.items():
+        wanted = {**HEADERS, "cache-control": "no-cache" if what == "file" else "no-store"}
+        if what == "snapshot":
+            wanted["content-security-policy"] = "default-src 'none'; frame-ancestors 'self'"
+        for name, value in wanted.items():
             expect(f"{what}: {name}", response.headers.get_all(name), [value])
         expect(f"{what}: CORS", [h for h in response.headers if h.lower().startswith("access-control")], [])
 

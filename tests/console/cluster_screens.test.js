@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import os from 'node:os';
 
-import {allowChanges, assert, base64, go, inspect, press, see, test, until, untilEqual} from './harness.js';
+import {allowChanges, assert, base64, go, inspect, login, press, see, test, until, untilEqual} from './harness.js';
 
 const row = (page, text) => page.getByRole('row').filter({hasText: text});
 
@@ -84,12 +84,16 @@ test('activity', async (t) => {
   await until('the load appears', async () => {
     await t.cluster.put('/activity/busy/key', 'value');
     await t.cluster.get('/config/checkout/database');
-    return prefixes.getByText('/activity/busy/').isVisible();
+    await t.cluster.get('/registry/admissionregistration.k8s.io/validatingwebhooks/a');
+    return prefixes.getByText('/activity/busy/').isVisible().then((is) => is && prefixes.getByText('webhooks').isVisible());
   });
   await press(page, 'Pause');
   await see(page.getByRole('table', {name: 'Activity by user'}), 'root');
   await see(page.getByRole('table', {name: 'Space by prefix'}), '/sessions/');
+  await see(page.getByRole('table', {name: 'Activity by client'}), '(health checks)');
   await inspect(page, 'activity');
+  const heights = await prefixes.getByRole('link').evaluateAll((links) => links.map((link) => link.offsetHeight));
+  assert.equal(new Set(heights).size, 1, 'no prefix wraps');
 
   await see(await t.open('#/activity', {user: 'alice'}), 'For administrators only');
 });
@@ -115,6 +119,37 @@ test('maintenance-snapshot-and-hashes', async (t) => {
   } finally {
     fs.rmSync(directory, {recursive: true});
   }
+});
+
+test('activity-and-snapshot-with-only-v2-authentication', async (t) => {
+  const cluster = await t.startCluster();
+  const at = await cluster.startProxy();
+  for (const [path, json] of [['users/root', {user: 'root', password: 'pässword'}], ['enable']]) {
+    const headers = {'content-type': 'application/json'};
+    assert.ok((await fetch(`${cluster.entry.url}/v2/auth/${path}`, {method: 'PUT', body: JSON.stringify(json), headers})).ok);
+  }
+  const page = await t.open('#/activity', {at, user: null});
+  await see(page, 'this needs a v2 user with the root role');
+  await press(page, 'Cancel');
+  await press(page, 'Try again');
+  await login(page, 'root', 'pässword');
+  await see(page, 'Per second, over the last');
+  await see(page, 'There are no keys');
+  await go(page, '#/maintenance');
+  await Promise.all([page.waitForEvent('download'), press(page, 'Download snapshot')]);
+
+  await page.reload();
+  await press(page, 'Download snapshot');
+  await page.getByLabel('User', {exact: true}).fill('nobody');
+  await press(page, 'Log in');
+  await see(page, 'The password is wrong');
+  const [download] = await Promise.all([page.waitForEvent('download'), login(page, 'root', 'pässword')]);
+  assert.ok(fs.statSync(await download.path()).size > 4096);
+
+  await cluster.kill(at);
+  await press(page, 'Download snapshot');
+  await see(page.getByRole('dialog'), 'cannot be reached');
+  await see(page, 'Last scheduled backup');
 });
 
 test('maintenance-compaction-and-alarms', async (t) => {

@@ -1,6 +1,6 @@
 // The frame around the screens.
 
-import {allowChanges, assert, inspect, login, press, see, test} from './harness.js';
+import {allowChanges, assert, go, inspect, login, press, see, test, until} from './harness.js';
 
 test('frame-login-at-a-member', async (t) => {
   const page = await t.open('#/leases', {at: t.cluster.members[0], user: null});
@@ -40,7 +40,19 @@ test('frame-log-out-revokes-the-token', async (t) => {
 
 test('frame-login-expires-when-nobody-is-there', async (t) => {
   const cluster = await startWithAuth(t, ['--auth-token-ttl=8']);
-  await see(await t.open('#/overview', {at: await cluster.startProxy()}), 'Your login has expired');
+  const at = await cluster.startProxy();
+  await cluster.put('/a', 'one');
+  // This page only has a watch, with its progress requests.
+  const editor = await t.open('#/key?key=/a', {at});
+  await allowChanges(editor);
+  await press(editor, 'Edit');
+  await editor.getByRole('textbox', {name: 'Value'}).fill('two');
+  const token = await tokenOf(editor);
+  await see(await t.open('#/overview', {at}), 'Your login has expired');
+  await until('the token expires', async () => await statusWith(editor, token) === 401);
+  await press(editor, 'Save');
+  await login(editor, 'root');
+  await see(editor, 'Saved /a.');
 });
 
 test('frame-input-extends-the-login', async (t) => {
@@ -70,6 +82,61 @@ test('frame-refused-requests-do-not-extend-the-login', async (t) => {
     return marks;
   });
   assert.deepEqual([sent[0], sent.at(-1)], [false, true]);
+});
+
+test('frame-does-not-repeat-a-refused-request', async (t) => {
+  const page = await t.open('#/nowhere');
+  await see(page, 'There is no such screen');
+  const runs = await page.evaluate(async () => {
+    const [{View}, {ApiError, Code}] = await Promise.all([import('./lib/view.js'), import('./lib/api.js')]);
+    const [refused, failing] = [0, 1].map(() => new View(new URLSearchParams(), () => {}));
+    const counts = window.runs = {refused: 0, failing: 0};
+    document.querySelector('main').append(refused.element);
+    refused.poll(1, async () => {
+      if (++counts.refused === 1) throw new ApiError(Code.DENIED, 'etcdserver: permission denied');
+    });
+    await new Promise((resolve) => failing.poll(1, async () => {
+      if (++counts.failing === 10) document.dispatchEvent(new Event('visibilitychange'));
+      if (counts.failing === 20) resolve(failing.close());
+      throw new ApiError(Code.UNAVAILABLE, 'etcdserver: no leader');
+    }));
+    return counts.refused;
+  });
+  assert.equal(runs, 1);
+  await press(page, 'Try again');
+  await page.waitForFunction(() => window.runs.refused > 3);
+  assert.equal(await page.getByRole('alert').count(), 0);
+});
+
+test('frame-layout', async (t) => {
+  await t.cluster.put('/frame-layout', 'one\n'.repeat(60));
+  const page = await t.open('#/key?key=/frame-layout');
+  await allowChanges(page);
+  await press(page, 'Edit');
+  for (const [width, height] of [[1360, 850], [1360, 600], [1000, 500], [390, 800]]) {
+    await page.setViewportSize({width, height});
+    const covered = await page.evaluate(async () => {
+      (await import('./lib/dom.js')).announce(`Saved ${'/a-long-key'.repeat(12)}.`);
+      scrollTo(0, document.body.scrollHeight);
+      const toast = document.getElementById('toast').getBoundingClientRect();
+      return [...document.querySelectorAll('a, button, input, select, textarea')].filter((control) => {
+        const {left, right, top, bottom} = control.getBoundingClientRect();
+        return left < toast.right && right > toast.left && top < toast.bottom && bottom > toast.top;
+      }).map((control) => control.textContent);
+    });
+    assert.deepEqual(covered, [], `below the notice at ${width} x ${height}`);
+  }
+
+  const isTabVisible = () => page.locator('nav [aria-current]').evaluate((tab) => {
+    const {left, right} = tab.getBoundingClientRect();
+    return left >= 0 && right <= innerWidth;
+  });
+  await go(page, '#/users');
+  assert.ok(await isTabVisible());
+  await page.setViewportSize({width: 1360, height: 850});
+  await go(page, '#/maintenance');
+  await page.setViewportSize({width: 390, height: 800});
+  await until('the tab is visible after the window has become narrow', isTabVisible);
 });
 
 test('frame-keyboard', async (t) => {

@@ -3,10 +3,15 @@
 import {allowChanges, assert, base64, go, inspect, press, see, test, untilEqual} from './harness.js';
 
 const hex = (id) => BigInt(id).toString(16);
+const keysShown = async (page) => (await page.locator('td[data-name=Keys] a').allTextContents()).sort();
 
 test('leases', async (t) => {
   const page = await t.open('#/leases');
   await see(page, '/services/catalog/');
+  await page.getByLabel('Filter by ID or key prefix').fill('/services/checkout');
+  await untilEqual(() => keysShown(page), ['/services/checkout/10.0.1.11:8080', '/services/checkout/10.0.1.15:8080']);
+  await page.getByLabel('Filter by ID or key prefix').fill(hex((await t.cluster.get('/services/search/10.0.1.14:8080')).lease));
+  await untilEqual(() => keysShown(page), ['/services/search/10.0.1.14:8080']);
   await allowChanges(page);
   await inspect(page, 'leases');
 
@@ -38,9 +43,31 @@ test('leases', async (t) => {
 });
 
 test('leases-of-other-users', async (t) => {
-  const page = await t.open('#/leases', {user: 'alice'});
-  await see(page, /not permitted|permission denied/);
-  assert.equal(await page.getByText('/locks/').count(), 0);
+  // Her lease also has a key that she may not read.
+  const lease = await t.cluster.grant(600), key = `/flags/it's a lock/${hex(lease)}`;
+  for (const each of [key, '/leases-of-other-users']) await t.cluster.put(each, '', {lease});
+  const page = await t.open('#/nowhere', {user: 'alice'});
+  const refused = [];
+  page.on('response', (response) => response.status() === 403 && refused.push(response.url().replace(/.*\/v3\//, '')));
+  const polls = async (method) => {
+    for (let i = 0; i < 2; i++) await page.waitForResponse((response) => response.url().endsWith(method));
+  };
+
+  await go(page, '#/leases');
+  await see(page, '7 leases');
+  assert.deepEqual((await keysShown(page)).filter((each) => !each.startsWith('/services/')), [key]);
+  await page.getByLabel('Filter by ID or key prefix').fill('/f');
+  await untilEqual(() => keysShown(page), [key]);
+  for (const route of ['#/locks', '#/locks?prefix=/']) {
+    await go(page, route);
+    await see(page, `conclavectl audit $'/flags/it\\x27s a lock/${hex(lease)}'`);
+    assert.equal(await page.getByRole('table').count(), 1);
+  }
+  await go(page, `#/leases?id=${hex(lease)}`);
+  await see(page, 'You may not read all keys of this lease.');
+  await polls('timetolive');
+  assert.deepEqual(refused, ['lease/leases', 'lease/timetolive']);
+  await t.cluster.call('lease/revoke', {ID: lease});
 });
 
 test('locks', async (t) => {
@@ -57,6 +84,7 @@ test('locks', async (t) => {
   const queue = () => page.getByRole('table', {name: 'Queue of /locks/deploy'}).locator('td:nth-child(2)').allTextContents();
   await untilEqual(queue, keys);
   await page.getByRole('row').filter({hasText: 'worker-1'}).getByText('holder').waitFor();
+  await see(page, `conclavectl audit ${keys[0]}`);
   await allowChanges(page);
   await inspect(page, 'locks');
 

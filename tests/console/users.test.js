@@ -32,6 +32,31 @@ test('users', async (t) => {
   assert.equal(await own.getByText('alice').count(), 0);
 });
 
+test('users-with-names-that-look-alike', async (t) => {
+  const cluster = await t.startCluster();
+  const names = {'shop': 'shop', 'shop ': 'shop\\x20', ' a  b': '\\x20a \\x20b', 'x\u202ey': 'x\\xe2\\x80\\xaey'};
+  for (const name of Object.keys(names)) await cluster.addUser(name, name, {[`/${name}`]: 'READ'});
+  const page = await t.open('#/users', {at: cluster.entry, user: null});
+  for (const cell of ['[data-name=User]', '[data-name=Role]']) {
+    await untilEqual(async () => (await page.locator(cell).allTextContents()).sort(), Object.values(names).sort());
+  }
+  await allowChanges(page);
+  assert.doesNotMatch(await page.content(), /\u202e/);
+  await see(page, 'prefix /shop\\x20');
+  await page.getByLabel('User', {exact: true}).fill('shop\\x20');
+  await page.getByLabel('Key', {exact: true}).fill('/shop 1');
+  await press(page, 'Check');
+  await see(page, 'by the role shop\\x20');
+  await submit(page, 'Delete the user shop\\x20', [], 'Delete user');
+  assert.deepEqual((await cluster.call('auth/user/list')).users, [' a  b', 'shop', 'x\u202ey']);
+
+  await cluster.enableAuth();
+  await page.reload();
+  await login(page, 'x\u202ey');
+  await see(page, `Log out ${names['x\u202ey']}`);
+  await see(page, `Permissions of ${names['x\u202ey']}`);
+});
+
 test('users-from-an-open-cluster-to-a-login', async (t) => {
   const cluster = await t.startCluster();
   const page = await t.open('#/users', {at: cluster.entry, user: null});
