@@ -3,9 +3,10 @@ import {mapLimited} from '../lib/api.js';
 import {show, showEnd} from '../lib/bytes.js';
 import {badge, h} from '../lib/dom.js';
 import {count, duration, plural, size} from '../lib/units.js';
+import {TONES, countsText, kindOf} from './difference.js';
 import {summaryOf} from './formats.js';
 import {Grid} from './grid.js';
-import {keyAddress} from './links.js';
+import {addressIn} from './links.js';
 import {indexOf} from './search.js';
 
 /** @typedef {import('./tree.js').Node} Node */
@@ -37,6 +38,7 @@ export class Browser {
     this.store = store;
     this.addressOf = addressOf;
     this.onError = onError;
+    this.signal = signal;
     /** @type {Grid<Node>} */
     this.grid = new Grid({
       label: 'Keys', role: 'treegrid',
@@ -103,9 +105,16 @@ export class Browser {
 
   /** @param {Tree} tree @param {Node} node */
   async #readValue(tree, node) {
-    const value = await tree.listing.valueOf(/** @type {import('./store.js').Entry} */ (node.entry));
+    const entry = /** @type {import('./store.js').Entry} */ (node.entry);
+    const value = await tree.listing.valueOf(entry);
+    if (this.store.at) node.change ??= kindOf({...entry, value}, (await this.store.read(node.key, this.signal)).entry);
     node.preview = {summary: summaryOf(value), bytes: value.length};
     this.#valueBytes += value.length;
+  }
+
+  /** @param {Node} node @returns {string} */
+  #addressOfKey({key, change}) {
+    return addressIn('key', this.store, {key: show(key), view: change === 'changed' ? 'difference' : ''});
   }
 
   /** @param {Node} node @returns {import('../lib/dom.js').Leaf[]} */
@@ -123,12 +132,12 @@ export class Browser {
     twisty.style.marginLeft = `${Math.min(node.depth - 1, 8) * 18}px`;
     if (node.isMore) return [[twisty, h('span', {class: 'muted'}, parent && this.#loadsByItself(parent) ? 'Loading…' : 'Show more')], '', '', '', ''];
     if (!entry) {
-      const text = node.count ? plural(node.count, 'key') : 'Open directory';
+      const text = node.changes ? countsText(node.changes) : node.count ? plural(node.count, 'key') : 'Open directory';
       return [[twisty, this.#name(node)], h('a', {href: this.addressOf(key), tabindex: -1}, text), '', '', ''];
     }
     return [
-      [twisty, h('a', {href: keyAddress(this.store, key), title: show(key), tabindex: -1}, this.#name(node))],
-      [entry.lease && badge('plain', 'lease'), entry.ttl !== undefined && badge('plain', `TTL ${duration(entry.ttl)}`), preview?.summary],
+      [twisty, h('a', {href: this.#addressOfKey(node), title: show(key), tabindex: -1}, this.#name(node))],
+      [node.change && badge(TONES[node.change], node.change), entry.lease && badge('plain', 'lease'), entry.ttl !== undefined && badge('plain', `TTL ${duration(entry.ttl)}`), preview?.summary],
       preview && size(preview.bytes), entry.version ? count(entry.version) : String(entry.created), String(entry.mod),
     ];
   }
@@ -138,7 +147,7 @@ export class Browser {
     const isFolder = !node.entry && !node.isMore;
     const activates = key === 'Click' || key === 'Enter' || key === ' ';
     if (node.entry && activates) {
-      location.hash = keyAddress(this.store, node.key);
+      location.hash = this.#addressOfKey(node);
     } else if (node.isMore && activates) {
       this.#wanted = node.parent ?? undefined;
       this.update();

@@ -5,6 +5,7 @@ import {hasControls} from './formats.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 /** @typedef {{key: Uint8Array, value: Uint8Array, expires: boolean}} Imported */
+/** @typedef {{api: string, remark?: string, entries: Imported[]}} Parsed */
 /** @typedef {{api: string, revision: bigint, prefix: Uint8Array}} Source */
 /** @typedef {{type: string, head: (source: Source) => string, row: (entry: Entry, isFirst: boolean) => string, tail: string}} Writer */
 
@@ -72,24 +73,49 @@ function parseJson(file) {
   }
   if (text.startsWith('key,')) throw new Error('A CSV file cannot be imported. Export the keys as JSON.');
   try {
-    return JSON.parse(text);
+    return text.startsWith('{"received":') ? {events: text.trim().split('\n').map((line) => JSON.parse(line))} : JSON.parse(text);
   } catch (error) {
     throw new Error(`The file is not valid JSON: ${/** @type {Error} */ (error).message}`, {cause: error});
   }
 }
 
-/** Throws an error that names the first fault. @param {Uint8Array} file @returns {{api: string, entries: Imported[]}} */
+/** @param {any[]} events of Watch, oldest first @returns {Parsed} each key with its last value */
+function fromEvents(events) {
+  /** @type {Map<string, Imported>} */
+  const latest = new Map();
+  for (const [i, event] of events.entries()) {
+    const key = bytesOf(event, 'key', i);
+    const side = event.type === 'DELETE' ? 'previous_' : '';
+    // The previous value is missing if it was compacted.
+    if (side && (event.previous_value ?? event.previous_value_base64) === undefined) continue;
+    latest.set(toBase64(key), {key, value: bytesOf(event, `${side}value`, i), expires: Boolean(event[`${side}lease`])});
+  }
+  const remark = 'The file has events of Watch, which keeps only the newest 1,000. Each key gets its last value, also if it was then deleted.';
+  return {api: 'v3', remark, entries: [...latest.values()]};
+}
+
+/** @param {any[]} kvs of `conclavectl get -w json`, which omits empty fields @returns {any[]} as in an export */
+function recordsOfKvs(kvs) {
+  if (kvs.length && kvs.every((kv) => kv?.value === undefined)) {
+    throw new Error('The file has no values, as if it was made with --keys-only. For keys with empty values, use conclavectl export.');
+  }
+  return kvs.map((kv) => ({key_base64: kv?.key, value_base64: kv?.value ?? '', lease: Number(kv?.lease ?? 0) !== 0}));
+}
+
+/** Throws an error that names the first fault. @param {Uint8Array} file @returns {Parsed} */
 export function parseExport(file) {
   const json = parseJson(file);
-  if (json?.format !== FORMAT || !Array.isArray(json.keys)) {
-    throw new Error(`The file is not an export of this console: it needs "format": "${FORMAT}" and a list "keys".`);
+  if (Array.isArray(json?.events)) return fromEvents(json.events);
+  const records = json?.format === FORMAT ? json.keys : json?.header && Array.isArray(json.kvs) && recordsOfKvs(json.kvs);
+  if (!Array.isArray(records)) {
+    throw new Error(`The file is not an export, which has "format": "${FORMAT}" and a list "keys", nor the output of conclavectl get -w json.`);
   }
   const seen = new Set();
-  const entries = json.keys.map((/** @type {any} */ record, /** @type {number} */ i) => {
+  const entries = records.map((record, i) => {
     const key = bytesOf(record, 'key', i);
     if (!key.length) throw new Error(`The key of entry ${i + 1} is empty.`);
     if (seen.add(toBase64(key)).size === i) throw new Error(`Entry ${i + 1} repeats the key ${show(key)}.`);
     return {key, value: bytesOf(record, 'value', i), expires: Boolean(record.lease || record.ttl)};
   });
-  return {api: String(json.api ?? 'v3'), entries};
+  return {api: String(json.api ?? 'v3'), remark: json.more && 'The file lacks some keys of its range, because it was made with --limit.', entries};
 }

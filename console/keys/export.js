@@ -27,7 +27,7 @@ export function exportKeys(store, prefix) {
   const format = select([['json', 'JSON'], ['csv', 'CSV']], {onchange: () => fill(hint, HINTS[format.value])});
   const status = h('div');
   return dialog({
-    title: prefix.length ? `Export the keys with the prefix ${show(prefix)}` : 'Export all keys',
+    title: `Export ${prefix.length ? `the keys with the prefix ${show(prefix)}` : 'all keys'}${store.at ? ` at revision ${store.at.revision}` : ''}`,
     action: 'Export', stop: 'Stop',
     body: [h('p', {}, CONTENTS[store.api]), field('Format', format, hint), status],
     run: (signal) => restartIfCompacted(async () => {

@@ -3,13 +3,13 @@ import {encode, show, showEnd} from '../lib/bytes.js';
 import {address, h} from '../lib/dom.js';
 import {folderOf} from './ranges.js';
 
-/** @typedef {{api: string}} Api */
+/** @typedef {{api: string, at?: {revision: bigint}}} Api */
 
 export const SLASH = encode('/');
 
 /** @param {string} screen @param {Api} store @param {Record<string, string>} params empty ones are left out @returns {string} */
-export const addressIn = (screen, {api}, params) =>
-  address(screen, Object.fromEntries(Object.entries({api: api === 'v2' ? api : '', ...params}).filter(([, value]) => value)));
+export const addressIn = (screen, {api, at}, params) =>
+  address(screen, Object.fromEntries(Object.entries({api: api === 'v2' ? api : '', ...params, ...at && {at: String(at.revision)}}).filter(([, value]) => value)));
 
 /** @param {Api} store @param {Uint8Array} key @returns {string} */
 export const keyAddress = (store, key) => addressIn('key', store, {key: show(key)});

@@ -1,5 +1,5 @@
-// Reads ranges of v3 keys in pages, all at the revision of the first response, and deletes them in batches.
-import {ApiError, TooLarge, call, change} from '../lib/api.js';
+// Reads ranges of v3 keys in pages, all at one revision: a given one, or that of the first response.
+import {ApiError, TooLarge, call} from '../lib/api.js';
 import {ZERO, compare, fromBase64, toBase64} from '../lib/bytes.js';
 import {folderOf, intersect, prefixRange, startsWith, successor, toRequest} from './ranges.js';
 
@@ -15,8 +15,6 @@ const SCAN_PAGE = 10000;
 const SCAN_VALUES_PAGE = 2000;
 const SCAN_PAGE_BYTES = 4 << 20;
 const MAX_RESPONSE_BYTES = 32 << 20;
-/** Other clients' writes wait while a batch is applied. */
-const DELETE_BATCH = 2000;
 const TIMEOUT_MS = 60000;
 const NO_VALUE = new Uint8Array();
 
@@ -28,6 +26,13 @@ export const entryOf = (kv) => ({
 
 /** @param {unknown} error @returns {boolean} whether the revision is gone: compacted, or undone by a restore */
 export const isCompacted = (error) => error instanceof ApiError && /has been compacted|future revision/.test(error.text);
+
+/** @param {unknown} error of a read at `revision` @param {bigint} revision @returns {unknown} */
+export function explainGone(error, revision) {
+  if (!isCompacted(error)) return error;
+  return new Error(/future/.test(String(error)) ? `The cluster has not reached revision ${revision}.`
+    : `Revision ${revision} has been compacted. Only a backup has its keys: see conclavectl revert --from.`, {cause: error});
+}
 
 /**
  * Runs `task`, which opens a listing, again if a compaction overtakes it. Its result never mixes revisions.
@@ -61,6 +66,8 @@ function group(entries, prefix, separator) {
 export class Listing {
   revision = 0n;
   count = 0;
+  /** No other revision will do, so a compaction is final. */
+  #isPinned = false;
 
   /** @param {Range[]} ranges @param {AbortSignal} signal */
   constructor(ranges, signal) {
@@ -68,17 +75,25 @@ export class Listing {
     this.signal = signal;
   }
 
-  /** @param {Range[]} ranges @param {AbortSignal} signal @returns {Promise<Listing>} */
-  static async open(ranges, signal) {
+  /** @param {Range[]} ranges @param {AbortSignal} signal @param {bigint} [revision] 0 for now @returns {Promise<Listing>} */
+  static async open(ranges, signal, revision = 0n) {
     const listing = new Listing(ranges, signal);
+    listing.revision = revision;
+    listing.#isPinned = revision > 0n;
     listing.count = await listing.#countOf(ranges);
     return listing;
+  }
+
+  /** @param {Range} range @returns {Promise<Listing>} */
+  within(range) {
+    return Listing.open(intersect(this.ranges, [range]), this.signal, this.revision);
   }
 
   /** @param {object} request @param {number} [maxBytes] @returns {Promise<{entries: Entry[], count: number, head: bigint}>} */
   async #read(request, maxBytes) {
     const {header, kvs = [], count = 0} =
-      await call('kv/range', {revision: String(this.revision), ...request}, {signal: this.signal, timeoutMs: TIMEOUT_MS, maxBytes});
+      await call('kv/range', {revision: String(this.revision), ...request}, {signal: this.signal, timeoutMs: TIMEOUT_MS, maxBytes})
+        .catch((error) => Promise.reject(this.#isPinned ? explainGone(error, this.revision) : error));
     this.revision ||= BigInt(header.revision);
     return {entries: kvs.map(entryOf), count: Number(count), head: BigInt(header.revision)};
   }
@@ -109,7 +124,7 @@ export class Listing {
     };
     const {entries: current, head} = await read(0n);
     const isSame = head === this.revision ||
-      (current.every(({mod}) => mod <= this.revision) && await this.#countOf([{start: part.start, end}]) === current.length);
+      (current.length > 0 && current.every(({mod}) => mod <= this.revision) && await this.#countOf([{start: part.start, end}]) === current.length);
     const entries = isSame ? current : (await read(this.revision)).entries;
     return {entries, next: end === part.end ? nextPart?.start ?? null : end};
   }
@@ -156,41 +171,5 @@ export class Listing {
   /** @param {Entry} entry */
   async valueOf({key}) {
     return (await this.#read({key: toBase64(key)})).entries[0].value;
-  }
-
-  /**
-   * Batches are read at the current revision, so a compaction does not matter. Each is a run of keys that are no
-   * newer than the listing, and its transaction fails if a client has written within the run since.
-   * @param {(deleted: number) => void} onProgress @param {AbortSignal} stop
-   */
-  async deleteAll(onProgress, stop) {
-    const isNewer = (/** @type {Entry} */ entry) => entry.mod > this.revision;
-    let deleted = 0;
-    let limit = DELETE_BATCH;
-    for (const {start: first, end} of this.ranges) {
-      for (let start = first; !end || compare(start, end) < 0;) {
-        const {entries} = await this.#read({...toRequest({start, end}), limit, keys_only: true, revision: '0'});
-        if (!entries.length) break;
-        const isSpared = isNewer(entries[0]);
-        const boundary = entries.findIndex((entry) => isNewer(entry) !== isSpared);
-        const length = boundary < 0 ? entries.length : boundary;
-        const run = {start: entries[0].key, end: successor(entries[length - 1].key)};
-        stop.throwIfAborted();
-        const count = isSpared ? 0 : await this.#deleteRun(run);
-        limit = count === null ? Math.ceil(length / 2) : Math.min(DELETE_BATCH, 4 * length);
-        if (count === null) continue;
-        onProgress(deleted += count);
-        start = run.end;
-      }
-    }
-  }
-
-  /** @param {Range} run @returns {Promise<number | null>} how many keys were deleted, or null if one is too new */
-  async #deleteRun(run) {
-    const {succeeded, responses} = await change('kv/txn', {
-      compare: [{...toRequest(run), target: 'MOD', result: 'LESS', mod_revision: String(this.revision + 1n)}],
-      success: [{request_delete_range: toRequest(run)}],
-    }, {timeoutMs: TIMEOUT_MS});
-    return succeeded ? Number(responses[0].response_delete_range.deleted ?? 0) : null;
   }
 }

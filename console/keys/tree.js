@@ -8,13 +8,13 @@ import {show} from '../lib/bytes.js';
  * @property {Node | null} parent
  * @property {number} depth
  * @property {number} nameStart how many bytes of the key its parents show
- * @property {boolean} [isOpen]
  * @property {Node[]} [children]
  * @property {any} [cursor] of `Listing.children`
  * @property {Node} [more] the row that stands for unread children
  * @property {boolean} [isMore] this is such a row
  * @property {{summary: string, bytes: number}} [preview]
  */
+/** @typedef {Pick<import('./store.js').Listing, 'count' | 'children' | 'valueOf'>} Levels */
 /** @typedef {Item & Branch} Node */
 /** @typedef {Map<string, number>} Shape by open folder, how many children are read */
 
@@ -22,7 +22,7 @@ const MAX_AUTOMATIC_DEPTH = 8;
 
 export class Tree {
   /**
-   * @param {import('./store.js').Listing} listing @param {Uint8Array} prefix
+   * @param {Levels} listing @param {Uint8Array} prefix
    * @param {Uint8Array} separator empty for a flat list @param {number} nameStart
    */
   constructor(listing, prefix, separator, nameStart) {

@@ -82,12 +82,12 @@ export const v2 = {
       },
       valueOf: async ({value}) => value,
       // A recursive delete would also take new keys, and hidden ones, which were not counted.
-      async deleteAll(onProgress, stop) {
+      async deleteAll(onProgress, stop, deletion) {
         let deleted = 0;
         for (const each of nodes.filter(({key}) => key && key !== '/')) {
           stop.throwIfAborted();
           if (each.dir) await request('DELETE', entryOf(each).key, {dir: 'true'}, [KEY_NOT_FOUND, DIRECTORY_NOT_EMPTY]);
-          else if (await v2.remove(entryOf(each))) onProgress(++deleted);
+          else if (await v2.remove(entryOf(each), deletion)) onProgress(++deleted);
         }
       },
     };

@@ -2,8 +2,10 @@
 import {ApiError, call, change} from '../lib/api.js';
 import {toBase64} from '../lib/bytes.js';
 import {permittedRanges} from './access.js';
+import {deleteRun} from './deletions.js';
 import {Listing, entryOf} from './listing.js';
 import {intersect, prefixRange} from './ranges.js';
+import {sweep} from './sweep.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 
@@ -22,12 +24,19 @@ export async function readAt(key, revision, signal) {
 async function putAll(writes, lease) {
   const {succeeded} = await change('kv/txn', {
     compare: writes.map(({key, expected}) => unchanged(key, expected)),
-    success: writes.map(({key, value, expected}) => ({
+    success: writes.map(({key, value, expected, deletes}) => deletes ? {request_delete_range: {key: toBase64(key)}} : {
       request_put: {key: toBase64(key), value: toBase64(value), lease, ignore_lease: lease === undefined && expected !== null},
-    })),
+    }),
   });
   return succeeded === true;
 }
+
+/**
+ * @param {Uint8Array} prefix @param {'readable' | 'writable'} permitted @param {bigint} revision 0 for now
+ * @param {AbortSignal} signal @returns {Promise<Listing>}
+ */
+export const listAt = async (prefix, permitted, revision, signal) =>
+  Listing.open(intersect((await permittedRanges())[permitted], [prefixRange(prefix)]), signal, revision);
 
 /** @type {import('./store.js').Store} */
 export const v3 = {
@@ -36,8 +45,10 @@ export const v3 = {
   access: permittedRanges,
 
   async list(prefix, purpose, signal) {
-    const {readable, writable} = await permittedRanges();
-    return Listing.open(intersect(purpose === 'delete' ? writable : readable, [prefixRange(prefix)]), signal);
+    const listing = await listAt(prefix, purpose === 'delete' ? 'writable' : 'readable', this.at?.revision ?? 0n, signal);
+    /** @type {import('./store.js').Listing['deleteAll']} */
+    const deleteAll = (...args) => sweep(listing, ...args);
+    return Object.assign(listing, {deleteAll});
   },
 
   async read(key, signal) {
@@ -64,8 +75,8 @@ export const v3 = {
     return succeeded;
   },
 
-  async remove(entry) {
-    const success = [{request_delete_range: {key: toBase64(entry.key)}}];
-    return (await change('kv/txn', {compare: [unchanged(entry.key, entry)], success})).succeeded === true;
-  },
+  remove: async ({key, mod}, deletion) => await deleteRun(deletion, {key: toBase64(key)}, 'EQUAL', mod) !== null,
 };
+
+/** @param {import('./times.js').Moment} at @returns {import('./store.js').Store} */
+export const v3At = (at) => ({...v3, at});

@@ -1,11 +1,13 @@
 // The list of a key's versions, and the dialog that restores one.
 import {show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
-import {announce, badge, button, card, fill, h, notice} from '../lib/dom.js';
+import {announce, badge, button, card, fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {size} from '../lib/units.js';
 import {arrange} from './arrange.js';
 import {expires} from './expiry.js';
 import {formatsOf} from './formats.js';
+import {formatTime} from './moment.js';
+import {NO_TIMES, timesOf} from './times.js';
 import {diffView} from './value.js';
 
 /** @typedef {import('./history.js').Version} Version */
@@ -24,30 +26,49 @@ function moveByArrow(event) {
 export class VersionList {
   #list = h('ul', {class: 'versions', 'aria-label': 'Versions', onkeydown: moveByArrow});
   #end = h('span');
+  #timesNote = h('p', {class: 'muted', hidden: true});
+  #hasTimes = true;
   #older;
   /** @type {WeakMap<Version, HTMLElement>} */
   #items = new WeakMap();
 
-  /** @param {(version: Version) => void} onSelect @param {() => void} loadOlder */
-  constructor(onSelect, loadOlder) {
+  /** @param {(version: Version) => void} onSelect @param {() => void} loadOlder @param {AbortSignal} signal */
+  constructor(onSelect, loadOlder, signal) {
+    this.signal = signal;
     this.onSelect = onSelect;
     this.#older = button('Show older versions', loadOlder);
-    this.element = card('History', null, this.#list, h('p', {class: 'muted'}, this.#end, this.#older));
+    this.element = card('History', null, this.#list, h('p', {class: 'muted'}, this.#end, this.#older), this.#timesNote);
   }
 
   /** @param {import('./history.js').History} history @param {Version} shown */
   draw({versions, end, isLoading}, shown) {
+    const added = versions.filter((version) => !this.#items.has(version));
     arrange(this.#list, versions.map((version, i) => {
       const item = this.#items.get(version) ?? this.#itemOf(version);
       const control = /** @type {HTMLElement} */ (item.firstChild);
       this.#items.set(version, item);
-      control.setAttribute('aria-pressed', String(version === shown));
-      control.tabIndex = version === shown || i === 0 ? 0 : -1;
+      control.setAttribute('aria-pressed', String(version.revision === shown.revision));
+      control.tabIndex = version.revision === shown.revision || i === 0 ? 0 : -1;
       return item;
     }));
     this.#older.hidden = end !== '';
     this.#older.textContent = isLoading ? 'Loading…' : 'Show older versions';
     fill(this.#end, end && (end === 'complete' ? 'This is the whole history of the key.' : 'Any older versions have been compacted.'));
+    if (added.length && this.#hasTimes) this.#addTimes(added);
+  }
+
+  /** The versions are of use without times, so a failure is only noted. @param {Version[]} versions */
+  async #addTimes(versions) {
+    let note = '';
+    try {
+      const times = await timesOf(versions.map(({revision}) => revision), this.signal);
+      this.#hasTimes = times !== null;
+      if (!times) note = NO_TIMES;
+      times?.forEach((ms, i) => this.#items.get(versions[i])?.firstElementChild?.append(h('time', {}, ms ? formatTime(ms) : 'Time unknown')));
+    } catch (error) {
+      if (!isAbort(error)) note = `Some times could not be read: ${messageOf(error)}`;
+    }
+    if (note) Object.assign(this.#timesNote, {textContent: note, hidden: false});
   }
 
   /** The style sheet hides the badge "current" on all but the first. @param {Version} version @returns {HTMLElement} */

@@ -21,6 +21,12 @@ export class Viewer {
   #drawnValue = EMPTY;
   #redraw = () => {};
 
+  /** @param {bigint} revision @param {boolean} showsChanges */
+  compareWith(revision, showsChanges) {
+    this.#base = String(revision);
+    this.#showsChanges = showsChanges;
+  }
+
   /** @param {Version} version @param {Version[]} versions newest first @param {import('../lib/dom.js').Child} actions */
   show(version, versions, actions) {
     this.#redraw = () => this.show(version, versions, actions);

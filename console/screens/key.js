@@ -1,5 +1,5 @@
 // The Key screen: one key's value and versions as they change, with editing, restore and deletion.
-import {parse, show} from '../lib/bytes.js';
+import {parse, show, showEnd} from '../lib/bytes.js';
 import {badge, button, empty, facts, fill, h, heading, notice} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {count, size} from '../lib/units.js';
@@ -8,11 +8,13 @@ import {countdown} from '../keys/expiry.js';
 import {formatsOf, isEncrypted} from '../keys/formats.js';
 import {History} from '../keys/history.js';
 import {SLASH, addressIn, keyAddress, path} from '../keys/links.js';
-import {entryOf} from '../keys/listing.js';
+import {entryOf, explainGone} from '../keys/listing.js';
+import {openStore, pastNotice} from '../keys/past.js';
 import {contains, keyRange} from '../keys/ranges.js';
 import {removeKey} from '../keys/remove.js';
-import {storeOf} from '../keys/store.js';
 import {Watch} from '../keys/stream.js';
+import {undoNotice} from '../keys/undo.js';
+import {readAt} from '../keys/v3.js';
 import {VersionList, restore} from '../keys/versions.js';
 import {Viewer} from '../keys/viewer.js';
 
@@ -48,12 +50,12 @@ class KeyScreen {
   /** The version that is drawn. Buttons act on it, even if a newer one has arrived since. @type {Entry | null} */
   #current = null;
   #editButton = button('Edit', () => this.#edit(), {class: 'writes primary', hidden: true});
-  #deleteButton = button('Delete', () => this.#current && removeKey(this.store, this.#current).then(() => this.#reload()),
-    {class: 'writes danger', hidden: true});
+  #deleteButton = button('Delete', () => this.#remove(), {class: 'writes danger', hidden: true});
   #connection = h('div');
   #summary = h('div');
   #viewer = new Viewer();
-  #versions = new VersionList((version) => this.#select(version), () => this.view.run(() => this.#loadOlder()));
+  #versions;
+  #result = h('div', {role: 'status'});
   #reading = h('div', {class: 'key-layout', hidden: true});
   #editing = h('div');
   /** Ends the watch and the reads of `#history`. */
@@ -61,6 +63,8 @@ class KeyScreen {
   #history;
   /** @type {Version | undefined} undefined follows the newest value */
   #selected;
+  /** The key at the earlier time of the address. @type {Entry | null} */
+  #past = null;
   /** @type {Editor | undefined} */
   #editor;
   #isWritable = false;
@@ -73,26 +77,34 @@ class KeyScreen {
     this.store = store;
     this.key = key;
     this.#history = new History(key, null, 0n);
+    this.#versions = new VersionList((version) => this.#select(version), () => view.run(() => this.#loadOlder()), view.signal);
     this.#countdown = countdown(view.signal);
     view.setTitle(show(key));
     view.shortcuts.set('e', () => session.changesAllowed && this.#edit());
     fill(this.#reading, this.#viewer.element, store.api === 'v3' && this.#versions.element);
     const title = path(key, SLASH, (prefix) => addressIn('keys', store, {prefix: show(prefix)}));
     const follow = store.api === 'v2' ? button('Refresh', () => this.#reload())
-      : h('a', {class: 'button', href: addressIn('watch', store, {prefix: show(key)})}, 'Watch');
+      : !store.at && h('a', {class: 'button', href: addressIn('watch', store, {prefix: show(key)})}, 'Watch');
+    const undo = store.api === 'v3' && !store.at && undoNotice(({subject, isPrefix}) => !isPrefix && subject === showEnd(key), (result) => {
+      fill(this.#result, result);
+      this.#reload();
+    }, view.signal);
     fill(view.root, heading([title, store.api === 'v2' && [' ', badge('plain', 'v2')]], follow, this.#editButton, this.#deleteButton),
-      this.#connection, this.#summary, this.#editing, this.#reading);
+      store.at && pastNotice(store.at, 'key', view.params), this.#result, undo, this.#connection, this.#summary, this.#editing, this.#reading);
   }
 
   async load() {
     const {view, store, key} = this;
     const [{entry, revision}, {writable}] = await Promise.all([store.read(key, view.signal), store.access()]);
+    const {at} = store;
+    if (at) this.#past = await readAt(key, at.revision, view.signal).catch((error) => Promise.reject(explainGone(error, at.revision)));
     this.#loaded.abort();
     this.#loaded = new AbortController();
     const signal = AbortSignal.any([view.signal, this.#loaded.signal]);
     this.#isWritable = contains(writable, key);
     this.#history = new History(key, entry, revision);
-    this.#selected = undefined;
+    this.#selected = this.#past ? {revision: this.#past.mod, entry: this.#past} : undefined;
+    if (this.#past && entry) this.#viewer.compareWith(entry.mod, view.params.get('view') === 'difference');
     if (store.api === 'v2') {
       this.#history.end = 'complete';
       return this.#draw();
@@ -107,6 +119,12 @@ class KeyScreen {
 
   #reload() {
     return this.view.run(() => this.load());
+  }
+
+  async #remove() {
+    fill(this.#result);
+    if (this.#current) await removeKey(this.store, this.#current);
+    await this.#reload();
   }
 
   async #loadOlder() {
@@ -131,7 +149,7 @@ class KeyScreen {
   /** @returns {boolean} */
   #mayEdit() {
     const value = this.#current?.value;
-    return this.#isWritable && !this.#editor && !(value && (isEncrypted(value) || formatsOf(value)[0] === 'Kubernetes'));
+    return this.#isWritable && !this.store.at && !this.#editor && !(value && (isEncrypted(value) || formatsOf(value)[0] === 'Kubernetes'));
   }
 
   #edit() {
@@ -158,10 +176,10 @@ class KeyScreen {
     this.#timer = 0;
     fill(this.#editButton, current ? 'Edit' : 'Create');
     this.#editButton.hidden = !this.#mayEdit();
-    this.#deleteButton.hidden = !this.#isWritable || !current || this.#editor !== undefined;
+    this.#deleteButton.hidden = !this.#isWritable || store.at !== undefined || !current || this.#editor !== undefined;
 
     const shown = this.#selected ?? versions.find(({entry}) => entry) ?? versions[0];
-    fill(this.#summary, this.#summaryOfNewest());
+    fill(this.#summary, store.at ? this.#summaryOfPast() : this.#summaryOfNewest());
     this.#reading.hidden = !shown || this.#editor !== undefined;
     if (!shown) return;
     const {entry} = shown;
@@ -169,6 +187,13 @@ class KeyScreen {
     this.#viewer.show(shown, versions,
       this.#isWritable && entry && entry.mod !== current?.mod && button('Restore', restoreShown, {class: 'writes'}));
     this.#versions.draw(this.#history, shown);
+  }
+
+  /** @returns {HTMLElement} */
+  #summaryOfPast() {
+    const [past, current] = [this.#past, this.#current];
+    const since = !current ? 'has been deleted' : current.mod === past?.mod ? 'has not changed' : 'has been written';
+    return notice('plain', past ? `The key ${since} since then.` : 'The key did not exist then.');
   }
 
   /** @returns {import('../lib/dom.js').Child} */
@@ -190,8 +215,9 @@ class KeyScreen {
 
 /** @param {View} view */
 export async function render(view) {
-  const store = storeOf(view.params);
+  const store = await openStore(view, 'key');
   const key = parse(view.params.get('key') ?? '');
   if (key.length) await new KeyScreen(view, store, key).load();
+  else if (store.at) throw new Error('A key cannot be created at an earlier time.');
   else renderNew(view, store, parse(view.params.get('new') ?? ''));
 }

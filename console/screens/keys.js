@@ -1,19 +1,25 @@
-// The Keys screen: the keys with a prefix as a tree or a list, search, export, import, and deletion of a prefix.
+// The Keys screen: the keys with a prefix as a tree or a list, now or at an earlier time, and the operations on them.
 import {parse, show, showName} from '../lib/bytes.js';
 import {announce, button, empty, field, fill, h, heading, input, isAbort, messageOf, notice, select} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {count, plural} from '../lib/units.js';
 import {Browser} from '../keys/browser.js';
+import {ChangedKeys} from '../keys/changed.js';
+import {countsText} from '../keys/difference.js';
 import {exportKeys} from '../keys/export.js';
 import {importKeys} from '../keys/import.js';
 import {addressIn, foldersOf, path} from '../keys/links.js';
 import {isCompacted, restartIfCompacted} from '../keys/listing.js';
+import {openStore, pastNotice} from '../keys/past.js';
 import {progress, progressText} from '../keys/progress.js';
 import {intersect, prefixRange} from '../keys/ranges.js';
 import {removePrefix} from '../keys/remove.js';
+import {restoreKeys} from '../keys/restore.js';
 import {MAX_MATCHES, search} from '../keys/search.js';
-import {storeOf} from '../keys/store.js';
+import {resolveMoment} from '../keys/times.js';
 import {Tree} from '../keys/tree.js';
+import {undoNotice} from '../keys/undo.js';
+import {listAt} from '../keys/v3.js';
 
 /** @typedef {import('../keys/browser.js').Place} Place */
 /** @typedef {import('../keys/store.js').Listing} Listing */
@@ -32,6 +38,9 @@ class KeysScreen {
   #inValues = h('input', {type: 'checkbox', onchange: () => this.#searchInput.value && this.load()});
   #layout = select([['', 'Tree'], ['flat', 'Flat list'], ['recent', 'Newest first']], {onchange: () => this.load()});
   #separatorInput = input({class: 'mono short', placeholder: '/', oninput: () => this.#loadSoon()});
+  #atInput = input({placeholder: 'Now', size: 17, title: 'A revision, 13:55, 2026-03-02 13:55 or 10m ago; then Enter'});
+  #past = h('div');
+  #restoreButton = button('', () => this.#restore(), {class: 'writes primary', hidden: true});
   #newLink = h('a', {class: 'button writes primary', hidden: true}, 'New key');
   #importButton = button('Import', () => importKeys(this.store).then((result) => result && this.#finish(result)), {class: 'writes', hidden: true});
   #deleteButton = button('', () => this.#removePrefix(), {class: 'writes danger', hidden: true});
@@ -49,14 +58,16 @@ class KeysScreen {
   #isSearch = false;
   #browser;
 
-  /** @param {import('../lib/view.js').View} view */
-  constructor(view) {
+  /** @param {import('../lib/view.js').View} view @param {import('../keys/store.js').Store} store */
+  constructor(view, store) {
     const {params} = this.view = view;
-    const store = this.store = storeOf(params);
+    this.store = store;
     const isV3 = store.api === 'v3';
     this.#prefixInput.value = params.get('prefix') ?? '';
     this.#searchInput.value = params.get('search') ?? '';
     this.#inValues.checked = params.has('values');
+    this.#atInput.value = String(store.at?.revision ?? '');
+    if (store.at) this.#layout.append(h('option', {value: 'difference'}, 'Difference to now'));
     this.#layout.value = params.get('view') ?? '';
     this.#separatorInput.value = params.get('separator') ?? '';
     this.#browser = new Browser(store, (prefix) => this.#addressOf(prefix), (error) => this.#onError(error), view.signal);
@@ -66,13 +77,13 @@ class KeysScreen {
     /** @param {string} api */
     const apiButton = (api) => button(api, () => location.hash = addressIn('keys', {api}, {}), {'aria-pressed': String(api === store.api)});
     fill(view.root,
-      heading('Keys', this.#newLink, this.#importButton, this.#exportButton, this.#deleteButton,
+      heading('Keys', this.#restoreButton, this.#newLink, this.#importButton, this.#exportButton, this.#deleteButton,
         !session.config.namespace && h('span', {class: 'segments', role: 'group', 'aria-label': 'API'}, apiButton('v3'), apiButton('v2'))),
       h('div', {class: 'toolbar', role: 'search', onkeydown: (event) => this.#onToolbarKey(event)},
         grows(field(isV3 ? 'Prefix' : 'Directory', this.#prefixInput)), grows(field('Search', this.#searchInput)),
         h('label', {class: 'check'}, this.#inValues, 'Also in values'),
-        isV3 && [field('View', this.#layout), field('Separator', this.#separatorInput)]),
-      this.#result, this.#status,
+        isV3 && [field('At time or revision', this.#atInput), field('View', this.#layout), field('Separator', this.#separatorInput)]),
+      this.#past, this.#result, isV3 && !store.at && undoNotice(() => true, (result) => this.#finish(result), view.signal), this.#status,
       h('section', {class: 'card'},
         h('div', {class: 'heading'}, this.#title, h('div', {class: 'actions'}, this.#total, button('Refresh', () => this.#refresh(), {class: 'quiet'}))),
         grid, this.#nothing));
@@ -96,11 +107,27 @@ class KeysScreen {
     const needle = parse(this.#searchInput.value);
     this.#hash = this.#addressOf(prefix, {search: show(needle), values: needle.length && this.#inValues.checked ? '1' : ''});
     history.replaceState(null, '', this.#hash);
+    const isDifference = this.#layout.value === 'difference' && !needle.length;
+    const compare = !isDifference && h('a', {class: 'button', href: this.#addressOf(prefix, {view: 'difference'})}, 'Difference to now');
+    if (this.store.at) fill(this.#past, pastNotice(this.store.at, 'keys', new URLSearchParams(this.#hash.split('?')[1]), compare));
     return this.view.run(() => restartIfCompacted(async (isRestart) => {
       fill(this.#status, (remark || isRestart) && notice('info', remark ?? 'The history was compacted, so the keys were read again at a newer revision.'));
       if (needle.length) await this.#search(prefix, needle, signal);
+      else if (isDifference) await this.#compare(prefix, place, signal);
       else await this.#browse(prefix, place, signal);
-    }));
+    })).then((succeeded) => succeeded || signal.aborted || !this.#browser.grid.element.hidden || fill(this.#nothing));
+  }
+
+  /** A time that is refused leaves the screen as it is. */
+  async #travel() {
+    const text = this.#atInput.value.trim();
+    const at = text ? await resolveMoment(text, this.view.signal) : undefined;
+    const params = {...Object.fromEntries(new URLSearchParams(this.#hash.split('?')[1])), prefix: this.#prefixInput.value, at: ''};
+    this.#atInput.value = String(at?.revision ?? '');
+    const hash = addressIn('keys', {api: 'v3', at}, params);
+    if (hash !== this.#hash) return location.hash = hash;
+    if (at) this.store.at = at;
+    return this.#refresh();
   }
 
   #refresh() {
@@ -115,7 +142,8 @@ class KeysScreen {
   /** @param {KeyboardEvent} event */
   #onToolbarKey({key, target}) {
     if (!(target instanceof HTMLInputElement)) return;
-    if (key === 'Enter') this.load();
+    if (key === 'Enter' && target === this.#atInput) this.view.run(() => this.#travel());
+    else if (key === 'Enter') this.load();
     if (key === 'ArrowDown') this.#browser.grid.element.focus();
   }
 
@@ -135,7 +163,7 @@ class KeysScreen {
     return parse(this.#separatorInput.value || '/');
   }
 
-  /** @param {Listing} listing @param {Uint8Array} prefix @param {boolean} isFlat @returns {Tree} */
+  /** @param {import('../keys/tree.js').Levels} listing @param {Uint8Array} prefix @param {boolean} isFlat @returns {Tree} */
   #treeOf(listing, prefix, isFlat) {
     return new Tree(listing, prefix, isFlat ? EMPTY : this.#separator(), foldersOf(prefix, this.#separator()).at(-1)?.length ?? 0);
   }
@@ -158,8 +186,23 @@ class KeysScreen {
     this.#showOr(!tree.root.children?.length && (
       isTooLarge ? empty('Too many keys to sort', `Choose a prefix with at most ${plural(MAX_SORTED, 'key')}.`)
       : !intersect(readable, [prefixRange(prefix)]).length ? empty('No permission', `The roles of ${showName(session.user)} permit no reads here.`)
+      : this.store.at ? empty('No keys at that time', 'Choose another time or prefix.')
       : prefix.length ? empty('No keys with this prefix', 'To find text in the middle of keys, use Search.')
       : empty('No keys yet', `Allow changes and select New key, or run conclavectl ${this.store.api === 'v3' ? 'put' : 'set'} /hello world.`)));
+    this.#browser.show(tree, EMPTY, place);
+    this.#browser.grid.offerFocus();
+  }
+
+  /** @param {Uint8Array} prefix @param {Place | undefined} place @param {AbortSignal} signal */
+  async #compare(prefix, place, signal) {
+    const [past, present] = await Promise.all([this.store.at?.revision ?? 0n, 0n].map((revision) => listAt(prefix, 'readable', revision, signal)));
+    const changed = new ChangedKeys(past, present, (done, total) => fill(this.#status, notice('info', progress('Compared', done, total))));
+    const tree = this.#treeOf(changed, prefix, false);
+    await tree.restore(place?.shape ?? new Map()).finally(() => signal.aborted || fill(this.#status));
+    await this.#drawFrame(prefix, past, false, signal);
+    const text = changed.totals && countsText(changed.totals);
+    fill(this.#total, text && `${text} between revisions ${past.revision} and ${present.revision}`);
+    this.#showOr(!text && empty('No difference', 'The keys that you may read have the same values now.'));
     this.#browser.show(tree, EMPTY, place);
     this.#browser.grid.offerFocus();
   }
@@ -203,7 +246,7 @@ class KeysScreen {
     fill(this.#nothing, replacement);
   }
 
-  /** @param {Uint8Array} prefix @param {Listing} listing @param {boolean} isSearch @param {AbortSignal} signal */
+  /** @param {Uint8Array} prefix @param {Pick<Listing, 'count' | 'revision'>} listing @param {boolean} isSearch @param {AbortSignal} signal */
   async #drawFrame(prefix, listing, isSearch, signal) {
     const {store} = this;
     const access = await store.access();
@@ -217,11 +260,14 @@ class KeysScreen {
       : listing.revision > 0n && `${plural(listing.count, 'key')} at revision ${listing.revision}`);
     const mayWrite = intersect(access.writable, [prefixRange(prefix)]).length > 0;
     this.#newLink.href = addressIn('key', store, {new: show(prefix)});
-    this.#newLink.hidden = !mayWrite;
-    this.#importButton.hidden = !access.writable.length;
-    // Next to search results, these two would seem to apply only to the matches.
+    const isPast = store.at !== undefined;
+    this.#newLink.hidden = isPast || !mayWrite;
+    this.#importButton.hidden = isPast || !access.writable.length;
+    // Next to search results, these would seem to apply only to the matches.
     this.#exportButton.hidden = isSearch || listing.count === 0;
-    this.#deleteButton.hidden = this.#exportButton.hidden || !mayWrite;
+    this.#deleteButton.hidden = this.#exportButton.hidden || isPast || !mayWrite;
+    this.#restoreButton.hidden = isSearch || !isPast || !mayWrite;
+    fill(this.#restoreButton, prefix.length ? 'Restore prefix' : 'Restore all');
     fill(this.#deleteButton, prefix.length ? 'Delete prefix' : 'Delete all');
     return access;
   }
@@ -231,8 +277,17 @@ class KeysScreen {
     // The view's signal would end the deletion when the user goes back in the browser. Only its dialog stops it.
     return this.view.run(async () => {
       const listing = await this.store.list(prefix, 'delete', new AbortController().signal);
-      if (!this.view.signal.aborted) removePrefix(this.store, prefix, listing).then((result) => result && this.#finish(result));
+      if (!this.view.signal.aborted) removePrefix(this.store, prefix, listing).then((result) => this.#finish(result));
     });
+  }
+
+  async #restore() {
+    const [prefix, revision] = [this.#prefix, this.store.at?.revision ?? 0n];
+    const outcome = await restoreKeys({
+      title: `Restore ${show(prefix) || 'all keys'} to revision ${revision}`, prefix,
+      open: async (signal) => [await listAt(prefix, 'readable', revision, signal)],
+    });
+    if (outcome) await this.#finish(outcome.result);
   }
 
   /** @param {HTMLElement | null} result of an operation that has changed keys */
@@ -250,7 +305,8 @@ function grows(element) {
 }
 
 /** @param {import('../lib/view.js').View} view */
-export function render(view) {
+export async function render(view) {
   const place = lastVisit?.hash === location.hash ? lastVisit.place : undefined;
-  return new KeysScreen(view).load(place);
+  const store = await openStore(view, 'keys');
+  if (!view.signal.aborted) await new KeysScreen(view, store).load(place);
 }

@@ -1,0 +1,46 @@
+// When revisions were made, and which revision was current at a time. Only the cluster's clock counts, not the browser's.
+import {ApiError, Code, call} from '../lib/api.js';
+import {formatTime, localZone, parseRevision, parseTime} from './moment.js';
+
+/** @typedef {{revision: bigint, meaning: string}} Moment with a sentence that says what was understood */
+
+const UNIMPLEMENTED = 12;
+
+export const NO_TIMES = 'This server does not record the times of revisions.';
+
+/** @param {object} request @param {AbortSignal} [signal] @returns {Promise<any>} null from an earlier release, or from etcd */
+const times = (request, signal) => call('history/times', request, {signal}).catch((error) => {
+  if (error instanceof ApiError && (error.code === UNIMPLEMENTED || error.code === Code.NOT_FOUND)) return null;
+  throw error;
+});
+
+/**
+ * @param {(bigint | string)[]} revisions at most 10,000 @param {AbortSignal} [signal]
+ * @returns {Promise<number[] | null>} Unix milliseconds, each 0 if it is unknown; null if the server has no times
+ */
+export async function timesOf(revisions, signal) {
+  const response = await times({revisions: revisions.map(String)}, signal);
+  return response && revisions.map((_, i) => Number(response.times_ms?.[i] ?? 0));
+}
+
+/** Addresses name only the revision, which does not move as "10m ago" does. @type {Moment | undefined} */
+let lastTyped;
+
+/** Throws an error that names the cause. @param {string} text a revision or a time @param {AbortSignal} signal @returns {Promise<Moment>} */
+export async function resolveMoment(text, signal) {
+  const named = parseRevision(text);
+  if (named !== null) {
+    if (named === lastTyped?.revision) return lastTyped;
+    const made = await timesOf([named], signal);
+    return {revision: named, meaning: !made ? NO_TIMES : made[0] ? `It was made at ${formatTime(made[0])} (${localZone()}).` : 'Its time is unknown.'};
+  }
+  const clock = await times({}, signal);
+  if (!clock) throw new Error(`${NO_TIMES} Enter a revision.`);
+  const ms = parseTime(text, Number(clock.now_ms));
+  const {revisions = [], oldest_ms: oldest} = ms > 0 ? await times({times_ms: [String(ms)]}, signal) ?? {} : clock;
+  const revision = BigInt(revisions[0] ?? 0);
+  if (!revision) {
+    throw new Error(`No revision is known for "${text.trim()}". ${oldest ? `The history has times from ${formatTime(Math.ceil(oldest / 1000) * 1000)}.` : 'Enter a revision.'}`);
+  }
+  return lastTyped = {revision, meaning: `It was current at ${formatTime(ms)} (${localZone()}).`};
+}
