@@ -1,5 +1,6 @@
 // Opens the keyspace that a screen's address names, and says so if it is that of an earlier time.
 import {address, fill, h, heading, notice} from '../lib/dom.js';
+import {session} from '../lib/session.js';
 import {resolveMoment} from './times.js';
 import {v2} from './v2.js';
 import {v3, v3At} from './v3.js';
@@ -20,10 +21,15 @@ export async function openStore({params, root, signal}, screen) {
   return v3At(await resolveMoment(at, signal));
 }
 
+function restoreHint() {
+  const {read_only: reason} = session.config;
+  return reason ? `Keys cannot be restored through a read-only ${reason === 'proxy' ? 'proxy' : 'console'}.` : 'To restore keys, allow changes.';
+}
+
 /**
  * @param {import('./times.js').Moment} at @param {string} screen @param {URLSearchParams} params
  * @param {import('../lib/dom.js').Child} [actions] @returns {HTMLElement}
  */
 export const pastNotice = ({revision, meaning}, screen, params, actions) =>
-  notice('warning', h('span', {}, h('strong', {}, `Read-only: revision ${revision}.`), ` ${meaning}`),
+  notice('warning', h('span', {}, h('strong', {}, `Read-only: revision ${revision}.`), ` ${meaning} `, h('span', {class: 'unless-writes'}, restoreHint())),
     h('span', {class: 'actions'}, actions, backToNow(screen, params)));

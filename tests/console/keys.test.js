@@ -1,42 +1,8 @@
 // The Keys screen: browsing, search, deletion of a prefix, export and import.
 
-import fs from 'node:fs';
-
+import {compareFile, confirmDeletion, exportFile, hold, modal, names, numbered, row} from './keys_page.js';
 import {Random} from './random.js';
 import {allowChanges, assert, base64, go, inspect, login, prefixRange, press, see, test, until, untilEqual} from './harness.js';
-
-const numbered = (prefix, count) => Array.from({length: count}, (_, i) => [`${prefix}${String(i).padStart(5, '0')}`, `value ${i}`]);
-const names = (page) => page.locator('.grid-body .cell-key').allTextContents();
-const row = (page, name) => page.locator('.grid-body [role=row]', {has: page.getByText(name, {exact: true})});
-const modal = (page) => page.locator('dialog[open]');
-
-/** Holds the page's `nth` request to `path` whose body matches. Resolves, once it is held, to a function that releases it. */
-async function hold(page, path, pattern, nth = 1) {
-  let seen = 0, onHeld;
-  const held = new Promise((resolve) => onHeld = resolve);
-  await page.route(`**/console/v3/${path}`, (route) =>
-    pattern.test(route.request().postData()) && ++seen === nth ? onHeld(() => route.continue()) : route.fallback());
-  return () => held;
-}
-
-async function exportFile(page, format) {
-  await press(page, 'Export');
-  await modal(page).getByLabel('Format').selectOption(format);
-  const [download] = await Promise.all([page.waitForEvent('download'), press(modal(page), 'Export')]);
-  return fs.readFileSync(await download.path(), 'utf8');
-}
-
-async function compareFile(page, text) {
-  await press(page, 'Import');
-  await modal(page).getByLabel('JSON export').setInputFiles({name: 'keys.json', mimeType: 'application/json', buffer: Buffer.from(text)});
-  await press(page, 'Compare');
-}
-
-async function confirmDeletion(page, prefix, keys) {
-  await press(page, 'Delete prefix');
-  await see(page, `Delete ${keys} keys with the prefix ${prefix}?`);
-  await page.getByLabel(`Type ${prefix} to confirm`).fill(prefix);
-}
 
 test('keys-tree-search-and-keyboard', async (t) => {
   const page = await t.open('#/keys');

@@ -1,13 +1,15 @@
 // Seeded searches of the modules in console/keys that need no page.
 
+import {differences} from '../../console/keys/difference.js';
 import {diffLines, splitLines} from '../../console/keys/diff.js';
 import {MODES, bestDraft, fromDraft, toDraft} from '../../console/keys/draft.js';
 import {WRITERS, parseExport} from '../../console/keys/exchange.js';
 import {comparableTexts, formatsOf, summaryOf, textOf} from '../../console/keys/formats.js';
 import {reindent} from '../../console/keys/json.js';
+import {parseRevision, parseTime} from '../../console/keys/moment.js';
 import {contains, intersect, merge, prefixRange, withinNamespace} from '../../console/keys/ranges.js';
 import {assert, unit} from './harness.js';
-import {search} from './random.js';
+import {Random, search} from './random.js';
 import {kubernetes} from './seed.js';
 
 const AWKWARD = ['a', 'é', '😀', ' ', '\n', '\r\n', '\r', '\t', '\ufeff', '\u2028', '\u202e', '\\', '\\x41', '\\x0a', '"', ',', '=', '{}', [0], [0xff], [0xc3]];
@@ -91,6 +93,63 @@ unit('modules-import-names-the-fault', () => {
     [file([{key: 'a', value_base64: '*'}]), /not valid base64/], [file([{key: '\ud800', value: ''}]), /surrogate/],
     [file([{key: 'a', value: ''}, {key_base64: 'YQ==', value: ''}]), /Entry 2 repeats the key a/],
   ]) assert.throws(() => parseExport(bytes(text)), message);
+});
+
+unit('modules-import-reads-get-and-watch', () => {
+  const read = (text) => parseExport(bytes(`\ufeff${text.replaceAll('\n', '\r\n')}`));
+  const entry = (key, value, expires = false) => ({key: bytes(key), value: bytes(value), expires});
+  const range = (kvs, more) => `${JSON.stringify({header: {revision: 9}, kvs, more})}\n`;
+  assert.deepEqual(read(range([{key: '/w==', value: 'AA=='}, {key: 'YQ==', lease: 7587869167134617000}])).entries, [entry([0xff], [0]), entry('a', '', true)]);
+  assert.match(read(range([{key: 'YQ==', value: 'AA=='}], true)).remark, /--limit/);
+  assert.throws(() => read(range([{key: 'YQ=='}])), /--keys-only/);
+  const events = [
+    {type: 'PUT', key: 'a', value: '1'}, {type: 'PUT', key: 'a', value: '2', previous_value: '1'}, {type: 'DELETE', key: 'compacted'},
+    {type: 'DELETE', key: 'b', previous_value_base64: 'AA=='}, {type: 'DELETE', key: 'lock', previous_value: '', previous_lease: '1f'},
+  ].map((event) => `${JSON.stringify({received: 'then', ...event})}\n`);
+  assert.deepEqual(read(events.join('')).entries, [entry('a', '2'), entry('b', [0]), entry('lock', '', true)]);
+  assert.deepEqual(read(events[0]).entries, [entry('a', '1')]);
+});
+
+unit('modules-differences-agree-with-a-model', async () => {
+  for (let round = 0; round < 300; round++) {
+    const random = new Random(round);
+    const [past, present] = [0, 1].map(() => new Map(random.list(20, () => [random.below(25), random.below(2)])));
+    const sorted = (keys) => [...new Set(keys)].sort((a, b) => a - b);
+    const [earlier, later] = [past, present].map((map) => ({
+      count: map.size,
+      async *pages() {
+        const entries = sorted(map.keys()).map((key) => ({key: bytes([key]), value: bytes([map.get(key)])}));
+        while (entries.length || random.below(2)) yield entries.splice(0, random.below(5));
+      },
+    }));
+    const found = [];
+    let total = 0;
+    for await (const {changes, compared} of differences(earlier, later)) {
+      found.push(...changes.map((change) => [change.key[0], change.kind, change.past?.value[0], change.present?.value[0]]));
+      total += compared;
+    }
+    const expected = sorted([...past.keys(), ...present.keys()]).filter((key) => past.get(key) !== present.get(key))
+      .map((key) => [key, !present.has(key) ? 'deleted' : past.has(key) ? 'changed' : 'new', past.get(key), present.get(key)]);
+    assert.deepEqual([found, total], [expected, past.size], random.name);
+  }
+});
+
+unit('modules-moments', () => {
+  for (const text of ['1084', ' 1,084 ', '1 084', '1\u202f084']) assert.equal(parseRevision(text), 1084n);
+  for (const text of ['', '0', '-1', '1,08', '1.084', '13:55', '9'.repeat(19)]) assert.equal(parseRevision(text), null);
+  const read = (text) => new Date(parseTime(text, Date.parse('2026-11-02T23:30:00Z'), 'Europe/Berlin')).toJSON();
+  for (const [text, time] of [
+    ['0:10', '11-02T23:10:00.000'], ['13:55 UTC', '11-02T13:55:00.000'], ['1h30m ago', '11-02T22:00:00.000'], ['5ms ago', '11-02T23:29:59.995'],
+    ['2026-07-01 13:55:07.1239', '07-01T11:55:07.123'], ['2026-03-02T13:55:07+01:00', '03-02T12:55:07.000'],
+    ['2026-10-25 02:30 +02:00 CEST', '10-25T00:30:00.000'], ['2026-10-25 03:00', '10-25T02:00:00.000'],
+    ['2026-03-02 13:55 Asia/Kolkata', '03-02T08:25:00.000'], ['2026-03-02 13:55 -0330', '03-02T17:25:00.000'],
+  ]) assert.equal(read(text), `2026-${time}Z`, text);
+  for (const [text, message] of [
+    ['2026-10-25 02:30', /occurs twice.*"2026-10-25 02:30:00 \+02:00" or "2026-10-25 02:30:00 \+01:00"/], ['2026-03-29 02:30', /set forward/],
+    ['2026-04-05 01:45 Australia/Lord_Howe', /occurs twice/], ['13:55', /future.*add the date/], ['2026-02-30 10:00', /does not exist/],
+    ['24:00', /does not exist/], ['0:10 CST', /ambiguous/], ['0:10 Mars/Base', /unknown time zone/], ['1:55 pm', /24-hour/],
+    ['10m', /not a revision/], ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
+  ]) assert.throws(() => read(text), message, text);
 });
 
 unit('modules-csv-has-no-formulas', () => {
