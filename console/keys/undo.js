@@ -3,9 +3,18 @@ import {parse} from '../lib/bytes.js';
 import {button, fill, h, notice} from '../lib/dom.js';
 import {clock} from '../lib/units.js';
 import {deletedKeys, deletionEvents, deletions, forget} from './deletions.js';
+import {addressIn} from './links.js';
 import {restoreKeys} from './restore.js';
+import {v3} from './v3.js';
 
 /** @typedef {import('./deletions.js').Deletion} Deletion */
+
+/** @param {Deletion} deletion @returns {HTMLElement | undefined} */
+function linkToBefore({subject, isPrefix, runs: [first]}) {
+  if (!isPrefix || !first?.revision) return undefined;
+  const at = String(BigInt(first.revision) - 1n);
+  return h('a', {href: addressIn('keys', v3, {prefix: subject, at})}, `Keys at revision ${at}`);
+}
 
 /**
  * @param {(deletion: Deletion) => boolean} isRelevant @param {(result: HTMLElement) => void} onRestored
@@ -28,7 +37,7 @@ export function undoNotice(isRelevant, onRestored, signal) {
     const deletion = deletions.findLast(isRelevant);
     fill(element, deletion && notice(deletion.tone,
       h('span', {}, h('code', {}, deletion.subject || 'All keys'), ` at ${clock(new Date(deletion.time))}: ${deletion.text}`),
-      h('span', {class: 'actions'}, h('span', {class: 'unless-writes'}, 'To undo it, allow changes.'),
+      h('span', {class: 'actions'}, linkToBefore(deletion), h('span', {class: 'unless-writes'}, 'To undo it, allow changes.'),
         button('Undo', () => undo(deletion), {class: 'writes'}), button('Dismiss', () => forget(deletion)))));
   }
 
