@@ -1,0 +1,138 @@
+/* export: a range at one revision, as the file of export_file.h. */
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "ctl/cmd.h"
+#include "ctl/ctl_moment.h"
+#include "ctl/ctl_progress.h"
+#include "ctl/export_file.h"
+#include "ctl/range_reader.h"
+#include "lib/cli/moment.h"
+#include "lib/util/atomic_file.h"
+#include "lib/util/xmalloc.h"
+
+enum { WRITE_BYTES = 256 << 10 };
+
+#define REMEDY "restore a backup into another cluster and export from that"
+
+static char *unfinished; /* the temporary file, which no failure or signal may leave behind */
+
+static void remove_unfinished(void)
+{
+    if (unfinished != NULL)
+        (void)unlink(unfinished);
+}
+
+static void on_signal(int number)
+{
+    remove_unfinished();
+    (void)signal(number, SIG_DFL);
+    (void)raise(number);
+}
+
+/* A device or a pipe is written in place. */
+static int open_output(const char *path)
+{
+    static const int signals[] = {SIGHUP, SIGINT, SIGTERM};
+    struct stat st;
+
+    if (stat(path, &st) == 0 && !S_ISREG(st.st_mode))
+        return open(path, O_WRONLY | O_CLOEXEC);
+    (void)atexit(remove_unfinished);
+    for (size_t i = 0; i < ARRAY_LEN(signals); i++)
+        if (signal(signals[i], on_signal) == SIG_IGN)
+            (void)signal(signals[i], SIG_IGN);
+    unfinished = xasprintf("%s.XXXXXX", path);
+    return mkostemp(unfinished, O_CLOEXEC);
+}
+
+static void check_written(const char *path, int r)
+{
+    if (r != 0)
+        ctl_die(CTL_EXIT_ERROR, "cannot write %s: %s", path, strerror(-r));
+}
+
+static void flush(struct buf *out, int fd, const char *path)
+{
+    if (fd == STDOUT_FILENO) {
+        fwrite(out->data, 1, out->len, stdout);
+        ctl_flush();
+    } else {
+        check_written(path, file_write_all(fd, buf_bytes(out)));
+    }
+    buf_clear(out);
+}
+
+static int64_t revision_of(struct ctl *c, const struct ctl_args *a)
+{
+    if (ctl_args_given(a, "to") && ctl_args_given(a, "rev"))
+        ctl_die(CTL_EXIT_BAD_ARGS, "--to and --rev exclude each other");
+    if (ctl_args_int(a, "rev") < 0)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--rev must not be negative");
+    return ctl_args_given(a, "to") ? ctl_moment_resolve(c, ctl_args_string(a, "to"), REMEDY)
+                                   : ctl_args_int(a, "rev");
+}
+
+static int run_export(struct ctl *c, struct ctl_args *a)
+{
+    const char *given = ctl_args_string(a, "output");
+    CLEANUP(freep) char *target = realpath(given, NULL); /* a symbolic link stays one */
+    const char *path = target != NULL ? target : given;
+    bool is_stdout = strcmp(given, "-") == 0 || strcmp(given, "/dev/stdout") == 0;
+    struct ctl_progress progress = {.verb = "Exported"};
+    struct key_range range = key_range_of_args(a);
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    struct range_reader *reader;
+    struct key_value kv;
+    uint64_t count = 0;
+    int fd;
+
+    if (*given == '\0')
+        ctl_die(CTL_EXIT_BAD_ARGS, "--output needs a file name");
+    fd = is_stdout ? STDOUT_FILENO : open_output(path);
+    check_written(path, fd < 0 ? -errno : 0);
+    reader = range_reader_new(c, range, revision_of(c, a), REMEDY);
+    export_put_head(&out, range_reader_revision(reader),
+                    ctl_args_bool(a, "prefix") ? a->argv[0] : NULL, range);
+    while (range_reader_next(reader, &kv)) {
+        export_put_entry(&out, &kv, count++ == 0);
+        if (out.len >= WRITE_BYTES)
+            flush(&out, fd, path);
+        ctl_progress_show(&progress, count);
+    }
+    ctl_progress_erase(&progress);
+    buf_append_bytes(&out, BYTES_LIT(EXPORT_TAIL));
+    flush(&out, fd, path);
+    if (unfinished != NULL) {
+        check_written(path, fsync(fd) != 0 ? -errno : atomic_file_commit(unfinished, path, true));
+        free(TAKE(unfinished));
+    }
+    fprintf(stderr, "Exported %" PRIu64 " key%s at revision %" PRId64 ".\n", count,
+            count == 1 ? "" : "s", range_reader_revision(reader));
+    range_reader_free(reader);
+    return CTL_EXIT_SUCCESS;
+}
+
+static const struct ctl_flag export_flags[] = {
+    CTL_BOOL("from-key", "all keys from <key> on, in byte order"),
+    {.name = "output",
+     .type = CTL_FLAG_STRING,
+     .initial = "-",
+     .shorthand = 'o',
+     .usage = "the file to write, which appears only when it is complete"},
+    CTL_BOOL("prefix", "all keys that begin with <key>"),
+    CTL_INT("rev", "0", "as of this revision; 0 means the latest"),
+    CTL_STRING("to", "", "as of this revision or time"),
+    CTL_FLAGS_END};
+const struct ctl_command cmd_export = {
+    .use = "export [options] <key> [range_end]",
+    .summary = "Write keys and their values as JSON, for import or the console",
+    .description = "All keys are read at one revision. --to takes\n" MOMENT_FORMS ".",
+    .flags = export_flags,
+    .run = run_export,
+    .needs_whole_name = true,
+};
