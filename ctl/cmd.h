@@ -46,6 +46,8 @@ extern const struct ctl_command cmd_audit;  /* audit/cmd_audit.c */
 extern const struct ctl_command cmd_lease;           /* cmd_lease.c */
 extern const struct ctl_command cmd_watch;           /* cmd_watch.c */
 extern const struct ctl_command cmd_lock, cmd_elect; /* cmd_lock.c */
+extern const struct ctl_command cmd_revert;          /* cmd_revert.c */
+extern const struct ctl_command cmd_history;         /* cmd_history.c */
 extern const struct ctl_command cmd_register;        /* cmd_register.c */
 
 /* cmd_endpoint.c */

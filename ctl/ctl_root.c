@@ -111,23 +111,16 @@ static const struct ctl_command *const completion_children[] = {
 const struct ctl_command cmd_completion = {.use = "completion",
                                            .summary = "Print a shell completion script",
                                            .children = completion_children};
-static const struct ctl_command *const root_children[] = {&cmd_get,         &cmd_put,
-                                                          &cmd_del,         &cmd_txn,
-                                                          &cmd_compaction,  &cmd_alarm,
-                                                          &cmd_defrag,      &cmd_endpoint,
-                                                          &cmd_move_leader, &cmd_watch,
-                                                          &cmd_version,     &cmd_lease,
-                                                          &cmd_member,      &cmd_snapshot,
-                                                          &cmd_make_mirror, &cmd_lock,
-                                                          &cmd_elect,       &cmd_auth,
-                                                          &cmd_user,        &cmd_role,
-                                                          &cmd_check,       &cmd_downgrade,
-                                                          &cmd_hashkv_file, &cmd_help,
-                                                          &cmd_options,     &cmd_completion,
-                                                          &cmd_migrate,     &cmd_discovery,
-                                                          &cmd_doctor,      &cmd_register,
-                                                          &cmd_top,         &cmd_export,
-                                                          &cmd_audit,       NULL};
+static const struct ctl_command *const root_children[] = {
+    &cmd_get,         &cmd_put,        &cmd_del,         &cmd_txn,
+    &cmd_compaction,  &cmd_alarm,      &cmd_defrag,      &cmd_endpoint,
+    &cmd_move_leader, &cmd_watch,      &cmd_version,     &cmd_lease,
+    &cmd_member,      &cmd_snapshot,   &cmd_make_mirror, &cmd_lock,
+    &cmd_elect,       &cmd_auth,       &cmd_user,        &cmd_role,
+    &cmd_check,       &cmd_downgrade,  &cmd_hashkv_file, &cmd_help,
+    &cmd_options,     &cmd_completion, &cmd_migrate,     &cmd_discovery,
+    &cmd_doctor,      &cmd_register,   &cmd_top,         &cmd_export,
+    &cmd_audit,       &cmd_revert,     &cmd_history,     NULL};
 const struct ctl_command ctl_root = {.use = "conclavectl",
                                      .summary = "Command-line client for Conclave and etcd",
                                      .children = root_children};

@@ -38,7 +38,7 @@ static char *existing_ancestor(const char *dir)
 }
 
 /* /var/tmp and not /tmp, which is often in memory. */
-static int create_copy(const char *dir, char **ret_place)
+int plain_file_create(const char *dir, char **ret_place)
 {
     const char *tmp = getenv("TMPDIR");
 
@@ -60,7 +60,7 @@ static int copy(struct source *in, const char *dir, struct plain_file *ret, stru
     CLEANUP(freep) char *place = NULL;
     CLEANUP(freep) char *what = NULL;
     CLEANUP(buf_fini) struct buf chunk = BUF_INIT;
-    CLEANUP(closep) int fd = create_copy(dir, &place);
+    CLEANUP(closep) int fd = plain_file_create(dir, &place);
     int r = fd < 0 ? -errno : 0;
 
     while (r == 0) {

@@ -18,5 +18,8 @@ struct plain_file {
  * It fails before it fills the disk. Returns 0, or -1 with a text that does not name the input. */
 int plain_file_open(const char *input, const char *dir, struct plain_file *ret, struct io_error *e);
 void plain_file_close(struct plain_file *f); /* accepts a zeroed one */
+/* An empty file of the same kind. Returns its descriptor or -1 with errno, and in both cases its
+ * directory (free()). */
+int plain_file_create(const char *dir, char **ret_place);
 
 #endif

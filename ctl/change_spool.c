@@ -1,0 +1,95 @@
+/* See change_spool.h. A record is a head, the key and the value. */
+#include "ctl/change_spool.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/stream/plain_file.h"
+#include "lib/util/disk_space.h"
+
+enum { MEMORY_BYTES = 1 << 20 };
+
+struct head {
+    uint32_t key_len, value_len;
+    int64_t mod_revision; /* negative for a deletion */
+};
+
+NORETURN static void fail(const struct change_spool *s, int error)
+{
+    ctl_die(CTL_EXIT_ERROR, "cannot keep the plan in %s: %s; set TMPDIR to another directory",
+            s->dir, strerror(error));
+}
+
+static void flush(struct change_spool *s)
+{
+    if (s->file == NULL) {
+        int fd = plain_file_create(NULL, &s->dir);
+
+        if (fd < 0 || (s->file = fdopen(fd, "w+")) == NULL)
+            fail(s, errno);
+    }
+    /* A member may be running on this disk. */
+    if (disk_space_is_below(s->dir, DISK_SPACE_LOW_BYTES + s->newest.len))
+        fail(s, ENOSPC);
+    if (fwrite(s->newest.data, 1, s->newest.len, s->file) != s->newest.len || fflush(s->file) != 0)
+        fail(s, errno);
+    buf_clear(&s->newest);
+}
+
+void change_spool_add(struct change_spool *s, const struct guarded_change *change)
+{
+    const struct head head = {(uint32_t)change->key.len, (uint32_t)change->value.len,
+                              change->deletes ? -change->mod_revision : change->mod_revision};
+
+    assert(!s->is_reading);
+    if (s->newest.len >= MEMORY_BYTES)
+        flush(s);
+    buf_append(&s->newest, &head, sizeof(head));
+    buf_append_bytes(&s->newest, change->key);
+    buf_append_bytes(&s->newest, change->value);
+    s->count++;
+}
+
+/* The next bytes are in the file, or after its end in memory. */
+static void take(struct change_spool *s, void *to, size_t len)
+{
+    size_t got = s->file != NULL ? fread(to, 1, len, s->file) : 0;
+
+    if (got == len)
+        return;
+    if (got != 0 || (s->file != NULL && ferror(s->file) != 0) || len > s->newest.len - s->taken)
+        fail(s, EIO);
+    memcpy(to, s->newest.data + s->taken, len);
+    s->taken += len;
+}
+
+bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
+{
+    struct head head;
+    uint8_t *data;
+
+    if (s->count == 0)
+        return false;
+    if (!s->is_reading && s->file != NULL)
+        rewind(s->file);
+    s->is_reading = true;
+    s->count--;
+    take(s, &head, sizeof(head));
+    data = buf_reserve(&s->record, (size_t)head.key_len + head.value_len);
+    take(s, data, (size_t)head.key_len + head.value_len);
+    *ret = (struct guarded_change){.key = bytes_of(data, head.key_len),
+                                   .value = bytes_of(data + head.key_len, head.value_len),
+                                   .mod_revision = imaxabs(head.mod_revision),
+                                   .deletes = head.mod_revision < 0};
+    return true;
+}
+
+void change_spool_fini(struct change_spool *s)
+{
+    if (s->file != NULL)
+        fclose(s->file);
+    free(s->dir);
+    buf_fini(&s->newest);
+    buf_fini(&s->record);
+}

@@ -1,0 +1,262 @@
+/*
+ * history: replays a watch from an earlier revision up to the current one. Changes are printed in
+ * groups, because one request finds the times of many revisions. That request is made from within
+ * the watch's callback, on a loop and a connection of its own, so the watch waits meanwhile.
+ */
+#include <inttypes.h>
+#include <stdlib.h>
+#include "ctl/cmd.h"
+#include "ctl/ctl_moment.h"
+#include "ctl/event_reader.h"
+#include "ctl/range_reader.h"
+#include "lib/cli/ctl_text.h"
+#include "lib/cli/moment.h"
+#include "lib/loop/loop.h"
+#include "lib/util/arena.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    GROUP_LINES = 2000,
+    GROUP_BYTES = 1 << 20,
+    SHORT_VALUE_BYTES = 60,
+    SHORT_REVISION_LINES = 5,
+};
+
+struct line {
+    enum { PUT, DELETE, SUMMARY } type;
+    struct key_value kv; /* in the arena; a summary has only mod_revision */
+    size_t value_len;    /* before it was shortened */
+    uint64_t put_count, deletion_count;
+};
+
+struct history {
+    struct ctl *c;
+    struct ctl times; /* its loop is NULL if the server has no times */
+    bool is_short, is_cut;
+    int64_t end, oldest;
+    uint64_t limit, shown;
+    struct line summary; /* of the revision at hand */
+    uint64_t shown_of_revision;
+
+    struct line lines[GROUP_LINES];
+    int64_t revisions[GROUP_LINES];
+    size_t count, bytes;
+    struct arena arena;
+};
+
+static void print_json(const struct line *l, int64_t time_ms)
+{
+    printf("{\"revision\":%" PRId64, l->kv.mod_revision);
+    if (time_ms != 0)
+        printf(",\"time\":\"%s\",\"time_ms\":%" PRId64, moment_format(time_ms).text, time_ms);
+    printf(",\"type\":\"%s\",\"key\":\"", l->type == PUT ? "put" : "delete");
+    ctl_text_base64(stdout, l->kv.key.data, l->kv.key.len);
+    if (l->type == PUT) {
+        fputs("\",\"value\":\"", stdout);
+        ctl_text_base64(stdout, l->kv.value.data, l->kv.value.len);
+        printf("\",\"version\":%" PRId64 ",\"lease\":\"%" PRIx64, l->kv.version, l->kv.lease);
+    }
+    puts("\"}");
+}
+
+static void print_simple(const struct history *h, const struct line *l, int64_t time_ms)
+{
+    /* The times are no more exact than a second. */
+    if (h->times.loop != NULL)
+        printf("%s  ", time_ms != 0 ? moment_format(time_ms / 1000 * 1000).text : "(unknown time)");
+    printf("%" PRId64 "  ", l->kv.mod_revision);
+    if (l->type == SUMMARY) {
+        printf("...     in all %" PRIu64 " deleted and %" PRIu64 " put", l->deletion_count,
+               l->put_count);
+        if (l->kv.mod_revision > h->oldest)
+            printf("; the state before is --to %" PRId64, l->kv.mod_revision - 1);
+    } else {
+        fputs(l->type == PUT ? "put     " : "delete  ", stdout);
+        key_print(h->c, l->kv.key);
+    }
+    if (l->type == PUT) {
+        fputs("  ", stdout);
+        key_print(h->c, l->kv.value);
+        if (l->kv.value.len < l->value_len)
+            printf("... (%zu bytes)", l->value_len);
+        if (l->kv.lease != 0)
+            printf("  lease %" PRIx64, l->kv.lease);
+    }
+    putchar('\n');
+}
+
+static void print_group(struct history *h)
+{
+    Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+    Conclavepb__TimesResponse *times = NULL;
+
+    request.revisions = h->revisions;
+    request.n_revisions = h->count;
+    if (h->times.loop != NULL && h->count > 0)
+        times = ctl_moment_times(&h->times, &request);
+    for (size_t i = 0; i < h->count; i++) {
+        int64_t time_ms = times != NULL ? times->times_ms[i] : 0;
+
+        if (h->c->format == CTL_FORMAT_JSON)
+            print_json(&h->lines[i], time_ms);
+        else
+            print_simple(h, &h->lines[i], time_ms);
+    }
+    ctl_flush();
+    ctl_answer_free(times);
+    arena_reset(&h->arena);
+    h->count = h->bytes = 0;
+}
+
+static struct bytes keep(struct history *h, struct bytes bytes)
+{
+    h->bytes += bytes.len;
+    return bytes.len == 0
+               ? BYTES_EMPTY
+               : bytes_of(memcpy(arena_alloc(&h->arena, bytes.len), bytes.data, bytes.len),
+                          bytes.len);
+}
+
+static void add_line(struct history *h, struct line line)
+{
+    line.value_len = line.kv.value.len;
+    if (h->is_short)
+        line.kv.value.len = MIN(line.value_len, (size_t)SHORT_VALUE_BYTES);
+    line.kv.key = keep(h, line.kv.key);
+    line.kv.value = keep(h, line.kv.value);
+    h->revisions[h->count] = line.kv.mod_revision;
+    h->lines[h->count++] = line;
+    if (h->count == GROUP_LINES || h->bytes >= GROUP_BYTES)
+        print_group(h);
+}
+
+static void end_revision(struct history *h)
+{
+    if (h->summary.put_count + h->summary.deletion_count > h->shown_of_revision)
+        add_line(h, h->summary);
+    h->summary = (struct line){.type = SUMMARY};
+    h->shown_of_revision = 0;
+}
+
+static bool on_event(void *user, bool is_deletion, const struct key_value *kv)
+{
+    struct history *h = user;
+    bool is_full = h->limit != 0 && h->shown == h->limit;
+
+    if (kv->mod_revision > h->end)
+        return false;
+    if (kv->mod_revision != h->summary.kv.mod_revision)
+        end_revision(h);
+    /* The short form counts a revision to its end. */
+    h->is_cut = is_full && (!h->is_short || h->shown_of_revision == 0);
+    h->summary.kv.mod_revision = kv->mod_revision;
+    if (h->is_cut)
+        return false;
+    (*(is_deletion ? &h->summary.deletion_count : &h->summary.put_count))++;
+    if (!is_full && (!h->is_short || h->shown_of_revision < SHORT_REVISION_LINES)) {
+        h->shown++;
+        h->shown_of_revision++;
+        add_line(h, (struct line){.type = is_deletion ? DELETE : PUT, .kv = *kv});
+    }
+    return true;
+}
+
+static void on_compacted(void *user, int64_t compact_revision)
+{
+    struct history *h = user;
+
+    h->oldest = compact_revision;
+    if (h->shown == 0)
+        return;
+    print_group(h);
+    ctl_die(CTL_EXIT_ERROR,
+            "the history was compacted while it was being read; it continues at --since %" PRId64,
+            compact_revision);
+}
+
+static void connect_for_times(struct history *h)
+{
+    const Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+    Conclavepb__TimesResponse *response = ctl_moment_times(h->c, &request);
+
+    if (response == NULL) {
+        fputs("This server records no times, so only revisions are shown.\n", stderr);
+        return;
+    }
+    ctl_answer_free(response);
+    h->times = *h->c;
+    h->times.client = NULL;
+    h->times.loop = loop_new();
+    if (h->times.loop == NULL)
+        ctl_die(CTL_EXIT_ERROR, "no descriptors left");
+}
+
+static void print_history(struct history *h, const struct event_reader_args *args)
+{
+    struct event_reader *reader = event_reader_new(h->c, args);
+    const char *why = event_reader_reach(reader, h->end);
+    int64_t last = h->summary.kv.mod_revision;
+
+    if (why == NULL)
+        end_revision(h);
+    print_group(h);
+    if (why != NULL)
+        ctl_die(CTL_EXIT_ERROR, "%s", why);
+    event_reader_free(reader);
+    if (h->shown == 0)
+        fputs("No change was found.\n", stderr);
+    if (h->oldest != 0)
+        fprintf(stderr, "Changes before revision %" PRId64 " have been compacted.\n", h->oldest);
+    if (h->is_cut)
+        fprintf(stderr, "More changes follow, from --since %" PRId64 " on.\n", last);
+}
+
+static int run_history(struct ctl *c, struct ctl_args *a)
+{
+    static struct history h;
+    struct event_reader_args args = {.range = key_range_of_args(a),
+                                     .revision = 1,
+                                     .only_deletions = ctl_args_bool(a, "deletions"),
+                                     .on_event = on_event,
+                                     .on_compacted = on_compacted,
+                                     .user = &h};
+    struct grpc_error error = {0};
+
+    ctl_globals(c);
+    if (c->format != CTL_FORMAT_SIMPLE && c->format != CTL_FORMAT_JSON)
+        ctl_die(CTL_EXIT_BAD_FEATURE, "this command has the output formats simple and json");
+    h.c = c;
+    h.is_short = c->format == CTL_FORMAT_SIMPLE && !ctl_args_bool(a, "full");
+    h.limit = (uint64_t)ctl_args_int(a, "limit");
+    if (ctl_args_given(a, "since"))
+        args.revision = ctl_moment_resolve_start(c, ctl_args_string(a, "since"));
+    if (range_reader_current_revision(c, args.range, &h.end, &error) != 0)
+        ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+    if (args.revision > h.end + 1)
+        ctl_die(CTL_EXIT_ERROR, "the cluster has not reached revision %" PRId64, args.revision);
+    connect_for_times(&h);
+    args.in_fragments = h.times.loop != NULL;
+    print_history(&h, &args);
+    return CTL_EXIT_SUCCESS;
+}
+
+static const struct ctl_flag flags[] = {
+    CTL_BOOL("deletions", "show only deletions"),
+    CTL_BOOL("from-key", "show all keys from <key> on, in byte order"),
+    CTL_BOOL("full", "show whole values, and all keys of a large revision"),
+    {.name = "limit",
+     .type = CTL_FLAG_UINT,
+     .initial = "0",
+     .usage = "stop after this many changes; 0 means no limit"},
+    CTL_BOOL("prefix", "show all keys that begin with <key>"),
+    CTL_STRING("since", "", "start here instead of at the oldest revision: " MOMENT_FORMS),
+    CTL_FLAGS_END};
+const struct ctl_command cmd_history = {
+    .use = "history [options] <key> [range_end]",
+    .summary = "Show what changed and when, deletions included",
+    .description =
+        "Prints the time, revision, kind, key, value and lease of each change, oldest first.\n"
+        "The state before revision N is \"revert --to\" N-1.",
+    .flags = flags,
+    .run = run_history,
+    .needs_whole_name = true};
