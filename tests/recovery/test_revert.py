@@ -1,0 +1,282 @@
+"""conclavectl revert and history, on Conclave and on etcd."""
+
+import gzip
+import os
+import pathlib
+import random
+import re
+import subprocess
+import time
+
+from lib import Cluster, error_of, expect, options, pb, until
+from reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target, txn)
+
+from protobuf_wire import msg  # lib has put its folder on the path
+
+SERVERS = ("conclave", "etcd")
+QUICK = ["--heartbeat-interval", "10", "--election-timeout", "100"]
+
+
+def revert(members, prefix, *words, **settings):
+    return Ctl(members, "revert", "--prefix", prefix, "-w", "json", *words, **settings)
+
+
+def kinds_of_keys(cluster, client):
+    held, lost = client.grant(600), client.grant(600)
+    fill(client, {b"/k/same": b"1", b"/k/deleted": b"", b"/k/changed": b"1", b"/k/taken": b"1", b"/k0": b"outside"})
+    client.put("/k/lock", "1", lost)
+    before = client.put("/k/held", "1", held).header.revision
+    txn(client, delete_op(b"/k/deleted"), delete_op(b"/k/lock"), delete_op(b"/k0"), put_op(b"/k/changed", b"2"),
+        put_op(b"/k/same", b"1"), put_op(b"/k/new", b"2"),
+        *(put_op(key, b"2", held) for key in (b"/k/taken", b"/k/held", b"/k/new-lock")))
+    state, words = client.range("/k", prefix=True), ["revert", "--prefix", "/k/", "--to", before]
+
+    shown = Ctl(cluster.members, *words, "--dry-run").end().out
+    expect(f"the plan names keys and flags: {shown}", re.search(r'create +"/k/deleted"', shown) and "--overwrite" in shown)
+    expect("the refusal without a terminal", "--yes" in Ctl(cluster.members, *words).end(1).err)
+    asked = Ctl(cluster.members, *words, terminal=True)
+    expect("a question", asked.wait_question())
+    asked.answer("").end(1)
+    expect("the revision after three runs that may not write", client.get("any")[1], state.header.revision)
+
+    run = revert(cluster.members, "/k/", "--to", before, "--yes").end()
+    expect("the plan", run.counts("plan"), {"create": 1, "keep_changed": 1, "keep_newer": 1, "skip_leased": 4, "unchanged": 1})
+    now = {kv.key: kv.value for kv in state.kvs}
+    expect("only the deleted key is back", contents(client, "/k"), {**now, b"/k/deleted": b""})
+    for result in ({"written": 2}, {}):
+        run = revert(cluster.members, "/k/", "--to", before, "--yes", "--overwrite", "--delete-newer").end()
+        expect("the result", run.counts("result"), result)
+    expect("the keys", {kv.key[3:]: (kv.value, kv.lease) for kv in client.range("/k", prefix=True).kvs},
+           {b"same": (b"1", 0), b"deleted": (b"", 0), b"changed": (b"1", 0), b"taken": (b"2", held), b"held": (b"2", held),
+            b"new-lock": (b"2", held)})
+
+
+def forms_of_ranges(cluster, client):
+    values = {b"\0": b"\0", b"a": b"\xff\n", b"a\0": b"", b"a\xff": b"x", b"b": b"\x1b[2J", b"\xff\xff": b"y"}
+    before = fill(client, values)
+    for words, keys in ((["a"], [b"a"]), (["a", "b"], [b"a", b"a\0", b"a\xff"]), (["--prefix", b"\xff"], [b"\xff\xff"]),
+                        (["--from-key", "b"], [b"b", b"\xff\xff"]), (["--prefix", ""], values)):
+        txn(client, delete_op(b"\0", b"\0"))
+        Ctl(cluster.members, "revert", *words, "--to", before, "--yes").end()
+        expect(f"the keys after {words}", {kv.key: kv.value for kv in client.call(
+            "KV/Range", pb.RangeRequest(**ALL), pb.RangeResponse).kvs}, {key: values[key] for key in keys})
+    for words, status, text in ((["--to", 1], 128, "KEY"), (["a"], 128, "--to"), (["", "--to", 1], 128, "empty"),
+                                (["b", "a", "--to", 1], 128, "empty"), (["a", "--to", "soon"], 128, "soon"),
+                                (["a", "--to", 1, "--identity", "x"], 128, "--from"), (["a", "--to", 10**9], 1, "not reached"),
+                                (["a", "--to", 1, "-w", "table"], 4, "json")):
+        expect(f"the error of {words} has {text!r}", text in Ctl(cluster.members, "revert", *words).end(status).err)
+
+
+def writes_during_the_question(cluster, client):
+    values = numbered(b"/q/", 400)
+    keys, before = sorted(values), fill(client, values)
+    txn(client, delete_op(keys[0], keys[-1]), put_op(keys[-1], b"wrong"), put_op(b"/q/new", b"wrong"))
+    run = revert(cluster.members, "/q/", "--to", before, "--overwrite", "--delete-newer", terminal=True)
+    expect("a question", run.wait_question())
+    theirs = {key: b"theirs" for key in (keys[0], keys[1], keys[200], keys[300], keys[-1], b"/q/new")}
+    fill(client, theirs)
+    delete(client, keys[300])
+    run.answer().end(77)
+    expect("the sample", len(run.keys("create")), 10)
+    expect("the conflicts", run.keys("conflict"), sorted(theirs))
+    expect("the result", run.counts("result"), {"written": 395, "conflict": 6})
+    expect("the keys", contents(client, "/q/"), {k: v for k, v in {**values, **theirs}.items() if k != keys[300]})
+
+
+def unknown_outcomes(cluster, client):
+    values = numbered(b"/u/", 300)
+    keys, before = sorted(values), fill(client, values)
+    delete(client, b"/u/", prefix=True)
+    with Relay(cluster.members[0]) as relay:
+        relay.lose_response(lambda: txn(client, delete_op(keys[1]), put_op(keys[2], b"theirs")))
+        run = revert([relay], "/u/", "--to", before, "--yes", "--list").end(77)
+    expect("the list", run.keys("create"), keys)
+    expect("the conflicts", run.keys("conflict"), keys[1:3])
+    del values[keys[1]]
+    expect("the keys", contents(client, "/u/"), {**values, keys[2]: b"theirs"})
+    expect("the versions", [kv.key for kv in client.range("/u/", prefix=True).kvs if kv.version != 1], [keys[2]])
+
+
+def history_of_changes(cluster, client):
+    lease = client.grant(600)
+    first = client.put("/h/a", "x" * 100, lease).header.revision
+    values = numbered(b"/h/n", 1100)  # more revisions than etcd sends at once would take too long here
+    fill(client, values)
+    client.put("/h0", "outside")
+    deletion = delete(client, b"/h/", prefix=True)
+    client.put("/h/a", b"\x1b\n")
+
+    def history(*words):
+        return Ctl(cluster.members, "history", *words).end()
+    lines = history("--prefix", "/h/", "-w", "json").lines()
+    expect("the changes", [(line["type"], line["key"], line.get("value")) for line in lines],
+           [("put", b"/h/a", b"x" * 100), *(("put", *item) for item in values.items()),
+            *(("delete", key, None) for key in (b"/h/a", *values)), ("put", b"/h/a", b"\x1b\n")])
+    expect("the lease", lines[0]["lease"], f"{lease:x}")
+    shown = history("--prefix", "/h/", "--deletions").out.splitlines()
+    expect(f"a large deletion is summed up: {shown}",
+           len(shown) == 6 and shown[-1].endswith(f"1101 deleted and 0 put; the state before is --to {deletion - 1}"))
+    run = history("/h/a", "--since", first + 1, "--limit", 1, "-w", "json")
+    expect("--since and --limit", [line["revision"] for line in run.lines()], [deletion])
+    expect(f"the way to go on: {run.err}", f"--since {deletion + 1}" in run.err)
+    expect("an empty history", history("/h/never").out, "")
+    compact(client, deletion + 1)
+    run = history("/h/a")
+    expect(f"what is left: {run.out}", re.fullmatch(rf'(.*  )?{deletion + 1}  put     "/h/a"  "\\x1b\\n"\n', run.out))
+    expect(f"the note on the rest: {run.err}", f"before revision {deletion + 1}" in run.err)
+
+
+def compactions(cluster, client):
+    values = numbered(b"/c/", 200)
+    before = fill(client, values)
+    delete(client, b"/c/", prefix=True)
+    run = revert(cluster.members, "/c/", "--to", before, terminal=True)
+    expect("a question", run.wait_question())
+    fill(client, numbered(b"/other/", 2), per_txn=1)
+    compact(client)
+    expect("the warning", "compacted" in run.answer().end().err)
+    expect("the plan has outlived its history", contents(client, "/c/"), values)
+
+    before = client.get("any")[1]
+    delete(client, b"/c/", prefix=True)
+    with Relay(cluster.members[0]) as relay:
+        relay.hooks["Range"] = lambda forward, _: (forward(), compact(client))[0]
+        for _ in ("during the run", "before it"):
+            expect("the error names the remedy", "--from" in revert([relay], "/c/", "--to", before, "--yes").end(1).err)
+    expect("the keys", contents(client, "/c/"), {})
+
+
+def snapshots(cluster, client):
+    directory, values = pathlib.Path(cluster.dir), numbered(b"/s/", 300)
+    early = fill(client, {key: b"early" for key in values})
+    fill(client, {**values, b"/s/gone": b"x"})
+    delete(client, b"/s/gone")
+    client.put("/s/lock", "x", client.grant(600))
+    path = directory / "backup.db"
+    Ctl(cluster.members, "snapshot", "save", path).end()
+    data = path.read_bytes()
+    (directory / "backup.gz").write_bytes(gzip.compress(data, 1))
+    (directory / "bad.db").write_bytes(data.replace(b"value 17", b"value 71"))
+    (directory / "cut.db").write_bytes(data[:len(data) // 2])
+    delete(client, b"/s/", prefix=True)
+    compact(client)
+    for words in ([directory / "bad.db"], [directory / "cut.db"], [directory / "none"], [path, "--to", 10**9], [path, "--to", 1]):
+        revert(cluster.members, "/s/", "--yes", "--from", *words).end(1)
+    expect("the keys after bad input", contents(client, "/s/"), {})
+    with subprocess.Popen(["cat", path], stdout=subprocess.PIPE) as cat:
+        for words, wanted in (([path], values), ([directory / "backup.gz"], values), (["-"], values),
+                              ([path, "--to", early], dict.fromkeys(values, b"early"))):
+            delete(client, b"/s/", prefix=True)
+            revert(cluster.members, "/s/", "--yes", "--from", *words, stdin=cat.stdout).end()
+            expect(f"the keys from {words}", contents(client, "/s/"), wanted)
+
+
+def own_permissions(cluster, client):
+    values = numbered(b"/p/", 200)
+    before = fill(client, {**values, b"/r/a": b"1"})
+    txn(client, delete_op(b"/p/", b"/r0"))
+    client.call("Auth/UserAdd", msg((1, "app"), (2, "secret")))
+    client.call("Auth/RoleAdd", msg((1, "app")))
+    client.call("Auth/UserGrantRole", msg((1, "app"), (2, "app")))
+    for kind, key, end in ((2, "/p/", "/p0"), (0, "/r/", "/r0")):
+        client.call("Auth/RoleGrantPermission", msg((1, "app"), (2, msg((1, kind), (2, key), (3, end)))))
+    cluster.enable_auth()
+    for prefix, status in (("/", 1), ("/r/", 1), ("/p/", 0)):
+        run = revert(cluster.members, prefix, "--to", before, "--yes", "--user=app:secret").end(status)
+        expect(f"{prefix} is denied: {run.err}", "permission denied" in run.err, status == 1)
+    for prefix, status, count in (("/p/", 0, 600), ("/", 1, 0)):
+        run = Ctl(cluster.members, "history", "--prefix", prefix, "--user=app:secret", "-w", "json").end(status)
+        expect("the changes", len(run.lines()), count)
+    with cluster.client() as root:
+        expect("the keys", {**contents(root, "/p/"), **contents(root, "/r/")}, values)
+
+
+@options(cases=SERVERS)
+def test_commands(kind):
+    with Cluster(1, [*QUICK, "--bcrypt-cost", "4"], target=target(kind)) as cluster, cluster.start().client() as client:
+        for part in (forms_of_ranges, kinds_of_keys, writes_during_the_question, unknown_outcomes, history_of_changes,
+                     compactions, snapshots, own_permissions):
+            part(cluster, client)
+
+
+@options(cases=SERVERS)
+def test_limits(kind):
+    flags = [*QUICK, "--max-txn-ops", "5", "--max-request-bytes", "20000", "--quota-backend-bytes", str(8 << 20)]
+    with Cluster(1, flags, target=target(kind)) as cluster, cluster.start().client() as client:
+        values = {**numbered(b"/l/", 40), **{b"/l/big%d" % i: bytes([i]) * 19800 for i in range(5)}}
+        fill(client, values, per_txn=1)
+        # A transaction has the key twice.
+        long_key = b"/l/" + b"k" * 2000
+        before = client.put(long_key, b"v" * 17000).header.revision
+        delete(client, b"/l/", prefix=True)
+        run = revert(cluster.members, "/l/", "--to", before, "--yes").end(77)
+        expect("what does not fit", run.keys("too_large"), [long_key])
+        expect("the keys", contents(client, "/l/"), values)
+
+        delete(client, b"/l/", prefix=True)
+        client.put("/l/new", "x")
+        client.call("Maintenance/Alarm", pb.AlarmRequest(action="ACTIVATE", memberID=cluster.members[0].id, alarm="NOSPACE"))
+        expect("a put is refused", error_of(client.put, "any"))
+        run = revert(cluster.members, "/l/", "--to", before, "--yes", "--delete-newer").end(1)
+        expect(f"the cause: {run.err}", "space exceeded" in run.err)
+        expect("nothing is deleted", contents(client, "/l/"), {b"/l/new": b"x"})
+
+
+def large_data(cluster, client, directory):
+    """Pages that were sized for small values meet large ones, and the plan goes to a file."""
+    values = {**numbered(b"/b/a", 200), **{b"/b/b%02d" % i: random.Random(i).randbytes(1_500_000) for i in range(12)}}
+    fill(client, {k: v for k, v in values.items() if len(v) < 100})
+    before = fill(client, {k: v for k, v in values.items() if len(v) >= 100}, per_txn=1)
+    delete(client, b"/b/", prefix=True)
+    run = revert(cluster.members, "/b/", "--to", before, "--yes", env={"TMPDIR": f"{directory}/none"}).end(1)
+    expect(f"the cause: {run.err}", "TMPDIR" in run.err)
+    run = revert(cluster.members, "/b/", "--to", before, terminal=True, env={"TMPDIR": directory})
+    expect("a question", run.wait_question())
+    expect("the temporary files with a name", os.listdir(directory), [])
+    run.answer().end()
+    expect("all values are back", contents(client, "/b/") == values)
+
+
+def cut_within_a_revision(cluster, client):
+    values = numbered(b"/f/" + b"k" * 4000, 1000)
+    deletion = fill(client, values) + 1
+    delete(client, b"/f/", prefix=True)
+    with Relay(cluster.members[0]) as relay:
+        relay.cut_watch_at = lambda response: len(response) > 100_000
+        lines = Ctl([relay], "history", "--prefix", "/f/", "--since", deletion, "-w", "json").end().lines()
+        expect("the watch was cut", relay.cut_watch_at, None)
+    expect("each deletion once", [line["key"] for line in lines] == sorted(values))
+
+
+def killed_fetch(cluster, directory):
+    program = pathlib.Path(cluster.dir, "conclave-archive")
+    program.write_text('#!/bin/sh\necho secret >"$4"\nexec sleep 600\n')
+    program.chmod(0o755)
+    run = revert(cluster.members, "/", "--from", cluster.dir, env={"TMPDIR": directory, "CONCLAVE_LIBEXECDIR": cluster.dir})
+    (fetched,) = until("a file is being fetched", lambda: list(pathlib.Path(directory).glob("*/*")))
+    expect("its directory's mode", fetched.parent.stat().st_mode & 0o777, 0o700)
+    run.process.kill()
+    run.end(-9)
+    until("nothing is left", lambda: not os.listdir(directory))
+
+
+def namespace(cluster, client):
+    proxy, path = cluster.add_proxy(["--proxy-namespace", "/ns/"]), f"{cluster.dir}/ns.db"
+    values = numbered(b"/ns/", 300)
+    before = fill(client, {**values, b"/nt": b"outside"})
+    Ctl(cluster.members, "snapshot", "save", path).end()
+    for words in (["--to", before], ["--from", path, "--namespace", "/ns/"]):
+        txn(client, delete_op(b"/ns/", b"/nu"))
+        revert([proxy], "", *words, "--yes").end()
+        expect(f"the keys after {words}", contents(client, "/n"), values)
+    expect("the history", [line["type"] for line in Ctl([proxy], "history", "00007", "-w", "json").end().lines()],
+           ["put", "delete", "put", "delete", "put"])
+
+
+def test_files_and_proxies():
+    with Cluster(1, QUICK) as cluster, cluster.start().client() as client:
+        os.mkdir(directory := f"{cluster.dir}/tmp")
+        namespace(cluster, client)
+        killed_fetch(cluster, directory)
+        large_data(cluster, client, directory)
+        cut_within_a_revision(cluster, client)
