@@ -42,7 +42,7 @@ static const char *const result_names[GUARDED_RESULT_COUNT] = {[GUARDED_WRITTEN]
 
 struct change_plan {
     struct ctl *c;
-    bool overwrites, deletes, lists_all, is_dry;
+    bool overwrites, overwrites_leased, deletes, lists_all, is_dry;
     uint64_t key_count, counts[KIND_COUNT];
     uint64_t settled, results[GUARDED_RESULT_COUNT];
     struct change_spool puts, deletions;
@@ -62,6 +62,7 @@ struct change_plan *change_plan_new(struct ctl *c)
         c->request_bytes_max = INT32_MAX;
     *p = (struct change_plan){.c = c,
                               .overwrites = ctl_args_bool(c->args, "overwrite"),
+                              .overwrites_leased = ctl_args_find(c->args, "with-leased") != NULL,
                               .deletes = deletes != NULL && deletes->b,
                               .lists_all = ctl_args_bool(c->args, "list"),
                               .is_dry = ctl_args_bool(c->args, "dry-run"),
@@ -88,7 +89,8 @@ static enum kind classify(const struct change_plan *p, const struct key_value *w
 {
     if (wanted != NULL && present != NULL && bytes_eq(wanted->value, present->value))
         return UNCHANGED;
-    if ((wanted != NULL && wanted->lease != 0) || (present != NULL && present->lease != 0))
+    if ((wanted != NULL && wanted->lease != 0) ||
+        (present != NULL && present->lease != 0 && !p->overwrites_leased))
         return SKIP_LEASED;
     if (present == NULL)
         return CREATE;
@@ -105,7 +107,8 @@ void change_plan_add(struct change_plan *p, const struct key_value *wanted,
                                           .value = wanted != NULL ? wanted->value : BYTES_EMPTY,
                                           .mod_revision =
                                               present != NULL ? present->mod_revision : 0,
-                                          .deletes = kind == DELETE};
+                                          .deletes = kind == DELETE,
+                                          .keeps_lease = present != NULL && present->lease != 0};
 
     p->counts[kind]++;
     if (kind != UNCHANGED && (p->lists_all || p->counts[kind] <= SAMPLE_KEYS))

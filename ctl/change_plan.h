@@ -4,7 +4,8 @@
  * kept in a temporary file without a name.
  *
  * A key with a lease, on either side, is left alone: a revived lock would have no holder, and a
- * present one would lose its own.
+ * present one would lose its own. Only a command with the flag "with-leased", which is `import`,
+ * overwrites a present one, as the console does, and keeps its lease.
  */
 #ifndef CONCLAVE_CTL_CHANGE_PLAN_H
 #define CONCLAVE_CTL_CHANGE_PLAN_H

@@ -11,7 +11,7 @@
 enum { MEMORY_BYTES = 1 << 20 };
 
 struct head {
-    uint32_t key_len, value_len;
+    uint32_t key_len, value_len : 31, keeps_lease : 1;
     int64_t mod_revision; /* negative for a deletion */
 };
 
@@ -40,6 +40,7 @@ static void flush(struct change_spool *s)
 void change_spool_add(struct change_spool *s, const struct guarded_change *change)
 {
     const struct head head = {(uint32_t)change->key.len, (uint32_t)change->value.len,
+                              change->keeps_lease,
                               change->deletes ? -change->mod_revision : change->mod_revision};
 
     assert(!s->is_reading);
@@ -81,7 +82,8 @@ bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
     *ret = (struct guarded_change){.key = bytes_of(data, head.key_len),
                                    .value = bytes_of(data + head.key_len, head.value_len),
                                    .mod_revision = imaxabs(head.mod_revision),
-                                   .deletes = head.mod_revision < 0};
+                                   .deletes = head.mod_revision < 0,
+                                   .keeps_lease = head.keeps_lease};
     return true;
 }
 

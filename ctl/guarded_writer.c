@@ -158,9 +158,10 @@ static void judge(struct guarded_writer *w, struct item *item, const Mvccpb__Key
 
     if ((kv != NULL ? kv->mod_revision : 0) == change->mod_revision)
         enqueue(w, item);
-    else if (change->deletes ? kv == NULL
-                             : item->may_be_written && kv != NULL && kv->lease == 0 &&
-                                   bytes_eq(bytes_of(kv->value.data, kv->value.len), change->value))
+    else if (change->deletes
+                 ? kv == NULL
+                 : item->may_be_written && kv != NULL && (kv->lease != 0) == change->keeps_lease &&
+                       bytes_eq(bytes_of(kv->value.data, kv->value.len), change->value))
         settle(w, item, GUARDED_WRITTEN);
     else
         settle(w, item, GUARDED_CONFLICT);
@@ -276,6 +277,7 @@ static void describe(const struct item *item, struct key_messages *m)
         m->write.request_delete_range = &m->delete;
     } else {
         m->put.value = key_data(item->change.value);
+        m->put.ignore_lease = item->change.keeps_lease;
         m->write.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_PUT;
         m->write.request_put = &m->put;
     }

@@ -14,6 +14,7 @@ struct guarded_change {
     struct bytes key, value;
     int64_t mod_revision; /* 0: the key is absent */
     bool deletes;
+    bool keeps_lease; /* of a present key */
 };
 
 enum guarded_result {
