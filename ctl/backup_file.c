@@ -3,6 +3,8 @@
 
 #include <errno.h>
 
+#include "lib/stream/plain_file.h"
+#include "lib/util/xmalloc.h"
 #include "stored/kv/kv_import.h"
 #include "stored/kv/kv_rehearsal.h"
 
@@ -18,6 +20,17 @@ static int check_contents(struct backup_file *f, char **ret_why)
     f->compact_revision = result->compact_revision;
     f->key_count = result->key_count;
     return 0;
+}
+
+int backup_file_open_input(const char *input, struct snapshot_file *ret, char **ret_why)
+{
+    CLEANUP(plain_file_close) struct plain_file plain = {0};
+    struct io_error e;
+
+    if (plain_file_open(input, NULL, &plain, &e) == 0)
+        return snapshot_file_open(plain.path, ret, ret_why);
+    *ret_why = xstrdup(e.text);
+    return e.code == IO_CORRUPT ? -EBADMSG : -EIO;
 }
 
 int backup_file_open(struct backup_file *f, const char *path, char **ret_why)

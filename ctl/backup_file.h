@@ -19,7 +19,9 @@ struct backup_file {
 /* Fills a zeroed *f. Returns 0, -EBADMSG for a corrupt file, or another negative errno for an
  * unreadable one; failures set *ret_why (free()). */
 int backup_file_open(struct backup_file *f, const char *path, char **ret_why);
-/* The same for a caller that has opened f->file. A file without a SHA-256 is accepted. */
+/* Only opens a user's file, which may be "-", a pipe or compressed. As snapshot_file_open. */
+int backup_file_open_input(const char *input, struct snapshot_file *ret, char **ret_why);
+/* The checks, for a caller that has opened f->file. A file without a SHA-256 is accepted. */
 int backup_file_check(struct backup_file *f, char **ret_why);
 void backup_file_close(struct backup_file *f); /* also after a failure */
 

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "ctl/backup_file.h"
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/cli/ctl_text.h"
@@ -231,11 +232,11 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
     if (a->argc != 1)
         ctl_die(CTL_EXIT_BAD_ARGS, "hashkv requires exactly one argument");
     ctl_globals(c);
-    if (access(a->argv[0], R_OK) != 0) {
+    if (strcmp(a->argv[0], "-") != 0 && access(a->argv[0], R_OK) != 0) {
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "open %s: %s", a->argv[0], why);
     }
-    if (snapshot_file_open(a->argv[0], &file, &why) != 0 || bbolt_check(&file.db, &why) != 0)
+    if (backup_file_open_input(a->argv[0], &file, &why) != 0 || bbolt_check(&file.db, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     h.db = &file.db;
     h.compact_revision = compact_revision(h.db);

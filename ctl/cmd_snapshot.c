@@ -1,6 +1,6 @@
 /*
- * snapshot save, status, restore. Saving streams one member's state into a file; status reads a
- * file; restoring makes a member's data directory and is done by a program of its own, because
+ * snapshot save, status, restore. Saving streams one member's state into a file or a pipe; status
+ * reads one; restoring makes a member's data directory and is done by a program of its own, because
  * what is in that directory is the daemons' business.
  */
 #include <errno.h>
@@ -22,6 +22,8 @@
 #include "lib/util/buf.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
+
+#define INPUT_HELP "The file may be -, a pipe, or compressed with gzip or zstd."
 
 /* One JSON line on standard error, as the saving of etcdctl writes them. */
 static void info(const char *what, const char *name, const char *value)
@@ -45,6 +47,73 @@ static NORETURN void save_failed(const char *part, const char *why)
     ctl_die(CTL_EXIT_INTERRUPTED, "%s", why);
 }
 
+static bool is_file_of(int fd, const struct stat *st)
+{
+    struct stat other;
+
+    return fstat(fd, &other) == 0 && other.st_dev == st->st_dev && other.st_ino == st->st_ino;
+}
+
+/* The descriptor that a path stands for, or -1. Opening it again would fail for a socket, and lose
+ * the position in a file. */
+static int descriptor_named(const char *path)
+{
+    static const char *const standard[] = {"/dev/stdin", "/dev/stdout", "/dev/stderr"};
+    struct stat st;
+    int fd;
+    char more;
+
+    for (fd = 0; fd < (int)ARRAY_LEN(standard); fd++)
+        if (strcmp(path, standard[fd]) == 0)
+            return fd;
+    if (sscanf(path, "/dev/fd/%d%c", &fd, &more) == 1 ||
+        sscanf(path, "/proc/self/fd/%d%c", &fd, &more) == 1)
+        return fd;
+    if (strcmp(path, "-") == 0 || (lstat(path, &st) == 0 && S_ISLNK(st.st_mode) &&
+                                   stat(path, &st) == 0 && is_file_of(STDOUT_FILENO, &st)))
+        return STDOUT_FILENO;
+    return -1;
+}
+
+/* Opens a target that is written in place. Returns -1 for one that a rename replaces. */
+static int open_stream(const char *path)
+{
+    int fd = descriptor_named(path);
+    struct stat st;
+
+    if (fd < 0 && (stat(path, &st) != 0 || S_ISREG(st.st_mode) || S_ISDIR(st.st_mode)))
+        return -1;
+    /* One with FD_CLOEXEC was not inherited, but is this program's own. */
+    if (fd >= 0 && fcntl(fd, F_GETFD) != 0)
+        ctl_die(CTL_EXIT_INTERRUPTED, "could not open %s (bad file descriptor)", path);
+    fd = fd >= 0 ? fcntl(fd, F_DUPFD_CLOEXEC, 3) : open(path, O_WRONLY | O_NOCTTY | O_CLOEXEC);
+    if (fd < 0 || fstat(fd, &st) != 0)
+        ctl_die(CTL_EXIT_INTERRUPTED, "could not open %s (%s)", path, go_text_errno(errno));
+    if (isatty(fd))
+        ctl_die(CTL_EXIT_BAD_ARGS, "a snapshot is not written to a terminal; redirect the output");
+    if (S_ISBLK(st.st_mode))
+        ctl_die(CTL_EXIT_BAD_ARGS, "%s is a block device; name a file or a pipe", path);
+    if (!S_ISCHR(st.st_mode) && is_file_of(STDERR_FILENO, &st))
+        ctl_die(CTL_EXIT_BAD_ARGS, "messages would corrupt the snapshot; remove the 2>&1");
+    return fd;
+}
+
+static int save_to_stream(struct ctl *c, int fd, const char *path)
+{
+    const struct snapshot_target target = {.fd = fd, .path = path};
+    CLEANUP(freep) char *version = NULL;
+    CLEANUP(freep) char *why = NULL;
+
+    info("fetching snapshot", "endpoint", c->endpoints[0]);
+    why = snapshot_fetch(c, c->client, &target, &version);
+    if (why != NULL)
+        ctl_die(CTL_EXIT_INTERRUPTED, "the snapshot is incomplete: %s", why);
+    fprintf(stderr, "Snapshot written to %s\n", path);
+    if (version != NULL)
+        fprintf(stderr, "Server version %s\n", version);
+    return CTL_EXIT_SUCCESS;
+}
+
 static int run_save(struct ctl *c, struct ctl_args *a)
 {
     CLEANUP(closep) int fd = -1;
@@ -54,6 +123,8 @@ static int run_save(struct ctl *c, struct ctl_args *a)
 
     if (a->argc != 1)
         ctl_die(CTL_EXIT_BAD_ARGS, "snapshot save expects one argument");
+    /* First, so that the reader of a FIFO sees its end after any failure. */
+    fd = open_stream(a->argv[0]);
     ctl_globals(c);
     if (c->endpoint_count > 1) {
         struct buf list = BUF_INIT;
@@ -65,6 +136,8 @@ static int run_save(struct ctl *c, struct ctl_args *a)
                 (int)list.len, list.data);
     }
     ctl_connect(c);
+    if (fd >= 0)
+        return save_to_stream(c, fd, strcmp(a->argv[0], "-") == 0 ? "/dev/stdout" : a->argv[0]);
     part = xasprintf("%s.part", a->argv[0]);
     fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) {
@@ -87,9 +160,13 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     return CTL_EXIT_SUCCESS;
 }
 
-static const struct ctl_command cmd_save = {.use = "save <filename>",
-                                            .summary = "Save a snapshot of one endpoint to a file",
-                                            .run = run_save};
+static const struct ctl_command cmd_save = {
+    .use = "save <filename>",
+    .summary = "Save a snapshot of one endpoint to a file",
+    .description =
+        "With -, or the name of a pipe, the snapshot is streamed. It is complete only if\n"
+        "the exit status is 0.",
+    .run = run_save};
 
 /* ---- status ---- */
 
@@ -142,11 +219,11 @@ static int run_status(struct ctl *c, struct ctl_args *a)
     if (a->argc != 1)
         ctl_die(CTL_EXIT_BAD_ARGS, "snapshot status requires exactly one argument");
     ctl_globals(c);
-    if (stat(a->argv[0], &st) != 0) {
+    if (strcmp(a->argv[0], "-") != 0 && stat(a->argv[0], &st) != 0) {
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "stat %s: %s", a->argv[0], why);
     }
-    if (snapshot_file_open(a->argv[0], &f.file, &why) != 0 || backup_file_check(&f, &why) != 0)
+    if (backup_file_open_input(a->argv[0], &f.file, &why) != 0 || backup_file_check(&f, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     if (ctl_args_bool(a, "wide"))
         f.status.total_keys = f.key_count;
@@ -161,8 +238,9 @@ static const struct ctl_flag status_flags[] = {
 const struct ctl_command cmd_snapshot_status = {
     .use = "status <filename>",
     .summary = "Show a summary of a snapshot file",
-    .description = "Prints hash, revision, total keys, total size. As in etcd 3.5, the keys are\n"
-                   "all records of the file, including old revisions, leases and users.",
+    .description =
+        "Prints hash, revision, total keys, total size. As in etcd 3.5, the keys are\n"
+        "all records of the file, including old revisions, leases and users.\n" INPUT_HELP,
     .flags = status_flags,
     .run = run_status};
 
@@ -183,7 +261,7 @@ static int run_restore(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "snapshot restore requires exactly one argument");
     if ((ctl_args_int(a, "bump-revision") != 0) != ctl_args_bool(a, "mark-compacted"))
         ctl_die(CTL_EXIT_BAD_ARGS, "--mark-compacted required if --revision-bump > 0");
-    if (access(a->argv[0], R_OK) != 0) {
+    if (strcmp(a->argv[0], "-") != 0 && access(a->argv[0], R_OK) != 0) {
         why = go_text_errno(errno);
         ctl_die(CTL_EXIT_ERROR, "open %s: %s", a->argv[0], why);
     }
@@ -222,6 +300,7 @@ static const struct ctl_flag restore_flags[] = {
 const struct ctl_command cmd_snapshot_restore = {
     .use = "restore <filename> [options]",
     .summary = "Create a member's data directory from a Conclave or etcd snapshot",
+    .description = INPUT_HELP,
     .flags = restore_flags,
     .run = run_restore};
 

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -31,11 +32,17 @@ struct saving {
     char *message;
 };
 
+/* A pipe cannot be synced. */
+static bool is_sync_failure(int r)
+{
+    return r != 0 && errno != EINVAL;
+}
+
 static void sync_some(struct saving *s)
 {
     if (s->error != 0 || s->bytes - s->synced_bytes < SYNC_BYTES)
         return;
-    if (fdatasync(s->target->fd) != 0)
+    if (is_sync_failure(fdatasync(s->target->fd)))
         s->error = errno;
     s->synced_bytes = s->bytes;
 }
@@ -63,7 +70,9 @@ static void on_chunk(void *user, struct bytes message)
     for (size_t at = 0; r != NULL && at < r->blob.len && s->error == 0;) {
         ssize_t n = write(s->target->fd, r->blob.data + at, r->blob.len - at);
 
-        if (n < 0 && errno != EINTR)
+        if (n < 0 && errno == EAGAIN) /* an inherited descriptor may be non-blocking */
+            poll(&(struct pollfd){.fd = s->target->fd, .events = POLLOUT}, 1, -1);
+        else if (n < 0 && errno != EINTR)
             s->error = errno;
         else if (n > 0)
             at += (size_t)n;
@@ -100,7 +109,7 @@ static char *finish(struct saving *s)
             return xstrdup(s->message);
         if (s->bytes % SNAPSHOT_BLOCK_BYTES != SNAPSHOT_HASH_BYTES)
             return xasprintf("sha256 checksum not found [bytes: %" PRIu64 "]", s->bytes);
-        if (fsync(s->target->fd) == 0)
+        if (!is_sync_failure(fsync(s->target->fd)))
             return NULL;
         s->error = errno;
     }

@@ -1,4 +1,4 @@
-/* Streams one member's snapshot into an open file. */
+/* Streams one member's snapshot into an open file or pipe. */
 #ifndef CONCLAVE_CTL_SNAPSHOT_FETCH_H
 #define CONCLAVE_CTL_SNAPSHOT_FETCH_H
 

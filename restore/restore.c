@@ -12,6 +12,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
+#include "lib/stream/plain_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -133,14 +134,26 @@ static int open_member(struct restore *r)
     return e;
 }
 
+/* A copy of a pipe or a compressed file goes to the disk that will hold the data. */
+static int open_snapshot(struct restore *r)
+{
+    CLEANUP(plain_file_close) struct plain_file plain = {0};
+    CLEANUP(freep) char *why = NULL;
+    struct io_error error = {0};
+    int e = plain_file_open(r->args->snapshot, r->args->data_dir, &plain, &error) == 0
+                ? snapshot_file_map(plain.path, &r->file, &why)
+                : -EIO;
+
+    if (e != 0)
+        *r->error = xasprintf("open %s: %s", r->args->snapshot, why != NULL ? why : error.text);
+    return e;
+}
+
 static int open_file(struct restore *r)
 {
     CLEANUP(freep) char *why = NULL;
-    int e = r->args->member_dir != NULL ? open_member(r)
-                                        : snapshot_file_map(r->args->snapshot, &r->file, &why);
+    int e = r->args->member_dir != NULL ? open_member(r) : open_snapshot(r);
 
-    if (e != 0 && *r->error == NULL)
-        *r->error = xasprintf("open %s: %s", r->args->snapshot, why);
     if (e != 0)
         return e;
     if (!r->args->skip_hash_check)

@@ -15,8 +15,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/store/backend.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/disk_space.h"
+#include "lib/stream/plain_file.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
@@ -140,16 +139,6 @@ static int create_partial(int root, char **ret_name, struct io_error *e)
     return fd;
 }
 
-/* The disk may be a member's, which must keep its reserve. */
-static bool has_room(int fd, size_t bytes)
-{
-    struct statvfs fs;
-
-    return fstatvfs(fd, &fs) != 0 || fs.f_blocks == 0 ||
-           (uint64_t)fs.f_bavail * fs.f_frsize >=
-               bytes + MIN((uint64_t)fs.f_blocks * fs.f_frsize / 10, DISK_SPACE_LOW_BYTES);
-}
-
 static int write_partial(int fd, struct source *data, struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf chunk = BUF_INIT;
@@ -160,7 +149,7 @@ static int write_partial(int fd, struct source *data, struct io_error *e)
         buf_clear(&chunk);
         if (source_fill(data, &chunk, WRITE_BYTES, e) < 0)
             return -1;
-        r = has_room(fd, chunk.len) ? file_write_all(fd, buf_bytes(&chunk)) : -ENOSPC;
+        r = plain_file_append(fd, buf_bytes(&chunk));
         if (r == 0 && chunk.len == WRITE_BYTES)
             r = gentle_write_back(fd, offset, chunk.len);
         offset += chunk.len;

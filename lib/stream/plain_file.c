@@ -12,6 +12,18 @@
 #include "lib/util/disk_space.h"
 #include "lib/util/xmalloc.h"
 
+int plain_file_append(int fd, struct bytes data)
+{
+    struct statvfs fs;
+
+    /* Some network file systems report no size at all. */
+    if (fstatvfs(fd, &fs) == 0 && fs.f_blocks != 0 &&
+        (uint64_t)fs.f_bavail * fs.f_frsize <
+            data.len + MIN((uint64_t)fs.f_blocks * fs.f_frsize / 10, DISK_SPACE_LOW_BYTES))
+        return -ENOSPC;
+    return file_write_all(fd, data);
+}
+
 /* Returns a descriptor, or -1 with errno. */
 static int create_unnamed(const char *dir)
 {
@@ -72,10 +84,7 @@ static int copy(struct source *in, const char *dir, struct plain_file *ret, stru
             fd = -1;
             return 0;
         }
-        /* A member may be running on this disk. */
-        r = disk_space_is_below(place, DISK_SPACE_FULL_BYTES + chunk.len)
-                ? -ENOSPC
-                : file_write_all(fd, buf_bytes(&chunk));
+        r = plain_file_append(fd, buf_bytes(&chunk));
     }
     what = xasprintf("cannot write a temporary copy in %s", place);
     return io_fail_errno(e, -r, what);
@@ -84,13 +93,17 @@ static int copy(struct source *in, const char *dir, struct plain_file *ret, stru
 int plain_file_open(const char *input, const char *dir, struct plain_file *ret, struct io_error *e)
 {
     CLEANUP(source_freep) struct source *in = source_open(input, e);
-    enum format format;
     struct stat st;
+    bool is_named = strcmp(input, "-") != 0 && stat(input, &st) == 0;
+    enum format format;
 
-    if (in == NULL || source_format(in, &format, e) < 0)
+    if (in == NULL)
         return -1;
-    if (format == FORMAT_PLAIN && strcmp(input, "-") != 0 && stat(input, &st) == 0 &&
-        S_ISREG(st.st_mode)) {
+    if (is_named && !S_ISREG(st.st_mode) && !S_ISFIFO(st.st_mode))
+        return io_fail(e, IO_FAILED, "not a regular file or a pipe");
+    if (source_format(in, &format, e) < 0)
+        return -1;
+    if (format == FORMAT_PLAIN && is_named && S_ISREG(st.st_mode)) {
         *ret = (struct plain_file){.path = xstrdup(input), .fd = -1};
         return 0;
     }

@@ -22,4 +22,8 @@ void plain_file_close(struct plain_file *f); /* accepts a zeroed one */
  * directory (free()). */
 int plain_file_create(const char *dir, char **ret_place);
 
+/* Writes, but leaves 128 MiB free, or a tenth of a small disk: a member may be running on it. Returns
+ * 0 or a negative errno. */
+int plain_file_append(int fd, struct bytes data);
+
 #endif
