@@ -182,7 +182,7 @@ static char *write_spool(struct change_plan *p, struct change_spool *spool,
     return guarded_writer_finish(w);
 }
 
-static void print_result(const struct change_plan *p, uint64_t total)
+static void print_result(const struct change_plan *p, uint64_t total, int64_t revision)
 {
     const uint64_t *results = p->results;
 
@@ -201,9 +201,12 @@ static void print_result(const struct change_plan *p, uint64_t total)
     if (results[GUARDED_TOO_LARGE] != 0)
         printf("%9" PRIu64 " too large for a transaction; raise max-request-bytes\n",
                results[GUARDED_TOO_LARGE]);
-    if (p->settled != total)
-        printf("%9" PRIu64 " unfinished; it is safe to run the command again\n",
-               total - p->settled);
+    if (p->settled == total)
+        return;
+    printf("%9" PRIu64 " unfinished; it is safe to run the command again", total - p->settled);
+    if (revision != 0) /* "10m ago" would be another one by then. */
+        printf(", with --to %" PRId64, revision);
+    putchar('\n');
 }
 
 static int write_plan(struct change_plan *p, const struct change_plan_origin *origin,
@@ -217,7 +220,7 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
     if (error == NULL)
         error = write_spool(p, &p->deletions, NULL, 0);
     ctl_progress_erase(&p->progress);
-    print_result(p, total);
+    print_result(p, total, origin->wanted_revision);
     if (error != NULL)
         ctl_die(CTL_EXIT_ERROR, "%s", error);
     assert(p->settled == total);

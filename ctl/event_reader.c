@@ -37,7 +37,7 @@ struct event_reader {
         int64_t watch_id;
         uint64_t seen; /* events of the revision `next` */
         uint64_t heard_ns;
-        bool trusts_progress, has_caught_up;
+        bool trusts_progress, has_events, has_caught_up;
         bool is_probing;
         int64_t probe_id, probe_revision;
         int64_t quiet_revision; /* of the last probe, unless an event has arrived since */
@@ -135,6 +135,7 @@ static void take_events(struct event_reader *r, struct bytes message, bool is_fr
     struct pb_reader reader = pb_reader(message);
     struct pb_field f;
 
+    r->stream.has_events = true;
     r->stream.quiet_revision = 0;
     while (!r->is_stopped && pb_next(&reader, &f)) {
         if (f.number == PB_WATCH_RESPONSE__EVENTS && !deliver(r, f.bytes)) {
@@ -148,14 +149,16 @@ static void take_events(struct event_reader *r, struct bytes message, bool is_fr
 
 static void take_cancellation(struct event_reader *r, const struct response *m)
 {
-    if (m->compact_revision > r->next) {
+    bool is_compacted = m->compact_revision > r->next;
+
+    if (is_compacted) {
         r->args.on_compacted(r->args.user, m->compact_revision);
         advance(r, m->compact_revision);
     }
-    /* If the cause lasts, the next watch is refused at its creation. */
+    /* A watch is also canceled while a pager keeps its events waiting. */
     close_stream(r,
                  m->cancel_reason.len > 0 ? m->cancel_reason : BYTES_LIT("the watch was canceled"),
-                 !m->created || m->compact_revision > 0);
+                 is_compacted || r->stream.has_events);
 }
 
 static void take_probe(struct event_reader *r, const struct response *m)

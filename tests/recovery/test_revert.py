@@ -100,7 +100,7 @@ def unknown_outcomes(cluster, client):
 def history_of_changes(cluster, client):
     lease = client.grant(600)
     first = client.put("/h/a", "x" * 100, lease).header.revision
-    values = numbered(b"/h/n", 1100)  # more revisions than etcd sends at once would take too long here
+    values = numbered(b"/h/n", 1100)
     fill(client, values)
     client.put("/h0", "outside")
     deletion = delete(client, b"/h/", prefix=True)
