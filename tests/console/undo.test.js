@@ -18,7 +18,7 @@ async function travel(page, text) {
 
 test('undo-prefix', async (t) => {
   const cluster = await t.startCluster();
-  await cluster.putAll([...numbered('/c/', KEYS), [Buffer.from('/c/\xff', 'latin1'), Buffer.from([0, 0xff])]]);
+  await cluster.putAll([...numbered('/c/', KEYS), ['/c/late', ''], [Buffer.from('/c/\xff', 'latin1'), Buffer.from([0, 0xff])]]);
   await cluster.put('/c/00000-lock', '', {lease: await cluster.grant(3600)});
   const expected = await contents(cluster, '/c/');
   const page = await t.open('#/keys?prefix=/c/', {at: cluster.entry, user: null});
@@ -30,12 +30,12 @@ test('undo-prefix', async (t) => {
     const isLast = route.request().postDataJSON().success[0].request_delete_range?.range_end === btoa('/c/\xff\0');
     if (++batch === 1) for (const key of ['/c/00001', '/c/02100']) await cluster.delete(key);
     if (!isLast) return route.fallback();
-    await cluster.delete(`/c/${String(KEYS - 1).padStart(5, '0')}`);
+    await cluster.delete('/c/late');
     await route.fetch();
     await cluster.putAll([['/c/00002', 'written again'], ['/c/00002-new', '']]);
     return route.abort();
   });
-  await confirmDeletion(page, '/c/', count(KEYS + 2));
+  await confirmDeletion(page, '/c/', count(KEYS + 3));
   await press(modal(page), /^Delete/);
   await see(page, 'The change may or may not have been applied.');
   await page.unrouteAll();
@@ -46,7 +46,7 @@ test('undo-prefix', async (t) => {
   await allowChanges(page);
   const secondBatch = await hold(page, 'kv/txn', /request_put/, 2);
   await press(page, 'Undo');
-  await see(page, `Recreate ${count(KEYS - 3)} deleted keys`);
+  await see(page, `Recreate ${count(KEYS - 2)} deleted keys`);
   await see(page, 'Skipping 1 key with a lease');
   await press(page, 'Restore');
   const release = await secondBatch();
@@ -59,11 +59,11 @@ test('undo-prefix', async (t) => {
 
   await page.unrouteAll();
   await press(page, 'Undo');
-  await see(page, `Recreate ${count(KEYS - 3 - restored)} deleted keys`);
+  await see(page, `Recreate ${count(KEYS - 2 - restored)} deleted keys`);
   await cluster.put('/c/02200', 'after the preview');
   await press(page, 'Restore');
   await see(page, 'Skipped 1 key that changed after the preview: /c/02200. Skipped 1 key with a lease.');
-  for (const key of ['/c/00000-lock', '/c/00001', '/c/02100', `/c/${String(KEYS - 1).padStart(5, '0')}`]) delete expected[key];
+  for (const key of ['/c/00000-lock', '/c/00001', '/c/02100', '/c/late']) delete expected[key];
   assert.deepEqual(await contents(cluster, '/c/'), {...expected, '/c/00002': 'written again', '/c/00002-new': '', '/c/02200': 'after the preview'});
   assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
 
