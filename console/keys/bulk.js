@@ -2,14 +2,16 @@
 // its limits, so a batch is halved until it is accepted. That also finds the keys that other clients have changed.
 import {ApiError} from '../lib/api.js';
 import {show} from '../lib/bytes.js';
-import {fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
+import {h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {count, plural} from '../lib/units.js';
-import {progress, progressText} from './progress.js';
+import {progressText, showProgress} from './progress.js';
 import {diffView} from './value.js';
 
 /** @typedef {import('./store.js').Write} Write */
 
 const BATCH_BYTES = 512 << 10;
+/** They share the round trip and the fsync. A browser has six connections to a server. */
+const WRITES_IN_FLIGHT = 4;
 const NAMED = 5;
 
 /** @template {{key: Uint8Array, value: Uint8Array}} T */
@@ -21,26 +23,41 @@ export class Batches {
     this.onRefused = onRefused;
   }
 
-  /** @param {T[]} items @param {AbortSignal} stop */
-  async run(items, stop, limit = this.limit) {
+  /** Ends only when no batch is in flight, also after an error. @param {T[]} items @param {AbortSignal} stop @param {number} [inFlight] */
+  async run(items, stop, inFlight = 1, limit = this.limit) {
+    const queue = this.#split(items, limit);
+    // An error ends one loop, which closes the generator for all.
+    const outcomes = await Promise.allSettled(Array.from({length: inFlight}, async () => {
+      for (const batch of queue) await this.#send(batch, stop);
+    }));
+    const errors = outcomes.flatMap((outcome) => outcome.status === 'rejected' ? [outcome.reason] : []);
+    if (errors.length) throw errors.find((error) => !isAbort(error)) ?? errors[0];
+  }
+
+  /** @param {T[]} items @param {number} limit */
+  *#split(items, limit) {
     for (let start = 0, end = 0; start < items.length; start = end) {
       for (let bytes = 0; end < items.length && end - start < Math.min(limit, this.limit) && bytes < BATCH_BYTES; end++) {
         bytes += 2 * items[end].key.length + items[end].value.length;
       }
-      stop.throwIfAborted();
-      const batch = items.slice(start, end);
-      const half = Math.ceil(batch.length / 2);
-      let excess;
-      try {
-        if (await this.attempt(batch)) continue;
-      } catch (error) {
-        if (!(error instanceof ApiError && /too many operations|too large|larger than max/.test(error.text))) throw error;
-        if (/too many operations/.test(error.text)) this.limit = half;
-        excess = error;
-      }
-      if (batch.length === 1) this.onRefused(batch[0], excess);
-      else await this.run(batch, stop, half);
+      yield items.slice(start, end);
     }
+  }
+
+  /** @param {T[]} batch @param {AbortSignal} stop */
+  async #send(batch, stop) {
+    const half = Math.ceil(batch.length / 2);
+    let excess;
+    stop.throwIfAborted();
+    try {
+      if (await this.attempt(batch)) return;
+    } catch (error) {
+      if (!(error instanceof ApiError && /too many operations|too large|larger than max/.test(error.text))) throw error;
+      if (/too many operations/.test(error.text)) this.limit = Math.min(this.limit, half);
+      excess = error;
+    }
+    if (batch.length === 1) this.onRefused(batch[0], excess);
+    else await this.run(batch, stop, 1, half);
   }
 }
 
@@ -68,15 +85,15 @@ export async function writePages(store, pages, {verb, noun, total, status, stop}
   let written = 0, ending = '', hasFailed = false;
   const batches = new Batches(store.batchSize, async (/** @type {Write[]} */ batch) => {
     const succeeded = await store.writeAll(batch, 'keep');
-    if (succeeded) fill(status, progress(verb, written += batch.length, total));
+    if (succeeded) showProgress(status, verb, written += batch.length, total);
     return succeeded;
   }, ({key}, error) => {
     const skipped = error ? oversized : conflicts;
     if (skipped.count++ <= NAMED) skipped.names.push(skipped.count > NAMED ? '…' : show(key));
   });
-  fill(status, progress(verb, 0, total));
+  showProgress(status, verb, 0, total);
   try {
-    for await (const page of pages) await batches.run(page, stop);
+    for await (const page of pages) await batches.run(page, stop, WRITES_IN_FLIGHT);
   } catch (error) {
     hasFailed = !isAbort(error);
     ending = hasFailed ? messageOf(error) : `The ${noun} was stopped.`;

@@ -2,14 +2,14 @@
 // twice at the same two revisions, for the preview and for the writes, so memory does not grow with their number.
 import {show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
-import {badge, facts, fill, h, notice} from '../lib/dom.js';
+import {badge, facts, h, notice} from '../lib/dom.js';
 import {count, plural} from '../lib/units.js';
 import {previewOf, writePages} from './bulk.js';
 import {TONES, differences, noChanges} from './difference.js';
 import {formatsOf, isEncrypted} from './formats.js';
 import {addressIn} from './links.js';
 import {Listing} from './listing.js';
-import {progress} from './progress.js';
+import {showProgress} from './progress.js';
 import {contains} from './ranges.js';
 import {v3} from './v3.js';
 
@@ -76,7 +76,7 @@ class Plan {
           bytes += (change.past?.value.length ?? 0) + (change.present?.value.length ?? 0);
         }
       }
-      fill(status, progress('Compared', done += compared, total));
+      showProgress(status, 'Compared', done += compared, total);
     }
     return this;
   }
