@@ -1,0 +1,137 @@
+/*
+ * One full backup, in a child of the service: conclavectl makes and verifies the file, which is then
+ * uploaded and read back. Only then is its manifest written, and only after that is anything removed.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <glob.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include "archive/base.h"
+#include "archive/retention.h"
+#include "archive/site.h"
+#include "install_dirs.h"
+#include "lib/util/clock.h"
+#include "lib/util/tree.h"
+#include "lib/util/xmalloc.h"
+
+enum { NICENESS = 10, ABANDONED_S = 86400 };
+
+/* Its reasons go to our standard error. */
+static int run_conclavectl(const char *endpoint, const char *dir, struct io_error *e)
+{
+    const char *bin = getenv("CONCLAVE_BINDIR");
+    CLEANUP(freep) char *program = xasprintf("%s/conclavectl", bin && *bin ? bin : BINDIR);
+    CLEANUP(closep) int null = open("/dev/null", O_WRONLY | O_CLOEXEC);
+    char *const no_environment[] = {NULL};
+    int status;
+    pid_t pid;
+
+    if (access(program, X_OK) != 0)
+        return io_fail_errno(e, errno, program);
+    pid = fork();
+    if (pid == 0) {
+        prctl(PR_SET_PDEATHSIG, SIGKILL);
+        dup2(null, STDOUT_FILENO);
+        execle(program, program, "--endpoints", endpoint, "snapshot", "backup", dir, NULL,
+               no_environment);
+        _exit(127);
+    }
+    if (pid < 0 || waitpid(pid, &status, 0) < 0)
+        return io_fail_errno(e, errno, program);
+    return status == 0 ? 0 : io_fail(e, IO_FAILED, "conclavectl has made no backup");
+}
+
+static int make_file(struct site *s, const char *dir, struct snapshot_file *ret, struct io_error *e)
+{
+    CLEANUP(freep) char *pattern = xasprintf("%s/*.db", dir);
+    CLEANUP(freep) char *why = NULL;
+    CLEANUP(globfree) glob_t found = {0};
+
+    if (mkdir(dir, 0700) != 0)
+        return io_fail_errno(e, errno, dir);
+    if (run_conclavectl(s->args->endpoint, dir, e) != 0)
+        return -1;
+    if (glob(pattern, 0, NULL, &found) != 0)
+        return io_fail(e, IO_FAILED, "conclavectl has left no file in %s", dir);
+    if (snapshot_file_map(found.gl_pathv[0], ret, &why) != 0)
+        return io_fail(e, IO_FAILED, "%s: %s", found.gl_pathv[0], why);
+    return 0;
+}
+
+static int observe(struct site *s, struct io_error *e)
+{
+    if (member_observe(&s->member, e) != 0)
+        return -1;
+    return site_is_on_timeline(s) ? 0
+                                  : io_fail(e, IO_FAILED, "the member is of another cluster now");
+}
+
+static int upload(struct site *s, struct bytes content, struct backup *b, uint64_t began_ms,
+                  struct io_error *e)
+{
+    const struct authority_object *authority;
+    struct manifest m;
+    struct base base;
+    struct name name;
+
+    if (base_open(content, &base, e) != 0 || timeline_load_backups(s->store, &s->timeline, e) != 0)
+        return -1;
+    authority = timeline_newest_authority(&s->timeline);
+    m = (struct manifest){.auth_revision = base.auth_revision,
+                          .auth_enabled = base.auth_enabled,
+                          .authority_version = authority != NULL ? authority->version : 0,
+                          .recipients = site_recipients_digest(s)};
+    b->revision = base.revision;
+    b->number = 1;
+    for (size_t i = 0; i < s->timeline.backup_count; i++)
+        b->number = MAX(b->number, s->timeline.backups[i].number + 1);
+    name = name_of_backup(&s->timeline.id, b, pack_suffix(&s->packing));
+    if (site_upload(s, name.text, source_of_bytes(content), &m.packed, e) != 0)
+        return -1;
+    m.took_ms = (int64_t)(clock_monotonic_ms() - began_ms);
+    if (manifest_put(s->store, name.text, &m, e) != 0)
+        return -1;
+    fprintf(stderr, "uploaded and verified a backup of revision %" PRId64 ": %s\n", b->revision,
+            name.text);
+    return 0;
+}
+
+enum status command_backup(const struct arguments *a, struct io_error *e)
+{
+    CLEANUP(site_fini) struct site s = {.args = a};
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    CLEANUP(freep) char *dir = xasprintf("%s/" SITE_WORK_DIR, a->state);
+    uint64_t began_ms = clock_monotonic_ms();
+    struct backup b = {0};
+    struct io_error ignored;
+    int r;
+
+    for (size_t i = 0; i < ARRAY_LEN(reason_names); i++)
+        if (strcmp(a->reason, reason_names[i]) == 0)
+            b.reason = (enum reason)i;
+    if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id))
+        return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    setpriority(PRIO_PROCESS, 0, NICENESS);
+    if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||
+        member_init(&s.member, a->endpoint, e) != 0 || observe(&s, e) != 0)
+        return STATUS_FAILED;
+    tree_remove(dir);
+    r = make_file(&s, dir, &file, e);
+    tree_remove(dir); /* The mapping keeps the file. */
+    b.time_ms = member_now_ms(&s.member);
+    if (r != 0 || observe(&s, e) != 0 || upload(&s, file.map, &b, began_ms, e) != 0)
+        return STATUS_FAILED;
+    if (retention_apply(s.store, &s.timeline.id, s.settings.keep, e) != 0)
+        return REFUSE(e, STATUS_FAILED, "cannot remove old objects: %s", e->text);
+    store_clean(s.store, ABANDONED_S, &ignored); /* Many policies do not permit it. */
+    return STATUS_OK;
+}

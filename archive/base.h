@@ -1,0 +1,18 @@
+/* A full backup as a plain snapshot file. */
+#ifndef CONCLAVE_ARCHIVE_BASE_H
+#define CONCLAVE_ARCHIVE_BASE_H
+
+#include "lib/bbolt/snapshot_file.h"
+#include "lib/stream/source.h"
+
+struct base {
+    struct snapshot_file file;
+    struct bbolt_bucket keys;
+    int64_t revision, compact_revision, auth_revision;
+    bool auth_enabled;
+};
+
+/* Verifies the SHA-256 and the structure. Borrows the content. Returns 0, or -1 and IO_CORRUPT. */
+int base_open(struct bytes content, struct base *ret, struct io_error *e);
+
+#endif

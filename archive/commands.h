@@ -1,0 +1,34 @@
+/* The commands. Each returns its exit status, and fills `e` unless that is 0. */
+#ifndef CONCLAVE_ARCHIVE_COMMANDS_H
+#define CONCLAVE_ARCHIVE_COMMANDS_H
+
+#include "lib/stream/source.h"
+
+enum status {
+    STATUS_OK,
+    STATUS_FAILED,
+    STATUS_USAGE,
+    STATUS_NOT_RESTORABLE,
+    STATUS_NO_IDENTITY,
+    STATUS_FOREIGN,
+};
+
+/* Fills `e`, and yields the status. */
+#define REFUSE(e, status, ...) (io_fail(e, IO_FAILED, __VA_ARGS__), status)
+
+/* What was not given is NULL. */
+struct arguments {
+    const char *location, *settings, *state, *endpoint;
+    const char *output, *to, *timeline, *identity, *authority_output;
+    const char *reason;
+    uint64_t period_ms;
+    bool json;
+};
+
+enum status command_run(const struct arguments *a, struct io_error *e);
+enum status command_check(const struct arguments *a, struct io_error *e);
+enum status command_list(const struct arguments *a, struct io_error *e);
+enum status command_fetch(const struct arguments *a, struct io_error *e);
+enum status command_backup(const struct arguments *a, struct io_error *e); /* run's child */
+
+#endif

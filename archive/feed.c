@@ -1,0 +1,423 @@
+/*
+ * Each watch begins at the last revision that the feed already has, and compares its fingerprint.
+ * That finds a cluster that was wiped or rolled back under the same IDs. A compaction keeps all
+ * events of its own revision, so a watch may also begin there.
+ */
+#include "archive/feed.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/etcd/fields.h"
+#include "lib/etcd/history.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
+#include "lib/loop/loop.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/disk_space.h"
+#include "lib/util/hmap.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+
+enum {
+    SEGMENT_BYTES = 16 << 20, /* but a revision is never split */
+    LOOKUPS_MAX = 64,         /* of leases, in flight */
+    TIMES_MAX = 10000,        /* in one request */
+    ARRIVAL_STEP_MS = 50,
+};
+
+struct spool {
+    struct scratch file;
+    uint64_t whole_bytes; /* up to the end of revision `last` */
+    int64_t first, last;
+    struct time_mark *arrivals;
+    struct lease_ttl *leases; /* a TTL of -1 awaits its lookup */
+    size_t arrival_count, lease_count, leases_asked;
+    int64_t arrival_began_ms;
+    struct hmap lease_ids;
+};
+
+struct lookup {
+    struct feed *feed;
+    struct grpc_rpc *call; /* NULL: unused */
+    struct spool *spool;
+    size_t index;
+};
+
+struct feed {
+    struct member *member;
+    const char *dir;
+    struct spool *open, *closed;
+    struct sealed sealed;
+    uint32_t tail; /* of open->last; 0: unknown */
+
+    struct grpc_rpc *watch;
+    bool is_over;      /* the watch is to be closed */
+    bool is_created;   /* the member has accepted it */
+    bool is_confirmed; /* since then, the member was seen to be of the same cluster */
+    bool has_doubt;    /* the open segment has events of a watch that was not confirmed */
+    bool skips_check;  /* open->last is compacted, but the next revision is not */
+    int64_t reading;   /* the revision of which only a part has arrived, or 0 */
+    uint32_t crc;
+    struct feed_state state;
+    struct io_error error;
+
+    struct lookup lookups[LOOKUPS_MAX];
+    size_t lookup_count;
+};
+
+static struct spool *spool_new(const char *dir, int64_t after)
+{
+    struct spool *s = xcalloc(1, sizeof(*s));
+
+    s->file = (struct scratch){.dir = dir, .free_min = DISK_SPACE_LOW_BYTES};
+    segment_begin(&s->file.pending);
+    s->whole_bytes = scratch_size(&s->file);
+    s->first = after + 1;
+    s->last = after;
+    return s;
+}
+
+static void spool_free(struct spool *s)
+{
+    if (s == NULL)
+        return;
+    scratch_fini(&s->file);
+    hmap_fini(&s->lease_ids);
+    free(s->arrivals);
+    free(s->leases);
+    free(s);
+}
+
+/* ---- the TTLs of leases: asked at once, since a lease may end before its segment does ---- */
+
+static void ask_leases(struct feed *f);
+
+static void on_ttl(void *user, struct bytes message)
+{
+    struct lookup *l = user;
+
+    l->spool->leases[l->index].ttl =
+        MAX((int64_t)pb_find_u64(message, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL), 0);
+}
+
+static void on_ttl_done(void *user, int code, const char *message)
+{
+    struct lookup *l = user;
+
+    l->call = NULL;
+    l->feed->lookup_count--;
+    if (code != 0) /* Without a leader each would wait in vain, and delay the upload. */
+        l->spool->leases_asked = l->spool->lease_count;
+    ask_leases(l->feed);
+}
+
+static void ask_leases_of(struct feed *f, struct spool *s)
+{
+    static const struct grpc_rpc_handler handler = {.on_message = on_ttl, .on_done = on_ttl_done};
+    Etcdserverpb__LeaseTimeToLiveRequest request = ETCDSERVERPB__LEASE_TIME_TO_LIVE_REQUEST__INIT;
+    struct lookup *l = f->lookups;
+
+    for (; s->leases_asked < s->lease_count && f->lookup_count < LOOKUPS_MAX; s->leases_asked++) {
+        if (s->leases[s->leases_asked].ttl >= 0)
+            continue;
+        while (l->call != NULL)
+            l++;
+        request.id = s->leases[s->leases_asked].id;
+        *l = (struct lookup){.feed = f, .spool = s, .index = s->leases_asked};
+        l->call = grpc_rpc_start(f->member->channel,
+                                 &(struct grpc_rpc_args){.method = &etcd_method_lease_ttl,
+                                                         .request = &request.base,
+                                                         .timeout_ns = MEMBER_TIMEOUT_NS,
+                                                         .handler = &handler,
+                                                         .user = l});
+        f->lookup_count++;
+    }
+}
+
+static void ask_leases(struct feed *f)
+{
+    if (f->closed != NULL)
+        ask_leases_of(f, f->closed);
+    ask_leases_of(f, f->open);
+}
+
+static bool is_asking(const struct feed *f, const struct spool *s)
+{
+    for (size_t i = 0; i < LOOKUPS_MAX; i++)
+        if (f->lookups[i].call != NULL && f->lookups[i].spool == s)
+            return true;
+    return s->leases_asked < s->lease_count;
+}
+
+/* ---- the watch ---- */
+
+/* The fingerprint is stored in the clear, so it is short and does not depend on the values. */
+static void end_revision(struct feed *f)
+{
+    struct spool *s = f->open;
+    uint32_t tail = (f->crc & 0xffff) + 1;
+
+    if (f->reading == 0)
+        return;
+    if (f->reading == s->last && f->tail != 0 && f->tail != tail) {
+        f->state.is_diverged = f->is_over = true;
+        return;
+    }
+    if (f->reading > s->last) {
+        int64_t now_ms = member_now_ms(f->member);
+
+        if (s->arrival_count == 0 || llabs(now_ms - s->arrival_began_ms) > ARRIVAL_STEP_MS) {
+            APPEND(s->arrivals, s->arrival_count).is_arrival = true;
+            s->arrival_began_ms = now_ms;
+        }
+        s->arrivals[s->arrival_count - 1].revision = s->last = f->reading;
+        s->arrivals[s->arrival_count - 1].time_ms = now_ms;
+        s->whole_bytes = scratch_size(&s->file);
+        f->has_doubt = f->has_doubt || !f->is_confirmed;
+        f->skips_check = false;
+    }
+    f->tail = tail;
+    f->state.is_checked = true;
+    f->reading = 0;
+    f->crc = 0;
+    f->is_over = s->whole_bytes >= 2 * (uint64_t)SEGMENT_BYTES;
+}
+
+static void take_event(struct feed *f, struct bytes event)
+{
+    struct spool *s = f->open;
+    uint8_t numbers[32];
+    struct change c;
+
+    if (!change_of_event(event, &c)) {
+        f->is_over = io_fail(&f->error, IO_FAILED, "the member has sent a malformed event");
+        return;
+    }
+    if (c.revision != f->reading)
+        end_revision(f);
+    if (f->is_over)
+        return;
+    if (c.revision != s->last && c.revision != s->last + 1) {
+        f->is_over =
+            io_fail(&f->error, IO_FAILED, "the member has sent revision %" PRId64 " after %" PRId64,
+                    c.revision, s->last);
+        return;
+    }
+    f->reading = c.revision;
+    wire_store_be64(numbers, (uint64_t)c.create_revision);
+    wire_store_be64(numbers + 8, (uint64_t)c.version);
+    wire_store_be64(numbers + 16, (uint64_t)c.lease);
+    wire_store_be64(numbers + 24, c.value_bytes);
+    f->crc = crc32c(crc32c(f->crc, c.key.data, c.key.len), numbers, sizeof(numbers));
+    if (c.revision == s->last)
+        return;
+    if (c.lease != 0 && hmap_put(&s->lease_ids, (uint64_t)c.lease, s) == NULL)
+        APPEND(s->leases, s->lease_count) = (struct lease_ttl){c.lease, -1};
+    segment_put_event(&s->file.pending, event);
+    f->is_over = scratch_spill(&s->file, &f->error) != 0;
+}
+
+static void forget_watch(struct feed *f)
+{
+    f->watch = NULL;
+    f->reading = 0;
+    f->crc = 0;
+    scratch_truncate(&f->open->file, f->open->whole_bytes);
+}
+
+static void on_response(void *user, struct bytes message)
+{
+    struct feed *f = user;
+    struct pb_reader r = pb_reader(message);
+    struct pb_field field;
+    int64_t compacted = 0;
+    bool is_fragment = false, has_events = false, is_canceled = false;
+
+    while (!f->is_over && pb_next(&r, &field)) {
+        if (field.number == PB_WATCH_RESPONSE__EVENTS && field.type == PB_LENGTH) {
+            has_events = true;
+            take_event(f, field.bytes);
+        } else if (field.number == PB_WATCH_RESPONSE__COMPACT_REVISION) {
+            compacted = (int64_t)field.value;
+        }
+        is_fragment |= field.number == PB_WATCH_RESPONSE__FRAGMENT;
+        is_canceled |= field.number == PB_WATCH_RESPONSE__CANCELED;
+        f->is_created |= field.number == PB_WATCH_RESPONSE__CREATED;
+    }
+    if (!f->is_over && !r.bad && has_events && !is_fragment)
+        end_revision(f);
+    if (compacted > f->open->last + 1)
+        f->state.lost = compacted - 1;
+    else if (compacted > f->open->last)
+        f->skips_check = f->state.is_checked = true;
+    ask_leases(f);
+    if (f->is_over || r.bad || is_canceled || compacted != 0) {
+        grpc_rpc_free(f->watch);
+        forget_watch(f);
+    }
+}
+
+static void on_watch_done(void *user, int code, const char *message)
+{
+    forget_watch(user);
+}
+
+/* Unless it is open, or would be of no use. */
+static void open_watch(struct feed *f)
+{
+    static const struct grpc_rpc_handler handler = {.on_message = on_response,
+                                                    .on_done = on_watch_done};
+    Etcdserverpb__WatchRequest request = ETCDSERVERPB__WATCH_REQUEST__INIT;
+    Etcdserverpb__WatchCreateRequest create = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
+    uint8_t zero = 0;
+
+    if (f->watch != NULL || f->open->whole_bytes >= SEGMENT_BYTES || f->state.lost != 0 ||
+        f->state.is_diverged || f->error.code != IO_OK)
+        return;
+    create.key = create.range_end = (ProtobufCBinaryData){.len = 1, .data = &zero};
+    create.start_revision = f->open->last + f->skips_check;
+    create.fragment = true;
+    request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
+    request.create_request = &create;
+    f->is_over = f->is_created = f->is_confirmed = false;
+    f->state.is_checked = f->tail == 0 || f->skips_check;
+    f->watch =
+        grpc_rpc_start(f->member->channel, &(struct grpc_rpc_args){.method = &etcd_method_watch,
+                                                                   .request = &request.base,
+                                                                   .stream = true,
+                                                                   .handler = &handler,
+                                                                   .user = f});
+}
+
+struct feed *feed_new(struct member *member, const char *dir, const struct head *head)
+{
+    struct feed *f = xcalloc(1, sizeof(*f));
+
+    f->member = member;
+    f->dir = dir;
+    f->open = spool_new(dir, head->revision);
+    f->tail = head->tail;
+    open_watch(f);
+    return f;
+}
+
+void feed_free(struct feed *f)
+{
+    if (f == NULL)
+        return;
+    grpc_rpc_free(f->watch);
+    for (size_t i = 0; i < LOOKUPS_MAX; i++)
+        grpc_rpc_free(f->lookups[i].call);
+    spool_free(f->open);
+    spool_free(f->closed);
+    free(f);
+}
+
+int feed_resume(struct feed *f, struct io_error *e)
+{
+    f->is_confirmed = f->is_created;
+    f->has_doubt = false;
+    if (f->error.code != IO_OK) {
+        *e = f->error;
+        f->error.code = IO_OK;
+        return -1;
+    }
+    open_watch(f);
+    return 0;
+}
+
+struct feed_state feed_state(const struct feed *f)
+{
+    struct feed_state state = f->state;
+
+    state.has_revisions = f->open->last >= f->open->first && !f->has_doubt;
+    state.is_full = f->open->whole_bytes >= SEGMENT_BYTES;
+    if (f->has_doubt)
+        state.lost = 0;
+    return state;
+}
+
+/* ---- sealing ---- */
+
+/* Returns the latest time. */
+static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_revision)
+{
+    CLEANUP(freep) int64_t *revisions = xcalloc(TIMES_MAX, sizeof(*revisions));
+    const struct time_mark *arrival = s->arrivals;
+    struct time_mark mark = {0};
+    bool asks = f->member->seen.is_current;
+    int64_t latest_ms = 0;
+
+    for (int64_t from = s->first; from <= s->last; from += TIMES_MAX) {
+        Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+        CLEANUP(member_free_response) Conclavepb__TimesResponse *known = NULL;
+        struct io_error ignored;
+
+        request.revisions = revisions;
+        request.n_revisions = (size_t)MIN(s->last - from + 1, TIMES_MAX);
+        for (size_t i = 0; i < request.n_revisions; i++)
+            revisions[i] = from + (int64_t)i;
+        if (asks)
+            known = member_call(f->member, &etcd_method_times, &request.base, &ignored);
+        asks = known != NULL && known->n_times_ms == request.n_revisions;
+        if (asks)
+            *ret_compact_revision = MIN(MAX(known->compact_revision, 0), s->last);
+        for (size_t i = 0; i < request.n_revisions; i++) {
+            struct time_mark next = {revisions[i], asks ? known->times_ms[i] : 0, false};
+
+            while (arrival->revision < revisions[i])
+                arrival++;
+            if (next.time_ms == 0)
+                next = (struct time_mark){revisions[i], arrival->time_ms, true};
+            if (mark.revision != 0 &&
+                (mark.time_ms != next.time_ms || mark.is_arrival != next.is_arrival))
+                segment_put_mark(&s->file.pending, &mark);
+            mark = next;
+            latest_ms = MAX(latest_ms, mark.time_ms);
+        }
+    }
+    segment_put_mark(&s->file.pending, &mark);
+    return latest_ms;
+}
+
+int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e)
+{
+    const struct observation *o = &f->member->seen;
+    struct segment_object *object = &f->sealed.object;
+    struct spool *s = f->open;
+    int64_t compact_revision = 0;
+
+    assert(f->closed == NULL);
+    assert(s->last >= s->first);
+    if (f->reading != 0) { /* The rest of that revision may never come. */
+        grpc_rpc_free(f->watch);
+        forget_watch(f);
+    }
+    f->closed = s;
+    f->open = spool_new(f->dir, s->last);
+    f->sealed = (struct sealed){.object = {.first = s->first, .last = s->last}, .tail = f->tail};
+    open_watch(f);
+    s->leases_asked = o->is_current ? 0 : s->lease_count;
+    ask_leases(f);
+    while (is_asking(f, s))
+        loop_run_once(f->member->loop, 100);
+    for (size_t i = 0; i < s->lease_count; i++)
+        if (s->leases[i].ttl > 0)
+            segment_put_lease(&s->file.pending, &s->leases[i]);
+    object->until_ms = put_marks(f, s, &compact_revision);
+    if (o->is_current && o->revision <= s->last)
+        object->until_ms = MAX(object->until_ms, o->confirmed_ms);
+    if (segment_end(&s->file, id, object, compact_revision, e) != 0)
+        return -1;
+    return scratch_view(&s->file, &f->sealed.content, e);
+}
+
+const struct sealed *feed_sealed(const struct feed *f)
+{
+    return f->closed != NULL ? &f->sealed : NULL;
+}
+
+void feed_release(struct feed *f)
+{
+    spool_free(TAKE(f->closed));
+}

@@ -1,0 +1,41 @@
+/*
+ * Turns a watch of all keys into segments. It holds one sealed segment that awaits its upload, and
+ * one open one. When that is full too, it closes the watch: the cluster's history is the buffer.
+ */
+#ifndef CONCLAVE_ARCHIVE_FEED_H
+#define CONCLAVE_ARCHIVE_FEED_H
+
+#include "archive/member.h"
+#include "archive/segment.h"
+
+struct feed;
+
+struct feed_state {
+    bool has_revisions, is_full; /* of the open segment; it can be sealed */
+    bool is_checked;             /* the member has the history that the feed was to continue */
+    bool is_diverged;            /* it has another one */
+    int64_t lost; /* nonzero: the revisions after the open segment up to this were compacted */
+};
+
+struct sealed {
+    struct segment_object object; /* without a name */
+    struct bytes content;
+    uint32_t tail;
+};
+
+/* Continues after `head`. The member and the directory are borrowed. */
+struct feed *feed_new(struct member *member, const char *dir, const struct head *head);
+void feed_free(struct feed *f); /* NULL is fine */
+
+/* After each observation of the same cluster. Opens the watch if needed. Returns 0, or -1 if the
+ * last one ended with an error of this host. */
+int feed_resume(struct feed *f, struct io_error *e);
+struct feed_state feed_state(const struct feed *f);
+
+/* The sealed segment, or NULL. */
+const struct sealed *feed_sealed(const struct feed *f);
+/* Seals the open one. Runs the loop. After -1 the feed can only be freed. */
+int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e);
+void feed_release(struct feed *f); /* the sealed one is uploaded */
+
+#endif

@@ -1,0 +1,195 @@
+/* fetch: the snapshot file of a moment. It gets its name only when all else has succeeded. */
+#include <errno.h>
+#include <inttypes.h>
+#include <libgen.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "archive/rebuild.h"
+#include "lib/util/clock.h"
+#include "lib/util/xmalloc.h"
+
+struct fetch {
+    const struct arguments *args;
+    struct reader reader;
+    struct plan plan; /* zero for a lone file */
+    struct scratch backup, rebuilt, authority;
+    struct base base;
+    struct replay replay;
+};
+
+static enum status read_backup(struct fetch *f, const char *name, struct io_error *e)
+{
+    struct store_digest found = {0};
+    struct manifest manifest = {0};
+    struct bytes content;
+    enum status status;
+
+    if (f->plan.backup != NULL && manifest_get(f->reader.store, name, &manifest, e) != 0)
+        return e->code == IO_CORRUPT ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
+    status = reader_download(&f->reader, name, &f->backup, &found, e);
+    if (status != STATUS_OK)
+        return status;
+    if (scratch_view(&f->backup, &content, e) != 0)
+        return STATUS_FAILED;
+    if (f->plan.backup != NULL && memcmp(found.sha256, manifest.packed.sha256, SHA256_BYTES) != 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is not what was uploaded", name);
+    if (base_open(content, &f->base, e) != 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", name, e->text);
+    if (f->plan.backup != NULL && f->base.revision != f->plan.backup->revision)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is of revision %" PRId64, name,
+                      f->base.revision);
+    f->replay.revision = f->base.revision;
+    return STATUS_OK;
+}
+
+/* An older backup has older users, so it is offered and not taken. */
+static enum status read_planned_backup(struct fetch *f, struct io_error *e)
+{
+    const struct backup *b = f->plan.backup;
+    enum status status = read_backup(f, b->name, e);
+
+    if (status != STATUS_NOT_RESTORABLE || b == f->plan.timeline->backups)
+        return status;
+    return REFUSE(e, status,
+                  "%s. To begin with the previous backup, give it as the location, with --to "
+                  "%" PRId64 ": %s/%s",
+                  e->text, f->plan.revision, store_location(f->reader.store), b[-1].name);
+}
+
+/* The newest one, whatever the moment is, so that no revocation is undone. */
+static enum status read_authority(struct fetch *f, struct io_error *e)
+{
+    for (size_t i = f->reader.catalog.count; i-- > 0;) {
+        const struct authority_object *a =
+            timeline_newest_authority(&f->reader.catalog.timelines[i]);
+
+        if (a != NULL)
+            return reader_download(&f->reader, a->name, &f->authority, NULL, e);
+    }
+    return STATUS_OK;
+}
+
+static enum status collect(struct fetch *f, struct io_error *e)
+{
+    const struct arguments *a = f->args;
+    CLEANUP(freep) char *why = NULL;
+    struct moment to = {0};
+    enum status status;
+
+    if (a->to != NULL && moment_parse(a->to, clock_unix_ns() / 1000000, &to, &why) != 0)
+        return REFUSE(e, STATUS_USAGE, "--to: %s", why);
+    status = reader_open(a, &f->reader, e);
+    if (status != STATUS_OK)
+        return status;
+    if (f->reader.is_lone_file)
+        return a->to == NULL && a->timeline == NULL
+                   ? read_backup(f, f->reader.backup_name, e)
+                   : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
+                            a->location);
+    status = plan_make(&f->reader, &to, a->timeline, &f->plan, e);
+    if (status == STATUS_OK && a->authority_output != NULL)
+        status = read_authority(f, e);
+    if (status == STATUS_OK)
+        status = read_planned_backup(f, e);
+    return status == STATUS_OK ? replay_collect(&f->reader, &f->plan, &f->replay, e) : status;
+}
+
+static void explain(const struct fetch *f, size_t guessed)
+{
+    const struct plan *p = &f->plan;
+
+    if (p->timeline == NULL) {
+        fprintf(stderr, "The backup is of revision %" PRId64 ".\n", f->base.revision);
+        return;
+    }
+    if (p->time_ms != 0)
+        fprintf(stderr, "%s is revision ", moment_format(p->time_ms).text);
+    else
+        fputs("Revision ", stderr);
+    fprintf(stderr,
+            "%" PRId64 " of timeline %s, made by %s.\nUsers, roles and v2 keys are those of the "
+            "backup of revision %" PRId64 ", from %s.\n",
+            f->replay.revision, p->timeline->id.text, moment_format(f->replay.time_ms).text,
+            p->backup->revision, moment_format(p->backup->time_ms).text);
+    if (f->args->to == NULL && f->args->timeline == NULL && f->reader.catalog.count > 1)
+        fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
+                f->reader.catalog.count);
+    if (f->replay.is_rough)
+        fputs("Warning: the archive knows only when it received the next revision, which may "
+              "have been made before that time too.\n",
+              stderr);
+    if (guessed > 0)
+        fprintf(stderr,
+                "Warning: %zu leases ended before the archive had read their TTL, and get %d s.\n",
+                guessed, REBUILD_TTL_UNKNOWN_S);
+}
+
+static void print_json(const struct fetch *f)
+{
+    const struct timeline *t = f->plan.timeline;
+
+    printf("{\"revision\":%" PRId64 ",\"time_ms\":%" PRId64
+           ",\"timeline\":\"%s\",\"cluster_id\":\"",
+           f->replay.revision, f->replay.time_ms, t != NULL ? t->id.text : "");
+    if (t != NULL)
+        printf("%" PRIx64, t->id.cluster_id);
+    printf("\",\"backup_revision\":%" PRId64 ",\"authority\":%s}\n", f->base.revision,
+           scratch_size(&f->authority) > 0 ? "true" : "false");
+}
+
+static enum status fetch(struct fetch *f, struct io_error *e)
+{
+    enum status status = collect(f, e);
+    bool is_rebuilt = f->replay.revision > f->base.revision;
+    size_t guessed = 0;
+
+    if (status != STATUS_OK)
+        return status;
+    if (is_rebuilt && rebuild_write(&f->base, &f->replay, &f->rebuilt, &guessed, e) != 0)
+        return STATUS_FAILED;
+    if ((scratch_size(&f->authority) > 0 &&
+         scratch_save(&f->authority, f->args->authority_output, e) != 0) ||
+        scratch_save(is_rebuilt ? &f->rebuilt : &f->backup, f->args->output, e) != 0)
+        return STATUS_FAILED;
+    explain(f, guessed);
+    if (f->args->json)
+        print_json(f);
+    return STATUS_OK;
+}
+
+/* Before the download, and so that no device or directory is replaced. Returns 0 or -1. */
+static int check_output(const char *path, const char *dir, struct io_error *e)
+{
+    struct stat st;
+
+    if (lstat(path, &st) == 0 && !S_ISREG(st.st_mode))
+        return io_fail(e, IO_FAILED, "%s exists, and is not a regular file", path);
+    return access(dir, W_OK) == 0 ? 0 : io_fail_errno(e, errno, dir);
+}
+
+enum status command_fetch(const struct arguments *a, struct io_error *e)
+{
+    CLEANUP(freep) char *output = xstrdup(a->output);
+    CLEANUP(freep) char *authority = xstrdup(a->authority_output ? a->authority_output : a->output);
+    const struct scratch empty = {.dir = dirname(output)};
+    struct fetch f = {.args = a,
+                      .backup = empty,
+                      .rebuilt = empty,
+                      .authority = {.dir = dirname(authority)},
+                      .replay.events = empty};
+    enum status status;
+
+    if (check_output(a->output, empty.dir, e) != 0 ||
+        (a->authority_output != NULL && check_output(a->authority_output, f.authority.dir, e) != 0))
+        return STATUS_USAGE;
+    status = fetch(&f, e);
+    replay_fini(&f.replay);
+    scratch_fini(&f.backup);
+    scratch_fini(&f.rebuilt);
+    buf_wipe(&f.authority.pending);
+    scratch_fini(&f.authority);
+    reader_fini(&f.reader);
+    return status;
+}

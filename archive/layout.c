@@ -1,0 +1,390 @@
+/* A name counts only if writing its parts gives the same name, so no foreign object passes. */
+#include "archive/layout.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include "lib/util/json_fields.h"
+#include "lib/util/text.h"
+#include "lib/util/xmalloc.h"
+
+#define TIMELINES "timelines/"
+#define NAME(...)                                                                                  \
+    __extension__({                                                                                \
+        struct name name_;                                                                         \
+        snprintf(name_.text, sizeof(name_.text), __VA_ARGS__);                                     \
+        name_;                                                                                     \
+    })
+
+enum { JSON_BYTES_MAX = 1 << 20 };
+
+const char *const reason_names[] = {"", "schedule", "gap", "access", "recipients"};
+
+/* ---- names ---- */
+
+struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, uint64_t incarnation)
+{
+    struct timeline_id id = {number, cluster_id, incarnation, ""};
+
+    snprintf(id.text, sizeof(id.text), "%04u-%" PRIx64 "-%" PRIx64, number, cluster_id,
+             incarnation);
+    return id;
+}
+
+bool timeline_id_parse(const char *text, struct timeline_id *ret)
+{
+    struct timeline_id id;
+
+    if (sscanf(text, "%9u-%16" SCNx64 "-%16" SCNx64, &id.number, &id.cluster_id, &id.incarnation) !=
+        3)
+        return false;
+    *ret = timeline_id_make(id.number, id.cluster_id, id.incarnation);
+    return starts_with(text, ret->text) && strcspn(text, "/") == strlen(ret->text);
+}
+
+struct name name_of_timeline(const struct timeline_id *id)
+{
+    return NAME(TIMELINES "%s", id->text);
+}
+
+struct name name_of_head(const struct timeline_id *id)
+{
+    return NAME("%s/head.json", id->text);
+}
+
+struct name name_of_claim(const struct timeline_id *id)
+{
+    return NAME("%s/backups/claim.json", id->text);
+}
+
+struct name name_of_manifest(const char *backup_name)
+{
+    return NAME("%.190s" LAYOUT_MANIFEST_SUFFIX, backup_name);
+}
+
+struct name name_of_backup(const struct timeline_id *id, const struct backup *b, const char *suffix)
+{
+    return NAME("%s/backups/%018" PRId64 "-%06" PRId64 "-%" PRId64 "-%s.db%s", id->text,
+                b->revision, b->number, b->time_ms, reason_names[b->reason], suffix);
+}
+
+struct name name_of_segment(const struct timeline_id *id, const struct segment_object *s,
+                            const char *suffix)
+{
+    return NAME("%s/segments/%018" PRId64 "-%018" PRId64 "-%" PRId64 ".seg%s", id->text, s->first,
+                s->last, s->until_ms, suffix);
+}
+
+struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
+                              const char *suffix)
+{
+    return NAME("%s/backups/authority-%018" PRId64 "-%06" PRId64 "-%016" PRIx64 ".json%s", id->text,
+                a->version, a->number, a->digest, suffix);
+}
+
+static bool ends_with(const char *text, const char *end)
+{
+    return strlen(text) >= strlen(end) && strcmp(text + strlen(text) - strlen(end), end) == 0;
+}
+
+bool name_is_encrypted(const char *name)
+{
+    return ends_with(name, ".age");
+}
+
+static const char *suffix_of(const char *name)
+{
+    static const char *const suffixes[] = {".zst.age", ".age", ".zst"};
+
+    for (size_t i = 0; i < ARRAY_LEN(suffixes); i++)
+        if (ends_with(name, suffixes[i]))
+            return suffixes[i];
+    return "";
+}
+
+/* ---- listing ---- */
+
+/* A manifest is listed right after its backup. */
+static void take_backup(struct timeline *t, const struct store_object *o)
+{
+    bool is_manifest = ends_with(o->name, LAYOUT_MANIFEST_SUFFIX);
+    CLEANUP(freep) char *name =
+        xstrndup(o->name, strlen(o->name) - (is_manifest ? strlen(LAYOUT_MANIFEST_SUFFIX) : 0));
+    struct backup b = {0};
+    char reason[16];
+
+    if (sscanf(strchr(name, '/'), "/backups/%18" SCNd64 "-%18" SCNd64 "-%18" SCNd64 "-%15[a-z]",
+               &b.revision, &b.number, &b.time_ms, reason) != 4)
+        return;
+    for (size_t i = 0; i < ARRAY_LEN(reason_names); i++)
+        if (strcmp(reason, reason_names[i]) == 0)
+            b.reason = (enum reason)i;
+    if (b.revision < 1 || strcmp(name_of_backup(&t->id, &b, suffix_of(name)).text, name) != 0)
+        return;
+    b.name = TAKE(name);
+    if (!is_manifest) {
+        b.bytes = o->bytes;
+        APPEND(t->unverified, t->unverified_count) = b;
+        return;
+    }
+    if (t->unverified_count > 0 &&
+        strcmp(t->unverified[t->unverified_count - 1].name, b.name) == 0) {
+        b.bytes = t->unverified[--t->unverified_count].bytes;
+        free(t->unverified[t->unverified_count].name);
+    }
+    APPEND(t->backups, t->backup_count) = b;
+}
+
+static void take_object(struct timeline *t, const struct store_object *o)
+{
+    const char *rest = strchr(o->name, '/'), *suffix = suffix_of(o->name);
+    struct segment_object s;
+    struct authority_object a;
+
+    if (sscanf(rest, "/segments/%18" SCNd64 "-%18" SCNd64 "-%18" SCNd64, &s.first, &s.last,
+               &s.until_ms) == 3) {
+        if (s.first < 2 || s.last < s.first - 1 ||
+            strcmp(name_of_segment(&t->id, &s, suffix).text, o->name) != 0)
+            return;
+        s.name = xstrdup(o->name);
+        APPEND(t->segments, t->segment_count) = s;
+    } else if (sscanf(rest, "/backups/authority-%18" SCNd64 "-%18" SCNd64 "-%16" SCNx64, &a.version,
+                      &a.number, &a.digest) == 3) {
+        if (strcmp(name_of_authority(&t->id, &a, suffix).text, o->name) != 0)
+            return;
+        a.name = xstrdup(o->name);
+        APPEND(t->authorities, t->authority_count) = a;
+    } else if (strcmp(name_of_claim(&t->id).text, o->name) == 0) {
+        t->has_claim = true;
+    } else {
+        take_backup(t, o);
+    }
+}
+
+static bool visit_catalog(void *user, const struct store_object *o)
+{
+    struct catalog *c = user;
+    bool is_marker = starts_with(o->name, TIMELINES);
+    struct timeline_id id;
+    size_t at = 0;
+
+    if (!timeline_id_parse(o->name + (is_marker ? strlen(TIMELINES) : 0), &id) ||
+        strchr(o->name, '/') == NULL)
+        return true;
+    while (at < c->count && strcmp(c->timelines[at].id.text, id.text) != 0)
+        at++;
+    if (at == c->count)
+        APPEND(c->timelines, c->count) = (struct timeline){.id = id};
+    if (!is_marker)
+        take_object(&c->timelines[at], o);
+    return true;
+}
+
+int catalog_load(struct store *store, struct catalog *ret, struct io_error *e)
+{
+    *ret = (struct catalog){0};
+    return store_list(store, "", "", visit_catalog, ret, e);
+}
+
+int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e)
+{
+    *ret = (struct catalog){0};
+    return store_list(store, TIMELINES, "", visit_catalog, ret, e);
+}
+
+void catalog_fini(struct catalog *c)
+{
+    for (size_t i = 0; i < c->count; i++)
+        timeline_fini(&c->timelines[i]);
+    free(c->timelines);
+    *c = (struct catalog){0};
+}
+
+struct listing {
+    struct timeline *timeline;
+    int64_t first_max;
+};
+
+static bool visit_timeline(void *user, const struct store_object *o)
+{
+    const struct listing *l = user;
+    struct timeline *t = l->timeline;
+
+    take_object(t, o);
+    if (t->segment_count == 0 || t->segments[t->segment_count - 1].first <= l->first_max)
+        return true;
+    free(t->segments[--t->segment_count].name);
+    return false;
+}
+
+int timeline_load_backups(struct store *store, struct timeline *t, struct io_error *e)
+{
+    CLEANUP(timeline_fini) struct timeline fresh = {.id = t->id, .head = t->head};
+    struct timeline old = *t;
+
+    if (store_list(store, NAME("%s/backups/", t->id.text).text, "", visit_timeline,
+                   &(struct listing){&fresh, 0}, e) != 0)
+        return -1;
+    fresh.segments = TAKE(old.segments);
+    fresh.segment_count = old.segment_count;
+    old.segment_count = 0;
+    *t = fresh;
+    fresh = old;
+    return 0;
+}
+
+int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,
+                           struct io_error *e)
+{
+    return store_list(store, NAME("%s/segments/", t->id.text).text, "", visit_timeline,
+                      &(struct listing){t, first_max}, e);
+}
+
+void timeline_fini(struct timeline *t)
+{
+    for (size_t i = 0; i < t->backup_count; i++)
+        free(t->backups[i].name);
+    for (size_t i = 0; i < t->unverified_count; i++)
+        free(t->unverified[i].name);
+    for (size_t i = 0; i < t->segment_count; i++)
+        free(t->segments[i].name);
+    for (size_t i = 0; i < t->authority_count; i++)
+        free(t->authorities[i].name);
+    free(t->backups);
+    free(t->unverified);
+    free(t->segments);
+    free(t->authorities);
+    *t = (struct timeline){0};
+}
+
+const struct backup *timeline_newest_backup(const struct timeline *t)
+{
+    for (size_t i = t->backup_count; i-- > 0;)
+        if (t->backups[i].bytes > 0)
+            return &t->backups[i];
+    return NULL;
+}
+
+const struct authority_object *timeline_newest_authority(const struct timeline *t)
+{
+    return t->authority_count > 0 ? &t->authorities[t->authority_count - 1] : NULL;
+}
+
+/* ---- the small objects ---- */
+
+int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e)
+{
+    CLEANUP(source_freep) struct source *in = store_get(store, name, e);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    json_auto_t *root = NULL;
+
+    if (in == NULL || source_read_all(in, JSON_BYTES_MAX, &text, e) != 0)
+        return -1;
+    if (text.len > 0)
+        root = json_loadb((const char *)text.data, text.len, 0, NULL);
+    if (!json_is_object(root))
+        return io_fail(e, IO_CORRUPT, "%s is not a JSON object", name);
+    *ret = TAKE(root);
+    return 0;
+}
+
+int layout_put_json(struct store *store, const char *name, json_t *taken, struct io_error *e)
+{
+    CLEANUP(freep) char *text = json_dumps(taken, JSON_COMPACT);
+    CLEANUP(source_freep) struct source *in = source_of_bytes(bytes_str(text));
+
+    json_decref(taken);
+    return store_put(store, name, in, NULL, e);
+}
+
+int layout_check_format(struct store *store, struct io_error *e)
+{
+    json_auto_t *marker = NULL;
+
+    if (layout_get_json(store, LAYOUT_MARKER, &marker, e) != 0)
+        return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? 0 : -1;
+    if (field_number(marker, "format") > LAYOUT_FORMAT)
+        return io_fail(e, IO_FAILED, "%s has format %" PRId64 ", which needs a newer release",
+                       store_location(store), field_number(marker, "format"));
+    return 0;
+}
+
+static uint64_t field_hex(const json_t *object, const char *name)
+{
+    return strtoull(field_text(object, name), NULL, 16);
+}
+
+int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
+             struct io_error *e)
+{
+    struct name name = name_of_head(id);
+    json_auto_t *o = NULL;
+
+    if (layout_get_json(store, name.text, &o, e) != 0)
+        return -1;
+    if (!field_is(o, "timeline", id->text) || field_number(o, "revision") < 1)
+        return io_fail(e, IO_CORRUPT, "%s is not the head of that timeline", name.text);
+    *ret = (struct head){.uploader = field_hex(o, "uploader"),
+                         .base = field_number(o, "base"),
+                         .revision = field_number(o, "revision"),
+                         .until_ms = field_number(o, "until_ms"),
+                         .tail = (uint32_t)field_number(o, "tail"),
+                         .gap_ms = field_number(o, "gap_ms"),
+                         .gap_first = field_number(o, "gap_first"),
+                         .gap_last = field_number(o, "gap_last")};
+    return 0;
+}
+
+int head_put(struct store *store, const struct timeline_id *id, const struct head *h,
+             struct io_error *e)
+{
+    return layout_put_json(
+        store, name_of_head(id).text,
+        json_pack("{ss ss sI sI sI sI sI sI sI}", "timeline", id->text, "uploader",
+                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
+                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
+                  (json_int_t)h->tail, "gap_ms", (json_int_t)h->gap_ms, "gap_first",
+                  (json_int_t)h->gap_first, "gap_last", (json_int_t)h->gap_last),
+        e);
+}
+
+int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
+                 struct io_error *e)
+{
+    struct name name = name_of_manifest(backup_name);
+    json_auto_t *o = NULL;
+    const char *hex;
+
+    if (layout_get_json(store, name.text, &o, e) != 0)
+        return -1;
+    hex = field_text(o, "sha256");
+    if (!field_is(o, "name", backup_name) || strlen(hex) != 2 * (size_t)SHA256_BYTES)
+        return io_fail(e, IO_CORRUPT, "%s is not the manifest of that backup", name.text);
+    *ret = (struct manifest){.packed.bytes = (uint64_t)field_number(o, "bytes"),
+                             .auth_revision = field_number(o, "auth_revision"),
+                             .auth_enabled = field_flag(o, "auth_enabled"),
+                             .authority_version = field_number(o, "authority"),
+                             .took_ms = field_number(o, "took_ms"),
+                             .recipients = field_hex(o, "recipients")};
+    for (size_t i = 0; i < SHA256_BYTES; i++)
+        ret->packed.sha256[i] = (uint8_t)(16 * text_hex_digit((uint8_t)hex[2 * i]) +
+                                          text_hex_digit((uint8_t)hex[2 * i + 1]));
+    return 0;
+}
+
+int manifest_put(struct store *store, const char *backup_name, const struct manifest *m,
+                 struct io_error *e)
+{
+    char hex[2 * SHA256_BYTES + 1];
+
+    for (size_t i = 0; i < SHA256_BYTES; i++)
+        snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
+    return layout_put_json(store, name_of_manifest(backup_name).text,
+                           json_pack("{ss sI ss sI sb sI sI ss}", "name", backup_name, "bytes",
+                                     (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
+                                     (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled,
+                                     "authority", (json_int_t)m->authority_version, "took_ms",
+                                     (json_int_t)m->took_ms, "recipients",
+                                     NAME("%" PRIx64, m->recipients).text),
+                           e);
+}

@@ -1,0 +1,137 @@
+/*
+ * The objects of a location: their names, and the small ones that are never encrypted. Hosts cannot
+ * decrypt what they wrote, so all that resuming, listing and retention need is here. README.md
+ * defines the format. Functions that take an io_error return 0 or -1.
+ */
+#ifndef CONCLAVE_ARCHIVE_LAYOUT_H
+#define CONCLAVE_ARCHIVE_LAYOUT_H
+
+#include <jansson.h>
+#include "archive/store/store.h"
+
+#define LAYOUT_MARKER "conclave-archive.json"
+#define LAYOUT_MANIFEST_SUFFIX ".json"
+enum { LAYOUT_FORMAT = 1 };
+
+struct name {
+    char text[200];
+};
+
+/* One history of revisions. */
+struct timeline_id {
+    unsigned int number;
+    uint64_t cluster_id, incarnation;
+    char text[48];
+};
+
+enum reason { REASON_NONE, REASON_SCHEDULE, REASON_GAP, REASON_ACCESS, REASON_RECIPIENTS };
+extern const char *const reason_names[REASON_RECIPIENTS + 1];
+
+struct backup {
+    char *name;
+    int64_t revision, number;
+    int64_t time_ms; /* when the revision had certainly been made */
+    enum reason reason;
+    uint64_t bytes; /* 0: only the manifest is left */
+};
+
+struct segment_object {
+    char *name;
+    int64_t first, last; /* first is last + 1 if it has no revision */
+    int64_t until_ms;    /* up to then, no revision after `last` was made */
+};
+
+struct authority_object {
+    char *name;
+    int64_t version, number;
+    uint64_t digest; /* of the text and the recipients */
+};
+
+/* A statement that was true when it was written. A newer one may be overwritten by an older. */
+struct head {
+    uint64_t uploader; /* a member's ID */
+    int64_t base;      /* segments were uploaded for all revisions after this one, */
+    int64_t revision;  /* up to this one */
+    int64_t until_ms;  /* as for a segment; 0: unknown */
+    uint32_t tail;     /* the fingerprint of `revision`; 0: unknown */
+    int64_t gap_ms, gap_first, gap_last;
+};
+
+/* The arrays are in the order of the names, which is oldest first. */
+struct timeline {
+    struct timeline_id id;
+    struct backup *backups, *unverified;
+    struct segment_object *segments;
+    struct authority_object *authorities;
+    size_t backup_count, unverified_count, segment_count, authority_count;
+    bool has_claim;
+    struct head head; /* zero until somebody reads it */
+};
+
+struct catalog {
+    struct timeline *timelines;
+    size_t count;
+};
+
+struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, uint64_t incarnation);
+/* Whether the text is an ID, up to its end or a slash. */
+bool timeline_id_parse(const char *text, struct timeline_id *ret);
+
+struct name name_of_timeline(const struct timeline_id *id);
+struct name name_of_head(const struct timeline_id *id);
+struct name name_of_claim(const struct timeline_id *id);
+struct name name_of_manifest(const char *backup_name);
+/* The suffix is that of the packing. */
+struct name name_of_backup(const struct timeline_id *id, const struct backup *b,
+                           const char *suffix);
+struct name name_of_segment(const struct timeline_id *id, const struct segment_object *s,
+                            const char *suffix);
+struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
+                              const char *suffix);
+bool name_is_encrypted(const char *name);
+
+/* Refuses a location of a later format. One without a marker is accepted. */
+int layout_check_format(struct store *store, struct io_error *e);
+/* Objects with other names are ignored. The first lists everything, the second only the IDs. */
+int catalog_load(struct store *store, struct catalog *ret, struct io_error *e);
+int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e);
+void catalog_fini(struct catalog *c); /* also after a failure */
+/* Replaces all lists but the segments, or after a failure none. */
+int timeline_load_backups(struct store *store, struct timeline *t, struct io_error *e);
+/* Adds the segments that begin at or before a revision. */
+int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,
+                           struct io_error *e);
+void timeline_fini(struct timeline *t);
+/* The newest backup that has its data, or NULL. */
+const struct backup *timeline_newest_backup(const struct timeline *t);
+const struct authority_object *timeline_newest_authority(const struct timeline *t); /* or NULL */
+
+/* Something other than a JSON object is IO_CORRUPT. */
+int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e);
+int layout_put_json(struct store *store, const char *name, json_t *taken, struct io_error *e);
+
+int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
+             struct io_error *e);
+int head_put(struct store *store, const struct timeline_id *id, const struct head *head,
+             struct io_error *e);
+
+/* Written once the backup has been read back. */
+struct manifest {
+    struct store_digest packed;
+    int64_t auth_revision, authority_version, took_ms;
+    bool auth_enabled;
+    uint64_t recipients; /* their digest */
+};
+int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
+                 struct io_error *e);
+int manifest_put(struct store *store, const char *backup_name, const struct manifest *m,
+                 struct io_error *e);
+
+/* Makes room for one more element of a growing array, and yields it. */
+#define APPEND(array, count)                                                                       \
+    (*((array) = ((count) & ((count)-1)) == 0                                                      \
+                     ? xreallocarray((array), (count) == 0 ? 1 : 2 * (count), sizeof(*(array)))    \
+                     : (array),                                                                    \
+       &(array)[(count)++]))
+
+#endif

@@ -1,0 +1,95 @@
+/* list: what a location can restore, judged by the names alone. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include "archive/reader.h"
+#include "lib/cli/ctl_text.h"
+#include "lib/cli/moment.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/xmalloc.h"
+
+static json_t *describe(const struct reader *r, const struct timeline *t)
+{
+    CLEANUP(spans_fini) struct spans spans = spans_of(t);
+    json_t *backups = json_array(), *restorable = json_array(), *gaps = json_array();
+
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
+        if (b->bytes > 0)
+            json_array_append_new(
+                backups,
+                json_pack("{so? sI sI sI sb ss}", "location",
+                          json_sprintf("%s/%s", store_location(r->store), b->name), "revision",
+                          (json_int_t)b->revision, "time_ms", (json_int_t)b->time_ms, "bytes",
+                          (json_int_t)b->bytes, "encrypted", name_is_encrypted(b->name), "reason",
+                          reason_names[b->reason]));
+    for (size_t i = 0; i < spans.count; i++) {
+        const struct span *s = &spans.list[i];
+        int64_t missing = i + 1 < spans.count ? s[1].first - 1 : spans.end;
+
+        json_array_append_new(
+            restorable, json_pack("{sI sI sI sI}", "first_revision", (json_int_t)s->first,
+                                  "last_revision", (json_int_t)s->last, "first_ms",
+                                  (json_int_t)s->first_ms, "last_ms", (json_int_t)s->last_ms));
+        if (missing > s->last)
+            json_array_append_new(gaps,
+                                  json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
+                                            "last_revision", (json_int_t)missing));
+    }
+    return json_pack("{ss so so so so}", "id", t->id.text, "cluster_id",
+                     json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
+                     restorable, "gaps", gaps);
+}
+
+static void print_timeline(const json_t *t)
+{
+    json_t *item;
+    size_t i;
+
+    printf("Timeline %s\n", field_text(t, "id"));
+    json_array_foreach(json_object_get(t, "spans"), i, item) {
+        CLEANUP(freep) char *text = span_text(&(struct span){
+            field_number(item, "first_revision"), field_number(item, "last_revision"),
+            field_number(item, "first_ms"), field_number(item, "last_ms")});
+
+        printf("  restorable: %s\n", text);
+    }
+    json_array_foreach(json_object_get(t, "gaps"), i, item)
+        printf("  gap: revisions %" PRId64 " to %" PRId64 "\n",
+               field_number(item, "first_revision"), field_number(item, "last_revision"));
+    json_array_foreach(json_object_get(t, "backups"), i, item) {
+        CLEANUP(freep) char *size = ctl_text_size((uint64_t)field_number(item, "bytes"));
+
+        printf("  backup: revision %" PRId64 ", %s, %s%s\n    %s\n", field_number(item, "revision"),
+               moment_format(field_number(item, "time_ms")).text, size,
+               field_flag(item, "encrypted") ? ", encrypted" : "", field_text(item, "location"));
+    }
+}
+
+enum status command_list(const struct arguments *a, struct io_error *e)
+{
+    CLEANUP(reader_fini) struct reader r = {0};
+    enum status status = reader_open(a, &r, e);
+    json_auto_t *timelines = json_array();
+    bool has_authority = false;
+
+    if (status != STATUS_OK)
+        return status;
+    if (r.catalog.count == 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
+    for (size_t i = 0; i < r.catalog.count; i++) {
+        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
+        has_authority = has_authority || r.catalog.timelines[i].authority_count > 0;
+        if (!a->json)
+            print_timeline(json_array_get(timelines, i));
+    }
+    if (a->json) {
+        json_auto_t *all =
+            json_pack("{sO sb}", "timelines", timelines, "has_authority", has_authority);
+
+        json_dumpf(all, stdout, JSON_COMPACT);
+        putchar('\n');
+    } else {
+        printf("The CA is %s.\n", has_authority ? "stored, encrypted" : "not stored");
+    }
+    return STATUS_OK;
+}

@@ -1,0 +1,137 @@
+/* conclave-archive: the command line. See README.md. */
+#include <getopt.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include "archive/commands.h"
+#include "lib/cli/ctl_flags.h"
+#include "lib/util/xmalloc.h"
+
+static const char usage[] =
+    "Usage: conclave-archive run   --settings FILE --state DIR [--period 8s] [MEMBER]\n"
+    "       conclave-archive check --settings FILE [MEMBER]\n"
+    "       conclave-archive list  LOCATION [--settings FILE] [--json]\n"
+    "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
+    "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
+    "MEMBER is --admin-socket PATH or --endpoints URL.\n";
+
+/* Options are named by these letters, and the location by 'l'. */
+static const struct option options[] = {
+    {"settings", required_argument, NULL, 's'},
+    {"state", required_argument, NULL, 'd'},
+    {"admin-socket", required_argument, NULL, 'a'},
+    {"endpoints", required_argument, NULL, 'e'},
+    {"period", required_argument, NULL, 'p'},
+    {"output", required_argument, NULL, 'o'},
+    {"to", required_argument, NULL, 't'},
+    {"timeline", required_argument, NULL, 'n'},
+    {"identity", required_argument, NULL, 'i'},
+    {"authority-output", required_argument, NULL, 'c'},
+    {"reason", required_argument, NULL, 'r'},
+    {"json", no_argument, NULL, 'j'},
+    {"help", no_argument, NULL, 'h'},
+    {NULL, 0, NULL, 0},
+};
+
+static const struct command {
+    const char *name, *required, *optional;
+    enum status (*run)(const struct arguments *a, struct io_error *e);
+} commands[] = {
+    {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
+    {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsj", command_fetch},
+    {"backup", "sdenr", "", command_backup},
+};
+
+static const char *const *read_words(int argc, char **argv, struct io_error *e)
+{
+    static const char *given['z' + 1];
+    int code;
+
+    opterr = 0;
+    while ((code = getopt_long(argc, argv, "h", options, NULL)) != -1) {
+        if (code == '?' || (optarg != NULL && *optarg == '\0')) {
+            io_fail(e, IO_FAILED, "unknown flag, or one without a value: %s", argv[optind - 1]);
+            return NULL;
+        }
+        given[code] = optarg != NULL ? optarg : "";
+    }
+    if (argc - optind > 2) {
+        io_fail(e, IO_FAILED, "unexpected argument \"%s\"", argv[optind + 2]);
+        return NULL;
+    }
+    given['l'] = optind + 1 < argc ? argv[optind + 1] : NULL;
+    return given;
+}
+
+static int check_words(const struct command *c, const char *const *given, struct io_error *e)
+{
+    for (const struct option *o = options;; o++) {
+        int code = o->name != NULL ? o->val : 'l';
+        bool is_required = strchr(c->required, code) != NULL;
+
+        if (given[code] == NULL ? is_required : !is_required && strchr(c->optional, code) == NULL)
+            return io_fail(e, IO_FAILED, "%s %s %s%s", c->name,
+                           is_required ? "needs" : "does not take", o->name != NULL ? "--" : "",
+                           o->name != NULL ? o->name : "a location");
+        if (o->name == NULL)
+            return 0;
+    }
+}
+
+static enum status dispatch(int argc, char **argv, struct io_error *e)
+{
+    const char *const *given = read_words(argc, argv, e);
+    const struct command *c = NULL;
+    CLEANUP(freep) char *socket = NULL;
+    CLEANUP(freep) char *why = NULL;
+    int64_t period_ns = 0;
+
+    if (given == NULL)
+        return STATUS_USAGE;
+    if (given['h'] != NULL) {
+        fputs(usage, stdout);
+        return STATUS_OK;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(commands) && optind < argc; i++)
+        if (strcmp(argv[optind], commands[i].name) == 0)
+            c = &commands[i];
+    if (c == NULL)
+        return REFUSE(e, STATUS_USAGE, "expected run, check, list or fetch; see --help");
+    if (check_words(c, given, e) != 0)
+        return STATUS_USAGE;
+    if (ctl_parse_duration(given['p'] != NULL ? given['p'] : "8s", &period_ns, &why) != 0 ||
+        period_ns < 50000000)
+        return REFUSE(e, STATUS_USAGE, "--period must be a duration of at least 50ms");
+    if (given['e'] != NULL && (given['a'] != NULL || strchr(given['e'], ',') != NULL))
+        return REFUSE(e, STATUS_USAGE, "give one member, with --admin-socket or --endpoints");
+    socket = xasprintf("unix://%s", given['a'] != NULL ? given['a'] : "/run/conclave/admin.sock");
+    return c->run(&(struct arguments){.location = given['l'],
+                                      .settings = given['s'],
+                                      .state = given['d'],
+                                      .endpoint = given['e'] != NULL ? given['e'] : socket,
+                                      .output = given['o'],
+                                      .to = given['t'],
+                                      .timeline = given['n'],
+                                      .identity = given['i'],
+                                      .authority_output = given['c'],
+                                      .reason = given['r'],
+                                      .period_ms = (uint64_t)period_ns / 1000000,
+                                      .json = given['j'] != NULL},
+                  e);
+}
+
+int main(int argc, char **argv)
+{
+    struct io_error e = {0};
+    enum status status;
+
+    signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN); /* a limit on file sizes is handled like a full disk */
+    status = dispatch(argc, argv, &e);
+    if (status == STATUS_OK && fflush(stdout) != 0)
+        status = REFUSE(&e, STATUS_FAILED, "cannot write to standard output");
+    if (status != STATUS_OK)
+        fprintf(stderr, "Error: %s\n", e.text);
+    return (int)status;
+}

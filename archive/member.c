@@ -1,0 +1,188 @@
+/* The identity is read last: if it is unchanged, all earlier responses were of the same history. */
+#include "archive/member.h"
+
+#include <stdlib.h>
+#include "lib/client/request.h"
+#include "lib/etcd/history.pb-c.h"
+#include "lib/etcd/rpc.pb-c.h"
+#include "lib/loop/loop.h"
+#include "lib/util/clock.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/xmalloc.h"
+
+int member_init(struct member *m, const char *endpoint, struct io_error *e)
+{
+    CLEANUP(freep) char *copy = xstrdup(endpoint);
+    CLEANUP(freep) char *why = NULL;
+
+    *m = (struct member){.endpoint = endpoint, .loop = loop_new()};
+    if (m->loop == NULL)
+        return io_fail(e, IO_FAILED, "too many open files");
+    m->channel = grpc_channel_new(m->loop,
+                                  &(struct grpc_channel_conf){.endpoints = &copy,
+                                                              .endpoint_count = 1,
+                                                              .dial_ms = 2000,
+                                                              .user_agent = "conclave-archive"},
+                                  &why);
+    return m->channel != NULL ? 0 : io_fail(e, IO_FAILED, "%s", why);
+}
+
+void member_fini(struct member *m)
+{
+    if (m->channel != NULL)
+        grpc_channel_free(m->channel);
+    if (m->loop != NULL)
+        loop_free(m->loop);
+}
+
+void *member_call(struct member *m, const struct etcd_method *method,
+                  const ProtobufCMessage *request, struct io_error *e)
+{
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    ProtobufCMessage *response = NULL;
+
+    if (grpc_channel_unary(m->channel, method, request, MEMBER_TIMEOUT_NS, &response, &error) != 0)
+        io_fail(e, IO_TRANSIENT, "the member at %s: %s", m->endpoint, error.message);
+    return response;
+}
+
+void member_free_response(void *pointer_to_response)
+{
+    void *response;
+
+    memcpy(&response, pointer_to_response, sizeof(response));
+    if (response != NULL)
+        protobuf_c_message_free_unpacked(response, NULL);
+}
+
+int64_t member_now_ms(const struct member *m)
+{
+    return m->has_clock ? (int64_t)clock_monotonic_ms() + m->clock_offset_ms + 2
+                        : clock_unix_ns() / 1000000 + 1;
+}
+
+static uint64_t field_id(const json_t *object, const char *name)
+{
+    return strtoull(field_text(object, name), NULL, 16);
+}
+
+static int read_view(struct member *m, struct observation *o, bool *ret_has_leader,
+                     struct io_error *e)
+{
+    CLEANUP(reply_fini) struct reply reply = {0};
+    json_auto_t *view = NULL;
+    json_t *other;
+    size_t i;
+
+    if (!request_send(&(struct request_args){.url = m->endpoint,
+                                             .path = "/conclave/view",
+                                             .timeout_ms = MEMBER_TIMEOUT_NS / 1000000},
+                      &reply))
+        return io_fail(e, IO_TRANSIENT, "the member at %s: %s", m->endpoint, reply.contact.why);
+    view = json_loads(reply.text, 0, NULL);
+    o->cluster_id = field_id(view, "cluster_id");
+    o->incarnation = field_id(view, "incarnation");
+    o->member_id = field_id(view, "id");
+    o->rank = 0;
+    json_array_foreach(json_object_get(view, "members"), i, other)
+        o->rank += field_id(other, "id") < o->member_id && field_flag(other, "connected");
+    *ret_has_leader = field_id(view, "leader") != 0;
+    if (o->cluster_id == 0 || o->member_id == 0)
+        return io_fail(e, IO_TRANSIENT, "the member at %s has no cluster yet", m->endpoint);
+    return 0;
+}
+
+static int read_revision(struct member *m, bool is_local, struct observation *o, struct io_error *e)
+{
+    Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    CLEANUP(member_free_response) Etcdserverpb__RangeResponse *response = NULL;
+    uint8_t key[] = "health";
+
+    request.key = (ProtobufCBinaryData){.len = sizeof(key) - 1, .data = key};
+    request.count_only = true;
+    request.serializable = is_local;
+    response = member_call(m, &etcd_method_range, &request.base, e);
+    if (response == NULL)
+        return -1;
+    o->revision = response->header != NULL ? response->header->revision : 0;
+    return 0;
+}
+
+/* Returns a time that has passed. A member of an earlier release does not know the cluster's. */
+static int64_t read_clock(struct member *m)
+{
+    Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+    int64_t asked_ms = (int64_t)clock_monotonic_ms();
+    struct io_error ignored;
+    CLEANUP(member_free_response) Conclavepb__TimesResponse *response =
+        member_call(m, &etcd_method_times, &request.base, &ignored);
+
+    if (response == NULL || response->now_ms == 0)
+        return m->has_clock ? 0 : clock_unix_ns() / 1000000;
+    m->has_clock = true;
+    m->clock_offset_ms = response->now_ms - asked_ms;
+    return response->now_ms;
+}
+
+static bool confirm(struct member *m, struct observation *o)
+{
+    Etcdserverpb__AuthStatusRequest request = ETCDSERVERPB__AUTH_STATUS_REQUEST__INIT;
+    CLEANUP(member_free_response) Etcdserverpb__AuthStatusResponse *auth = NULL;
+    int64_t now_ms = read_clock(m);
+    struct io_error ignored;
+
+    if (now_ms == 0 || read_revision(m, false, o, &ignored) != 0)
+        return false;
+    auth = member_call(m, &etcd_method_auth_status, &request.base, &ignored);
+    if (auth == NULL)
+        return false;
+    o->confirmed_ms = now_ms;
+    o->auth_revision = (int64_t)auth->authrevision;
+    o->auth_enabled = auth->enabled;
+    return true;
+}
+
+int member_observe(struct member *m, struct io_error *e)
+{
+    struct observation before = {0}, o = {0};
+    bool has_leader;
+
+    m->seen.is_current = false;
+    if (read_view(m, &before, &has_leader, e) != 0)
+        return -1;
+    o.is_current = has_leader && confirm(m, &o);
+    if ((!o.is_current && read_revision(m, true, &o, e) != 0) ||
+        read_view(m, &o, &has_leader, e) != 0)
+        return -1;
+    if (o.cluster_id != before.cluster_id || o.incarnation != before.incarnation)
+        return io_fail(e, IO_TRANSIENT, "the member at %s has just been replaced", m->endpoint);
+    m->seen = o;
+    return 0;
+}
+
+struct awaited {
+    void (*run)(void *arg);
+    void *arg;
+    bool is_done;
+};
+
+static void awaited_run(void *arg)
+{
+    struct awaited *a = arg;
+
+    a->run(a->arg);
+}
+
+static void awaited_done(void *arg)
+{
+    ((struct awaited *)arg)->is_done = true;
+}
+
+void member_await(struct member *m, void (*run)(void *arg), void *arg)
+{
+    struct awaited a = {run, arg, false};
+
+    loop_submit(m->loop, &(struct loop_job){awaited_run, awaited_done, &a});
+    while (!a.is_done)
+        loop_run_once(m->loop, 1000);
+}

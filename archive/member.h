@@ -1,0 +1,44 @@
+/* The connection to this host's member, and what that member knows of its cluster. */
+#ifndef CONCLAVE_ARCHIVE_MEMBER_H
+#define CONCLAVE_ARCHIVE_MEMBER_H
+
+#include "lib/grpc/grpc_channel.h"
+#include "lib/stream/source.h"
+
+#define MEMBER_TIMEOUT_NS UINT64_C(5000000000)
+
+struct observation {
+    uint64_t cluster_id, incarnation, member_id;
+    unsigned int rank; /* the number of members with a lower ID that this one is connected to */
+    int64_t revision;
+    /* Whether a quorum has confirmed it. Only then are the other fields set. */
+    bool is_current;
+    int64_t confirmed_ms; /* up to then, no later revision was made */
+    int64_t auth_revision;
+    bool auth_enabled;
+};
+
+struct member {
+    const char *endpoint;
+    struct loop *loop;
+    struct grpc_channel *channel;
+    struct observation seen; /* the latest */
+    bool has_clock;
+    int64_t clock_offset_ms; /* from the monotonic clock to the cluster's */
+};
+
+/* These return 0 or -1. The endpoint is borrowed. */
+int member_init(struct member *m, const char *endpoint, struct io_error *e);
+int member_observe(struct member *m, struct io_error *e);
+void member_fini(struct member *m); /* also after a failure */
+
+/* The cluster's time, or else this host's, rounded up. */
+int64_t member_now_ms(const struct member *m);
+/* Returns the response, for member_free_response, or NULL. The loop runs meanwhile. */
+void *member_call(struct member *m, const struct etcd_method *method,
+                  const ProtobufCMessage *request, struct io_error *e);
+void member_free_response(void *pointer_to_response); /* for CLEANUP */
+/* Calls `run` on another thread, and runs the loop until it returns. */
+void member_await(struct member *m, void (*run)(void *arg), void *arg);
+
+#endif

@@ -1,0 +1,188 @@
+/* Nothing is approximated: a moment that no span has is refused, with the spans next to it. */
+#include "archive/plan.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include "lib/util/text.h"
+#include "lib/util/xmalloc.h"
+
+/* From the first restorable moment to the last known one, gaps included. Zero without a backup. */
+static struct span extent_of(const struct timeline *t)
+{
+    CLEANUP(spans_fini) struct spans all = spans_of(t);
+    struct span extent = {0};
+
+    for (size_t i = 0; i < all.count; i++)
+        extent = (struct span){all.list[0].first, all.end,
+                               i == 0 ? all.list[i].first_ms
+                                      : MIN(extent.first_ms, all.list[i].first_ms),
+                               MAX(extent.last_ms, all.list[i].last_ms)};
+    return extent;
+}
+
+static bool span_has(const struct span *s, const struct moment *to)
+{
+    return to->time_ms != 0 ? s->first_ms <= to->time_ms && to->time_ms <= s->last_ms
+                            : s->first <= to->revision && to->revision <= s->last;
+}
+
+static bool span_begins_by(const struct span *s, const struct moment *to)
+{
+    return to->time_ms != 0 ? s->first_ms <= to->time_ms : s->first <= to->revision;
+}
+
+static bool is_named(const struct timeline *t, const char *name)
+{
+    char *end;
+
+    return strcmp(t->id.text, name) == 0 ||
+           (strtoul(name, &end, 10) == t->id.number && *end == '\0');
+}
+
+static enum status choose_timeline(const struct reader *r, const struct moment *to,
+                                   const char *name, const struct timeline **ret,
+                                   struct io_error *e)
+{
+    bool is_newest = to->revision == 0 && to->time_ms == 0;
+    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+    const struct timeline *nearest = NULL;
+    struct span latest = {0};
+    size_t matches = 0;
+
+    /* The newest timeline is the present, unless an older one has outlived it. */
+    for (size_t i = r->catalog.count; i-- > 0;) {
+        const struct timeline *t = &r->catalog.timelines[i];
+        struct span extent = extent_of(t);
+        CLEANUP(freep) char *text = span_text(&extent);
+
+        if (extent.first == 0 || (name != NULL && !is_named(t, name)) ||
+            (r->backup_name != NULL && !starts_with(r->backup_name, t->id.text)))
+            continue;
+        if (nearest == NULL || !span_begins_by(&latest, to))
+            nearest = t;
+        if (is_newest ? matches == 0 || extent.last_ms > latest.last_ms : span_has(&extent, to)) {
+            buf_appendf(&choices, "\n  --timeline %s: %s", t->id.text, text);
+            matches++;
+            *ret = t;
+        }
+        if (is_newest ? matches == 1 && *ret == t : nearest == t)
+            latest = extent;
+    }
+    if (nearest == NULL)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s%s", store_location(r->store),
+                      name != NULL ? " in timeline " : "", name != NULL ? name : "");
+    if (matches > 1)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "several timelines have that moment, with different data. Choose one:%.*s",
+                      (int)choices.len, (const char *)choices.data);
+    if (matches == 0)
+        *ret = nearest;
+    return STATUS_OK;
+}
+
+static enum status refuse_moment(const struct timeline *t, const struct spans *all,
+                                 const struct moment *to, struct io_error *e)
+{
+    CLEANUP(freep) char *moment = to->time_ms != 0 ? xstrdup(moment_format(to->time_ms).text)
+                                                   : xasprintf("revision %" PRId64, to->revision);
+    CLEANUP(freep) char *before = NULL;
+    CLEANUP(freep) char *after = NULL;
+    const struct span *s = NULL;
+    int64_t missing = all->end;
+
+    for (size_t i = 0; i < all->count; i++)
+        if (span_begins_by(&all->list[i], to))
+            s = &all->list[i];
+    before = span_text(s != NULL ? s : all->list);
+    if (s == NULL)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is before the oldest backup of timeline %s. Restorable: %s", moment,
+                      t->id.text, before);
+    if (s + 1 < all->list + all->count) {
+        after = span_text(s + 1);
+        missing = s[1].first - 1;
+    }
+    if (after == NULL && (missing == s->last || to->revision > missing))
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is after the end of timeline %s. The last restorable point is revision "
+                      "%" PRId64 ", as of %s: use --to %" PRId64,
+                      moment, t->id.text, s->last, moment_format(s->last_ms).text, s->last);
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "%s is in a gap of timeline %s: no segment has revision %" PRId64
+                  ". Restorable with --to: %s%s%s",
+                  moment, t->id.text, s->last + 1, before, after != NULL ? " and " : "",
+                  after != NULL ? after : "");
+}
+
+/* A backup's time is wrong if the segment before its revision ends later. */
+static bool was_made_by(const struct timeline *t, const struct backup *b, int64_t time_ms)
+{
+    const struct segment_object *before = NULL;
+
+    for (size_t i = 0; i < t->segment_count && t->segments[i].first <= b->revision; i++)
+        if (t->segments[i].last < b->revision)
+            before = &t->segments[i];
+    return b->time_ms <= time_ms && (before == NULL || before->until_ms <= time_ms);
+}
+
+/* For a time, the newest backup before it, because a later one would have later users. */
+static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
+                                          const struct moment *to)
+{
+    for (size_t i = t->backup_count; i-- > 0;) {
+        const struct backup *b = &t->backups[i];
+
+        if (b->bytes > 0 && (r->backup_name == NULL || strcmp(b->name, r->backup_name) == 0) &&
+            (to->time_ms != 0 ? was_made_by(t, b, to->time_ms) : b->revision <= to->revision))
+            return b;
+    }
+    return NULL;
+}
+
+/* Whether segments were uploaded, but nothing says whether the last ones are there. */
+static bool end_is_unknown(const struct timeline *t)
+{
+    return t->head.revision == 0 && t->segment_count > 0;
+}
+
+enum status plan_make(const struct reader *r, const struct moment *asked, const char *timeline,
+                      struct plan *ret, struct io_error *e)
+{
+    CLEANUP(spans_fini) struct spans all = {0};
+    bool is_newest = asked->revision == 0 && asked->time_ms == 0;
+    enum status status = choose_timeline(r, asked, timeline, &ret->timeline, e);
+    const struct timeline *t = ret->timeline;
+    const struct span *span = NULL;
+    struct moment to = *asked;
+
+    if (status != STATUS_OK)
+        return status;
+    all = spans_of(t);
+    if (is_newest)
+        to.revision = all.end;
+    if (is_newest && r->backup_name == NULL && end_is_unknown(t))
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is missing or corrupt, so later segments may be missing too. The last "
+                      "restorable point is revision %" PRId64 ": use --to %" PRId64,
+                      name_of_head(&t->id).text, all.list[all.count - 1].last,
+                      all.list[all.count - 1].last);
+    ret->backup = choose_backup(r, t, &to);
+    if (ret->backup == NULL && r->backup_name != NULL)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is %s", r->backup_name,
+                      is_newest ? "not a verified backup"
+                                : "not a verified backup from before that moment");
+    if (is_newest && r->backup_name != NULL)
+        to.revision = ret->backup->revision;
+    for (size_t i = 0; i < all.count && ret->backup != NULL; i++)
+        if (all.list[i].first <= ret->backup->revision)
+            span = &all.list[i];
+    if (span == NULL || !span_has(span, &to))
+        return refuse_moment(t, &all, &to, e);
+    ret->time_ms = to.time_ms;
+    ret->revision = to.time_ms != 0 ? span->last : to.revision;
+    for (size_t i = 0; i < t->segment_count && to.time_ms != 0; i++)
+        if (t->segments[i].last >= ret->backup->revision && t->segments[i].until_ms > to.time_ms)
+            ret->revision = MIN(ret->revision, t->segments[i].last);
+    return STATUS_OK;
+}

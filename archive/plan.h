@@ -1,0 +1,19 @@
+/* Chooses the timeline, the backup and the last revision of a fetch, from the names alone. */
+#ifndef CONCLAVE_ARCHIVE_PLAN_H
+#define CONCLAVE_ARCHIVE_PLAN_H
+
+#include "archive/reader.h"
+#include "lib/cli/moment.h"
+
+struct plan {
+    const struct timeline *timeline;
+    const struct backup *backup;
+    int64_t revision; /* with a time: at most this one */
+    int64_t time_ms;  /* 0: none was asked for */
+};
+
+/* A zeroed moment is the newest. `timeline` is an ID or its number, or NULL. */
+enum status plan_make(const struct reader *r, const struct moment *to, const char *timeline,
+                      struct plan *ret, struct io_error *e);
+
+#endif

@@ -1,0 +1,40 @@
+/* A location as list and fetch see it: its timelines, and which revisions they can restore. */
+#ifndef CONCLAVE_ARCHIVE_READER_H
+#define CONCLAVE_ARCHIVE_READER_H
+
+#include "archive/commands.h"
+#include "archive/layout.h"
+#include "archive/scratch.h"
+
+struct reader {
+    struct store *store;
+    struct catalog catalog; /* with the heads that could be read */
+    char *backup_name;      /* the one that the location names, or NULL */
+    bool is_lone_file;      /* That is in no timeline, and the catalog is empty. */
+    struct buf identity;
+};
+
+enum status reader_open(const struct arguments *a, struct reader *ret, struct io_error *e);
+void reader_fini(struct reader *r); /* also after a failure */
+
+/* Appends an object, unpacked. `ret_packed` may be NULL. The error names the object. */
+enum status reader_download(struct reader *r, const char *name, struct scratch *to,
+                            struct store_digest *ret_packed, struct io_error *e);
+
+/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
+struct span {
+    int64_t first, last, first_ms, last_ms;
+};
+
+struct spans {
+    struct span *list;
+    size_t count;
+    int64_t end; /* the newest revision that is known to have existed */
+};
+
+struct spans spans_of(const struct timeline *t);
+void spans_fini(struct spans *s);
+/* "revisions 1 to 9 (TIME to TIME)"; free() */
+char *span_text(const struct span *s);
+
+#endif

@@ -1,0 +1,148 @@
+/*
+ * Segments are read in the order of their first revisions, all of them: where they overlap, they
+ * must agree. A bad one is an error unless others have all its revisions.
+ */
+#include "archive/replay.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include "archive/segment.h"
+
+struct progress {
+    const struct plan *plan;
+    struct replay *replay;
+    int64_t goal;
+    size_t overlap; /* the offset of an event at or before the first one of the next segment */
+};
+
+/* Stops before the first new revision that is later than the time. */
+static void take_times(struct progress *p, const struct segment *s)
+{
+    struct replay *r = p->replay;
+    int64_t previous = r->revision;
+
+    for (const struct time_mark *m = s->marks; m < s->marks + s->mark_count; m++) {
+        if (m->revision <= previous || previous >= p->goal)
+            continue;
+        if (p->plan->time_ms != 0 && m->time_ms > p->plan->time_ms) {
+            p->goal = previous;
+            r->is_rough = m->is_arrival;
+            return;
+        }
+        r->time_ms = m->time_ms;
+        previous = m->revision;
+    }
+}
+
+/* Compares the events that are collected already, and leaves `in` after them. */
+static int compare_overlap(struct progress *p, struct pb_reader *in, int64_t first,
+                           struct io_error *e)
+{
+    struct bytes all, event, known;
+    struct pb_reader old, ahead;
+    struct change c, same;
+    int64_t last = 0;
+
+    if (scratch_view(&p->replay->events, &all, e) != 0)
+        return -1;
+    old = ahead = pb_reader(bytes_of(all.data + p->overlap, all.len - p->overlap));
+    while (segment_next_event(&ahead, &known, &same) && same.revision < first)
+        old = ahead;
+    p->overlap = (size_t)(old.pos - all.data);
+    for (ahead = *in; segment_next_event(&ahead, &event, &c) && c.revision <= p->replay->revision;
+         *in = ahead) {
+        if (c.revision <= p->plan->backup->revision)
+            continue;
+        last = c.revision;
+        if (!segment_next_event(&old, &known, &same) || !bytes_eq(known, event))
+            return io_fail(e, IO_CORRUPT, "about revision %" PRId64, last);
+    }
+    if (segment_next_event(&old, &known, &same) && same.revision == last)
+        return io_fail(e, IO_CORRUPT, "about revision %" PRId64, last);
+    return 0;
+}
+
+static enum status take_segment(struct progress *p, const struct segment_object *object,
+                                const struct segment *s, struct io_error *e)
+{
+    struct replay *r = p->replay;
+    struct pb_reader in = pb_reader(s->events);
+    int64_t after = r->revision;
+    struct bytes event;
+    struct change c;
+
+    if (object->first <= after && after > p->plan->backup->revision &&
+        compare_overlap(p, &in, object->first, e) != 0)
+        return e->code != IO_CORRUPT
+                   ? STATUS_FAILED
+                   : REFUSE(e, STATUS_NOT_RESTORABLE,
+                            "%s disagrees with another segment %s, so one is of another history. "
+                            "Restorable with --to: revisions up to %" PRId64,
+                            object->name, e->text,
+                            MAX(object->first - 1, p->plan->backup->revision));
+    take_times(p, s);
+    while (segment_next_event(&in, &event, &c) && c.revision <= p->goal) {
+        if (c.revision <= after)
+            continue;
+        segment_put_event(&r->events.pending, event);
+        if (scratch_spill(&r->events, e) != 0)
+            return STATUS_FAILED;
+        r->revision = c.revision;
+    }
+    for (size_t i = 0; i < s->lease_count; i++)
+        if (s->leases[i].ttl > 0)
+            hmap_put(&r->ttls, (uint64_t)s->leases[i].id, (void *)(uintptr_t)s->leases[i].ttl);
+    if (object->last <= p->goal)
+        r->compact_revision = MAX(r->compact_revision, MIN(s->compact_revision, object->last));
+    return STATUS_OK;
+}
+
+enum status replay_collect(struct reader *reader, const struct plan *plan, struct replay *ret,
+                           struct io_error *e)
+{
+    const struct timeline *t = plan->timeline;
+    struct progress p = {.plan = plan, .replay = ret, .goal = plan->revision};
+    struct io_error bad = {0};
+
+    ret->revision = plan->backup->revision;
+    ret->time_ms = plan->backup->time_ms;
+    for (const struct segment_object *o = t->segments;
+         o < t->segments + t->segment_count && o->first <= MIN(ret->revision + 1, p.goal); o++) {
+        CLEANUP(scratch_fini) struct scratch file = {.dir = ret->events.dir};
+        CLEANUP(segment_fini) struct segment s = {0};
+        struct bytes content;
+        enum status status;
+
+        if (MIN(o->last, p.goal) <= plan->backup->revision || o->last < o->first)
+            continue;
+        status = reader_download(reader, o->name, &file, NULL, e);
+        if (status == STATUS_OK && scratch_view(&file, &content, e) != 0)
+            return STATUS_FAILED;
+        if (status == STATUS_OK && segment_parse(content, &t->id, o, &s, e) != 0)
+            status = REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
+        if (status == STATUS_NOT_RESTORABLE) {
+            if (bad.code != IO_OK)
+                fprintf(stderr, "Warning: %s\n", bad.text);
+            bad = *e;
+            continue;
+        }
+        if (status == STATUS_OK)
+            status = take_segment(&p, o, &s, e);
+        if (status != STATUS_OK)
+            return status;
+    }
+    if (ret->revision < p.goal)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s. The last restorable point before that is revision %" PRId64
+                      ", made by %s: use --to %" PRId64,
+                      bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision);
+    if (bad.code != IO_OK)
+        fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", bad.text);
+    return STATUS_OK;
+}
+
+void replay_fini(struct replay *p)
+{
+    scratch_fini(&p->events);
+    hmap_fini(&p->ttls);
+}

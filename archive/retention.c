@@ -1,0 +1,98 @@
+/*
+ * No clock is involved: backups are ordered by revision and number. Only scheduled ones count, so a
+ * series of gaps or of changes of users does not shorten the time that can be restored. An
+ * interruption at any point leaves only objects that the next run removes.
+ */
+#include "archive/retention.h"
+
+/* Returns 1 if the object has the size that was verified, 0 if not, or -1. */
+static int is_intact(struct store *store, const struct backup *b, struct io_error *e)
+{
+    struct manifest m;
+
+    if (manifest_get(store, b->name, &m, e) != 0)
+        return e->code == IO_CORRUPT || e->code == IO_NOT_FOUND ? 0 : -1;
+    return b->bytes > 0 && m.packed.bytes == b->bytes;
+}
+
+static int remove_backup(struct store *store, const struct backup *b, struct io_error *e)
+{
+    return store_delete(store, name_of_manifest(b->name).text, e) == 0
+               ? store_delete(store, b->name, e)
+               : -1;
+}
+
+static int remove_before(struct store *store, struct timeline *t, const struct backup *oldest,
+                         struct io_error *e)
+{
+    for (const struct backup *b = t->backups; b < oldest; b++)
+        if (remove_backup(store, b, e) != 0)
+            return -1;
+    for (size_t i = 0; i < t->unverified_count; i++)
+        if (strcmp(t->unverified[i].name, oldest->name) < 0 &&
+            store_delete(store, t->unverified[i].name, e) != 0)
+            return -1;
+    if (timeline_load_segments(store, t, oldest->revision, e) != 0)
+        return -1;
+    for (size_t i = 0; i < t->segment_count; i++)
+        if (t->segments[i].last <= oldest->revision &&
+            store_delete(store, t->segments[i].name, e) != 0)
+            return -1;
+    return 0;
+}
+
+/* Whether the segments up to a backup lead on to the next one, so that it begins no chain. */
+static bool is_within_chain(const struct timeline *t, const struct backup *b)
+{
+    int64_t reached = b[-1].revision;
+
+    for (size_t i = 0; i < t->segment_count && t->segments[i].first <= reached + 1; i++)
+        reached = MAX(reached, t->segments[i].last);
+    return b[-1].bytes > 0 && reached >= b->revision;
+}
+
+/* Changes of users can cause many backups. Beyond the newest, those go that no revision needs. */
+static int thin_out(struct store *store, struct timeline *t, const struct backup *oldest,
+                    int64_t keep, struct io_error *e)
+{
+    bool is_listed = false;
+
+    for (const struct backup *b = t->backups + t->backup_count - 1; b > oldest; b--) {
+        if (b->reason != REASON_ACCESS || keep-- > 0)
+            continue;
+        if (!is_listed && timeline_load_segments(store, t, b->revision, e) != 0)
+            return -1;
+        is_listed = true;
+        if ((t->segment_count == 0 || is_within_chain(t, b)) && remove_backup(store, b, e) != 0)
+            return -1;
+    }
+    return 0;
+}
+
+int retention_apply(struct store *store, const struct timeline_id *id, int64_t keep,
+                    struct io_error *e)
+{
+    CLEANUP(timeline_fini) struct timeline t = {.id = *id};
+    CLEANUP(timeline_fini) struct timeline again = {.id = *id};
+    int64_t counted = 0;
+    size_t oldest;
+
+    if (timeline_load_backups(store, &t, e) != 0)
+        return -1;
+    for (oldest = t.backup_count; oldest > 0 && counted < keep;) {
+        const struct backup *b = &t.backups[--oldest];
+        int intact = b->reason == REASON_SCHEDULE ? is_intact(store, b, e) : 0;
+
+        if (intact < 0)
+            return -1;
+        counted += intact;
+    }
+    if (counted == keep && remove_before(store, &t, &t.backups[oldest], e) != 0)
+        return -1;
+    for (size_t i = 0; (int64_t)(t.authority_count - i) > keep; i++)
+        if (store_delete(store, t.authorities[i].name, e) != 0)
+            return -1;
+    if (timeline_load_backups(store, &again, e) != 0)
+        return -1;
+    return again.backup_count > 0 ? thin_out(store, &again, again.backups, keep, e) : 0;
+}

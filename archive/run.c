@@ -1,0 +1,322 @@
+/*
+ * run: the service. Four times a period it observes its member, makes sure of the timeline, lets the
+ * uploader and the schedule act, and reports. In between it serves the watch.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "archive/schedule.h"
+#include "archive/uploader.h"
+#include "lib/log/log.h"
+#include "lib/loop/loop.h"
+#include "lib/offsite/status.h"
+#include "lib/util/clock.h"
+#include "lib/util/tree.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    /* The status is written between requests, and the next step tries again anyway. */
+    STORE_ATTEMPTS = 2,
+    STORE_STALL_S = 10,
+    SETTINGS_POLL_MS = 500,
+    FINAL_UPLOAD_S = 5,
+};
+
+struct service {
+    struct site site;
+    struct uploader uploader;
+    struct schedule schedule;
+    unsigned int spent;         /* the timelines up to this number have another history */
+    struct stat settings_stat;  /* zero if there is no file */
+    struct io_error unusable;   /* why the settings are, if the site has no store */
+    struct offsite_status told; /* the file's content */
+    char *status_path;
+};
+
+static atomic_bool is_stopping, is_cancelled, is_requested;
+
+static void on_signal(int number)
+{
+    if (number == SIGUSR1) {
+        is_requested = true;
+        return;
+    }
+    is_stopping = true;
+    is_cancelled = true;
+}
+
+/* ---- the timeline ---- */
+
+static void detach(struct service *v)
+{
+    uploader_fini(&v->uploader);
+    schedule_fini(&v->schedule);
+    timeline_fini(&v->site.timeline);
+}
+
+static int attach(struct service *v, struct io_error *e)
+{
+    struct site *s = &v->site;
+    struct timeline_id id;
+    bool is_new;
+
+    if (site_find_timeline(s, v->spent, &id, &is_new, e) != STATUS_OK)
+        return -1;
+    if (is_new && !s->member.seen.is_current)
+        return io_fail(e, IO_TRANSIENT, "the member has no quorum");
+    if (is_new && layout_put_json(s->store, name_of_timeline(&id).text, json_object(), e) != 0)
+        return -1;
+    s->timeline.id = id;
+    if (schedule_look(&v->schedule, s, e) == 0 &&
+        (head_get(s->store, &id, &s->timeline.head, e) == 0 || e->code == IO_NOT_FOUND ||
+         e->code == IO_CORRUPT))
+        return 0;
+    detach(v);
+    return -1;
+}
+
+/* What the store had before a linearizable read cannot be newer than that. */
+static bool has_other_history(const struct service *v)
+{
+    const struct timeline *t = &v->site.timeline;
+    const struct backup *b = timeline_newest_backup(t);
+    const struct observation *o = &v->site.member.seen;
+
+    return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
+           (v->uploader.feed != NULL && feed_state(v->uploader.feed).is_diverged);
+}
+
+/* Returns 0 once an observation has confirmed the timeline, or -1. */
+static int observe(struct service *v, struct io_error *e)
+{
+    struct site *s = &v->site;
+
+    for (;;) {
+        if (member_observe(&s->member, e) != 0)
+            return -1;
+        if (site_is_on_timeline(s) && has_other_history(v)) {
+            log_to_stderr(LOG_LEVEL_WARN,
+                          "the cluster does not have the history of timeline %s, which is kept; "
+                          "beginning another",
+                          s->timeline.id.text);
+            v->spent = s->timeline.id.number;
+        } else if (site_is_on_timeline(s) && !v->uploader.is_displaced) {
+            return 0;
+        }
+        detach(v);
+        if (attach(v, e) != 0)
+            return -1;
+    }
+}
+
+/* A failure of one part does not keep the others from their work. */
+static int step(struct service *v, struct io_error *e)
+{
+    struct site *s = &v->site;
+    struct uploader *u = &v->uploader;
+    struct io_error later;
+    int r = observe(v, e);
+
+    if (r != 0) {
+        if (u->feed != NULL) /* The member may be gone for good. */
+            uploader_step(u, s, true, &later);
+        return -1;
+    }
+    if (u->feed != NULL)
+        r = feed_resume(u->feed, e);
+    if (s->settings.archive && uploader_step(u, s, false, e) != 0)
+        return -1;
+    if (u->is_displaced || (u->feed != NULL && feed_state(u->feed).is_diverged))
+        return r;
+    if (schedule_step(&v->schedule, s, u->feed != NULL && feed_state(u->feed).is_checked,
+                      &is_requested, r == 0 ? e : &later) != 0)
+        return -1;
+    if (r == 0 && v->schedule.failure.code != IO_OK)
+        return io_fail(e, IO_FAILED, "%s", v->schedule.failure.text);
+    if (r == 0 && !s->member.seen.is_current)
+        return io_fail(e, IO_TRANSIENT, "the member has no quorum");
+    return r;
+}
+
+/* ---- the settings ---- */
+
+static bool settings_differ(const struct service *v, struct stat *ret)
+{
+    const struct stat *old = &v->settings_stat;
+
+    if (stat(v->site.args->settings, ret) != 0)
+        *ret = (struct stat){.st_size = errno == ENOENT ? 0 : -1};
+    return ret->st_ino != old->st_ino || ret->st_size != old->st_size ||
+           ret->st_ctim.tv_sec != old->st_ctim.tv_sec ||
+           ret->st_ctim.tv_nsec != old->st_ctim.tv_nsec;
+}
+
+static void reload(struct service *v)
+{
+    const struct store_options how = {.marker = LAYOUT_MARKER,
+                                      .cancel = &is_cancelled,
+                                      .attempts = STORE_ATTEMPTS,
+                                      .stall_s = STORE_STALL_S};
+    struct site *s = &v->site;
+    json_auto_t *old = s->store != NULL ? offsite_settings_to_json(&s->settings) : NULL;
+    json_auto_t *new = NULL;
+
+    site_close(s);
+    if (site_open(s, &how, &v->unusable) == 0)
+        new = offsite_settings_to_json(&s->settings);
+    if (json_equal(old, new))
+        return;
+    if (!json_equal(json_object_get(old, "location"), json_object_get(new, "location")))
+        v->spent = 0;
+    v->told = (struct offsite_status){0};
+    detach(v);
+}
+
+/* ---- the status ---- */
+
+static void describe(const struct service *v, struct offsite_status *ret)
+{
+    const struct site *s = &v->site;
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct head *head = &s->timeline.head;
+
+    snprintf(ret->location, sizeof(ret->location), "%s",
+             s->settings.location != NULL ? s->settings.location : "");
+    ret->cluster_id = s->member.seen.cluster_id;
+    ret->interval_s = s->settings.interval_s;
+    ret->archive = s->settings.archive;
+    ret->is_uploader = v->uploader.feed != NULL || v->schedule.child != 0;
+    ret->has_authority = v->schedule.has_authority;
+    if (b == NULL)
+        return;
+    ret->backup_ms = ret->archive_ms = b->time_ms;
+    ret->backup_revision = ret->archive_revision = b->revision;
+    if (b->revision >= head->base && b->revision <= head->revision) {
+        ret->archive_ms = MAX(head->until_ms, b->time_ms);
+        ret->archive_revision = head->revision;
+    }
+    if (s->timeline.backups[0].revision < head->gap_last) {
+        ret->gap_ms = head->gap_ms;
+        ret->gap_first = head->gap_first;
+        ret->gap_last = head->gap_last;
+    }
+}
+
+static void report(struct service *v, const struct io_error *failure)
+{
+    int64_t now_ms = clock_unix_ns() / 1000000;
+    struct offsite_status status;
+    int r;
+
+    memset(&status, 0, sizeof(status)); /* It is compared as bytes. */
+    describe(v, &status);
+    if (failure != NULL) {
+        snprintf(status.error, sizeof(status.error), "%.*s", (int)sizeof(status.error) - 1,
+                 failure->text);
+        status.failing_since_ms = v->told.failing_since_ms != 0 ? v->told.failing_since_ms : now_ms;
+    }
+    if (strcmp(status.error, v->told.error) != 0)
+        log_to_stderr(failure != NULL ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "%s",
+                      failure != NULL ? status.error : "working again");
+    status.updated_ms = v->told.updated_ms;
+    if (memcmp(&status, &v->told, sizeof(status)) == 0 &&
+        llabs(now_ms - status.updated_ms) < OFFSITE_STATUS_PERIOD_S * 1000 / 3)
+        return;
+    status.updated_ms = now_ms;
+    memcpy(&v->told, &status, sizeof(status));
+    r = offsite_status_save(v->status_path, &status);
+    if (r != 0 && failure == NULL)
+        log_to_stderr(LOG_LEVEL_WARN, "cannot write %s: %s", v->status_path, strerror(-r));
+}
+
+/* ---- the loop ---- */
+
+static bool has_backlog(const struct service *v)
+{
+    struct feed_state f;
+
+    if (v->uploader.feed == NULL)
+        return false;
+    f = feed_state(v->uploader.feed);
+    return f.is_full || f.lost != 0;
+}
+
+static void rest(struct service *v, uint64_t until_ms, bool has_failed)
+{
+    uint64_t polled_ms = clock_monotonic_ms();
+    struct stat st;
+
+    for (uint64_t now = polled_ms; now < until_ms && !is_stopping; now = clock_monotonic_ms()) {
+        if (!has_failed && has_backlog(v))
+            return;
+        if (now - polled_ms >= SETTINGS_POLL_MS) {
+            if (settings_differ(v, &st))
+                return;
+            polled_ms = now;
+        }
+        loop_run_once(v->site.member.loop, MIN(until_ms - now, (uint64_t)SETTINGS_POLL_MS));
+    }
+}
+
+static void serve(struct service *v)
+{
+    struct io_error e;
+
+    v->unusable.code = IO_NOT_FOUND;
+    while (!is_stopping) {
+        uint64_t began_ms = clock_monotonic_ms();
+        bool has_failed = false;
+        struct stat st;
+
+        if (settings_differ(v, &st) || (v->site.store == NULL && st.st_size != 0)) {
+            v->settings_stat = st;
+            reload(v);
+        }
+        if (v->site.store != NULL) {
+            has_failed = step(v, &e) != 0;
+            if (!is_stopping)
+                report(v, has_failed ? &e : NULL);
+        } else if (v->unusable.code == IO_NOT_FOUND) {
+            unlink(v->status_path);
+        } else {
+            report(v, &v->unusable);
+        }
+        rest(v, began_ms + v->site.args->period_ms / 4, has_failed);
+    }
+    is_cancelled = false;
+    alarm(FINAL_UPLOAD_S);
+    if (v->uploader.feed != NULL && uploader_step(&v->uploader, &v->site, true, &e) != 0)
+        log_to_stderr(LOG_LEVEL_WARN, "%s", e.text);
+}
+
+enum status command_run(const struct arguments *a, struct io_error *e)
+{
+    static const int signals[] = {SIGTERM, SIGINT, SIGALRM, SIGUSR1};
+    CLEANUP(freep) char *status_path = xasprintf("%s/" OFFSITE_STATUS_FILE, a->state);
+    CLEANUP(freep) char *work = xasprintf("%s/" SITE_WORK_DIR, a->state);
+    CLEANUP(closep) int lock = -1;
+    struct service v = {.site = {.args = a}, .status_path = status_path};
+    int r;
+
+    for (size_t i = 0; i < ARRAY_LEN(signals); i++)
+        signal(signals[i], on_signal);
+    mkdir(a->state, 0755);
+    lock = open(a->state, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (lock < 0)
+        return REFUSE(e, STATUS_FAILED, "%s: %s", a->state, strerror(errno));
+    if (flock(lock, LOCK_EX | LOCK_NB) != 0)
+        return REFUSE(e, STATUS_FAILED, "another conclave-archive uses %s", a->state);
+    tree_remove(work);
+    r = member_init(&v.site.member, a->endpoint, e);
+    if (r == 0)
+        serve(&v);
+    detach(&v);
+    tree_remove(work);
+    site_fini(&v.site);
+    return r == 0 ? STATUS_OK : STATUS_FAILED;
+}

@@ -1,0 +1,315 @@
+/* Wall clocks give only the age of the backup that a start finds, so a wrong one causes at most one
+ * extra backup. */
+#include "archive/schedule.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include "lib/log/log.h"
+#include "lib/offsite/authority.h"
+#include "lib/util/clock.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/text.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    QUIET_PERIODS = 4,      /* between two listings while nothing is due */
+    CLAIM_PERIODS = 3,      /* for so long a claim holds without a renewal */
+    CLAIM_MS_MAX = 3600000, /* a backup that hangs must not hold back the other members for ever */
+    ACCESS_PERIODS = 8,     /* at least between two backups for changed users, */
+    ACCESS_FACTOR = 10,     /* or so many times the duration of one */
+    BACKOFF_SHIFT_MAX = 6,
+};
+
+static int read_claim(struct schedule *c, struct site *s, struct io_error *e)
+{
+    json_auto_t *claim = NULL;
+
+    if (layout_get_json(s->store, name_of_claim(&s->timeline.id).text, &claim, e) != 0)
+        return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? 0 : -1;
+    if (strtoull(field_text(claim, "claim"), NULL, 16) == s->member.seen.member_id ||
+        strncmp(field_text(claim, "claim"), c->claim.text, sizeof(c->claim.text) - 1) == 0)
+        return 0;
+    snprintf(c->claim.text, sizeof(c->claim.text), "%s", field_text(claim, "claim"));
+    c->claim_ms = clock_monotonic_ms();
+    return 0;
+}
+
+static int renew_claim(struct schedule *c, struct site *s, struct io_error *e)
+{
+    c->claimed_ms = clock_monotonic_ms();
+    return layout_put_json(
+        s->store, name_of_claim(&s->timeline.id).text,
+        json_pack("{so}", "claim",
+                  json_sprintf("%" PRIx64 "-%" PRIu64, s->member.seen.member_id, c->claimed_ms)),
+        e);
+}
+
+static void note_scheduled(struct schedule *c, const struct site *s)
+{
+    const struct backup *b = NULL;
+    int64_t age_ms = 0, interval_ms = s->settings.interval_s * 1000;
+
+    for (size_t i = 0; i < s->timeline.backup_count; i++)
+        if (s->timeline.backups[i].reason == REASON_SCHEDULE && s->timeline.backups[i].bytes > 0)
+            b = &s->timeline.backups[i];
+    if (strcmp(b != NULL ? b->name : "", c->scheduled.text) == 0)
+        return;
+    snprintf(c->scheduled.text, sizeof(c->scheduled.text), "%s", b != NULL ? b->name : "");
+    if (b != NULL && c->looked_ms == 0)
+        age_ms = member_now_ms(&s->member) - b->time_ms;
+    c->scheduled_ms = (int64_t)clock_monotonic_ms() - (age_ms < -60000 ? interval_ms : age_ms);
+}
+
+int schedule_look(struct schedule *c, struct site *s, struct io_error *e)
+{
+    const struct backup *b;
+
+    if (timeline_load_backups(s->store, &s->timeline, e) != 0)
+        return -1;
+    b = timeline_newest_backup(&s->timeline);
+    if (b != NULL && strcmp(b->name, c->newest.text) != 0) {
+        if (manifest_get(s->store, b->name, &c->manifest, e) != 0) {
+            if (e->code != IO_CORRUPT)
+                return -1;
+            c->manifest = (struct manifest){0}; /* which makes a backup due */
+        }
+        snprintf(c->newest.text, sizeof(c->newest.text), "%s", b->name);
+        c->newest_ms = clock_monotonic_ms();
+    }
+    note_scheduled(c, s);
+    c->looked_ms = clock_monotonic_ms();
+    if (!s->timeline.has_claim)
+        c->claim_ms = 0;
+    return s->timeline.has_claim && c->child == 0 ? read_claim(c, s, e) : 0;
+}
+
+/* ---- the CA ---- */
+
+static bool lacks_authority(struct schedule *c, const struct site *s, struct authority_object *own)
+{
+    const struct authority_object *stored = timeline_newest_authority(&s->timeline);
+
+    c->has_authority =
+        stored != NULL && (stored->digest == own->digest || stored->version > own->version);
+    if (c->has_authority)
+        c->authority_settled = own->digest;
+    /* Members of one version can differ in details, and must not overwrite each other in turn. */
+    c->has_authority = stored != NULL && c->authority_settled == own->digest;
+    own->number = stored != NULL ? stored->number + 1 : 1;
+    return !c->has_authority;
+}
+
+static int store_authority(struct schedule *c, struct site *s, const char *text, struct io_error *e)
+{
+    json_auto_t *parsed = json_loads(text, 0, NULL);
+    struct authority_object own = {.version = field_number(parsed, "version"),
+                                   .digest =
+                                       sha256_u64(bytes_str(text)) + site_recipients_digest(s)};
+    uint64_t now = clock_monotonic_ms();
+    struct store_digest digest;
+
+    if (!lacks_authority(c, s, &own)) {
+        c->authority_due_ms = 0;
+        return 0;
+    }
+    if (c->authority_due_ms == 0)
+        c->authority_due_ms = now;
+    if (now - c->authority_due_ms < s->member.seen.rank * s->args->period_ms / 4)
+        return 0;
+    if (schedule_look(c, s, e) != 0)
+        return -1;
+    if (!lacks_authority(c, s, &own))
+        return 0;
+    if (site_upload(s, name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing)).text,
+                    source_of_bytes(bytes_str(text)), &digest, e) != 0)
+        return -1;
+    c->authority_settled = own.digest;
+    c->has_authority = true;
+    return schedule_look(c, s, e);
+}
+
+static int step_authority(struct schedule *c, struct site *s, struct io_error *e)
+{
+    char *text;
+    int r = s->settings.recipient_count > 0 ? offsite_authority_read(s->args->settings, &text)
+                                            : -ENOENT;
+
+    c->has_authority = false;
+    if (r != 0)
+        return r == -ENOENT ? 0 : io_fail_errno(e, -r, "read the CA");
+    r = store_authority(c, s, text, e);
+    explicit_bzero(text, strlen(text));
+    free(text);
+    return r;
+}
+
+/* ---- the child ---- */
+
+static int start_child(struct schedule *c, struct site *s, enum reason reason, struct io_error *e)
+{
+    const char *const argv[] = {"conclave-archive",
+                                "backup",
+                                "--settings",
+                                s->args->settings,
+                                "--state",
+                                s->args->state,
+                                "--endpoints",
+                                s->args->endpoint,
+                                "--timeline",
+                                s->timeline.id.text,
+                                "--reason",
+                                reason_names[reason],
+                                NULL};
+    posix_spawn_file_actions_t actions;
+    posix_spawnattr_t attributes;
+    int r;
+
+    c->child_stderr = memfd_create("stderr", MFD_CLOEXEC);
+    if (c->child_stderr < 0)
+        return io_fail_errno(e, errno, "start a backup");
+    posix_spawn_file_actions_init(&actions);
+    posix_spawn_file_actions_adddup2(&actions, c->child_stderr, STDERR_FILENO);
+    posix_spawnattr_init(&attributes);
+    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
+    r = posix_spawn(&c->child, "/proc/self/exe", &actions, &attributes,
+                    (char *const *)(uintptr_t)argv, environ);
+    posix_spawnattr_destroy(&attributes);
+    posix_spawn_file_actions_destroy(&actions);
+    if (r != 0) {
+        c->child = 0;
+        close(c->child_stderr);
+        return io_fail_errno(e, r, "start a backup");
+    }
+    c->started_ms = clock_monotonic_ms();
+    return 0;
+}
+
+static int finish_child(struct schedule *c, struct site *s, int status, struct io_error *e)
+{
+    char text[sizeof(e->text)] = "";
+    ssize_t len = pread(c->child_stderr, text, sizeof(text) - 1, 0);
+
+    close(c->child_stderr);
+    c->child = 0;
+    c->due_ms = 0;
+    for (ssize_t i = 0; i < len; i++)
+        if (text[i] == '\n')
+            text[i] = i + 1 < len ? ' ' : '\0';
+    if (status == 0) {
+        log_to_stderr(LOG_LEVEL_INFO, "%s", text);
+        c->failure.code = IO_OK;
+        c->failures = 0;
+    } else {
+        io_fail(&c->failure, IO_FAILED, "the backup failed: %s",
+                len <= 0 ? "it was killed" : text + (starts_with(text, "Error: ") ? 7 : 0));
+        c->retry_ms =
+            clock_monotonic_ms() + (s->args->period_ms << MIN(c->failures, BACKOFF_SHIFT_MAX));
+        c->failures++;
+    }
+    c->claim_ms = 0;
+    if (schedule_look(c, s, e) != 0)
+        return -1;
+    /* Otherwise another member is at work too. */
+    return c->claim_ms == 0 ? store_delete(s->store, name_of_claim(&s->timeline.id).text, e) : 0;
+}
+
+static int tend_child(struct schedule *c, struct site *s, struct io_error *e)
+{
+    uint64_t now = clock_monotonic_ms();
+    int status;
+
+    if (waitpid(c->child, &status, WNOHANG) == c->child)
+        return finish_child(c, s, status, e);
+    if (now - c->claimed_ms < s->args->period_ms || now - c->started_ms > CLAIM_MS_MAX)
+        return 0;
+    return renew_claim(c, s, e);
+}
+
+void schedule_fini(struct schedule *c)
+{
+    if (c->child != 0) {
+        kill(-c->child, SIGKILL);
+        waitpid(c->child, NULL, 0);
+        close(c->child_stderr);
+    }
+    *c = (struct schedule){0};
+}
+
+/* ---- what is due ---- */
+
+static enum reason find_reason(struct schedule *c, const struct site *s, bool is_uploader)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct authority_object *authority = timeline_newest_authority(&s->timeline);
+    const struct observation *o = &s->member.seen;
+    const struct manifest *m = &c->manifest;
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms(), age = now - c->newest_ms;
+    uint64_t took_ms = (uint64_t)m->took_ms;
+
+    if (b == NULL || c->scheduled.text[0] == '\0' || m->packed.bytes != b->bytes ||
+        ((int64_t)now - c->scheduled_ms) / 1000 >= s->settings.interval_s)
+        return REASON_SCHEDULE;
+    /* A member whose settings are stale must not undo the change again and again. */
+    if (m->recipients == site_recipients_digest(s))
+        c->recipients_settled = true;
+    else if (!c->recipients_settled || (is_uploader && age >= ACCESS_PERIODS * period))
+        return REASON_RECIPIENTS;
+    if (s->settings.archive && b->revision < s->timeline.head.base &&
+        (b->reason != REASON_GAP || age >= MAX(period, took_ms)))
+        return REASON_GAP;
+    if (b->reason == REASON_ACCESS && age < MAX(ACCESS_PERIODS * period, ACCESS_FACTOR * took_ms))
+        return REASON_NONE;
+    if (authority != NULL && authority->version > m->authority_version)
+        return REASON_ACCESS;
+    return o->is_current &&
+                   (o->auth_revision > m->auth_revision || o->auth_enabled != m->auth_enabled)
+               ? REASON_ACCESS
+               : REASON_NONE;
+}
+
+static bool is_own_turn(const struct schedule *c, const struct site *s, bool is_uploader)
+{
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    uint64_t wait_ms =
+        is_uploader ? 0 : (s->member.seen.rank + 2 * s->settings.archive) * period / 2;
+
+    /* A backup before the first head could be older than the first segment. */
+    return s->member.seen.is_current && now >= c->retry_ms && now - c->due_ms >= wait_ms &&
+           (!s->settings.archive || s->timeline.head.revision != 0) &&
+           (c->claim_ms == 0 || now - c->claim_ms >= CLAIM_PERIODS * period + wait_ms);
+}
+
+int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_bool *is_requested,
+                  struct io_error *e)
+{
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    bool is_due = find_reason(c, s, is_uploader) != REASON_NONE;
+    enum reason reason;
+    int result;
+
+    if (c->child != 0)
+        return tend_child(c, s, e) == 0 ? step_authority(c, s, e) : -1;
+    if (c->due_ms == 0 || !is_due)
+        c->due_ms = is_due ? now : 0;
+    if ((now - c->looked_ms >= (is_due ? period / 2 : QUIET_PERIODS * period) ||
+         (is_due && is_own_turn(c, s, is_uploader))) &&
+        schedule_look(c, s, e) != 0)
+        return -1;
+    result = step_authority(c, s, e); /* A CA that cannot be read must not prevent backups. */
+    reason = find_reason(c, s, is_uploader);
+    if (reason == REASON_NONE && now >= c->retry_ms)
+        c->failure.code = IO_OK;
+    if (s->member.seen.is_current && atomic_exchange(is_requested, false))
+        reason = REASON_SCHEDULE;
+    else if (!is_due || reason == REASON_NONE || !is_own_turn(c, s, is_uploader))
+        return result;
+    return start_child(c, s, reason, e) == 0 && renew_claim(c, s, e) == 0 ? result : -1;
+}

@@ -1,0 +1,175 @@
+/* The description follows the events, so that those can be written as they arrive. */
+#include "archive/segment.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/etcd/fields.h"
+#include "lib/util/xmalloc.h"
+
+#define MAGIC BYTES_LIT("conclave segment 1\n")
+
+enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION };
+enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
+enum { LEASE_ID = 1, LEASE_TTL };
+
+bool change_of_record(struct bytes key_value, struct change *ret)
+{
+    struct pb_reader r = pb_reader(key_value);
+    struct pb_field f;
+
+    *ret = (struct change){.record = key_value};
+    while (pb_next(&r, &f)) {
+        if (f.number == PB_KEY_VALUE__KEY && f.type == PB_LENGTH)
+            ret->key = f.bytes;
+        else if (f.number == PB_KEY_VALUE__VALUE && f.type == PB_LENGTH)
+            ret->value_bytes = f.bytes.len;
+        else if (f.type != PB_VARINT)
+            return false;
+        else if (f.number == PB_KEY_VALUE__MOD_REVISION)
+            ret->revision = (int64_t)f.value;
+        else if (f.number == PB_KEY_VALUE__CREATE_REVISION)
+            ret->create_revision = (int64_t)f.value;
+        else if (f.number == PB_KEY_VALUE__VERSION)
+            ret->version = (int64_t)f.value;
+        else if (f.number == PB_KEY_VALUE__LEASE)
+            ret->lease = (int64_t)f.value;
+    }
+    return !r.bad && ret->key.len > 0;
+}
+
+bool change_of_event(struct bytes event, struct change *ret)
+{
+    if (!change_of_record(pb_find_bytes(event, PB_EVENT__KV), ret))
+        return false;
+    ret->is_delete = pb_find_u64(event, PB_EVENT__TYPE) != 0;
+    return ret->revision > 0;
+}
+
+void segment_begin(struct buf *out)
+{
+    buf_append_bytes(out, MAGIC);
+}
+
+void segment_put_event(struct buf *out, struct bytes event)
+{
+    pb_put_message(out, EVENT, event);
+}
+
+void segment_put_mark(struct buf *out, const struct time_mark *mark)
+{
+    CLEANUP(buf_fini) struct buf m = BUF_INIT;
+
+    pb_put_i64(&m, MARK_REVISION, mark->revision);
+    pb_put_i64(&m, MARK_TIME_MS, mark->time_ms);
+    pb_put_bool(&m, MARK_IS_ARRIVAL, mark->is_arrival);
+    pb_put_message(out, MARK, buf_bytes(&m));
+}
+
+void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
+{
+    CLEANUP(buf_fini) struct buf m = BUF_INIT;
+
+    pb_put_i64(&m, LEASE_ID, lease->id);
+    pb_put_i64(&m, LEASE_TTL, lease->ttl);
+    pb_put_message(out, LEASE, buf_bytes(&m));
+}
+
+int segment_end(struct scratch *out, const struct timeline_id *id, const struct segment_object *s,
+                int64_t compact_revision, struct io_error *e)
+{
+    uint8_t digest[SHA256_BYTES];
+    struct bytes content;
+
+    pb_put_bytes(&out->pending, TIMELINE, bytes_str(id->text));
+    pb_put_i64(&out->pending, FIRST, s->first);
+    pb_put_i64(&out->pending, LAST, s->last);
+    pb_put_i64(&out->pending, UNTIL_MS, s->until_ms);
+    pb_put_i64(&out->pending, COMPACT_REVISION, compact_revision);
+    if (scratch_view(out, &content, e) != 0)
+        return -1;
+    sha256_of(content, digest);
+    buf_append(&out->pending, digest, sizeof(digest));
+    return 0;
+}
+
+bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret)
+{
+    struct pb_reader ahead = *r;
+    struct pb_field f;
+
+    if (!pb_next(&ahead, &f) || f.number != EVENT || f.type != PB_LENGTH ||
+        !change_of_event(f.bytes, ret))
+        return false;
+    *r = ahead;
+    *ret_event = f.bytes;
+    return true;
+}
+
+/* Whether the rest is well-formed, and its marks end at the last revision. */
+static bool parse_lists(struct pb_reader r, const struct segment_object *s, struct segment *ret)
+{
+    int64_t marked = s->first - 1;
+    struct pb_field f;
+
+    while (pb_next(&r, &f)) {
+        if (f.number == EVENT)
+            return false;
+        if (f.number == LEASE && f.type == PB_LENGTH)
+            APPEND(ret->leases, ret->lease_count) = (struct lease_ttl){
+                (int64_t)pb_find_u64(f.bytes, LEASE_ID), (int64_t)pb_find_u64(f.bytes, LEASE_TTL)};
+        if (f.number == MARK && f.type == PB_LENGTH) {
+            struct time_mark mark = {(int64_t)pb_find_u64(f.bytes, MARK_REVISION),
+                                     (int64_t)pb_find_u64(f.bytes, MARK_TIME_MS),
+                                     pb_find_u64(f.bytes, MARK_IS_ARRIVAL) != 0};
+
+            if (mark.revision <= marked)
+                return false;
+            marked = mark.revision;
+            APPEND(ret->marks, ret->mark_count) = mark;
+        }
+    }
+    return !r.bad && marked == s->last;
+}
+
+int segment_parse(struct bytes content, const struct timeline_id *id,
+                  const struct segment_object *s, struct segment *ret, struct io_error *e)
+{
+    uint8_t digest[SHA256_BYTES];
+    struct bytes body, event, rest;
+    struct change c;
+    struct pb_reader r;
+    int64_t revision = s->first - 1;
+
+    *ret = (struct segment){0};
+    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + SHA256_BYTES)
+        return io_fail(e, IO_CORRUPT, "it is not a segment");
+    content.len -= SHA256_BYTES;
+    sha256_of(content, digest);
+    if (memcmp(digest, content.data + content.len, SHA256_BYTES) != 0)
+        return io_fail(e, IO_CORRUPT, "checksum mismatch");
+    body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
+    if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(id->text)))
+        return io_fail(e, IO_CORRUPT, "it belongs to another cluster or timeline");
+    r = pb_reader(body);
+    while (segment_next_event(&r, &event, &c) &&
+           (c.revision == revision + 1 || (c.revision == revision && revision >= s->first)))
+        revision = c.revision;
+    ret->events = bytes_of(body.data, (size_t)(r.pos - body.data));
+    rest = bytes_of(r.pos, body.len - ret->events.len);
+    if ((int64_t)pb_find_u64(rest, FIRST) != s->first ||
+        (int64_t)pb_find_u64(rest, LAST) != s->last ||
+        (int64_t)pb_find_u64(rest, UNTIL_MS) != s->until_ms)
+        return io_fail(e, IO_CORRUPT,
+                       "it was renamed: it is the segment of revisions %" PRIu64 " to %" PRIu64,
+                       pb_find_u64(rest, FIRST), pb_find_u64(rest, LAST));
+    if (revision != s->last || !parse_lists(r, s, ret))
+        return io_fail(e, IO_CORRUPT, "it is malformed after revision %" PRId64, revision);
+    ret->compact_revision = (int64_t)pb_find_u64(rest, COMPACT_REVISION);
+    return 0;
+}
+
+void segment_fini(struct segment *s)
+{
+    free(TAKE(s->marks));
+    free(TAKE(s->leases));
+}

@@ -1,0 +1,55 @@
+/* The content of a segment: whole revisions, their times and their leases. README.md defines it. */
+#ifndef CONCLAVE_ARCHIVE_SEGMENT_H
+#define CONCLAVE_ARCHIVE_SEGMENT_H
+
+#include "archive/layout.h"
+#include "archive/scratch.h"
+#include "lib/wire/pb.h"
+
+/* A put or a deletion. */
+struct change {
+    struct bytes record; /* a KeyValue */
+    struct bytes key;
+    int64_t revision, create_revision, version, lease;
+    size_t value_bytes;
+    bool is_delete;
+};
+
+/* These return whether the message is well-formed, and borrow from it. */
+bool change_of_record(struct bytes key_value, struct change *ret);
+bool change_of_event(struct bytes event, struct change *ret);
+
+/* The revisions after those of the previous mark, up to this one, had been made by this time. */
+struct time_mark {
+    int64_t revision, time_ms;
+    bool is_arrival; /* the time can be much later than the revision */
+};
+
+struct lease_ttl {
+    int64_t id, ttl; /* in seconds, as granted; 0: unknown */
+};
+
+/* Writing: begin, the events, the marks and leases in any order, and end. */
+void segment_begin(struct buf *out);
+void segment_put_event(struct buf *out, struct bytes event);
+void segment_put_mark(struct buf *out, const struct time_mark *mark);
+void segment_put_lease(struct buf *out, const struct lease_ttl *lease);
+int segment_end(struct scratch *out, const struct timeline_id *id, const struct segment_object *s,
+                int64_t compact_revision, struct io_error *e);
+
+struct segment {
+    struct bytes events; /* for segment_next_event */
+    struct time_mark *marks;
+    struct lease_ttl *leases;
+    size_t mark_count, lease_count;
+    int64_t compact_revision;
+};
+
+/* Verifies all of the content, and that it belongs under this name; else IO_CORRUPT. Borrows it. */
+int segment_parse(struct bytes content, const struct timeline_id *id,
+                  const struct segment_object *s, struct segment *ret, struct io_error *e);
+void segment_fini(struct segment *s); /* also after a failure */
+/* Reads verified events; false at their end. */
+bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret);
+
+#endif

@@ -1,0 +1,135 @@
+/* See site.h. */
+#include "archive/site.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+
+int settings_read(const char *path, struct offsite_settings *ret, struct io_error *e)
+{
+    char why[OFFSITE_ERROR_BYTES];
+    int r = offsite_settings_load(path, ret, why);
+
+    return r == 0 ? 0 : io_fail(e, r == -ENOENT ? IO_NOT_FOUND : IO_FAILED, "%s", why);
+}
+
+struct store_options settings_store_options(const struct offsite_settings *s)
+{
+    return (struct store_options){.location = s->location,
+                                  .access_key_id = s->access_key_id,
+                                  .secret_access_key = s->secret_access_key,
+                                  .session_token = s->session_token,
+                                  .region = s->region,
+                                  .endpoint = s->endpoint,
+                                  .ca_bundle = s->ca_bundle};
+}
+
+int site_open(struct site *s, const struct store_options *how, struct io_error *e)
+{
+    struct store_options o;
+
+    if (settings_read(s->args->settings, &s->settings, e) != 0)
+        return -1;
+    s->packing = (struct pack_options){s->settings.compress, s->settings.recipients,
+                                       s->settings.recipient_count};
+    o = settings_store_options(&s->settings);
+    o.marker = how->marker;
+    o.cancel = how->cancel;
+    o.attempts = how->attempts;
+    o.stall_s = how->stall_s;
+    s->store = store_open(&o, e);
+    return s->store != NULL ? 0 : -1;
+}
+
+void site_close(struct site *s)
+{
+    store_free(TAKE(s->store));
+    offsite_settings_fini(&s->settings);
+    s->settings = (struct offsite_settings){0};
+}
+
+void site_fini(struct site *s)
+{
+    site_close(s);
+    timeline_fini(&s->timeline);
+    member_fini(&s->member);
+}
+
+enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
+                               bool *ret_is_new, struct io_error *e)
+{
+    const struct observation *o = &s->member.seen;
+    uint64_t continued = s->settings.continues ? strtoull(s->settings.continues, NULL, 16) : 0;
+    CLEANUP(catalog_fini) struct catalog c = {0};
+    struct timeline_id own = {0}, newest = {0};
+    bool is_related = false;
+
+    if (layout_check_format(s->store, e) != 0 || catalog_load_ids(s->store, &c, e) != 0)
+        return STATUS_FAILED;
+    for (size_t i = 0; i < c.count; i++) {
+        const struct timeline_id *id = &c.timelines[i].id;
+
+        is_related = is_related || id->cluster_id == o->cluster_id || id->cluster_id == continued;
+        if (id->cluster_id == o->cluster_id && id->incarnation == o->incarnation &&
+            id->number > MAX(own.number, spent))
+            own = *id;
+        if (id->number >= newest.number)
+            newest = *id;
+    }
+    if (c.count > 0 && !is_related)
+        return REFUSE(e, STATUS_FOREIGN,
+                      "%s has the backups of another cluster, %" PRIx64
+                      ". Choose another location, or if this cluster was restored from there, "
+                      "run \"conclave backup\" with --continue %" PRIx64,
+                      store_location(s->store), newest.cluster_id, newest.cluster_id);
+    *ret_is_new = own.number == 0;
+    *ret = own.number != 0
+               ? own
+               : timeline_id_make(MAX(newest.number, spent) + 1, o->cluster_id, o->incarnation);
+    return STATUS_OK;
+}
+
+bool site_is_on_timeline(const struct site *s)
+{
+    return s->timeline.id.cluster_id == s->member.seen.cluster_id &&
+           s->timeline.id.incarnation == s->member.seen.incarnation;
+}
+
+uint64_t site_recipients_digest(const struct site *s)
+{
+    uint64_t sum = 0;
+
+    for (size_t i = 0; i < s->settings.recipient_count; i++)
+        sum += sha256_u64(bytes_str(s->settings.recipients[i]));
+    return sum;
+}
+
+static int read_back(struct site *s, const char *name, const struct store_digest *written,
+                     struct io_error *e)
+{
+    CLEANUP(source_freep) struct source *in = store_get(s->store, name, e);
+    struct store_digest found = {0};
+
+    if (in == NULL)
+        return -1;
+    in = store_measure(in, &found);
+    if (source_copy(in, -1, name, e) != 0)
+        return -1;
+    if (memcmp(found.sha256, written->sha256, SHA256_BYTES) != 0)
+        return io_fail(e, IO_CORRUPT, "%s differs from what was uploaded", name);
+    return 0;
+}
+
+int site_upload(struct site *s, const char *name, struct source *taken, struct store_digest *ret,
+                struct io_error *e)
+{
+    CLEANUP(source_freep) struct source *packed = pack(taken, &s->packing, e);
+    struct io_error ignored;
+
+    if (packed == NULL || store_put(s->store, name, packed, ret, e) != 0)
+        return -1;
+    if (ret == NULL || read_back(s, name, ret, e) == 0)
+        return 0;
+    store_delete(s->store, name, &ignored);
+    return -1;
+}

@@ -1,0 +1,45 @@
+/* What a host that uploads works with: its settings, its member, the store, and the timeline. */
+#ifndef CONCLAVE_ARCHIVE_SITE_H
+#define CONCLAVE_ARCHIVE_SITE_H
+
+#include "archive/commands.h"
+#include "archive/layout.h"
+#include "archive/member.h"
+#include "lib/offsite/settings.h"
+#include "lib/stream/pack.h"
+
+#define SITE_WORK_DIR "work" /* in the state directory: the backup that is being made */
+
+struct site {
+    const struct arguments *args;
+    struct offsite_settings settings;
+    struct pack_options packing;
+    struct store *store;
+    struct member member;
+    struct timeline timeline; /* without segments; its number is 0 until one is chosen */
+};
+
+/* Functions that take an io_error return 0 or -1, unless they return a status. */
+int settings_read(const char *path, struct offsite_settings *ret, struct io_error *e);
+struct store_options settings_store_options(const struct offsite_settings *s);
+
+/* Reads the settings and opens the store with the marker, `cancel` and limits of `how`. */
+int site_open(struct site *s, const struct store_options *how, struct io_error *e);
+void site_close(struct site *s); /* leaves the member */
+void site_fini(struct site *s);
+
+/*
+ * Finds the newest timeline of the observed cluster, or else names a new one, for which *ret_is_new
+ * is set. Timelines up to the number `spent` are of another history. Writes nothing.
+ */
+enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
+                               bool *ret_is_new, struct io_error *e);
+/* Whether the observed cluster has the IDs of the timeline. */
+bool site_is_on_timeline(const struct site *s);
+
+uint64_t site_recipients_digest(const struct site *s);
+/* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */
+int site_upload(struct site *s, const char *name, struct source *taken, struct store_digest *ret,
+                struct io_error *e);
+
+#endif

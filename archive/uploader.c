@@ -1,0 +1,266 @@
+/* All waits are multiples of the period, and are measured on this host's monotonic clock. */
+#include "archive/uploader.h"
+
+#include <inttypes.h>
+#include "lib/log/log.h"
+#include "lib/util/clock.h"
+
+enum {
+    QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
+    SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
+    SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
+};
+
+/* Requests to the store, during which the watch is served. */
+struct errand {
+    struct site *site;
+    struct head head;
+    const struct sealed *segment;
+    int result;
+    struct io_error *error;
+};
+
+static void get_head(void *arg)
+{
+    struct errand *x = arg;
+
+    x->result = head_get(x->site->store, &x->site->timeline.id, &x->head, x->error);
+}
+
+static void put_head(void *arg)
+{
+    struct errand *x = arg;
+
+    x->result = head_put(x->site->store, &x->site->timeline.id, &x->head, x->error);
+}
+
+static void put_segment(void *arg)
+{
+    struct errand *x = arg;
+    struct name name =
+        name_of_segment(&x->site->timeline.id, &x->segment->object, pack_suffix(&x->site->packing));
+
+    x->result =
+        site_upload(x->site, name.text, source_of_bytes(x->segment->content), NULL, x->error);
+}
+
+static int perform(void (*run)(void *arg), struct errand *x)
+{
+    member_await(&x->site->member, run, x);
+    return x->result;
+}
+
+void uploader_fini(struct uploader *u)
+{
+    feed_free(u->feed);
+    *u = (struct uploader){0};
+}
+
+/* Reads the head, and gives up the role if that names another member. */
+static int look(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct errand x = {.site = s, .error = e};
+    struct head *known = &s->timeline.head;
+
+    if (perform(get_head, &x) != 0) {
+        if (e->code != IO_NOT_FOUND && e->code != IO_CORRUPT)
+            return -1;
+        u->is_displaced = known->revision != 0 && !u->is_unpublished;
+        x.head = *known;
+    }
+    u->looked_ms = clock_monotonic_ms();
+    if (u->feed != NULL && x.head.uploader == s->member.seen.member_id)
+        return 0;
+    if (u->feed != NULL) {
+        log_to_stderr(LOG_LEVEL_INFO, "member %" PRIx64 " uploads the archive now",
+                      x.head.uploader);
+        feed_free(TAKE(u->feed));
+        u->is_unpublished = false;
+    }
+    if (u->changed_ms == 0 || x.head.revision != known->revision ||
+        x.head.until_ms != known->until_ms || x.head.uploader != known->uploader)
+        u->changed_ms = u->looked_ms;
+    *known = x.head;
+    return 0;
+}
+
+static int publish(struct uploader *u, struct site *s, struct io_error *e)
+{
+    u->is_unpublished = true;
+    if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
+        return -1;
+    u->is_unpublished = false;
+    u->published_ms = clock_monotonic_ms();
+    return 0;
+}
+
+/* ---- standing by ---- */
+
+static bool is_overdue(struct uploader *u, const struct site *s)
+{
+    const struct observation *o = &s->member.seen;
+    const struct head *head = &s->timeline.head;
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    uint64_t allowed = period + (2 + o->rank) * period / 4;
+
+    if (head->revision >= u->lagging_revision) {
+        u->lagging_revision = o->revision;
+        u->lagging_ms = now;
+    }
+    if (u->changed_ms == 0)
+        return false;
+    if (head->revision == 0)
+        return o->is_current && now - u->changed_ms >= o->rank * period / 2;
+    if (head->uploader == o->member_id)
+        return true;
+    if (head->revision < u->lagging_revision &&
+        (now - MAX(u->lagging_ms, u->changed_ms) >= allowed ||
+         now - u->lagging_ms >= SLOW_FACTOR * allowed))
+        return true;
+    return o->is_current && now - u->changed_ms >= (SILENT_PERIODS + o->rank) * period;
+}
+
+/* Segments begin again after a backup that is at least as new as `lost`, or one that is yet to come. */
+static void begin_chain(struct site *s, int64_t lost)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct observation *o = &s->member.seen;
+    struct head *head = &s->timeline.head;
+
+    head->base = b != NULL && b->revision >= lost ? b->revision : MAX(o->revision, lost);
+    head->revision = head->base;
+    head->until_ms = o->is_current && o->revision <= head->base ? o->confirmed_ms : 0;
+    head->tail = 0;
+}
+
+static int take_over(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+    struct timeline_id newest;
+    bool is_new;
+
+    if (site_find_timeline(s, 0, &newest, &is_new, e) != STATUS_OK)
+        return -1;
+    u->is_displaced = is_new || newest.number != s->timeline.id.number;
+    if (u->is_displaced)
+        return 0;
+    if (head->revision == 0)
+        begin_chain(s, 0);
+    head->uploader = s->member.seen.member_id;
+    if (publish(u, s, e) != 0) {
+        *head = (struct head){0};
+        uploader_fini(u);
+        return -1;
+    }
+    u->feed = feed_new(&s->member, s->args->state, head);
+    u->sealed_ms = 0;
+    log_to_stderr(LOG_LEVEL_INFO, "uploading the archive of timeline %s after revision %" PRId64,
+                  s->timeline.id.text, head->revision);
+    return 0;
+}
+
+static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
+{
+    uint64_t period = s->args->period_ms, waited = clock_monotonic_ms() - u->looked_ms;
+    bool lags = s->timeline.head.revision < s->member.seen.revision;
+
+    if (!is_overdue(u, s) && u->looked_ms != 0 &&
+        waited < (lags ? period / 2 : QUIET_PERIODS * period))
+        return 0;
+    if (look(u, s, e) != 0)
+        return -1;
+    return !u->is_displaced && is_overdue(u, s) ? take_over(u, s, e) : 0;
+}
+
+/* ---- uploading ---- */
+
+static int upload_segment(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+    uint64_t began_ms = clock_monotonic_ms();
+    const struct sealed *sealed;
+
+    if (feed_sealed(u->feed) == NULL) {
+        u->sealed_ms = began_ms;
+        if (feed_seal(u->feed, &s->timeline.id, e) != 0) {
+            feed_free(TAKE(u->feed));
+            return -1;
+        }
+    }
+    sealed = feed_sealed(u->feed);
+    if (perform(put_segment, &(struct errand){.site = s, .segment = sealed, .error = e}) != 0)
+        return -1;
+    head->revision = sealed->object.last;
+    head->until_ms = sealed->object.until_ms;
+    head->tail = sealed->tail;
+    u->is_unpublished = true;
+    feed_release(u->feed);
+    /* After a slow upload another member may be further. */
+    if (clock_monotonic_ms() - began_ms > s->args->period_ms / 4 && look(u, s, e) != 0)
+        return -1;
+    return u->feed != NULL ? publish(u, s, e) : 0;
+}
+
+/* An empty segment takes over what the head says about the quiet time before the gap. */
+static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+    CLEANUP(scratch_fini) struct scratch file = {.dir = s->args->state};
+    struct sealed empty = {.object = {.first = head->revision + 1,
+                                      .last = head->revision,
+                                      .until_ms = head->until_ms}};
+
+    segment_begin(&file.pending);
+    if (segment_end(&file, &s->timeline.id, &empty.object, 0, e) != 0 ||
+        scratch_view(&file, &empty.content, e) != 0 ||
+        perform(put_segment, &(struct errand){.site = s, .segment = &empty, .error = e}) != 0)
+        return -1;
+    log_to_stderr(LOG_LEVEL_WARN,
+                  "the archive has a gap: revisions %" PRId64 " to %" PRId64
+                  " were compacted before they were uploaded",
+                  head->revision + 1, lost);
+    head->gap_ms = member_now_ms(&s->member);
+    head->gap_first = head->revision + 1;
+    head->gap_last = lost;
+    begin_chain(s, lost);
+    feed_free(u->feed);
+    u->feed = feed_new(&s->member, s->args->state, head);
+    return publish(u, s, e);
+}
+
+static int upload(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
+{
+    const struct observation *o = &s->member.seen;
+    struct head *head = &s->timeline.head;
+    struct feed_state f = feed_state(u->feed);
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    /* The longer the cluster has been idle, the less often the head says so. */
+    uint64_t quiet_ms = MIN(MAX(u->published_ms - u->sealed_ms, period), QUIET_PERIODS * period);
+    bool has_segment =
+        feed_sealed(u->feed) != NULL ||
+        (f.has_revisions && (f.is_full || f.lost != 0 || is_final || now - u->sealed_ms >= period));
+    bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
+                   (is_final || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
+
+    if (!has_segment && !is_idle && f.lost == 0 && !u->is_unpublished &&
+        now - u->looked_ms < (QUIET_PERIODS + 1) * period)
+        return 0;
+    if (look(u, s, e) != 0)
+        return -1;
+    if (u->feed == NULL || u->is_displaced)
+        return 0;
+    if (has_segment)
+        return upload_segment(u, s, e);
+    if (f.lost != 0)
+        return record_gap(u, s, f.lost, e);
+    if (is_idle)
+        head->until_ms = o->confirmed_ms;
+    return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
+}
+
+int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
+{
+    if (u->feed != NULL)
+        return upload(u, s, is_final, e);
+    return is_final ? 0 : stand_by(u, s, e);
+}

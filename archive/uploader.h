@@ -1,0 +1,28 @@
+/*
+ * Decides which member uploads segments, and does so on that member.
+ *
+ * The uploader is whoever the head names. Any other member takes over when the head has lagged its
+ * own revision, or has been silent, for longer than its rank allows. Nothing depends on there being
+ * only one: segments that overlap have the same events, and every head is a true statement.
+ */
+#ifndef CONCLAVE_ARCHIVE_UPLOADER_H
+#define CONCLAVE_ARCHIVE_UPLOADER_H
+
+#include "archive/feed.h"
+#include "archive/site.h"
+
+/* Zeroed for each timeline. Times are of the monotonic clock, and 0 is "never". */
+struct uploader {
+    struct feed *feed; /* NULL on a member that stands by */
+    uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
+    uint64_t lagging_ms; /* since when the head has lacked this revision: */
+    int64_t lagging_revision;
+    bool is_unpublished; /* the timeline's head is newer here than in the store */
+    bool is_displaced;   /* the timeline is gone, or another member has begun a later one */
+};
+
+/* Keeps the timeline's head current. `is_final` uploads what there is at once. Returns 0 or -1. */
+int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e);
+void uploader_fini(struct uploader *u);
+
+#endif
