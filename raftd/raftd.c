@@ -281,6 +281,7 @@ static void make_keyspace(struct raftd *r)
         .members = roster_members(r->roster),
     });
     r->feed = feed_new(&(struct feed_args){
+        .self = &r->self,
         .consensus = r->consensus,
         .stored = r->stored,
         .roster = r->roster,
@@ -386,6 +387,7 @@ static void make_replication(struct raftd *r)
 {
     r->messenger = messenger_new(&(struct messenger_args){
         .self = &r->self,
+        .feed = r->feed,
         .roster = r->roster,
         .consensus = r->consensus,
         .peers = r->peers,

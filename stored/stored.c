@@ -24,6 +24,7 @@
 #include "stored/stored_ipc.h"
 #include "stored/stored_repair.h"
 #include "stored/stored_steps.h"
+#include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/auto_compact.h"
@@ -118,6 +119,14 @@ static void make_services(struct stored *s)
         .raftd = s->raftd,
         .gateways = s->gateways,
     });
+    s->times = stored_times_new(&(struct stored_times_args){
+        .loop = s->args.loop,
+        .conf = s->args.conf,
+        .generation = s->args.generation,
+        .turn = s->turn,
+        .state = s->state,
+        .raftd = s->raftd,
+    });
 }
 
 static void make_upkeep(struct stored *s)
@@ -154,6 +163,7 @@ static void make_upkeep(struct stored *s)
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
+        .times = s->times,
     });
     s->checkpoint = stored_checkpoint_new(&(struct stored_checkpoint_args){
         .loop = s->args.loop,
@@ -259,6 +269,7 @@ static void make_read_path(struct stored *s)
         .transfer = s->transfer,
         .status = s->status,
         .usage = s->usage,
+        .times = s->times,
     });
 }
 
@@ -290,6 +301,7 @@ int stored_start(struct stored *s)
 
     if (stored_state_corruption(s->state) != NULL)
         return stored_repair_start(s);
+    stored_times_start(s->times);
     r = stored_auto_compact_start(s->auto_compact);
     if (r < 0)
         return r;
@@ -309,6 +321,7 @@ static void end_requests(struct stored *s)
         stored_reads_gateway_down(s->reads, &s->gateways->items[i]);
         stored_leases_gateway_down(s->leases, &s->gateways->items[i]);
     }
+    stored_times_stop(s->times);
 }
 
 void stored_stop(struct stored *s)
@@ -358,6 +371,7 @@ void stored_close(struct stored *s)
     stored_compact_free(s->compact);
     stored_quota_compact_free(s->quota_compact);
     stored_space_free(s->space);
+    stored_times_free(s->times);
     stored_v2_free(s->v2);
     stored_watch_free(s->watch);
     stored_leases_free(s->leases);

@@ -38,6 +38,7 @@ struct stored_scrub;
 struct stored_space;
 struct stored_state;
 struct stored_status;
+struct stored_times;
 struct stored_transfer;
 struct stored_turn;
 struct stored_usage;
@@ -81,6 +82,7 @@ struct stored {
     struct stored_leases *leases;
     struct stored_watch *watch;
     struct stored_v2 *v2;
+    struct stored_times *times;
     struct stored_space *space;
     struct stored_quota_compact *quota_compact;
     struct stored_compact *compact;

@@ -30,6 +30,7 @@
 #include "stored/state/state.h"
 #include "stored/stored.h"
 #include "stored/stored_steps.h"
+#include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/space.h"
@@ -120,6 +121,7 @@ static void raftd_on_down(void *user)
 
 static int on_committed(struct stored *s, const struct ipc_frame *f)
 {
+    stored_times_committed(s->times, f->id, f->body);
     stored_apply_committed(s->apply, f->body);
     return 0;
 }
@@ -156,13 +158,19 @@ static int on_forwarded(struct stored *s, const struct ipc_frame *f)
 {
     struct proto_forwarded m;
 
-    if (proto_forwarded_decode(f->body, &m) == 0 && proto_forward_is_of_tokens(m.body))
+    if (proto_forwarded_decode(f->body, &m) != 0)
+        return -EBADMSG;
+    if (proto_forward_is_of_times(m.body))
+        return stored_times_forwarded(s->times, f->id, &m);
+    if (proto_forward_is_of_tokens(m.body))
         return token_service_forwarded(stored_auth_tokens(s->auth), f->id, &m);
     return stored_leases_forwarded(s->leases, f->id, f->body);
 }
 
 static int on_forward_result(struct stored *s, const struct ipc_frame *f)
 {
+    if (stored_times_awaits(s->times, f->id))
+        return stored_times_forward_result(s->times, f->id, f->body);
     if (token_service_awaits(stored_auth_tokens(s->auth), f->id))
         return token_service_forward_result(stored_auth_tokens(s->auth), f->id, f->body);
     return stored_leases_forward_result(s->leases, f->id, f->body);

@@ -20,6 +20,7 @@
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"
 #include "stored/stored.h"
+#include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/checkpoint.h"
@@ -61,6 +62,7 @@ void stored_steps_turn(void *user)
     /* Entries come first, because watchers, reads and renewals wait for them. */
     if (stored_apply_work(s->apply))
         after_apply(s);
+    stored_times_work(s->times);
     stored_apply_end_leases(s->apply, loop_now_ns(s->args.loop));
     events_left = stored_watch_work(s->watch);
     stored_reads_work(s->reads);

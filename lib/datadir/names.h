@@ -45,6 +45,7 @@
 #define DATA_KNOWN_LOGS "known-logs"
 #define DATA_REVOKED "revoked-keys"
 #define DATA_REPAIRS "repairs"
+#define DATA_TIMES "times"
 #define DATA_DB "db" /* In snap/ it is etcd's database. */
 #define DATA_DB_LOCK "db.lock"
 #define DATA_DB_ID "db.id"

@@ -66,6 +66,9 @@ int proto_read_decode(struct bytes body, struct proto_read *ret);
  * reads slowly holds neither daemon's memory. Answers of at most one window need no ack. */
 enum { PROTO_RESULT_WINDOW_BYTES = 1 << 20 };
 
+/* A TimesRequest has at most so many revisions and so many times, each of at most 11 bytes. */
+enum { PROTO_TIMES_MAX = 10000, PROTO_TIMES_REQUEST_BYTES_MAX = 2 * PROTO_TIMES_MAX * 11 };
+
 /* A bool that gatewayd may add to a HashKVRequest: neither use nor keep a remembered hash. */
 enum { PROTO_HASH_KV_FIELD_UNCACHED = 1000 };
 

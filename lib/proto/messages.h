@@ -94,7 +94,8 @@ enum proto_type {
     /* ---- raftd and stored: raftd_stored.h ---- */
 
     /* raftd -> stored */
-    PROTO_COMMITTED = 48,     /* id: 0; body: proto_entry, repeated, in index order */
+    PROTO_COMMITTED = 48,     /* id: loop time in ms, or 0, before which none was committed;
+                                 body: proto_entry, repeated, in index order */
     PROTO_ROLE = 49,          /* id: sequence for ROLE_ACK; body: proto_raft_status */
     PROTO_BARRIER_INDEX = 50, /* id: barrier id; body: proto_barrier_index */
     PROTO_SNAP_SEND = 51,     /* id: transfer id; body empty: stream your state to me */

@@ -17,12 +17,16 @@ struct proto_propose_own {
 void proto_propose_own_encode(struct buf *b, const struct proto_propose_own *m);
 int proto_propose_own_decode(struct bytes body, struct proto_propose_own *ret);
 
-/* Whether a FORWARD is about simple tokens, and not about leases. Releases up to 0.2.0 would drop
- * it, so raftd responds with OUT_UNIMPLEMENTED in place of such a leader. */
-enum { PROTO_FORWARD_TOKENS = 0x80 };
+/* Whether a FORWARD is about simple tokens or the times of revisions, and not about leases. Earlier
+ * releases would drop it, so raftd responds with OUT_UNIMPLEMENTED in place of such a leader. */
+enum { PROTO_FORWARD_TOKENS = 0x80, PROTO_FORWARD_TIMES = 0x81 };
 static inline bool proto_forward_is_of_tokens(struct bytes body)
 {
     return body.len > 0 && body.data[0] == PROTO_FORWARD_TOKENS;
+}
+static inline bool proto_forward_is_of_times(struct bytes body)
+{
+    return body.len > 0 && body.data[0] == PROTO_FORWARD_TIMES;
 }
 
 struct proto_forwarded {

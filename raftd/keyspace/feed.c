@@ -15,11 +15,13 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/commit_time.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
+#include "raftd/self.h"
 
 enum {
     FRAME_BYTES = 256 << 10, /* of a COMMITTED frame, unless one entry is larger */
@@ -38,6 +40,7 @@ struct feed {
     uint64_t applied_index, durable_index; /* as stored last reported them */
     uint64_t sent_index;                   /* of the last entry sent over this link */
     struct list conf_pending;
+    struct commit_time commit_time;
     bool cluster_version_seen;
     uint64_t malformed_count;
 };
@@ -98,12 +101,40 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
         f->cluster_version_seen = true;
 }
 
+static struct commit_time_state state_now(const struct feed *f)
+{
+    struct raft_status status;
+
+    raft_get_status(consensus_raft(f->args.consensus), &status);
+    return (struct commit_time_state){.now_ms = self_now_ms(f->args.self),
+                                      .term = status.term,
+                                      .last_index = status.last_index,
+                                      .commit_index = status.commit_index,
+                                      .sent_index = f->sent_index};
+}
+
+void feed_on_message(struct feed *f, const struct raft_msg *m)
+{
+    struct commit_time_state state;
+
+    if (m->type != RAFT_MSG_APPEND && m->type != RAFT_MSG_HEARTBEAT && m->type != RAFT_MSG_COMMIT)
+        return;
+    state = state_now(f);
+    if (m->term >= state.term)
+        commit_time_follow(&f->commit_time, &state, m->commit);
+}
+
 void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t count,
                   const struct feed_observer *observer)
 {
     size_t frame_bytes = 0; /* b->len is that of the whole batch */
     struct buf *b = NULL;
 
+    if (consensus_is_leader(f->args.consensus)) {
+        struct commit_time_state state = state_now(f);
+
+        commit_time_lead(&f->commit_time, &state);
+    }
     for (size_t i = 0; i < count; i++) {
         const struct raft_entry *e = entries[i];
         struct proto_entry out = {.index = e->index,
@@ -113,7 +144,8 @@ void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t coun
         struct proto_payload payload;
 
         if (b == NULL)
-            b = stored_link_begin(f->args.stored, PROTO_COMMITTED, 0);
+            b = stored_link_begin(f->args.stored, PROTO_COMMITTED,
+                                  commit_time_bound_ms(&f->commit_time, e->index - 1, e->term));
         if (b == NULL)
             return; /* The link broke. The next link begins at its own applied index. */
         proto_entry_encode(b, &out);
@@ -170,6 +202,9 @@ int feed_resume(struct feed *f, const struct proto_hello *hello)
     f->applied_index = index;
     f->durable_index = hello->durable_index;
     f->sent_index = index;
+    /* Entries may be delivered a second time. The leader's next bound is for those after them. */
+    f->commit_time = (struct commit_time){.led_term = f->commit_time.led_term,
+                                          .led_commit_index = f->commit_time.led_commit_index};
     consensus_refresh(f->args.consensus);
     if (index > consensus_status(f->args.consensus)->applied_index)
         e = catch_up_core(f, hello);
@@ -187,6 +222,7 @@ void feed_on_snapshot(struct feed *f, const struct proto_snap_meta *meta)
 {
     forget_pending(f);
     f->applied_index = f->durable_index = f->sent_index = meta->index;
+    f->commit_time = (struct commit_time){0};
     load_members(f, meta->conf_state, meta->index);
     hashes_note_chain(f->args.hashes, meta->index, meta->chain_hash);
 }

@@ -19,6 +19,8 @@ struct proto_hello;
 struct proto_payload;
 struct proto_snap_meta;
 struct raft_entry;
+struct raft_msg;
+struct raftd_self;
 struct roster;
 struct stored_link;
 
@@ -30,6 +32,7 @@ struct feed_observer {
 };
 
 struct feed_args {
+    const struct raftd_self *self;
     struct consensus *consensus;
     struct stored_link *stored;
     struct roster *roster;
@@ -40,6 +43,9 @@ struct feed_args {
 struct feed *feed_new(const struct feed_args *args);
 void feed_free(struct feed *f);
 
+/* Sees a peer's message before the core does, to know when entries were committed. */
+void feed_on_message(struct feed *f, const struct raft_msg *m);
+/* Takes the committed entries of every ready, also if there are none. */
 void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t count,
                   const struct feed_observer *observer);
 /* Goes on from the HELLO of a new link. Returns 0, -ENODATA if the log no longer reaches back

@@ -77,6 +77,7 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_REPORTS 0x02000000u
 #define PEER_HEADER_KNOWS_STATES 0x01000000u  /* It is of a release after 0.2.0. */
 #define PEER_HEADER_KNOWS_REVOKED 0x00800000u /* It also has managed certificates. */
+#define PEER_HEADER_KNOWS_TIMES 0x00400000u   /* Its stored takes PROTO_FORWARD_TIMES. */
 
 /* On the entries lane `generation` is the sender's process number too. It ties that connection to
  * the log claim that was made on the main lane. */

@@ -256,6 +256,13 @@ bool peers_knows_states(const struct peers *p, uint64_t id)
     return peer != NULL && peer->knows_states;
 }
 
+bool peers_knows_times(const struct peers *p, uint64_t id)
+{
+    const struct peer *peer = peers_find(p, id);
+
+    return peer != NULL && peer->knows_times;
+}
+
 bool peers_lacks_states(const struct peers *p, uint64_t id)
 {
     const struct peer *peer = peers_find(p, id);

@@ -116,7 +116,7 @@ static int answer(struct caller *c)
     h.to = c->header.from;
     h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
              PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
-             PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES |
+             PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES |
              (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
              (introduces ? PEER_HEADER_INTRODUCES : 0);
     h.generation = c->peers->process;

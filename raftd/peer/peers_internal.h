@@ -220,7 +220,7 @@ struct peer {
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
     bool knows_reports, knows_revoked;
-    bool knows_states, has_answered;
+    bool knows_states, knows_times, has_answered;
     bool knows_logs, knows_v2, knows_terms, knows_repair, knows_handover; /* as it answered last; */
     uint64_t process;
     uint64_t answered_in; /* its cluster ID; 0 while it is joining */

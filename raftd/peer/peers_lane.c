@@ -260,6 +260,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_reports = (h.lane & PEER_HEADER_KNOWS_REPORTS) != 0;
         l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
         l->peer->knows_revoked = (h.lane & PEER_HEADER_KNOWS_REVOKED) != 0;
+        l->peer->knows_times = (h.lane & PEER_HEADER_KNOWS_TIMES) != 0;
         l->peer->has_answered = true;
         if (l->peer->process != h.generation)
             tell_gone(l);

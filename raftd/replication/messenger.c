@@ -7,6 +7,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/roster.h"
@@ -82,6 +83,7 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return -EBADMSG;
     own_log_check_append(ms->args.self, roster_members(ms->args.roster), raft, &m);
     count_append(ms, &m, f->body.len);
+    feed_on_message(ms->args.feed, &m);
     out = raft_step(raft, &m);
     raft_msg_fini(&m);
     consensus_arm(ms->args.consensus);

@@ -7,6 +7,7 @@
 struct appends;
 struct consensus;
 struct messenger;
+struct feed;
 struct peer_frame;
 struct peer_header;
 struct peer_logs;
@@ -17,6 +18,7 @@ struct roster;
 
 struct messenger_args {
     const struct raftd_self *self;
+    struct feed *feed;
     struct roster *roster;
     struct consensus *consensus;
     struct peers *peers;

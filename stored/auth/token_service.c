@@ -4,7 +4,6 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <time.h>
-#include "lib/ipc/ipc.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
@@ -238,22 +237,17 @@ void token_service_work(struct token_service *s)
 int token_service_forwarded(struct token_service *s, uint64_t id, const struct proto_forwarded *m)
 {
     CLEANUP(buf_fini) struct buf response = BUF_INIT;
-    struct ipc_link *link = stored_raftd_link(s->args.raftd);
     int outcome = s->args.is_unused ? OUT_UNIMPLEMENTED : OUT_NOT_LEADER;
-    struct buf *b;
 
     if (!s->args.is_unused && refresh(s))
         outcome = token_leader_respond(s, m->member_id, m->body, &response);
     if (outcome < 0)
         return outcome;
     stored_turn_request(s->args.turn);
-    b = ipc_link_begin(link, PROTO_FORWARD_REPLY, id);
-    if (b == NULL)
-        return 0;
-    proto_forward_reply_encode(b, &(struct proto_forward_reply){.member_id = m->member_id,
-                                                                .outcome = (uint16_t)outcome,
-                                                                .body = buf_bytes(&response)});
-    ipc_link_end(link);
+    stored_raftd_reply(s->args.raftd, id,
+                       &(struct proto_forward_reply){.member_id = m->member_id,
+                                                     .outcome = (uint16_t)outcome,
+                                                     .body = buf_bytes(&response)});
     return 0;
 }
 

@@ -110,6 +110,17 @@ void stored_raftd_propose_own(struct stored_raftd *raftd, uint64_t term, enum pr
     ipc_link_end(raftd->link);
 }
 
+void stored_raftd_reply(struct stored_raftd *raftd, uint64_t id,
+                        const struct proto_forward_reply *m)
+{
+    struct buf *b = ipc_link_begin(raftd->link, PROTO_FORWARD_REPLY, id);
+
+    if (b == NULL)
+        return;
+    proto_forward_reply_encode(b, m);
+    ipc_link_end(raftd->link);
+}
+
 uint64_t stored_raftd_new_barrier_id(struct stored_raftd *raftd)
 {
     return ++raftd->last_barrier_id;

@@ -11,6 +11,7 @@
 
 struct ipc_link;
 struct ipc_link_args;
+struct proto_forward_reply;
 struct proto_raft_status;
 struct stored_raftd;
 struct stored_state;
@@ -34,6 +35,9 @@ bool stored_raftd_is_up(const struct stored_raftd *raftd);
 /* Proposes an entry for which no client waits. proto_propose_own explains `term`. */
 void stored_raftd_propose_own(struct stored_raftd *raftd, uint64_t term, enum proto_kind kind,
                               struct bytes body);
+/* Responds to the FORWARDED with this ID. */
+void stored_raftd_reply(struct stored_raftd *raftd, uint64_t id,
+                        const struct proto_forward_reply *m);
 /* Reads and leases both ask for barriers, and tell the answers apart by these ids. */
 uint64_t stored_raftd_new_barrier_id(struct stored_raftd *raftd);
 

@@ -37,6 +37,7 @@
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
+#include "stored/times/times.h"
 #include "stored/turn/turn.h"
 
 enum {
@@ -190,6 +191,7 @@ void stored_reads_cancel(struct stored_reads *reads, struct stored_gateway *gw, 
 
     if (read != NULL)
         stored_read_free(read);
+    stored_times_cancel(reads->args.times, gw, &id);
 }
 
 void stored_reads_ack(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id,
@@ -215,6 +217,7 @@ void stored_reads_gateway_down(struct stored_reads *reads, struct stored_gateway
         stored_read_free(value);
         pos--; /* Another read may have moved into this slot. */
     }
+    stored_times_cancel(reads->args.times, gw, NULL);
     assert(list_empty(&lane->blocked));
     assert(lane->waiting_bytes == 0);
 }

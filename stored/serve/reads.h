@@ -20,6 +20,7 @@ struct stored_reads;
 struct stored_space;
 struct stored_state;
 struct stored_status;
+struct stored_times;
 struct stored_transfer;
 struct stored_turn;
 struct stored_usage;
@@ -42,6 +43,7 @@ struct stored_reads_args {
     struct stored_transfer *transfer;
     struct stored_status *status;
     struct stored_usage *usage;
+    struct stored_times *times;
 };
 
 struct stored_reads *stored_reads_new(const struct stored_reads_args *args);

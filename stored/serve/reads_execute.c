@@ -25,6 +25,7 @@
 #include "stored/links/raftd_link.h"
 #include "stored/serve/status.h"
 #include "stored/serve/usage.h"
+#include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/defragment.h"
@@ -169,6 +170,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return stored_space_admit(reads->args.space, lane->gw, id, body);
     case PROTO_READ_SPACE_BY_PREFIX:
         return stored_usage_request(reads->args.usage, lane->gw, id, out);
+    case PROTO_READ_TIMES:
+        return stored_times_request(reads->args.times, lane->gw, id, body);
     case PROTO_READ_AUTH_IDENTITY:
     case PROTO_READ_AUTH_LOGIN:
     case PROTO_READ_AUTH_HASH:

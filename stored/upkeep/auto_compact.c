@@ -19,6 +19,7 @@
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/stored_conf.h"
+#include "stored/times/times.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/compactor.h"
 
@@ -42,7 +43,11 @@ static void on_tick(void *user)
     kv_get_state(stored_state_kv(ac->args.state), &state);
     is_leader = stored_raftd_has_role(ac->args.raftd) &&
                 stored_raftd_role(ac->args.raftd)->state == PROTO_RAFT_LEADER;
-    revision = compactor_tick(&ac->compactor, loop_now_ns(ac->args.loop), state.revision,
+    revision = ac->compactor.mode == COMPACTOR_PERIODIC
+                   ? stored_times_revision_aged(ac->args.times,
+                                                (ac->compactor.period_ns + 999999) / 1000000)
+                   : state.revision;
+    revision = compactor_tick(&ac->compactor, loop_now_ns(ac->args.loop), revision,
                               state.compact_revision, is_leader);
     if (revision == 0)
         return;
@@ -62,7 +67,7 @@ int stored_auto_compact_start(struct stored_auto_compact *ac)
     if (ac->args.conf->auto_compaction_mode == NULL)
         return 0; /* Tests and benchmarks leave the setting out. */
     r = compactor_init(&ac->compactor, ac->args.conf->auto_compaction_mode,
-                       ac->args.conf->auto_compaction_retention, loop_now_ns(ac->args.loop));
+                       ac->args.conf->auto_compaction_retention);
     if (r < 0) {
         log_error("invalid auto-compaction-mode %s or auto-compaction-retention %s",
                   ac->args.conf->auto_compaction_mode, ac->args.conf->auto_compaction_retention);
@@ -72,7 +77,7 @@ int stored_auto_compact_start(struct stored_auto_compact *ac)
     if (every == 0)
         return 0;
     ac->timer = loop_timer_new(ac->args.loop, "auto compaction", on_tick, ac);
-    loop_timer_start(ac->timer, ac->compactor.mode == COMPACTOR_PERIODIC ? 0 : every, every);
+    loop_timer_start(ac->timer, every, every);
     return 0;
 }
 
@@ -89,6 +94,5 @@ void stored_auto_compact_free(struct stored_auto_compact *ac)
     if (ac == NULL)
         return;
     loop_timer_free(ac->timer);
-    compactor_fini(&ac->compactor);
     free(ac);
 }

@@ -7,6 +7,7 @@ struct stored_auto_compact;
 struct stored_conf;
 struct stored_raftd;
 struct stored_state;
+struct stored_times;
 struct stored_turn;
 
 /* Everything here is borrowed and outlives the object. */
@@ -16,6 +17,7 @@ struct stored_auto_compact_args {
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
+    const struct stored_times *times;
 };
 
 struct stored_auto_compact *stored_auto_compact_new(const struct stored_auto_compact_args *args);

@@ -1,0 +1,32 @@
+/*
+ * Translates between times and revisions, with those marks of a record that the present clock can
+ * believe. The others are hidden and not dropped, because the present clock may be the wrong one.
+ */
+#ifndef CONCLAVE_STORED_TIMES_TIME_VIEW_H
+#define CONCLAVE_STORED_TIMES_TIME_VIEW_H
+
+#include "stored/times/time_record.h"
+
+struct time_view_args {
+    const struct time_record *record; /* must not change while the view exists */
+    struct time_now now;
+    int64_t revision, compact_revision; /* of the keyspace */
+    int64_t usable_revision;            /* Later marks are left out. */
+};
+
+struct time_view {
+    struct time_view_args args;
+    struct time_view_row *rows; /* ascending in revision and in time */
+    size_t count;
+};
+
+/* Reads the whole record once. */
+void time_view_init(struct time_view *v, const struct time_view_args *args);
+void time_view_fini(struct time_view *v);
+
+/* All three return 0 for unknown. The time of a revision is never before it was made. */
+int64_t time_view_time_of(const struct time_view *v, int64_t revision);
+int64_t time_view_revision_at(const struct time_view *v, int64_t time_ms);
+int64_t time_view_oldest_ms(const struct time_view *v);
+
+#endif

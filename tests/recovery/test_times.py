@@ -1,0 +1,279 @@
+"""The times of revisions (History/Times), and the periodic compaction that uses them.
+
+TIMES_SEED and TIMES_SECONDS choose the search's faults and its length.
+"""
+
+import glob
+import json
+import os
+import random
+import threading
+import time
+
+from lib import Cluster, Failure, Skip, error_of, expect, options, until
+from harness import Target, pb
+from protobuf_wire import msg
+from revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
+
+QUIET_S = 1.1  # A write after such a pause begins a new mark.
+
+
+def pause_and_note():
+    time.sleep(QUIET_S)
+    return now_ms()
+
+
+def is_compacted(client, revision):
+    return "compacted" in (error_of(client.range, "key", revision=revision) or "")
+
+
+def near(what, got_ms, wanted_ms):
+    expect(f"{what}, {got_ms}, is near {wanted_ms}", abs(got_ms - wanted_ms) < 60_000)
+
+
+def test_one_member():
+    with Cluster(1, ["--bcrypt-cost=4"]) as cluster:
+        member, model = cluster.start().members[0], Model()
+        client = cluster.client()
+        first = model.put(client)
+        idle = pause_and_note()
+        second = model.put(client)
+        got = model.check(member, client, [idle, 1, -1, now_ms() + 60_000, 2**63 - 1])
+        expect("the revisions", got.revisions, [first, 0, 0, 0, 0])
+        expect("both writes have times", all(got.times_ms))
+        expect("revisions that do not exist", ask(client, [0, -1, second + 1, 2**63 - 1]).times_ms, [0] * 4)
+        expect("the oldest time", ask(client, [], [got.oldest_ms - 1, got.oldest_ms]).revisions, [0, 1])
+        expect("the largest request", len(ask(client, [-1] * 10000, [-1] * 10000).revisions), 10000)
+        for request in ([1] * 10001, []), ([], [1] * 10001), ([-1] * 30000, []):
+            expect("a larger one is refused", "at most 10000" in error_of(ask, client, *request))
+        expect("a malformed one is refused", error_of(client.call, TIMES, b"\x0a\x05\x01") is not None)
+
+        member.stop()
+        down = pause_and_note()
+        member.start()
+        third = model.put(client)
+        size = os.path.getsize(path := f"{member.data_dir}/member/times")
+        pause_and_note()
+        model.put(client)
+        until("the marks are written", lambda: os.path.getsize(path) > size)
+        member.crash()
+        member.start()
+        after = model.check(member, client, [idle, down])
+        expect("the times after restarts", after.times_ms[:2], got.times_ms)
+        expect("the revisions after restarts", after.revisions, [first, second])
+        client.call("KV/Compact", pb.CompactionRequest(revision=second))
+        got = model.check(member, client, [idle, down], [first, second, third])
+        expect("what a compaction leaves", (got.revisions, got.times_ms, got.compact_revision),
+               ([0, second], [0, *after.times_ms[1:3]], second))
+
+        client.call("Auth/UserAdd", msg((1, "nobody"), (2, "secret")))
+        cluster.enable_auth()
+        for way in member, cluster.add_proxy(["--proxy-namespace=ns/"]), cluster.add_proxy(["--proxy=readonly"]):
+            user = way.client(user=("nobody", "secret"))
+            expect(f"a user without roles at {way}", ask(user, [second], [down]).revisions, [second])
+            expect(f"anonymous at {way}", "user name is empty" in error_of(ask, way.client(user=None)))
+            status, text = way.http("/v3/history/times", json.dumps({"revisions": [second], "times_ms": [str(down), 1]}),
+                                    headers={"Authorization": user.token})
+            expect(f"JSON at {way}: {text}", (status, json.loads(text)["revisions"], json.loads(text)["times_ms"]),
+                   (200, [str(second), "0"], [str(after.times_ms[1])]))
+
+        member.stop()
+        member.flags = ["--force-new-cluster"]
+        member.start()
+        got = ask(cluster.client(member), [second, third], [down])
+        expect("what another history knows", (got.times_ms, got.revisions), ([0, 0], [0]))
+
+
+def test_compaction_counts_only_uptime():
+    """Restarts do not postpone it, a clock does not hasten it, and history without times is compacted too."""
+    retention_s = 3
+    with Cluster(1, [f"--auto-compaction-retention={retention_s}s"]) as cluster:
+        member = cluster.members[0]
+        set_clock(member, 0)
+        client = cluster.start().client()
+        old = client.put("key").header.revision
+        began = time.monotonic()
+        client.put("key")
+        member.stop()
+        os.remove(f"{member.data_dir}/member/times")
+        for restarts in range(40):
+            set_clock(member, YEAR_S * (2 * restarts + 1))
+            member.start()
+            member.wait_healthy()
+            set_clock(member, YEAR_S * (2 * restarts + 2))
+            time.sleep(retention_s / 4)
+            if is_compacted(client, old):
+                expect("it was kept for the retention", time.monotonic() - began >= retention_s)
+                return f"compacted after {restarts + 1} restarts"
+            member.stop()
+        raise Failure("the history was never compacted")
+
+
+def test_minority_of_wrong_clocks():
+    with Cluster(3) as cluster:
+        bad, second, third = cluster.members
+        for member, offset_s in (bad, -YEAR_S), (second, 0), (third, 0):
+            set_clock(member, offset_s)
+        # With one other member, nothing tells which clock is right.
+        bad.start()
+        second.start()
+        bad.wait_healthy()
+        bad.id = bad.status().header.member_id
+        cluster.move_leader(bad)
+        model, client = Model(SKEW_MS), bad.client()
+        model.put(client)
+        third.start()
+        until("the leader is outvoted", lambda: abs(ask(client).now_ms - now_ms()) < 60_000)
+        moments = []
+        for offset_s in HOUR_S, YEAR_S:
+            moments.append(pause_and_note())
+            set_clock(bad, offset_s)
+            model.put(client)
+        wanted = model.check(bad, client, moments)
+        expect("all writes have times", all(wanted.times_ms))
+        expect("the revisions", wanted.revisions, sorted(model.writes)[:2])
+        near("the cluster's clock", wanted.now_ms, now_ms())
+
+        second.id = second.status().header.member_id
+        cluster.move_leader(second)
+        model.put(client)
+        for member in cluster.members:
+            got = model.check(member, member.client(), moments)
+            expect(f"the revisions at {member}", got.revisions, wanted.revisions)
+            near(f"the clock at {member}", got.now_ms, now_ms())
+        # No write is needed for the members to notice.
+        set_clock(third, YEAR_S)
+        until("the majority moves the clock", lambda: ask(client).now_ms > now_ms() + YEAR_S * 999)
+
+
+def test_beside_an_earlier_release():
+    programs = sorted(glob.glob(os.environ.get("CONCLAVE_RELEASED", "/nonexistent") + "/a17ae81/**/bin/conclave", recursive=True))
+    if not programs:
+        raise Skip("CONCLAVE_RELEASED has no earlier release")
+    with Cluster(3) as cluster:
+        old, new, other = cluster.members
+        old.target = Target("conclave", programs[0].removesuffix("/bin/conclave"))
+        model, client = Model(), cluster.start().client(new)
+        cluster.move_leader(old)
+        expect("the old member refuses", error_of(ask, old.client()) is not None)
+        time.sleep(2 * QUIET_S)  # A follower has to keep up for a while before it trusts its own times.
+        first = model.put(client)
+        moment = pause_and_note()
+        model.put(client)
+        expect("under the old leader", model.check(new, client, [moment]).revisions, [0])
+        cluster.move_leader(new)
+        expect("under a new leader", model.check(other, other.client(), [moment]).revisions, [first])
+        expect("the old member got nothing that it does not know", "malformed" not in old.log())
+
+
+class Search:
+    """One writer with bursts and pauses, and faults one after another."""
+
+    def __init__(self, cluster, seed):
+        self.cluster, self.rng, self.model = cluster, random.Random(seed), Model()
+        self.began, self.is_over, self.pause = now_ms(), threading.Event(), threading.Lock()
+        self.writer = threading.Thread(target=self.write, args=(random.Random(seed),), daemon=True)
+        self.remembered = {}  # revision: the time that every member has had for a while
+
+    def write(self, rng):
+        while not self.is_over.wait(rng.choice([0, 0, 0.01, 0.01, 0.1, 0.1, 0.3, 1.2])):
+            with self.pause, self.cluster.client() as client:
+                for _ in range(rng.choice([1, 5, 20])):
+                    if error_of(self.model.put, client, timeout=2):
+                        break
+
+    def victim(self):
+        return self.rng.choice([self.cluster.wait_leader(), self.rng.choice(self.cluster.members)])
+
+    def outage(self):
+        time.sleep(self.rng.choice([0, 0.5, 4]))
+
+    def crash(self):
+        (member := self.victim()).crash()
+        self.outage()
+        member.start()
+
+    def crash_all(self):
+        for member in self.cluster.members:
+            member.crash()
+        self.outage()
+        for member in self.cluster.members:
+            member.start()
+
+    def kill_daemon(self):
+        self.victim().kill(self.rng.choice(["stored", "raftd"]))
+
+    def pause_daemons(self):
+        member = self.victim()
+        pids = member.pause(self.rng.choice([["stored"], ["raftd"], ["stored", "raftd"]]))
+        self.outage()
+        member.resume(pids)
+
+    def move_leader(self):
+        self.cluster.move_leader(self.rng.choice(self.cluster.members))
+
+    def lose(self, name):
+        (member := self.victim()).crash()
+        if name == "wal":
+            member.lose_wal()
+        elif os.path.exists(path := f"{member.data_dir}/member/times"):
+            with open(path, "r+b") as file:
+                file.seek(self.rng.randrange(os.path.getsize(path)))
+                file.write(b"\xff" * 100)
+        member.start()
+        self.cluster.move_leader(member)
+
+    def lose_wal(self):
+        self.lose("wal")
+
+    def corrupt_times(self):
+        self.lose("times")
+
+    def replace(self):
+        member = self.victim()
+        self.cluster.remove_member(member)
+        member.crash()
+        self.cluster.add_member().start()
+
+    def check(self):
+        """No response is wrong, all members respond alike, and no time that was known gets lost."""
+        self.cluster.wait_healthy(120)
+        moments = [self.rng.randint(self.began, now_ms()) for _ in range(50)]
+        revisions, responses = sorted(self.model.writes)[-10000:], []
+
+        def agree():
+            responses.clear()
+            for member in self.cluster.members:
+                with member.client(wait_for_ready=True) as client:
+                    if error_of(lambda: responses.append(self.model.check(member, client, moments, revisions))):
+                        return False
+            return all((r.times_ms, r.revisions) == (responses[0].times_ms, responses[0].revisions) for r in responses) and \
+                all(made for revision, made in zip(revisions, responses[0].times_ms) if revision in self.remembered)
+        with self.pause:
+            until("the members agree, and know what they knew", agree, 30, 0.2)
+            time.sleep(QUIET_S)  # The followers fetch the last marks.
+        self.remembered |= {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
+
+
+@options(timeout_s=3600)
+def test_search():
+    seed, seconds = int(os.environ.get("TIMES_SEED", "1")), float(os.environ.get("TIMES_SECONDS", "8"))
+    with Cluster(3, ["--snapshot-count=50", "--snapshot-catchup-entries=10"]) as cluster:
+        search = Search(cluster.start(), seed)
+        faults = [search.crash, search.crash_all, search.kill_daemon, search.pause_daemons, search.move_leader,
+                  search.lose_wal, search.corrupt_times, search.replace]
+        search.writer.start()
+        deadline, done = time.monotonic() + seconds, []
+        try:
+            while time.monotonic() < deadline:
+                time.sleep(search.rng.uniform(0.2, 1))
+                done.append(search.rng.choice(faults))
+                print(now_ms(), done[-1].__name__, flush=True)
+                done[-1]()
+                search.check()
+        finally:
+            search.is_over.set()
+            search.writer.join()
+        known, count = len(search.remembered), len(search.model.writes)
+        expect(f"most of {count} writes have times, not {known}", known > count / 2)
+        return f"seed {seed}: {len(done)} faults, {known} of {count} writes have times"
