@@ -27,7 +27,7 @@ struct event_reader {
     struct event_reader_args args;
     int64_t next;       /* the first revision that is not completely delivered */
     uint64_t delivered; /* events of it */
-    uint64_t alive_ns;  /* of the last response to an accepted watch */
+    uint64_t alive_ns;  /* of the last event or completed probe */
     char *last_error;
     bool has_failed, is_stopped;
 
@@ -63,7 +63,12 @@ static void send_create(struct event_reader *r, Etcdserverpb__WatchCreateRequest
 static void send_probe(struct event_reader *r)
 {
     Etcdserverpb__WatchCreateRequest create = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
+    CLEANUP(buf_fini) struct buf end = BUF_INIT;
 
+    /* The first key alone, but unlike a watch of one key, with which etcd's proxy would merge it. */
+    buf_append(&end, r->args.range.key.data, r->args.range.key.len);
+    buf_append_u8(&end, 0);
+    create.range_end = key_data(buf_bytes(&end));
     create.start_revision = PROBE_REVISION;
     send_create(r, &create);
     r->stream.is_probing = true;
@@ -143,6 +148,7 @@ static void take_events(struct event_reader *r, struct bytes message, bool is_fr
             return;
         }
     }
+    r->alive_ns = loop_clock_ns();
     if (!is_fragment)
         advance(r, r->next + 1);
 }
@@ -175,6 +181,8 @@ static void take_probe(struct event_reader *r, const struct response *m)
         s->quiet_revision = s->probe_revision;
         s->is_probing = false;
     }
+    if (!s->is_probing)
+        r->alive_ns = loop_clock_ns();
 }
 
 static struct response decode(struct bytes message)
@@ -207,15 +215,14 @@ static void on_message(void *user, struct bytes message)
     } else if (s->state == CREATING && m.created) {
         take_cancellation(r, &m);
     } else if (s->state == WATCHING) {
-        if (m.has_events)
+        if (m.has_events && m.watch_id == s->watch_id)
             take_events(r, message, m.fragment);
         else if (m.canceled && !m.created && m.watch_id == s->watch_id)
             take_cancellation(r, &m);
         else if (m.created || m.canceled)
             take_probe(r, &m);
-        else if (s->trusts_progress)
+        else if (s->trusts_progress && !m.has_events)
             advance(r, m.revision + 1);
-        r->alive_ns = loop_clock_ns();
     }
     s->heard_ns = loop_clock_ns();
 }

@@ -352,7 +352,7 @@ static bool is_denied(const struct watch_response *r)
 
 static void take_canceled(struct feed_watch *w, const struct watch_response *r)
 {
-    if (r->compact_revision > w->from && r->compact_revision <= w->at.next) {
+    if (w->from >= 0 && r->compact_revision > w->from && r->compact_revision <= w->at.next) {
         w->compacted = r->compact_revision; /* only surplus revisions are gone */
         enqueue(w);
     } else if (r->compact_revision == 0 && !is_denied(r) &&

@@ -7,11 +7,13 @@ import random
 import re
 import subprocess
 import time
+import types
 
-from lib import Cluster, error_of, expect, options, pb, until
+from lib import Cluster, Target, error_of, expect, options, pb, until
 from reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target, txn)
 
-from protobuf_wire import msg  # lib has put its folder on the path
+from ports import free_port  # lib has put these on the path
+from protobuf_wire import msg
 
 SERVERS = ("conclave", "etcd")
 QUICK = ["--heartbeat-interval", "10", "--election-timeout", "100"]
@@ -126,6 +128,21 @@ def history_of_changes(cluster, client):
     expect(f"the note on the rest: {run.err}", f"before revision {deletion + 1}" in run.err)
 
 
+def history_through_a_proxy(cluster, client):
+    """With old etcd behind it, only the probes of ctl/event_reader.c can end this."""
+    member = cluster.members[0]
+    proxy = types.SimpleNamespace(address=f"127.0.0.1:{free_port()}")
+    revision = client.put("/x/a").header.revision
+    client.put("/x/b")
+    with subprocess.Popen([Target.from_environment().program, "grpc-proxy", "start", "--endpoints", member.address,
+                           "--listen-addr", proxy.address], cwd=member.dir, stderr=subprocess.DEVNULL) as process:
+        try:
+            lines = Ctl([proxy], "history", "/x/a", "-w", "json", "--command-timeout=20s").end().lines()
+        finally:
+            process.terminate()
+    expect("the changes", [line["revision"] for line in lines], [revision])
+
+
 def compactions(cluster, client):
     values = numbered(b"/c/", 200)
     before = fill(client, values)
@@ -178,14 +195,14 @@ def own_permissions(cluster, client):
     client.call("Auth/UserAdd", msg((1, "app"), (2, "secret")))
     client.call("Auth/RoleAdd", msg((1, "app")))
     client.call("Auth/UserGrantRole", msg((1, "app"), (2, "app")))
-    for kind, key, end in ((2, "/p/", "/p0"), (0, "/r/", "/r0")):
+    for kind, key, end in ((2, "/p/", "/p0"), (0, "/r/", "/r0"), (0, "/one", "")):
         client.call("Auth/RoleGrantPermission", msg((1, "app"), (2, msg((1, kind), (2, key), (3, end)))))
     cluster.enable_auth()
     for prefix, status in (("/", 1), ("/r/", 1), ("/p/", 0)):
         run = revert(cluster.members, prefix, "--to", before, "--yes", "--user=app:secret").end(status)
         expect(f"{prefix} is denied: {run.err}", "permission denied" in run.err, status == 1)
-    for prefix, status, count in (("/p/", 0, 600), ("/", 1, 0)):
-        run = Ctl(cluster.members, "history", "--prefix", prefix, "--user=app:secret", "-w", "json").end(status)
+    for words, status, count in ((["--prefix", "/p/"], 0, 600), (["--prefix", "/"], 1, 0), (["/one"], 0, 0)):
+        run = Ctl(cluster.members, "history", *words, "--user=app:secret", "-w", "json").end(status)
         expect("the changes", len(run.lines()), count)
     with cluster.client() as root:
         expect("the keys", {**contents(root, "/p/"), **contents(root, "/r/")}, values)
@@ -194,8 +211,8 @@ def own_permissions(cluster, client):
 @options(cases=SERVERS)
 def test_commands(kind):
     with Cluster(1, [*QUICK, "--bcrypt-cost", "4"], target=target(kind)) as cluster, cluster.start().client() as client:
-        for part in (forms_of_ranges, kinds_of_keys, writes_during_the_question, unknown_outcomes, history_of_changes,
-                     compactions, snapshots, own_permissions):
+        for part in (forms_of_ranges, kinds_of_keys, writes_during_the_question, unknown_outcomes, history_through_a_proxy,
+                     history_of_changes, compactions, snapshots, own_permissions):
             part(cluster, client)
 
 

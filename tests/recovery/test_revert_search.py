@@ -17,7 +17,7 @@ from lib import Cluster, RpcError, expect, options, pb, until
 from reverting import Ctl, compact, contents, delete_op, fill, put_op, txn
 
 FAULTS = ("interruption", "leader", "compaction", "none")
-KEYS = 500
+KEYS, TXN_OPS = 500, 8  # Small transactions give a fault time to strike.
 Version = collections.namedtuple("Version", "revision value lease")  # The value of a deletion is None.
 Plan = collections.namedtuple("Plan", "present confirmed actions")
 ABSENT = Version(0, None, 0)
@@ -93,6 +93,9 @@ class Round:
         return {key: found for key in self.keys
                 if (found := action(self.at(key, self.wanted), self.at(key, present), self.flags))}
 
+    def count(self):
+        return insist(lambda: self.client.range(self.prefix, prefix=True, count_only=True).count)
+
     def compact(self):
         insist(self.record)
         with contextlib.suppress(RpcError):
@@ -109,8 +112,9 @@ class Round:
         if fault == "compaction":
             self.compact()
         if asks:
+            count = self.count() + self.rng.randrange(KEYS // 3)
             run.answer()
-            time.sleep(self.rng.uniform(0.04, 0.08))
+            until("the revert is under way", lambda: run.process.poll() is not None or self.count() > count, pause_s=0)
         if fault == "interruption":
             run.process.kill()
         if leader:
@@ -134,7 +138,7 @@ class Round:
             expect(f"{key} is written, or in conflict with a write: {since}",
                    since if key in conflicts else self.at(key, self.wanted).value in [v.value for v in since])
         expect("conflicts show in the status", run.status < 0 or (run.status == 77) == bool(conflicts))
-        self.seen.update(conflicts=len(conflicts), runs=1)
+        self.seen.update(conflicts=len(conflicts), runs=1, interruptions=run.status < 0)
         return len(writes)
 
     def check_writes(self):
@@ -154,9 +158,9 @@ class Round:
 
     def play(self, faults):
         rng, client = self.rng, self.client
-        fill(client, {key: b"old " + key for key in self.keys if rng.random() < 0.9})
-        for _ in range(3):
-            self.write(rng, client, 20)
+        fill(client, {key: b"old " + key for key in self.keys if rng.random() < 0.9}, per_txn=TXN_OPS)
+        for _ in range(8):
+            self.write(rng, client, TXN_OPS - 1)
         self.wanted, self.snapshot = client.get("any")[1], f"{self.cluster.dir}/snapshot.db"
         self.source = ["--to", self.wanted]
         until("the snapshot has the revision", lambda: self.cluster.members[0].healthy())
@@ -184,7 +188,8 @@ class Round:
 @options(timeout_s=180 + 30 * int(os.environ.get("REVERT_ROUNDS", "1")))
 def test_races():
     seed, seen = int(os.environ.get("REVERT_SEED", "1")), collections.Counter()
-    with Cluster(3, ["--heartbeat-interval", "30", "--election-timeout", "300"]) as cluster, cluster.start().client() as client:
+    flags = ["--heartbeat-interval", "30", "--election-timeout", "300", "--max-txn-ops", str(TXN_OPS)]
+    with Cluster(3, flags) as cluster, cluster.start().client() as client:
         for number in range(seed, seed + int(os.environ.get("REVERT_ROUNDS", "1"))):
             print(f"REVERT_SEED={number}", flush=True)
             rng = random.Random(number)
