@@ -144,7 +144,7 @@ static void take_events(struct event_reader *r, struct bytes message, bool is_fr
     r->stream.quiet_revision = 0;
     while (!r->is_stopped && pb_next(&reader, &f)) {
         if (f.number == PB_WATCH_RESPONSE__EVENTS && !deliver(r, f.bytes)) {
-            close_stream(r, BYTES_LIT("the server sent a malformed event"), false);
+            close_stream(r, BYTES_LIT("an event is malformed or out of order"), false);
             return;
         }
     }
