@@ -85,16 +85,16 @@ def flipped(data, offset=None):
 
 
 class Bucket:
-    """`objects` maps keys to bytes, and a test may change it. `uploads` has the open multipart uploads, and `log` each
-    request as "METHOD /path?query". `tls` is a pair of files, certificate and key. With `upstream`, a "host:port", that
-    server handles the requests, and this one only adds the faults."""
+    """`objects` maps keys to bytes, and a test may change it. `uploads` has the open multipart uploads, `log` each
+    request as "METHOD /path?query", and `statuses` those of the responses. `tls` is a pair of files, certificate and
+    key. With `upstream`, a "host:port", that server handles the requests, and this one only adds the faults."""
 
     def __init__(self, address="127.0.0.1", port=0, *, name="backups", region="us-east-1", page_size=5,
                  session_token=None, tls=None, upstream=None):
         self.address, self.port, self.name, self.region, self.page_size = address, port, name, region, page_size
         self.session_token, self.tls, self.upstream = session_token, tls, upstream
         self.objects, self.modified, self.uploads, self.log, self.faults = {}, {}, {}, [], []
-        self.clock_offset_s, self.is_standalone = 0, False
+        self.statuses, self.clock_offset_s, self.is_standalone = [], 0, False
         self.lock, self.server, self.connections = threading.RLock(), None, set()
         self.up()
 
@@ -361,6 +361,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if fault.name == "drop":
             return
         status, headers, body = self.respond(fault.name, flipped(body) if fault.name == "flip" else body)
+        bucket.statuses.append(status)
         if fault.name == "lose":
             return
         self.send_response_only(status)
