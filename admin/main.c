@@ -13,23 +13,15 @@
 #include "lib/util/xmalloc.h"
 
 static const struct ctl_command *const commands[] = {
-    &admin_init.cli,
-    &admin_join.cli,
-    &admin_leave.cli,
-    &admin_remove.cli,
-    &admin_renumber.cli,
-    &admin_reset.cli,
-    &admin_rescue.cli,
-    &admin_restore.cli,
-    &admin_secure.cli,
-    &admin_adopt.cli,
-    &admin_token.cli,
-    &admin_cert.cli,
-    &admin_ca.cli,
-    &admin_status.cli,
-    &admin_doctor.cli,
-    &admin_reset_password.cli,
-    NULL,
+    &admin_init.cli,           &admin_join.cli,
+    &admin_leave.cli,          &admin_remove.cli,
+    &admin_renumber.cli,       &admin_reset.cli,
+    &admin_rescue.cli,         &admin_backup.cli,
+    &admin_restore.cli,        &admin_secure.cli,
+    &admin_adopt.cli,          &admin_token.cli,
+    &admin_cert.cli,           &admin_ca.cli,
+    &admin_status.cli,         &admin_doctor.cli,
+    &admin_reset_password.cli, NULL,
 };
 
 static const struct admin_command top = {

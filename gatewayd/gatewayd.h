@@ -33,7 +33,7 @@ struct watches;
 struct gatewayd_conf {
     struct server_conf server;
     uint64_t gateway_index;
-    char *data_dir, *wal_dir, *backup_record;
+    char *data_dir, *wal_dir, *backup_record, *offsite_status;
     uint64_t max_txn_ops;
     uint64_t watch_progress_interval_ns;
     uint64_t slow_call_ns; /* 0: none is */

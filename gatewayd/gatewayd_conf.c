@@ -11,6 +11,7 @@ const struct conf_field gatewayd_conf_fields[] = {
     {FIELD("data-dir", CONF_STRING, data_dir)},
     {FIELD("wal-dir", CONF_STRING, wal_dir)},
     {FIELD("backup-record", CONF_STRING, backup_record)},
+    {FIELD("offsite-status", CONF_STRING, offsite_status)},
     {FIELD("max-txn-ops", CONF_U64, max_txn_ops), .min = 1},
     {FIELD("watch-progress-notify-interval", CONF_DURATION, watch_progress_interval_ns),
      .min = 100000000},

@@ -36,6 +36,7 @@ static const struct operation operations[] = {
     {"issue", KEEPER, NEEDS_MAJORITY, NULL, op_issue, 0},
     {"rotate", KEEPER, NEEDS_MAJORITY, NULL, op_rotate, 0},
     {"lifetime", KEEPER, NEEDS_MAJORITY, NULL, op_lifetime, 0},
+    {"offsite", KEEPER, NEEDS_MAJORITY, NULL, op_offsite, 0},
     {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, op_finish_securing, 0},
 };
 

@@ -1,5 +1,7 @@
-/* What the registry tells `conclave status` and `doctor`, and the end of `conclave secure`. */
+/* What the registry tells `conclave status` and `doctor`, and the settings that it only carries. */
 #include <time.h>
+#include "lib/offsite/authority.h"
+#include "lib/offsite/settings.h"
 #include "lib/util/hosts.h"
 #include "trustd/trustd.h"
 
@@ -91,5 +93,18 @@ int op_overview(struct trustd *t, struct request *r)
 int op_finish_securing(struct trustd *t, struct request *r)
 {
     registry_set(t->registry, "secured", json_true(), time(NULL));
+    return sync_after(t, r);
+}
+
+/* A majority was just heard, so the record's version exceeds every acknowledged one, whatever the clock. */
+int op_offsite(struct trustd *t, struct request *r)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings checked = {0};
+    json_t *settings = json_object_get(r->in, "settings");
+    char error[OFFSITE_ERROR_BYTES];
+
+    if (!json_is_null(settings) && offsite_settings_from_json(settings, &checked, error) < 0)
+        return trust_fail(&r->error, TRUST_INVALID, "%s", error);
+    registry_set(t->registry, OFFSITE_REGISTRY_SETTING, json_deep_copy(settings), time(NULL));
     return sync_after(t, r);
 }

@@ -310,10 +310,8 @@ static int record_revoked_file(struct trustd *t, struct trust_error *e)
 
 int op_take_over(struct trustd *t, struct request *r)
 {
-    json_auto_t *removed = json_array();
+    json_auto_t *removed = NULL;
     struct sync_result result;
-    const char *id;
-    json_t *host;
 
     if (strcmp(r->caller, t->self.key_id) != 0)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
@@ -325,16 +323,9 @@ int op_take_over(struct trustd *t, struct request *r)
     if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||
         cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) == NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "%s is not the only member", t->self.name);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (field_flag(host, "removed") || strcmp(id, t->self.key_id) == 0 ||
-            field_flag(host, "dismissed") ||
-            !(field_flag(host, "keeper") || field_is(host, "role", "member")))
-            continue;
-        json_array_append_new(removed, json_string(field_text(host, "name")));
-        revoke_key(host);
-        if (field_flag(host, "keeper"))
-            registry_put(t->registry, "lost", id, json_object(), time(NULL));
-    }
+    removed = registry_declare_lost(t->registry, t->self.key_id, time(NULL));
+    for (size_t i = 0; i < json_array_size(removed); i++)
+        log_info("revoked the key of the member %s", json_string_value(json_array_get(removed, i)));
     json_object_set(r->out, "removed", removed);
     return conclude(t, r, true);
 }

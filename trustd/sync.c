@@ -27,7 +27,8 @@ static int write_registry(struct trustd *t, struct trust_error *e)
     registry_merge(t->registry, received);
     registry_prune(t->registry, time(NULL));
     chain_add_links(t->registry, time(NULL));
-    if (trust_file_write_json(t->dir, TRUST_REGISTRY_FILE, t->registry, e) < 0)
+    if (trust_file_write_json(t->dir, TRUST_REGISTRY_FILE, t->registry, e) < 0 ||
+        trust_write_offsite(t->dir, t->registry, e) < 0)
         return -1;
     return trust_file_remove(t->dir, TRUST_RECEIVED_FILE, e);
 }

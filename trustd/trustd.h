@@ -307,6 +307,7 @@ int op_renumber(struct trustd *t, struct request *r);
 
 int op_overview(struct trustd *t, struct request *r);
 int op_finish_securing(struct trustd *t, struct request *r);
+int op_offsite(struct trustd *t, struct request *r);
 
 /* ---- upkeep.c ---- */
 

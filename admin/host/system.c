@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <grp.h>
 #include <pwd.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -147,14 +148,36 @@ int admin_write_file(const char *path, struct bytes text, mode_t mode)
 
 /* ---- programs ---- */
 
+static int open_input(const char *text)
+{
+    int fd =
+        text != NULL ? memfd_create("in", MFD_CLOEXEC) : open("/dev/null", O_RDONLY | O_CLOEXEC);
+
+    return text != NULL && (file_write_all(fd, bytes_str(text)) < 0 || lseek(fd, 0, SEEK_SET) < 0)
+               ? -1
+               : fd;
+}
+
+static bool become_service(void)
+{
+    uid_t uid;
+    gid_t gid;
+
+    admin_service_user(&uid, &gid);
+    umask(077);
+    return uid == geteuid() ||
+           (initgroups("conclave", gid) == 0 && setgid(gid) == 0 && setuid(uid) == 0);
+}
+
 NORETURN static void exec_child(const struct admin_run *run, int out_fd, int err_fd)
 {
-    int null_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    int in_fd = open_input(run->in);
+    bool has_user = !run->as_service || become_service();
 
     /* A child of a killed command must not work alongside the next command. */
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     signal(SIGPIPE, SIG_DFL);
-    if (dup2(null_fd, STDIN_FILENO) >= 0 && dup2(out_fd, STDOUT_FILENO) >= 0 &&
+    if (has_user && dup2(in_fd, STDIN_FILENO) >= 0 && dup2(out_fd, STDOUT_FILENO) >= 0 &&
         dup2(err_fd, STDERR_FILENO) >= 0 && (run->dir == NULL || chdir(run->dir) == 0))
         execvpe(run->argv[0], (char *const *)run->argv,
                 run->env != NULL ? (char *const *)run->env : environ);

@@ -27,6 +27,8 @@
 #define UNIT_SECURE_PATH "conclave-secure.path"
 #define UNIT_BACKUP "conclave-backup.service"
 #define UNIT_BACKUP_TIMER "conclave-backup.timer"
+#define UNIT_ARCHIVE "conclave-archive.service"
+#define UNIT_ARCHIVE_PATH "conclave-archive.path"
 
 /* A fixed path under CONCLAVE_ROOT. The result lasts until the program exits. */
 const char *admin_path(const char *path);
@@ -51,10 +53,12 @@ struct admin_run {
     const char *const *argv; /* argv[0] is searched in PATH. */
     const char *const *env;  /* NULL: this program's. */
     const char *dir;         /* NULL: this program's. */
+    const char *in;          /* Its input, which it may also open as /dev/stdin. NULL: none. */
+    bool as_service;         /* It runs as the service's user. */
     /* These receive the output as a C string. NULL: it goes to this program's stderr. */
     struct buf *out, *err;
 };
-/* Runs a program without input, and reports nothing. Returns its exit status, 127 if it cannot be
+/* Runs a program, and reports nothing. Returns its exit status, 127 if it cannot be
  * executed, or 128 plus the signal that ended it. */
 int admin_run(const struct admin_run *run);
 

@@ -14,6 +14,9 @@
 #include "admin/status/status_survey.h"
 #include "admin/cluster/standing.h"
 #include "admin/host/system.h"
+#include "lib/offsite/status.h"
+#include "lib/trust/files.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"
@@ -166,9 +169,14 @@ static int become_proxy(struct managed *m)
 
 static int clear_member(const struct managed *m)
 {
+    struct trust_error e;
+
     if (admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
         admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
+    if (trust_file_remove(m->trust_dir, OFFSITE_SETTINGS_FILE, &e) < 0)
+        return admin_fail("%s", e.text);
+    tree_remove(admin_path(OFFSITE_STATE_DIR));
     return m->has_config || datadir_has_data(m->data_dir, m->wal_dir)
                ? member_data_set_aside(m->data_dir, m->wal_dir)
                : 0;

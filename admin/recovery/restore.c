@@ -1,5 +1,5 @@
 /*
- * `conclave restore FILE` on a managed host, or on one without a cluster: this host becomes the
+ * `conclave restore` on a managed host, or on one without a cluster: this host becomes the
  * only member of a new cluster with the backup's data. A repeated command restores again from the
  * start.
  */
@@ -15,29 +15,38 @@
 #include "admin/recovery/guard.h"
 #include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
+#include "admin/offsite/access.h"
+#include "admin/recovery/restore_ca.h"
 #include "admin/recovery/restore_data.h"
+#include "admin/recovery/restore_source.h"
+#include "lib/cli/moment.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* The check restores the file in memory, so a bad one is found while the member still serves. */
-static int verify(const char *file, json_t **ret)
+static int verify(struct restore_source *source, json_t **ret)
 {
     const char *argv[] = {
-        admin_program("conclavectl"), "snapshot", "status", "-w", "json", file, NULL};
+        admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->file.path, NULL};
     const char *env[] = {NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
 
-    admin_progress("Verifying %s.", file);
+    admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
     if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
         (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
-        return admin_fail("%s cannot be restored: %s", file, (const char *)err.data);
+        return admin_fail("%s cannot be restored: %s", source->name, (const char *)err.data);
+    if (source->point == NULL)
+        source->point = xasprintf("revision %" PRId64, field_number(*ret, "revision"));
     return 0;
 }
 
-static int check_others_stopped(const struct managed *m, const struct ctl_args *args)
+static int check_others_stopped(const struct managed *m, json_t *authority,
+                                const struct ctl_args *args)
 {
     CLEANUP(guard_fini) struct guard g = {0};
 
+    if (authority != NULL)
+        return restore_ca_check(m, authority, ctl_args_string(args, "expel"));
     if (!m->is_enrolled)
         return 0; /* This host knows of no others, and the new CA does not concern them. */
     guard_look(&g, m, GUARD_RESTORE);
@@ -49,26 +58,37 @@ static int check_authority(const struct managed *m, const struct ctl_args *args)
 {
     if (!m->has_config && !m->is_enrolled)
         return 0;
-    if ((!m->host.has_authority || m->host.is_removed) && check_others_stopped(m, args) < 0)
+    if ((!m->host.has_authority || m->host.is_removed) && check_others_stopped(m, NULL, args) < 0)
         return admin_fail(
             "This host has no CA key, so a restore here would make a second cluster. Run it on a member");
     return managed_check_authority(m);
 }
 
-static int confirm(const struct managed *m, const json_t *backup, bool yes)
+static int check_ca_flags(const struct managed *m, const struct restore_source *source,
+                          const struct ctl_args *args)
 {
-    CLEANUP(freep) char *text = xasprintf(
-        "%s will become the only member of a new cluster, with the backup's data at revision %" PRId64
-        ". All later writes are lost.\n%s%s",
-        m->self.name, field_number(backup, "revision"),
-        datadir_has_data(m->data_dir, m->wal_dir) ? "This host's present data is set aside. " : "",
-        m->is_enrolled ? "Keep the other members stopped until they join again."
-                       : "The cluster gets a new CA, so all other hosts and clients need new "
-                         "certificates.");
+    if (m->is_enrolled && ctl_args_bool(args, "new-ca"))
+        return admin_fail_usage("--new-ca is for a host without a cluster, and this one has a CA");
+    if (source->authority != NULL &&
+        (ctl_args_given(args, "cluster-name") || ctl_args_given(args, "cert-lifetime")))
+        return admin_fail_usage(
+            "--cluster-name and --cert-lifetime are restored with the CA; leave them out, or add --new-ca");
+    return 0;
+}
 
-    /* A host without data or keys has nothing to lose. */
-    return admin_confirm(yes || (!m->is_enrolled && !datadir_has_data(m->data_dir, m->wal_dir)),
-                         "%s", text);
+static int confirm(const struct managed *m, const struct restore_source *source, bool yes)
+{
+    bool has_data = datadir_has_data(m->data_dir, m->wal_dir);
+
+    /* A host without data or keys has nothing to lose, but a location's moment has to be read. */
+    return admin_confirm(
+        yes || (!m->is_enrolled && !has_data && source->fetched == NULL),
+        "%s will become the only member of a new cluster, with the backup's data at %s. All later writes are lost.\n%s%s",
+        m->self.name, source->point, has_data ? "This host's present data is set aside. " : "",
+        m->is_enrolled ? "Keep the other members stopped until they join again."
+        : source->authority != NULL
+            ? "The CA is restored, and its former members are revoked. Keep them off."
+            : "The cluster gets a new CA, so all other hosts and clients need new certificates.");
 }
 
 /* The token makes the cluster's ID differ from that of every earlier restore of this file. */
@@ -110,33 +130,79 @@ static int restore(struct managed *m, const char *file, int64_t bump)
     return managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 ? -1 : managed_wait_alone(m);
 }
 
+/* What follows the summary; free(). The cluster has a new ID, which the location may not accept. */
+static char *advise(const struct managed *m, const struct restore_source *source)
+{
+    const char *cluster_id = field_text(source->fetched, "cluster_id");
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    json_auto_t *settings = NULL;
+
+    if (source->authority != NULL)
+        return restore_ca_advise(m, source->authority, cluster_id);
+    if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
+        return source->fetched == NULL
+                   ? xstrdup("")
+                   : xasprintf(
+                         "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
+                         cluster_id);
+    if (access_check(settings, admin_socket(&m->settings), &err) == 0)
+        return xstrdup(" Off-host backups continue.");
+    return xasprintf(
+        "\n\nOff-host backups do NOT continue; see --continue in conclave backup --help. %s",
+        (const char *)err.data);
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
-    CLEANUP(freep) char *file = realpath(args->argv[0], NULL), *summary = NULL;
+    CLEANUP(restore_source_close) struct restore_source source = {
+        .name = args->argv[0],
+        .moment = ctl_args_string(args, "to"),
+        .identity = ctl_args_string(args, "identity"),
+        .credentials_file = ctl_args_string(args, "credentials-file")};
+    CLEANUP(freep) char *advice = NULL, *summary = NULL;
     int64_t bump = ctl_args_int(args, "bump-revision");
     json_auto_t *backup = NULL, *result = NULL;
+    bool yes = ctl_args_bool(args, "yes");
 
-    if (file == NULL)
-        return admin_fail_path(args->argv[0], errno);
+    if (!access_is_bucket(source.name) && strcmp(source.name, "-") != 0 &&
+        access(source.name, F_OK) < 0)
+        return admin_fail_path(source.name, errno);
     if (bump < 0)
         return admin_fail_usage("--bump-revision must not be negative");
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
-        check_authority(&m, args) < 0 || init_plan(&m, args) < 0 || verify(file, &backup) < 0 ||
-        check_others_stopped(&m, args) < 0 || confirm(&m, backup, ctl_args_bool(args, "yes")) < 0 ||
-        (!ctl_args_bool(args, "yes") && check_others_stopped(&m, args) < 0))
+        check_authority(&m, args) < 0 || init_plan(&m, args) < 0)
         return -1;
-    result = json_pack("{sI}", "revision", (json_int_t)(field_number(backup, "revision") + bump));
+    source.trust_dir = m.trust_dir;
+    source.wants_authority = !m.is_enrolled && !ctl_args_bool(args, "new-ca");
+    if (restore_source_open(&source) < 0 || check_ca_flags(&m, &source, args) < 0 ||
+        verify(&source, &backup) < 0 || check_others_stopped(&m, source.authority, args) < 0 ||
+        confirm(&m, &source, yes) < 0 ||
+        (!yes && check_others_stopped(&m, source.authority, args) < 0))
+        return -1;
+    result =
+        json_pack("{sI sb sO*}", "revision", (json_int_t)(field_number(backup, "revision") + bump),
+                  "ca_restored", source.authority != NULL, "fetched", source.fetched);
     /* With the timer stopped, the new cluster gets a first backup of its own. */
-    if (init_create_ca(&m, args) < 0 || restore(&m, file, bump) < 0 ||
-        managed_take_over(&m, result) < 0 || managed_serve(&m, false) < 0 ||
-        admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
+    if ((source.authority != NULL ? restore_ca_install(&m, source.authority)
+                                  : init_create_ca(&m, args)) < 0 ||
+        restore(&m, source.file.path, bump) < 0 || managed_take_over(&m, result) < 0 ||
+        managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
+        managed_back_up(&m) < 0)
         return -1;
-    summary = xasprintf("%s serves the backup's data as the only member.", m.host.name);
+    advice = advise(&m, &source);
+    summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);
     return managed_invite(&m, TAKE(result), summary);
 }
 
 static const struct ctl_flag flags[] = {
+    MANAGED_FLAG_TEXT("to", "the moment of a location to restore (default: the newest)"),
+    MANAGED_FLAG_TEXT("identity", "the file with the private key of an encrypted location"),
+    ACCESS_FLAG,
+    {.name = "new-ca",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "make a new CA although the location has one, for a separate copy"},
     {.name = "bump-revision",
      .type = CTL_FLAG_INT,
      .initial = "0",
@@ -149,14 +215,16 @@ static const struct ctl_flag flags[] = {
 };
 
 const struct admin_command admin_restore = {
-    .cli = {.use = "restore FILE",
-            .summary = "Make this host the only member of a new cluster, with the data of a backup",
-            .description =
-                "Run it on one member, or on a new host, and join the others with the line that it "
-                "prints.\n\nOn a host that has no managed certificates, or with --config-file, it "
-                "only replaces the data of a\nstopped member; see conclave restore --config-file "
-                "FILE --help.",
-            .flags = flags},
+    .cli =
+        {.use = "restore FILE|-|LOCATION",
+         .summary = "Make this host the only member of a new cluster, with the data of a backup",
+         .description =
+             "Run it on one member, or on a new host, and join the others with the line that it "
+             "prints.\nThe file may be compressed. A location is that of conclave backup; a new host also gets its CA.\nA moment is " MOMENT_FORMS
+             ".\n\nOn a host that has no managed certificates, or with --config-file, it "
+             "only replaces the data of a\nstopped member; see conclave restore --config-file "
+             "FILE --help.",
+         .flags = flags},
     .run = run,
     .args_min = 1,
     .args_max = 1,

@@ -20,6 +20,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/datadir/layout.h"
+#include "lib/util/text.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -29,7 +30,8 @@ int restore_data_open(struct restore_data *r, const char *path)
     uint8_t tail[sizeof(r->fingerprint)];
 
     *r = (struct restore_data){.backup_fd = -1, .lock_fd = -1, .wal_fd = -1, .etcd_fd = -1};
-    r->backup = realpath(path, NULL);
+    /* The path of a descriptor is all that a file without a name has. */
+    r->backup = starts_with(path, "/proc/self/fd/") ? xstrdup(path) : realpath(path, NULL);
     if (r->backup == NULL || (r->backup_fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC)) < 0)
         return admin_fail_path(path, errno);
     if (lseek(r->backup_fd, -(off_t)sizeof(tail), SEEK_END) < 0 ||

@@ -4,6 +4,7 @@
  * systemd. --config-file leads here on a managed host too, which keeps its guard.
  */
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -14,15 +15,21 @@
 #include "admin/membership/managed.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_data.h"
+#include "admin/recovery/restore_source.h"
 #include "admin/recovery/revocations.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =
     "Usage: conclave restore FILE [--bump-revision=N] [--config-file=PATH] [flags of the member]\n\n"
     "Replaces this host's data with the backup FILE and keeps the old data aside. Stop all members,\n"
-    "run this with the same file on every host, and start them again.\n\n"
+    "run this with the same file on every host, and start them again. FILE may be compressed, or\n"
+    "be - for standard input, or a location of conclave backup.\n\n"
+    "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
+    "  --identity=PATH     the private key of an encrypted location\n"
+    "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
     "  --expel=NAMES       continue although these members of the old cluster show a sign of life\n"
@@ -30,37 +37,53 @@ static const char usage[] =
 
 struct restore {
     struct settings settings;
+    struct restore_source source;
     struct restore_data data;
     const char *bump, *expel;
     bool is_confirmed, is_managed;
 };
 
+/* Leaves the member's flags in `argv`, and returns their end. argv[0] is the backup's name. */
+static int take_own_flags(struct restore *r, int argc, char **argv)
+{
+    const struct {
+        const char *name, **value;
+    } own[] = {{"--bump-revision", &r->bump},
+               {"--expel", &r->expel},
+               {"--to", &r->source.moment},
+               {"--identity", &r->source.identity},
+               {"--credentials-file", &r->source.credentials_file}};
+    int count = 1;
+
+    for (int i = 1; i < argc; i++) {
+        size_t len = strcspn(argv[i], "="), k = 0;
+
+        while (k < ARRAY_LEN(own) && !bytes_eq(bytes_of(argv[i], len), bytes_str(own[k].name)))
+            k++;
+        if (k < ARRAY_LEN(own) && argv[i][len] == '=')
+            *own[k].value = argv[i] + len + 1;
+        else if (k < ARRAY_LEN(own) && i + 1 < argc)
+            *own[k].value = argv[++i];
+        else if (strcmp(argv[i], "--yes") == 0)
+            r->is_confirmed = true;
+        else
+            argv[count++] = argv[i];
+    }
+    return count;
+}
+
 /* `argv` starts at the backup's name, which takes the place of the program's. */
 static int load_settings(struct restore *r, int argc, char **argv)
 {
-    static const char bump[] = "--bump-revision=", expel[] = "--expel=";
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     enum settings_action action = SETTINGS_START;
     const char *config = admin_path(ADMIN_CONFIG), *state_dir = admin_path(ADMIN_STATE_DIR);
     bool has_data_dir = false;
     bool has_config = getenv("CONCLAVE_CONFIG_FILE") != NULL || getenv("ETCD_CONFIG_FILE") != NULL;
-    int count = 1;
 
     for (int i = 1; i < argc; i++) {
         has_config = has_config || (argv[i][0] == '-' && strstr(argv[i], "-config-file") != NULL);
         has_data_dir = has_data_dir || (argv[i][0] == '-' && strstr(argv[i], "-data-dir") != NULL);
-        if (strncmp(argv[i], bump, strlen(bump)) == 0)
-            r->bump = argv[i] + strlen(bump);
-        else if (strcmp(argv[i], "--bump-revision") == 0 && i + 1 < argc)
-            r->bump = argv[++i];
-        else if (strncmp(argv[i], expel, strlen(expel)) == 0)
-            r->expel = argv[i] + strlen(expel);
-        else if (strcmp(argv[i], "--expel") == 0 && i + 1 < argc)
-            r->expel = argv[++i];
-        else if (strcmp(argv[i], "--yes") == 0)
-            r->is_confirmed = true;
-        else
-            argv[count++] = argv[i];
     }
     /* A member that runs from flags alone is restored with the same flags. */
     if (!has_config && !(has_data_dir && access(config, F_OK) != 0 && errno == ENOENT)) {
@@ -69,7 +92,7 @@ static int load_settings(struct restore *r, int argc, char **argv)
         if (chdir(state_dir) < 0 && errno != ENOENT)
             return admin_fail_path(state_dir, errno);
     }
-    if (settings_load_listed(&r->settings, count, argv, environ, &action, &error) < 0)
+    if (settings_load_listed(&r->settings, argc, argv, environ, &action, &error) < 0)
         return admin_fail("%s", error.text);
     if (action != SETTINGS_START)
         return admin_fail("only settings may follow the file; see conclave restore --help");
@@ -228,6 +251,17 @@ static int check_others(struct restore *r)
     return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m);
 }
 
+/* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */
+static int confirm_moment(const struct restore *r)
+{
+    if (r->source.fetched == NULL)
+        return 0;
+    return admin_confirm(
+        r->is_confirmed || !isatty(STDIN_FILENO),
+        "This host gets the data at %s. Restore the other members with --to %" PRId64 ".",
+        r->source.point, field_number(r->source.fetched, "revision"));
+}
+
 static int replace_data(struct restore *r)
 {
     const struct settings *s = &r->settings;
@@ -247,6 +281,10 @@ static int replace_data(struct restore *r)
     printf("%s is %s. When all hosts are done: systemctl start conclave%s\n", member.name,
            is_member ? "restored" : "no member and starts without data",
            r->is_managed ? " conclave-trust" : "");
+    if (r->source.fetched != NULL)
+        admin_progress(
+            "If conclave status then shows no off-host backups, resume them with --continue %s; see conclave backup --help.",
+            field_text(r->source.fetched, "cluster_id"));
     return 0;
 }
 
@@ -276,24 +314,37 @@ bool restore_is_unmanaged(int argc, char **argv)
 
 int restore_unmanaged(int argc, char **argv)
 {
-    struct restore r = {.bump = "0", .expel = ""};
+    struct restore r = {.bump = "0",
+                        .expel = "",
+                        .source = {.moment = "",
+                                   .identity = "",
+                                   .credentials_file = "",
+                                   .trust_dir = admin_path(ADMIN_TRUST_DIR)}};
     bool names_config = has_flag(argc, argv, "config-file");
     int e = -1;
 
-    if (argc < 2 || argv[1][0] == '-') {
+    if (argc < 2 || (argv[1][0] == '-' && argv[1][1] != '\0')) {
         bool asked = has_flag(argc, argv, "help") || has_flag(argc, argv, "h");
 
         fputs(usage, asked ? stdout : stderr);
         return asked ? 0 : ADMIN_EXIT_USAGE;
     }
-    if (restore_data_open(&r.data, argv[1]) == 0 && load_settings(&r, argc - 1, argv + 1) == 0 &&
-        check_settings(&r.settings) == 0 && restore_data_lock(&r.data) == 0 &&
-        check_members(&r) == 0 && check_others(&r) == 0)
+    r.source.name = argv[1];
+    argc = take_own_flags(&r, argc - 1, argv + 1);
+    if (restore_source_open(&r.source) < 0) {
+        restore_source_close(&r.source);
+        return -1;
+    }
+    if (restore_data_open(&r.data, r.source.file.path) == 0 &&
+        load_settings(&r, argc, argv + 1) == 0 && check_settings(&r.settings) == 0 &&
+        restore_data_lock(&r.data) == 0 && check_members(&r) == 0 && confirm_moment(&r) == 0 &&
+        check_others(&r) == 0)
         e = replace_data(&r);
     if (e == 0 && !names_config && r.settings.file == NULL)
         admin_progress(
             "Only the data directory was written. For a cluster with a CA, a configuration and running units, run `conclave restore FILE --address ADDRESS --data-dir NEW_DIR` instead.");
     restore_data_close(&r.data);
+    restore_source_close(&r.source);
     if (r.settings.values != NULL)
         settings_fini(&r.settings);
     return e;

@@ -193,6 +193,21 @@ static void put_backup(struct buf *b, const struct survey *s)
     buf_appendf(b, " on %s\n", s->backup_host);
 }
 
+static void put_offsite(struct buf *b, const struct survey_offsite *o)
+{
+    const int64_t times[] = {o->backup_time, o->archive_time, o->gap_time};
+    static const char *const titles[] = {"Off-host:     backup of ", "              archive up to ",
+                                         "              with a gap at "};
+
+    if (o->is_on && o->backup_time == 0)
+        buf_appendf(b, "Off-host:     no backup yet\n");
+    for (size_t i = 0; i < ARRAY_LEN(times) && times[i] > 0; i++) {
+        buf_appendf(b, "%s", titles[i]);
+        put_time(b, times[i]);
+        buf_append_u8(b, '\n');
+    }
+}
+
 static void put_next_expiry(struct buf *b, const struct survey *s)
 {
     const struct certificate *next = NULL;
@@ -241,6 +256,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
                 : fact(s->replicated, M_ALARM_ACTIVE) == 0 ? "none"
                                                            : "unknown");
     put_backup(b, s);
+    put_offsite(b, &s->offsite);
     put_next_expiry(b, s);
     if (host->rotation != NULL)
         buf_appendf(b, "              %s\n", host->rotation);

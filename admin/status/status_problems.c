@@ -8,8 +8,10 @@
 #include "admin/adopt/return.h"
 #include "admin/cluster/standing.h"
 #include "lib/datadir/layout.h"
+#include "lib/offsite/settings.h"
 #include "lib/survey/causes.h"
 #include "lib/survey/verdict.h"
+#include "lib/trust/files.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -95,6 +97,12 @@ bool status_is_absent_standby(const struct survey *s, const struct enrolled *hos
            !has_host(&s->list.standbys, host->address);
 }
 
+static bool is_offsite_unreported(const struct host_survey *s)
+{
+    return s->cluster.replicated != NULL && !s->cluster.offsite.is_on &&
+           trust_file_exists(admin_trust_dir(&s->settings), OFFSITE_SETTINGS_FILE);
+}
+
 void status_judge(struct host_survey *s)
 {
     struct survey *cluster = &s->cluster;
@@ -118,6 +126,10 @@ void status_judge(struct host_survey *s)
     problems_of_cluster(cluster, "its client URL cannot be reached");
     if (data != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, data);
+    if (is_offsite_unreported(s))
+        problems_add(
+            cluster, STATUS_DEGRADED,
+            "off-host backups are configured, but no member reports them: see the journal of conclave-archive");
     if (proxy != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, proxy);
     FOR_EACH(m, cluster->members, cluster->member_count) {

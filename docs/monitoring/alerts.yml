@@ -132,3 +132,27 @@ groups:
     annotations:
       summary: "{{ $labels.job }} has had no backup for 36 hours"
       description: See `journalctl -u conclave-backup` on the members.
+  - alert: ConclaveOffsiteStale
+    expr: >-
+      time() - max by (job) (conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
+      > 1.5 * max by (job) (conclave_offsite_backup_interval_seconds{job=~"conclave.*"}) + 600
+      or time() - max by (job) (conclave_offsite_archive_timestamp_seconds{job=~"conclave.*"}) > 300
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }} has no current off-host copy"
+      description: See `journalctl -u conclave-archive` on the members.
+  - alert: ConclaveOffsiteFails
+    expr: conclave_offsite_failing_seconds{job=~"conclave.*"} > 60
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} cannot make off-host backups"
+      description: See `journalctl -u conclave-archive` there.
+  - alert: ConclaveArchiveGap
+    expr: time() - max by (job) (conclave_offsite_gap_timestamp_seconds{job=~"conclave.*"} > 0) < 24 * 3600
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }} has a new gap in its archive"
+      description: Run `conclave backup` to see what can be restored.

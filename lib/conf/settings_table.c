@@ -704,6 +704,10 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_GATEWAYD, .series = "", .group = "Conclave",
      .help = "File that `conclavectl snapshot backup --record` writes. The member reports its "
              "time as that of the last backup."},
+    {.name = "offsite-status", .type = SETTING_STRING,
+     .def = "/var/lib/conclave_archive/status.json",
+     .daemons = FOR_GATEWAYD, .series = "", .group = "Conclave",
+     .help = "Status file of conclave-archive, from which the member reports the off-host backups."},
     {.name = "child-watchdog-timeout", .type = SETTING_DURATION, .def = "0s", .series = "",
      .group = "Conclave",
      .help = "Kill and restart a daemon that is unresponsive for this long. 0 means ten election "

@@ -10,6 +10,7 @@ static const struct {
     {"join", "<token>", "Add this host as a member, a standby or a proxy."},
     {"status", "", "Show the state of the cluster."},
     {"doctor", "", "Check the cluster and this host."},
+    {"backup", "", "Keep backups off the hosts, or show them."},
     {"leave", "", "Remove this host from the cluster."},
     {"remove", "<name>", "Remove another host or a client certificate."},
     {"renumber", "<addr>", "Change the address of this host, or of all members."},

@@ -1,5 +1,6 @@
 /* Checks of the cluster as a whole. */
 #include "lib/survey/checkup.h"
+#include "lib/survey/offsite.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -204,6 +205,25 @@ static void check_backup(struct checkup *d)
                     d->survey->backup_host);
 }
 
+/* A gap stays until retention passes it, so it is a warning only while it is news. */
+static void check_offsite(struct checkup *d)
+{
+    const struct survey_offsite *o = &d->survey->offsite;
+    const char *problem = offsite_problem(d->survey);
+    double now = (double)time(NULL);
+
+    if (problem != NULL)
+        checkup_add(d, GRADE_WARNING, 1, "%s", problem);
+    else if (o->is_on)
+        checkup_add(d, GRADE_OK, 0, "the newest verified copy is %.1f min old",
+                    MAX(now - (double)MAX(o->backup_time, o->archive_time), 0.0) / 60);
+    if (o->gap_time > 0 && now - (double)o->gap_time < 24 * HOUR_S)
+        checkup_add(d, GRADE_WARNING, 0, "the archive has had a gap %.1f h ago",
+                    MAX(now - (double)o->gap_time, 0.0) / HOUR_S)
+            ->advice =
+            "The moments in a gap cannot be restored; conclave backup lists them. To prevent gaps, keep the history for longer than an outage of the location lasts.";
+}
+
 const struct check checks_of_cluster[] = {
     {"quorum", .run = check_quorum},
     {"split", .run = check_split,
@@ -221,5 +241,7 @@ const struct check checks_of_cluster[] = {
     {"backup", .run = check_backup,
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`."},
+    {"offsite", .run = check_offsite,
+     .advice = "The journal of conclave-archive on the members has the cause (docs/offsite.md)."},
     {0},
 };

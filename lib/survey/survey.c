@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <string.h>
 #include "lib/survey/conflicts.h"
+#include "lib/survey/offsite.h"
 
 void survey_fini(struct survey *s)
 {
@@ -288,4 +289,5 @@ void survey_conclude(struct survey *s, const struct view *given)
     FOR_EACH(source, s->sources, s->source_count)
         add_endpoint_certificate(s, *source);
     survey_choose_backup(s, "", 0);
+    offsite_conclude(s);
 }

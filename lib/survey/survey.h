@@ -51,6 +51,15 @@ struct certificate {
     bool is_managed, is_overdue;
 };
 
+/* The newest that any member knows of the off-host backups. Times are Unix seconds; 0: none. */
+struct survey_offsite {
+    bool is_on;
+    int64_t backup_time, gap_time, interval_s;
+    int64_t archive_time; /* -1: there are only backups */
+    int64_t failing_s;    /* of the member that has been failing longest */
+    const char *failing_host;
+};
+
 /* They are also exit statuses. */
 enum status_verdict { STATUS_HEALTHY, STATUS_DEGRADED, STATUS_FAILED };
 
@@ -79,6 +88,7 @@ struct survey {
     size_t certificate_count;
     const char *backup_host;
     int64_t backup_time; /* 0: none is known */
+    struct survey_offsite offsite;
 
     /* From verdict.h: */
     enum status_verdict verdict;

@@ -129,6 +129,18 @@ static void add_other(json_t *result, const struct survey *s, const struct sourc
                           o);
 }
 
+static json_t *describe_offsite(const struct survey_offsite *offsite)
+{
+    json_t *o = json_object();
+
+    put_count(o, "backup_time", offsite->backup_time);
+    put_count(o, "archive_time", offsite->archive_time);
+    put_count(o, "gap_time", offsite->gap_time);
+    put_count(o, "failing_seconds", offsite->failing_s);
+    json_put_text(o, "failing_host", offsite->failing_host);
+    return o;
+}
+
 json_t *survey_json(const struct survey *s)
 {
     json_t *members = json_array(), *conflicts = json_array(), *certificates = json_array();
@@ -150,6 +162,8 @@ json_t *survey_json(const struct survey *s)
         json_object_set_new(
             o, "last_backup",
             json_pack("{ss sI}", "host", s->backup_host, "time", (json_int_t)s->backup_time));
+    if (s->offsite.is_on)
+        json_object_set_new(o, "offsite", describe_offsite(&s->offsite));
     FOR_EACH(m, s->members, s->member_count)
         json_array_append_new(members, describe_member(m));
     FOR_EACH(c, s->conflicts, s->conflict_count)

@@ -3,6 +3,7 @@
 
 #include <time.h>
 #include "lib/survey/causes.h"
+#include "lib/survey/offsite.h"
 
 const char *verdict_name(enum status_verdict verdict)
 {
@@ -34,6 +35,8 @@ static void judge_member(struct survey *s, const struct survey_member *m, const 
 
 void problems_of_cluster(struct survey *s, const char *unreachable)
 {
+    const char *offsite = offsite_problem(s);
+
     if (s->member_count == 0)
         problems_add(s, STATUS_FAILED, "no member gives the member list");
     else if (!s->has_quorum)
@@ -52,6 +55,8 @@ void problems_of_cluster(struct survey *s, const char *unreachable)
         problems_add(s, STATUS_FAILED, "alarm %s: writes are refused", *alarm);
     FOR_EACH(m, s->members, s->member_count)
         judge_member(s, m, unreachable);
+    if (offsite != NULL)
+        problems_add_text(s, STATUS_DEGRADED, offsite);
 }
 
 void problems_of_certificates(struct survey *s)

@@ -36,12 +36,16 @@ static struct pki_issuer signing_issuer(const json_t *registry)
     };
 }
 
-bool registry_is_usable(const json_t *registry, const char *id)
+bool registry_has_signing_key(const json_t *registry)
 {
     struct pki_issuer issuer = signing_issuer(registry);
 
-    return registry_get(registry, "hosts", id) != NULL &&
-           pki_is_key_of(issuer.key, issuer.certificate);
+    return pki_is_key_of(issuer.key, issuer.certificate);
+}
+
+bool registry_is_usable(const json_t *registry, const char *id)
+{
+    return registry_get(registry, "hosts", id) != NULL && registry_has_signing_key(registry);
 }
 
 /* ---- rotation ---- */

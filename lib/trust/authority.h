@@ -4,6 +4,7 @@
 
 #include "lib/trust/chain.h"
 
+bool registry_has_signing_key(const json_t *registry);
 /* Whether it knows host `id`, and has the signer's key. */
 bool registry_is_usable(const json_t *registry, const char *id);
 /* Adds a new signer. The earlier authorities stay trusted until they are retired. */

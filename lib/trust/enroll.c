@@ -3,9 +3,11 @@
 
 #include <stdlib.h>
 #include <time.h>
+#include "lib/offsite/authority.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
+#include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"
 
 enum { CA_MS = 5000, JOIN_MS = 30000 };
@@ -13,12 +15,14 @@ enum { CA_MS = 5000, JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_HOST_FILE,    TRUST_REGISTRY_FILE, TRUST_SERVER_FILE,  TRUST_SECURED_FILE,
-        TRUST_KEY_FILE,     TRUST_CERT_FILE,     TRUST_CA_FILE,      TRUST_REVOKED_FILE,
-        TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE, TRUST_MACHINE_FILE, TRUST_COPY_FILE,
-        TRUST_MOVED_FILE,   TRUST_PROXY_FILE,    TRUST_DOUBT_FILE,   TRUST_SPLIT_FILE,
+        TRUST_SERVER_FILE,  TRUST_SECURED_FILE, TRUST_KEY_FILE,     TRUST_CERT_FILE,
+        TRUST_CA_FILE,      TRUST_REVOKED_FILE, TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE,
+        TRUST_MACHINE_FILE, TRUST_COPY_FILE,    TRUST_MOVED_FILE,   TRUST_PROXY_FILE,
+        TRUST_DOUBT_FILE,   TRUST_SPLIT_FILE,
     };
 
+    if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)
+        return -1;
     for (size_t i = 0; i < ARRAY_LEN(files); i++)
         if (trust_file_remove(dir, files[i], e) < 0)
             return -1;
@@ -66,6 +70,39 @@ static json_t *new_registry(const struct trust_create_args *a, int64_t now, stru
     return TAKE(registry);
 }
 
+/* The members are revoked here and not only by `take-over`, because this host may have the name or
+ * the address of one. Uploads stay off: after a mere drill they would displace the real cluster's. */
+static json_t *restored_registry(const struct trust_create_args *a, int64_t now,
+                                 struct trust_error *e)
+{
+    json_auto_t *registry = json_object();
+    const char *id;
+    json_t *host;
+
+    registry_merge(registry, a->registry);
+    if (!registry_has_signing_key(registry)) {
+        trust_fail(e, TRUST_INVALID, "the stored CA lacks its key");
+        return NULL;
+    }
+    json_decref(registry_declare_lost(registry, "", now));
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (!registry_is_live(host) || field_is(host, "role", "client"))
+            continue;
+        if (!field_is(host, "address", "") &&
+            host_same_address(field_text(host, "address"), a->address)) {
+            registry_mark(host, "removed");
+        } else if (field_is(host, "name", a->name)) {
+            trust_fail(e, TRUST_CONFLICT, "the cluster has a %s named %s; choose another --name",
+                       field_text(host, "role"), a->name);
+            return NULL;
+        }
+    }
+    registry_set(registry, "secured", json_true(), now);
+    registry_set(registry, OFFSITE_REGISTRY_SETTING, json_null(), now);
+    registry_prune(registry, now);
+    return TAKE(registry);
+}
+
 int trust_create(const char *dir, const struct trust_create_args *a, struct trust_error *e)
 {
     CLEANUP(freep) char *key = pki_key_new();
@@ -96,7 +133,8 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
     }
     if (trust_file_exists(dir, TRUST_HOST_FILE))
         return -1;
-    if (remove_files(dir, e) < 0 || (registry = new_registry(a, now, e)) == NULL)
+    registry = a->registry != NULL ? restored_registry(a, now, e) : new_registry(a, now, e);
+    if (registry == NULL || remove_files(dir, e) < 0)
         return -1;
     pki_key_id(public_key, id);
     registry_put(registry, "hosts", id,
@@ -133,9 +171,7 @@ static int adopt_key(const char *dir, const char *key, const json_t *bundle, str
     CLEANUP(freep) char *old = trust_file_read(dir, TRUST_KEY_FILE, NULL);
     const json_t *registry = json_object_get(bundle, "registry");
 
-    if (lock < 0 ||
-        ((old == NULL || strcmp(old, key) != 0) &&
-         trust_file_remove(dir, TRUST_REGISTRY_FILE, e) < 0) ||
+    if (lock < 0 || ((old == NULL || strcmp(old, key) != 0) && trust_remove_registry(dir, e) < 0) ||
         trust_bundle_install(dir, key, bundle, e) < 0)
         return -1;
     if (registry != NULL && trust_file_write_json(dir, TRUST_RECEIVED_FILE, registry, e) < 0)

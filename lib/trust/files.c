@@ -10,9 +10,12 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/offsite/authority.h"
+#include "lib/offsite/settings.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/trust/pki.h"
+#include "lib/trust/registry.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/tree.h"
@@ -168,11 +171,30 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
     return 0;
 }
 
+int trust_write_offsite(const char *dir, const json_t *registry, struct trust_error *e)
+{
+    const json_t *settings = registry_setting(registry, OFFSITE_REGISTRY_SETTING);
+
+    if (settings == NULL)
+        return 0;
+    return json_is_object(settings) ? trust_file_write_json(dir, OFFSITE_SETTINGS_FILE, settings, e)
+                                    : trust_file_remove(dir, OFFSITE_SETTINGS_FILE, e);
+}
+
+/* The credentials go first, so that a crash cannot leave them behind. */
+int trust_remove_registry(const char *dir, struct trust_error *e)
+{
+    if (trust_file_exists(dir, TRUST_REGISTRY_FILE) &&
+        trust_file_remove(dir, OFFSITE_SETTINGS_FILE, e) < 0)
+        return -1;
+    return trust_file_remove(dir, TRUST_REGISTRY_FILE, e);
+}
+
 int trust_drop_authority(const char *dir, struct trust_error *e)
 {
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
 
-    return lock < 0 ? -1 : trust_file_remove(dir, TRUST_REGISTRY_FILE, e);
+    return lock < 0 ? -1 : trust_remove_registry(dir, e);
 }
 
 /* ---- the local proxy's key ---- */
@@ -405,8 +427,7 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
         return;
     json_object_set_new(host, "error", json_string(outcome->text));
     if (outcome->code == TRUST_REMOVED) {
-        if (write_revoked(dir, response, &ignored) < 0 ||
-            trust_file_remove(dir, TRUST_REGISTRY_FILE, &ignored) < 0)
+        if (write_revoked(dir, response, &ignored) < 0 || trust_remove_registry(dir, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());
     }

@@ -40,7 +40,12 @@ int trust_file_write_json(const char *dir, const char *name, const json_t *value
                           struct trust_error *e);
 int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
 
-/* Deletes the registry, and with it the CA key. Takes the lock. */
+/* Gives conclave-archive the registry's settings. If the registry never had any, the file stays as
+ * it was written before `conclave secure`. */
+int trust_write_offsite(const char *dir, const json_t *registry, struct trust_error *e);
+/* Deletes the registry, and with it the CA key and the credentials of off-host backups. */
+int trust_remove_registry(const char *dir, struct trust_error *e);
+/* The same, but takes the lock. */
 int trust_drop_authority(const char *dir, struct trust_error *e);
 
 /* The public key of the local proxy on a member's or standby's host that has this key; free() */

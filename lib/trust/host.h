@@ -43,6 +43,9 @@ struct trust_create_args {
     unsigned int client_port, peer_port, trust_port; /* 0: 2379, 2380, 2382 */
     int64_t lifetime_s;                              /* 0: TRUST_LIFETIME_S */
     bool is_securing; /* leaves the file `secured` to the operation finish-securing */
+    /* A stored CA (lib/offsite/authority.h) to use instead of a new one, with its ports, lifetime and
+     * name. Its members are revoked. Borrowed; may be NULL. */
+    json_t *registry;
 };
 
 /* Makes the directory, for the user conclave if root calls, a CA, and this host as its first member.

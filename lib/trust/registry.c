@@ -271,3 +271,21 @@ size_t registry_count_revoked(const json_t *registry)
 
     return json_array_size(keys);
 }
+
+json_t *registry_declare_lost(json_t *registry, const char *spared, int64_t now)
+{
+    json_t *names = json_array(), *host;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (field_flag(host, "removed") || strcmp(id, spared) == 0 ||
+            field_flag(host, "dismissed") ||
+            !(field_flag(host, "keeper") || field_is(host, "role", "member")))
+            continue;
+        json_array_append_new(names, json_string(field_text(host, "name")));
+        registry_mark(host, "removed");
+        if (field_flag(host, "keeper"))
+            registry_put(registry, "lost", id, json_object(), now);
+    }
+    return names;
+}

@@ -65,6 +65,8 @@ void registry_settle_proxy_keys(json_t *registry, const json_t *keys);
 json_t *registry_keys_of(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 size_t registry_count_revoked(const json_t *registry);
+/* Revokes every member but the one with the key `spared`. Returns their names in a new array. */
+json_t *registry_declare_lost(json_t *registry, const char *spared, int64_t now);
 
 bool registry_trusts(const json_t *registry, const char *authority);
 /* The key ID of the newest authority, which signs; NULL if the registry is unusable. */

@@ -43,6 +43,11 @@ SERIES = [
     ("conclave_cluster_info", 'cluster_id="1",incarnation="0"', "1 _", "1+0"),
     ("conclave_cluster_info", 'cluster_id="1",incarnation="7"', "1+0", "1+0"),
     ("conclave_backup_last_timestamp_seconds", "", "0+0", "-200000+0"),
+    ("conclave_offsite_backup_timestamp_seconds", "", "0+0", "0+0"),
+    ("conclave_offsite_backup_interval_seconds", "", "86400+0", "86400+0"),
+    ("conclave_offsite_archive_timestamp_seconds", "", "0+60", "0+0"),
+    ("conclave_offsite_failing_seconds", "", "0+0", "0+60"),
+    ("conclave_offsite_gap_timestamp_seconds", "", "0+0", "60+0"),
     ("conclave_gateway_certificate_expiry_seconds", "", "60+60", "60+60"),
     ("conclave_certificate_managed", "", "1+0", "0+0"),
 ]
@@ -93,8 +98,10 @@ def prometheus(target):
                for panel in panels for t in panel["targets"]]
     selectors = set(re.findall(r"\w+\{job.*?\}", (DOCS / "alerts.yml").read_text()))
     address = f"127.0.0.1:{free_port()}"
-    with Certs() as certs, Cluster(target, 3, [*certs.flags, "--backup-record", certs.path("record")], tls=certs) as cluster:
+    with Certs() as certs, Cluster(target, 3, [*certs.flags, "--backup-record", certs.path("record"),
+                                               "--offsite-status", certs.path("offsite")], tls=certs) as cluster:
         os.chdir(certs.dir)
+        Path("offsite").write_text(json.dumps({"archive": True}))
         write_configuration(cluster)
         with subprocess.Popen(["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
                                f"--web.listen-address={address}", "--log.level=error"]) as server:

@@ -1,0 +1,34 @@
+/*
+ * The way to a location of off-host backups: its name, the operator's credentials, and
+ * conclave-archive. Settings are the JSON object of lib/offsite/settings.h. Failures are reported, and
+ * never quote what may be a secret.
+ */
+#ifndef CONCLAVE_ADMIN_OFFSITE_ACCESS_H
+#define CONCLAVE_ADMIN_OFFSITE_ACCESS_H
+
+#include <jansson.h>
+#include "admin/host/system.h"
+
+#define ACCESS_FLAG                                                                                \
+    {                                                                                              \
+        .name = "credentials-file", .type = CTL_FLAG_STRING, .initial = "",                        \
+        .usage = "read the AWS_* variables from this file of NAME=value lines"                     \
+    }
+
+bool access_is_bucket(const char *location);
+/* This host's settings: *ret is NULL if off-host backups are off. */
+int access_read_settings(const char *trust_dir, json_t **ret);
+
+/* Points `settings` at the location. The endpoint, region, CA bundle and credentials come from `file`,
+ * or if that is "" from the environment. Those that are missing stay as they are if the bucket does,
+ * and missing credentials are asked for. With `offers_change`, so are those that could stay. */
+int access_gather(json_t *settings, const char *location, const char *file, bool offers_change);
+
+/* Runs conclave-archive with the `words` and the settings, which reach it in memory. `run` gives the
+ * rest. Returns as admin_run does, and reports nothing. */
+int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run);
+/* Whether the service could use the location: an exit status, and the reason in `err`. */
+int access_check(const json_t *settings, const char *socket, struct buf *err);
+enum { ACCESS_EXIT_FOREIGN = 5 }; /* the location has another cluster's backups */
+
+#endif

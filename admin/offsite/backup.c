@@ -1,0 +1,337 @@
+/*
+ * `conclave backup`: sets up, changes and shows the off-host backups. Settings take effect only after
+ * the location has passed a check. With managed certificates they travel in the registry, so they
+ * reach members that are down now or join later, and no other host.
+ */
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include "admin/cli/admin.h"
+#include "admin/cli/duration.h"
+#include "admin/cli/output.h"
+#include "admin/cluster/cluster.h"
+#include "admin/offsite/access.h"
+#include "admin/offsite/report.h"
+#include "lib/trust/call.h"
+#include "lib/trust/files.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/text.h"
+#include "lib/util/xmalloc.h"
+
+static const char *const setting_flags[] = {"to",      "encrypt-to", "no-encryption",
+                                            "keep",    "interval",   "compress",
+                                            "archive", "continue",   "credentials-file"};
+
+/* ---- the new settings ---- */
+
+/* The unit has its own /tmp and cannot write to the others. */
+static int check_directory(const struct managed *m, const char *dir)
+{
+    static const char *const hidden[] = {"/tmp/",
+                                         "/var/tmp/",
+                                         "/home/",
+                                         "/root/",
+                                         "/run/user/",
+                                         "/dev/",
+                                         "/usr/",
+                                         "/etc/",
+                                         "/boot/",
+                                         "/var/log/",
+                                         "/var/lib/conclave/",
+                                         "/var/lib/conclave-backup/"};
+    CLEANUP(freep) char *real = realpath(dir, NULL);
+    CLEANUP(freep) char *path = xasprintf("%s/", real != NULL ? real : dir);
+    struct stat st, local;
+
+    if (*dir != '/')
+        return admin_fail_usage("--to must be s3://BUCKET/PREFIX or an absolute path");
+    for (size_t i = 0; i < ARRAY_LEN(hidden) && *admin_path("") == '\0'; i++)
+        if (starts_with(path, hidden[i]))
+            return admin_fail_usage(
+                UNIT_ARCHIVE
+                " cannot write below %s; mount the directory elsewhere, such as below /mnt",
+                hidden[i]);
+    while (stat(path, &st) < 0 && strrchr(path, '/') != path)
+        *strrchr(path, '/') = '\0';
+    if (stat(path, &st) == 0 && stat(m->data_dir, &local) == 0 && st.st_dev == local.st_dev)
+        admin_warn(
+            "%s is on the same file system as the member's data, so these backups do not leave the host",
+            dir);
+    return 0;
+}
+
+static int read_location(const struct managed *m, const struct ctl_args *args, json_t *settings)
+{
+    bool is_given = ctl_args_given(args, "to");
+    CLEANUP(freep) char *location =
+        xstrdup(is_given ? ctl_args_string(args, "to") : field_text(settings, "location"));
+
+    /* Changing another setting must not pick up whichever credentials the shell happens to have. */
+    if (!is_given && !ctl_args_given(args, "credentials-file"))
+        return 0;
+    for (size_t len = strlen(location); len > strlen("s3://") && location[len - 1] == '/'; len--)
+        location[len - 1] = '\0';
+    if (!access_is_bucket(location) && check_directory(m, location) < 0)
+        return -1;
+    if (!field_is(settings, "location", location))
+        json_object_del(settings, "continues");
+    if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true) < 0)
+        return -1;
+    if (!field_is(settings, "session_token", ""))
+        admin_warn(
+            "AWS_SESSION_TOKEN is set, so the backups will fail once these credentials expire");
+    return 0;
+}
+
+static int read_recipients(const struct ctl_args *args, json_t *settings)
+{
+    CLEANUP(freep) char *keys = xstrdup(ctl_args_string(args, "encrypt-to"));
+
+    if (ctl_args_bool(args, "no-encryption") && ctl_args_given(args, "encrypt-to"))
+        return admin_fail_usage("give either --encrypt-to or --no-encryption");
+    if (ctl_args_bool(args, "no-encryption") || ctl_args_given(args, "encrypt-to"))
+        json_object_set_new(settings, "recipients", json_array());
+    for (char *rest = keys, *key;
+         ctl_args_given(args, "encrypt-to") && (key = strsep(&rest, "\n")) != NULL;)
+        if ((!starts_with(key, "age1") && !starts_with(key, "ssh-")) ||
+            json_array_append_new(json_object_get(settings, "recipients"), json_string(key)) < 0)
+            return admin_fail_usage(
+                "--encrypt-to takes a public key, which begins with age1 or ssh-; age-keygen makes one");
+    return 0;
+}
+
+static int read_flags(const struct ctl_args *args, json_t *settings)
+{
+    static const char *const switches[] = {"compress", "archive"};
+    const char *id = ctl_args_string(args, "continue");
+    int64_t interval_s;
+
+    if (ctl_args_given(args, "keep"))
+        json_object_set_new(settings, "keep", json_integer(ctl_args_int(args, "keep")));
+    if (admin_parse_seconds(ctl_args_string(args, "interval"), &interval_s) < 0)
+        return admin_fail_usage("--interval must be a duration, such as 6h or 1d");
+    if (ctl_args_given(args, "interval"))
+        json_object_set_new(settings, "interval_s", json_integer(interval_s));
+    for (size_t i = 0; i < ARRAY_LEN(switches); i++)
+        if (ctl_args_given(args, switches[i]))
+            json_object_set_new(settings, switches[i],
+                                json_boolean(ctl_args_bool(args, switches[i])));
+    if (strlen(id) > 16 || id[strspn(id, "0123456789abcdef")] != '\0')
+        return admin_fail_usage("--continue takes a cluster ID in hexadecimal");
+    if (*id != '\0')
+        json_object_set_new(settings, "continues", json_string(id));
+    return read_recipients(args, settings);
+}
+
+static int check_settings(const struct managed *m, json_t *settings)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    char error[OFFSITE_ERROR_BYTES];
+    int status;
+
+    if (offsite_settings_from_json(settings, &s, error) < 0)
+        return admin_fail_usage("%s", error);
+    admin_progress("Checking %s.", s.location);
+    status = access_check(settings, admin_socket(&m->settings), &err);
+    if (status == 0)
+        return 0;
+    admin_fail("%s", (const char *)err.data);
+    if (status == ACCESS_EXIT_FOREIGN)
+        return admin_fail(
+            "Nothing was changed. Each cluster needs its own location. Only if this one was restored from that cluster and replaces it, add --continue with that ID");
+    return admin_fail("Nothing was changed%s",
+                      access_is_bucket(s.location)
+                          ? ""
+                          : ". The user conclave must be able to write to the directory");
+}
+
+/* ---- putting them in force ---- */
+
+/* `settings` NULL: off. */
+static int distribute(const struct managed *m, const json_t *settings)
+{
+    json_auto_t *response = NULL;
+    struct trust_error e;
+
+    if (m->host.has_authority) {
+        if (cluster_request(m->trust_dir, "offsite", json_pack("{sO?}", "settings", settings),
+                            m->timeout_ms, &response) < 0)
+            return -1;
+        cluster_warn_unreached(response, false);
+    }
+    /* With a registry too, because another member's trustd may have served the request. */
+    if (trust_dir_make(m->trust_dir, &e) < 0 ||
+        (settings != NULL ? trust_file_write_json(m->trust_dir, OFFSITE_SETTINGS_FILE, settings, &e)
+                          : trust_file_remove(m->trust_dir, OFFSITE_SETTINGS_FILE, &e)) < 0)
+        return admin_fail("%s", e.text);
+    return 0;
+}
+
+static int read_cluster_id(const struct managed *m, json_t **ret)
+{
+    json_auto_t *request = json_object(), *list = NULL;
+    struct trust_error e;
+
+    if (trust_call_member(admin_socket(&m->settings), "/v3/cluster/member/list", request,
+                          CLUSTER_CALL_MS, &list, &e) < 0)
+        return admin_fail("this host's member does not respond: %s", e.text);
+    *ret = json_sprintf(
+        "%llx", strtoull(field_text(json_object_get(list, "header"), "cluster_id"), NULL, 10));
+    return 0;
+}
+
+/* The service is restarted, so that its status is of the present settings and has no earlier error. */
+static int restart_service(const struct managed *m, struct offsite_status *ret)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct offsite_status old;
+
+    if (admin_systemctl("stop", UNIT_ARCHIVE_PATH, UNIT_ARCHIVE) < 0)
+        return -1;
+    old = report_read_status(m);
+    if (admin_systemctl("start", UNIT_ARCHIVE_PATH, UNIT_ARCHIVE) < 0)
+        return -1;
+    for (*ret = report_read_status(m); ret->updated_ms == 0 || ret->updated_ms == old.updated_ms;
+         *ret = report_read_status(m))
+        if (!cluster_wait_more(&w, UNIT_ARCHIVE, "it has written no status yet"))
+            return managed_fail_with_log(UNIT_ARCHIVE, "does not run");
+    return 0;
+}
+
+/* `known_ms` is the time of a backup that does not count. */
+static int await_copy(const struct managed *m, const json_t *settings, int64_t known_ms)
+{
+    bool needs_ca =
+        m->host.has_authority && json_array_size(json_object_get(settings, "recipients")) > 0;
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+
+    for (;;) {
+        const struct offsite_status s = report_read_status(m);
+        bool has_backup = s.backup_ms != 0 && s.backup_ms != known_ms;
+
+        if (has_backup && (s.has_authority || !needs_ca))
+            return 0;
+        if (!cluster_wait_more(&w, has_backup ? "the copy of the CA" : "a verified backup",
+                               s.failing_since_ms != 0 ? s.error
+                               : s.is_uploader         ? "this member makes it"
+                                                       : "another member makes it"))
+            return admin_fail(
+                "The settings are in force, and the members keep trying; see conclave status, and the journal of conclave-archive on each");
+    }
+}
+
+static bool has_same(const json_t *a, const json_t *b, const char *field)
+{
+    return json_object_get(a, field) == json_object_get(b, field) ||
+           json_equal(json_object_get(a, field), json_object_get(b, field));
+}
+
+static int change(const struct managed *m, const struct ctl_args *args, json_t *old, bool is_change)
+{
+    json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object(), *own_id = NULL;
+    const struct offsite_status before = report_read_status(m);
+    struct offsite_status status;
+    bool needs_new;
+
+    if (old == NULL && !ctl_args_given(args, "to"))
+        return admin_fail("off-host backups are off; give a location with --to");
+    if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0 ||
+        read_cluster_id(m, &own_id) < 0)
+        return -1;
+    if (field_is(settings, "continues", ""))
+        json_object_set(settings, "continues", own_id);
+    if (check_settings(m, settings) < 0 || (is_change && distribute(m, settings) < 0) ||
+        restart_service(m, &status) < 0)
+        return -1;
+    needs_new = has_same(old, settings, "location") && before.backup_ms != 0 &&
+                (ctl_args_bool(args, "now") || !has_same(old, settings, "recipients"));
+    if (needs_new && admin_systemctl("kill", "--kill-who=main", "--signal=USR1", UNIT_ARCHIVE) < 0)
+        return -1;
+    admin_unlock_host();
+    if (await_copy(m, settings, needs_new ? before.backup_ms : 0) < 0)
+        return -1;
+    /* Retention will remove the predecessor's backups, and a restored cluster has to find these. */
+    if (!json_equal(json_object_get(settings, "continues"), own_id)) {
+        json_object_set(settings, "continues", own_id);
+        if (distribute(m, settings) < 0)
+            return -1;
+    }
+    return report_offsite(m, settings, false);
+}
+
+/* ---- the command ---- */
+
+static int check_host(const struct managed *m)
+{
+    if (!m->has_config)
+        return admin_fail("this host is not part of a cluster: there is no %s",
+                          admin_path(ADMIN_CONFIG));
+    if (m->settings.is_managed ? !m->host.has_authority || m->host.is_removed
+                               : !m->settings.is_member)
+        return admin_fail(
+            "only members have the settings of off-host backups; run this command on one");
+    return 0;
+}
+
+static int run(const struct ctl_args *args)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    bool is_change = false, is_off = ctl_args_bool(args, "off"),
+         is_now = ctl_args_bool(args, "now");
+    json_auto_t *settings = NULL;
+
+    for (size_t i = 0; i < ARRAY_LEN(setting_flags); i++)
+        is_change |= ctl_args_given(args, setting_flags[i]);
+    if (is_off && (is_change || is_now))
+        return admin_fail_usage("--off takes no other setting");
+    if (((is_change || is_off || is_now) && admin_lock_host() < 0) || managed_open(&m, args) < 0 ||
+        check_host(&m) < 0 || (!is_off && access_read_settings(m.trust_dir, &settings) < 0))
+        return -1;
+    if (is_change || is_now)
+        return change(&m, args, settings, is_change);
+    if (settings != NULL)
+        return report_offsite(&m, settings, true);
+    if (is_off && distribute(&m, NULL) < 0)
+        return -1;
+    return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
+                        m.host.has_authority ? "" : " on this host",
+                        is_off ? "The credentials are deleted, and the existing copies stay."
+                               : "To set them up, see conclave backup --help.");
+}
+
+#define FLAG(flag, kind, value, text)                                                              \
+    {                                                                                              \
+        .name = (flag), .type = CTL_FLAG_##kind, .initial = (value), .usage = (text)               \
+    }
+static const struct ctl_flag flags[] = {
+    FLAG("to", STRING, "", "s3://BUCKET/PREFIX, or a directory that every member has mounted"),
+    FLAG("encrypt-to", LINES, "",
+         "a public key of age or SSH; may be repeated. Also stores the CA"),
+    FLAG("no-encryption", BOOL, "false", "stop encrypting, and storing the CA"),
+    FLAG("keep", INT, "7", "the number of backups to keep, each with the archive after it"),
+    FLAG("interval", STRING, "24h", "the time between backups"),
+    FLAG("compress", BOOL, "true", "compress with zstd; on unless =false"),
+    FLAG("archive", BOOL, "true", "upload every change within seconds; on unless =false"),
+    FLAG("continue", STRING, "",
+         "use the location of the cluster with this ID, after a restore from it"),
+    ACCESS_FLAG,
+    FLAG("now", BOOL, "false", "make a backup now, and wait for it"),
+    FLAG("off", BOOL, "false", "stop, and delete the credentials; the copies stay"),
+    ADMIN_FLAG_TIMEOUT("10m"),
+    {0},
+};
+
+const struct admin_command admin_backup = {
+    .cli =
+        {.use = "backup",
+         .summary = "Keep backups and a continuous archive off the hosts",
+         .description =
+             "Run it once on any member; without managed certificates, on each. It checks the location and waits\n"
+             "for the first verified copy. Settings that are not given stay. Without flags, it shows the settings\n"
+             "and what can be restored.\n\n"
+             "With --to, it reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL and\n"
+             "AWS_CA_BUNDLE from the environment or from --credentials-file, and asks for missing credentials.",
+         .flags = flags},
+    .run = run,
+};

@@ -1,0 +1,103 @@
+/* See report.h. */
+#include "admin/offsite/report.h"
+
+#include <inttypes.h>
+#include "admin/cli/output.h"
+#include "admin/offsite/access.h"
+#include "lib/cli/moment.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/xmalloc.h"
+
+struct offsite_status report_read_status(const struct managed *m)
+{
+    struct offsite_status status = {0};
+
+    (void)offsite_status_load(admin_setting_is_given(&m->settings, "offsite-status")
+                                  ? admin_setting(&m->settings, "offsite-status")
+                                  : admin_path(OFFSITE_STATE_DIR "/" OFFSITE_STATUS_FILE),
+                              &status);
+    return status;
+}
+
+static void put_settings(struct buf *b, const struct offsite_settings *s)
+{
+    int64_t unit = s->interval_s % 3600 == 0 ? 3600 : s->interval_s % 60 == 0 ? 60 : 1;
+
+    buf_appendf(b, "Location:     %s%s%s\n", s->location, s->endpoint != NULL ? " at " : "",
+                s->endpoint != NULL ? s->endpoint : "");
+    buf_appendf(b,
+                "Schedule:     a%s backup every %" PRId64 " %s, %" PRId64
+                " kept, %s continuous archive\n",
+                s->compress ? " compressed" : "", s->interval_s / unit,
+                unit == 3600 ? "h"
+                : unit == 60 ? "min"
+                             : "s",
+                s->keep, s->archive ? "with a" : "without a");
+    for (size_t i = 0; i < MAX(s->recipient_count, (size_t)1); i++)
+        buf_appendf(b, "%-13s %s\n", i == 0 ? "Encrypted to:" : "",
+                    s->recipient_count > 0
+                        ? s->recipients[i]
+                        : "nobody: whoever can read the location can read all keys");
+}
+
+static const char *describe_ca(const struct managed *m, const struct offsite_settings *s,
+                               const struct offsite_status *status)
+{
+    if (!m->host.has_authority)
+        return "none: this cluster has no managed certificates, so back up your own separately";
+    if (s->recipient_count == 0)
+        return "NOT included without --encrypt-to: after the loss of all members, every host needs a new certificate";
+    return status->has_authority ? "included: a restore on new hosts keeps all certificates valid"
+                                 : "NOT stored in its current state yet";
+}
+
+static void put_status(struct buf *b, const struct offsite_status *s)
+{
+    if (s->backup_ms > 0)
+        buf_appendf(b, "Last backup:  revision %" PRId64 ", %s, verified", s->backup_revision,
+                    moment_format(s->backup_ms / 1000 * 1000).text);
+    else
+        buf_appendf(b, "Last backup:  %s",
+                    s->updated_ms > 0 ? "none yet" : "unknown: " UNIT_ARCHIVE " does not run here");
+    if (s->failing_since_ms > 0)
+        buf_appendf(b, "\nFailing:      since %s: %s",
+                    moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);
+}
+
+int report_offsite(const struct managed *m, json_t *settings, bool lists)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
+    CLEANUP(buf_fini) struct buf text = BUF_INIT, list = BUF_INIT, err = BUF_INIT;
+    const char *words[] = {"list", field_text(settings, "location"),
+                           admin_wants_json() ? "--json" : NULL, NULL};
+    const struct offsite_status status = report_read_status(m);
+    json_auto_t *shown = NULL;
+    json_t *result;
+    char error[OFFSITE_ERROR_BYTES];
+    int failed;
+
+    if (offsite_settings_from_json(settings, &s, error) < 0)
+        return admin_fail("the settings are invalid: %s", error);
+    shown = offsite_settings_to_json(&s);
+    offsite_settings_drop_secrets(shown);
+    json_object_del(shown, "ca_bundle");
+    result = json_pack("{sb sO so sb sb}", "enabled", true, "settings", shown, "status",
+                       offsite_status_to_json(&status), "ca_included", status.has_authority,
+                       "cluster_wide", m->host.has_authority);
+    put_settings(&text, &s);
+    buf_appendf(&text, "CA:           %s\n", describe_ca(m, &s, &status));
+    put_status(&text, &status);
+    failed =
+        lists ? access_run_archive(settings, words, (struct admin_run){.out = &list, .err = &err})
+              : 0;
+    if (list.len > 0) {
+        json_object_set_new(result, "contents", json_loads((const char *)list.data, 0, NULL));
+        buf_appendf(&text, "\n\n%s", (const char *)list.data);
+    }
+    if (!lists && !m->host.has_authority)
+        buf_appendf(
+            &text,
+            "\n\nOnly this host is configured. Run the same command on each other member and standby.");
+    admin_result(result, "%.*s", (int)text.len, (const char *)text.data);
+    return failed != 0 ? admin_fail("cannot list the location: %s", (const char *)err.data) : 0;
+}

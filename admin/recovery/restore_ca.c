@@ -1,0 +1,118 @@
+/* See restore_ca.h. */
+#include "admin/recovery/restore_ca.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "admin/cli/output.h"
+#include "admin/host/address.h"
+#include "admin/host/scratch.h"
+#include "admin/recovery/guard.h"
+#include "lib/offsite/authority.h"
+#include "lib/offsite/settings.h"
+#include "lib/trust/files.h"
+#include "lib/trust/registry.h"
+#include "lib/util/buf.h"
+#include "lib/util/xmalloc.h"
+
+static int create(const struct managed *m, const char *dir, json_t *authority)
+{
+    const struct trust_create_args args = {
+        .cluster = field_text(registry_get(authority, "settings", "cluster"), "value"),
+        .name = m->self.name,
+        .address = m->self.address,
+        .registry = authority};
+    struct trust_error e;
+
+    return trust_create(dir, &args, &e) < 0 ? admin_fail("%s", e.text) : 0;
+}
+
+/* Lists those at other addresses as the file `members` does. Returns whether one had this address. */
+static bool list_members(json_t *authority, struct buf *list)
+{
+    bool has_own = false;
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(authority, "hosts"), id, host) {
+        if (!registry_is_keeper(host))
+            continue;
+        if (address_is_own(field_text(host, "address")))
+            has_own = true;
+        else
+            buf_appendf(list, "%s=%s\n", field_text(host, "name"), field_text(host, "address"));
+    }
+    buf_append_u8(list, '\0');
+    return has_own;
+}
+
+/* The guard needs a trust directory, so it gets a temporary one with the former members. */
+int restore_ca_check(const struct managed *m, json_t *authority, const char *expel)
+{
+    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(managed_fini) struct managed trial = {.is_enrolled = true};
+    CLEANUP(guard_fini) struct guard g = {0};
+    CLEANUP(buf_fini) struct buf members = BUF_INIT;
+    struct trust_error e;
+
+    if (scratch_open(&scratch) < 0)
+        return -1;
+    trial.trust_dir = xasprintf("%s/trust", scratch.dir);
+    (void)list_members(authority, &members);
+    if (create(m, trial.trust_dir, authority) < 0)
+        return -1;
+    if (trust_file_write(trial.trust_dir, TRUST_MEMBERS_FILE, (const char *)members.data, &e) < 0)
+        return admin_fail("%s", e.text);
+    /* `trial` has no name, because a former member with this host's name is another host. */
+    guard_look(&g, &trial, GUARD_RESTORE);
+    if (guard_check(&g, expel, false) == 0)
+        return 0;
+    return admin_fail("For a separate copy of a cluster that still runs, add --new-ca instead");
+}
+
+int restore_ca_install(const struct managed *m, json_t *authority)
+{
+    admin_progress("Restoring the CA, with a certificate for %s at %s.", m->self.name,
+                   m->self.address);
+    return create(m, m->trust_dir, authority);
+}
+
+static void put_resumption(struct buf *b, const struct offsite_settings *s, const char *cluster_id)
+{
+    buf_appendf(
+        b,
+        "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup --to '%s' --continue %s",
+        *s->location != '/' ? ", with the AWS_* variables set" : "", s->location, cluster_id);
+    for (size_t i = 0; i < s->recipient_count; i++)
+        buf_appendf(b, " --encrypt-to '%.*s'", (int)strcspn(s->recipients[i], "'"),
+                    s->recipients[i]);
+    if (s->keep != OFFSITE_KEEP_DEFAULT)
+        buf_appendf(b, " --keep %" PRId64, s->keep);
+    if (s->interval_s != OFFSITE_INTERVAL_S_DEFAULT)
+        buf_appendf(b, " --interval %" PRId64 "s", s->interval_s);
+    buf_appendf(b, "%s%s", s->compress ? "" : " --compress=false",
+                s->archive ? "" : " --archive=false");
+}
+
+char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
+    CLEANUP(buf_fini) struct buf others = BUF_INIT;
+    struct buf b = BUF_INIT;
+    char error[OFFSITE_ERROR_BYTES];
+
+    buf_appendf(
+        &b,
+        " The CA is restored, and the former members are revoked.\nApplication hosts and standbys ");
+    if (list_members(authority, &others))
+        buf_appendf(&b, "follow by themselves.");
+    else
+        buf_appendf(
+            &b,
+            "follow once a new member has a former one's address. Otherwise, run on each:\n\n    conclave renumber %s=%s",
+            m->host.name, m->host.address);
+    if (offsite_settings_from_json(registry_setting(authority, OFFSITE_REGISTRY_SETTING), &s,
+                                   error) == 0)
+        put_resumption(&b, &s, cluster_id);
+    buf_append_u8(&b, '\0');
+    return (char *)b.data;
+}

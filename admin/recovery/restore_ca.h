@@ -1,0 +1,13 @@
+/* Gives a host without a cluster the CA of a lost one, from its stored copy. Failures are reported. */
+#ifndef CONCLAVE_ADMIN_RESTORE_CA_H
+#define CONCLAVE_ADMIN_RESTORE_CA_H
+
+#include "admin/membership/managed.h"
+
+/* Applies the guard to the members that `authority` names, and changes nothing. */
+int restore_ca_check(const struct managed *m, json_t *authority, const char *expel);
+int restore_ca_install(const struct managed *m, json_t *authority);
+/* What the operator has to do about application hosts and off-host backups; free(). */
+char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id);
+
+#endif

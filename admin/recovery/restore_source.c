@@ -1,0 +1,130 @@
+/* See restore_source.h. */
+#include "admin/recovery/restore_source.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "admin/cli/output.h"
+#include "admin/host/scratch.h"
+#include "admin/offsite/access.h"
+#include "lib/cli/moment.h"
+#include "lib/offsite/settings.h"
+#include "lib/trust/files.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/xmalloc.h"
+
+enum { FETCH_EXIT_USAGE = 2 };
+
+/* A file with such flags is one backup of a location. */
+bool restore_source_is_location(const struct restore_source *s)
+{
+    struct stat st;
+
+    return access_is_bucket(s->name) ||
+           (stat(s->name, &st) == 0 &&
+            (S_ISDIR(st.st_mode) ||
+             (S_ISREG(st.st_mode) && (*s->moment != '\0' || *s->identity != '\0'))));
+}
+
+static int run_fetch(struct restore_source *s, const char *output, const char *authority)
+{
+    CLEANUP(freep) char *location =
+        access_is_bucket(s->name) ? xstrdup(s->name) : realpath(s->name, NULL);
+    const char *const options[][2] = {{"--to", s->moment},
+                                      {"--identity", s->identity},
+                                      {"--authority-output", s->wants_authority ? authority : ""}};
+    const char *words[12] = {"fetch", location, "--json", "--output", output};
+    json_auto_t *settings = trust_file_read_json(s->trust_dir, OFFSITE_SETTINGS_FILE, NULL);
+    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    size_t count = 5;
+    int status;
+
+    if (location == NULL)
+        return admin_fail_path(s->name, errno);
+    if (settings == NULL)
+        settings = json_object();
+    if (access_gather(settings, location, s->credentials_file, false) < 0)
+        return -1;
+    for (size_t i = 0; i < ARRAY_LEN(options); i++)
+        if (*options[i][1] != '\0') {
+            words[count++] = options[i][0];
+            words[count++] = options[i][1];
+        }
+    admin_progress("Fetching from %s.", location);
+    status = access_run_archive(
+        settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});
+    if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
+        return 0;
+    return (status == FETCH_EXIT_USAGE ? admin_fail_usage : admin_fail)(
+        "nothing was restored%s%s", err.len > 0 ? ": " : "",
+        err.len > 0 ? (const char *)err.data : "");
+}
+
+static int fetch(struct restore_source *s)
+{
+    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(freep) char *output = NULL, *authority = NULL;
+    int64_t time_ms;
+    int fd;
+
+    if (scratch_open(&scratch) < 0)
+        return -1;
+    output = xasprintf("%s/snapshot.db", scratch.dir);
+    authority = xasprintf("%s/authority.json", scratch.dir);
+    if (run_fetch(s, output, authority) < 0)
+        return -1;
+    if ((fd = open(output, O_RDONLY)) < 0)
+        return admin_fail_path(output, errno);
+    s->file = (struct plain_file){xasprintf("/proc/self/fd/%d", fd), true, fd};
+    if (s->wants_authority && field_flag(s->fetched, "authority") &&
+        (s->authority = json_load_file(authority, 0, NULL)) == NULL)
+        return admin_fail("the stored CA is corrupt; to restore without it, add --new-ca");
+    time_ms = field_number(s->fetched, "time_ms");
+    s->point = xasprintf("revision %" PRId64 "%s%s", field_number(s->fetched, "revision"),
+                         time_ms > 0 ? " of " : "", time_ms > 0 ? moment_format(time_ms).text : "");
+    return 0;
+}
+
+static int open_file(struct restore_source *s)
+{
+    struct io_error e;
+
+    if (plain_file_open(s->name, NULL, &s->file, &e) < 0)
+        return admin_fail("%s: %s", s->name, e.text);
+    if (s->file.is_copy)
+        fcntl(s->file.fd, F_SETFD, 0);
+    if (strcmp(s->name, "-") == 0 || strcmp(s->name, "/dev/stdin") == 0) {
+        CLEANUP(closep) int terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC);
+
+        if (terminal > STDIN_FILENO)
+            dup2(terminal, STDIN_FILENO);
+    }
+    return 0;
+}
+
+int restore_source_open(struct restore_source *s)
+{
+    /* `--identity -` and /dev/stdin would be conclave-archive's input, which has the settings. */
+    if (strcmp(s->identity, "-") == 0 || strcmp(s->identity, "/dev/stdin") == 0)
+        return admin_fail_usage(
+            "--identity cannot read standard input; give a file, or <(COMMAND)");
+    if (restore_source_is_location(s))
+        return fetch(s);
+    if (strcmp(s->name, "-") != 0 && access(s->name, F_OK) < 0)
+        return admin_fail_path(s->name, errno);
+    if (*s->moment != '\0' || *s->identity != '\0')
+        return admin_fail_usage(
+            "--to and --identity need a location; decrypt a stream with age -d");
+    return open_file(s);
+}
+
+void restore_source_close(struct restore_source *s)
+{
+    plain_file_close(&s->file);
+    json_decref(s->fetched);
+    json_decref(s->authority);
+    free(s->point);
+}
