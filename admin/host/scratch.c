@@ -50,7 +50,9 @@ static int lock_dir(const char *dir)
 /* An empty directory may be another command's that is about to be locked. */
 static void remove_abandoned(const char *parent)
 {
-    CLEANUP(freep) char *pattern = xasprintf("%s/" PREFIX "??????/*", parent);
+    CLEANUP(freep) char *pattern = xasprintf("%s/" PREFIX "??????"
+                                             "/*",
+                                             parent);
     glob_t found = {0};
 
     (void)glob(pattern, 0, NULL, &found);

@@ -27,7 +27,7 @@
 static int verify(struct restore_source *source, json_t **ret)
 {
     const char *argv[] = {
-        admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->file.path, NULL};
+        admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->path, NULL};
     const char *env[] = {NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
 
@@ -186,7 +186,7 @@ static int run(const struct ctl_args *args)
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL ? restore_ca_install(&m, source.authority)
                                   : init_create_ca(&m, args)) < 0 ||
-        restore(&m, source.file.path, bump) < 0 || managed_take_over(&m, result) < 0 ||
+        restore(&m, source.path, bump) < 0 || managed_take_over(&m, result) < 0 ||
         managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
         managed_back_up(&m) < 0)
         return -1;
@@ -197,7 +197,7 @@ static int run(const struct ctl_args *args)
 
 static const struct ctl_flag flags[] = {
     MANAGED_FLAG_TEXT("to", "the moment of a location to restore (default: the newest)"),
-    MANAGED_FLAG_TEXT("identity", "the file with the private key of an encrypted location"),
+    MANAGED_FLAG_TEXT("identity", "the file with the private key of an encrypted backup"),
     ACCESS_FLAG,
     {.name = "new-ca",
      .type = CTL_FLAG_BOOL,

@@ -12,21 +12,30 @@
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
 #include "lib/offsite/settings.h"
+#include "lib/stream/pack.h"
+#include "lib/stream/plain_file.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCH_EXIT_USAGE = 2 };
 
-/* A file with such flags is one backup of a location. */
-bool restore_source_is_location(const struct restore_source *s)
+/* A file with a moment is one backup of a location. */
+static bool is_location(const struct restore_source *s)
 {
     struct stat st;
 
     return access_is_bucket(s->name) ||
            (stat(s->name, &st) == 0 &&
-            (S_ISDIR(st.st_mode) ||
-             (S_ISREG(st.st_mode) && (*s->moment != '\0' || *s->identity != '\0'))));
+            (S_ISDIR(st.st_mode) || (S_ISREG(st.st_mode) && *s->moment != '\0')));
+}
+
+/* The descriptor stays open across exec. */
+static int keep_copy(struct restore_source *s, int fd)
+{
+    s->copy_fd = fcntl(fd, F_DUPFD, STDERR_FILENO + 1);
+    s->path = xasprintf("/proc/self/fd/%d", s->copy_fd);
+    return s->copy_fd < 0 ? admin_fail_path(s->name, errno) : 0;
 }
 
 static int run_fetch(struct restore_source *s, const char *output, const char *authority)
@@ -67,8 +76,8 @@ static int fetch(struct restore_source *s)
 {
     CLEANUP(scratch_close) struct scratch scratch = {0};
     CLEANUP(freep) char *output = NULL, *authority = NULL;
+    CLEANUP(closep) int fd = -1;
     int64_t time_ms;
-    int fd;
 
     if (scratch_open(&scratch) < 0)
         return -1;
@@ -76,54 +85,83 @@ static int fetch(struct restore_source *s)
     authority = xasprintf("%s/authority.json", scratch.dir);
     if (run_fetch(s, output, authority) < 0)
         return -1;
-    if ((fd = open(output, O_RDONLY)) < 0)
+    if ((fd = open(output, O_RDONLY | O_CLOEXEC)) < 0)
         return admin_fail_path(output, errno);
-    s->file = (struct plain_file){xasprintf("/proc/self/fd/%d", fd), true, fd};
     if (s->wants_authority && field_flag(s->fetched, "authority") &&
         (s->authority = json_load_file(authority, 0, NULL)) == NULL)
         return admin_fail("the stored CA is corrupt; to restore without it, add --new-ca");
     time_ms = field_number(s->fetched, "time_ms");
     s->point = xasprintf("revision %" PRId64 "%s%s", field_number(s->fetched, "revision"),
                          time_ms > 0 ? " of " : "", time_ms > 0 ? moment_format(time_ms).text : "");
+    return keep_copy(s, fd);
+}
+
+static int decrypt(struct restore_source *s)
+{
+    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(buf_fini_secret) struct buf keys = BUF_INIT;
+    CLEANUP(source_freep) struct source *in = NULL;
+    CLEANUP(freep) char *path = NULL;
+    CLEANUP(closep) int fd = -1;
+    struct io_error e;
+
+    if (pack_read_identity(s->identity, &keys, &e) < 0)
+        return admin_fail("%s", e.text);
+    if (scratch_open(&scratch) < 0)
+        return -1;
+    path = xasprintf("%s/snapshot.db", scratch.dir);
+    if ((fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600)) < 0)
+        return admin_fail_path(path, errno);
+    if ((in = source_open(s->name, &e)) == NULL ||
+        (in = unpack(in, buf_bytes(&keys), &e)) == NULL || source_copy(in, fd, path, &e) < 0)
+        return admin_fail("%s: %s", s->name, e.text);
+    return keep_copy(s, fd);
+}
+
+static int decompress(struct restore_source *s)
+{
+    CLEANUP(plain_file_close) struct plain_file file = {0};
+    struct io_error e;
+
+    if (plain_file_open(s->name, NULL, &file, &e) < 0)
+        return admin_fail("%s: %s", s->name, e.text);
+    if (file.is_copy)
+        return keep_copy(s, file.fd);
+    s->path = TAKE(file.path);
     return 0;
 }
 
-static int open_file(struct restore_source *s)
+static bool is_stdin(const char *name)
 {
-    struct io_error e;
-
-    if (plain_file_open(s->name, NULL, &s->file, &e) < 0)
-        return admin_fail("%s: %s", s->name, e.text);
-    if (s->file.is_copy)
-        fcntl(s->file.fd, F_SETFD, 0);
-    if (strcmp(s->name, "-") == 0 || strcmp(s->name, "/dev/stdin") == 0) {
-        CLEANUP(closep) int terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC);
-
-        if (terminal > STDIN_FILENO)
-            dup2(terminal, STDIN_FILENO);
-    }
-    return 0;
+    return strcmp(name, "-") == 0 || strcmp(name, "/dev/stdin") == 0;
 }
 
 int restore_source_open(struct restore_source *s)
 {
-    /* `--identity -` and /dev/stdin would be conclave-archive's input, which has the settings. */
-    if (strcmp(s->identity, "-") == 0 || strcmp(s->identity, "/dev/stdin") == 0)
+    CLEANUP(closep) int terminal = -1;
+
+    /* conclave-archive's input has the settings. */
+    if (is_stdin(s->identity))
         return admin_fail_usage(
             "--identity cannot read standard input; give a file, or <(COMMAND)");
-    if (restore_source_is_location(s))
+    if (is_location(s))
         return fetch(s);
-    if (strcmp(s->name, "-") != 0 && access(s->name, F_OK) < 0)
+    if (!is_stdin(s->name) && access(s->name, F_OK) < 0)
         return admin_fail_path(s->name, errno);
-    if (*s->moment != '\0' || *s->identity != '\0')
-        return admin_fail_usage(
-            "--to and --identity need a location; decrypt a stream with age -d");
-    return open_file(s);
+    if (*s->moment != '\0')
+        return admin_fail_usage("a stream has one state only; --to needs a location");
+    if ((*s->identity != '\0' ? decrypt(s) : decompress(s)) < 0)
+        return -1;
+    if (is_stdin(s->name) && (terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC)) >= 0)
+        dup2(terminal, STDIN_FILENO);
+    return 0;
 }
 
 void restore_source_close(struct restore_source *s)
 {
-    plain_file_close(&s->file);
+    if (s->copy_fd > 0)
+        close(s->copy_fd);
+    free(s->path);
     json_decref(s->fetched);
     json_decref(s->authority);
     free(s->point);

@@ -3,7 +3,7 @@
 #define CONCLAVE_ADMIN_RESTORE_SOURCE_H
 
 #include <jansson.h>
-#include "lib/stream/plain_file.h"
+#include <stdbool.h>
 
 /* Begin with the first group; a text that was not given is "". */
 struct restore_source {
@@ -11,14 +11,14 @@ struct restore_source {
     const char *trust_dir; /* with the settings whose credentials may serve */
     bool wants_authority;
 
-    /* A copy has no name in any directory. Children can open `file.path` too. */
-    struct plain_file file;
+    char *
+        path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */
+    int copy_fd;       /* 0: there is no copy */
     json_t *fetched;   /* of a location: revision, time_ms and cluster_id */
     json_t *authority; /* the stored CA, if it was wanted and there is one */
     char *point;       /* "revision N", with its time if that is known */
 };
 
-bool restore_source_is_location(const struct restore_source *s);
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */
 int restore_source_open(struct restore_source *s);
 void restore_source_close(struct restore_source *s);

@@ -28,7 +28,7 @@ static const char usage[] =
     "run this with the same file on every host, and start them again. FILE may be compressed, or\n"
     "be - for standard input, or a location of conclave backup.\n\n"
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
-    "  --identity=PATH     the private key of an encrypted location\n"
+    "  --identity=PATH     the private key of an encrypted backup\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
@@ -335,10 +335,9 @@ int restore_unmanaged(int argc, char **argv)
         restore_source_close(&r.source);
         return -1;
     }
-    if (restore_data_open(&r.data, r.source.file.path) == 0 &&
-        load_settings(&r, argc, argv + 1) == 0 && check_settings(&r.settings) == 0 &&
-        restore_data_lock(&r.data) == 0 && check_members(&r) == 0 && confirm_moment(&r) == 0 &&
-        check_others(&r) == 0)
+    if (restore_data_open(&r.data, r.source.path) == 0 && load_settings(&r, argc, argv + 1) == 0 &&
+        check_settings(&r.settings) == 0 && restore_data_lock(&r.data) == 0 &&
+        check_members(&r) == 0 && confirm_moment(&r) == 0 && check_others(&r) == 0)
         e = replace_data(&r);
     if (e == 0 && !names_config && r.settings.file == NULL)
         admin_progress(

@@ -6,6 +6,7 @@ import time
 
 import addresses
 import machines
+import offsite
 from clients import Load
 from life import RUNS_INSTALLED_BUILD
 from machines import Host, at_once, expect, expect_in, wait_for
@@ -19,7 +20,7 @@ class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app", "spare"])
         self.book = Runbook(self.hosts)
-        self.book.all = [block for block in self.book.all if block[0] not in addresses.SECTIONS]
+        self.book.all = [block for block in self.book.all if block[0] not in addresses.SECTIONS + offsite.SECTIONS]
         self.members, self.others = [self.n1, self.n2, self.n3], [self.app]  # the hosts that have joined
         self.shop = ""  # flags of conclavectl
         self.backed_up = set()  # keys

@@ -29,6 +29,7 @@ SCENARIOS = [
     "adopt",
     "life",
     "addresses",
+    "offsite",
     "secure",
     "secure_adopted",
     "status",

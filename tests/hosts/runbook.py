@@ -17,6 +17,7 @@ class Runbook:
         self.all = [(title, i) for title, blocks in self.blocks.items() for i in range(len(blocks))]
         self.followed = []  # in the order of their first runs
         self.tokens = {}  # by role: the last one that a block has printed
+        self.values = {}  # of other words in capitals
 
     def fill_in(self, block):
         """Pastes a token as an operator would."""
@@ -24,6 +25,8 @@ class Runbook:
             role = next((role for role in ("proxy", "standby") if f"--{role}" in line[1]), "member")
             expect(role in self.tokens, f"no block has printed a {role} token")
             return line[1] + self.tokens[role]
+        for word, value in self.values.items():
+            block = block.replace(word, value)
         return re.sub(r"^(conclave join .*)\bTOKEN$", token, block, flags=re.M)
 
     def follow(self, title, step=None, only=None, instead=None):

@@ -11,7 +11,7 @@ from estate import PATIENCE_S, Estate, Failure, Host, Refused, expect, handshake
 
 CASES = []
 KEEPER_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
-                     "lifetime", "finish-securing")
+                     "lifetime", "finish-securing", "offsite")
 HOST_OPERATIONS = ("refresh", "overview", "members", "add", "promote", "leave", "become-proxy")
 
 

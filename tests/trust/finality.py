@@ -48,7 +48,7 @@ def stale_member_grants_nothing():
         e.isolate(n3)
         n3.start()
         n1.call(n3, "refresh", renew=True)
-        for operation in ("token-create", "issue", "rotate", "lifetime", "finish-securing", "remove", "token-list", "add", "promote"):
+        for operation in ("token-create", "issue", "rotate", "lifetime", "finish-securing", "offsite", "remove", "token-list", "add", "promote"):
             refuses("busy", "majority", lambda o=operation: n4.call(n3, o, role="member", ttl_s=60, name="n1"))
         refuses("busy", "majority", lambda: n4.call(n3, "sync", registry=PLANTED))
         refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))

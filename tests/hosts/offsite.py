@@ -1,0 +1,177 @@
+"""Recovery by the runbook, with authentication on: a deleted prefix comes back, and after the loss of all members, new
+ones are restored from a bucket to a chosen second. The application host keeps its certificate."""
+
+import json
+import sys
+import time
+
+import machines
+from machines import Host, at_once, expect, expect_in, wait_for
+from packages import TOP
+from runbook import Runbook
+
+sys.path.append(str(TOP / "tests/lib"))
+import bucket  # noqa: E402
+
+SECTIONS = ["Keep backups off the hosts", "Undo a deletion", "Restore after losing all members"]
+TRUST = "/var/lib/conclave_trust"
+
+
+class Site(machines.Site):
+    def __init__(self, groups):
+        super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"])
+        self.book = Runbook(self.hosts)
+        self.book.all = [block for block in self.book.all if block[0] in SECTIONS]
+        self.bucket = bucket.Bucket(name="backups", address="10.0.0.254").__enter__()
+        self.shop = self.key = self.chosen = self.kept = None
+
+
+def put_file(host, name, text):
+    (host.root / "root" / name).write_text(text)
+
+
+def give_credentials(s, host):
+    put_file(host, "bucket.env", "".join(f"{name}={value}\n" for name, value in s.bucket.environment().items()
+                                         if name.startswith("AWS_")))
+
+
+def shop_keys(s):
+    return json.loads(s.app.sh(f"{s.shop} get --prefix /shop/ -w json")).get("kvs", [])
+
+
+def mark_second():
+    """Returns a whole second that lies well between the writes before and after this call."""
+    second = int(time.time()) + 2
+    wait_for("the second", lambda: time.time() > second + 1)
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(second))
+
+
+def offsite_status(host):
+    return json.loads(host.sh("conclave status -w json 2>/dev/null", status=None)).get("offsite", {})
+
+
+def cluster_forms_with_a_login(s):
+    at_once(s.hosts, Host.boot)
+    at_once(s.hosts, Host.install)
+    s.book.follow("Form a cluster")
+    s.book.follow("Require a login")
+    s.shop = f"conclavectl --user shop:{s.n1.sh('cat shop.password').strip()}"
+    s.n1.sh("conclave cert issue shop; conclave cert issue thief; conclave backup | grep 'are off'")
+    s.n1.sh("pgrep -f conclave-archiv[e]", status=1)
+
+
+def backups_reach_the_bucket_although_a_member_is_down(s):
+    s.n3.power_off()
+    give_credentials(s, s.n1)
+    expect_in("CA:           included", s.book.follow("Keep backups off the hosts"))
+    s.key = s.n1.sh("cat backup.key; rm backup.key bucket.env")
+    s.n3.boot()
+    for member in (s.n2, s.n3):
+        member.wait("systemctl is-active conclave-archive; curl -sS --unix-socket /run/conclave/admin.sock http://x/metrics |"
+                    "grep '^conclave_offsite_backup_timestamp_seconds [1-9]'")
+    s.app.wait("conclave status | grep 'Off-host: *backup of'")
+    expect_in("run this command on one", s.app.sh("conclave backup", status=1))
+
+
+def deleted_prefix_comes_back(s):
+    s.app.sh(f"for i in $(seq 20); do {s.shop} put /shop/item/$i value-$i; done")
+    before = {kv["key"]: kv["value"] for kv in shop_keys(s)}
+    s.book.values["TIME"] = mark_second()
+    expect(s.app.sh(f"{s.shop} del --prefix /shop/").strip() == "21", "the deletion")
+    s.book.follow("Undo a deletion")
+    expect({kv["key"]: kv["value"] for kv in shop_keys(s)} == before, "the keys differ after the revert")
+
+
+def archive_outlives_the_uploader(s):
+    uploader = next(m for m in (s.n1, s.n2, s.n3) if json.loads(m.sh("cat /var/lib/conclave_archive/status.json"))["is_uploader"])
+    for name in ("shop", "thief"):
+        s.app.receive(s.n1.root / "root" / name, "/root")
+    uploader.pull_plug()
+    survivor = next(m for m in (s.n1, s.n2) if m is not uploader)
+    s.app.wait(f"{s.shop} put /shop/late kept")
+    s.kept, s.chosen = shop_keys(s), mark_second()
+    s.app.sh(f"{s.shop} del --prefix /shop/item/; {s.shop} put /shop/late lost")
+    survivor.sh("conclave remove --client thief --yes")  # after the chosen second
+    done = time.time()
+    wait_for("the archive", lambda: offsite_status(survivor).get("archive_time", 0) > done + 1)
+    survivor.wait("conclave backup | grep 'CA: *included'")
+
+
+def restore_refuses_while_members_run(s):
+    give_credentials(s, s.n4)
+    put_file(s.n4, "backup.key", s.key)
+    command = "conclave restore s3://backups/prod --credentials-file bucket.env --yes"
+    expect_in("--identity", s.n4.sh(command, status=1))
+    expect_in("still run", s.n4.sh(f"{command} --identity backup.key --name n1", status=1))
+    s.n4.sh(f"test ! -e {TRUST}/host.json; test -z \"$(ls /var/tmp | grep conclave-restore)\"")
+
+
+def new_members_are_restored_to_the_chosen_second(s):
+    s.app.sh(f"cp {TRUST}/host.pem {TRUST}/host.key .")
+    s.old_member = (s.n1.root / TRUST[1:] / "host.pem").read_text() + (s.n1.root / TRUST[1:] / "host.key").read_text()
+    at_once([member for member in (s.n1, s.n2, s.n3) if member.is_up()], Host.pull_plug)
+    at_once([s.n1, s.n2, s.n3], Host.wipe)
+    s.book.values["TIME"] = s.chosen
+    said = s.book.follow("Restore after losing all members", 0)
+    expect_in(s.chosen[:-len(" UTC")][:10], said)
+    s.resumption = next(line for line in said.splitlines() if line.startswith("    conclave backup "))
+    s.book.follow("Restore after losing all members", 1)
+
+
+def get_as(s, files):
+    return s.app.sh(f"curl -sSk -m 20 {files} https://10.0.0.4:2379/version", status=None)
+
+
+def certificates_are_as_before(s):
+    expect_in("kept", s.app.sh("cd shop; conclavectl --endpoints https://10.0.0.5:2379 --cacert ca.pem --cert client.pem "
+                               "--key client.key get /shop/late"))
+    expect_in("etcdserver", get_as(s, "--cert host.pem --key host.key"))
+    put_file(s.app, "member.pem", s.old_member)
+    for files in ("--cert thief/client.pem --key thief/client.key", "--cert member.pem"):
+        expect("etcdserver" not in get_as(s, files), f"{files} is accepted")
+
+
+def application_host_works_again(s):
+    s.book.follow("Restore after losing all members", 2)
+    expect(shop_keys(s) == s.kept, "the keys or their revisions differ from those of the chosen second")
+    s.app.sh(f"{s.shop} put /shop/again yes; cmp host.key {TRUST}/host.key; conclave cert renew")
+    expect_in("user name is empty", s.app.sh("conclavectl get /shop/late", status=1))
+
+
+def backups_resume(s):
+    expect_in("--continue", s.n4.sh("conclave backup --to s3://backups/prod --credentials-file bucket.env", status=1))
+    expect_in("CA:           included", s.n4.sh(f"{s.resumption} --credentials-file bucket.env"))
+    s.n5.wait("systemctl is-active conclave-archive")
+    s.book.check_all_followed()
+
+
+def secret_is_only_on_members(s):
+    s.n5.sh("conclave leave --yes --keep-proxy")
+    for host in (s.n5, s.app):
+        host.sh(f"grep -rlF '{bucket.SECRET_ACCESS_KEY}' /etc /run/conclave* /var/lib/conclave* /var/tmp", status=1)
+    for host in s.hosts:
+        expect(bucket.SECRET_ACCESS_KEY not in host.logs(), f"the log of {host.name} has the secret")
+
+
+def mounted_directory_needs_no_drop_in(s):
+    s.n4.sh("mkdir /mnt/backups; mount -t tmpfs -o mode=755 none /mnt/backups")
+    expect_in("user conclave must be able to write", s.n4.sh("conclave backup --to /mnt/backups/prod", status=1))
+    s.n4.sh("chown conclave /mnt/backups; conclave backup --to /mnt/backups/prod; find /mnt/backups -name '*.age' | grep .")
+    s.n4.sh(f"! grep -rF '{bucket.SECRET_ACCESS_KEY}' {TRUST}")
+    s.n4.sh("conclave backup --off")
+    wait_for("the end of the reports", lambda: not offsite_status(s.n4))
+
+
+STEPS = [
+    cluster_forms_with_a_login,
+    backups_reach_the_bucket_although_a_member_is_down,
+    deleted_prefix_comes_back,
+    archive_outlives_the_uploader,
+    restore_refuses_while_members_run,
+    new_members_are_restored_to_the_chosen_second,
+    certificates_are_as_before,
+    application_host_works_again,
+    backups_resume,
+    secret_is_only_on_members,
+    mounted_directory_needs_no_drop_in,
+]
