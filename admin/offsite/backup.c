@@ -200,7 +200,8 @@ static int restart_service(const struct managed *m, struct offsite_status *ret)
 }
 
 /* `known_ms` is the time of a backup that does not count. */
-static int await_copy(const struct managed *m, const json_t *settings, int64_t known_ms)
+static int await_copy(const struct managed *m, const json_t *settings, int64_t known_ms,
+                      struct offsite_status *ret)
 {
     bool needs_ca =
         m->host.has_authority && json_array_size(json_object_get(settings, "recipients")) > 0;
@@ -210,7 +211,8 @@ static int await_copy(const struct managed *m, const json_t *settings, int64_t k
         const struct offsite_status s = report_read_status(m);
         bool has_backup = s.backup_ms != 0 && s.backup_ms != known_ms;
 
-        if (has_backup && (s.has_authority || !needs_ca))
+        *ret = s;
+        if (has_backup && s.failing_since_ms == 0 && (s.has_authority || !needs_ca))
             return 0;
         if (!cluster_wait_more(&w, has_backup ? "the copy of the CA" : "a verified backup",
                                s.failing_since_ms != 0 ? s.error
@@ -232,7 +234,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object(), *own_id = NULL;
     const struct offsite_status before = report_read_status(m);
     struct offsite_status status;
-    bool needs_new;
+    int64_t known_ms = 0;
 
     if (old == NULL && !ctl_args_given(args, "to"))
         return admin_fail("off-host backups are off; give a location with --to");
@@ -244,12 +246,16 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (check_settings(m, settings) < 0 || (is_change && distribute(m, settings) < 0) ||
         restart_service(m, &status) < 0)
         return -1;
-    needs_new = has_same(old, settings, "location") && before.backup_ms != 0 &&
-                (ctl_args_bool(args, "now") || !has_same(old, settings, "recipients"));
-    if (needs_new && admin_systemctl("kill", "--kill-who=main", "--signal=USR1", UNIT_ARCHIVE) < 0)
+    /* The location may have old backups from an earlier use. */
+    if (!has_same(old, settings, "location"))
+        known_ms = status.backup_ms;
+    else if (ctl_args_bool(args, "now") || !has_same(old, settings, "recipients"))
+        known_ms = MAX(before.backup_ms, status.backup_ms);
+    if (known_ms != 0 &&
+        admin_systemctl("kill", "--kill-who=main", "--signal=USR1", UNIT_ARCHIVE) < 0)
         return -1;
     admin_unlock_host();
-    if (await_copy(m, settings, needs_new ? before.backup_ms : 0) < 0)
+    if (await_copy(m, settings, known_ms, &status) < 0)
         return -1;
     /* Retention will remove the predecessor's backups, and a restored cluster has to find these. */
     if (!json_equal(json_object_get(settings, "continues"), own_id)) {
@@ -257,7 +263,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         if (distribute(m, settings) < 0)
             return -1;
     }
-    return report_offsite(m, settings, false);
+    return report_offsite(m, settings, &status);
 }
 
 /* ---- the command ---- */
@@ -291,7 +297,7 @@ static int run(const struct ctl_args *args)
     if (is_change || is_now)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
-        return report_offsite(&m, settings, true);
+        return report_offsite(&m, settings, NULL);
     if (is_off && distribute(&m, NULL) < 0)
         return -1;
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",

@@ -64,13 +64,14 @@ static void put_status(struct buf *b, const struct offsite_status *s)
                     moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);
 }
 
-int report_offsite(const struct managed *m, json_t *settings, bool lists)
+int report_offsite(const struct managed *m, json_t *settings, const struct offsite_status *reached)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf text = BUF_INIT, list = BUF_INIT, err = BUF_INIT;
     const char *words[] = {"list", field_text(settings, "location"),
                            admin_wants_json() ? "--json" : NULL, NULL};
-    const struct offsite_status status = report_read_status(m);
+    const struct offsite_status status = reached != NULL ? *reached : report_read_status(m);
+    bool lists = reached == NULL;
     json_auto_t *shown = NULL;
     json_t *result;
     char error[OFFSITE_ERROR_BYTES];

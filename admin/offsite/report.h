@@ -7,7 +7,8 @@
 
 /* What this host's conclave-archive last wrote, or zeros. */
 struct offsite_status report_read_status(const struct managed *m);
-/* Prints the command's result. With `lists` it also reads the location, and fails if it cannot. */
-int report_offsite(const struct managed *m, json_t *settings, bool lists);
+/* Prints the command's result. `reached` is the status after a change. If it is NULL, this also lists
+ * the location, and fails if it cannot. */
+int report_offsite(const struct managed *m, json_t *settings, const struct offsite_status *reached);
 
 #endif

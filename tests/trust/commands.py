@@ -424,3 +424,37 @@ def cert_issue_warns_of_an_unknown_user():
         expect(warns("shpo"), False, "the warning without authentication")
         pages["/v3/auth/status"] = {"enabled": True}
         expect((warns("shpo"), warns("shop")), (True, False), "the warnings with authentication")
+
+
+@case
+def offsite_settings_reach_all_members_and_no_other_host():
+    def keep_at(host):
+        with contextlib.suppress(FileNotFoundError):
+            return json.loads(host.read("authority/offsite.json"))["keep"]
+
+    def configure_at(host, keep):
+        insist(lambda: host.ask("offsite", settings={"location": "s3://b/p", "secret_access_key": "s3cr3t", "keep": keep}))
+
+    with Estate() as e:
+        (n1, n2, n3), others = e.three(), [e.join("app", "proxy"), e.join("spare", "standby")]
+        refuses("invalid", "at least one", lambda: configure_at(n1, 0))
+        n1.set_clock(3600)
+        n1.stop()
+        n1.start()
+        n3.stop()
+        configure_at(n1, 1)
+        configure_at(n2, 2)  # Its clock is an hour behind that of the first change.
+        n3.start()
+        n1.set_clock(0)
+        n4 = e.join("n4", token=e.token(at=n2))
+        until("all members have them", lambda: [keep_at(host) for host in (n1, n2, n3, n4)] == [2] * 4)
+        n4.stop()
+        insist(lambda: n2.ask("remove", name="n4"))
+        n4.start()
+        until("the removed member has dropped them", lambda: keep_at(n4) is None and not n4.has_authority())
+        for host in (*others, n4):
+            with host.locked():
+                expect([path for path in host.dir.rglob("*") if path.is_file() and "s3cr3t" in path.read_text()], [], "files with the secret")
+        insist(lambda: n3.ask("offsite", settings=None))
+        until("they are off", lambda: [keep_at(host) for host in (n1, n2, n3)] == [None] * 3)
+        expect([host for host in e.hosts if "s3cr3t" in host.log()], [], "logs with the secret")

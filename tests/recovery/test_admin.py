@@ -1,0 +1,202 @@
+"""`conclave backup` and `conclave restore` on a host without managed certificates, and what status and doctor report.
+tests/hosts/offsite.py has the units and the CA."""
+
+import gzip
+import json
+import os
+import pty
+import subprocess
+import time
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from lib import Cluster, expect, until
+from lib.bucket import SECRET_ACCESS_KEY, Bucket
+
+PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
+# Stands in for systemctl. Only the unit conclave-archive is ever asked for.
+SYSTEMCTL = """#!/bin/sh
+cd "$CONCLAVE_ROOT"
+case $1 in
+start) mkdir -p var/lib/conclave_archive
+       setsid env -u AWS_ACCESS_KEY_ID -u AWS_SECRET_ACCESS_KEY {archive} run --period 300ms --admin-socket "$PWD/admin.sock" \\
+           --settings "$PWD/var/lib/conclave_trust/authority/offsite.json" --state "$PWD/var/lib/conclave_archive" \\
+           >>archive.log 2>&1 & echo $! >pid;;
+stop) [ ! -e pid ] || {{ kill "$(cat pid)"; while grep -qs '^State:.[^Z]' "/proc/$(cat pid)/status"; do sleep 0.05; done; rm pid; }};;
+kill) kill -USR1 "$(cat pid)";;
+esac
+"""
+
+
+class Host:
+    def __init__(self, cluster):
+        self.cluster, self.member = cluster, cluster.members[0]
+        self.root = root = Path(self.member.dir)
+        self.status_file = root / "var/lib/conclave_archive/status.json"
+        self.settings_file = root / "var/lib/conclave_trust/authority/offsite.json"
+        for name in ("etc/conclave", "bin", "tmp", "var/lib/conclave_archive"):
+            (root / name).mkdir(parents=True)
+        config = root / "etc/conclave/conclave.yml"
+        client, peer = self.member.client_url, self.member.peer_url
+        config.write_text(f"name: n1\ndata-dir: {self.member.data_dir}\nadmin-socket: {root}/admin.sock\n"
+                          f"offsite-status: {self.status_file}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\n"
+                          f"listen-peer-urls: {peer}\ninitial-advertise-peer-urls: {peer}\ninitial-cluster: n1={peer}\n")
+        self.member.args = lambda: [cluster.target.program, f"--config-file={config}"]
+        (root / "bin/systemctl").write_text(SYSTEMCTL.format(archive=PREFIX / "libexec/conclave/conclave-archive"))
+        (root / "bin/systemctl").chmod(0o755)
+        self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}", "TMPDIR": str(root / "tmp"),
+                    **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
+        cluster.start()
+        subprocess.run(["age-keygen", "-o", root / "key"], check=True, capture_output=True)
+        self.recipient = subprocess.check_output(["age-keygen", "-y", root / "key"], text=True).strip()
+
+    def run(self, *words, status=0, env=None, data=b""):
+        done = subprocess.run([PREFIX / "bin/conclave", *map(str, words)], input=data, capture_output=True, cwd=self.root,
+                              env=self.env | (env or {}), start_new_session=True, timeout=120, check=False)
+        said = (done.stdout + done.stderr).decode()
+        if status is not None:
+            expect(f"the status of {words}, which said {said}", done.returncode, status)
+        expect(f"{said!r} has no secret", SECRET_ACCESS_KEY not in said and "AGE-SECRET-KEY-1" not in said)
+        return done.stdout.decode() if "json" in words else said
+
+    def refuses(self, status, phrase, *words, **options):
+        said = self.run(*words, status=status, **options)
+        expect(f"{said!r} has {phrase!r}", phrase in said)
+
+    def json(self, *words):
+        return json.loads(self.run(*words, "-w", "json", status=None))
+
+    def value(self):
+        self.cluster.start()
+        with self.member.client() as client:
+            return client.get("key")[0].value
+
+
+@contextmanager
+def host():
+    with Cluster(1) as cluster:
+        h = Host(cluster)
+        try:
+            yield h
+        finally:
+            subprocess.run([h.root / "bin/systemctl", "stop"], env=h.env, check=True)
+
+
+def at_terminal(h, script, answers):
+    """Types each answer after its prompt. Returns the exit status and the screen."""
+    master, slave = pty.openpty()
+    screen = b""
+    with subprocess.Popen(["setsid", "-wc", "sh", "-c", script, PREFIX / "bin/conclave"], stdin=slave, stdout=slave, stderr=slave,
+                          cwd=h.root, env=h.env) as process:
+        os.close(slave)
+        with suppress(OSError):  # The terminal has closed.
+            while chunk := os.read(master, 4096):
+                screen += chunk
+                if answers and screen.endswith(answers[0][0].encode()):
+                    os.write(master, answers.pop(0)[1].encode() + b"\n")
+    os.close(master)
+    expect(f"the open questions after {screen}", answers, [])
+    return process.returncode, screen.decode()
+
+
+def refusals_change_nothing(h, bucket):
+    env, url = bucket.environment(), bucket.url()
+    (h.root / "two").write_text("[a]\naws_access_key_id = a\n[b]\naws_access_key_id = b\n")
+    h.refuses(1, "give a location", "backup", "--now")
+    h.refuses(1, "needs credentials", "backup", "--to", url, env={"AWS_ENDPOINT_URL": bucket.endpoint})
+    h.refuses(1, "one profile", "backup", "--to", url, "--credentials-file=two")
+    h.refuses(1, "Nothing was changed", "backup", "--to", url, env=env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+    h.refuses(1, "Nothing was changed", "backup", "--to", url, "--encrypt-to=age1nonsense", env=env)
+    h.refuses(2, "public key", "backup", "--to", url, "--encrypt-to", (h.root / "key").read_text().split()[-1], env=env)
+    h.refuses(2, "credentials", "backup", "--to", f"s3://id:{SECRET_ACCESS_KEY}@backups/prod", env=env)
+    h.refuses(2, "absolute", "backup", "--to", "backups")
+    h.refuses(2, "at least one", "backup", "--to", url, "--keep=0", env=env)
+    expect("the settings", h.json("backup"), {"enabled": False})
+
+
+def killed_restore_leaves_nothing(h, bucket):
+    def scratch():
+        return [path for place in (h.root / "tmp", Path("/var/tmp")) for path in place.glob("conclave-restore-*")]
+
+    others = scratch()
+    bucket.inject("hang", "^GET ")
+    with subprocess.Popen([PREFIX / "bin/conclave", "restore", bucket.url(), "--identity=key"], cwd=h.root, env=h.env,
+                          stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True) as process:
+        mine = until("the restore fetches", lambda: [path for path in scratch() if path not in others])[0]
+        expect("the mode of its directory", mine.stat().st_mode & 0o777, 0o700)
+        until("the janitor runs", lambda: len(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()) == 2)
+        os.killpg(process.pid, 9)
+    until("the directory is gone", lambda: not mine.exists())
+    bucket.heal()
+
+
+def test_bucket_is_set_up_changed_and_restored_from():
+    with host() as h, Bucket() as bucket, h.member.client() as client:
+        refusals_change_nothing(h, bucket)
+        access = bucket.settings()
+        status, screen = at_terminal(h, f'AWS_ENDPOINT_URL={bucket.endpoint} "$0" backup --to {bucket.url()}/ --encrypt-to {h.recipient}',
+                                     [("key ID: ", access["access_key_id"]), ("access key: ", SECRET_ACCESS_KEY)])
+        expect(screen, (status, "on each other member" in screen, SECRET_ACCESS_KEY in screen), (0, True, False))
+        expect("the mode of the settings", h.settings_file.stat().st_mode & 0o777, 0o600)
+        first = client.put("key", "first").header.revision
+        h.run("backup", "--keep=3", "--now", env={"AWS_ACCESS_KEY_ID": "unrelated", "AWS_SECRET_ACCESS_KEY": "unrelated"})
+        shown = h.json("backup")
+        expect("what stays and what changes", (shown["settings"]["recipients"], shown["settings"]["keep"], shown["ca_included"],
+                                               shown["status"]["backup_revision"]), ([h.recipient], 3, False, first))
+        second = client.put("key", "second").header.revision
+        last = client.put("key", "third").header.revision
+        until("the archive has it", lambda: json.loads(h.status_file.read_text())["archive_revision"] >= last)
+        h.member.stop()
+        killed_restore_leaves_nothing(h, bucket)
+        h.refuses(1, "--identity", "restore", bucket.url())
+        h.refuses(1, "nothing was restored", "restore", bucket.url(), "--identity=key", "--to", last + 1)
+        h.refuses(0, f"other members with --to {second}", "restore", bucket.url(), "--identity=key", "--to", second)
+        expect("the value", h.value(), b"second")
+        until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2)
+        h.run("backup", "--off")
+        until("the reports end", lambda: "offsite" not in h.json("status"))
+        expect("files with the secret", subprocess.run(["grep", "-rlF", SECRET_ACCESS_KEY, h.root], capture_output=True).stdout, b"")
+
+
+def test_restore_reads_pipes_and_packed_files():
+    with host() as h, h.member.client() as client:
+        client.put("key", "saved")
+        subprocess.run([PREFIX / "bin/conclavectl", "--endpoints", h.member.client_url, "snapshot", "save", h.root / "saved"],
+                       check=True, capture_output=True)
+        packed = gzip.compress((h.root / "saved").read_bytes())
+        sealed = subprocess.check_output(["age", "-r", h.recipient], input=packed)
+        (h.root / "saved.gz").write_bytes(packed)
+        for words, data in ((["-"], packed), (["saved.gz"], b""), (["-", "--identity", "key"], sealed)):
+            client.put("key", "later")
+            h.member.stop()
+            h.refuses(1, "-: ", "restore", "-", data=packed[:-9])
+            h.run("restore", *words, data=data)
+            expect(f"the value after {words}", h.value(), b"saved")
+        h.refuses(1, "age", "restore", "-", data=sealed)
+        h.refuses(2, "needs a location", "restore", "-", "--to=2", data=packed)
+
+
+def test_status_and_doctor_judge_the_reports():
+    with host() as h:
+        def judged(**changes):
+            now = int(time.time() * 1000)
+            h.status_file.write_text(json.dumps({"interval_s": 3600, "archive": True} | {
+                name: now - 1000 * age_s if name.endswith("_ms") and age_s is not None else age_s
+                for name, age_s in ({"updated_ms": 0, "backup_ms": 3000, "archive_ms": 5} | changes).items()}))
+            findings = json.loads(h.member.http("/conclave/status")[1])["findings"]
+            return h.json("status", "--timeout=30s")["problems"], [f["level"] for f in findings if f["check"] == "offsite"]
+
+        expect("without off-host backups", (h.json("status", "--timeout=30s")["verdict"], "Off-host" in h.run("status", status=None)),
+               ("healthy", False))
+        expect("a current archive", judged(), ([], ["ok"]))
+        expect("the screen has it", "archive up to" in h.run("status", "--timeout=30s"))
+        expect("a short failure", judged(failing_since_ms=1), ([], ["ok"]))
+        expect("an old gap", judged(gap_ms=90000), ([], ["ok"]))
+        expect("a new gap", judged(gap_ms=60), ([], ["ok", "warning"]))
+        expect("another cluster's file", judged(cluster_id="1", backup_ms=9000), ([], []))
+        for phrase, changes in (("failing for 10 min", {"failing_since_ms": 600}), ("failing for 10 min", {"updated_ms": 600}),
+                                ("2.0 h old", {"backup_ms": 7200}), ("ends 10 min ago", {"archive_ms": 600}),
+                                ("no verified", {"backup_ms": None, "archive_ms": None})):
+            problems, grades = judged(**changes)
+            expect(f"{problems} for {changes}", ([phrase in problem for problem in problems], grades), ([True], ["warning"]))
+        expect("the doctor's check", h.json("doctor", "--sample=0", "--timeout=30s")["checks"]["offsite"]["status"], "warning")
