@@ -73,7 +73,6 @@ NORETURN static void run_janitor(const char *dir, int pipe_fd, int lock_fd)
 
     sigfillset(&all);
     sigprocmask(SIG_BLOCK, &all, NULL);
-    setsid();
     dup2(pipe_fd, STDIN_FILENO);
     dup2(lock_fd, STDOUT_FILENO);
     closefrom(STDERR_FILENO);
@@ -107,6 +106,8 @@ int scratch_open(struct scratch *s)
         rmdir(dir);
         return admin_fail_path(dir, error);
     }
+    /* Here and not in the child, so that it is out of reach of ^C before there is a file. */
+    setpgid(s->janitor, s->janitor);
     s->lifeline_fd = ends[1];
     s->dir = TAKE(dir);
     return 0;

@@ -160,7 +160,9 @@ int access_gather(json_t *settings, const char *location, const char *file, bool
     json_auto_t *given = json_object();
     bool is_bucket = access_is_bucket(location), has_some;
 
-    if (is_bucket && location[strlen("s3://") + strcspn(location + strlen("s3://"), "@/")] == '@')
+    /* A secret may contain a slash, so its "@" need not be in the bucket's name. */
+    if (is_bucket &&
+        strcspn(location + strlen("s3://"), ":@") < strcspn(location + strlen("s3://"), "/"))
         return admin_fail_usage("the location must not contain credentials");
     if (set_text(given, "location", location, "the location") < 0 ||
         (is_bucket && read_variables(file, given) < 0))
@@ -185,6 +187,7 @@ int access_run_archive(const json_t *settings, const char *const *words, struct 
     CLEANUP(freep) char *text = json_dumps(settings, JSON_COMPACT);
     const char *argv[WORDS_MAX] = {admin_helper("conclave-archive")};
     size_t count = 1;
+    int status;
 
     for (; *words != NULL; words++) {
         assert(count + 3 < WORDS_MAX);
@@ -194,7 +197,12 @@ int access_run_archive(const json_t *settings, const char *const *words, struct 
     argv[count] = "/dev/stdin";
     run.argv = argv;
     run.in = text;
-    return admin_run(&run);
+    status = admin_run(&run);
+    if (run.err != NULL && starts_with((const char *)run.err->data, "Error: ")) {
+        run.err->len -= strlen("Error: ");
+        memmove(run.err->data, run.err->data + strlen("Error: "), run.err->len + 1);
+    }
+    return status;
 }
 
 int access_check(const json_t *settings, const char *socket, struct buf *err)

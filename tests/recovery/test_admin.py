@@ -183,20 +183,21 @@ def test_status_and_doctor_judge_the_reports():
             h.status_file.write_text(json.dumps({"interval_s": 3600, "archive": True} | {
                 name: now - 1000 * age_s if name.endswith("_ms") and age_s is not None else age_s
                 for name, age_s in ({"updated_ms": 0, "backup_ms": 3000, "archive_ms": 5} | changes).items()}))
-            findings = json.loads(h.member.http("/conclave/status")[1])["findings"]
-            return h.json("status", "--timeout=30s")["problems"], [f["level"] for f in findings if f["check"] == "offsite"]
+            check = h.json("doctor", "--sample=0", "--timeout=30s")["checks"].get("offsite", {})
+            return h.json("status", "--timeout=30s")["problems"], check.get("status")
 
         expect("without off-host backups", (h.json("status", "--timeout=30s")["verdict"], "Off-host" in h.run("status", status=None)),
                ("healthy", False))
-        expect("a current archive", judged(), ([], ["ok"]))
+        expect("a current archive", judged(), ([], "ok"))
         expect("the screen has it", "archive up to" in h.run("status", "--timeout=30s"))
-        expect("a short failure", judged(failing_since_ms=1), ([], ["ok"]))
-        expect("an old gap", judged(gap_ms=90000), ([], ["ok"]))
-        expect("a new gap", judged(gap_ms=60), ([], ["ok", "warning"]))
-        expect("another cluster's file", judged(cluster_id="1", backup_ms=9000), ([], []))
+        expect("a short failure", judged(failing_since_ms=1), ([], "ok"))
+        expect("an old gap", judged(gap_ms=90000), ([], "ok"))
+        expect("a new gap", judged(gap_ms=60), ([], "warning"))
+        expect("another cluster's file", judged(cluster_id="1", backup_ms=9000), ([], None))
         for phrase, changes in (("failing for 10 min", {"failing_since_ms": 600}), ("failing for 10 min", {"updated_ms": 600}),
                                 ("2.0 h old", {"backup_ms": 7200}), ("ends 10 min ago", {"archive_ms": 600}),
                                 ("no verified", {"backup_ms": None, "archive_ms": None})):
-            problems, grades = judged(**changes)
-            expect(f"{problems} for {changes}", ([phrase in problem for problem in problems], grades), ([True], ["warning"]))
-        expect("the doctor's check", h.json("doctor", "--sample=0", "--timeout=30s")["checks"]["offsite"]["status"], "warning")
+            problems, grade = judged(**changes)
+            expect(f"{problems} for {changes}", ([phrase in problem for problem in problems], grade), ([True], "warning"))
+        expect("the console's findings", [f["level"] for f in json.loads(h.member.http("/conclave/status")[1])["findings"]
+                                          if f["check"] == "offsite"], ["warning"])
