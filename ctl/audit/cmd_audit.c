@@ -28,7 +28,7 @@ static const struct {
 } doubts[] = {
     [DOUBT_RESULT] = {"result", "the result is unknown"},
     [DOUBT_CUT] = {"cut", "the log has only the start of the key"},
-    [DOUBT_OMITTED] = {"omitted", "the line omits keys between these"},
+    [DOUBT_OMITTED] = {"omitted", "the line does not list them"},
     [DOUBT_EXISTENCE] = {"existence", "if the key existed"},
     [DOUBT_LEASE] = {"lease", "if the key still had the lease"},
 };
@@ -54,6 +54,23 @@ static void print_logged_key(const struct ctl *c, struct logged_key key)
         fputs("...", stdout);
 }
 
+static void print_keys(const struct ctl *ctl, const struct change *c)
+{
+    bool has_end = !bytes_eq(c->end.start, BYTES_LIT("\0"));
+
+    if (!has_end && bytes_eq(c->key.start, c->end.start)) {
+        fputs(c->op == CHANGE_OMITTED ? "some keys" : "all keys", stdout);
+        return;
+    }
+    print_logged_key(ctl, c->key);
+    if (!has_end) {
+        fputs(" and all later keys", stdout);
+    } else if (c->end.len != 0) {
+        fputs(" up to ", stdout);
+        print_logged_key(ctl, c->end);
+    }
+}
+
 static void print_simple(void *user, const struct entry *e, const struct change *c,
                          enum doubt doubt)
 {
@@ -68,13 +85,7 @@ static void print_simple(void *user, const struct entry *e, const struct change 
         (void)snprintf(revision, sizeof(revision), "%" PRId64, e->revision);
     printf("%s  %-8s  %-10s  %-15s  %-11s  %s ", time.text, revision, or_dash(e->user),
            or_dash(e->client), or_dash(e->method), op_of(e, c));
-    print_logged_key(s->c, c->key);
-    if (bytes_eq(c->end.start, BYTES_LIT("\0"))) {
-        fputs(" and all later keys", stdout);
-    } else if (c->end.len != 0) {
-        fputs(" up to ", stdout);
-        print_logged_key(s->c, c->end);
-    }
+    print_keys(s->c, c);
     if (e->ended_lease != 0)
         printf(", because lease %" PRIx64 " %s", e->ended_lease,
                e->is_expiry ? "expired" : "was revoked");
@@ -298,6 +309,8 @@ static int run_audit(struct ctl *c, struct ctl_args *a)
     if ((all->until.time_ms != 0 && all->since.time_ms > all->until.time_ms) ||
         (all->until.revision != 0 && all->since.revision > all->until.revision))
         ctl_die(CTL_EXIT_BAD_ARGS, "--since is after --until");
+    if (all->until.time_ms != 0 && all->until.time_ms % 1000 == 0)
+        all->until.time_ms += 999; /* The output has whole seconds, which can be pasted. */
     if (all->is_v2)
         clean_v2_range(a, &all->range, &v2_path);
     ctl_globals(c);
@@ -318,6 +331,8 @@ static int run_audit(struct ctl *c, struct ctl_args *a)
                  replay(all, buf_bytes(&s.gaps), all->keeps_json ? print_json : print_simple, &s));
     if (all->keeps_json) {
         printf("\n],\"last_revision\":%" PRId64, all->coverage.last);
+        if (s.cluster_revision != 0)
+            printf(",\"cluster_revision\":%" PRId64, s.cluster_revision);
         print_json_texts("servers", &all->servers);
         print_json_texts("warnings", &s.warnings);
         fputs("}\n", stdout);
