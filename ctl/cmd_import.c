@@ -6,7 +6,6 @@
 #include <stdlib.h>
 #include <xxhash.h>
 #include "ctl/change_plan.h"
-#include "ctl/ctl_progress.h"
 #include "ctl/ctl_retry.h"
 #include "ctl/export_file.h"
 #include "lib/cli/ctl_text.h"
@@ -25,14 +24,12 @@ struct import {
     struct export_summary file;
     bool with_leased;
     struct change_plan *plan;
-    struct ctl_progress progress;
     struct hmap seen; /* a hash of each key, only for a file that is not sorted */
 
     struct key_value batch[BATCH_KEYS];
     size_t batch_count, batch_bytes;
     struct arena arena;
     size_t ops_max;
-    uint64_t compared_count;
     int64_t revision; /* of the first read */
 };
 
@@ -120,7 +117,6 @@ static void compare_batch(struct import *im)
             add_key(im, im->batch[done++], r->responses[i]);
         ctl_answer_free(response);
     }
-    ctl_progress_show(&im->progress, im->compared_count += im->batch_count);
     im->batch_count = im->batch_bytes = 0;
     arena_reset(&im->arena);
 }
@@ -191,7 +187,6 @@ static int run_import(struct ctl *c, struct ctl_args *a)
     struct import im = {.c = c,
                         .name = strcmp(input, "-") == 0 ? "standard input" : input,
                         .with_leased = ctl_args_bool(a, "with-leased"),
-                        .progress = {.verb = "Compared"},
                         .ops_max = BATCH_KEYS};
     struct plain_file file;
     struct io_error e;
@@ -200,11 +195,9 @@ static int run_import(struct ctl *c, struct ctl_args *a)
     if (plain_file_open(input, NULL, &file, &e) != 0)
         ctl_die(CTL_EXIT_ERROR, "cannot read %s: %s", im.name, e.text);
     check_file(&im, a, file.path);
-    im.progress.total = im.file.key_count;
     im.plan = change_plan_new(c);
     (void)export_read(file.path, im.name, take_key, &im);
     compare_batch(&im);
-    ctl_progress_erase(&im.progress);
     arena_fini(&im.arena);
     plain_file_close(&file);
     return change_plan_run(im.plan, &(struct change_plan_origin){.present_revision = im.revision});

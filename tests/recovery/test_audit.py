@@ -16,10 +16,10 @@ LONG = b"/" + b"l" * 1030  # The log cuts it.
 NAMESPACE = b"a/"
 
 
-def run(*args, data=b""):
+def run(*args, data=b"", path=""):
     program = os.path.join(os.environ["CONCLAVE_PREFIX"], "bin", "conclavectl")
     return subprocess.run([program, "audit", *args], input=data, capture_output=True, check=False,
-                          env={"TZ": "UTC", "PATH": os.environ["PATH"]})
+                          env={"TZ": "UTC", "PATH": path})
 
 
 def audit(*args, status=0):
@@ -240,6 +240,9 @@ def test_files():
         expect("after a restore", warns("revisions repeat")[-2:], [6, 5])
         write("n2/audit.log.1", gzip.compress(line_of(7, 8))[:-6])
         warns("audit.log.1 cannot be read", status=1)
+        write("bin/journalctl", b"#!/bin/sh\necho '" + line_of(2, 2).strip() + b"'\n")
+        os.chmod(f"{top}/bin/journalctl", 0o700)
+        expect("the journal", b'put "k"' in run("--log=journal", "k", path=f"{top}/bin").stdout)
         write("off.yml", b"name: n1\n")
         for args, text in ((["--log", f"{top}/none"], "cannot be read"), (["--log", f"{top}/n1/conclave.log"], "not an audit log"),
                            (["--config-file", f"{top}/off.yml"], "does not enable"), (["--config-file", f"{top}/none"], "--log"),
