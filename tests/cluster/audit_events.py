@@ -1,5 +1,6 @@
 """What the audit log and the ordinary log say about each kind of event, and whom they name behind proxies."""
 
+import json
 import pathlib
 import re
 import subprocess
@@ -195,12 +196,10 @@ def origin_of(m, key):
     return line["client"], line.get("proxy")
 
 
-@test("audit-documented-query", 1)
-def documented_query(target):
+@test("audit-command", 1)
+def command(target):
     if target.is_etcd:
         return NO_AUDIT_LOG
-    manual = (pathlib.Path(__file__).resolve().parents[2] / "docs/audit.md").read_text()
-    query = re.search(r"jq -r [^']*'([^']*)'", manual)[1]
     with Cluster(target, 1, FLAGS).start() as cluster:
         m = cluster.members[0]
         for key in "/config/db", "/config/other", "/conf/db":
@@ -211,9 +210,9 @@ def documented_query(target):
         request(m, "POST", "/v3/kv/deleterange", {"key": b64("/config/"), "range_end": b64("/config0")})
         cluster.stop()
         for api, methods in ("v2", ["PUT", "DELETE"]), ("v3", ["Put", "DeleteRange"]):
-            rows = subprocess.run(["jq", "-r", "--arg", "api", api, "--arg", "k", "/config/db", query, path_of(m)],
-                                  capture_output=True, text=True, check=True).stdout
-            expect(f"the {api} writes", [row.split("\t")[4] for row in rows.splitlines()], methods)
+            found = subprocess.run([pathlib.Path(target.program).with_name("conclavectl"), "audit", f"--v2={api == 'v2'}", "-w", "json",
+                                    "--log", path_of(m), "/config/db"], capture_output=True, check=True).stdout
+            expect(f"the {api} writes", [change["line"]["method"] for change in json.loads(found)["changes"]], methods)
     return "keys, ranges and directories of each API"
 
 

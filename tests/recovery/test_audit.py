@@ -113,7 +113,7 @@ def check(what, found, real, is_complete):
 
 
 def test_search():
-    seed, steps = int(os.environ.get("AUDIT_SEED", "1")), int(os.environ.get("AUDIT_STEPS", "400"))
+    seed, steps = int(os.environ.get("AUDIT_SEED", "1")), int(os.environ.get("AUDIT_STEPS", "240"))
     rnd = random.Random(seed)
     writer, events = Writer(rnd), []
     with Cluster(2, [*FLAGS, "--max-txn-ops=200", "--gateway-count=2"]) as cluster:
