@@ -35,15 +35,15 @@ struct query {
 /* What precedes the TimesRequest in a query's message. */
 enum { PREFIX_BYTES = 2 + 8 };
 
+/* Not packed: every decoder takes both forms, but lib/json encodes only this one. */
 static void put_all(struct buf *out, uint32_t field, const struct time_view *view,
                     int64_t (*translate)(const struct time_view *, int64_t), const int64_t *values,
                     size_t count)
 {
-    CLEANUP(buf_fini) struct buf packed = BUF_INIT;
-
-    for (size_t i = 0; i < count; i++)
-        pb_put_varint(&packed, (uint64_t)translate(view, values[i]));
-    pb_put_bytes(out, field, buf_bytes(&packed));
+    for (size_t i = 0; i < count; i++) {
+        pb_put_tag(out, field, PB_VARINT);
+        pb_put_varint(out, (uint64_t)translate(view, values[i]));
+    }
 }
 
 static int answer(const struct stored_times *t, struct bytes message, struct buf *out)

@@ -19,16 +19,6 @@ def now_ms():
     return time.time_ns() // 1_000_000
 
 
-def _unpack(data):
-    values, value, shift = [], 0, 0
-    for byte in data:
-        value, shift = value | (byte & 0x7F) << shift, shift + 7
-        if byte < 0x80:
-            values.append(value)
-            value = shift = 0
-    return values
-
-
 @dataclasses.dataclass
 class Times:
     times_ms: list
@@ -40,7 +30,7 @@ class Times:
 
 def ask(client, revisions=(), times_ms=()):
     found = fields_of(client.call(TIMES, msg((1, list(revisions)), (2, list(times_ms)))))
-    return Times(*(_unpack(found.get(n, [b""])[0]) for n in (2, 3)), *(found.get(n, [0])[0] for n in (4, 5, 6)))
+    return Times(found.get(2, []), found.get(3, []), *(found.get(n, [0])[0] for n in (4, 5, 6)))
 
 
 def set_clock(member, offset_s):

@@ -3,15 +3,13 @@
 TIMES_SEED and TIMES_SECONDS choose the search's faults and its length.
 """
 
-import glob
 import json
 import os
 import random
 import threading
 import time
 
-from lib import Cluster, Failure, Skip, error_of, expect, options, until
-from harness import Target, pb
+from lib import Cluster, Failure, Target, error_of, expect, options, pb, released_build, until
 from protobuf_wire import msg
 from revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
 
@@ -72,10 +70,10 @@ def test_one_member():
             user = way.client(user=("nobody", "secret"))
             expect(f"a user without roles at {way}", ask(user, [second], [down]).revisions, [second])
             expect(f"anonymous at {way}", "user name is empty" in error_of(ask, way.client(user=None)))
-            status, text = way.http("/v3/history/times", json.dumps({"revisions": [second], "times_ms": [str(down), 1]}),
+            status, text = way.http("/v3/history/times", json.dumps({"revisions": [second] * 10000, "times_ms": [str(down), 1] * 5000}),
                                     headers={"Authorization": user.token})
-            expect(f"JSON at {way}: {text}", (status, json.loads(text)["revisions"], json.loads(text)["times_ms"]),
-                   (200, [str(second), "0"], [str(after.times_ms[1])]))
+            expect(f"JSON at {way}: {text[:200]}", (status, json.loads(text).get("revisions"), json.loads(text).get("times_ms")),
+                   (200, [str(second), "0"] * 5000, [str(after.times_ms[1])] * 10000))
 
         member.stop()
         member.flags = ["--force-new-cluster"]
@@ -147,12 +145,10 @@ def test_minority_of_wrong_clocks():
 
 
 def test_beside_an_earlier_release():
-    programs = sorted(glob.glob(os.environ.get("CONCLAVE_RELEASED", "/nonexistent") + "/a17ae81/**/bin/conclave", recursive=True))
-    if not programs:
-        raise Skip("CONCLAVE_RELEASED has no earlier release")
+    earlier = Target("conclave", released_build("a17ae81"))
     with Cluster(3) as cluster:
         old, new, other = cluster.members
-        old.target = Target("conclave", programs[0].removesuffix("/bin/conclave"))
+        old.target = earlier
         model, client = Model(), cluster.start().client(new)
         cluster.move_leader(old)
         expect("the old member refuses", error_of(ask, old.client()) is not None)
