@@ -5,8 +5,8 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <unistd.h>
 #include "lib/stream/plain_file.h"
-#include "lib/util/disk_space.h"
 
 enum { MEMORY_BYTES = 1 << 20 };
 
@@ -23,17 +23,17 @@ NORETURN static void fail(const struct change_spool *s, int error)
 
 static void flush(struct change_spool *s)
 {
+    int r;
+
     if (s->file == NULL) {
         int fd = plain_file_create(NULL, &s->dir);
 
-        if (fd < 0 || (s->file = fdopen(fd, "w+")) == NULL)
+        if (fd < 0 || (s->file = fdopen(fd, "r")) == NULL)
             fail(s, errno);
     }
-    /* A member may be running on this disk. */
-    if (disk_space_is_below(s->dir, DISK_SPACE_LOW_BYTES + s->newest.len))
-        fail(s, ENOSPC);
-    if (fwrite(s->newest.data, 1, s->newest.len, s->file) != s->newest.len || fflush(s->file) != 0)
-        fail(s, errno);
+    r = plain_file_append(fileno(s->file), buf_bytes(&s->newest));
+    if (r < 0)
+        fail(s, -r);
     buf_clear(&s->newest);
 }
 
@@ -72,8 +72,8 @@ bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
 
     if (s->count == 0)
         return false;
-    if (!s->is_reading && s->file != NULL)
-        rewind(s->file);
+    if (!s->is_reading && s->file != NULL && lseek(fileno(s->file), 0, SEEK_SET) != 0)
+        fail(s, errno);
     s->is_reading = true;
     s->count--;
     take(s, &head, sizeof(head));

@@ -61,9 +61,10 @@ static void print_json(const struct line *l, int64_t time_ms)
 
 static void print_simple(const struct history *h, const struct line *l, int64_t time_ms)
 {
-    /* The times are no more exact than a second. */
+    /* Strictly rounded down, so that "revert --to" with this time excludes the change. */
     if (h->times.loop != NULL)
-        printf("%s  ", time_ms != 0 ? moment_format(time_ms / 1000 * 1000).text : "(unknown time)");
+        printf("%s  ",
+               time_ms != 0 ? moment_format((time_ms - 1) / 1000 * 1000).text : "(unknown time)");
     printf("%" PRId64 "  ", l->kv.mod_revision);
     if (l->type == SUMMARY) {
         printf("...     in all %" PRIu64 " deleted and %" PRIu64 " put", l->deletion_count,

@@ -122,7 +122,7 @@ static const struct ctl_flag flags[] = {
                "file with the bucket's credentials, instead of the AWS_* variables"),
     CTL_BOOL("skip-hash-check",
              "accept a snapshot file without a valid hash, such as etcd's db file"),
-    CTL_STRING("timeline", "", "number of the timeline, if the location has several"),
+    CTL_STRING("timeline", "", "number or ID of the timeline, if the location has several"),
     CTL_STRING("to", "", "the state to return to: " MOMENT_FORMS),
     CTL_FLAGS_END};
 const struct ctl_command cmd_revert = {

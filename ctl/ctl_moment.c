@@ -73,8 +73,8 @@ static void print_revision(struct ctl *c, int64_t revision)
     request.n_revisions = 1;
     r = ctl_moment_times(c, &request);
     if (r != NULL && r->times_ms[0] != 0)
-        fprintf(stderr, "Revision %" PRId64 " was made at %s.\n", revision,
-                moment_format(r->times_ms[0]).text);
+        fprintf(stderr, "Revision %" PRId64 " was made at about %s.\n", revision,
+                moment_format((r->times_ms[0] - 1) / 1000 * 1000).text);
     else
         fprintf(stderr, "The time of revision %" PRId64 " is unknown%s.\n", revision,
                 r == NULL ? ": this server records no times" : "");

@@ -1,73 +1,16 @@
 /* See revert_backup.h. */
 #include "ctl/revert_backup.h"
 
-#include <errno.h>
-#include <fcntl.h>
-#include <signal.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
-#include <unistd.h>
+#include "ctl/backup_file.h"
 #include "install_dirs.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/compression.h"
-#include "lib/stream/plain_file.h"
 #include "lib/util/clock.h"
-#include "lib/util/tree.h"
+#include "lib/util/scratch_dir.h"
 #include "lib/util/xmalloc.h"
-
-/* A private directory. A process of its own removes it once the last holder of `fd` has closed that
- * or died, so that not even SIGKILL leaves decrypted data behind. */
-struct scratch {
-    char *dir;
-    int fd;
-    pid_t remover;
-};
-
-NORETURN static void remove_at_end(const char *dir, int fd)
-{
-    sigset_t all;
-    char byte;
-
-    sigfillset(&all);
-    sigprocmask(SIG_SETMASK, &all, NULL);
-    setsid();
-    while (read(fd, &byte, 1) > 0)
-        ;
-    tree_remove(dir);
-    _exit(0);
-}
-
-static struct scratch scratch_create(void)
-{
-    const char *tmp = getenv("TMPDIR"), *parent = tmp != NULL && *tmp != '\0' ? tmp : "/var/tmp";
-    struct scratch s = {.dir = xasprintf("%s/conclave-revert-XXXXXX", parent)};
-    int ends[2];
-
-    /* Without O_CLOEXEC: conclave-archive holds it too, for as long as it can create files. */
-    if (pipe(ends) != 0 || mkdtemp(s.dir) == NULL)
-        ctl_die(CTL_EXIT_ERROR, "cannot create a directory in %s: %s; set TMPDIR to another one",
-                parent, strerror(errno));
-    s.remover = fork();
-    if (s.remover < 0) {
-        rmdir(s.dir);
-        ctl_die(CTL_EXIT_ERROR, "cannot start a process");
-    }
-    if (s.remover == 0) {
-        close(ends[1]);
-        remove_at_end(s.dir, ends[0]);
-    }
-    close(ends[0]);
-    s.fd = ends[1];
-    return s;
-}
-
-static void scratch_remove(struct scratch *s)
-{
-    close(s->fd);
-    waitpid(s->remover, NULL, 0);
-    free(s->dir);
-}
 
 /* Returns the exit status of the program, which has printed its own error. */
 static int run_fetch(const struct ctl_args *a, const char *program, const char *output)
@@ -96,35 +39,25 @@ static int run_fetch(const struct ctl_args *a, const char *program, const char *
     return WEXITSTATUS(status);
 }
 
-static int map_fetched(const struct ctl_args *a, struct snapshot_file *ret, char **ret_error)
+static int open_fetched(const struct ctl_args *a, struct snapshot_file *ret, char **ret_error)
 {
     const char *dir = getenv("CONCLAVE_LIBEXECDIR");
     CLEANUP(freep)
     char *program =
         xasprintf("%s/conclave-archive", dir != NULL && *dir != '\0' ? dir : LIBEXECDIR);
-    struct scratch scratch = scratch_create();
-    CLEANUP(freep) char *output = xasprintf("%s/snapshot.db", scratch.dir);
-    int status = run_fetch(a, program, output);
-    int r = status == 0 ? snapshot_file_map(output, ret, ret_error) : 0;
+    CLEANUP(freep) char *output = NULL;
+    struct scratch_dir scratch = {0};
+    char *why = scratch_dir_open(&scratch);
+    int status, r;
 
-    scratch_remove(&scratch);
+    if (why != NULL)
+        ctl_die(CTL_EXIT_ERROR, "%s", why);
+    output = xasprintf("%s/snapshot.db", scratch.dir);
+    status = run_fetch(a, program, output);
+    r = status == 0 ? snapshot_file_open(output, ret, ret_error) : 0;
+    scratch_dir_close(&scratch);
     if (status != 0)
         ctl_exit(CTL_EXIT_ERROR);
-    return r;
-}
-
-static int map_file(const char *from, struct snapshot_file *ret, char **ret_error)
-{
-    struct plain_file plain;
-    struct io_error e;
-    int r;
-
-    if (plain_file_open(from, NULL, &plain, &e) != 0) {
-        *ret_error = xstrdup(e.text);
-        return -EIO;
-    }
-    r = snapshot_file_map(plain.path, ret, ret_error);
-    plain_file_close(&plain);
     return r;
 }
 
@@ -164,8 +97,7 @@ int64_t revert_backup_open(const struct ctl_args *a, struct snapshot_file *ret)
     int64_t revision = fetches ? 0 : revision_in_file(a);
     char *why;
 
-    if ((fetches ? map_fetched(a, ret, &why) : map_file(from, ret, &why)) != 0 ||
-        snapshot_file_find_db(ret, &why) != 0 ||
+    if ((fetches ? open_fetched(a, ret, &why) : backup_file_open_input(from, ret, &why)) != 0 ||
         (!ctl_args_bool(a, "skip-hash-check") && snapshot_file_verify_hash(ret, &why) != 0) ||
         bbolt_check(&ret->db, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s: %s", fetches ? "the fetched snapshot" : from, why);

@@ -1,18 +1,16 @@
-/* A private directory on a real disk, for decrypted data. It is removed however the command ends. */
+/* lib/util/scratch_dir.h for a command that reports its failures. */
 #ifndef CONCLAVE_ADMIN_SCRATCH_H
 #define CONCLAVE_ADMIN_SCRATCH_H
 
-#include <sys/types.h>
+#include "admin/cli/output.h"
+#include "lib/util/scratch_dir.h"
+#include "lib/util/xmalloc.h"
 
-/* Begin with zeros. */
-struct scratch {
-    char *dir;
-    pid_t janitor;
-    int lifeline_fd;
-};
+static inline int scratch_open(struct scratch_dir *s)
+{
+    CLEANUP(freep) char *why = scratch_dir_open(s);
 
-/* Below $TMPDIR, /var/tmp or /var/lib. Reports a failure. */
-int scratch_open(struct scratch *s);
-void scratch_close(struct scratch *s);
+    return why != NULL ? admin_fail("%s", why) : 0;
+}
 
 #endif

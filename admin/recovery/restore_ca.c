@@ -48,7 +48,7 @@ static bool list_members(json_t *authority, struct buf *list)
 /* The guard needs a trust directory, so it gets a temporary one with the former members. */
 int restore_ca_check(const struct managed *m, json_t *authority, const char *expel)
 {
-    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
     CLEANUP(managed_fini) struct managed trial = {.is_enrolled = true};
     CLEANUP(guard_fini) struct guard g = {0};
     CLEANUP(buf_fini) struct buf members = BUF_INIT;

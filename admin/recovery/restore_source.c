@@ -74,7 +74,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
 
 static int fetch(struct restore_source *s)
 {
-    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
     CLEANUP(freep) char *output = NULL, *authority = NULL;
     CLEANUP(closep) int fd = -1;
     int64_t time_ms;
@@ -98,7 +98,7 @@ static int fetch(struct restore_source *s)
 
 static int decrypt(struct restore_source *s)
 {
-    CLEANUP(scratch_close) struct scratch scratch = {0};
+    CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
     CLEANUP(buf_fini_secret) struct buf keys = BUF_INIT;
     CLEANUP(source_freep) struct source *in = NULL;
     CLEANUP(freep) char *path = NULL;

@@ -1,9 +1,9 @@
 /*
- * See scratch.h. No handler runs after SIGKILL, so a second process removes the directory when a pipe
+ * See scratch_dir.h. No handler runs after SIGKILL, so a second process removes the directory when a pipe
  * from the command closes. It holds a lock on the directory, by which the next command recognizes
  * what a power loss has left.
  */
-#include "admin/host/scratch.h"
+#include "lib/util/scratch_dir.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -17,7 +17,6 @@
 #include <sys/vfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include "admin/cli/output.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -83,7 +82,7 @@ NORETURN static void run_janitor(const char *dir, int pipe_fd, int lock_fd)
     _exit(0);
 }
 
-int scratch_open(struct scratch *s)
+char *scratch_dir_open(struct scratch_dir *s)
 {
     const char *parent = choose_parent();
     CLEANUP(freep) char *dir = NULL;
@@ -91,12 +90,12 @@ int scratch_open(struct scratch *s)
     int ends[2] = {-1, -1}, error;
 
     if (parent == NULL)
-        return admin_fail(
+        return xstrdup(
             "there is no place for temporary files: set TMPDIR to a directory on a disk");
     remove_abandoned(parent);
     dir = xasprintf("%s/" PREFIX "XXXXXX", parent);
     if (mkdtemp(dir) == NULL)
-        return admin_fail_path(parent, errno);
+        return xasprintf("%s: %s", parent, strerror(errno));
     if ((lock_fd = lock_dir(dir)) >= 0 && pipe2(ends, O_CLOEXEC) == 0 && (s->janitor = fork()) == 0)
         run_janitor(dir, ends[0], lock_fd);
     error = errno;
@@ -104,16 +103,16 @@ int scratch_open(struct scratch *s)
     if (s->janitor <= 0) {
         closep(&ends[1]);
         rmdir(dir);
-        return admin_fail_path(dir, error);
+        return xasprintf("%s: %s", dir, strerror(error));
     }
     /* Here and not in the child, so that it is out of reach of ^C before there is a file. */
     setpgid(s->janitor, s->janitor);
     s->lifeline_fd = ends[1];
     s->dir = TAKE(dir);
-    return 0;
+    return NULL;
 }
 
-void scratch_close(struct scratch *s)
+void scratch_dir_close(struct scratch_dir *s)
 {
     if (s->dir == NULL)
         return;
