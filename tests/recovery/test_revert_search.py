@@ -102,10 +102,15 @@ class Round:
             compact(self.client, self.recorded)
 
     def revert(self, fault):
-        """Returns how many keys were to be changed, or None if the run did not get that far."""
+        """Returns how many keys were to be changed."""
         run = Ctl(self.cluster.members, "revert", "--prefix", self.prefix, *self.source, *self.flags, "--list", "-w", "json",
                   terminal=True)
         asks = run.wait_question()
+        if "Error" in run.err:
+            run.end(1)
+            expect(f"only a compaction ends a run: {run.err}", "compacted" in run.err and "--from" in run.err)
+            self.source = ["--from", self.snapshot, "--to", self.wanted]
+            return self.revert(fault)
         time.sleep(self.rng.uniform(0, 0.05))
         confirmed = insist(self.client.get, "any")[1]
         leader = self.cluster.wait_leader() if fault == "leader" else None
@@ -119,13 +124,9 @@ class Round:
             run.process.kill()
         if leader:
             leader.crash()
-        run.end(0, 77, *([-9] if fault == "interruption" else []), *([] if asks else [1]))
+        run.end(0, 77, *([-9] if fault == "interruption" else []))
         if leader:
             leader.start()
-        if run.status == 1:
-            expect(f"only a compaction ends a run: {run.err}", "compacted" in run.err and "--from" in run.err)
-            self.source = ["--from", self.snapshot, "--to", self.wanted]
-            return None
         insist(self.record)
         present = run.lines("plan")[0]["present_revision"]
         planned = {line["key"]: line["kind"] for line in run.lines("planned")}
