@@ -44,13 +44,12 @@ Test(compactor, retention_is_read_as_etcd_reads_it)
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct compactor c;
-        int r = compactor_init(&c, rows[i].mode, rows[i].retention, 0);
+        int r = compactor_init(&c, rows[i].mode, rows[i].retention);
 
         cr_expect_eq(r, rows[i].result, "row %zu", i);
         cr_expect_eq(c.mode, rows[i].expected, "row %zu", i);
         cr_expect_eq(c.period_ns, rows[i].period_ns, "row %zu", i);
         cr_expect_eq(c.keep_revisions, rows[i].keep, "row %zu", i);
-        compactor_fini(&c);
     }
 }
 
@@ -64,7 +63,7 @@ struct run {
 static void start(struct run *r, const char *mode, const char *retention)
 {
     *r = (struct run){.revision = 1, .leader = true};
-    cr_assert_eq(compactor_init(&r->c, mode, retention, 0), 0);
+    cr_assert_eq(compactor_init(&r->c, mode, retention), 0);
     r->every = compactor_interval_ns(&r->c);
     cr_assert_gt(r->every, 0);
 }
@@ -72,7 +71,8 @@ static void start(struct run *r, const char *mode, const char *retention)
 /* One tick, and what it compacts at takes effect unless the run fails. */
 static int64_t tick(struct run *r)
 {
-    int64_t at = compactor_tick(&r->c, r->now, r->revision, r->compacted, r->leader);
+    int64_t aged = MAX(r->revision - 10 * (int64_t)(r->c.period_ns / r->every), 0);
+    int64_t at = compactor_tick(&r->c, r->now, aged, r->compacted, r->leader);
 
     if (at != 0 && !r->fails)
         r->compacted = at;
@@ -92,8 +92,7 @@ Test(compactor, periodic_first_after_a_period_then_every_period)
     cr_assert_eq(tick(&r), 1); /* half an hour: as it was at the start */
     for (int i = 0; i < 9; i++)
         cr_assert_eq(tick(&r), 0, "tick %d", i);
-    cr_assert_eq(tick(&r), 91); /* one note short of ten, as the window moves with each */
-    compactor_fini(&r.c);
+    cr_assert_eq(tick(&r), 101);
 }
 
 Test(compactor, a_long_period_compacts_every_hour)
@@ -107,8 +106,7 @@ Test(compactor, a_long_period_compacts_every_hour)
     cr_assert_eq(tick(&r), 1);
     for (int i = 0; i < 9; i++)
         cr_assert_eq(tick(&r), 0);
-    cr_assert_gt(tick(&r), 80);
-    compactor_fini(&r.c);
+    cr_assert_eq(tick(&r), 101);
 }
 
 Test(compactor, what_did_not_change_or_is_not_ours_is_left)
@@ -119,24 +117,20 @@ Test(compactor, what_did_not_change_or_is_not_ours_is_left)
     r.leader = false;
     for (int i = 0; i < 40; i++)
         cr_assert_eq(tick(&r), 0);
-    r.leader = true; /* it noted revisions all the time */
-    cr_assert_eq(tick(&r), 291);
+    r.leader = true;
+    cr_assert_eq(tick(&r), 301);
     for (int i = 0; i < 9; i++)
         cr_assert_eq(tick(&r), 0);
-    cr_assert_gt(tick(&r), 291);
-    compactor_fini(&r.c);
+    cr_assert_eq(tick(&r), 401);
 
     start(&r, "periodic", "10s");
     for (int i = 0; i < 60; i++) {
-        int64_t at = tick(&r);
-
-        cr_assert(at == 0 || (at == 1 && r.now <= 11 * SECOND), "tick %d", i);
-        r.revision = 1;
+        r.revision = 101; /* A period ago it was 1. */
+        cr_assert_eq(tick(&r), i == 0 ? 1 : 0, "tick %d", i);
     }
-    compactor_fini(&r.c);
 }
 
-Test(compactor, a_failed_attempt_is_made_again_at_the_next_note)
+Test(compactor, a_failed_attempt_is_made_again_at_the_next_tick)
 {
     struct run r;
 
@@ -145,11 +139,10 @@ Test(compactor, a_failed_attempt_is_made_again_at_the_next_note)
     for (int i = 0; i < 10; i++)
         cr_assert_eq(tick(&r), 0);
     cr_assert_eq(tick(&r), 1);
-    cr_assert_eq(tick(&r), 1);
+    cr_assert_eq(tick(&r), 11);
     r.fails = false;
-    cr_assert_gt(tick(&r), 1);
+    cr_assert_eq(tick(&r), 21);
     cr_assert_eq(tick(&r), 0);
-    compactor_fini(&r.c);
 }
 
 Test(compactor, revisions)
@@ -172,5 +165,4 @@ Test(compactor, revisions)
     r.leader = true;
     r.revision = 500;
     cr_assert_eq(tick(&r), 400);
-    compactor_fini(&r.c);
 }

@@ -3,6 +3,7 @@
 
 #include "lib/api/methods.h"
 #include "lib/etcd/health.pb-c.h"
+#include "lib/etcd/history.pb-c.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/etcd/v3election.pb-c.h"
 #include "lib/etcd/v3lock.pb-c.h"
@@ -19,6 +20,7 @@ static const ProtobufCServiceDescriptor *const services[] = {
     &v3lockpb__lock__descriptor,
     &v3electionpb__election__descriptor,
     &grpc__health__v1__health__descriptor,
+    &conclavepb__history__descriptor,
 };
 
 Test(grpc_methods, each_method_of_each_service_has_a_row)
