@@ -191,6 +191,7 @@ def rows(s):
         ("/v3electionpb.Election/Observe", msg((1, "z/e")), [(r, "z/e/", "z/e0")]),
         ("/v3electionpb.Election/Resign", msg((1, msg((1, "z/e"), (2, "z/e/1"), (3, 1)))),
          [(w, "z/e/1", "")]),
+        ("/conclavepb.History/Times", b"", "user"),
         ("/grpc.health.v1.Health/Check", b"", None),
         ("/grpc.health.v1.Health/List", b"", None),
         ("/grpc.health.v1.Health/Watch", b"", None),

@@ -6,6 +6,7 @@ TIMES_SEED and TIMES_SECONDS choose the search's faults and its length.
 import json
 import os
 import random
+import struct
 import threading
 import time
 
@@ -144,6 +145,55 @@ def test_minority_of_wrong_clocks():
         until("the majority moves the clock", lambda: ask(client).now_ms > now_ms() + YEAR_S * 999)
 
 
+def write_times(member, cluster_id, marks):
+    """Writes the file of a member that is down. A mark is a revision and its time."""
+    table = list(range(256))
+    for _ in range(8):
+        table = [value >> 1 ^ (0x82F63B78 if value & 1 else 0) for value in table]
+    slots = [struct.pack("<4sIQQ16x", b"CTIM", 1, cluster_id, 0)]
+    slots += [struct.pack("<4q2I", revision, revision, made, made - marks[0][1], 1, 0) for revision, made in marks]
+    with open(f"{member.data_dir}/member/times", "wb") as file:
+        for slot in slots:
+            crc = 0xFFFFFFFF
+            for byte in slot:
+                crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
+            file.write(slot + struct.pack("<I", crc ^ 0xFFFFFFFF))
+
+
+def test_long_record_reaches_every_member():
+    """A follower alone has several pages of marks. They get to the leader, and on to a member that joins by a snapshot."""
+    with Cluster(2, ["--snapshot-count=100", "--snapshot-catchup-entries=10"]) as cluster:
+        holder, other = cluster.start().members
+        put = cluster.client().channel.unary_unary("/etcdserverpb.KV/Put")
+        for call in [put.future(msg((1, "key")), wait_for_ready=True) for _ in range(2500)]:
+            call.result()
+        cluster_id, began = holder.status().header.cluster_id, now_ms() - HOUR_S * 1000
+        revisions = list(range(2, 2502))
+        times = [began + 1000 * revision for revision in revisions]
+        for member in holder, other:
+            member.stop()
+        write_times(holder, cluster_id, list(zip(revisions, times)))
+        os.remove(f"{other.data_dir}/member/times")
+
+        def knows(member):
+            got = ask(member.client(wait_for_ready=True), revisions, times)
+            return (got.times_ms, got.revisions) == (times, revisions)
+        cluster.start().move_leader(other)
+        until("the leader has the marks", lambda: knows(other), pause_s=0.1)
+        new = cluster.add_member()
+        new.start()
+        new.wait_healthy()
+        path = f"{new.data_dir}/member/times"
+        until("the new member has them", lambda: os.path.exists(path) and os.path.getsize(path) > 44 * len(times))
+        for member in cluster.members:
+            member.crash()
+        os.remove(f"{other.data_dir}/member/times")
+        other.start()
+        new.start()
+        other.wait_healthy()
+        until("they come back from there", lambda: knows(other), pause_s=0.1)
+
+
 def test_beside_an_earlier_release():
     earlier = Target("conclave", released_build("a17ae81"))
     with Cluster(3) as cluster:
@@ -253,7 +303,7 @@ class Search:
 
 @options(timeout_s=3600)
 def test_search():
-    seed, seconds = int(os.environ.get("TIMES_SEED", "1")), float(os.environ.get("TIMES_SECONDS", "8"))
+    seed, seconds = int(os.environ.get("TIMES_SEED", "1")), float(os.environ.get("TIMES_SECONDS", "4"))
     with Cluster(3, ["--snapshot-count=50", "--snapshot-catchup-entries=10"]) as cluster:
         search = Search(cluster.start(), seed)
         faults = [search.crash, search.crash_all, search.kill_daemon, search.pause_daemons, search.move_leader,

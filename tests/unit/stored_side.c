@@ -116,6 +116,8 @@ static void raftd_on_frame(void *user, const struct ipc_frame *f)
         buf_append_bytes(&d->own, f->body);
         break;
     case PROTO_FORWARD:
+        if (proto_forward_is_of_times(f->body))
+            break;
         d->forward_count++;
         d->forward_id = f->id;
         buf_clear(&d->forward);

@@ -27,6 +27,7 @@
 #include "stored/auth_store/auth_store.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/lease_table/lease_table.h"
+#include "stored/times/times_internal.h"
 
 /* ---- numbers ---- */
 
@@ -266,6 +267,10 @@ static const struct {
     N(PEER_HASH, 12),
     N(PEER_FORWARD, 13),
     N(PEER_FORWARD_REPLY, 14),
+    N(PROTO_FORWARD_TIMES, 0x81),
+    N(TIMES_OP_SYNC, 1),
+    N(TIMES_OP_QUERY, 2),
+    N(TIME_MARK_BYTES, 40),
     N(PEER_PING, 15),
     N(PEER_PONG, 16),
     N(PEER_LOGS, 17),

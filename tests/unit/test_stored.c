@@ -11,10 +11,12 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "lib/util/prng.h"
 #include "stored/auth_store/auth_tokens.h"
 #include "stored/auth/token_internal.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads_internal.h"
+#include "stored/times/times_internal.h"
 
 TestSuite(stored, .init = side_setup, .fini = side_teardown, .timeout = 60);
 
@@ -531,6 +533,39 @@ Test(stored, a_second_process_waits_for_the_lock)
     side_stored_down(&one);
     cr_assert_eq(stored_dir_lock(&other), 0);
     stored_dir_close(&other);
+}
+
+/* ---- times ---- */
+
+/* Whatever another member sends, the record stays in order and within the keyspace. */
+Test(stored, the_leader_survives_garbled_marks)
+{
+    struct stored_times *t = one.s.times;
+    int accepted = 0;
+    struct prng prng;
+
+    side_put_many(&one, 50, 1);
+    side_apply_all(&one);
+    prng_init(&prng, 1);
+    for (int round = 0; round < 5000; round++) {
+        CLEANUP(buf_fini) struct buf request = BUF_INIT;
+        CLEANUP(buf_fini) struct buf response = BUF_INIT;
+        int64_t last = 0;
+
+        for (int i = 0; i < 4; i++) /* epoch, offset, from, to */
+            wire_put_i64(&request, i < 3 ? 0 : 99);
+        wire_put_u8(&request, 0);
+        for (int64_t first = 1; first < 70; first += 7)
+            time_mark_write(&request, &(struct time_mark){first, first + 5, round, 0, 1, 0}, 0);
+        request.data[prng_below(&prng, request.len)] = (uint8_t)prng_next(&prng);
+        request.len -= prng_below(&prng, 4) == 0 ? prng_below(&prng, request.len) : 0;
+        accepted += times_sync_respond(t, 2, buf_bytes(&request), &response) == OUT_OK;
+        for (size_t i = 0; i < t->record.count; last = t->record.marks[i++].last)
+            cr_assert(last < t->record.marks[i].first &&
+                      t->record.marks[i].first <= t->record.marks[i].last);
+        cr_assert_eq(last, 51);
+    }
+    cr_assert(accepted > 500 && accepted < 4500, "%d", accepted);
 }
 
 /* ---- tokens ---- */
