@@ -5,6 +5,7 @@
 #include "ctl/audit/replay.h"
 
 #include <stdlib.h>
+#include "lib/util/omap.h"
 #include "lib/util/xmalloc.h"
 
 /* A wanted key that some entry puts. */
@@ -27,6 +28,7 @@ struct replay {
     void *user;
     struct key *keys; /* sorted */
     size_t key_count;
+    struct omap present; /* by place in `keys`, so that a deletion skips the absent ones */
     struct hmap holders; /* by lease: the keys that were put with it */
     struct arena arena;
     int64_t gap;   /* the latest revision so far whose write is unknown */
@@ -91,6 +93,8 @@ static void put(struct replay *r, const struct entry *e, const struct change *c)
 {
     struct key *key = &r->keys[seek(r, c->key.start)];
 
+    if (key->put_revision == 0)
+        omap_add(&r->present, (uint64_t)(key - r->keys), key);
     key->put_revision = e->revision;
     if (c->keeps_lease)
         return;
@@ -104,26 +108,36 @@ static void put(struct replay *r, const struct entry *e, const struct change *c)
     key->lease_revision = e->revision;
 }
 
-static void forget(struct key *key)
+static void forget(struct replay *r, struct key *key)
 {
+    omap_remove(&r->present, (uint64_t)(key - r->keys));
     *key = (struct key){.name = key->name};
 }
 
+static struct key *first_present(const struct replay *r, uint64_t *place)
+{
+    struct omap_iter it = omap_seek(&r->present, *place);
+    void *key;
+
+    return omap_next(&it, place, &key) ? key : NULL;
+}
+
 /* Returns whether it removed a wanted key. */
-static enum truth delete (struct replay *r, const struct entry *e, const struct change *c) {
-    enum truth found = c->is_inside        ? YES
-                       : r->known > r->gap ? NO
-                                           : MAYBE;
+static enum truth delete_range(struct replay *r, const struct entry *e, const struct change *c)
+{
+    enum truth found = c->is_inside ? YES : r->known > r->gap ? NO : MAYBE;
     bool has_end = !bytes_eq(c->end.start, BYTES_LIT("\0"));
+    struct key *key;
 
-    for (size_t i = seek(r, c->key.start); i < r->key_count; i++){
-        struct key *key = &r->keys[i];
-
+    for (uint64_t i = seek(r, c->key.start); (key = first_present(r, &i)) != NULL; i++) {
         if (c->end.len == 0 ? !bytes_eq(key->name, c->key.start)
-                            : has_end && bytes_cmp(key->name, c->end.start) >= 0) break;
-        if (key->put_revision != 0) found = MAX(found, key->put_revision > r->gap ? YES : MAYBE);
-        if (!e->is_unknown) forget(key);}
-return found;
+                            : has_end && bytes_cmp(key->name, c->end.start) >= 0)
+            break;
+        found = MAX(found, key->put_revision > r->gap ? YES : MAYBE);
+        if (!e->is_unknown)
+            forget(r, key);
+    }
+    return found;
 }
 
 /* The keys that the line lists have been deleted before. */
@@ -149,7 +163,7 @@ static void end_lease(struct replay *r, const struct entry *e, const struct chan
             continue;
         key->last_lease = 0;
         if (!has_left)
-            forget(key);
+            forget(r, key);
     }
     /* With the logs of an earlier release, a row for each revocation would bury the answer. */
     if (!is_settled && e->names_ended_keys)
@@ -176,7 +190,7 @@ static void take_change(struct replay *r, const struct entry *e, const struct ch
         report(r, e, c, DOUBT_NONE);
         if (!e->is_unknown)
             put(r, e, c);
-    } else if ((found = delete (r, e, c)) != NO || e->is_unknown) {
+    } else if ((found = delete_range(r, e, c)) != NO || e->is_unknown) {
         report(r, e, c, found == YES ? DOUBT_NONE : DOUBT_EXISTENCE);
     }
     if (c->is_whole && !c->keeps_lease && c->op != CHANGE_OMITTED && !e->is_unknown)
@@ -200,6 +214,7 @@ uint64_t replay(const struct entries *all, struct bytes gaps, replay_visitor vis
             take_change(&r, &list[i], &list[i].changes[j]);
     }
     free(r.keys);
+    omap_fini(&r.present);
     hmap_fini(&r.holders);
     arena_fini(&r.arena);
     return r.unlisted_count;
