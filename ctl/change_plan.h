@@ -13,11 +13,10 @@
 #include "ctl/cmd.h"
 #include "ctl/key_range.h"
 
-/* The command must have these flags. It may also have the flag "delete-newer". */
+/* The command must have these flags and "overwrite". It may also have "delete-newer". */
 #define CHANGE_PLAN_FLAGS                                                                          \
     CTL_BOOL("dry-run", "show what would change, and change nothing"),                             \
         CTL_BOOL("list", "list all keys that differ, instead of a sample"),                        \
-        CTL_BOOL("overwrite", "also overwrite keys that have another value now"),                  \
         CTL_BOOL("yes", "do not ask for confirmation")
 
 struct change_plan;

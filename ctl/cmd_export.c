@@ -89,13 +89,15 @@ static int run_export(struct ctl *c, struct ctl_args *a)
     struct range_reader *reader;
     struct key_value kv;
     uint64_t count = 0;
+    int64_t revision;
     int fd;
 
     if (*given == '\0')
         ctl_die(CTL_EXIT_BAD_ARGS, "--output needs a file name");
     fd = is_stdout ? STDOUT_FILENO : open_output(path);
     check_written(path, fd < 0 ? -errno : 0);
-    reader = range_reader_new(c, range, revision_of(c, a), REMEDY);
+    revision = revision_of(c, a);
+    reader = range_reader_new(c, range, revision, revision != 0 ? REMEDY : "run the command again");
     export_put_head(&out, range_reader_revision(reader),
                     ctl_args_bool(a, "prefix") ? a->argv[0] : NULL, range);
     while (range_reader_next(reader, &kv)) {

@@ -61,10 +61,8 @@ static void print_json(const struct line *l, int64_t time_ms)
 
 static void print_simple(const struct history *h, const struct line *l, int64_t time_ms)
 {
-    /* Strictly rounded down, so that "revert --to" with this time excludes the change. */
     if (h->times.loop != NULL)
-        printf("%s  ",
-               time_ms != 0 ? moment_format((time_ms - 1) / 1000 * 1000).text : "(unknown time)");
+        printf("%s  ", time_ms != 0 ? moment_format(time_ms / 1000 * 1000).text : "(unknown time)");
     printf("%" PRId64 "  ", l->kv.mod_revision);
     if (l->type == SUMMARY) {
         printf("...     in all %" PRIu64 " deleted and %" PRIu64 " put", l->deletion_count,
@@ -96,7 +94,8 @@ static void print_group(struct history *h)
     if (h->times.loop != NULL && h->count > 0)
         times = ctl_moment_times(&h->times, &request);
     for (size_t i = 0; i < h->count; i++) {
-        int64_t time_ms = times != NULL ? times->times_ms[i] : 0;
+        /* Just before the recorded time, so that "revert --to" with it excludes the change. */
+        int64_t time_ms = times != NULL && times->times_ms[i] > 0 ? times->times_ms[i] - 1 : 0;
 
         if (h->c->format == CTL_FORMAT_JSON)
             print_json(&h->lines[i], time_ms);

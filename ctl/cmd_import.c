@@ -204,16 +204,14 @@ static int run_import(struct ctl *c, struct ctl_args *a)
 }
 
 static const struct ctl_flag import_flags[] = {
-    CTL_BOOL("dry-run", "show what would change, and change nothing"),
+    CHANGE_PLAN_FLAGS,
     CTL_BOOL("empty-values", "accept output of get in which no key has a value"),
-    CTL_BOOL("list", "list all keys that differ, instead of a sample"),
     {.name = "overwrite",
      .type = CTL_FLAG_BOOL,
      .initial = "true",
      .usage = "overwrite keys that have another value; with =false, only create keys"},
     CTL_BOOL("partial", "accept output of get that --limit has cut short"),
     CTL_BOOL("with-leased", "also create keys that had a lease; they will not expire"),
-    CTL_BOOL("yes", "do not ask for confirmation"),
     CTL_FLAGS_END};
 const struct ctl_command cmd_import = {
     .use = "import [options] <file>",

@@ -117,6 +117,7 @@ static const struct ctl_flag flags[] = {
     CTL_STRING("identity", "", "file with the private key of an encrypted backup"),
     CTL_STRING("namespace", "",
                "with --from through a proxy: its namespace, which the keys in the backup have"),
+    CTL_BOOL("overwrite", "also overwrite keys that have another value now"),
     CTL_BOOL("prefix", "revert all keys that begin with <key>"),
     CTL_STRING("settings", "",
                "file with the bucket's credentials, instead of the AWS_* variables"),

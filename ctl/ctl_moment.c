@@ -29,6 +29,12 @@ Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__Tim
     return NULL;
 }
 
+NORETURN static void fail_without_times(void)
+{
+    ctl_die(CTL_EXIT_ERROR, "this server does not record the times of revisions; give a "
+                            "revision, which \"conclavectl history\" helps to find");
+}
+
 static struct moment parse(struct ctl *c, const char *text)
 {
     const Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
@@ -41,6 +47,9 @@ static struct moment parse(struct ctl *c, const char *text)
     if (moment_parse(text, clock != NULL ? clock->now_ms : clock_unix_ns() / 1000000, &moment,
                      &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "%s", why);
+    /* Behind a proxy, the next request may reach a member that would resolve this host's time. */
+    if (moment.revision == 0 && clock == NULL)
+        fail_without_times();
     ctl_answer_free(clock);
     return moment;
 }
@@ -56,8 +65,7 @@ static int64_t revision_at(struct ctl *c, int64_t time_ms, int64_t *ret_oldest_m
     request.n_times_ms = 1;
     r = ctl_moment_times(c, &request);
     if (r == NULL)
-        ctl_die(CTL_EXIT_ERROR, "this server does not record the times of revisions; give a "
-                                "revision, which \"conclavectl history\" helps to find");
+        fail_without_times();
     revision = r->revisions[0];
     *ret_oldest_ms = r->oldest_ms;
     ctl_answer_free(r);

@@ -12,7 +12,8 @@ import types
 from lib import Cluster, Target, error_of, expect, options, pb, until
 from reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target, txn)
 
-from ports import free_port  # lib has put these on the path
+from harness import grpc  # lib has put these on the path
+from ports import free_port
 from protobuf_wire import msg
 
 SERVERS = ("conclave", "etcd")
@@ -141,6 +142,20 @@ def history_through_a_proxy(cluster, client):
         finally:
             process.terminate()
     expect("the changes", [line["revision"] for line in lines], [revision])
+
+
+def printed_times(cluster, client):
+    client.put("/t", "1")
+    time.sleep(1.1)  # Writes within a second share their time.
+    deletion = delete(client, b"/t")
+    words = ["history", "/t", "--deletions"]
+    (line,) = Ctl(cluster.members, *words, "-w", "json").end().lines()
+    plans = [revert(cluster.members, "/t", "--to", moment, "--dry-run").end().lines("plan")[0]
+             for moment in (line["time"], Ctl(cluster.members, *words).end().out.split("  ")[0])]
+    expect(f"the time of a change means a state before it: {plans}", all(p["wanted_revision"] < deletion for p in plans))
+    with Relay(cluster.members[0]) as relay:
+        relay.hooks["Times"] = lambda _, context: context.abort(grpc.StatusCode.UNIMPLEMENTED, "an old member")
+        expect("the client's clock is not used", "give a revision" in revert([relay], "/t", "--to", "0s ago").end(1).err)
 
 
 def compactions(cluster, client):
@@ -297,3 +312,4 @@ def test_files_and_proxies():
         killed_fetch(cluster, directory)
         large_data(cluster, client, directory)
         cut_within_a_revision(cluster, client)
+        printed_times(cluster, client)
