@@ -168,9 +168,8 @@ int store_put(struct store *s, const char *name, struct source *data, struct sto
               struct io_error *e)
 {
     struct store_digest digest = {0};
-    CLEANUP(source_freep)
-    struct source *in =
-        tap_new((struct tap){.in = data, .borrows_input = true, .store = s, .digest = &digest});
+    const struct tap tap = {.in = data, .borrows_input = true, .store = s, .digest = &digest};
+    CLEANUP(source_freep) struct source *in = tap_new(tap);
     int r = begin(s, name, e) == 0 ? s->backend->put(s, name, in, e) : -1;
 
     if (r < 0 || (r > 0 && !has_content(s, name, &digest)))

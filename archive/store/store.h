@@ -52,7 +52,8 @@ struct store_digest {
     uint8_t sha256[SHA256_BYTES];
 };
 /* Stores the rest of `data`, which stays the caller's, and replaces an object of that name. Success
- * means durable. After a failure the object is as before or complete. `ret` may be NULL. */
+ * means durable. After a failure the object is as before or complete. A request
+ * that stalled can still reach a bucket after later ones. `ret` may be NULL. */
 int store_put(struct store *s, const char *name, struct source *data, struct store_digest *ret,
               struct io_error *e);
 /* The source must be freed before the store, which can be used meanwhile. */

@@ -183,8 +183,8 @@ static struct source *age_start(struct source *in, const char *const *argv, stru
 
 static int check_form(const char *recipient, struct io_error *e)
 {
-    if (strcasestr(recipient, "SECRET-KEY") != NULL || strstr(recipient, "PRIVATE KEY") != NULL ||
-        starts_with(recipient, "AGE-PLUGIN-"))
+    if (strcasestr(recipient, "AGE-SECRET-KEY-") != NULL ||
+        strstr(recipient, "PRIVATE KEY") != NULL || starts_with(recipient, "AGE-PLUGIN-"))
         return io_fail(e, IO_FAILED,
                        "the recipient is a private key, which must stay off the cluster; "
                        "`age-keygen -y` or `ssh-keygen -y` prints its public key");

@@ -106,8 +106,8 @@ static int run(int argc, char **argv, struct io_error *e)
 int main(int argc, char **argv)
 {
     static const char *const codes[] = {
-        [IO_OK] = "usage",         [IO_FAILED] = "failed", [IO_TRANSIENT] = "transient",
-        [IO_NOT_FOUND] = "absent", [IO_DENIED] = "denied", [IO_CORRUPT] = "corrupt",
+        [IO_OK] = "usage",           [IO_FAILED] = "failed", [IO_TRANSIENT] = "transient",
+        [IO_NOT_FOUND] = "absent",   [IO_DENIED] = "denied", [IO_CORRUPT] = "corrupt",
         [IO_CANCELLED] = "cancelled"};
     struct io_error e = {0};
 

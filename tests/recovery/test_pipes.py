@@ -70,7 +70,8 @@ def test_packing():
         tool.having(PATH=f"{top}/nowhere").fails("failed", "in the package age", "check", recipients[0])
 
         rng = random.Random(3)
-        for packed in (packed, both("pack", data=DATA), tool("-z", "pack", data=DATA), gzip.compress(DATA, 1)):
+        forms = packed, both("pack", data=DATA), tool("-z", "pack", data=DATA), gzip.compress(DATA, 1)
+        for packed in forms:
             expect("the whole", tool("-i", "age", "unpack", data=packed) == DATA)
             at = rng.randrange(1000, 200_000)
             cuts = [30, at, len(packed) - 1]
