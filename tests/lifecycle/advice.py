@@ -82,6 +82,8 @@ ELSEWHERE = {
     "`conclave secure`": "tests/hosts/secure.py: first_member_begins",
     "`conclave secure TOKEN`": "tests/hosts/secure.py: other_hosts_follow",
     "Then run `conclave ca rotate --finish`": "tests/trust/cases.py",
+    "`%s` opens it": "tests/recovery/test_pipes.py: test_snapshots",
+    "`age-keygen -y`": "tests/recovery/test_pipes.py: test_packing",
     "it is a v2 backup": "tests/cluster/takeover.py: v2_backup",
 }
 # Advice that no test follows, and why.

@@ -155,9 +155,13 @@ def test_snapshots():
             file.add("file.db")
         for data, text in ((zipped[:-1], "gzip data is truncated"), (squeezed[:-9], "zstd data is truncated"),
                            (b"", "empty"), (saved[:len(saved) // 2], ""), (lzma.compress(b"x"), "`xz -dc FILE`"),
-                           (tar.getvalue(), "`tar -xOf FILE`"), (output("age", "-r", recipient, data=b"x"), "`age -d")):
+                           (tar.getvalue(), "`tar -xOf FILE`"), (output("age", "-r", recipient, data=saved), "`age -d")):
             run("status", "-", input=data, status=1, text=text)
             run("restore", "-", "--data-dir=new/refused", input=data, status=1, text=text)
+            if text.startswith(("`tar", "`age")):
+                pathlib.Path("FILE").write_bytes(data)
+                advice = subprocess.run([*command, "status", "FILE"], capture_output=True, text=True, check=False).stderr
+                check(f"the advice {advice}", output(*advice.split("`")[1].replace("KEY", "key").split()))
         expect("what is left", (sorted(os.listdir("new")), os.listdir("tmp"), os.path.exists("-")),
                (["0", "1", "2"], [], False))
 
