@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -22,7 +21,7 @@
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
-enum { NICENESS = 10, ABANDONED_S = 86400 };
+enum { ABANDONED_S = 86400 };
 
 /* Its reasons go to our standard error. */
 static int run_conclavectl(const char *endpoint, const char *dir, struct io_error *e)
@@ -120,7 +119,6 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
     if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id))
         return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    setpriority(PRIO_PROCESS, 0, NICENESS);
     if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||
         member_init(&s.member, a->endpoint, e) != 0 || observe(&s, e) != 0)
         return STATUS_FAILED;

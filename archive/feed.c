@@ -54,7 +54,7 @@ struct feed {
     bool is_over;      /* the watch is to be closed */
     bool is_created;   /* the member has accepted it */
     bool is_confirmed; /* since then, the member was seen to be of the same cluster */
-    bool has_doubt;    /* the open segment has events of a watch that was not confirmed */
+    bool has_doubt;    /* it has sent something before that */
     bool skips_check;  /* open->last is compacted, but the next revision is not */
     int64_t reading;   /* the revision of which only a part has arrived, or 0 */
     uint32_t crc;
@@ -246,6 +246,7 @@ static void on_response(void *user, struct bytes message)
     }
     if (!f->is_over && !r.bad && has_events && !is_fragment)
         end_revision(f);
+    f->has_doubt = f->has_doubt || (compacted != 0 && !f->is_confirmed);
     if (compacted > f->open->last + 1)
         f->state.lost = compacted - 1;
     else if (compacted > f->open->last)

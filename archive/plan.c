@@ -7,6 +7,8 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
+enum { TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a revision can be late */
+
 /* From the first restorable moment to the last known one, gaps included. Zero without a backup. */
 static struct span extent_of(const struct timeline *t)
 {
@@ -123,7 +125,7 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
     for (size_t i = 0; i < t->segment_count && t->segments[i].first <= b->revision; i++)
         if (t->segments[i].last < b->revision)
             before = &t->segments[i];
-    return b->time_ms <= time_ms && (before == NULL || before->until_ms <= time_ms);
+    return b->time_ms <= time_ms && (before == NULL || before->until_ms - TIME_ERROR_MS <= time_ms);
 }
 
 /* For a time, the newest backup before it, because a later one would have later users. */

@@ -1,7 +1,9 @@
 /* Readers write nothing, so credentials that can only read are enough. */
 #include "archive/reader.h"
 
+#include <assert.h>
 #include <inttypes.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -84,6 +86,9 @@ enum status reader_open(const struct arguments *a, struct reader *ret, struct io
     ret->store = store_open(&o, e);
     if (ret->store == NULL)
         return STATUS_USAGE;
+    for (size_t i = 0; i < READER_DOWNLOADS_MAX; i++)
+        if ((ret->others[i] = store_open(&o, e)) == NULL)
+            return STATUS_FAILED;
     if (a->identity != NULL && pack_read_identity(a->identity, &ret->identity, e) != 0)
         return STATUS_NO_IDENTITY;
     return ret->is_lone_file || load(ret, e) == 0 ? STATUS_OK : STATUS_FAILED;
@@ -93,6 +98,8 @@ void reader_fini(struct reader *r)
 {
     catalog_fini(&r->catalog);
     store_free(r->store);
+    for (size_t i = 0; i < READER_DOWNLOADS_MAX; i++)
+        store_free(r->others[i]);
     free(r->backup_name);
     buf_fini_secret(&r->identity);
 }
@@ -115,6 +122,40 @@ enum status reader_download(struct reader *r, const char *name, struct scratch *
     if (e->code == IO_DENIED && is_readable && name_is_encrypted(name))
         return STATUS_NO_IDENTITY;
     return e->code == IO_CORRUPT || e->code == IO_NOT_FOUND ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
+}
+
+struct lane {
+    struct reader reader; /* a shallow copy with another store */
+    struct download *download;
+    pthread_t thread;
+    bool has_thread;
+};
+
+static void *run_lane(void *arg)
+{
+    struct lane *l = arg;
+    struct download *d = l->download;
+
+    d->status = reader_download(&l->reader, d->name, &d->file, NULL, &d->error);
+    return NULL;
+}
+
+void reader_download_all(struct reader *r, struct download *list, size_t count)
+{
+    struct lane lanes[READER_DOWNLOADS_MAX];
+
+    assert(count <= READER_DOWNLOADS_MAX);
+    for (size_t i = 0; i < count; i++) {
+        lanes[i] = (struct lane){.reader = *r, .download = &list[i]};
+        lanes[i].reader.store = r->others[i];
+        lanes[i].has_thread = pthread_create(&lanes[i].thread, NULL, run_lane, &lanes[i]) == 0;
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (lanes[i].has_thread)
+            pthread_join(lanes[i].thread, NULL);
+        else
+            run_lane(&lanes[i]);
+    }
 }
 
 struct spans spans_of(const struct timeline *t)

@@ -6,11 +6,14 @@
 #include "archive/layout.h"
 #include "archive/scratch.h"
 
+enum { READER_DOWNLOADS_MAX = 12 };
+
 struct reader {
     struct store *store;
-    struct catalog catalog; /* with the heads that could be read */
-    char *backup_name;      /* the one that the location names, or NULL */
-    bool is_lone_file;      /* That is in no timeline, and the catalog is empty. */
+    struct store *others[READER_DOWNLOADS_MAX]; /* for one thread each */
+    struct catalog catalog;                     /* with the heads that could be read */
+    char *backup_name;                          /* the one that the location names, or NULL */
+    bool is_lone_file; /* That is in no timeline, and the catalog is empty. */
     struct buf identity;
 };
 
@@ -20,6 +23,15 @@ void reader_fini(struct reader *r); /* also after a failure */
 /* Appends an object, unpacked. `ret_packed` may be NULL. The error names the object. */
 enum status reader_download(struct reader *r, const char *name, struct scratch *to,
                             struct store_digest *ret_packed, struct io_error *e);
+
+struct download {
+    const char *name;
+    struct scratch file;
+    enum status status;
+    struct io_error error;
+};
+/* The same for several at once, since a day has 10,000 segments and each takes a round trip. */
+void reader_download_all(struct reader *r, struct download *list, size_t count);
 
 /* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
 struct span {

@@ -12,7 +12,9 @@ struct progress {
     const struct plan *plan;
     struct replay *replay;
     int64_t goal;
-    size_t overlap; /* the offset of an event at or before the first one of the next segment */
+    size_t next;         /* segment */
+    struct io_error bad; /* the last bad one */
+    size_t overlap;      /* the offset of an event at or before the first one of the next segment */
 };
 
 /* Stops before the first new revision that is later than the time. */
@@ -97,37 +99,73 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     return STATUS_OK;
 }
 
+/* Only notes a bad segment, since a later one may have its revisions. */
+static enum status take_download(struct progress *p, const struct segment_object *object,
+                                 struct download *d, struct io_error *e)
+{
+    CLEANUP(segment_fini) struct segment s = {0};
+    struct bytes content;
+
+    if (object->first > MIN(p->replay->revision + 1, p->goal))
+        return STATUS_OK;
+    if (d->status == STATUS_OK) {
+        if (scratch_view(&d->file, &content, e) != 0)
+            return STATUS_FAILED;
+        if (segment_parse(content, &p->plan->timeline->id, object, &s, e) == 0)
+            return take_segment(p, object, &s, e);
+        d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", object->name, e->text);
+    }
+    if (d->status != STATUS_NOT_RESTORABLE) {
+        *e = d->error;
+        return d->status;
+    }
+    if (p->bad.code != IO_OK)
+        fprintf(stderr, "Warning: %s\n", p->bad.text);
+    p->bad = d->error;
+    return STATUS_OK;
+}
+
+static bool has_more(const struct progress *p, int64_t reached)
+{
+    const struct timeline *t = p->plan->timeline;
+
+    return p->next < t->segment_count && t->segments[p->next].first <= MIN(reached + 1, p->goal);
+}
+
+static enum status take_batch(struct progress *p, struct reader *reader, struct io_error *e)
+{
+    const struct segment_object *objects[READER_DOWNLOADS_MAX];
+    struct download list[READER_DOWNLOADS_MAX];
+    enum status status = STATUS_OK;
+    size_t count = 0;
+
+    while (count < READER_DOWNLOADS_MAX && has_more(p, p->goal)) {
+        const struct segment_object *o = &p->plan->timeline->segments[p->next++];
+
+        if (MIN(o->last, p->goal) <= p->plan->backup->revision || o->last < o->first)
+            continue;
+        objects[count] = o;
+        list[count++] = (struct download){.name = o->name, .file.dir = p->replay->events.dir};
+    }
+    reader_download_all(reader, list, count);
+    for (size_t i = 0; i < count; i++) {
+        if (status == STATUS_OK)
+            status = take_download(p, objects[i], &list[i], e);
+        scratch_fini(&list[i].file);
+    }
+    return status;
+}
+
 enum status replay_collect(struct reader *reader, const struct plan *plan, struct replay *ret,
                            struct io_error *e)
 {
-    const struct timeline *t = plan->timeline;
     struct progress p = {.plan = plan, .replay = ret, .goal = plan->revision};
-    struct io_error bad = {0};
 
     ret->revision = plan->backup->revision;
     ret->time_ms = plan->backup->time_ms;
-    for (const struct segment_object *o = t->segments;
-         o < t->segments + t->segment_count && o->first <= MIN(ret->revision + 1, p.goal); o++) {
-        CLEANUP(scratch_fini) struct scratch file = {.dir = ret->events.dir};
-        CLEANUP(segment_fini) struct segment s = {0};
-        struct bytes content;
-        enum status status;
+    while (has_more(&p, ret->revision)) {
+        enum status status = take_batch(&p, reader, e);
 
-        if (MIN(o->last, p.goal) <= plan->backup->revision || o->last < o->first)
-            continue;
-        status = reader_download(reader, o->name, &file, NULL, e);
-        if (status == STATUS_OK && scratch_view(&file, &content, e) != 0)
-            return STATUS_FAILED;
-        if (status == STATUS_OK && segment_parse(content, &t->id, o, &s, e) != 0)
-            status = REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
-        if (status == STATUS_NOT_RESTORABLE) {
-            if (bad.code != IO_OK)
-                fprintf(stderr, "Warning: %s\n", bad.text);
-            bad = *e;
-            continue;
-        }
-        if (status == STATUS_OK)
-            status = take_segment(&p, o, &s, e);
         if (status != STATUS_OK)
             return status;
     }
@@ -135,9 +173,9 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s. The last restorable point before that is revision %" PRId64
                       ", made by %s: use --to %" PRId64,
-                      bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision);
-    if (bad.code != IO_OK)
-        fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", bad.text);
+                      p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision);
+    if (p.bad.code != IO_OK)
+        fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", p.bad.text);
     return STATUS_OK;
 }
 

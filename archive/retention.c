@@ -52,18 +52,23 @@ static bool is_within_chain(const struct timeline *t, const struct backup *b)
 }
 
 /* Changes of users can cause many backups. Beyond the newest, those go that no revision needs. */
-static int thin_out(struct store *store, struct timeline *t, const struct backup *oldest,
-                    int64_t keep, struct io_error *e)
+static int thin_out(struct store *store, const struct timeline_id *id, int64_t keep,
+                    struct io_error *e)
 {
+    CLEANUP(timeline_fini) struct timeline t = {.id = *id};
     bool is_listed = false;
 
-    for (const struct backup *b = t->backups + t->backup_count - 1; b > oldest; b--) {
+    if (timeline_load_backups(store, &t, e) != 0)
+        return -1;
+    for (size_t i = t.backup_count; i-- > 1;) {
+        const struct backup *b = &t.backups[i];
+
         if (b->reason != REASON_ACCESS || keep-- > 0)
             continue;
-        if (!is_listed && timeline_load_segments(store, t, b->revision, e) != 0)
+        if (!is_listed && timeline_load_segments(store, &t, b->revision + 1, e) != 0)
             return -1;
         is_listed = true;
-        if ((t->segment_count == 0 || is_within_chain(t, b)) && remove_backup(store, b, e) != 0)
+        if ((t.segment_count == 0 || is_within_chain(&t, b)) && remove_backup(store, b, e) != 0)
             return -1;
     }
     return 0;
@@ -73,7 +78,6 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
                     struct io_error *e)
 {
     CLEANUP(timeline_fini) struct timeline t = {.id = *id};
-    CLEANUP(timeline_fini) struct timeline again = {.id = *id};
     int64_t counted = 0;
     size_t oldest;
 
@@ -92,7 +96,5 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
     for (size_t i = 0; (int64_t)(t.authority_count - i) > keep; i++)
         if (store_delete(store, t.authorities[i].name, e) != 0)
             return -1;
-    if (timeline_load_backups(store, &again, e) != 0)
-        return -1;
-    return again.backup_count > 0 ? thin_out(store, &again, again.backups, keep, e) : 0;
+    return thin_out(store, id, keep, e);
 }

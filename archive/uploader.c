@@ -56,7 +56,8 @@ void uploader_fini(struct uploader *u)
     *u = (struct uploader){0};
 }
 
-/* Reads the head, and gives up the role if that names another member. */
+/* Reads the head, and gives up the role if that names another member and is as far as this one.
+ * So every finished upload counts, however often a slow store makes members take over. */
 static int look(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct errand x = {.site = s, .error = e};
@@ -69,13 +70,21 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
         x.head = *known;
     }
     u->looked_ms = clock_monotonic_ms();
-    if (u->feed != NULL && x.head.uploader == s->member.seen.member_id)
+    if (u->feed != NULL &&
+        (x.head.uploader == s->member.seen.member_id || x.head.revision < known->revision)) {
+        u->is_unpublished = u->is_unpublished || x.head.revision < known->revision;
         return 0;
+    }
     if (u->feed != NULL) {
         log_to_stderr(LOG_LEVEL_INFO, "member %" PRIx64 " uploads the archive now",
                       x.head.uploader);
         feed_free(TAKE(u->feed));
         u->is_unpublished = false;
+        u->lagging_revision = MAX(u->lagging_revision, s->member.seen.revision);
+    }
+    if (x.head.uploader != known->uploader) {
+        u->lagging_ms = u->looked_ms;
+        u->takeovers++;
     }
     if (u->changed_ms == 0 || x.head.revision != known->revision ||
         x.head.until_ms != known->until_ms || x.head.uploader != known->uploader)
@@ -101,11 +110,12 @@ static bool is_overdue(struct uploader *u, const struct site *s)
     const struct observation *o = &s->member.seen;
     const struct head *head = &s->timeline.head;
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
-    uint64_t allowed = period + (2 + o->rank) * period / 4;
+    uint64_t allowed = (period + (2 + o->rank) * period / 4) << MIN(u->takeovers, 3U);
 
     if (head->revision >= u->lagging_revision) {
         u->lagging_revision = o->revision;
         u->lagging_ms = now;
+        u->takeovers = 0;
     }
     if (u->changed_ms == 0)
         return false;
@@ -142,7 +152,9 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     if (site_find_timeline(s, 0, &newest, &is_new, e) != STATUS_OK)
         return -1;
     u->is_displaced = is_new || newest.number != s->timeline.id.number;
-    if (u->is_displaced)
+    if (!u->is_displaced && look(u, s, e) != 0)
+        return -1;
+    if (u->is_displaced || !is_overdue(u, s))
         return 0;
     if (head->revision == 0)
         begin_chain(s, 0);
@@ -237,8 +249,8 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     /* The longer the cluster has been idle, the less often the head says so. */
     uint64_t quiet_ms = MIN(MAX(u->published_ms - u->sealed_ms, period), QUIET_PERIODS * period);
     bool has_segment =
-        feed_sealed(u->feed) != NULL ||
-        (f.has_revisions && (f.is_full || f.lost != 0 || is_final || now - u->sealed_ms >= period));
+        feed_sealed(u->feed) != NULL || (f.has_revisions && (f.is_full || f.lost != 0 || is_final ||
+                                                             now - u->sealed_ms >= period * 7 / 8));
     bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
                    (is_final || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
 

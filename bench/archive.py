@@ -1,0 +1,130 @@
+#!/usr/bin/python3
+"""What the continuous archive costs the puts, and how long a restore from it takes: archive.py --conclave PREFIX
+
+One member archives to a directory, compressed, and encrypted if age is installed. Rounds of puts without the archiver
+and with it alternate. Then archives of --puts revisions and of ten times as many are fetched and restored.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+
+from servers import Cluster, Server, find_program
+
+
+class Setup:
+    def __init__(self, args: argparse.Namespace, cluster: Cluster) -> None:
+        self.args, self.cluster, self.dir = args, cluster, cluster.directory
+        self.program = f"{args.conclave}/libexec/conclave/conclave-archive"
+        self.member = ["--settings", f"{self.dir}/settings.json", "--endpoints", f"http://{cluster.endpoints[0]}"]
+        self.identity: list[str] = []
+        self.recipients: list[str] = []
+        if shutil.which("age-keygen"):
+            self.identity = ["--identity", f"{self.dir}/key"]
+            subprocess.run(["age-keygen", "-o", self.identity[1]], check=True, capture_output=True)
+            self.recipients = [subprocess.check_output(["age-keygen", "-y", self.identity[1]], text=True).strip()]
+
+    def puts(self, *limit: str) -> float:
+        """Returns the rate."""
+        return float(json.loads(subprocess.check_output(
+            [self.args.bench, "--endpoints", self.cluster.endpoints[0], "--workload", "put", "--connections", "8",
+             "--streams", str(self.args.streams), "--key-space", "100000", "--value-size", "256", "--json", *limit]))["rate"])
+
+    def catch_up(self) -> float:
+        """Returns how long that took."""
+        revision, began = int(self.cluster.call(0, "kv/range", {"key": "AA=="})["header"]["revision"]), time.monotonic()
+        while time.monotonic() < began + 600:
+            with contextlib.suppress(FileNotFoundError), open(f"{self.dir}/state/status.json", encoding="utf-8") as file:
+                if json.load(file)["archive_revision"] >= revision:
+                    return time.monotonic() - began
+            time.sleep(0.1)
+        raise SystemExit("the archive does not catch up")
+
+    @contextlib.contextmanager
+    def archiving(self) -> Iterator[None]:
+        """To an empty location, after its first backup."""
+        for name in ("location", "state"):
+            shutil.rmtree(f"{self.dir}/{name}", ignore_errors=True)
+        with open(self.member[1], "w", encoding="utf-8") as file:
+            json.dump({"location": f"{self.dir}/location", "compress": True, "archive": True,
+                       "recipients": self.recipients}, file)
+        subprocess.run([self.program, "check", *self.member], check=True)
+        with subprocess.Popen([self.program, "run", "--state", f"{self.dir}/state", *self.member], stderr=subprocess.DEVNULL,
+                              env={**os.environ, "CONCLAVE_BINDIR": f"{self.args.conclave}/bin"}) as process:
+            try:
+                self.catch_up()
+                yield
+            finally:
+                process.terminate()
+
+
+@contextlib.contextmanager
+def fresh(args: argparse.Namespace) -> Iterator[Setup]:
+    cluster = Cluster(Server("conclave", f"{args.conclave}/bin/conclave"), 1,
+                      tempfile.mkdtemp(prefix="archive-bench-", dir=args.dir), [])
+    try:
+        cluster.start()
+        yield Setup(args, cluster)
+    finally:
+        cluster.stop()
+
+
+def timed(*command: str) -> float:
+    began = time.monotonic()
+    subprocess.run(command, check=True, capture_output=True)
+    return time.monotonic() - began
+
+
+def measure_cost(args: argparse.Namespace) -> None:
+    alone, archived, lags = [], [], []
+    for _ in range(args.rounds):
+        with fresh(args) as setup:
+            alone.append(setup.puts("--duration", str(args.seconds)))
+        with fresh(args) as setup, setup.archiving():
+            archived.append(setup.puts("--duration", str(args.seconds)))
+            lags.append(setup.catch_up())
+    without, with_it = statistics.median(alone), statistics.median(archived)
+    print(f"puts per second: {without:,.0f} alone, {with_it:,.0f} archived ({with_it / without - 1:+.1%}); "
+          f"the last put was archived after at most {max(lags):.1f} s")
+
+
+def measure_restore(args: argparse.Namespace, count: int) -> None:
+    with fresh(args) as setup:
+        with setup.archiving():
+            setup.puts("--total", str(count))
+            setup.catch_up()
+        file = f"{setup.dir}/fetched.db"
+        fetch_s = timed(setup.program, "fetch", f"{setup.dir}/location", "--output", file, *setup.identity)
+        restore_s = timed(f"{args.conclave}/bin/conclavectl", "snapshot", "restore", file, "--data-dir", f"{setup.dir}/new")
+        print(f"{count:,} revisions, {os.path.getsize(file) / 1e6:,.0f} MB: fetch {fetch_s:.1f} s, restore {restore_s:.1f} s")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--conclave", required=True, type=os.path.abspath, metavar="PREFIX")
+    parser.add_argument("--bench", default=find_program("conclave-bench"), help="the path of conclave-bench")
+    parser.add_argument("--dir", default=tempfile.gettempdir(), help="where the data and the archive go")
+    parser.add_argument("--rounds", type=int, default=3, help="0 measures only restores")
+    parser.add_argument("--seconds", type=int, default=20)
+    parser.add_argument("--streams", type=int, default=32, help="puts in flight on each of 8 connections")
+    parser.add_argument("--puts", type=int, default=300000, help="0 measures only the cost")
+    args = parser.parse_args()
+    if args.bench is None:
+        parser.error("conclave-bench was not found; give --bench")
+    if args.rounds:
+        measure_cost(args)
+    for count in (args.puts, 10 * args.puts) if args.puts else ():
+        measure_restore(args, count)
+
+
+if __name__ == "__main__":
+    main()

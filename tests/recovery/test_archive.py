@@ -1,0 +1,367 @@
+"""conclave-archive with real members. ARCHIVE_DELETIONS is the size of the large revision."""
+
+import contextlib
+import datetime
+import glob
+import hashlib
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import time
+
+from archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
+from lib import Cluster, Skip, expect, throughout, until
+from lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
+from protobuf_wire import msg
+from reverting import CTL, compact, delete, delete_op, fill, numbered, put_op, txn
+
+FAST = ["--heartbeat-interval=20", "--election-timeout=400"]
+
+
+def now_ms():
+    return int(time.time() * 1000) + 1
+
+
+def at(time_ms):
+    return (datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=time_ms)).isoformat() + "Z"
+
+
+def put(client, key, value="v", lease=0):
+    return client.put(key, value, lease).header.revision
+
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+@contextlib.contextmanager
+def running(bucket=None, **settings):
+    """One member whose first backup is uploaded."""
+    with Cluster(1, flags=FAST) as cluster, Site(cluster.start(), bucket, **settings) as site, cluster.client() as client:
+        site.check(cluster.members[0])
+        archiver = site.archiver(cluster.members[0]).start()
+        archiver.reach(1)
+        yield site, archiver, client
+
+
+@contextlib.contextmanager
+def altered(changes):
+    """Gives files another content for a while. None removes one."""
+    def write(contents):
+        for path, content in contents.items():
+            if content is None:
+                os.remove(path)
+            else:
+                with open(path, "wb") as file:
+                    file.write(content)
+    before = {path: read(path) if os.path.exists(path) else None for path in changes}
+    write(changes)
+    yield
+    write(before)
+
+
+def back_up(archiver):
+    before = archiver.status()["backup_ms"]
+    archiver.process.send_signal(signal.SIGUSR1)
+    return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)
+
+
+def test_revisions_times_and_leases():
+    with running() as (site, archiver, client):
+        revoked, kept, keyless = (client.grant(ttl) for ttl in (700, 800, 900))
+        txn(client, put_op(b"lock", b"a", revoked), put_op(b"service", b"b", kept), put_op(b"\xff\0", b""))
+        fill(client, numbered(b"shop/", 300))
+        client.call("Maintenance/Alarm", msg((1, 1), (2, 7), (3, 1)))
+        base = back_up(archiver)["backup_revision"]
+        client.call("Maintenance/Alarm", msg((1, 2), (2, 7), (3, 1)))
+        client.call("Lease/LeaseRevoke", msg((1, revoked)))
+        later = client.grant(5000)
+        good = txn(client, put_op(b"later", b"c", later), delete_op(b"shop/00001"), put_op(b"shop/00002", b"new"))
+        quiet_ms = archiver.reach(good, now_ms() + 1200)["archive_ms"]
+        before_ms = now_ms() - 1
+        mistake = delete(client, b"shop/", prefix=True)
+        end_ms = archiver.reach(mistake, now_ms())["archive_ms"]
+        archiver.stop()
+
+        for moment in (quiet_ms, before_ms):
+            found = site.fetch(at(moment))
+            expect("the moment before the mistake", (found["revision"], found["backup_revision"]), (good, base))
+        expect("what was understood", f"UTC is revision {good} of timeline 0001-" in found["stderr"])
+        by_time = site.fetched()
+        site.fetch(good)
+        expect("the same revision gives the same bytes", site.fetched() == by_time)
+        subprocess.run([CTL, "snapshot", "status", site.output], check=True, stdout=subprocess.DEVNULL)
+        if shutil.which("etcdctl"):
+            subprocess.run(["etcdctl", "snapshot", "restore", site.output, "--data-dir", f"{site.dir}/etcd"], check=True,
+                           capture_output=True, env={**os.environ, "ETCDCTL_API": "3"})
+        with restored(site.output) as copy, copy.client() as other:
+            expect("the records", records(other), records(client, good))
+            expect("the history", hash_at(other, good), hash_at(client, good))
+            expect("the leases", [granted_ttl(other, lease) for lease in (revoked, kept, keyless, later)], [0, 800, 0, 5000])
+            expect("the next revision, and no alarm", put(other, "next"), mistake)
+        expect("the newest", site.fetch()["revision"], mistake)
+        expect("the end", site.fetch(at(end_ms))["revision"], mistake)
+        for late in (at(now_ms()), mistake + 1):
+            expect("after the end", f"use --to {mistake}" in site.refusal(late))
+        expect("before the beginning", "before the oldest backup" in site.refusal("1h ago"))
+        site.refusal("yesterday-ish", status=2)
+        location = site.backups()[-1]["location"]
+        expect("one backup", site.fetch(location=location)["revision"], base)
+        expect("a copy of it", site.fetch(location=shutil.copy(location, site.dir))["revision"], base)
+        expect("an empty location", "has no backup" in site.refusal(location=archiver.state))
+        archive("fetch", site.location, "--output", site.dir, status=2)
+
+
+def test_corrupt_objects_are_reported():
+    with running(compress=False) as (site, archiver, client):
+        for i in range(3):
+            archiver.reach(put(client, f"key{i}", "original"))
+        archiver.stop()
+        _, middle, last = site.files("*/segments/*")
+        (head,), (backup,) = site.files("*/head.json"), site.files("*/backups/*.db")
+        content, timeline = read(middle), site.timelines()[0]["id"].encode()
+
+        def resealed(old, new):
+            body = content[:-32].replace(old, new)
+            return body + hashlib.sha256(body).digest()
+        for cause, changes in [("no segment has revision 3", {middle: None}),
+                               ("checksum mismatch", {middle: content[:-5]}),
+                               ("not a segment", {middle: b""}),
+                               ("checksum mismatch", {middle: flipped(content)}),
+                               ("renamed", {middle: read(last)}),
+                               ("another cluster", {middle: resealed(timeline, b"0002" + timeline[4:])})]:
+            with altered(changes):
+                for to in (None, 4):
+                    text = site.refusal(to)
+                    expect(f"{cause} in {text}", cause in text and re.search("--to 2|revisions 1 to 2 ", text))
+                expect("what comes before is restorable", site.fetch(2)["revision"], 2)
+        with altered({last: None}):
+            expect("the last segment is missed", "no segment has revision 4" in site.refusal())
+            expect("the gap", site.timelines()[0]["gaps"], [{"first_revision": 4, "last_revision": 4}])
+        with altered({head: b"{"}):
+            expect("without a head the end is unknown", "use --to 4" in site.refusal())
+            site.fetch(4)
+        with altered({backup: flipped(read(backup))}):
+            expect("a corrupt backup", "not what was uploaded" in site.refusal())
+        with altered({f"{site.location}/conclave-archive.json": b'{"format":2}'}):
+            expect("a later format", "newer release" in site.refusal(status=1))
+
+        # Another member's segments overlap these.
+        site.fetch()
+        whole = site.fetched()
+        replace_json(head, {**json.loads(read(head)), "revision": 1, "tail": 0})
+        archiver.start()
+        until("the revisions are uploaded again", lambda: json.loads(read(head))["revision"] == 4)
+        archiver.stop()
+        expect("an overlap changes nothing", site.fetch() and site.fetched() == whole)
+        with altered({middle: flipped(content)}):
+            expect("a spare segment is reported", "checksum mismatch" in site.fetch()["stderr"] and site.fetched() == whole)
+        with altered({middle: resealed(b"original", b"replaced")}):
+            expect("overlaps must agree", "disagrees" in site.refusal())
+
+
+def test_gaps_compactions_and_a_large_revision():
+    count = int(os.environ.get("ARCHIVE_DELETIONS", "30000"))
+    with running() as (site, archiver, client):
+        first = fill(client, numbered(b"large/" + b"k" * 70, count))
+        archiver.reach(first)
+        archiver.stop()
+        large = delete(client, b"large/", prefix=True)
+        compact(client, large)
+        after = put(client, "after")
+        expect("a compaction at the first missing revision makes no gap", archiver.start().reach(after)["gap_ms"], 0)
+        quiet_ms = archiver.reach(after, now_ms() + 1200)["archive_ms"]
+        archiver.stop()
+        site.fetch()
+        with restored(site.output) as copy, copy.client() as other:
+            expect("the deletions", records(other), records(client))
+            expect("the compaction is applied", hash_at(other, after), hash_at(client, after))
+        lost, last = put(client, "lost"), put(client, "last")
+        compact(client, last)
+        status = archiver.start().reach(last)
+        expect("the gap and its backup", [status[k] for k in ("gap_first", "gap_last", "backup_revision")], [lost, lost, last])
+        expect("the listing", site.timelines()[0]["gaps"], [{"first_revision": lost, "last_revision": lost}])
+        text = site.refusal(lost)
+        expect(f"both sides in {text}", f"revisions 1 to {after} " in text and f"revisions {last} to " in text)
+        expect("the quiet time before it", site.fetch(at(quiet_ms))["revision"], after)
+        archiver.reach(put(client, "goes on"))
+        expect("the new chain", site.fetch()["revision"], last + 1)
+
+
+def test_retention():
+    with Bucket() as bucket, running(bucket, keep=2) as (site, archiver, client):
+        timeline = site.timelines()[0]["id"]
+        foreign = {f"prod/{name}": b"x" for name in ("notes", f"{timeline}/backups/0-mine.db", f"{timeline}/segments/0.seg")}
+        bucket.objects.update(foreign)
+        for i in range(2):
+            archiver.reach(put(client, f"key{i}"))
+            back_up(archiver)
+        expect("two backups", [b["revision"] for b in site.backups()], [2, 3])
+        expect("the segments between them", len(bucket.keys(f"prod/{timeline}/segments/00")), 1)
+        archiver.reach(put(client, "key"))
+        before = set(bucket.keys())
+        for fault, match in (("deny", r"^PUT .*\.db\.zst$"), ("rot", r"^GET .*\.db\.zst$")):
+            injected = bucket.inject(fault, match)
+            archiver.process.send_signal(signal.SIGUSR1)
+            archiver.wait("the failure is reported",
+                          lambda s, f=injected: f.hits and "backup failed" in s["error"] and not s["error"].count("\n"))
+            until("the attempt has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
+            bucket.heal()
+            expect("a failed upload removes and leaves nothing", set(bucket.keys()), before)
+        client.call("Auth/RoleAdd", msg((1, "role")))
+        until("a change of roles causes a backup", lambda: site.backups()[-1]["reason"] == "access")
+        expect("which displaces none", [b["revision"] for b in site.backups()], [2, 3, 4])
+        expect("foreign objects stay", set(foreign) <= set(bucket.keys()))
+
+        until("the backup has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
+        start, began = len(bucket.log), time.monotonic()
+        archiver.reach(4, now_ms() + 12 * PERIOD_S * 1000)
+        expect(f"few requests while idle: {bucket.log[start:]}",
+               len(bucket.log) - start <= 8 + (time.monotonic() - began) / PERIOD_S)
+
+        site.set(archive=False, interval_s=1)
+        archiver.wait("the new settings", lambda s: not s["archive"])
+        revision = put(client, "unarchived")
+        until("the schedule replaces all backups", lambda: {b["revision"] for b in site.backups()} == {revision})
+        until("no segment is left", lambda: not bucket.keys(f"prod/{timeline}/segments/00"))
+        os.remove(site.path)
+        until("without settings there is no status", lambda: not archiver.status())
+        expect("no secret in the log", SECRET_ACCESS_KEY.encode() not in read(archiver.log_path))
+
+
+def test_wrong_clock_removes_nothing():
+    library = glob.glob("/usr/lib/*/faketime/libfaketime.so.1")
+    if not library:
+        raise Skip("needs libfaketime")
+    with running(keep=1) as (site, archiver, client):
+        backups = site.backups()
+        for offset in ("+400d", "-400d"):
+            archiver.stop()
+            archiver.environment = {"LD_PRELOAD": library[0], "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                                    "ASAN_OPTIONS": "verify_asan_link_order=0"}
+            status = archiver.start().reach(put(client, offset), now_ms())
+            expect("times are the cluster's", abs(status["archive_ms"] - now_ms()) < 600000)
+            expect("the backups", site.backups(), backups)
+
+
+def test_encryption_and_the_ca():
+    with running() as (site, archiver, client):
+        registry, stored = f"{site.dir}/registry.json", f"{site.dir}/ca.json"
+
+        def set_registry(version):
+            replace_json(registry, {"keys": {"k": "CA-KEY"}, "hosts": {"h": {"version": version}}})
+
+        def fetched_version(to=None):
+            return site.fetch(to, "--authority-output", stored)["authority"] and json.loads(read(stored))["version"]
+        set_registry(1)
+        archiver.reach(put(client, "plain"))
+        expect("no CA without encryption", (site.files("*/backups/auth*"), fetched_version()), ([], False))
+        for name in ("old", "new"):
+            count = len(site.backups())
+            site.set(recipients=[new_key(f"{site.dir}/{name}.key")], compress=False)
+            until("new recipients cause a backup", lambda c=count: len(site.backups()) > c)
+            archiver.reach(put(client, name, "CONFIDENTIAL"))
+        site.refusal(status=4)
+        site.refusal(None, "--identity", f"{site.dir}/old.key", status=4)
+        site.identity = ["--identity", f"{site.dir}/new.key"]
+        expect("one key is enough", fetched_version(), 1)
+        set_registry(5)
+        until("the newest CA, also for an early revision", lambda: fetched_version(3) == 5)
+        archiver.stop()
+        set_registry(3)
+        archiver.start().reach(put(client, "stale"))
+        archiver.wait("a stale member has checked", lambda s: s["has_authority"])
+        expect("and has not undone the change", fetched_version(), 5)
+        archiver.stop()
+        for path in filter(os.path.isfile, glob.glob(f"{site.location}/**", recursive=True)):
+            expect(f"{path} has no secret", not re.search(b"CA-KEY|CONFIDENTIAL", read(path)))
+        segment = site.files("*/segments/*")[-1]
+        with altered({segment: read(segment)[:-1]}):
+            expect("a truncated encrypted segment", os.path.basename(segment) in site.refusal())
+
+
+def test_timelines():
+    with running(keep=1) as (site, archiver, client):
+        fork = put(client, "key", "common")
+        old_ms = archiver.reach(put(client, "key", "old"), now_ms() + 1200)["archive_ms"]
+        archiver.stop()
+        old_objects, old_id = site.files("0001*/*/*"), site.fetch(fork)["cluster_id"]
+        with restored(site.output) as copy, copy.client() as other:
+            (member,) = copy.members
+            expect("another cluster is refused", old_id in site.check(member, status=5))
+            second = site.archiver(member).start()
+            second.wait("also by the service", lambda s: "another cluster" in s["error"])
+            site.set(continues=old_id)
+            site.check(member)
+            second.reach(fork)
+            new_ms = second.reach(put(other, "key", "new"), now_ms() + 1200)["archive_ms"]
+            second.stop()
+        expect("a revision of both", site.refusal(fork + 1).count("--timeline"), 2)
+        for words, number in (((at(old_ms),), 1), ((at(new_ms),), 2), ((fork + 1, "--timeline", 1), 1), ((), 2)):
+            expect(f"the timeline of {words}", int(site.fetch(*words)["timeline"][:4]), number)
+            expect("its data", (b"old" in site.fetched(), b"new" in site.fetched()), (number == 1, number == 2))
+
+        # A wiped member bootstraps with the same IDs. Its revision is higher than the archive's, and then lower.
+        for number, writes in ((3, 5), (4, 0)):
+            archiver.member.crash()
+            shutil.rmtree(archiver.member.data_dir)
+            archiver.member.start()
+            for i in range(writes):
+                put(client, f"wiped{i}")
+            archiver.start()
+            until("a wiped cluster gets a timeline", lambda n=number: site.files(f"000{n}*/backups/*-schedule.*.json"))
+            archiver.stop()
+        expect("the first timeline is untouched", site.files("0001*/*/*"), old_objects)
+        expect("and restorable", site.fetch(at(old_ms))["revision"], fork + 1)
+
+
+def test_members_take_over():
+    with Bucket() as bucket, Cluster(3, flags=FAST) as cluster, Site(cluster.start(), bucket) as site:
+        cluster.enable_auth()
+        client, archivers = cluster.client(), [site.archiver(m).start() for m in cluster.members]
+
+        def sole_uploader(among):
+            revision = put(client, "key")
+            for archiver in among:
+                archiver.reach(revision)
+            found = [a for a in among if a.status()["is_uploader"]]
+            return len(found) == 1 and found[0]
+        first = until("one member uploads", lambda: sole_uploader(archivers), 60)
+        others = [a for a in archivers if a is not first]
+        # Its route to the bucket fails.
+        first.stop(signal.SIGKILL)
+        with Bucket() as unreachable:
+            unreachable.inject("hang")
+            first.settings = f"{site.dir}/unreachable.json"
+            replace_json(first.settings, {**site.settings, **unreachable.settings()})
+            first.start()
+            second = until("another one takes over", lambda: sole_uploader(others), 60)
+            first.stop()
+        # The next one is killed while the cluster is idle.
+        second.stop(signal.SIGKILL)
+        (third,) = (a for a in others if a is not second)
+        third.reach(1, now_ms() + 1000)
+
+        stalled = bucket.inject("hang", r"^PUT .*\.db\.zst$")
+        third.process.send_signal(signal.SIGUSR1)
+        until("a backup hangs", lambda: stalled.hits)
+        third.reach(put(client, "meanwhile"))
+        bucket.heal()
+        bucket.down()
+        last = put(client, "last")
+        third.wait("the outage is reported", lambda s: s["error"] and s["archive_revision"] < last)
+        with third.member.client() as local:
+            local.get("last")
+        for archiver in (first, second):
+            archiver.member.crash()
+        crashed_ms = now_ms()
+        bucket.up()
+        third.wait("without a quorum it uploads what it has", lambda s: "quorum" in s["error"] and s["archive_revision"] == last)
+        throughout("but it claims no later time", lambda: third.status()["archive_ms"] < crashed_ms + 1000, 8 * PERIOD_S)
+        site.fetch()
+        with restored(site.output, cluster.user) as copy, copy.client() as other:
+            expect("the users and the last write", other.get("last")[0].mod_revision, last)
