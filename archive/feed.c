@@ -19,7 +19,8 @@
 #include "lib/wire/wire.h"
 
 enum {
-    SEGMENT_BYTES = 16 << 20, /* but a revision is never split */
+    SEGMENT_BYTES = 12 << 20, /* but a revision is never split */
+    MEMORY_BYTES = 15 << 20,  /* A segment that gets larger goes to the disk. */
     LOOKUPS_MAX = 64,         /* of leases, in flight */
     TIMES_MAX = 10000,        /* in one request */
     ARRIVAL_STEP_MS = 50,
@@ -48,7 +49,8 @@ struct feed {
     const char *dir;
     struct spool *open, *closed;
     struct sealed sealed;
-    uint32_t tail; /* of open->last; 0: unknown */
+    struct buf spare; /* the memory of a full segment, which is cheaper than new pages */
+    uint32_t tail;    /* of open->last; 0: unknown */
 
     struct grpc_rpc *watch;
     bool is_over;      /* the watch is to be closed */
@@ -65,11 +67,15 @@ struct feed {
     size_t lookup_count;
 };
 
-static struct spool *spool_new(const char *dir, int64_t after)
+static struct spool *spool_new(struct feed *f, int64_t after)
 {
     struct spool *s = xcalloc(1, sizeof(*s));
 
-    s->file = (struct scratch){.dir = dir, .free_min = DISK_SPACE_LOW_BYTES};
+    s->file = (struct scratch){.dir = f->dir,
+                               .free_min = DISK_SPACE_LOW_BYTES,
+                               .memory_max = MEMORY_BYTES,
+                               .pending = f->spare};
+    f->spare = BUF_INIT;
     segment_begin(&s->file.pending);
     s->whole_bytes = scratch_size(&s->file);
     s->first = after + 1;
@@ -296,7 +302,7 @@ struct feed *feed_new(struct member *member, const char *dir, const struct head 
 
     f->member = member;
     f->dir = dir;
-    f->open = spool_new(dir, head->revision);
+    f->open = spool_new(f, head->revision);
     f->tail = head->tail;
     open_watch(f);
     return f;
@@ -311,6 +317,7 @@ void feed_free(struct feed *f)
         grpc_rpc_free(f->lookups[i].call);
     spool_free(f->open);
     spool_free(f->closed);
+    buf_fini(&f->spare);
     free(f);
 }
 
@@ -395,7 +402,7 @@ int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e)
         forget_watch(f);
     }
     f->closed = s;
-    f->open = spool_new(f->dir, s->last);
+    f->open = spool_new(f, s->last);
     f->sealed = (struct sealed){.object = {.first = s->first, .last = s->last}, .tail = f->tail};
     open_watch(f);
     s->leases_asked = o->is_current ? 0 : s->lease_count;
@@ -420,5 +427,11 @@ const struct sealed *feed_sealed(const struct feed *f)
 
 void feed_release(struct feed *f)
 {
+    assert(f->spare.cap == 0);
+    if (f->closed->whole_bytes >= SEGMENT_BYTES) {
+        f->spare = f->closed->file.pending;
+        f->closed->file.pending = BUF_INIT;
+        buf_clear(&f->spare);
+    }
     spool_free(TAKE(f->closed));
 }

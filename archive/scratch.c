@@ -47,7 +47,10 @@ static int flush(struct scratch *s, struct io_error *e)
 
 int scratch_spill(struct scratch *s, struct io_error *e)
 {
-    return s->pending.len < PENDING_BYTES_MAX ? 0 : flush(s, e);
+    return s->pending.len <
+                   (s->memory_max != 0 && s->written == 0 ? s->memory_max : PENDING_BYTES_MAX)
+               ? 0
+               : flush(s, e);
 }
 
 int scratch_append_source(struct scratch *s, struct source *in, struct io_error *e)
@@ -125,5 +128,5 @@ void scratch_fini(struct scratch *s)
     if (s->is_open)
         close(s->fd);
     buf_fini(&s->pending);
-    *s = (struct scratch){.dir = s->dir, .free_min = s->free_min};
+    *s = (struct scratch){.dir = s->dir, .free_min = s->free_min, .memory_max = s->memory_max};
 }

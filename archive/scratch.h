@@ -8,6 +8,7 @@
 struct scratch {
     const char *dir;    /* borrowed */
     uint64_t free_min;  /* writing fails if the file system has fewer bytes free */
+    size_t memory_max;  /* so much is held before it is written; 0: 1 MiB */
     struct buf pending; /* the end of the content; callers append to it */
     uint64_t written;
     bool is_open;

@@ -4,10 +4,13 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/etcd/fields.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 
 #define MAGIC BYTES_LIT("conclave segment 1\n")
 
+enum { CRC_BYTES = 4 };
 enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
 enum { LEASE_ID = 1, LEASE_TTL };
@@ -77,7 +80,7 @@ void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
 int segment_end(struct scratch *out, const struct timeline_id *id, const struct segment_object *s,
                 int64_t compact_revision, struct io_error *e)
 {
-    uint8_t digest[SHA256_BYTES];
+    uint8_t crc[CRC_BYTES];
     struct bytes content;
 
     pb_put_bytes(&out->pending, TIMELINE, bytes_str(id->text));
@@ -87,8 +90,8 @@ int segment_end(struct scratch *out, const struct timeline_id *id, const struct 
     pb_put_i64(&out->pending, COMPACT_REVISION, compact_revision);
     if (scratch_view(out, &content, e) != 0)
         return -1;
-    sha256_of(content, digest);
-    buf_append(&out->pending, digest, sizeof(digest));
+    wire_store_be32(crc, crc32c(0, content.data, content.len));
+    buf_append(&out->pending, crc, sizeof(crc));
     return 0;
 }
 
@@ -134,18 +137,16 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
 int segment_parse(struct bytes content, const struct timeline_id *id,
                   const struct segment_object *s, struct segment *ret, struct io_error *e)
 {
-    uint8_t digest[SHA256_BYTES];
     struct bytes body, event, rest;
     struct change c;
     struct pb_reader r;
     int64_t revision = s->first - 1;
 
     *ret = (struct segment){0};
-    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + SHA256_BYTES)
+    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + CRC_BYTES)
         return io_fail(e, IO_CORRUPT, "it is not a segment");
-    content.len -= SHA256_BYTES;
-    sha256_of(content, digest);
-    if (memcmp(digest, content.data + content.len, SHA256_BYTES) != 0)
+    content.len -= CRC_BYTES;
+    if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
         return io_fail(e, IO_CORRUPT, "checksum mismatch");
     body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
     if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(id->text)))

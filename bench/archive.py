@@ -51,14 +51,15 @@ class Setup:
 
     @contextlib.contextmanager
     def archiving(self) -> Iterator[None]:
-        """To an empty location, after its first backup."""
+        """To an empty location, after its first backup, and with the priority that the unit gives it."""
         for name in ("location", "state"):
             shutil.rmtree(f"{self.dir}/{name}", ignore_errors=True)
         with open(self.member[1], "w", encoding="utf-8") as file:
             json.dump({"location": f"{self.dir}/location", "compress": True, "archive": True,
                        "recipients": self.recipients}, file)
         subprocess.run([self.program, "check", *self.member], check=True)
-        with subprocess.Popen([self.program, "run", "--state", f"{self.dir}/state", *self.member], stderr=subprocess.DEVNULL,
+        with subprocess.Popen(["nice", "-n10", self.program, "run", "--state", f"{self.dir}/state", *self.member],
+                              stderr=subprocess.DEVNULL,
                               env={**os.environ, "CONCLAVE_BINDIR": f"{self.args.conclave}/bin"}) as process:
             try:
                 self.catch_up()
@@ -110,7 +111,7 @@ def measure_restore(args: argparse.Namespace, count: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--conclave", required=True, type=os.path.abspath, metavar="PREFIX")
+    parser.add_argument("--conclave", required=True, metavar="PREFIX")
     parser.add_argument("--bench", default=find_program("conclave-bench"), help="the path of conclave-bench")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="where the data and the archive go")
     parser.add_argument("--rounds", type=int, default=3, help="0 measures only restores")

@@ -21,9 +21,9 @@ from collections.abc import Iterator
 TOP = pathlib.Path(__file__).resolve().parents[2]
 # Each may include its own headers and those of lib.
 PARTS = ["supervisor", "raftd", "stored", "gatewayd", "proxyd", "proxyd/tcp", "ctl", "restore", "discover", "admin", "trustd",
-         "lib"]
+         "archive", "lib"]
 # These tools read and write the daemons' files with the daemons' own code, so that a format has one implementation.
-MAY_INCLUDE = {"ctl": ("stored/kv/",), "restore": ("raftd/", "stored/")}
+MAY_INCLUDE = {"ctl": ("stored/kv/",), "restore": ("raftd/", "stored/"), "archive": ("stored/kv/",)}
 # Their folders must not include the process header, whose fields can be used without any symbol.
 HIDE_PROCESS_HEADER = ["supervisor", "raftd", "stored"]
 PART_OF = {

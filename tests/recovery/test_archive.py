@@ -3,7 +3,6 @@
 import contextlib
 import datetime
 import glob
-import hashlib
 import json
 import os
 import re
@@ -13,7 +12,7 @@ import subprocess
 import time
 
 from archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
-from lib import Cluster, Skip, expect, throughout, until
+from lib import Cluster, Skip, expect, options, throughout, until
 from lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from protobuf_wire import msg
 from reverting import CTL, compact, delete, delete_op, fill, numbered, put_op, txn
@@ -62,6 +61,15 @@ def altered(changes):
     write(changes)
     yield
     write(before)
+
+
+def crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    return crc ^ 0xffffffff
 
 
 def back_up(archiver):
@@ -126,8 +134,8 @@ def test_corrupt_objects_are_reported():
         content, timeline = read(middle), site.timelines()[0]["id"].encode()
 
         def resealed(old, new):
-            body = content[:-32].replace(old, new)
-            return body + hashlib.sha256(body).digest()
+            body = content[:-4].replace(old, new)
+            return body + crc32c(body).to_bytes(4, "big")
         for cause, changes in [("no segment has revision 3", {middle: None}),
                                ("checksum mismatch", {middle: content[:-5]}),
                                ("not a segment", {middle: b""}),
@@ -164,10 +172,12 @@ def test_corrupt_objects_are_reported():
             expect("overlaps must agree", "disagrees" in site.refusal())
 
 
+@options(timeout_s=900)
 def test_gaps_compactions_and_a_large_revision():
-    count = int(os.environ.get("ARCHIVE_DELETIONS", "30000"))
+    count = int(os.environ.get("ARCHIVE_DELETIONS", "3000"))
     with running() as (site, archiver, client):
-        first = fill(client, numbered(b"large/" + b"k" * 70, count))
+        # The deletion takes several responses, and more than a segment's size.
+        first = fill(client, numbered(b"large/" + b"k" * (17000000 // count), count))
         archiver.reach(first)
         archiver.stop()
         large = delete(client, b"large/", prefix=True)
