@@ -15,6 +15,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/store/backend.h"
+#include "lib/datadir/names.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/text.h"
@@ -324,7 +325,7 @@ static int walk(struct store *s, int root, const char *path, const struct store_
 
         if (store_check_cancel(s->cancel, e) < 0)
             return -1;
-        if (o.name[strlen(path)] == '.' || strcmp(o.name, "lost+found/") == 0)
+        if (o.name[strlen(path)] == '.' || strcmp(o.name, DATA_LOST_FOUND "/") == 0)
             continue;
         if (o.name[strlen(o.name) - 1] == '/') {
             r = walk(s, root, o.name, l, e);
