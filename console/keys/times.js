@@ -23,6 +23,9 @@ export async function timesOf(revisions, signal) {
   return response && revisions.map((_, i) => Number(response.times_ms?.[i] ?? 0));
 }
 
+/** @param {number} ms @returns {string} */
+const withZoneName = (ms) => formatTime(ms) + (localZone() === 'UTC' ? '' : ` (${localZone()})`);
+
 /** Addresses name only the revision, which does not move as "10m ago" does. @type {Moment | undefined} */
 let lastTyped;
 
@@ -32,7 +35,7 @@ export async function resolveMoment(text, signal) {
   if (named !== null) {
     if (named === lastTyped?.revision) return lastTyped;
     const made = await timesOf([named], signal);
-    return {revision: named, meaning: !made ? NO_TIMES : made[0] ? `It was made at ${formatTime(made[0])} (${localZone()}).` : 'Its time is unknown.'};
+    return {revision: named, meaning: !made ? NO_TIMES : made[0] ? `It was made at about ${withZoneName(made[0])}.` : 'Its time is unknown.'};
   }
   const clock = await times({}, signal);
   if (!clock) throw new Error(`${NO_TIMES} Enter a revision.`);
@@ -42,5 +45,5 @@ export async function resolveMoment(text, signal) {
   if (!revision) {
     throw new Error(`No revision is known for "${text.trim()}". ${oldest ? `The history has times from ${formatTime(Math.ceil(oldest / 1000) * 1000)}.` : 'Enter a revision.'}`);
   }
-  return lastTyped = {revision, meaning: `It was current at ${formatTime(ms)} (${localZone()}).`};
+  return lastTyped = {revision, meaning: `It was current at ${withZoneName(ms)}.`};
 }

@@ -155,9 +155,9 @@ export class Cluster {
 
   /** Runs conclavectl as root and returns its output. */
   ctl(...args) {
-    const env = {CONCLAVECTL_ENDPOINTS: this.entry.url};
-    if (this.entry.url.startsWith('https:')) env.CONCLAVECTL_CACERT = options.ca;
-    if (this.authEnabled) env.CONCLAVECTL_USER = `root:${PASSWORD}`;
+    const env = {ETCDCTL_ENDPOINTS: this.entry.url};
+    if (this.entry.url.startsWith('https:')) env.ETCDCTL_CACERT = options.ca;
+    if (this.authEnabled) env.ETCDCTL_USER = `root:${PASSWORD}`;
     return new Promise((resolve, reject) => {
       execFile(`${process.env.CONCLAVE_PREFIX}/bin/conclavectl`, args, {env}, (error, stdout) =>
         error ? reject(error) : resolve(stdout)).stdin.end();

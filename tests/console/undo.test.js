@@ -76,16 +76,16 @@ test('undo-at-an-earlier-time', async (t) => {
   const before = Object.fromEntries([...numbered('t/app/gone/', 7), ['t/app/mode', 'live'], ['t/app/same', ''], ['t/app/z', 'z'], ['t/secret', '']]);
   let revision;
   for (const [key, value] of Object.entries(before)) revision = await cluster.put(key, value);
-  const time = await until('a time has the revision', async () => {
-    const {now_ms: now} = await cluster.call('history/times');
-    return (await cluster.call('history/times', {times_ms: [now - 1]})).revisions?.[0] === revision && new Date(now - 1).toJSON();
+  const time = await until('the next write gets a time of its own', async () => {
+    const {now_ms: now, times_ms: [made]} = await cluster.call('history/times', {revisions: [revision]});
+    return made > 0 && now - made > 1100 && new Date(Number(now)).toJSON();
   });
   await cluster.call('kv/deleterange', prefixRange('t/app/gone/'));
   for (const key of ['t/app/z', 't/secret']) await cluster.delete(key);
   for (const [key, value] of [['t/app/mode', 'broken'], ['t/app/new', ''], ['t/app/same', '']]) await cluster.put(key, value);
   await cluster.addUser('bob', 'app', {'t/app/': 'READWRITE'});
   await cluster.enableAuth();
-  const [namespace, readOnly] = await Promise.all([cluster.startProxy({flags: ['--proxy-namespace', 't/']}), cluster.startProxy({mode: 'readonly'})]);
+  const [namespace, readOnly] = [await cluster.startProxy({flags: ['--proxy-namespace', 't/']}), await cluster.startProxy({mode: 'readonly'})];
 
   const page = await t.open('#/keys?prefix=app/', {at: namespace, user: 'bob'});
   await allowChanges(page);
