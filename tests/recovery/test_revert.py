@@ -1,5 +1,6 @@
 """conclavectl revert and history, on Conclave and on etcd."""
 
+import calendar
 import gzip
 import os
 import pathlib
@@ -9,8 +10,10 @@ import subprocess
 import time
 import types
 
+from archiving import Site, new_key, way_to
 from lib import Cluster, Target, error_of, expect, options, pb, until
 from reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target, txn)
+from revision_times import YEAR_S, ask, set_clock
 
 from harness import grpc  # lib has put these on the path
 from ports import free_port
@@ -190,13 +193,16 @@ def snapshots(cluster, client):
     (directory / "backup.gz").write_bytes(gzip.compress(data, 1))
     (directory / "bad.db").write_bytes(data.replace(b"value 17", b"value 71"))
     (directory / "cut.db").write_bytes(data[:len(data) // 2])
+    (directory / "bare.db").write_bytes(data[:-32])
     delete(client, b"/s/", prefix=True)
     compact(client)
-    for words in ([directory / "bad.db"], [directory / "cut.db"], [directory / "none"], [path, "--to", 10**9], [path, "--to", 1]):
+    for words in ([directory / "bad.db"], [directory / "bare.db"], [directory / "cut.db"], [directory / "none"],
+                  [path, "--to", 10**9], [path, "--to", 1]):
         revert(cluster.members, "/s/", "--yes", "--from", *words).end(1)
     expect("the keys after bad input", contents(client, "/s/"), {})
     with subprocess.Popen(["cat", path], stdout=subprocess.PIPE) as cat:
         for words, wanted in (([path], values), ([directory / "backup.gz"], values), (["-"], values),
+                              ([directory / "bare.db", "--skip-hash-check"], values),
                               ([path, "--to", early], dict.fromkeys(values, b"early"))):
             delete(client, b"/s/", prefix=True)
             revert(cluster.members, "/s/", "--yes", "--from", *words, stdin=cat.stdout).end()
@@ -280,16 +286,17 @@ def cut_within_a_revision(cluster, client):
     expect("each deletion once", [line["key"] for line in lines] == sorted(values))
 
 
-def killed_fetch(cluster, directory):
-    program = pathlib.Path(cluster.dir, "conclave-archive")
-    program.write_text('#!/bin/sh\necho secret >"$4"\nexec sleep 600\n')
+def killed_fetch(cluster):
+    program, note = pathlib.Path(cluster.dir, "conclave-archive"), pathlib.Path(cluster.dir, "fetched")
+    program.write_text(f'#!/bin/sh\necho secret >"$4"\nln -s "$4" {note}\nexec sleep 600\n')
     program.chmod(0o755)
-    run = revert(cluster.members, "/", "--from", cluster.dir, env={"TMPDIR": directory, "CONCLAVE_LIBEXECDIR": cluster.dir})
-    (fetched,) = until("a file is being fetched", lambda: list(pathlib.Path(directory).glob("*/*")))
-    expect("its directory's mode", fetched.parent.stat().st_mode & 0o777, 0o700)
+    run = revert(cluster.members, "/", "--from", cluster.dir, env={"CONCLAVE_LIBEXECDIR": cluster.dir})
+    until("a file is being fetched", note.exists)
+    directory = note.resolve().parent
+    expect("its directory's mode", directory.stat().st_mode & 0o777, 0o700)
     run.process.kill()
     run.end(-9)
-    until("nothing is left", lambda: not os.listdir(directory))
+    until("nothing is left", lambda: not directory.exists())
 
 
 def namespace(cluster, client):
@@ -309,7 +316,42 @@ def test_files_and_proxies():
     with Cluster(1, QUICK) as cluster, cluster.start().client() as client:
         os.mkdir(directory := f"{cluster.dir}/tmp")
         namespace(cluster, client)
-        killed_fetch(cluster, directory)
+        killed_fetch(cluster)
         large_data(cluster, client, directory)
         cut_within_a_revision(cluster, client)
         printed_times(cluster, client)
+
+
+def test_times_and_locations():
+    with Cluster(1, QUICK) as cluster:
+        (member,) = cluster.members
+        member.flags = way_to(member)
+        set_clock(member, -YEAR_S)
+        key = f"{cluster.dir}/key"
+        with cluster.start().client() as client, Site(cluster, recipients=[new_key(key)]) as site:
+            site.check(member)
+            archiver = site.archiver(member).start()
+            values = numbered(b"/t/", 300)
+            before = fill(client, values)
+            archiver.reach(before)
+            until("a whole second belongs to that revision",
+                  lambda: (times := ask(client, [before])).now_ms > times.times_ms[0] + 2100)
+            deletion = delete(client, b"/t/", prefix=True)
+            berlin = {"TZ": "CET-1"}
+            shown = Ctl([member], "history", "/t/00001", "--deletions", env=berlin).end().out.partition("  ")[0]
+            expect(f"{shown} has its zone", "+01:00" in shown)
+            run = revert([member], "/t/", "--to", shown, "--dry-run").end()
+            expect(f"what was understood: {run.err}", re.fullmatch(rf"At .* UTC the revision was {before}.\n", run.err))
+            expect("the changes since then", {line["revision"] for line in Ctl(
+                [member], "history", "--prefix", "/t/", "--since", shown, "-w", "json").end().lines()}, {deletion})
+            err = revert([member], "/t/", "--to", "100d ago").end(1).err
+            named = calendar.timegm(time.strptime(re.search(r"\d{4}-\d\d-\d\d", err)[0], "%Y-%m-%d"))
+            expect(f"it counts from the cluster's clock, and names a remedy: {err}",
+                   abs(time.time() - YEAR_S - 100 * 86400 - named) < 2 * 86400 and "--from" in err)
+
+            archiver.reach(deletion)
+            compact(client)
+            words = ["--from", site.location, "--to", before, "--yes"]
+            expect("the missing key is named", "--identity" in revert([member], "/t/", *words).end(1).err)
+            revert([member], "/t/", *words, "--identity", key).end()
+            expect("the keys", contents(client, "/t/"), values)
