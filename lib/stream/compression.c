@@ -26,11 +26,20 @@ static const struct signature {
     {MAGIC("-----BEGIN AGE ENC"), 0, FORMAT_AGE, "encrypted with age", "age -d -i KEY FILE"},
     {MAGIC("-----BEGIN PGP MES"), 0, FORMAT_OTHER, "encrypted with OpenPGP", "gpg -d FILE"},
     {MAGIC("\xfd\x37zXZ\0"), 0, FORMAT_OTHER, "compressed with xz", "xz -dc FILE"},
-    {MAGIC("1AY&SY"), 4, FORMAT_OTHER, "compressed with bzip2", "bzip2 -dc FILE"},
+    {MAGIC("BZh"), 0, FORMAT_OTHER, "compressed with bzip2", "bzip2 -dc FILE"},
     {MAGIC("\x04\x22\x4d\x18"), 0, FORMAT_OTHER, "compressed with lz4", "lz4 -dc FILE"},
     {MAGIC("PK\x03\x04"), 0, FORMAT_OTHER, "a zip archive", "unzip -p FILE"},
     {MAGIC("ustar"), 257, FORMAT_OTHER, "a tar archive", "tar -xOf FILE"},
 };
+
+/* A tar file begins with a name and a NUL. Segments and logs begin with a line of text, and users
+ * choose the bytes where tar has its signature. */
+static bool begins_with_name(struct bytes head)
+{
+    const uint8_t *end = memchr(head.data, '\0', head.len);
+
+    return end != NULL && memchr(head.data, '\n', (size_t)(end - head.data)) == NULL;
+}
 
 static int recognize(struct source *s, const struct signature **ret, struct io_error *e)
 {
@@ -44,7 +53,8 @@ static int recognize(struct source *s, const struct signature **ret, struct io_e
         const struct signature *g = &signatures[i];
 
         if (head.len >= g->offset + g->magic_len &&
-            memcmp(head.data + g->offset, g->magic, g->magic_len) == 0)
+            memcmp(head.data + g->offset, g->magic, g->magic_len) == 0 &&
+            (g->offset == 0 || begins_with_name(head)))
             *ret = g;
     }
     return 0;

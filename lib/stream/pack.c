@@ -62,7 +62,8 @@ static int finish(struct age *a, struct io_error *e)
     if (strstr(why, "/dev/fd/3") != NULL)
         return io_fail(e, IO_DENIED,
                        "the identity is not an age or SSH private key that age reads");
-    if (strstr(why, "identit") != NULL || strstr(why, "passphrase") != NULL)
+    if (strstr(why, "identit") != NULL || strstr(why, "passphrase") != NULL ||
+        strstr(why, "SSH key") != NULL)
         return io_fail(e, IO_DENIED, "age cannot decrypt the data: %s", why);
     return io_fail(e, IO_CORRUPT, "the encrypted data is truncated or corrupt (age: %s)", why);
 }

@@ -4,6 +4,7 @@
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -73,8 +74,12 @@ static ssize_t read_bytes(struct source *s, void *to, size_t len, struct io_erro
 
 static ssize_t read_fd(struct source *s, void *to, size_t len, struct io_error *e)
 {
-    ssize_t n = TEMP_FAILURE_RETRY(read(CONTAINER_OF(s, struct plain_source, source)->fd, to, len));
+    struct pollfd p = {.fd = CONTAINER_OF(s, struct plain_source, source)->fd, .events = POLLIN};
+    ssize_t n;
 
+    /* An inherited descriptor may be non-blocking. */
+    while ((n = TEMP_FAILURE_RETRY(read(p.fd, to, len))) < 0 && errno == EAGAIN)
+        poll(&p, 1, -1);
     return n < 0 ? io_fail_errno(e, errno, "read") : n;
 }
 

@@ -51,6 +51,8 @@ def test_packing():
                 expect("it unpacks", tool("-i", key, "unpack", data=packed) == data)
         expect("it is compressed", len(packed) < len(DATA) / 4)
         expect("without packing", tool("unpack", data=tool("pack", data=DATA)) == DATA)
+        for data in (b"conclave segment 1\n".ljust(257, b"\0") + b"ustar\x0000", b'{"key":"'.ljust(256) + b'mustard"}\n'):
+            expect("a user's bytes do not make a tar file", tool("unpack", data=tool("-z", "pack", data=data)), data)
 
         age_key("other")
         private = pathlib.Path("age").read_text().split()[-1]
@@ -134,6 +136,10 @@ def test_snapshots():
             with open(reader, "rb") as file:
                 check("a non-blocking descriptor", file.read())
 
+        with subprocess.Popen([*command, "save", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+            os.set_blocking(process.stdout.fileno(), False)
+            expect("a non-blocking input", run("status", "-", stdin=process.stdout).split(b",")[1:3], summary)
+
         with subprocess.Popen([*command, "save", "-"], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
             process.stdout.read(1)
             process.stdout.close()
@@ -155,7 +161,8 @@ def test_snapshots():
             file.add("file.db")
         for data, text in ((zipped[:-1], "gzip data is truncated"), (squeezed[:-9], "zstd data is truncated"),
                            (b"", "empty"), (saved[:len(saved) // 2], ""), (lzma.compress(b"x"), "`xz -dc FILE`"),
-                           (tar.getvalue(), "`tar -xOf FILE`"), (output("age", "-r", recipient, data=saved), "`age -d")):
+                           (b"BZh91AY&SY\n", "`bzip2 -dc FILE`"), (tar.getvalue(), "`tar -xOf FILE`"),
+                           (output("age", "-r", recipient, data=saved), "`age -d")):
             run("status", "-", input=data, status=1, text=text)
             run("restore", "-", "--data-dir=new/refused", input=data, status=1, text=text)
             if text.startswith(("`tar", "`age")):
