@@ -130,6 +130,7 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
         return STATUS_FAILED;
     if (retention_apply(s.store, &s.timeline.id, s.settings.keep, e) != 0)
         return REFUSE(e, STATUS_FAILED, "cannot remove old objects: %s", e->text);
-    store_clean(s.store, ABANDONED_S, &ignored); /* Many policies do not permit it. */
+    /* Many policies do not permit it. */
+    store_clean(s.store, s.timeline.id.text, ABANDONED_S, &ignored);
     return STATUS_OK;
 }

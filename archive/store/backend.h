@@ -17,7 +17,7 @@ struct store_backend {
     struct source *(*get)(struct store *s, const char *name, struct io_error *e);
     int (*remove)(struct store *s, const char *name, struct io_error *e);
     int (*list)(struct store *s, const struct store_listing *l, struct io_error *e);
-    int (*clean)(struct store *s, unsigned int age_s, struct io_error *e);
+    int (*clean)(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e);
     void (*free)(struct store *s);
 };
 

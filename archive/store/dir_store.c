@@ -179,7 +179,8 @@ static int move_in(int root, const char *partial, const char *name)
 
     for (char *slash = path; (slash = strchr(slash, '/')) != NULL; *slash++ = '/') {
         *slash = '\0';
-        if (mkdirat(root, path, mode) == 0)
+        /* The service may not ask for the setgid bit. It inherits it, and its umask suits a group. */
+        if (mkdirat(root, path, mode & 0777) == 0)
             fchmodat(root, path, mode, 0);
         else if (errno != EEXIST)
             return -errno;
@@ -364,7 +365,7 @@ static int read_clock(int root, time_t *ret, struct io_error *e)
     return r;
 }
 
-static int dir_clean(struct store *s, unsigned int age_s, struct io_error *e)
+static int dir_clean(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e)
 {
     const struct store_listing partials = {.prefix = PARTIAL, .after = ""};
     CLEANUP(closep) int root = open_root(s, e);
@@ -372,6 +373,7 @@ static int dir_clean(struct store *s, unsigned int age_s, struct io_error *e)
     time_t now = 0;
     struct stat st;
 
+    (void)prefix; /* Only this program makes such files. */
     if (root < 0 || read_entries(root, "", &partials, &entries, e) < 0 ||
         (entries.count > 0 && read_clock(root, &now, e) < 0))
         return -1;

@@ -180,18 +180,17 @@ static struct curl_slist *make_headers(struct s3_client *c, const char *path, bo
     char md5[32];
 
     c->signed_time = c->uses_server_clock ? c->server_boot_time + uptime_s() : time(NULL);
-    s3_target_sign(c->target,
-                   &(struct s3_signing){.method = r->method,
-                                        .path = path,
-                                        .query = r->query != NULL ? r->query : "",
-                                        .body = r->body,
-                                        .content_md5 = strcmp(r->method, "PUT") == 0
-                                                           ? content_md5(r->body, md5)
-                                                           : NULL,
-                                        .time = c->signed_time},
-                   &lines);
-    if (has_body)
-        buf_appendf(&lines, "Content-Type: application/octet-stream%c", '\0');
+    s3_target_sign(
+        c->target,
+        &(struct s3_signing){.method = r->method,
+                             .path = path,
+                             .query = r->query != NULL ? r->query : "",
+                             .body = r->body,
+                             .content_md5 =
+                                 strcmp(r->method, "PUT") == 0 ? content_md5(r->body, md5) : NULL,
+                             .content_type = has_body ? "application/octet-stream" : NULL,
+                             .time = c->signed_time},
+        &lines);
     for (size_t at = 0; at < lines.len; at += strlen((char *)lines.data + at) + 1)
         if ((list = curl_slist_append(list, (char *)lines.data + at)) == NULL)
             PANIC("libcurl is out of memory");
@@ -343,6 +342,9 @@ static int fail_response(struct s3_client *c, struct s3_response *response, stru
     for (size_t i = 0; i < ARRAY_LEN(known_errors); i++)
         if (strcmp(name, known_errors[i].name) == 0)
             known = known_errors[i];
+    /* Amazon's message names the action and the policy. */
+    if (strcmp(name, "AccessDenied") == 0 && *message != '\0')
+        return io_fail(e, known.code, "%s: %s (%s, HTTP %ld)", known.text, message, name, status);
     return io_fail(e, known.code, "%s (%s, HTTP %ld)", known.text != NULL ? known.text : message,
                    name, status);
 }

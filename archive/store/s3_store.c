@@ -385,8 +385,8 @@ static int s3_list(struct store *store, const struct store_listing *l, struct io
 }
 
 /* An upload of unknown age counts as new. */
-static int abort_old_uploads(struct s3_store *s, struct bytes xml, unsigned int age_s,
-                             struct io_error *e)
+static int abort_old_uploads(struct s3_store *s, struct bytes xml, const char *prefix,
+                             unsigned int age_s, struct io_error *e)
 {
     CLEANUP(response_fini) struct s3_response response = {0};
     int64_t now_s = s3_client_date(s->client);
@@ -397,7 +397,7 @@ static int abort_old_uploads(struct s3_store *s, struct bytes xml, unsigned int 
         CLEANUP(freep) char *id = xml_text(item, "UploadId");
         int64_t begun_s = time_ms_of(item, "Initiated") / 1000;
 
-        if (!starts_with(key, s->target.prefix) || *key == '\0' || *id == '\0' ||
+        if (!starts_with(key, prefix) || *key == '\0' || *id == '\0' ||
             (begun_s != 0 ? MAX(now_s - begun_s, 0) : 0) < age_s)
             continue;
         if (end_upload(s, (struct s3_request){"DELETE", .key = key}, id, &response, e) < 0 &&
@@ -407,10 +407,11 @@ static int abort_old_uploads(struct s3_store *s, struct bytes xml, unsigned int 
     return 0;
 }
 
-static int s3_clean(struct store *store, unsigned int age_s, struct io_error *e)
+static int s3_clean(struct store *store, const char *start, unsigned int age_s, struct io_error *e)
 {
     struct s3_store *s = s3_of(store);
     CLEANUP(response_fini) struct s3_response response = {0};
+    CLEANUP(freep) char *prefix = key_of(s, start);
     CLEANUP(freep) char *key = NULL;
     CLEANUP(freep) char *id = NULL;
     int more;
@@ -421,12 +422,12 @@ static int s3_clean(struct store *store, unsigned int age_s, struct io_error *e)
 
         if (store_is_given(key))
             s3_query_add(&query, "key-marker", key);
-        s3_query_add(&query, "prefix", s->target.prefix);
+        s3_query_add(&query, "prefix", prefix);
         if (store_is_given(id))
             s3_query_add(&query, "upload-id-marker", id);
         s3_query_add(&query, "uploads", "");
         more = fetch_page(s, (char *)query.data, "ListMultipartUploadsResult", &response, e);
-        if (more < 0 || abort_old_uploads(s, buf_bytes(&response.body), age_s, e) < 0)
+        if (more < 0 || abort_old_uploads(s, buf_bytes(&response.body), prefix, age_s, e) < 0)
             return -1;
         has_new_key = advance(&key, buf_bytes(&response.body), "NextKeyMarker");
         has_new_id = advance(&id, buf_bytes(&response.body), "NextUploadIdMarker");

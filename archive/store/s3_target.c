@@ -230,6 +230,7 @@ void s3_target_sign(const struct s3_target *t, const struct s3_signing *r, struc
     struct hex payload = hash_of(r->body), request, signature;
     char stamp[32], day[16];
     const char *const fields[][2] = {{"content-md5", r->content_md5},
+                                     {"content-type", r->content_type},
                                      {"host", t->host},
                                      {"x-amz-content-sha256", payload.text},
                                      {"x-amz-date", stamp},

@@ -30,7 +30,7 @@ char *s3_target_path(const struct s3_target *t, const char *key);
 struct s3_signing {
     const char *method, *path, *query;
     struct bytes body;
-    const char *content_md5; /* or NULL */
+    const char *content_md5, *content_type; /* or NULL */
     time_t time;
 };
 /* Appends the headers that authenticate a request, each with a NUL at its end. libcurl's own signer

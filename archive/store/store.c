@@ -196,9 +196,9 @@ int store_list(struct store *s, const char *prefix, const char *after, store_vis
     return 0;
 }
 
-int store_clean(struct store *s, unsigned int age_s, struct io_error *e)
+int store_clean(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e)
 {
-    if (store_check_cancel(s->cancel, e) < 0 || s->backend->clean(s, age_s, e) < 0)
+    if (store_check_cancel(s->cancel, e) < 0 || s->backend->clean(s, prefix, age_s, e) < 0)
         return fail_at(s, "remove abandoned uploads from", "", e);
     return 0;
 }

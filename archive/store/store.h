@@ -76,7 +76,8 @@ int store_list(struct store *s, const char *prefix, const char *after, store_vis
                void *user, struct io_error *e);
 
 /* Removes the partial files and multipart uploads of puts that were killed, if they are older than
- * `age_s` by the store's clock. A younger one may be another member's put. */
-int store_clean(struct store *s, unsigned int age_s, struct io_error *e);
+ * `age_s` by the store's clock. A younger one may be another member's put. A bucket does not say
+ * whose an upload is, so only this program may write names that start with `prefix`. */
+int store_clean(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e);
 
 #endif

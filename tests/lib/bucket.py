@@ -191,7 +191,8 @@ class Bucket:
             raise Refusal(400, "InvalidToken", {"Token-0": token})
         if region != self.region:
             raise Refusal(400, "AuthorizationHeaderMalformed", {"Region": self.region})
-        if not {"host", *(n.lower() for n in headers if n.lower().startswith("x-amz-"))} <= set(names.split(";")):
+        required = {"host", *(n.lower() for n in headers if n.lower().startswith(("x-amz-", "content-type")))}
+        if not required <= set(names.split(";")):
             raise Refusal(403, "AccessDenied", {"Message": "Headers are not signed."})
         if abs(calendar.timegm(time.strptime(stamp, "%Y%m%dT%H%M%SZ")) - self.now()) > SKEW_S_MAX:
             raise Refusal(403, "RequestTimeTooSkewed", {})

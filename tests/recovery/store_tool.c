@@ -4,7 +4,7 @@
  *
  *   store_tool [-z] [-r RECIPIENT]... [-i IDENTITY] [-m MARKER] [-a ATTEMPTS] [-s STALL_S] COMMAND
  *   COMMAND: pack | unpack | check RECIPIENT | create LOCATION | put|get|delete LOCATION NAME |
- *            list LOCATION PREFIX AFTER COUNT_MAX | clean LOCATION AGE_S
+ *            list LOCATION PREFIX AFTER COUNT_MAX | clean LOCATION PREFIX AGE_S
  */
 #include <inttypes.h>
 #include <signal.h>
@@ -70,7 +70,7 @@ static int use_store(struct store_options *o, const struct pack_options *packing
     if (strcmp(words[0], "delete") == 0)
         return store_delete(s, words[2], e);
     if (strcmp(words[0], "clean") == 0)
-        return store_clean(s, (unsigned int)strtoul(words[2], NULL, 10), e);
+        return store_clean(s, words[2], (unsigned int)strtoul(words[3], NULL, 10), e);
     left = strtol(words[4], NULL, 10);
     return store_list(s, words[2], words[3], print_object, &left, e);
 }

@@ -1,11 +1,14 @@
 """The object stores: a directory, the tests' S3 server, and SeaweedFS. STORE_STEPS and STORE_SEED vary the search."""
 
 import concurrent.futures
+import ctypes
+import errno
 import hashlib
 import os
 import pathlib
 import random
 import re
+import stat
 import subprocess
 import sysconfig
 import tempfile
@@ -75,6 +78,20 @@ def count(bucket, pattern):
     return sum(bool(re.search(pattern, line)) for line in bucket.log)
 
 
+def enter_sandbox():
+    """UMask and RestrictSUIDSGID of conclave-archive.service, for the rest of this process."""
+    unit = (pathlib.Path(__file__).parents[2] / "systemd/conclave-archive.service").read_text()
+    os.umask(int(re.search(r"^UMask=(\d+)", unit, re.M)[1], 8))
+    seccomp, allow, refuse, masked_equal = ctypes.CDLL("libseccomp.so.2"), 0x7fff0000, 0x50000 | errno.EPERM, 7
+    seccomp.seccomp_init.restype = ctypes.c_void_p
+    rules = ctypes.c_void_p(seccomp.seccomp_init(allow))
+    has_setgid = (ctypes.c_uint64 * 3)(2 | masked_equal << 32, stat.S_ISGID, stat.S_ISGID)
+    for call in (b"mkdirat", b"fchmodat"):
+        number = seccomp.seccomp_syscall_resolve_name(call)
+        expect("a rule", seccomp.seccomp_rule_add_array(rules, refuse, number, 1, has_setgid), 0)
+    expect("the filter", seccomp.seccomp_load(rules), 0)
+
+
 def test_directory():
     with tempfile.TemporaryDirectory() as top:
         tool, location = Tool(), pathlib.Path(top, "mount/prod")
@@ -82,7 +99,7 @@ def test_directory():
         location.parent.mkdir()
         tool.fails("transient", "is it mounted?", "put", location, "a")
         tool("create", location)
-        for words in (["put", "a"], ["get", "a"], ["delete", "a"], ["list", "", "", 9], ["clean", 0]):
+        for words in (["put", "a"], ["get", "a"], ["delete", "a"], ["list", "", "", 9], ["clean", "", 0]):
             tool.having("-m", "marker").fails("transient", "is it mounted?", words[0], location, *words[1:])
         expect("the bare mount point", os.listdir(location), [])
         put(tool, location, "marker", b"")
@@ -97,7 +114,7 @@ def test_directory():
         (location / "lost+found/1").touch()
         expect("the objects", tool.names(location), ["marker", "x/y/large"])
         for age_s, left in (3600, 1), (0, 0):
-            tool("clean", location, age_s)
+            tool("clean", location, "", age_s)
             expect("partial files", len(list(location.glob(".*"))), left)
         with start_put(tool, location, lambda: list(location.glob(".partial-*"))) as process:
             process.terminate()
@@ -113,6 +130,9 @@ def test_directory():
         expect("a group's modes", [(location / p).stat().st_mode & 0o7777 for p in ("s", "s/b")], [0o2770, 0o660])
         tool("create", location / ODD[:-2])
         search(tool, location / ODD[:-2])
+        enter_sandbox()
+        put(tool, location, "t/u/v", b"")
+        expect("the same in the service", [(location / p).stat().st_mode & 0o7777 for p in ("t/u", "t/u/v")], [0o2770, 0o660])
 
 
 @options(network=True)
@@ -147,17 +167,18 @@ def check_multipart(tool, bucket):
 
     aborts = count(bucket, "^DELETE .*uploadId")
     bucket.inject("deny", "partNumber=2", times=1)
-    tool.fails("denied", "AccessDenied", "put", location, "exact", data=LARGE)
+    tool.fails("denied", "permission: The error is AccessDenied.", "put", location, "exact", data=LARGE)
     expect("aborts", count(bucket, "^DELETE .*uploadId"), aborts + 1)
     expect("the old object", tool("get", location, "exact") == LARGE[:PART])
 
     with start_put(tool, location, lambda: count(bucket, "unfinished.partNumber")) as process:
         process.kill()
     expect("the objects", tool.names(location), ["exact", "large"])
-    for place, age_s, more in (location, 3600, 0), (bucket.url("other"), 0, 0), (location, 0, 1), (location, 0, 0):
+    for place, prefix, age_s, more in ((location, "", 3600, 0), (bucket.url("other"), "", 0, 0), (location, "other/", 0, 0),
+                                       (location, "", 0, 1), (location, "", 0, 0)):
         aborts = count(bucket, "^DELETE .*uploadId")
-        tool("clean", place, age_s)
-        expect(f"aborts in {place} after {age_s} s", count(bucket, "^DELETE .*uploadId") - aborts, more)
+        tool("clean", place, prefix, age_s)
+        expect(f"aborts in {place}/{prefix} after {age_s} s", count(bucket, "^DELETE .*uploadId") - aborts, more)
 
 
 def check_clock_and_keys(tool, bucket):
@@ -199,7 +220,7 @@ def test_s3_multipart():
 
         bucket.uploads.update({str(i): {"key": f"prod/{i // 3}", "time": time.time() - i * 1000} for i in range(7)})
         bucket.clock_offset_s = 86400
-        tool("clean", bucket.url(), 86400 + 1500)
+        tool("clean", bucket.url(), "", 86400 + 1500)
         expect("the uploads that are young by the server's clock", sorted(bucket.uploads), ["0", "1"])
         bucket.uploads.clear()
 
