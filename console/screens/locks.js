@@ -8,7 +8,9 @@ import {listLeases, readLease} from '../lib/leases.js';
 import {session} from '../lib/session.js';
 import {count, hex, plural} from '../lib/units.js';
 import {LeasedKeys} from '../keys/leased.js';
+import {formatTime} from '../keys/moment.js';
 import {prefixRange, toRequest} from '../keys/ranges.js';
+import {timesOf} from '../keys/times.js';
 
 /** @typedef {{key: string, value?: string, lease?: string, create_revision: string}} Entry as the API sends it */
 /** @typedef {{name: string, total: number, entries: Entry[] | null, isRefused?: boolean}} Queue `entries` is null if the queue is too long to sort */
@@ -96,16 +98,18 @@ export function render(view) {
   const list = h('div', {class: 'stack queues'});
   /** @type {Set<string>} */
   const names = new Set(), refused = new Set();
+  /** @type {Map<string, number | undefined>} by revision. A compacted one has no time. */
+  let times = new Map();
 
   /** @param {Entry} entry @param {number} place @returns {import('../lib/dom.js').Child[]} */
   function row(entry, place) {
-    const key = show(fromBase64(entry.key)), value = fromBase64(entry.value);
+    const key = show(fromBase64(entry.key)), value = fromBase64(entry.value), askedAt = times.get(entry.create_revision);
     return [
       place === 0 ? badge('ok', 'holder') : badge('plain', `waiter ${place}`),
       h('a', {class: 'mono', href: address('key', {key})}, key),
       value.length > 0 && h('span', {class: 'mono'}, show(value.subarray(0, 80)), value.length > 80 && '…'),
       entry.lease ? h('a', {class: 'mono', href: address('leases', {id: hex(entry.lease)})}, hex(entry.lease)) : badge('warning', 'never expires'),
-      entry.create_revision,
+      [askedAt ? h('div', {}, formatTime(askedAt)) : null, h('span', {class: 'muted'}, `revision ${entry.create_revision}`)],
       button('Remove', async () => {
         if (await remove(entry, place === 0)) announce('The key was deleted.');
         refresh();
@@ -116,7 +120,7 @@ export function render(view) {
   /** @param {Queue} queue @returns {HTMLElement} */
   const queueCard = ({name, total, entries}) => card(h('span', {class: 'mono'}, name || '(empty name)'),
     h('span', {class: 'muted'}, plural(total - 1, 'waiter'), entries && total > entries.length && `; the first ${entries.length - 1} are shown`),
-    entries ? [table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Since revision', ''], entries.map(row)), auditHint(entries[0])]
+    entries ? [table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Requested at', ''], entries.map(row)), auditHint(entries[0])]
       : h('p', {class: 'muted'}, 'There are too many keys below this name to sort them.'));
 
   /** @param {Event} event */
@@ -138,12 +142,19 @@ export function render(view) {
       if (total === 0) names.delete(name);
       if (isRefused) refused.add(name);
     }
-    fill(list,
+    const revisions = queues.flatMap(({entries}) => entries ?? []).map((entry) => entry.create_revision);
+    // A failure is reported only after the queues are drawn.
+    const asked = revisions.length ? timesOf(revisions, view.signal) : null, made = await asked?.catch(() => null);
+    times = new Map(revisions.map((revision, i) => [revision, made?.[i]]));
+    const next = h('div', {},
       !ofAllLeases && !session.isRoot && notice('info', 'These are the locks and elections among the keys that you may read.'),
       note && notice('info', note),
       names.size > NAMES_SHOWN && notice('info', `The first ${NAMES_SHOWN} of ${count(names.size)} names are shown. Enter a prefix to see others.`),
       queues.filter((queue) => queue.total > 0).map(queueCard),
       names.size === 0 && h('div', {class: 'card'}, empty('No lock or election was found',
         'They appear here while a client holds one, for example with ', h('code', {}, 'conclavectl lock NAME'), '.')));
+    // Drawing again would end the selection of somebody who copies a command.
+    if (next.textContent !== list.textContent) fill(list, [...next.children]);
+    await asked;
   });
 }

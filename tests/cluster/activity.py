@@ -364,7 +364,7 @@ def of_health_checks(target):
         must(0, "(health checks)", *ctl(member), "top", "--interval=1s")
         proxies.stop()
         cluster.stop()
-    return None
+    return "a proxy, a monitor and a flood"
 
 
 def check_space(member, caller, model):

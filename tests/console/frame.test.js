@@ -183,7 +183,7 @@ test('frame-redraw-loses-no-click', async (t) => {
   await see(page, 'There is no such screen');
   await page.evaluate(async () => {
     const {button, fill} = await import('./lib/dom.js');
-    const parent = document.body.appendChild(document.createElement('p'));
+    const parent = document.querySelector('main').appendChild(document.createElement('p'));
     window.draw = (text) => fill(parent, button('Target', () => window.clicked = true), text);
     window.draw('first');
   });

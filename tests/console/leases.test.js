@@ -1,6 +1,9 @@
 // Leases, and Locks and elections.
 
-import {allowChanges, assert, base64, go, inspect, press, see, test, untilEqual} from './harness.js';
+import {execFileSync} from 'node:child_process';
+
+import {shellWord} from '../../console/lib/bytes.js';
+import {allowChanges, assert, base64, go, inspect, press, see, test, unit, untilEqual} from './harness.js';
 
 const hex = (id) => BigInt(id).toString(16);
 const keysShown = async (page) => (await page.locator('td[data-name=Keys] a').allTextContents()).sort();
@@ -63,6 +66,10 @@ test('leases-of-other-users', async (t) => {
     await see(page, `conclavectl audit $'/flags/it\\x27s a lock/${hex(lease)}'`);
     assert.equal(await page.getByRole('table').count(), 1);
   }
+  await see(page, /\d\d:\d\d:\d\d/);
+  await page.getByText('sudo conclavectl').click();
+  await polls('history/times');
+  assert.match(await page.evaluate(() => String(getSelection())), /^sudo conclavectl audit/);
   await go(page, `#/leases?id=${hex(lease)}`);
   await see(page, 'You may not read all keys of this lease.');
   await polls('timetolive');
@@ -70,10 +77,17 @@ test('leases-of-other-users', async (t) => {
   await t.cluster.call('lease/revoke', {ID: lease});
 });
 
+unit('locks-quote-a-key-for-bash', () => {
+  const keys = Array.from({length: 255}, (_, i) => [Buffer.of(i + 1), Buffer.of(i + 1, 0x61, i + 1, 0x31)]).flat();
+  keys.push(...['$(echo a) `b` !! ~ {a,b} *', "it's\\x41 ü\u202e"].map((text) => Buffer.from(text)));
+  const printed = execFileSync('bash', [], {input: `printf '%s\\0' ${keys.map(shellWord).join(' ')}`});
+  assert.deepEqual(printed, Buffer.concat(keys.flatMap((key) => [key, Buffer.of(0)])));
+});
+
 test('locks', async (t) => {
   // The order of the queue is that of creation, not that of the keys.
   const leases = [await t.cluster.grant(600), await t.cluster.grant(600), await t.cluster.grant(600)].reverse();
-  const name = base64('/locks/deploy'), acquired = [], calls = [];
+  const began = Date.now(), name = base64('/locks/deploy'), acquired = [], calls = [];
   for (const [i, lease] of leases.entries()) {
     calls.push(t.cluster.call('lock/lock', {name, lease}).then(() => acquired.push(lease), () => null));
     await untilEqual(() => t.cluster.count('/locks/deploy/'), i + 1);
@@ -85,6 +99,9 @@ test('locks', async (t) => {
   await untilEqual(queue, keys);
   await page.getByRole('row').filter({hasText: 'worker-1'}).getByText('holder').waitFor();
   await see(page, `conclavectl audit ${keys[0]}`);
+  const shown = await page.getByRole('table', {name: 'Queue of /locks/deploy'}).locator('[data-name="Requested at"] div').first().textContent();
+  const askedAt = Date.parse(shown.replace(' ', 'T').replace(' UTC', 'Z').replace(' ', ''));
+  assert.ok(askedAt >= began - 2000 && askedAt <= Date.now() + 3000, shown);
   await allowChanges(page);
   await inspect(page, 'locks');
 
