@@ -204,6 +204,11 @@ static void on_changed(void *user, const struct time_mark *mark)
     write_if_due(f);
 }
 
+void time_file_note_uptime(struct time_file *f, int64_t uptime_ms)
+{
+    on_changed(f, &(struct time_mark){.uptime_ms = uptime_ms});
+}
+
 /* ---- reading ---- */
 
 /* Returns 1, 0 at the end of the file, or -EBADMSG. */

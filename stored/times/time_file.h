@@ -29,5 +29,7 @@ void time_file_close(struct time_file *f, int64_t uptime_ms);
 /* Names the history that the member is in. Nothing is written before that. If the file is of
  * another history, the record is emptied and the result is false. */
 bool time_file_claim(struct time_file *f, uint64_t cluster_id, uint64_t incarnation);
+/* Saves the uptime without a mark. */
+void time_file_note_uptime(struct time_file *f, int64_t uptime_ms);
 
 #endif

@@ -267,10 +267,13 @@ void time_record_note_step(struct time_record *r, int64_t step_ms)
     report(r, m);
 }
 
-void time_record_correct(struct time_record *r, int64_t offset_ms, int64_t step_ms)
+void time_record_correct(struct time_record *r, struct time_now since, int64_t step_ms)
 {
+    int64_t offset_ms = since.wall_ms - since.uptime_ms;
+
     for (size_t i = 0; i < r->count; i++)
-        if (llabs(r->marks[i].end_ms - r->marks[i].uptime_ms - offset_ms) <= TIME_STEP_MS)
+        if (r->marks[i].uptime_ms > since.uptime_ms &&
+            llabs(r->marks[i].end_ms - r->marks[i].uptime_ms - offset_ms) <= TIME_STEP_MS)
             r->marks[i].end_ms += step_ms;
     r->open_until_ms = 0;
     report(r, NULL);

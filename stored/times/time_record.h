@@ -73,8 +73,8 @@ void time_record_truncate(struct time_record *r, int64_t revision);
 
 /* The clock was set, and nothing tells whether it was wrong before or is wrong now. */
 void time_record_note_step(struct time_record *r, int64_t step_ms);
-/* The clock that was `offset_ms` ahead of the uptime has proved wrong: moves its marks. */
-void time_record_correct(struct time_record *r, int64_t offset_ms, int64_t step_ms);
+/* The clock that has run on from `since` has proved wrong: moves the marks that it dated. */
+void time_record_correct(struct time_record *r, struct time_now since, int64_t step_ms);
 
 /* The newest revision that existed at this uptime, or 0. */
 int64_t time_record_revision_at_uptime(const struct time_record *r, int64_t uptime_ms);

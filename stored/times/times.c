@@ -35,7 +35,8 @@ static void follow_step(struct stored_times *t, int64_t step_ms)
              step_ms > 0 ? "ahead" : "back", llabs(step_ms) / 1000,
              is_outvoted ? ", to that of most members; check this host's clock" : "");
     if (is_outvoted) {
-        time_record_correct(&t->record, t->offset_ms, step_ms);
+        time_record_correct(
+            &t->record, (struct time_now){t->started_ms + t->offset_ms, t->started_ms}, step_ms);
         times_sync_changed(t, 1);
     } else {
         time_record_note_step(&t->record, step_ms);
@@ -173,10 +174,12 @@ void stored_times_work(struct stored_times *t)
     loop_timer_start(t->timer, (uint64_t)MAX(due_ms - t->now.uptime_ms, 1), 0);
 }
 
-int64_t stored_times_revision_aged(const struct stored_times *t, uint64_t age_ms)
+int64_t stored_times_revision_aged(struct stored_times *t, uint64_t age_ms)
 {
     int64_t revision = time_record_revision_at_uptime(&t->record, uptime_ms(t) - (int64_t)age_ms);
 
+    if (revision < t->kv.revision)
+        time_file_note_uptime(t->file, uptime_ms(t));
     return revision <= t->kv.revision ? revision : 0;
 }
 
@@ -264,7 +267,8 @@ void stored_times_start(struct stored_times *t)
                                                 .record = &t->record,
                                                 .no_fsync = t->args.conf->unsafe_no_fsync},
                        &saved_ms);
-    t->origin_ms = saved_ms - uptime_ms(t);
+    t->started_ms = saved_ms;
+    t->origin_ms = saved_ms + 1 - uptime_ms(t);
     read_own_clock(t);
     t->offset_ms = t->clock.own_ms;
     kv_get_state(stored_state_kv(t->args.state), &t->kv);

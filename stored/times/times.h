@@ -37,8 +37,9 @@ void stored_times_committed(struct stored_times *t, uint64_t not_before_ms, stru
 /* Runs in each turn, after the entries were applied and before reads are served. */
 void stored_times_work(struct stored_times *t);
 
-/* The newest revision that is certainly so old, or 0. No wall clock has a part in it. */
-int64_t stored_times_revision_aged(const struct stored_times *t, uint64_t age_ms);
+/* The newest revision that is certainly so old, or 0. No wall clock has a part in it. While
+ * newer ones wait, it saves the uptime, so that a crash does not postpone them. */
+int64_t stored_times_revision_aged(struct stored_times *t, uint64_t age_ms);
 
 /* Takes a TimesRequest. Returns an outcome, or -EINPROGRESS if it sends the response itself. */
 int stored_times_request(struct stored_times *t, struct stored_gateway *gw, uint64_t id,

@@ -46,8 +46,9 @@ struct stored_times {
     struct time_record record;
     struct time_file *file; /* NULL: not started */
     struct time_clock clock;
-    int64_t origin_ms; /* the uptime minus the loop's clock */
-    int64_t offset_ms; /* of the cluster's clock, as the record knows it */
+    int64_t started_ms; /* the last uptime of earlier processes */
+    int64_t origin_ms;  /* the uptime minus the loop's clock */
+    int64_t offset_ms;  /* of the cluster's clock, as the record knows it */
     bool was_confirmed;
     struct time_now now; /* as of the last reading */
     struct kv_state kv;  /* as of the last turn */

@@ -17,7 +17,7 @@ struct stored_auto_compact_args {
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
-    const struct stored_times *times;
+    struct stored_times *times;
 };
 
 struct stored_auto_compact *stored_auto_compact_new(const struct stored_auto_compact_args *args);

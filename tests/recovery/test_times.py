@@ -1,6 +1,6 @@
 """The times of revisions (History/Times), and the periodic compaction that uses them.
 
-TIMES_SEED and TIMES_SECONDS choose the search's faults and its length.
+TIMES_SEED and TIMES_FAULTS choose the search's faults and their number.
 """
 
 import json
@@ -10,7 +10,7 @@ import struct
 import threading
 import time
 
-from lib import Cluster, Failure, Target, error_of, expect, options, pb, released_build, until
+from lib import Cluster, Failure, RpcError, Target, error_of, expect, options, pb, released_build, until
 from protobuf_wire import msg
 from revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
 
@@ -84,7 +84,7 @@ def test_one_member():
 
 
 def test_compaction_counts_only_uptime():
-    """Restarts do not postpone it, a clock does not hasten it, and history without times is compacted too."""
+    """Crashes do not postpone it, a clock does not hasten it, and history without times is compacted too."""
     retention_s = 3
     with Cluster(1, [f"--auto-compaction-retention={retention_s}s"]) as cluster:
         member = cluster.members[0]
@@ -104,7 +104,7 @@ def test_compaction_counts_only_uptime():
             if is_compacted(client, old):
                 expect("it was kept for the retention", time.monotonic() - began >= retention_s)
                 return f"compacted after {restarts + 1} restarts"
-            member.stop()
+            member.crash()
         raise Failure("the history was never compacted")
 
 
@@ -162,7 +162,7 @@ def write_times(member, cluster_id, marks):
 
 def test_long_record_reaches_every_member():
     """A follower alone has several pages of marks. They get to the leader, and on to a member that joins by a snapshot."""
-    with Cluster(2, ["--snapshot-count=100", "--snapshot-catchup-entries=10"]) as cluster:
+    with Cluster(2, ["--snapshot-count=100", "--snapshot-catchup-entries=10", "--strict-reconfig-check=false"]) as cluster:
         holder, other = cluster.start().members
         put = cluster.client().channel.unary_unary("/etcdserverpb.KV/Put")
         for call in [put.future(msg((1, "key")), wait_for_ready=True) for _ in range(2500)]:
@@ -220,6 +220,7 @@ class Search:
         self.began, self.is_over, self.pause = now_ms(), threading.Event(), threading.Lock()
         self.writer = threading.Thread(target=self.write, args=(random.Random(seed),), daemon=True)
         self.remembered = {}  # revision: the time that every member has had for a while
+        self.resolved = []  # whether each random moment had a revision
 
     def write(self, rng):
         while not self.is_over.wait(rng.choice([0, 0, 0.01, 0.01, 0.1, 0.1, 0.3, 1.2])):
@@ -282,7 +283,7 @@ class Search:
         self.cluster.add_member().start()
 
     def check(self):
-        """No response is wrong, all members respond alike, and no time that was known gets lost."""
+        """No response is wrong, all members respond alike, and no known time gets lost. Returns how many writes it has checked."""
         self.cluster.wait_healthy(120)
         moments = [self.rng.randint(self.began, now_ms()) for _ in range(50)]
         revisions, responses = sorted(self.model.writes)[-10000:], []
@@ -291,35 +292,41 @@ class Search:
             responses.clear()
             for member in self.cluster.members:
                 with member.client(wait_for_ready=True) as client:
-                    if error_of(lambda: responses.append(self.model.check(member, client, moments, revisions))):
+                    try:
+                        responses.append(self.model.check(member, client, moments, revisions))
+                    except RpcError:
                         return False
             return all((r.times_ms, r.revisions) == (responses[0].times_ms, responses[0].revisions) for r in responses) and \
                 all(made for revision, made in zip(revisions, responses[0].times_ms) if revision in self.remembered)
         with self.pause:
             until("the members agree, and know what they knew", agree, 30, 0.2)
             time.sleep(QUIET_S)  # The followers fetch the last marks.
+        self.resolved += [revision != 0 for revision in responses[0].revisions]
         self.remembered |= {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
+        return len(revisions)
 
 
 @options(timeout_s=3600)
 def test_search():
-    seed, seconds = int(os.environ.get("TIMES_SEED", "1")), float(os.environ.get("TIMES_SECONDS", "4"))
+    seed, fault_count = int(os.environ.get("TIMES_SEED", "1")), int(os.environ.get("TIMES_FAULTS", "3"))
     with Cluster(3, ["--snapshot-count=50", "--snapshot-catchup-entries=10"]) as cluster:
         search = Search(cluster.start(), seed)
         faults = [search.crash, search.crash_all, search.kill_daemon, search.pause_daemons, search.move_leader,
                   search.lose_wal, search.corrupt_times, search.replace]
         search.writer.start()
-        deadline, done = time.monotonic() + seconds, []
         try:
-            while time.monotonic() < deadline:
+            until("the first writes", lambda: len(search.model.writes) >= 10)
+            for _ in range(fault_count):
                 time.sleep(search.rng.uniform(0.2, 1))
-                done.append(search.rng.choice(faults))
-                print(now_ms(), done[-1].__name__, flush=True)
-                done[-1]()
-                search.check()
+                fault = search.rng.choice(faults)
+                print(now_ms(), fault.__name__, flush=True)
+                fault()
+                count = search.check()
         finally:
             search.is_over.set()
             search.writer.join()
-        known, count = len(search.remembered), len(search.model.writes)
+        known = len(search.remembered)
         expect(f"most of {count} writes have times, not {known}", known > count / 2)
-        return f"seed {seed}: {len(done)} faults, {known} of {count} writes have times"
+        resolved = f"{sum(search.resolved)} of {len(search.resolved)} moments have revisions"
+        expect(resolved, any(search.resolved))
+        return f"seed {seed}: {fault_count} faults, {known} of {count} writes have times, {resolved}"

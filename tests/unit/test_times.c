@@ -141,6 +141,18 @@ Test(times, the_time_that_a_clock_skipped_is_unknown)
     time_view_fini(&v);
 }
 
+/* The clock stood still while the host was down, so the earlier marks have the same offset. */
+Test(times, a_correction_spares_the_marks_of_earlier_processes)
+{
+    CLEANUP(time_record_fini) struct time_record r = {0};
+
+    observe(&r, 1, 1000, 0);
+    observe(&r, 2, 9000, 0);
+    time_record_correct(&r, (struct time_now){EPOCH + 5000, 5000}, HOUR);
+    cr_expect_eq(r.marks[0].end_ms, EPOCH + 1000);
+    cr_expect_eq(r.marks[1].end_ms, EPOCH + 9000 + HOUR);
+}
+
 enum { REVISIONS = 60 };
 
 /* Fills `marks`, and `by_revision` with the mark of each revision. */
@@ -272,7 +284,7 @@ Test(times, the_file_keeps_its_size_and_what_is_sound)
     time_record_trim(&r, 40000 - 199);
     cr_assert_eq(r.count, 100);
     cr_assert(time_file_claim(f, 7, 0));
-    time_record_correct(&r, 0, 0); /* has the file rewritten */
+    time_record_correct(&r, (struct time_now){0}, 0); /* has the file rewritten */
     time_file_close(f, uptime_ms);
     time_record_fini(&r);
 
