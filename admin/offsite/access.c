@@ -15,7 +15,7 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { FILE_BYTES_MAX = 512 << 10, WORDS_MAX = 16 };
+enum { FILE_BYTES_MAX = 512 << 10, WORDS_MAX = 20 };
 
 /* Of two variables for one field, the later one wins. */
 static const struct {

@@ -140,7 +140,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     if (source->authority != NULL)
         return restore_ca_advise(m, source->authority, cluster_id);
     if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
-        return source->fetched == NULL
+        return *cluster_id == '\0'
                    ? xstrdup("")
                    : xasprintf(
                          "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
@@ -158,6 +158,7 @@ static int run(const struct ctl_args *args)
     CLEANUP(restore_source_close) struct restore_source source = {
         .name = args->argv[0],
         .moment = ctl_args_string(args, "to"),
+        .timeline = ctl_args_string(args, "timeline"),
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file")};
     CLEANUP(freep) char *advice = NULL, *summary = NULL;
@@ -197,6 +198,7 @@ static int run(const struct ctl_args *args)
 
 static const struct ctl_flag flags[] = {
     MANAGED_FLAG_TEXT("to", "the moment of a location to restore (default: the newest)"),
+    MANAGED_FLAG_TEXT("timeline", "which of a location's histories; each restore begins another"),
     MANAGED_FLAG_TEXT("identity", "the file with the private key of an encrypted backup"),
     ACCESS_FLAG,
     {.name = "new-ca",

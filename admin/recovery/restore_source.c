@@ -43,9 +43,10 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
     CLEANUP(freep) char *location =
         access_is_bucket(s->name) ? xstrdup(s->name) : realpath(s->name, NULL);
     const char *const options[][2] = {{"--to", s->moment},
+                                      {"--timeline", s->timeline},
                                       {"--identity", s->identity},
                                       {"--authority-output", s->wants_authority ? authority : ""}};
-    const char *words[12] = {"fetch", location, "--json", "--output", output};
+    const char *words[14] = {"fetch", location, "--json", "--output", output};
     json_auto_t *settings = trust_file_read_json(s->trust_dir, OFFSITE_SETTINGS_FILE, NULL);
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     size_t count = 5;
@@ -148,8 +149,9 @@ int restore_source_open(struct restore_source *s)
         return fetch(s);
     if (!is_stdin(s->name) && access(s->name, F_OK) < 0)
         return admin_fail_path(s->name, errno);
-    if (*s->moment != '\0')
-        return admin_fail_usage("a stream has one state only; --to needs a location");
+    if (*s->moment != '\0' || *s->timeline != '\0')
+        return admin_fail_usage(
+            "this backup has only one state; choosing another needs a location");
     if ((*s->identity != '\0' ? decrypt(s) : decompress(s)) < 0)
         return -1;
     if (is_stdin(s->name) && (terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC)) >= 0)

@@ -7,7 +7,7 @@
 
 /* Begin with the first group; a text that was not given is "". */
 struct restore_source {
-    const char *name, *moment, *identity, *credentials_file;
+    const char *name, *moment, *timeline, *identity, *credentials_file;
     const char *trust_dir; /* with the settings whose credentials may serve */
     bool wants_authority;
 

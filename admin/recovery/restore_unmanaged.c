@@ -28,6 +28,7 @@ static const char usage[] =
     "run this with the same file on every host, and start them again. FILE may be compressed, or\n"
     "be - for standard input, or a location of conclave backup.\n\n"
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
+    "  --timeline=N        which of the location's histories; each restore begins another\n"
     "  --identity=PATH     the private key of an encrypted backup\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
@@ -48,11 +49,10 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
 {
     const struct {
         const char *name, **value;
-    } own[] = {{"--bump-revision", &r->bump},
-               {"--expel", &r->expel},
-               {"--to", &r->source.moment},
-               {"--identity", &r->source.identity},
-               {"--credentials-file", &r->source.credentials_file}};
+    } own[] = {
+        {"--bump-revision", &r->bump},       {"--expel", &r->expel},
+        {"--to", &r->source.moment},         {"--timeline", &r->source.timeline},
+        {"--identity", &r->source.identity}, {"--credentials-file", &r->source.credentials_file}};
     int count = 1;
 
     for (int i = 1; i < argc; i++) {
@@ -254,12 +254,14 @@ static int check_others(struct restore *r)
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */
 static int confirm_moment(const struct restore *r)
 {
-    if (r->source.fetched == NULL)
+    if (field_is(r->source.fetched, "timeline", ""))
         return 0;
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
-        "This host gets the data at %s. Restore the other members with --to %" PRId64 ".",
-        r->source.point, field_number(r->source.fetched, "revision"));
+        "This host gets the data at %s. Restore the other members with --to %" PRId64
+        " --timeline %s.",
+        r->source.point, field_number(r->source.fetched, "revision"),
+        field_text(r->source.fetched, "timeline"));
 }
 
 static int replace_data(struct restore *r)
@@ -281,7 +283,7 @@ static int replace_data(struct restore *r)
     printf("%s is %s. When all hosts are done: systemctl start conclave%s\n", member.name,
            is_member ? "restored" : "no member and starts without data",
            r->is_managed ? " conclave-trust" : "");
-    if (r->source.fetched != NULL)
+    if (!field_is(r->source.fetched, "cluster_id", ""))
         admin_progress(
             "If conclave status then shows no off-host backups, resume them with --continue %s; see conclave backup --help.",
             field_text(r->source.fetched, "cluster_id"));
@@ -317,6 +319,7 @@ int restore_unmanaged(int argc, char **argv)
     struct restore r = {.bump = "0",
                         .expel = "",
                         .source = {.moment = "",
+                                   .timeline = "",
                                    .identity = "",
                                    .credentials_file = "",
                                    .trust_dir = admin_path(ADMIN_TRUST_DIR)}};

@@ -22,8 +22,8 @@ class Site(machines.Site):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"])
         self.book = Runbook(self.hosts)
         self.book.all = [block for block in self.book.all if block[0] in SECTIONS]
-        self.bucket = bucket.Bucket(name="backups", address="10.0.0.254").__enter__()
-        self.shop = self.key = self.chosen = self.kept = None
+        self.bucket = bucket.Bucket(name="backups", address="10.0.0.254")
+        self.shop = self.key = self.chosen = self.kept = self.old_member = self.resumption = None
 
 
 def put_file(host, name, text):
@@ -48,6 +48,10 @@ def mark_second():
 
 def offsite_status(host):
     return json.loads(host.sh("conclave status -w json 2>/dev/null", status=None)).get("offsite", {})
+
+
+def own_status(member):
+    return json.loads(member.sh("cat /var/lib/conclave_archive/status.json"))
 
 
 def cluster_forms_with_a_login(s):
@@ -83,7 +87,7 @@ def deleted_prefix_comes_back(s):
 
 
 def archive_outlives_the_uploader(s):
-    uploader = next(m for m in (s.n1, s.n2, s.n3) if json.loads(m.sh("cat /var/lib/conclave_archive/status.json"))["is_uploader"])
+    uploader = next(m for m in (s.n1, s.n2, s.n3) if own_status(m)["is_uploader"])
     for name in ("shop", "thief"):
         s.app.receive(s.n1.root / "root" / name, "/root")
     uploader.pull_plug()
@@ -93,8 +97,7 @@ def archive_outlives_the_uploader(s):
     s.app.sh(f"{s.shop} del --prefix /shop/item/; {s.shop} put /shop/late lost")
     survivor.sh("conclave remove --client thief --yes")  # after the chosen second
     done = time.time()
-    wait_for("the archive", lambda: offsite_status(survivor).get("archive_time", 0) > done + 1)
-    survivor.wait("conclave backup | grep 'CA: *included'")
+    wait_for("the archive and the CA", lambda: (status := own_status(survivor))["archive_ms"] > (done + 1) * 1000 and status["has_authority"])
 
 
 def restore_refuses_while_members_run(s):
@@ -113,7 +116,7 @@ def new_members_are_restored_to_the_chosen_second(s):
     at_once([s.n1, s.n2, s.n3], Host.wipe)
     s.book.values["TIME"] = s.chosen
     said = s.book.follow("Restore after losing all members", 0)
-    expect_in(s.chosen[:-len(" UTC")][:10], said)
+    expect_in("The CA is restored", said)
     s.resumption = next(line for line in said.splitlines() if line.startswith("    conclave backup "))
     s.book.follow("Restore after losing all members", 1)
 
