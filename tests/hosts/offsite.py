@@ -54,6 +54,17 @@ def own_status(member):
     return json.loads(member.sh("cat /var/lib/conclave_archive/status.json"))
 
 
+def await_archive(member):
+    """Until the location has all that has happened so far."""
+    now_ms = time.time() * 1000
+    member.sh("conclavectl --admin put mark x")  # An idle archive advances only twice a minute.
+    wait_for("the archive and the CA", lambda: (status := own_status(member))["archive_ms"] > now_ms and status["has_authority"])
+
+
+def resumption(said):
+    return next(line for line in said.splitlines() if line.startswith("    conclave backup "))
+
+
 def cluster_forms_with_a_login(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, Host.install)
@@ -96,8 +107,7 @@ def archive_outlives_the_uploader(s):
     s.kept, s.chosen = shop_keys(s), mark_second()
     s.app.sh(f"{s.shop} del --prefix /shop/item/; {s.shop} put /shop/late lost")
     survivor.sh("conclave remove --client thief --yes")  # after the chosen second
-    done = time.time()
-    wait_for("the archive and the CA", lambda: (status := own_status(survivor))["archive_ms"] > (done + 1) * 1000 and status["has_authority"])
+    await_archive(survivor)
 
 
 def restore_refuses_while_members_run(s):
@@ -117,7 +127,7 @@ def new_members_are_restored_to_the_chosen_second(s):
     s.book.values["TIME"] = s.chosen
     said = s.book.follow("Restore after losing all members", 0)
     expect_in("The CA is restored", said)
-    s.resumption = next(line for line in said.splitlines() if line.startswith("    conclave backup "))
+    s.resumption = resumption(said)
     s.book.follow("Restore after losing all members", 1)
 
 
@@ -156,6 +166,29 @@ def secret_is_only_on_members(s):
         expect(bucket.SECRET_ACCESS_KEY not in host.logs(), f"the log of {host.name} has the secret")
 
 
+def host_at_a_former_address_is_followed_without_a_command(s):
+    """Without its trustd, the application host cannot even renew."""
+    s.app.sh(f"systemctl stop conclave-trust; cp {TRUST}/host.pem .; {s.shop} put /shop/again newest")
+    await_archive(s.n4)
+    s.n4.pull_plug()
+    s.n4.wipe()
+    s.n4.boot()
+    s.n4.install()
+    give_credentials(s, s.n4)
+    put_file(s.n4, "backup.key", s.key)
+    said = s.n4.sh("conclave restore s3://backups/prod --credentials-file bucket.env --identity backup.key --yes")
+    expect_in("follow by themselves", said)
+    s.app.wait(f"{s.shop} get /shop/again | grep newest; cmp host.pem {TRUST}/host.pem")
+    s.app.sh("systemctl start conclave-trust; conclave cert renew")
+    s.n4.sh(f"{resumption(said)} --credentials-file bucket.env")
+
+
+def member_restores_from_a_pipe_and_its_backups_continue(s):
+    expect_in("Off-host backups continue", s.n4.sh(
+        "echo y | script -qec 'gzip <$(ls /var/lib/conclave-backup/*.db | tail -1) | conclave restore -' /dev/null"))
+    await_archive(s.n4)
+
+
 def mounted_directory_needs_no_drop_in(s):
     s.n4.sh("mkdir /mnt/backups; mount -t tmpfs -o mode=755 none /mnt/backups")
     expect_in("user conclave must be able to write", s.n4.sh("conclave backup --to /mnt/backups/prod", status=1))
@@ -176,5 +209,7 @@ STEPS = [
     application_host_works_again,
     backups_resume,
     secret_is_only_on_members,
+    host_at_a_former_address_is_followed_without_a_command,
+    member_restores_from_a_pipe_and_its_backups_continue,
     mounted_directory_needs_no_drop_in,
 ]
