@@ -183,13 +183,13 @@ static bool visit_catalog(void *user, const struct store_object *o)
 int catalog_load(struct store *store, struct catalog *ret, struct io_error *e)
 {
     *ret = (struct catalog){0};
-    return store_list(store, "", "", visit_catalog, ret, e);
+    return store_list(store, "", visit_catalog, ret, e);
 }
 
 int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e)
 {
     *ret = (struct catalog){0};
-    return store_list(store, TIMELINES, "", visit_catalog, ret, e);
+    return store_list(store, TIMELINES, visit_catalog, ret, e);
 }
 
 void catalog_fini(struct catalog *c)
@@ -222,7 +222,7 @@ int timeline_load_backups(struct store *store, struct timeline *t, struct io_err
     CLEANUP(timeline_fini) struct timeline fresh = {.id = t->id, .head = t->head};
     struct timeline old = *t;
 
-    if (store_list(store, NAME("%s/backups/", t->id.text).text, "", visit_timeline,
+    if (store_list(store, NAME("%s/backups/", t->id.text).text, visit_timeline,
                    &(struct listing){&fresh, 0}, e) != 0)
         return -1;
     fresh.segments = TAKE(old.segments);
@@ -236,7 +236,7 @@ int timeline_load_backups(struct store *store, struct timeline *t, struct io_err
 int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,
                            struct io_error *e)
 {
-    return store_list(store, NAME("%s/segments/", t->id.text).text, "", visit_timeline,
+    return store_list(store, NAME("%s/segments/", t->id.text).text, visit_timeline,
                       &(struct listing){t, first_max}, e);
 }
 

@@ -5,7 +5,7 @@
 #include "archive/store/store.h"
 
 struct store_listing {
-    const char *prefix, *after;
+    const char *prefix;
     store_visit *visit;
     void *user;
 };

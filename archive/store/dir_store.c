@@ -180,10 +180,12 @@ static int move_in(int root, const char *partial, const char *name)
     for (char *slash = path; (slash = strchr(slash, '/')) != NULL; *slash++ = '/') {
         *slash = '\0';
         /* The service may not ask for the setgid bit. It inherits it, and its umask suits a group. */
-        if (mkdirat(root, path, mode & 0777) == 0)
-            fchmodat(root, path, mode, 0);
-        else if (errno != EEXIST)
-            return -errno;
+        if (mkdirat(root, path, mode & 0777) != 0) {
+            if (errno != EEXIST)
+                return -errno;
+        } else if (fchmodat(root, path, mode, 0) != 0) {
+            continue; /* Not every file system has modes. */
+        }
     }
     return renameat(root, partial, root, name) == 0 ? 0 : -errno;
 }
@@ -278,10 +280,8 @@ static bool is_directory(DIR *dir, const struct dirent *d)
 /* Whether the object, or one in the directory, can be in the listing. */
 static bool is_wanted(const struct store_listing *l, const char *name)
 {
-    if (name[strlen(name) - 1] != '/')
-        return starts_with(name, l->prefix) && strcmp(name, l->after) > 0;
-    return (starts_with(name, l->prefix) || starts_with(l->prefix, name)) &&
-           (strcmp(name, l->after) > 0 || starts_with(l->after, name));
+    return starts_with(name, l->prefix) ||
+           (name[strlen(name) - 1] == '/' && starts_with(l->prefix, name));
 }
 
 /* `path` is "" or ends with a slash. A directory that has just been removed is empty. */
@@ -367,7 +367,7 @@ static int read_clock(int root, time_t *ret, struct io_error *e)
 
 static int dir_clean(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e)
 {
-    const struct store_listing partials = {.prefix = PARTIAL, .after = ""};
+    const struct store_listing partials = {.prefix = PARTIAL};
     CLEANUP(closep) int root = open_root(s, e);
     CLEANUP(entries_fini) struct entries entries = {0};
     time_t now = 0;

@@ -318,8 +318,7 @@ static void read_page(const struct s3_store *s, const struct store_listing *l, s
         CLEANUP(freep) char *size = xml_text(item, "Size");
         const char *name = starts_with(key, s->target.prefix) ? key + strlen(s->target.prefix) : "";
 
-        if (!store_name_is_valid(name) || !starts_with(name, l->prefix) ||
-            strcmp(name, l->after) <= 0)
+        if (!store_name_is_valid(name) || !starts_with(name, l->prefix))
             continue;
         if ((ret->count & (ret->count + 1)) == 0)
             ret->objects = xreallocarray(ret->objects, 2 * ret->count + 1, sizeof(*ret->objects));
@@ -330,28 +329,11 @@ static void read_page(const struct s3_store *s, const struct store_listing *l, s
         qsort(ret->objects, ret->count, sizeof(*ret->objects), compare_objects);
 }
 
-/* Such a server also omits objects if the start names a directory or lies in one, and "a/b" after
- * "a.b". So the listing starts a little earlier, before any character up to the slash, and read_page
- * drops the surplus. NULL: at the beginning. free() */
-static char *start_key(const struct s3_store *s, const struct store_listing *l)
-{
-    const uint8_t *after = (const uint8_t *)l->after;
-    size_t fixed = strlen(l->prefix), len = 0;
-
-    if (!starts_with(l->after, l->prefix))
-        return NULL;
-    for (size_t i = fixed; after[i] > '/'; i++)
-        if ((after[i] & 0xc0) != 0x80) /* not inside a UTF-8 sequence */
-            len = i;
-    return len > fixed ? xasprintf("%s%.*s", s->target.prefix, (int)len, l->after) : NULL;
-}
-
 static int s3_list(struct store *store, const struct store_listing *l, struct io_error *e)
 {
     struct s3_store *s = s3_of(store);
     CLEANUP(response_fini) struct s3_response response = {0};
     CLEANUP(freep) char *prefix = key_of(s, l->prefix);
-    CLEANUP(freep) char *after = start_key(s, l);
     CLEANUP(freep) char *last = xstrdup("");
     CLEANUP(freep) char *token = NULL;
     int more;
@@ -364,8 +346,6 @@ static int s3_list(struct store *store, const struct store_listing *l, struct io
             s3_query_add(&query, "continuation-token", token);
         s3_query_add(&query, "list-type", "2");
         s3_query_add(&query, "prefix", prefix);
-        if (token == NULL && after != NULL)
-            s3_query_add(&query, "start-after", after);
         more = fetch_page(s, (char *)query.data, "ListBucketResult", &response, e);
         if (more < 0)
             return -1;

@@ -186,10 +186,10 @@ int store_delete(struct store *s, const char *name, struct io_error *e)
     return 0;
 }
 
-int store_list(struct store *s, const char *prefix, const char *after, store_visit *visit,
-               void *user, struct io_error *e)
+int store_list(struct store *s, const char *prefix, store_visit *visit, void *user,
+               struct io_error *e)
 {
-    const struct store_listing l = {prefix, after, visit, user};
+    const struct store_listing l = {prefix, visit, user};
 
     if (store_check_cancel(s->cancel, e) < 0 || s->backend->list(s, &l, e) < 0)
         return fail_at(s, "list", "", e);

@@ -70,10 +70,10 @@ struct store_object {
 };
 /* Returns false to end the listing. It may use the store. */
 typedef bool store_visit(void *user, const struct store_object *object);
-/* Visits, in strcmp order and at any depth, the objects whose names start with `prefix` and are
- * greater than `after`. Both may be "". A failure can follow some visits. */
-int store_list(struct store *s, const char *prefix, const char *after, store_visit *visit,
-               void *user, struct io_error *e);
+/* Visits, in strcmp order and at any depth, the objects whose names start with `prefix`, which
+ * may be "". A failure can follow some visits. */
+int store_list(struct store *s, const char *prefix, store_visit *visit, void *user,
+               struct io_error *e);
 
 /* Removes the partial files and multipart uploads of puts that were killed, if they are older than
  * `age_s` by the store's clock. A younger one may be another member's put. A bucket does not say

@@ -251,7 +251,7 @@ class Bucket:
 
     def _list(self, query):
         token = query.get("continuation-token")
-        after = base64.b64decode(token[2:]).decode() if token else query.get("start-after", "")
+        after = base64.b64decode(token[2:]).decode() if token else ""
         keys = [key for key in self.keys(query.get("prefix", "")) if key > after]
         page = keys[:self.page_size]
         more = {"NextContinuationToken": "+/" + base64.b64encode(page[-1].encode()).decode()} if page != keys else {}

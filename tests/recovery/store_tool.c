@@ -4,7 +4,7 @@
  *
  *   store_tool [-z] [-r RECIPIENT]... [-i IDENTITY] [-m MARKER] [-a ATTEMPTS] [-s STALL_S] COMMAND
  *   COMMAND: pack | unpack | check RECIPIENT | create LOCATION | put|get|delete LOCATION NAME |
- *            list LOCATION PREFIX AFTER COUNT_MAX | clean LOCATION PREFIX AGE_S
+ *            list LOCATION PREFIX COUNT_MAX | clean LOCATION PREFIX AGE_S
  */
 #include <inttypes.h>
 #include <signal.h>
@@ -71,8 +71,8 @@ static int use_store(struct store_options *o, const struct pack_options *packing
         return store_delete(s, words[2], e);
     if (strcmp(words[0], "clean") == 0)
         return store_clean(s, words[2], (unsigned int)strtoul(words[3], NULL, 10), e);
-    left = strtol(words[4], NULL, 10);
-    return store_list(s, words[2], words[3], print_object, &left, e);
+    left = strtol(words[3], NULL, 10);
+    return store_list(s, words[2], print_object, &left, e);
 }
 
 static int run(int argc, char **argv, struct io_error *e)

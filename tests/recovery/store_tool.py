@@ -49,9 +49,9 @@ class Tool:
             raise Failure(f"{words}: got status {status} and {error!r}, wanted {code} with {text!r}")
         return error
 
-    def objects(self, location, prefix="", after="", count=10**6):
+    def objects(self, location, prefix="", count=10**6):
         """Names, sizes and times."""
-        lines = (line.split(" ", 2) for line in self("list", location, prefix, after, count).decode().splitlines())
+        lines = (line.split(" ", 2) for line in self("list", location, prefix, count).decode().splitlines())
         return [(name, int(size), int(time_ms)) for size, time_ms, name in lines]
 
     def names(self, *args):

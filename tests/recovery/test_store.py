@@ -55,11 +55,11 @@ def search(tool, location, bucket=None):
         elif action == "get":
             tool.fails("absent", name, "get", location, name)
         else:
-            prefix, after = (rng.choice(["", text[:rng.randrange(len(text) + 1)]]) for text in (name, rng.choice(names)))
+            prefix = rng.choice(["", name[:rng.randrange(len(name) + 1)]])
             count = rng.choice([1, 100, 100])
-            expect(f"seed {seed}, step {step}: {prefix!r} after {after!r}",
-                   [found[:2] for found in tool.objects(location, prefix, after, count)],
-                   [(n, len(model[n])) for n in sorted(model) if n.startswith(prefix) and n > after][:count])
+            expect(f"seed {seed}, step {step}: {prefix!r}",
+                   [found[:2] for found in tool.objects(location, prefix, count)],
+                   [(n, len(model[n])) for n in sorted(model) if n.startswith(prefix)][:count])
     found = tool.objects(location)
     expect("all names", [name for name, _, _ in found], sorted(model))
     expect("their times", all(start_ms - 2000 < time_ms < time.time() * 1000 + 2000 for _, _, time_ms in found))
@@ -99,7 +99,7 @@ def test_directory():
         location.parent.mkdir()
         tool.fails("transient", "is it mounted?", "put", location, "a")
         tool("create", location)
-        for words in (["put", "a"], ["get", "a"], ["delete", "a"], ["list", "", "", 9], ["clean", "", 0]):
+        for words in (["put", "a"], ["get", "a"], ["delete", "a"], ["list", "", 9], ["clean", "", 0]):
             tool.having("-m", "marker").fails("transient", "is it mounted?", words[0], location, *words[1:])
         expect("the bare mount point", os.listdir(location), [])
         put(tool, location, "marker", b"")
@@ -190,7 +190,7 @@ def check_clock_and_keys(tool, bucket):
     before = len(bucket.log)
     tool.having(AWS_SECRET_ACCESS_KEY="mistyped").fails("denied", "secret access key is wrong", "put", location, "a")
     tool.having(AWS_ACCESS_KEY_ID="AKIAOTHER").fails("denied", "does not know the access key", "get", location, "a")
-    for words in (["get", "a"], ["list", "", "", 9]):
+    for words in (["get", "a"], ["list", "", 9]):
         tool.fails("failed", "the bucket does not exist", words[0], "s3://other/prod", *words[1:])
     expect("requests, none of them repeated", len(bucket.log) - before, 4)
     virtual = tool.having(AWS_ENDPOINT_URL=f"http://localhost:{bucket.port}/", AWS_S3_ADDRESSING_STYLE="virtual")
@@ -205,11 +205,6 @@ def test_s3_search():
         tool = Tool(**bucket.environment())
         search(tool, bucket.url(ODD), bucket)
         expect("further pages", count(bucket, "continuation-token"))
-        bucket.heal()
-        bucket.objects.update({f"many/{i:04}-x": b"" for i in range(1000)})
-        before = len(bucket.log)
-        expect("the end of a long listing", tool.names(bucket.url("many"), "", "0997-x"), ["0998-x", "0999-x"])
-        expect("the server skips its beginning", len(bucket.log) - before <= 4)
 
 
 def test_s3_multipart():
@@ -261,7 +256,7 @@ def test_s3_outages():
         bucket.heal()
         once = tool.having("-a", "1")
         bucket.inject("portal", times=2)
-        once.fails("transient", "not as an S3 server does", "list", location, "", "", 9)
+        once.fails("transient", "not as an S3 server does", "list", location, "", 9)
         once.fails("failed", "without an ETag", "put", location, "a")
         bucket.inject("hang", times=1)
         round_trip(tool.having("-s", "1"), location, "a", b"after a stall")
@@ -332,9 +327,9 @@ def test_seaweedfs():
         direct, names = tool.having(AWS_ENDPOINT_URL=f"http://{S3}"), [f"{i // 600}/{i:04}" for i in range(1010)]
         round_trip(direct, bucket.url("direct"), "large", LARGE)
         fill(bucket, (f"pages/{name}" for name in names))
-        for prefix, after in ("", ""), ("", names[3]), ("", "1"), ("1/", names[700]), ("0/0", names[555]):
-            expect(f"the names after {after!r}", tool.names(bucket.url("pages"), prefix, after),
-                   [name for name in names if name.startswith(prefix) and name > after])
+        for prefix in "", "1/", "0/05":
+            expect(f"the names with {prefix!r}", tool.names(bucket.url("pages"), prefix),
+                   [name for name in names if name.startswith(prefix)])
         expect("further pages", count(bucket, "continuation-token"))
 
         def are_throttled():
