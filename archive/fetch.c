@@ -61,13 +61,14 @@ static enum status read_planned_backup(struct fetch *f, struct io_error *e)
 /* The newest one, whatever the moment is, so that no revocation is undone. */
 static enum status read_authority(struct fetch *f, struct io_error *e)
 {
-    for (size_t i = f->reader.catalog.count; i-- > 0;) {
-        const struct authority_object *a =
-            timeline_newest_authority(&f->reader.catalog.timelines[i]);
+    const struct authority_object *a = reader_find_authority(&f->reader, f->plan.timeline);
 
-        if (a != NULL)
-            return reader_download(&f->reader, a->name, &f->authority, NULL, e);
-    }
+    if (a != NULL)
+        return reader_download(&f->reader, a->name, &f->authority, NULL, e);
+    if (f->plan.timeline->authority_count > 0)
+        fputs("Warning: the stored CA is not used. Later backups were made without it, so it may "
+              "lack revocations.\n",
+              stderr);
     return STATUS_OK;
 }
 

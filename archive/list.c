@@ -70,15 +70,16 @@ enum status command_list(const struct arguments *a, struct io_error *e)
     CLEANUP(reader_fini) struct reader r = {0};
     enum status status = reader_open(a, &r, e);
     json_auto_t *timelines = json_array();
-    bool has_authority = false;
+    bool has_authority;
 
     if (status != STATUS_OK)
         return status;
     if (r.catalog.count == 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
+    has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {
         json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
-        has_authority = has_authority || r.catalog.timelines[i].authority_count > 0;
+
         if (!a->json)
             print_timeline(json_array_get(timelines, i));
     }

@@ -9,20 +9,6 @@
 
 enum { TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a revision can be late */
 
-/* From the first restorable moment to the last known one, gaps included. Zero without a backup. */
-static struct span extent_of(const struct timeline *t)
-{
-    CLEANUP(spans_fini) struct spans all = spans_of(t);
-    struct span extent = {0};
-
-    for (size_t i = 0; i < all.count; i++)
-        extent = (struct span){all.list[0].first, all.end,
-                               i == 0 ? all.list[i].first_ms
-                                      : MIN(extent.first_ms, all.list[i].first_ms),
-                               MAX(extent.last_ms, all.list[i].last_ms)};
-    return extent;
-}
-
 static bool span_has(const struct span *s, const struct moment *to)
 {
     return to->time_ms != 0 ? s->first_ms <= to->time_ms && to->time_ms <= s->last_ms

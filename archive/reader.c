@@ -193,6 +193,37 @@ void spans_fini(struct spans *s)
     free(TAKE(s->list));
 }
 
+struct span extent_of(const struct timeline *t)
+{
+    CLEANUP(spans_fini) struct spans all = spans_of(t);
+    struct span extent = {0};
+
+    for (size_t i = 0; i < all.count; i++)
+        extent = (struct span){all.list[0].first, all.end,
+                               i == 0 ? all.list[i].first_ms
+                                      : MIN(extent.first_ms, all.list[i].first_ms),
+                               MAX(extent.last_ms, all.list[i].last_ms)};
+    return extent;
+}
+
+const struct authority_object *reader_find_authority(const struct reader *r,
+                                                     const struct timeline *from)
+{
+    int64_t end_ms = extent_of(from).last_ms;
+
+    for (size_t i = r->catalog.count; i-- > (size_t)(from - r->catalog.timelines);) {
+        const struct timeline *t = &r->catalog.timelines[i];
+        const struct backup *b = timeline_newest_backup(t);
+
+        if (b == NULL && t->authority_count > 0)
+            return timeline_newest_authority(t);
+        /* A timeline that ended earlier was a copy, and no successor. */
+        if (b != NULL && extent_of(t).last_ms >= end_ms)
+            return name_is_encrypted(b->name) ? timeline_newest_authority(t) : NULL;
+    }
+    return NULL;
+}
+
 char *span_text(const struct span *s)
 {
     return xasprintf("revisions %" PRId64 " to %" PRId64 " (%s to %s)", s->first, s->last,

@@ -24,6 +24,11 @@ void reader_fini(struct reader *r); /* also after a failure */
 enum status reader_download(struct reader *r, const char *name, struct scratch *to,
                             struct store_digest *ret_packed, struct io_error *e);
 
+/* The newest CA of a timeline and its successors, or NULL if a newer state may be missing: an
+ * outdated one would make revoked keys valid again. */
+const struct authority_object *reader_find_authority(const struct reader *r,
+                                                     const struct timeline *from);
+
 struct download {
     const char *name;
     struct scratch file;
@@ -46,6 +51,8 @@ struct spans {
 
 struct spans spans_of(const struct timeline *t);
 void spans_fini(struct spans *s);
+/* From the first restorable moment to the last known one, gaps included. Zero without a backup. */
+struct span extent_of(const struct timeline *t);
 /* "revisions 1 to 9 (TIME to TIME)"; free() */
 char *span_text(const struct span *s);
 

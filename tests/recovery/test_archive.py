@@ -225,11 +225,20 @@ def test_retention():
         client.call("Auth/RoleAdd", msg((1, "role")))
         until("a change of roles causes a backup", lambda: site.backups()[-1]["reason"] == "access")
         expect("which displaces none", [b["revision"] for b in site.backups()], [2, 3, 4])
+        scheduled, access = (b["location"].removeprefix("s3://backups/") for b in site.backups()[1:])
+        for number in ("000010", "000011"):
+            copy = re.sub(r"-\d{6}-", f"-{number}-", access)
+            manifest = bucket.objects[f"{access}.json"].replace(os.path.basename(access).encode(), os.path.basename(copy).encode())
+            bucket.objects.update({copy: bucket.objects[access], f"{copy}.json": manifest})
+        bucket.objects[scheduled] = bucket.objects[scheduled][:-1]
+        back_up(archiver)
+        until("a truncated backup does not count, and of those for roles two stay",
+              lambda: [(b["revision"], b["reason"][0]) for b in site.backups()] == [(2, "s"), (3, "s"), (4, "a"), (4, "a"), (4, "s")])
         expect("foreign objects stay", set(foreign) <= set(bucket.keys()))
 
         until("the backup has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
         start, began = len(bucket.log), time.monotonic()
-        archiver.reach(4, now_ms() + 12 * PERIOD_S * 1000)
+        archiver.reach(4, now_ms() + 8 * PERIOD_S * 1000)
         expect(f"few requests while idle: {bucket.log[start:]}",
                len(bucket.log) - start <= 8 + (time.monotonic() - began) / PERIOD_S)
 
@@ -292,6 +301,10 @@ def test_encryption_and_the_ca():
         segment = site.files("*/segments/*")[-1]
         with altered({segment: read(segment)[:-1]}):
             expect("a truncated encrypted segment", os.path.basename(segment) in site.refusal())
+        site.set(recipients=[])
+        archiver.start()
+        until("a backup without encryption", lambda: not site.backups()[-1]["encrypted"])
+        expect("a CA that is no longer kept current is withheld", fetched_version(), False)
 
 
 def test_timelines():
