@@ -269,6 +269,7 @@ struct time_file *time_file_open(const struct time_file_args *args, int64_t *ret
 {
     struct time_file *f = xcalloc(1, sizeof(*f));
     FILE *in;
+    int fd;
 
     f->args = *args;
     f->path = xasprintf("%s/" DATA_TIMES, args->member_dir);
@@ -276,7 +277,8 @@ struct time_file *time_file_open(const struct time_file_args *args, int64_t *ret
     f->sync = loop_timer_new(args->loop, "times sync", write_if_due, f);
     f->last_first = -1;
     *ret_uptime_ms = 0;
-    in = fopen(f->path, "re");
+    fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK); /* A FIFO must not hold up the start. */
+    in = fd >= 0 ? fdopen(fd, "r") : NULL;
     if (in == NULL && errno != ENOENT)
         log_warn("cannot read the times of revisions in %s: %s", f->path, strerror(errno));
     f->needs_rewrite = in == NULL || !read_header(f, in) || !read_marks(f, in, ret_uptime_ms);

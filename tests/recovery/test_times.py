@@ -6,6 +6,7 @@ TIMES_SEED and TIMES_FAULTS choose the search's faults and their number.
 import json
 import os
 import random
+import shutil
 import struct
 import threading
 import time
@@ -81,6 +82,18 @@ def test_one_member():
         member.start()
         got = ask(cluster.client(member), [second, third], [down])
         expect("what another history knows", (got.times_ms, got.revisions), ([0, 0], [0]))
+
+
+def test_replay_dates_nothing():
+    with Cluster(1) as cluster:
+        member, client = cluster.start().members[0], cluster.client()
+        replayed = [client.put("key").header.revision for _ in range(5)]
+        member.crash()
+        os.remove(f"{member.data_dir}/member/times")
+        shutil.rmtree(f"{member.data_dir}/member/db")
+        member.start()
+        new = client.put("key").header.revision
+        expect("which revisions have times", [made != 0 for made in ask(client, [*replayed, new]).times_ms], [False] * 5 + [True])
 
 
 def test_compaction_counts_only_uptime():
