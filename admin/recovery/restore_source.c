@@ -18,7 +18,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
-enum { FETCH_EXIT_USAGE = 2 };
+enum { FETCH_EXIT_USAGE = 2, FETCH_EXIT_NOTHING = 3 };
 
 /* A file with a moment is one backup of a location. */
 static bool is_location(const struct restore_source *s)
@@ -68,6 +68,8 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
         settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});
     if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
         return 0;
+    if (status == FETCH_EXIT_NOTHING && *s->moment == '\0' && !access_is_bucket(s->name))
+        admin_fail("%s is not a snapshot file, nor a location that can be restored", s->name);
     return (status == FETCH_EXIT_USAGE ? admin_fail_usage : admin_fail)(
         "nothing was restored%s%s", err.len > 0 ? ": " : "",
         err.len > 0 ? (const char *)err.data : "");

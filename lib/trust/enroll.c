@@ -71,7 +71,7 @@ static json_t *new_registry(const struct trust_create_args *a, int64_t now, stru
 }
 
 /* The members are revoked here and not only by `take-over`, because this host may have the name or
- * the address of one. Uploads stay off: after a mere drill they would displace the real cluster's. */
+ * the address of one. Uploads stay off: after a mere drill they would pass for the real cluster's. */
 static json_t *restored_registry(const struct trust_create_args *a, int64_t now,
                                  struct trust_error *e)
 {
