@@ -59,6 +59,8 @@ static bool path_fails(enum call call, const char *path)
     if (plan == NULL || plan->call != (int)call ||
         strncmp(path, plan->directory, strlen(plan->directory)) != 0)
         return false;
+    if (strcmp(basename(path), "times") == 0)
+        return false; /* Its many appends would use up the numbers. Its rewrites count. */
     n = atomic_fetch_add(&plan->seen, 1) + 1;
     if (n == plan->first)
         snprintf(plan->failed_path, sizeof(plan->failed_path), "%s", path);
