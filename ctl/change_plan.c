@@ -9,9 +9,14 @@
 #include "ctl/change_spool.h"
 #include "ctl/ctl_progress.h"
 #include "lib/cli/ctl_text.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/xmalloc.h"
 
-enum { SAMPLE_KEYS = 10 /* of each kind */ };
+enum {
+    SAMPLE_KEYS = 10,     /* of each kind */
+    CROWDED_PERCENT = 75, /* of the quota; quota-auto-compaction starts there */
+    RECORD_BYTES = 64,    /* about what the quota counts besides a key and its value */
+};
 
 enum kind {
     CREATE,
@@ -43,7 +48,7 @@ static const char *const result_names[GUARDED_RESULT_COUNT] = {[GUARDED_WRITTEN]
 struct change_plan {
     struct ctl *c;
     bool overwrites, overwrites_leased, deletes, lists_all, is_dry;
-    uint64_t key_count, counts[KIND_COUNT];
+    uint64_t key_count, counts[KIND_COUNT], added_bytes;
     uint64_t settled, results[GUARDED_RESULT_COUNT];
     struct change_spool puts, deletions;
     struct ctl_progress progress;
@@ -113,6 +118,8 @@ void change_plan_add(struct change_plan *p, const struct key_value *wanted,
     p->counts[kind]++;
     if (kind != UNCHANGED && (p->lists_all || p->counts[kind] <= SAMPLE_KEYS))
         print_key(p, "planned", kinds[kind].name, change.key);
+    if (kind <= DELETE)
+        p->added_bytes += change.key.len + change.value.len + RECORD_BYTES;
     if (kind <= DELETE && !p->is_dry)
         change_spool_add(kind == DELETE ? &p->deletions : &p->puts, &change);
     ctl_progress_show(&p->progress, ++p->key_count);
@@ -134,6 +141,13 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
         is_sample = is_sample || (p->counts[i] > SAMPLE_KEYS && !p->lists_all);
     if (is_sample)
         puts("... and more; --list shows all.");
+    if (p->key_count == 0) {
+        puts(origin->range == NULL         ? "The file has no keys."
+             : origin->range->end.len == 0 ? "The key existed neither then nor now. For the keys "
+                                             "that begin with it, add --prefix."
+                                           : "The range had no keys then, and has none now.");
+        return;
+    }
     if (origin->wanted_revision != 0)
         printf("Keys at revision %" PRId64 ", compared with", origin->wanted_revision);
     else
@@ -142,6 +156,30 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
     for (size_t i = 0; i < KIND_COUNT; i++)
         if (p->counts[i] != 0 || i == CREATE)
             printf("%9" PRIu64 " %s\n", p->counts[i], kinds[i].summary);
+}
+
+/* The writes may cause the compaction that discards their source. Silent if the quota is unknown. */
+static void warn_of_quota(const struct change_plan *p)
+{
+    const Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    const Etcdserverpb__StatusResponse *r;
+    ProtobufCMessage *response;
+    double percent;
+
+    if (ctl_try(p->c, &etcd_method_status, &request, &response, &error) != 0)
+        return;
+    r = (const Etcdserverpb__StatusResponse *)(void *)response;
+    percent = r->dbsizequota <= 0 ? 0
+                                  : 100 * ((double)r->dbsizeinuse + (double)p->added_bytes) /
+                                        (double)r->dbsizequota;
+    if (percent >= CROWDED_PERCENT)
+        fprintf(stderr,
+                "Warning: about %.0f%% of the quota will be in use, so a compaction may discard "
+                "the history to revert to. Save a snapshot first, to continue with --from after "
+                "an interruption.\n",
+                percent);
+    ctl_answer_free(response);
 }
 
 static void confirm(uint64_t count)
@@ -236,6 +274,8 @@ int change_plan_run(struct change_plan *p, const struct change_plan_origin *orig
     ctl_progress_erase(&p->progress);
     print_plan(p, origin);
     ctl_flush();
+    if (total > 1 && origin->is_from_history)
+        warn_of_quota(p);
     if (total > 0 && !p->is_dry && !ctl_args_bool(p->c->args, "yes"))
         confirm(total);
     if (!p->is_dry && (total > 0 || p->c->format == CTL_FORMAT_JSON))

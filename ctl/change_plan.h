@@ -34,6 +34,7 @@ struct change_plan_origin {
     /* Contains all keys, and the user may read it. It is watched for keys that are created and
      * deleted after present_revision. NULL: such keys are written. */
     const struct key_range *range;
+    bool is_from_history; /* so a compaction discards the wanted values */
 };
 
 /* Prints the counts, asks, writes, prints the result and frees the plan. Returns the exit status. */

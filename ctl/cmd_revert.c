@@ -97,6 +97,7 @@ static int run_revert(struct ctl *c, struct ctl_args *a)
     }
     now = range_reader_new(c, range, 0,
                            earlier.history != NULL ? REMEDY : "run the command with --from again");
+    origin.is_from_history = earlier.history != NULL;
     origin.wanted_revision = earlier.revision;
     origin.present_revision = range_reader_revision(now);
     join(&earlier, now, plan);

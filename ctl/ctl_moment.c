@@ -6,27 +6,41 @@
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
 
+/* During an upgrade only some members have the method. Round robin passes over those that are still
+ * connecting, so each is asked by itself. */
+static ProtobufCMessage *ask_each(struct ctl *c, const Conclavepb__TimesRequest *request)
+{
+    ProtobufCMessage *response = NULL;
+
+    for (size_t i = 0; i < c->endpoint_count && response == NULL; i++) {
+        CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+        struct grpc_channel *one = ctl_connect_one(c, c->endpoints[i], &error);
+
+        if (one == NULL)
+            continue;
+        (void)grpc_channel_unary(one, &etcd_method_times, &request->base, c->command_ns, &response,
+                                 &error);
+        grpc_channel_free(one);
+    }
+    return response;
+}
+
 Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request)
 {
-    ctl_globals(c);
-    /* During an upgrade only some members have the method, and calls go round robin. */
-    for (size_t i = 0; i < c->endpoint_count; i++) {
-        CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-        Conclavepb__TimesResponse *r;
-        ProtobufCMessage *response;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    ProtobufCMessage *response = NULL;
+    Conclavepb__TimesResponse *r;
+    int code = ctl_try(c, &etcd_method_times, request, &response, &error);
 
-        if (ctl_try(c, &etcd_method_times, request, &response, &error) == GRPC_UNIMPLEMENTED)
-            continue;
-        if (error.code != 0)
-            ctl_die(CTL_EXIT_ERROR, "%s", error.message);
-        r = (Conclavepb__TimesResponse *)(void *)response;
-        if (r->header == NULL || r->n_times_ms != request->n_revisions ||
-            r->n_revisions != request->n_times_ms)
-            ctl_die(CTL_EXIT_ERROR,
-                    "the server's response with the times of revisions is malformed");
-        return r;
-    }
-    return NULL;
+    if (code != 0 && code != GRPC_UNIMPLEMENTED)
+        ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+    if (code != 0 && c->endpoint_count > 1)
+        response = ask_each(c, request);
+    r = (Conclavepb__TimesResponse *)(void *)response;
+    if (r != NULL && (r->header == NULL || r->n_times_ms != request->n_revisions ||
+                      r->n_revisions != request->n_times_ms))
+        ctl_die(CTL_EXIT_ERROR, "the server's response with the times of revisions is malformed");
+    return r;
 }
 
 NORETURN static void fail_without_times(void)
@@ -93,16 +107,18 @@ int64_t ctl_moment_resolve(struct ctl *c, const char *text, const char *remedy)
 {
     struct moment moment = parse(c, text);
     int64_t revision, oldest_ms;
+    bool is_early; /* and not in a gap, as after a crash or a corrected clock */
 
     if (moment.revision != 0) {
         print_revision(c, moment.revision);
         return moment.revision;
     }
     revision = revision_at(c, moment.time_ms, &oldest_ms);
+    is_early = moment.time_ms < oldest_ms;
     if (revision == 0)
         ctl_die(CTL_EXIT_ERROR, "the cluster knows no revision for %s%s%s; give a revision%s%s",
-                moment_format(moment.time_ms).text, oldest_ms != 0 ? ": its times begin at " : "",
-                oldest_ms != 0 ? moment_format(oldest_ms).text : "", remedy != NULL ? ", or " : "",
+                moment_format(moment.time_ms).text, is_early ? ": its times begin at " : "",
+                is_early ? moment_format(oldest_ms).text : "", remedy != NULL ? ", or " : "",
                 remedy != NULL ? remedy : "");
     fprintf(stderr, "At %s the revision was %" PRId64 ".\n", moment_format(moment.time_ms).text,
             revision);

@@ -1,6 +1,7 @@
 /* audit: who changed a key, from the audit logs, and whether they can tell (docs/audit.md). */
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include "ctl/audit/log_files.h"
 #include "ctl/audit/replay.h"
 #include "ctl/audit/warnings.h"
@@ -302,6 +303,7 @@ static int run_audit(struct ctl *c, struct ctl_args *a)
     struct log_files files = {.take_line = entries_take_line, .user = all, .warnings = &s.warnings};
     CLEANUP(buf_fini) struct buf v2_path = BUF_INIT;
     CLEANUP(freep) char *own = NULL;
+    struct stat st;
     const char *text;
 
     all->since = limit_of(a, "since");
@@ -317,6 +319,10 @@ static int run_audit(struct ctl *c, struct ctl_args *a)
     all->keeps_json = c->format == CTL_FORMAT_JSON;
     if (!all->keeps_json && c->format != CTL_FORMAT_SIMPLE)
         print_unsupported(c);
+    /* From "--log *.log KEY", the shell makes a range. */
+    if (ctl_args_given(a, "log") && a->argc == 2 && stat(a->argv[0], &st) == 0 &&
+        S_ISREG(st.st_mode))
+        fprintf(stderr, "Warning: %s is taken as a key. Repeat --log for each file.\n", a->argv[0]);
     if (!ctl_args_given(a, "log"))
         own = log_files_configured(ctl_args_string(a, "config-file"));
     /* Logs that were named may be those of any cluster. */

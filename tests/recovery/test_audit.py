@@ -230,6 +230,7 @@ def test_files():
         write("n2/audit.log", line_of(4, 0, "n2"))
         found = audit("--log", top, "k")
         expect("a slow clock", ([c["line"].get("revision") for c in found["changes"]], found["warnings"]), ([2, 3, 4, 5, None, 6], []))
+        expect("an expanded *", b"taken as a key" in run("--log", f"{top}/n1/audit.log", f"{top}/n2/audit.log", "~").stderr)
         expect("a pipe", run("--log=-", "k", data=gzip.compress(line_of(2, 2))).stdout.decode().split("\n")[1].split(),
                ["2026-03-02", "09:02:00", "UTC", "2", "ann", "10.0.0.1", "Put", "put", '"k"'])
 

@@ -1,6 +1,7 @@
 """conclavectl revert and history, on Conclave and on etcd."""
 
 import calendar
+import contextlib
 import gzip
 import os
 import pathlib
@@ -161,6 +162,21 @@ def printed_times(cluster, client):
         expect("the client's clock is not used", "give a revision" in revert([relay], "/t", "--to", "0s ago").end(1).err)
 
 
+def mixed_members(cluster):
+    """The upgraded member is still connecting while the old one refuses twice."""
+    with Relay(cluster.members[0]) as old, contextlib.ExitStack() as stack:
+        new = Relay(cluster.members[0])
+
+        def refuse(_, context):
+            old.hooks["Times"] = refuse
+            if old.calls.count("Times") == 2:
+                stack.enter_context(new)
+            context.abort(grpc.StatusCode.UNIMPLEMENTED, "an old member")
+        old.hooks["Times"] = refuse
+        out = Ctl([old, new], "revert", "/t/forgotten", "--to", "0s ago").end().out
+    expect(f"the hint for an unknown key: {out}", "--prefix" in out)
+
+
 def compactions(cluster, client):
     values = numbered(b"/c/", 200)
     before = fill(client, values)
@@ -250,6 +266,11 @@ def test_limits(kind):
         run = revert(cluster.members, "/l/", "--to", before, "--yes").end(77)
         expect("what does not fit", run.keys("too_large"), [long_key])
         expect("the keys", contents(client, "/l/"), values)
+        expect("no warning of the quota", "quota" not in run.err)
+        if kind == "conclave":  # etcd 3.4 does not report its quota.
+            large = fill(client, dict.fromkeys(numbered(b"/q/", 200), b"v" * 19000), per_txn=1)
+            delete(client, b"/q/", prefix=True)
+            expect("a warning of the quota", "quota" in revert(cluster.members, "/q/", "--to", large, "--dry-run").end().err)
 
         delete(client, b"/l/", prefix=True)
         client.put("/l/new", "x")
@@ -320,6 +341,7 @@ def test_files_and_proxies():
         large_data(cluster, client, directory)
         cut_within_a_revision(cluster, client)
         printed_times(cluster, client)
+        mixed_members(cluster)
 
 
 def test_times_and_locations():
