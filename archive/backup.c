@@ -122,6 +122,8 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
     if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||
         member_init(&s.member, a->endpoint, e) != 0 || observe(&s, e) != 0)
         return STATUS_FAILED;
+    if (!s.member.seen.is_current) /* Neither the data nor the time would be the cluster's. */
+        return REFUSE(e, STATUS_FAILED, "the member has no quorum");
     tree_remove(dir);
     r = make_file(&s, dir, &file, e);
     tree_remove(dir); /* The mapping keeps the file. */

@@ -49,13 +49,17 @@ static enum status read_planned_backup(struct fetch *f, struct io_error *e)
 {
     const struct backup *b = f->plan.backup;
     enum status status = read_backup(f, b->name, e);
+    /* With a time, the plan's revision can be later. */
+    CLEANUP(freep) char *to = f->plan.time_ms != 0
+                                  ? xasprintf("\"%s\"", moment_format(f->plan.time_ms).text)
+                                  : xasprintf("%" PRId64, f->plan.revision);
 
     if (status != STATUS_NOT_RESTORABLE || b == f->plan.timeline->backups)
         return status;
     return REFUSE(e, status,
                   "%s. To begin with the previous backup, give it as the location, with --to "
-                  "%" PRId64 ": %s/%s",
-                  e->text, f->plan.revision, store_location(f->reader.store), b[-1].name);
+                  "%s: %s/%s",
+                  e->text, to, store_location(f->reader.store), b[-1].name);
 }
 
 /* The newest one, whatever the moment is, so that no revocation is undone. */
@@ -114,7 +118,7 @@ static void explain(const struct fetch *f, size_t guessed)
             "backup of revision %" PRId64 ", from %s.\n",
             f->replay.revision, p->timeline->id.text, moment_format(f->replay.time_ms).text,
             p->backup->revision, moment_format(p->backup->time_ms).text);
-    if (f->args->to == NULL && f->args->timeline == NULL && f->reader.catalog.count > 1)
+    if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
                 f->reader.catalog.count);
     if (f->replay.is_rough)

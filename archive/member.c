@@ -2,6 +2,7 @@
 #include "archive/member.h"
 
 #include <stdlib.h>
+#include "lib/api/grpc_code.h"
 #include "lib/client/request.h"
 #include "lib/etcd/history.pb-c.h"
 #include "lib/etcd/rpc.pb-c.h"
@@ -42,7 +43,8 @@ void *member_call(struct member *m, const struct etcd_method *method,
     ProtobufCMessage *response = NULL;
 
     if (grpc_channel_unary(m->channel, method, request, MEMBER_TIMEOUT_NS, &response, &error) != 0)
-        io_fail(e, IO_TRANSIENT, "the member at %s: %s", m->endpoint, error.message);
+        io_fail(e, error.code == GRPC_UNIMPLEMENTED ? IO_NOT_FOUND : IO_TRANSIENT,
+                "the member at %s: %s", m->endpoint, error.message);
     return response;
 }
 
@@ -108,17 +110,17 @@ static int read_revision(struct member *m, bool is_local, struct observation *o,
     return 0;
 }
 
-/* Returns a time that has passed. A member of an earlier release does not know the cluster's. */
+/* Returns a time that has passed, or 0. A member of an earlier release does not know the cluster's. */
 static int64_t read_clock(struct member *m)
 {
     Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
     int64_t asked_ms = (int64_t)clock_monotonic_ms();
-    struct io_error ignored;
+    struct io_error e = {0};
     CLEANUP(member_free_response) Conclavepb__TimesResponse *response =
-        member_call(m, &etcd_method_times, &request.base, &ignored);
+        member_call(m, &etcd_method_times, &request.base, &e);
 
     if (response == NULL || response->now_ms == 0)
-        return m->has_clock ? 0 : clock_unix_ns() / 1000000;
+        return m->has_clock || e.code == IO_TRANSIENT ? 0 : clock_unix_ns() / 1000000;
     m->has_clock = true;
     m->clock_offset_ms = response->now_ms - asked_ms;
     return response->now_ms;

@@ -7,7 +7,10 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a revision can be late */
+enum {
+    TIME_ERROR_MS = 3000, /* by so much the cluster's time of a revision can be late */
+    SETBACK_MS = 60000,   /* times that go back by less can be those of late arrivals */
+};
 
 static bool span_has(const struct span *s, const struct moment *to)
 {
@@ -114,6 +117,33 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
     return b->time_ms <= time_ms && (before == NULL || before->until_ms - TIME_ERROR_MS <= time_ms);
 }
 
+/* Whether the times of the segments pass this one twice, and near which revisions. */
+static bool is_ambiguous(const struct timeline *t, int64_t time_ms, int64_t ret[2])
+{
+    int64_t peak_ms = 0;
+
+    ret[0] = ret[1] = 0;
+    for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++) {
+        if (s->until_ms > time_ms) {
+            ret[0] = peak_ms == 0 ? s->first - 1 : ret[0];
+            peak_ms = MAX(peak_ms, s->until_ms);
+        } else if (s->until_ms != 0 && peak_ms - s->until_ms > SETBACK_MS) {
+            ret[1] = s->last;
+        }
+    }
+    return ret[1] > ret[0];
+}
+
+/* A later timeline with writes that cannot be restored, because it has no backup; or NULL. */
+static const struct timeline *find_baseless(const struct reader *r, const struct timeline *chosen)
+{
+    for (const struct timeline *t = chosen + 1; t < r->catalog.timelines + r->catalog.count; t++)
+        if (timeline_newest_backup(t) == NULL && t->segment_count > 0 &&
+            t->segments[t->segment_count - 1].until_ms > extent_of(chosen).last_ms)
+            return t;
+    return NULL;
+}
+
 /* For a time, the newest backup before it, because a later one would have later users. */
 static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
                                           const struct moment *to)
@@ -140,12 +170,25 @@ enum status plan_make(const struct reader *r, const struct moment *asked, const 
     CLEANUP(spans_fini) struct spans all = {0};
     bool is_newest = asked->revision == 0 && asked->time_ms == 0;
     enum status status = choose_timeline(r, asked, timeline, &ret->timeline, e);
-    const struct timeline *t = ret->timeline;
+    const struct timeline *t = ret->timeline, *later;
     const struct span *span = NULL;
     struct moment to = *asked;
+    int64_t near[2];
 
     if (status != STATUS_OK)
         return status;
+    if (is_newest && timeline == NULL && r->backup_name == NULL &&
+        (later = find_baseless(r, t)) != NULL)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "timeline %s has the newest writes, but no verified backup. For the state "
+                      "before it, use --timeline %s",
+                      later->id.text, t->id.text);
+    if (to.time_ms != 0 && is_ambiguous(t, to.time_ms, near))
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is ambiguous, because the times of timeline %s go backwards: they pass "
+                      "it after revision %" PRId64 ", and again after revision %" PRId64
+                      ". Give a revision with --to",
+                      moment_format(to.time_ms).text, t->id.text, near[0], near[1]);
     all = spans_of(t);
     if (is_newest)
         to.revision = all.end;

@@ -215,9 +215,10 @@ const struct authority_object *reader_find_authority(const struct reader *r,
         const struct timeline *t = &r->catalog.timelines[i];
         const struct backup *b = timeline_newest_backup(t);
 
-        if (b == NULL && t->authority_count > 0)
-            return timeline_newest_authority(t);
         /* A timeline that ended earlier was a copy, and no successor. */
+        if (b == NULL && t->authority_count > 0 &&
+            (t->head.until_ms == 0 || t->head.until_ms >= end_ms))
+            return timeline_newest_authority(t);
         if (b != NULL && extent_of(t).last_ms >= end_ms)
             return name_is_encrypted(b->name) ? timeline_newest_authority(t) : NULL;
     }

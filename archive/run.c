@@ -74,8 +74,10 @@ static int attach(struct service *v, struct io_error *e)
     s->timeline.id = id;
     if (schedule_look(&v->schedule, s, e) == 0 &&
         (head_get(s->store, &id, &s->timeline.head, e) == 0 || e->code == IO_NOT_FOUND ||
-         e->code == IO_CORRUPT))
+         e->code == IO_CORRUPT)) {
+        v->schedule.first_head = s->timeline.head;
         return 0;
+    }
     detach(v);
     return -1;
 }
@@ -130,7 +132,7 @@ static int step(struct service *v, struct io_error *e)
     if (u->feed != NULL)
         r = feed_resume(u->feed, e);
     if (s->settings.archive && uploader_step(u, s, false, e) != 0)
-        return -1;
+        r = -1;
     if (u->is_displaced || (u->feed != NULL && feed_state(u->feed).is_diverged))
         return r;
     if (schedule_step(&v->schedule, s, u->feed != NULL && feed_state(u->feed).is_checked,

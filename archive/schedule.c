@@ -280,10 +280,15 @@ static bool is_own_turn(const struct schedule *c, const struct site *s, bool is_
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
     uint64_t wait_ms =
         is_uploader ? 0 : (s->member.seen.rank + 2 * s->settings.archive) * period / 2;
+    const struct head *head = &s->timeline.head;
+    /* Only an uploader compares the histories, and then it advances the head. A backup before that
+     * could displace those of another history, or be older than the first segment. */
+    bool is_checked =
+        is_uploader || (head->revision != 0 && (head->revision != c->first_head.revision ||
+                                                head->until_ms != c->first_head.until_ms));
 
-    /* A backup before the first head could be older than the first segment. */
     return s->member.seen.is_current && now >= c->retry_ms && now - c->due_ms >= wait_ms &&
-           (!s->settings.archive || s->timeline.head.revision != 0) &&
+           (!s->settings.archive || is_checked) &&
            (c->claim_ms == 0 || now - c->claim_ms >= CLAIM_PERIODS * period + wait_ms);
 }
 

@@ -12,6 +12,7 @@
 /* Zeroed for each timeline. Times are of the monotonic clock, and 0 is "never". */
 struct schedule {
     uint64_t looked_ms, due_ms;
+    struct head first_head;        /* as it was found when the timeline was chosen */
     struct name newest, scheduled; /* the backups that the next fields are about */
     struct manifest manifest;
     uint64_t newest_ms;      /* when it was first listed */

@@ -57,7 +57,8 @@ void uploader_fini(struct uploader *u)
 }
 
 /* Reads the head, and gives up the role if that names another member and is as far as this one.
- * So every finished upload counts, however often a slow store makes members take over. */
+ * So every finished upload counts, however often a slow store makes members take over. A head that
+ * this process has not written may have its ID too: a clone's. Taking over again compares them. */
 static int look(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct errand x = {.site = s, .error = e};
@@ -70,8 +71,9 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
         x.head = *known;
     }
     u->looked_ms = clock_monotonic_ms();
-    if (u->feed != NULL &&
-        (x.head.uploader == s->member.seen.member_id || x.head.revision < known->revision)) {
+    if (u->feed != NULL && (x.head.revision < known->revision ||
+                            (x.head.revision == known->revision && x.head.tail == known->tail &&
+                             x.head.uploader == s->member.seen.member_id))) {
         u->is_unpublished = u->is_unpublished || x.head.revision < known->revision;
         return 0;
     }

@@ -9,6 +9,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 
 from archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
@@ -118,10 +119,25 @@ def test_revisions_times_and_leases():
         expect("before the beginning", "before the oldest backup" in site.refusal("1h ago"))
         site.refusal("yesterday-ish", status=2)
         location = site.backups()[-1]["location"]
+        with altered({location: b"x"}):
+            advised = re.search('--to "(.*)": (.*)', site.refusal(at(before_ms)))
+            expect("the advice for a corrupt backup", site.fetch(advised[1], location=advised[2])["revision"], good)
         expect("one backup", site.fetch(location=location)["revision"], base)
         expect("a copy of it", site.fetch(location=shutil.copy(location, site.dir))["revision"], base)
         expect("an empty location", "has no backup" in site.refusal(location=archiver.state))
         archive("fetch", site.location, "--output", site.dir, status=2)
+
+
+def test_format_1_stays_readable():
+    """Never make this location again: it stands for those of all users."""
+    with tempfile.TemporaryDirectory() as top:
+        subprocess.run(["tar", "-xf", f"{os.path.dirname(__file__)}/archive-format-1.tar.xz", "-C", top], check=True)
+        found = json.loads(archive("fetch", f"{top}/location", "--output", f"{top}/file.db", "--json").stdout)
+        expect("the end", (found["revision"], found["time_ms"] // 1000), (3, 1798578353))
+        with restored(f"{top}/file.db") as copy, copy.client() as client:
+            (kept,) = records(client)
+            expect("the key and its lease", (kept.key, kept.value, granted_ttl(client, kept.lease)), (b"kept", b"a", 800))
+            expect("the history", [kv.key for kv in records(client, 2)], [b"gone", b"kept"])
 
 
 def test_corrupt_objects_are_reported():
@@ -150,6 +166,9 @@ def test_corrupt_objects_are_reported():
         with altered({last: None}):
             expect("the last segment is missed", "no segment has revision 4" in site.refusal())
             expect("the gap", site.timelines()[0]["gaps"], [{"first_revision": 4, "last_revision": 4}])
+        until_ms = int(re.search(r"(\d+)\.seg", last)[1])
+        with altered({middle: None, re.sub(r"\d+\.seg", f"{until_ms + 3600000}.seg", middle): content}):
+            expect("a clock that was set back", "revision 2, and again after revision 4" in site.refusal(at(until_ms)))
         with altered({head: b"{"}):
             expect("without a head the end is unknown", "use --to 4" in site.refusal())
             site.fetch(4)
@@ -242,6 +261,12 @@ def test_retention():
         expect(f"few requests while idle: {bucket.log[start:]}",
                len(bucket.log) - start <= 8 + (time.monotonic() - began) / PERIOD_S)
 
+        bucket.inject("deny", r"^PUT .*\.seg")
+        revision = put(client, "denied")
+        archiver.wait("a segment fails", lambda s: ".seg" in s["error"])
+        expect("which prevents no backup", back_up(archiver)["backup_revision"], revision)
+        bucket.heal()
+
         site.set(archive=False, interval_s=1)
         archiver.wait("the new settings", lambda s: not s["archive"])
         revision = put(client, "unarchived")
@@ -327,8 +352,14 @@ def test_timelines():
         for words, number in (((at(old_ms),), 1), ((at(new_ms),), 2), ((fork + 1, "--timeline", 1), 1), ((), 2)):
             expect(f"the timeline of {words}", int(site.fetch(*words)["timeline"][:4]), number)
             expect("its data", (b"old" in site.fetched(), b"new" in site.fetched()), (number == 1, number == 2))
+        with altered(dict.fromkeys(site.files("0002*/backups/*.db*"))):
+            expect("a newer timeline without a backup is not passed over", "--timeline 0001-" in site.refusal())
 
         # A wiped member bootstraps with the same IDs. Its revision is higher than the archive's, and then lower.
+        # A backup is due before it may take over.
+        (head,) = site.files("0001*/head.json")
+        replace_json(head, {**json.loads(read(head)), "uploader": "1"})
+        site.set(interval_s=1)
         for number, writes in ((3, 5), (4, 0)):
             archiver.member.crash()
             shutil.rmtree(archiver.member.data_dir)
@@ -338,6 +369,12 @@ def test_timelines():
             archiver.start()
             until("a wiped cluster gets a timeline", lambda n=number: site.files(f"000{n}*/backups/*-schedule.*.json"))
             archiver.stop()
+        site.set(interval_s=3600)
+        archiver.start().reach(put(client, "key"), now_ms())
+        (head,) = site.files("0004*/head.json")
+        ahead = {**json.loads(read(head)), "revision": 100}
+        until("it leaves the timeline to a clone that has its ID", lambda: site.files("0005*") or replace_json(head, ahead))
+        archiver.stop()
         expect("the first timeline is untouched", site.files("0001*/*/*"), old_objects)
         expect("and restorable", site.fetch(at(old_ms))["revision"], fork + 1)
 
