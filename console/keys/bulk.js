@@ -77,7 +77,7 @@ export function previewOf(listed, total) {
  * Does not throw: what was written before an error is part of the result.
  * @param {import('./store.js').Store} store @param {AsyncIterable<Write[]> | Write[][]} pages
  * @param {{verb: string, noun: string, total: number, status: HTMLElement, stop: AbortSignal}} options
- * @returns {Promise<{result: HTMLElement, isComplete: boolean}>} complete if every write was tried
+ * @returns {Promise<{result: HTMLElement, isComplete: boolean}>} complete if every write was applied or in conflict
  */
 export async function writePages(store, pages, {verb, noun, total, status, stop}) {
   const [conflicts, oversized] = ['changed after the preview', 'would exceed max-request-bytes']
@@ -100,5 +100,5 @@ export async function writePages(store, pages, {verb, noun, total, status, stop}
   }
   const remarks = [conflicts, oversized].map(({cause, count, names}) => count && `Skipped ${plural(count, 'key')} that ${cause}: ${names.join(', ')}.`);
   const text = [`${progressText(verb, written, total)}.`, ...remarks, ending].filter(Boolean).join(' ');
-  return {result: notice(hasFailed || oversized.count ? 'failure' : written < total ? 'warning' : 'ok', h('span', {}, text)), isComplete: !ending};
+  return {result: notice(hasFailed || oversized.count ? 'failure' : written < total ? 'warning' : 'ok', h('span', {}, text)), isComplete: !ending && !oversized.count};
 }

@@ -120,6 +120,7 @@ async function apply({title, prefix, isUndo}, plan) {
       if (!kinds.length) throw new Error('Select what to restore.');
       const total = kinds.reduce((sum, kind) => sum + counts[kind], 0);
       outcome = await writePages(v3, plan.writes(kinds, stop), {verb: 'Restored', noun: 'restore', total, status, stop});
+      if (counts.deleted && !kinds.includes('deleted')) outcome.isComplete = false;
       if (leaseRemark) outcome.result.firstElementChild?.append(` Skipped ${leaseRemark}.`);
       if (kinds.at(-1) === 'deleted') return;
       const before = addressIn('keys', v3, {prefix: show(prefix), at: String(plan.revision)});

@@ -17,7 +17,8 @@ const CODE_OF_STATUS = {401: Code.UNAUTHENTICATED, 403: Code.DENIED, 404: Code.N
 /** @type {[RegExp, string][]} etcd's error strings, which are part of the API, and what to do about them */
 const ADVICE = [
   [/no leader|request timed out|context deadline exceeded/, 'The cluster may have lost its quorum: see Overview.'],
-  [/database space exceeded/, 'Delete keys, compact the history, and then disarm the alarm in Maintenance.'],
+  [/database space exceeded/, 'Compacting ends Undo, so first export any earlier keys that you still want to restore. ' +
+    'Then delete keys, compact the history, and disarm the alarm in Maintenance.'],
   [/permission denied/, 'Your roles, or the mode of this proxy, do not permit this.'],
   [/request is too large/, 'The limit is the setting max-request-bytes, 1.5 MiB by default.'],
 ];

@@ -1,6 +1,6 @@
 // Overview: the cluster's health in one sentence, its members, the doctor's findings, and the last hour as plots.
 import {get} from '../lib/api.js';
-import {showName} from '../lib/bytes.js';
+import {parse, show, showName} from '../lib/bytes.js';
 import {address, badge, button, card, empty, facts, fill, h, notice, table} from '../lib/dom.js';
 import {Plots, plotTable} from '../lib/plot.js';
 import {session} from '../lib/session.js';
@@ -39,6 +39,9 @@ const PLOTS = [
   {title: 'Sent per second', format: size, each: 'bytes_out'},
 ];
 
+/** The server's sentences contain names, some of them escaped already. @param {string} text @returns {string} */
+const escaped = (text) => show(parse(text));
+
 /** @param {Status} status @returns {string} */
 function sentence(status) {
   const {voters, voters_available: available, failures_tolerated: tolerated = 0} = status;
@@ -48,7 +51,7 @@ function sentence(status) {
     return `No quorum${cause}. Writes and linearizable reads fail.`;
   }
   if (status.alarms?.includes('NOSPACE')) return 'The quota is exceeded: the cluster accepts only reads and deletions.';
-  if (status.verdict === 'failed') return status.problems?.[0] ?? 'The cluster has failed.';
+  if (status.verdict === 'failed') return escaped(status.problems?.[0] ?? 'The cluster has failed.');
   if (voters === 1) return 'The only voter is available.';
   return `${available} of ${voters} voters are available. The cluster tolerates ${tolerated ? plural(tolerated, 'failure') : 'no further failure'}.`;
 }
@@ -60,7 +63,7 @@ function verdict(status) {
   return h('section', {class: `card verdict ${tone}`},
     h('div', {},
       h('h2', {}, status.verdict[0].toUpperCase() + status.verdict.slice(1)), h('p', {}, sentence(status)),
-      status.quorum && status.problems?.filter((problem) => problem !== sentence(status)).map((problem) => h('p', {class: 'muted'}, problem))),
+      status.quorum && status.problems?.map(escaped).filter((problem) => problem !== sentence(status)).map((problem) => h('p', {class: 'muted'}, problem))),
     facts(['Leader', showName((status.quorum && status.leader) || 'none')],
       ['Alarms', status.alarms?.length ? h('a', {href: address('maintenance')}, status.alarms.join(', ')) : 'none'],
       ['Last backup', backup ? `${duration(Date.now() / 1000 - backup)} ago` : 'none'],
@@ -74,7 +77,7 @@ const withCode = (text) => text.split('`').map((part, i) => i % 2 ? h('code', {}
 function findingItems(findings) {
   return [...new Set(findings.map((finding) => finding.check))].map((check) => {
     const own = findings.filter((finding) => finding.check === check), {level} = own[0];
-    const texts = own.map((finding) => finding.text).sort(), screen = level === 'ok' ? undefined : SCREEN_OF_CHECK[check];
+    const texts = own.map((finding) => escaped(finding.text)).sort(), screen = level === 'ok' ? undefined : SCREEN_OF_CHECK[check];
     return h('li', {}, badge(level, level), screen ? h('a', {href: address(screen)}, check) : h('span', {}, check),
       h('div', {}, texts.slice(0, TEXTS_SHOWN).map((text) => h('p', {}, text)),
         texts.length > TEXTS_SHOWN && h('p', {}, `and ${texts.length - TEXTS_SHOWN} more`),

@@ -17,6 +17,12 @@ test('overview', async (t) => {
   await press(page, 'Table');
   await row(page, 'Database size').filter({hasText: 'in use'}).getByText(/iB$/).first().waitFor();
   await inspect(page, 'overview-table');
+
+  await page.route('**/conclave/status*', async (route) => {
+    const status = await (await route.fetch()).json();
+    return route.fulfill({json: {...status, problems: ['a\u202eb is down'], findings: [{check: 'members', level: 'warning', text: 'c\u202ed\\x00 is slow'}]}});
+  }, {times: 1});
+  await until('names are escaped', async () => /a\\xe2\\x80\\xaeb is down.*c\\xe2\\x80\\xaed\\x00 is slow/.test(await page.locator('main').textContent()));
 });
 
 test('overview-without-a-quorum', async (t) => {

@@ -58,11 +58,24 @@ test('undo-prefix', async (t) => {
   assert.ok((await stopped.textContent()).startsWith(`Restored ${restored} of`));
 
   await page.unrouteAll();
+  let refusal = 'etcdserver: request is too large';
+  await page.route('**/v3/kv/txn', (route) =>
+    route.request().postData().includes(btoa('/c/02300')) ? route.fulfill({status: 400, json: {code: 3, message: refusal}}) : route.fallback());
   await press(page, 'Undo');
   await see(page, `Recreate ${count(KEYS - 2 - restored)} deleted keys`);
   await cluster.put('/c/02200', 'after the preview');
   await press(page, 'Restore');
-  await see(page, 'Skipped 1 key that changed after the preview: /c/02200. Skipped 1 key with a lease.');
+  await see(page, 'Skipped 1 key that changed after the preview: /c/02200. Skipped 1 key that would exceed max-request-bytes: /c/02300.');
+
+  // Undo stays as long as a deleted key is left.
+  refusal = 'etcdserver: mvcc: database space exceeded';
+  await press(page, 'Undo');
+  await press(page, 'Restore');
+  await see(page, 'Compacting ends Undo, so first export');
+  await page.unrouteAll();
+  await press(page, 'Undo');
+  await press(page, 'Restore');
+  await see(page, 'Restored 1 of 1 key. Skipped 1 key with a lease.');
   for (const key of ['/c/00000-lock', '/c/00001', '/c/02100', '/c/late']) delete expected[key];
   assert.deepEqual(await contents(cluster, '/c/'), {...expected, '/c/00002': 'written again', '/c/00002-new': '', '/c/02200': 'after the preview'});
   assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
@@ -134,6 +147,15 @@ test('undo-at-an-earlier-time', async (t) => {
   await press(page, 'Delete');
   await press(page, 'Delete key');
   await see(page, 'Deleted the key.');
+  // In a restored cluster, the revision of the deletion is another change.
+  await page.route('**/v3/kv/range', (route) => {
+    const body = route.request().postDataJSON();
+    return route.fallback(body.count_only ? {postData: JSON.stringify({...body, revision})} : {});
+  });
+  await press(page, 'Undo');
+  await see(modal(page), /Revision \d+ is no longer this deletion/);
+  await press(page, 'Cancel');
+  await page.unrouteAll();
   const output = await Object.assign(Object.create(cluster), {proxy: namespace}).ctl('get', 'app/', '--prefix', '--rev', revision, '-w', 'json');
   const compacted = await cluster.put('other', '');
   await cluster.call('kv/compaction', {revision: compacted});
