@@ -96,13 +96,21 @@ int op_finish_securing(struct trustd *t, struct request *r)
     return sync_after(t, r);
 }
 
-/* A majority was just heard, so the record's version exceeds every acknowledged one, whatever the clock. */
+/* A majority was just heard, so the record's version exceeds every acknowledged one, whatever the clock.
+ * A caller that has missed a change must not undo it: that could end the encryption. */
 int op_offsite(struct trustd *t, struct request *r)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings checked = {0};
     json_t *settings = json_object_get(r->in, "settings");
+    const json_t *previous = json_object_get(r->in, "previous");
+    const json_t *present = registry_setting(t->registry, OFFSITE_REGISTRY_SETTING);
     char error[OFFSITE_ERROR_BYTES];
 
+    if (previous != NULL && present != NULL && !json_equal(present, previous) &&
+        !json_equal(present, settings))
+        return trust_fail(&r->error, TRUST_CONFLICT,
+                          "the settings were changed on another member, so nothing was done. Make "
+                          "sure that conclave-trust runs on this host, and try again");
     if (!json_is_null(settings) && offsite_settings_from_json(settings, &checked, error) < 0)
         return trust_fail(&r->error, TRUST_INVALID, "%s", error);
     registry_set(t->registry, OFFSITE_REGISTRY_SETTING, json_deep_copy(settings), time(NULL));

@@ -10,7 +10,9 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "lib/offsite/settings.h"
 #include "lib/trust/call.h"
+#include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -268,7 +270,9 @@ static int configure(struct managed *m, bool may_bootstrap, bool makes_dirs)
     CLEANUP(freep) char *text = m->has_config ? NULL : xstrdup(template);
     struct trust_error e;
 
-    if (trust_host_read(m->trust_dir, &m->host, &e) < 0)
+    /* A new cluster must not upload to the location of one that was deleted by hand. */
+    if (trust_host_read(m->trust_dir, &m->host, &e) < 0 ||
+        (!m->has_config && trust_file_remove(m->trust_dir, OFFSITE_SETTINGS_FILE, &e) < 0))
         return admin_fail("%s", e.text);
     m->is_enrolled = true;
     if (makes_dirs && make_data_dirs(m) < 0)

@@ -29,6 +29,9 @@ int access_gather(json_t *settings, const char *location, const char *file, bool
 int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run);
 /* Whether the service could use the location: an exit status, and the reason in `err`. */
 int access_check(const json_t *settings, const char *socket, struct buf *err);
-enum { ACCESS_EXIT_FOREIGN = 5 }; /* the location has another cluster's backups */
+enum {
+    ACCESS_EXIT_EMPTY = 3,
+    ACCESS_EXIT_FOREIGN = 5, /* the location has another cluster's backups */
+};
 
 #endif

@@ -123,6 +123,33 @@ static int read_flags(const struct ctl_args *args, json_t *settings)
     return read_recipients(args, settings);
 }
 
+/* After a restore or --off the recipients are gone, and forgetting them must not end the encryption. */
+static int check_encryption(const json_t *settings)
+{
+    const char *words[] = {"list", field_text(settings, "location"), "--json", NULL};
+    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    json_auto_t *list = NULL;
+    json_t *timeline, *backup;
+    bool is_encrypted = false;
+    size_t i, k;
+    int status;
+
+    if (json_object_get(settings, "recipients") != NULL)
+        return 0;
+    status = access_run_archive(settings, words, (struct admin_run){.out = &out, .err = &err});
+    if (status == ACCESS_EXIT_EMPTY)
+        return 0;
+    if (status != 0 || (list = json_loads((const char *)out.data, 0, NULL)) == NULL)
+        return admin_fail("cannot list the location: %s", (const char *)err.data);
+    json_array_foreach(json_object_get(list, "timelines"), i, timeline)
+        json_array_foreach(json_object_get(timeline, "backups"), k, backup)
+            is_encrypted = field_flag(backup, "encrypted");
+    if (is_encrypted)
+        return admin_fail(
+            "the backups there are encrypted: add --encrypt-to, or --no-encryption. Nothing was changed");
+    return 0;
+}
+
 static int check_settings(const struct managed *m, json_t *settings)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
@@ -135,7 +162,7 @@ static int check_settings(const struct managed *m, json_t *settings)
     admin_progress("Checking %s.", s.location);
     status = access_check(settings, admin_socket(&m->settings), &err);
     if (status == 0)
-        return 0;
+        return check_encryption(settings);
     admin_fail("%s", (const char *)err.data);
     if (status == ACCESS_EXIT_FOREIGN)
         return admin_fail(
@@ -148,15 +175,18 @@ static int check_settings(const struct managed *m, json_t *settings)
 
 /* ---- putting them in force ---- */
 
-/* `settings` NULL: off. */
-static int distribute(const struct managed *m, const json_t *settings)
+/* `settings` NULL: off. Otherwise they were made from `previous`, which is NULL if they were off. */
+static int distribute(const struct managed *m, const json_t *settings, const json_t *previous)
 {
     json_auto_t *response = NULL;
     struct trust_error e;
 
     if (m->host.has_authority) {
-        if (cluster_request(m->trust_dir, "offsite", json_pack("{sO?}", "settings", settings),
-                            m->timeout_ms, &response) < 0)
+        json_t *request = settings != NULL
+                              ? json_pack("{sO sO?}", "settings", settings, "previous", previous)
+                              : json_pack("{sn}", "settings");
+
+        if (cluster_request(m->trust_dir, "offsite", request, m->timeout_ms, &response) < 0)
             return -1;
         cluster_warn_unreached(response, false);
     }
@@ -232,6 +262,7 @@ static bool has_same(const json_t *a, const json_t *b, const char *field)
 static int change(const struct managed *m, const struct ctl_args *args, json_t *old, bool is_change)
 {
     json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object(), *own_id = NULL;
+    json_auto_t *present = NULL;
     const struct offsite_status before = report_read_status(m);
     struct offsite_status status;
     int64_t known_ms = 0;
@@ -243,7 +274,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     if (field_is(settings, "continues", ""))
         json_object_set(settings, "continues", own_id);
-    if (check_settings(m, settings) < 0 || (is_change && distribute(m, settings) < 0) ||
+    if (check_settings(m, settings) < 0 || (is_change && distribute(m, settings, old) < 0) ||
         restart_service(m, &status) < 0)
         return -1;
     /* The location may have old backups from an earlier use. */
@@ -255,12 +286,15 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         admin_systemctl("kill", "--kill-who=main", "--signal=USR1", UNIT_ARCHIVE) < 0)
         return -1;
     admin_unlock_host();
-    if (await_copy(m, settings, known_ms, &status) < 0)
+    if (await_copy(m, settings, known_ms, &status) < 0 ||
+        access_read_settings(m->trust_dir, &present) < 0)
         return -1;
-    /* Retention will remove the predecessor's backups, and a restored cluster has to find these. */
-    if (!json_equal(json_object_get(settings, "continues"), own_id)) {
+    /* The predecessor's backups may be deleted, and a restored cluster has to find these. Another
+     * command may have run during the wait. */
+    if (json_equal(present, settings) &&
+        !json_equal(json_object_get(settings, "continues"), own_id)) {
         json_object_set(settings, "continues", own_id);
-        if (distribute(m, settings) < 0)
+        if (distribute(m, settings, present) < 0)
             return -1;
     }
     return report_offsite(m, settings, &status);
@@ -298,7 +332,7 @@ static int run(const struct ctl_args *args)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
         return report_offsite(&m, settings, NULL);
-    if (is_off && distribute(&m, NULL) < 0)
+    if (is_off && distribute(&m, NULL, NULL) < 0)
         return -1;
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
                         m.host.has_authority ? "" : " on this host",

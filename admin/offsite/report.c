@@ -98,7 +98,7 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
     if (!lists && !m->host.has_authority)
         buf_appendf(
             &text,
-            "\n\nOnly this host is configured. Run the same command on each other member and standby.");
+            "\n\nOnly this host is configured. Run the same command on each other member, and on a standby once it is promoted.");
     admin_result(result, "%.*s", (int)text.len, (const char *)text.data);
     return failed != 0 ? admin_fail("cannot list the location: %s", (const char *)err.data) : 0;
 }

@@ -155,6 +155,7 @@ def test_bucket_is_set_up_changed_and_restored_from():
         until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2)
         h.run("backup", "--off")
         until("the reports end", lambda: "offsite" not in h.json("status"))
+        h.refuses(1, "--no-encryption", "backup", "--to", bucket.url(), env=bucket.environment())
         expect("files with the secret", subprocess.run(["grep", "-rlF", SECRET_ACCESS_KEY, h.root], capture_output=True).stdout, b"")
 
 

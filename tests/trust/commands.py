@@ -432,8 +432,11 @@ def offsite_settings_reach_all_members_and_no_other_host():
         with contextlib.suppress(FileNotFoundError):
             return json.loads(host.read("authority/offsite.json"))["keep"]
 
-    def configure_at(host, keep):
-        insist(lambda: host.ask("offsite", settings={"location": "s3://b/p", "secret_access_key": "s3cr3t", "keep": keep}))
+    def settings(keep):  # A system's CA bundle is larger than other requests may be.
+        return {"location": "s3://b/p", "secret_access_key": "s3cr3t", "keep": keep, "ca_bundle": "x" * (70000 if keep == 2 else 1)}
+
+    def configure_at(host, keep, **more):
+        insist(lambda: host.ask("offsite", settings=settings(keep), **more))
 
     with Estate() as e:
         (n1, n2, n3), others = e.three(), [e.join("app", "proxy"), e.join("spare", "standby")]
@@ -443,7 +446,10 @@ def offsite_settings_reach_all_members_and_no_other_host():
         n1.start()
         n3.stop()
         configure_at(n1, 1)
-        configure_at(n2, 2)  # Its clock is an hour behind that of the first change.
+        for _ in range(2):  # Its clock is an hour behind that of the first change.
+            configure_at(n2, 2, previous=settings(1))
+        for stale in (None, settings(1)):
+            refuses("conflict", "changed on another member", partial(configure_at, n3, 3, previous=stale))
         n3.start()
         n1.set_clock(0)
         n4 = e.join("n4", token=e.token(at=n2))
@@ -452,6 +458,14 @@ def offsite_settings_reach_all_members_and_no_other_host():
         insist(lambda: n2.ask("remove", name="n4"))
         n4.start()
         until("the removed member has dropped them", lambda: keep_at(n4) is None and not n4.has_authority())
+        others.append(reused := Host(e, "reused"))  # Its former cluster was deleted by hand.
+        (reused.dir / "authority").mkdir(parents=True, exist_ok=True)
+        (reused.dir / "authority/offsite.json").write_text(json.dumps(settings(1)))
+        (reused.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
+        (reused.root / "systemctl").chmod(0o755)
+        (reused.root / "log").touch()
+        said = reused.conclave("join", "--proxy", e.token("proxy", at=n2), "--name=reused", status=1)
+        expect((reused.root / "etc/conclave/conclave.yml").exists(), True, f"whether it is configured after {said!r}")
         for host in (*others, n4):
             with host.locked():
                 expect([path for path in host.dir.rglob("*") if path.is_file() and "s3cr3t" in path.read_text()], [], "files with the secret")
