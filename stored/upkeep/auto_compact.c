@@ -23,11 +23,20 @@
 #include "stored/turn/turn.h"
 #include "stored/upkeep/compactor.h"
 
+enum { SOON_MS = 1000 };
+
 struct stored_auto_compact {
     struct stored_auto_compact_args args;
     struct compactor compactor;
+    uint64_t interval_ms;
     struct loop_timer *timer; /* NULL: switched off */
 };
+
+/* A member that restarts more often than it ticks has to compact too. */
+static void tick_soon(struct stored_auto_compact *ac)
+{
+    loop_timer_start(ac->timer, MIN(ac->interval_ms, (uint64_t)SOON_MS), ac->interval_ms);
+}
 
 static void on_tick(void *user)
 {
@@ -40,6 +49,10 @@ static void on_tick(void *user)
     if (stored_state_kv(ac->args.state) == NULL || stored_turn_has_failed(ac->args.turn) ||
         stored_turn_is_stopping(ac->args.turn))
         return;
+    if (ac->compactor.mode == COMPACTOR_PERIODIC && !stored_raftd_has_leader(ac->args.raftd)) {
+        tick_soon(ac);
+        return;
+    }
     kv_get_state(stored_state_kv(ac->args.state), &state);
     is_leader = stored_raftd_has_role(ac->args.raftd) &&
                 stored_raftd_role(ac->args.raftd)->state == PROTO_RAFT_LEADER;
@@ -61,7 +74,6 @@ static void on_tick(void *user)
 
 int stored_auto_compact_start(struct stored_auto_compact *ac)
 {
-    uint64_t every;
     int r;
 
     if (ac->args.conf->auto_compaction_mode == NULL)
@@ -73,11 +85,14 @@ int stored_auto_compact_start(struct stored_auto_compact *ac)
                   ac->args.conf->auto_compaction_mode, ac->args.conf->auto_compaction_retention);
         return r;
     }
-    every = compactor_interval_ns(&ac->compactor) / 1000000;
-    if (every == 0)
+    ac->interval_ms = compactor_interval_ns(&ac->compactor) / 1000000;
+    if (ac->interval_ms == 0)
         return 0;
     ac->timer = loop_timer_new(ac->args.loop, "auto compaction", on_tick, ac);
-    loop_timer_start(ac->timer, every, every);
+    if (ac->compactor.mode == COMPACTOR_PERIODIC)
+        tick_soon(ac);
+    else
+        loop_timer_start(ac->timer, ac->interval_ms, ac->interval_ms);
     return 0;
 }
 

@@ -173,6 +173,18 @@ def write_times(member, cluster_id, marks):
             file.write(slot + struct.pack("<I", crc ^ 0xFFFFFFFF))
 
 
+def test_compaction_does_not_wait_after_a_start():
+    """With this retention, the checks are six minutes apart."""
+    with Cluster(1, ["--auto-compaction-retention=1h"]) as cluster:
+        member, client = cluster.start().members[0], cluster.client()
+        old, new = (client.put("key").header for _ in range(2))
+        member.stop()
+        write_times(member, old.cluster_id, [(old.revision, now_ms() - 2000 * HOUR_S), (new.revision, now_ms())])
+        member.start()
+        until("the old history is compacted", lambda: is_compacted(client, old.revision - 1), pause_s=0.1)
+        expect("the rest is kept", not is_compacted(client, old.revision))
+
+
 def test_long_record_reaches_every_member():
     """A follower alone has several pages of marks. They get to the leader, and on to a member that joins by a snapshot."""
     with Cluster(2, ["--snapshot-count=100", "--snapshot-catchup-entries=10", "--strict-reconfig-check=false"]) as cluster:
