@@ -45,7 +45,7 @@ bool time_mark_read(struct wire_reader *r, int64_t origin_ms, struct time_mark *
 void time_record_fini(struct time_record *r)
 {
     free(TAKE(r->marks));
-    r->count = r->capacity = 0;
+    r->count = r->capacity = r->unchanged_count = 0;
 }
 
 size_t time_record_find(const struct time_record *r, int64_t revision)
@@ -63,6 +63,11 @@ size_t time_record_find(const struct time_record *r, int64_t revision)
     return low;
 }
 
+static void touch(struct time_record *r, size_t at)
+{
+    r->unchanged_count = MIN(r->unchanged_count, at);
+}
+
 static void report(const struct time_record *r, const struct time_mark *m)
 {
     if (r->changed != NULL)
@@ -75,6 +80,7 @@ static void splice(struct time_record *r, size_t from, size_t to, const struct t
 {
     size_t total = r->count - (to - from) + count;
 
+    touch(r, total > r->capacity ? 0 : from);
     if (total > r->capacity) {
         r->capacity = total + total / 8 + 16;
         r->marks = xreallocarray(r->marks, r->capacity, sizeof(*r->marks));
@@ -99,6 +105,7 @@ static void make_room(struct time_record *r)
         if (r->marks[at].uptime_ms - r->marks[kept - 1].uptime_ms >= THINNED_MS)
             r->marks[kept++] = r->marks[at];
     r->thinned_revision = MAX(r->thinned_revision, r->marks[at].first - 1);
+    touch(r, 0);
     splice(r, kept, at, NULL, 0);
 }
 
@@ -114,6 +121,7 @@ static bool extend(struct time_record *r, const struct time_mark *next)
         return false;
     m.width_ms = (uint32_t)MIN(width_ms, (int64_t)TIME_WIDTH_UNKNOWN);
     r->marks[r->count - 1] = m;
+    touch(r, r->count - 1);
     return true;
 }
 
@@ -247,6 +255,7 @@ void time_record_truncate(struct time_record *r, int64_t revision)
     if (r->count == 0 || r->marks[r->count - 1].last <= revision)
         return;
     kept = time_record_find(r, revision + 1);
+    touch(r, kept);
     if (r->marks[kept].first <= revision)
         r->marks[kept++].last = revision;
     splice(r, kept, r->count, NULL, 0);
@@ -276,6 +285,7 @@ void time_record_correct(struct time_record *r, struct time_now since, int64_t s
             llabs(r->marks[i].end_ms - r->marks[i].uptime_ms - offset_ms) <= TIME_STEP_MS)
             r->marks[i].end_ms += step_ms;
     r->open_until_ms = 0;
+    touch(r, 0);
     report(r, NULL);
 }
 

@@ -40,6 +40,7 @@ struct time_now {
 struct time_record {
     struct time_mark *marks; /* ascending and disjoint; there may be gaps */
     size_t count, capacity;
+    size_t unchanged_count;   /* So many marks have not changed or moved since the view's update. */
     int64_t open_until_ms;    /* the uptime at which the last mark closes; 0: it is closed */
     int64_t thinned_revision; /* Marks up to here were dropped for lack of room. */
     /* Optional. Sees each new or changed mark, or NULL if marks were withdrawn or have moved. */

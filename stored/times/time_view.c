@@ -37,17 +37,36 @@ static void add_row(struct time_view *v, const struct time_mark *m)
         v->rows[v->count++] = (struct time_view_row){m, MAX(m->end_ms, previous_ms)};
 }
 
-void time_view_init(struct time_view *v, const struct time_view_args *args)
+/* No later mark removes a precise row, so the rows up to it depend only on the marks up to it. */
+static bool is_final(const struct time_view_row *row, const struct time_record *r, int64_t usable)
 {
-    const struct time_record *r = args->record;
-    int64_t usable = MIN(args->usable_revision, args->revision);
+    return row->mark < r->marks + r->unchanged_count && row->mark->last <= usable &&
+           time_mark_is_precise(row->mark);
+}
 
-    *v = (struct time_view){.args = *args,
-                            .rows = xreallocarray(NULL, r->count + 1, sizeof(*v->rows))};
-    for (size_t i = time_record_find(r, args->compact_revision);
-         i < r->count && r->marks[i].last <= usable; i++)
-        if (!is_ahead(&r->marks[i], args->now))
-            add_row(v, &r->marks[i]);
+void time_view_update(struct time_view *v, const struct time_view_args *args)
+{
+    struct time_record *r = args->record;
+    int64_t usable = MIN(args->usable_revision, args->revision);
+    int64_t offset_ms = args->now.wall_ms - args->now.uptime_ms;
+    size_t at;
+
+    if (v->count == 0 || r->unchanged_count == 0 ||
+        args->compact_revision != v->args.compact_revision ||
+        llabs(offset_ms - v->offset_ms) > TIME_STEP_MS) {
+        v->rows = xreallocarray(v->rows, r->capacity + 1, sizeof(*v->rows));
+        v->count = 0;
+        v->offset_ms = offset_ms;
+    }
+    v->args = *args;
+    while (v->count > 0 && !is_final(&v->rows[v->count - 1], r, usable))
+        v->count--;
+    at = v->count > 0 ? (size_t)(v->rows[v->count - 1].mark - r->marks) + 1
+                      : time_record_find(r, args->compact_revision);
+    for (; at < r->count && r->marks[at].last <= usable; at++)
+        if (!is_ahead(&r->marks[at], args->now))
+            add_row(v, &r->marks[at]);
+    r->unchanged_count = r->count;
 }
 
 void time_view_fini(struct time_view *v)

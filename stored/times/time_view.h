@@ -8,20 +8,22 @@
 #include "stored/times/time_record.h"
 
 struct time_view_args {
-    const struct time_record *record; /* must not change while the view exists */
+    struct time_record *record; /* It has one view, which is invalid from a change to an update. */
     struct time_now now;
     int64_t revision, compact_revision; /* of the keyspace */
     int64_t usable_revision;            /* Later marks are left out. */
 };
 
+/* Begin with zeros. */
 struct time_view {
     struct time_view_args args;
     struct time_view_row *rows; /* ascending in revision and in time */
     size_t count;
+    int64_t offset_ms; /* of the clock that chose the rows */
 };
 
-/* Reads the whole record once. */
-void time_view_init(struct time_view *v, const struct time_view_args *args);
+/* Reads the marks from the first changed one on; all of them if the clock was set. */
+void time_view_update(struct time_view *v, const struct time_view_args *args);
 void time_view_fini(struct time_view *v);
 
 /* All three return 0 for unknown. The time of a revision is never before it was made. */

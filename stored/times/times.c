@@ -288,6 +288,7 @@ void stored_times_free(struct stored_times *t)
         return;
     stored_times_stop(t);
     times_sync_reset(t);
+    time_view_fini(&t->view);
     time_record_fini(&t->record);
     loop_timer_free(t->timer);
     loop_timer_free(t->clock_timer);

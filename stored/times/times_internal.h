@@ -12,6 +12,7 @@
 #include "stored/links/raftd_link.h"
 #include "stored/times/time_clock.h"
 #include "stored/times/time_record.h"
+#include "stored/times/time_view.h"
 #include "stored/times/times.h"
 
 /* The byte after PROTO_FORWARD_TIMES. Members of other versions know these and their layouts. */
@@ -44,6 +45,7 @@ struct times_follower {
 struct stored_times {
     struct stored_times_args args;
     struct time_record record;
+    struct time_view view;
     struct time_file *file; /* NULL: not started */
     struct time_clock clock;
     int64_t started_ms; /* the last uptime of earlier processes */

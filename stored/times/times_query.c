@@ -19,7 +19,6 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/links/gateways.h"
-#include "stored/times/time_view.h"
 #include "stored/turn/turn.h"
 
 enum { QUERIES_MAX = 256, ASK_AGAIN_MS = 2000 };
@@ -46,28 +45,27 @@ static void put_all(struct buf *out, uint32_t field, const struct time_view *vie
     }
 }
 
-static int answer(const struct stored_times *t, struct bytes message, struct buf *out)
+static int answer(struct stored_times *t, struct bytes message, struct buf *out)
 {
     Conclavepb__TimesRequest *request =
         conclavepb__times_request__unpack(NULL, message.len, message.data);
-    struct time_view view;
+    struct time_view *view = &t->view;
 
     if (request == NULL)
         return OUT_MALFORMED;
-    time_view_init(&view, &(struct time_view_args){.record = &t->record,
-                                                   .now = t->now,
-                                                   .revision = t->kv.revision,
-                                                   .compact_revision = t->kv.compact_revision,
-                                                   .usable_revision = t->shared_revision});
+    time_view_update(view, &(struct time_view_args){.record = &t->record,
+                                                    .now = t->now,
+                                                    .revision = t->kv.revision,
+                                                    .compact_revision = t->kv.compact_revision,
+                                                    .usable_revision = t->shared_revision});
     wire_put_i64(out, t->kv.revision);
-    put_all(out, PB_TIMES_RESPONSE__TIMES_MS, &view, time_view_time_of, request->revisions,
+    put_all(out, PB_TIMES_RESPONSE__TIMES_MS, view, time_view_time_of, request->revisions,
             request->n_revisions);
-    put_all(out, PB_TIMES_RESPONSE__REVISIONS, &view, time_view_revision_at, request->times_ms,
+    put_all(out, PB_TIMES_RESPONSE__REVISIONS, view, time_view_revision_at, request->times_ms,
             request->n_times_ms);
     pb_put_i64(out, PB_TIMES_RESPONSE__NOW_MS, t->now.wall_ms);
-    pb_put_i64(out, PB_TIMES_RESPONSE__OLDEST_MS, time_view_oldest_ms(&view));
+    pb_put_i64(out, PB_TIMES_RESPONSE__OLDEST_MS, time_view_oldest_ms(view));
     pb_put_i64(out, PB_TIMES_RESPONSE__COMPACT_REVISION, MAX(t->kv.compact_revision, 0));
-    time_view_fini(&view);
     conclavepb__times_request__free_unpacked(request, NULL);
     return OUT_OK;
 }
@@ -161,7 +159,7 @@ int64_t times_query_work(struct stored_times *t)
 
     if (list_empty(&t->queries) || t->leader_id == 0)
         return due_ms;
-    /* One in a turn, because it reads the whole record. */
+    /* One in a turn, because it may take 20,000 searches. */
     if (t->leads || t->follower.is_alone) {
         answer_here(t, LIST_ENTRY(t->queries.next, struct query, node));
         if (!list_empty(&t->queries))

@@ -27,14 +27,14 @@ static void observe(struct time_record *r, int64_t revision, int64_t at, int64_t
     time_record_observe(r, revision, (struct time_now){EPOCH + at + error_ms - 1, at}, 1);
 }
 
-static struct time_view view_at(const struct time_record *r, int64_t at, int64_t error_ms)
+static struct time_view view_at(struct time_record *r, int64_t at, int64_t error_ms)
 {
-    struct time_view v;
+    struct time_view v = {0};
 
-    time_view_init(&v, &(struct time_view_args){.record = r,
-                                                .now = {EPOCH + at + error_ms, at},
-                                                .revision = r->marks[r->count - 1].last,
-                                                .usable_revision = INT64_MAX});
+    time_view_update(&v, &(struct time_view_args){.record = r,
+                                                  .now = {EPOCH + at + error_ms, at},
+                                                  .revision = r->marks[r->count - 1].last,
+                                                  .usable_revision = INT64_MAX});
     return v;
 }
 
@@ -203,6 +203,59 @@ Test(times, merging_chooses_for_each_revision_as_a_model_does)
 
             cr_assert_eq(at < r.count && r.marks[at].first <= i ? r.marks[at].end_ms : 0,
                          (b_wins ? b : a)->end_ms, "seed %lu, revision %ld", seed, i);
+        }
+    }
+}
+
+Test(times, an_updated_view_equals_a_new_one)
+{
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        CLEANUP(time_record_fini) struct time_record r = {0};
+        CLEANUP(time_view_fini) struct time_view v = {0};
+        struct time_view_args args = {&r, {EPOCH, 0}};
+        struct prng prng;
+
+        prng_init(&prng, seed);
+        for (int step = 0; step < 200; step++) {
+            CLEANUP(time_view_fini) struct time_view fresh = {0};
+            int64_t passed_ms = (int64_t)prng_below(&prng, 1500);
+            int64_t some = 1 + (int64_t)prng_below(&prng, (uint64_t)args.revision + 1);
+            int64_t step_ms = prng_below(&prng, 2) ? HOUR : -HOUR;
+            uint32_t width_ms = prng_below(&prng, 3) ? 1 : TIME_WIDTH_UNKNOWN;
+
+            args.now =
+                (struct time_now){args.now.wall_ms + passed_ms, args.now.uptime_ms + passed_ms};
+            args.usable_revision = args.revision += 2;
+            time_record_observe(&r, args.revision, args.now, width_ms);
+            switch (prng_below(&prng, 40)) {
+            case 0:
+                time_record_trim(&r, args.compact_revision = MAX(args.compact_revision, some));
+                break;
+            case 1:
+                time_record_truncate(&r, some);
+                break;
+            case 2:
+                time_record_correct(&r, (struct time_now){EPOCH, 0}, step_ms);
+                break;
+            case 3:
+                args.now.wall_ms += step_ms;
+                break;
+            case 4:
+                args.usable_revision = some;
+                break;
+            case 5:
+                time_record_merge(
+                    &r, &(struct time_mark){some, some + 1, EPOCH + step_ms, 0, width_ms, 0}, 1,
+                    true);
+                break;
+            }
+            time_view_update(&v, &args);
+            cr_assert_eq(r.unchanged_count, r.count);
+            time_view_update(&fresh, &args);
+            cr_assert_eq(v.count, fresh.count, "seed %lu, step %d", seed, step);
+            for (int64_t i = 1; i <= args.revision; i += 7)
+                if (time_view_time_of(&v, i) != time_view_time_of(&fresh, i))
+                    cr_assert_fail("seed %lu, step %d", seed, step);
         }
     }
 }
