@@ -13,7 +13,7 @@ from runbook import Runbook
 sys.path.append(str(TOP / "tests/lib"))
 import bucket  # noqa: E402
 
-SECTIONS = ["Keep backups off the hosts", "Undo a deletion", "Restore after losing all members"]
+SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
 TRUST = "/var/lib/conclave_trust"
 
 
