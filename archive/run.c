@@ -82,14 +82,9 @@ static int attach(struct service *v, struct io_error *e)
     return -1;
 }
 
-/* What the store had before a linearizable read cannot be newer than that. */
 static bool has_other_history(const struct service *v)
 {
-    const struct timeline *t = &v->site.timeline;
-    const struct backup *b = timeline_newest_backup(t);
-    const struct observation *o = &v->site.member.seen;
-
-    return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
+    return site_is_behind_timeline(&v->site) ||
            (v->uploader.feed != NULL && feed_state(v->uploader.feed).is_diverged);
 }
 

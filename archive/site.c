@@ -33,7 +33,7 @@ int site_open(struct site *s, const struct store_options *how, struct io_error *
     s->packing = (struct pack_options){s->settings.compress, s->settings.recipients,
                                        s->settings.recipient_count};
     o = settings_store_options(&s->settings);
-    o.marker = how->marker;
+    o.marker = s->settings.continues != NULL ? LAYOUT_MARKER : how->marker;
     o.cancel = how->cancel;
     o.attempts = how->attempts;
     o.stall_s = how->stall_s;
@@ -93,6 +93,15 @@ bool site_is_on_timeline(const struct site *s)
 {
     return s->timeline.id.cluster_id == s->member.seen.cluster_id &&
            s->timeline.id.incarnation == s->member.seen.incarnation;
+}
+
+bool site_is_behind_timeline(const struct site *s)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct observation *o = &s->member.seen;
+
+    return o->is_current &&
+           o->revision < MAX(s->timeline.head.revision, b != NULL ? b->revision : 0);
 }
 
 uint64_t site_recipients_digest(const struct site *s)

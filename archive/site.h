@@ -23,7 +23,8 @@ struct site {
 int settings_read(const char *path, struct offsite_settings *ret, struct io_error *e);
 struct store_options settings_store_options(const struct offsite_settings *s);
 
-/* Reads the settings and opens the store with the marker, `cancel` and limits of `how`. */
+/* Reads the settings and opens the store with the marker, `cancel` and limits of `how`. A location
+ * that is continued must always have its marker. */
 int site_open(struct site *s, const struct store_options *how, struct io_error *e);
 void site_close(struct site *s); /* leaves the member */
 void site_fini(struct site *s);
@@ -36,6 +37,8 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
                                bool *ret_is_new, struct io_error *e);
 /* Whether the observed cluster has the IDs of the timeline. */
 bool site_is_on_timeline(const struct site *s);
+/* Whether the timeline, as read before the observation, has revisions that the cluster lacks. */
+bool site_is_behind_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
 /* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */

@@ -168,7 +168,7 @@ static int check_settings(const struct managed *m, json_t *settings)
         return admin_fail(
             "Nothing was changed. Each cluster needs its own location. Only if this one was restored from that cluster and replaces it, add --continue with that ID");
     return admin_fail("Nothing was changed%s",
-                      access_is_bucket(s.location)
+                      access_is_bucket(s.location) || s.continues != NULL
                           ? ""
                           : ". The user conclave must be able to write to the directory");
 }
@@ -270,12 +270,11 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (old == NULL && !ctl_args_given(args, "to"))
         return admin_fail("off-host backups are off; give a location with --to");
     if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0 ||
-        read_cluster_id(m, &own_id) < 0)
+        read_cluster_id(m, &own_id) < 0 || check_settings(m, settings) < 0)
         return -1;
     if (field_is(settings, "continues", ""))
         json_object_set(settings, "continues", own_id);
-    if (check_settings(m, settings) < 0 || (is_change && distribute(m, settings, old) < 0) ||
-        restart_service(m, &status) < 0)
+    if ((is_change && distribute(m, settings, old) < 0) || restart_service(m, &status) < 0)
         return -1;
     /* The location may have old backups from an earlier use. */
     if (!has_same(old, settings, "location"))

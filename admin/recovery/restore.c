@@ -138,7 +138,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     json_auto_t *settings = NULL;
 
     if (source->authority != NULL)
-        return restore_ca_advise(m, source->authority, cluster_id);
+        return restore_ca_advise(m, source->authority, cluster_id, source->credentials_file);
     if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
         return *cluster_id == '\0'
                    ? xstrdup("")

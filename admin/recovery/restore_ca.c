@@ -12,6 +12,7 @@
 #include "lib/trust/files.h"
 #include "lib/trust/registry.h"
 #include "lib/util/buf.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 static int create(const struct managed *m, const char *dir, json_t *authority)
@@ -76,12 +77,19 @@ int restore_ca_install(const struct managed *m, json_t *authority)
     return create(m, m->trust_dir, authority);
 }
 
-static void put_resumption(struct buf *b, const struct offsite_settings *s, const char *cluster_id)
+static void put_resumption(struct buf *b, const struct offsite_settings *s, const char *cluster_id,
+                           const char *credentials_file)
 {
+    bool is_bucket = *s->location != '/', has_file = *credentials_file != '\0' &&
+                                                     strchr(credentials_file, '\'') == NULL &&
+                                                     !starts_with(credentials_file, "/dev/");
+
     buf_appendf(
         b,
         "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup --to '%s' --continue %s",
-        *s->location != '/' ? ", with the AWS_* variables set" : "", s->location, cluster_id);
+        is_bucket && !has_file ? ", with the AWS_* variables set" : "", s->location, cluster_id);
+    if (is_bucket && has_file)
+        buf_appendf(b, " --credentials-file '%s'", credentials_file);
     for (size_t i = 0; i < s->recipient_count; i++)
         buf_appendf(b, " --encrypt-to '%.*s'", (int)strcspn(s->recipients[i], "'"),
                     s->recipients[i]);
@@ -93,7 +101,8 @@ static void put_resumption(struct buf *b, const struct offsite_settings *s, cons
                 s->archive ? "" : " --archive=false");
 }
 
-char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id)
+char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id,
+                        const char *credentials_file)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf others = BUF_INIT;
@@ -112,7 +121,7 @@ char *restore_ca_advise(const struct managed *m, json_t *authority, const char *
             m->host.name, m->host.address);
     if (offsite_settings_from_json(registry_setting(authority, OFFSITE_REGISTRY_SETTING), &s,
                                    error) == 0)
-        put_resumption(&b, &s, cluster_id);
+        put_resumption(&b, &s, cluster_id, credentials_file);
     buf_append_u8(&b, '\0');
     return (char *)b.data;
 }

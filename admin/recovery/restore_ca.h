@@ -8,6 +8,7 @@
 int restore_ca_check(const struct managed *m, json_t *authority, const char *expel);
 int restore_ca_install(const struct managed *m, json_t *authority);
 /* What the operator has to do about application hosts and off-host backups; free(). */
-char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id);
+char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id,
+                        const char *credentials_file);
 
 #endif

@@ -28,7 +28,7 @@ struct offsite_settings {
     const char *access_key_id, *secret_access_key, *session_token;
     const char *ca_bundle; /* PEM text, not a path: it travels to other hosts. NULL: the system's */
     /* A cluster ID in hexadecimal. A location that has the backups of that cluster may be used too:
-     * a restore changes the ID. */
+     * a restore changes the ID. Once the location is in use, it is the cluster's own. */
     const char *continues;
     const char *recipients[OFFSITE_RECIPIENTS_MAX]; /* age's public keys; none: not encrypted */
     size_t recipient_count;

@@ -153,7 +153,7 @@ def application_host_works_again(s):
 
 def backups_resume(s):
     expect_in("--continue", s.n4.sh("conclave backup --to s3://backups/prod --credentials-file bucket.env", status=1))
-    expect_in("CA:           included", s.n4.sh(f"{s.resumption} --credentials-file bucket.env"))
+    expect_in("CA:           included", s.n4.sh(s.resumption))
     s.n5.wait("systemctl is-active conclave-archive")
     s.book.check_all_followed()
 
@@ -180,7 +180,7 @@ def host_at_a_former_address_is_followed_without_a_command(s):
     expect_in("follow by themselves", said)
     s.app.wait(f"{s.shop} get /shop/again | grep newest; cmp host.pem {TRUST}/host.pem")
     s.app.sh("systemctl start conclave-trust; conclave cert renew")
-    s.n4.sh(f"{resumption(said)} --credentials-file bucket.env")
+    s.n4.sh(resumption(said))
 
 
 def member_restores_from_a_pipe_and_its_backups_continue(s):

@@ -366,6 +366,11 @@ def test_timelines():
             archiver.member.start()
             for i in range(writes):
                 put(client, f"wiped{i}")
+            if writes == 0:
+                site.set(continues=None)
+                expect("it cannot be set up there unasked", "same ID" in site.check(archiver.member, status=5))
+                site.set(continues=old_id)
+                site.check(archiver.member)
             archiver.start()
             until("a wiped cluster gets a timeline", lambda n=number: site.files(f"000{n}*/backups/*-schedule.*.json"))
             archiver.stop()
@@ -375,6 +380,10 @@ def test_timelines():
         ahead = {**json.loads(read(head)), "revision": 100}
         until("it leaves the timeline to a clone that has its ID", lambda: site.files("0005*") or replace_json(head, ahead))
         archiver.stop()
+        os.rename(site.location, f"{site.dir}/unmounted")
+        os.mkdir(site.location)
+        expect("a check does not replace a missing mount", "mounted?" in site.check(archiver.member, status=1))
+        os.rename(f"{site.dir}/unmounted", site.location)  # It fails unless the directory is still empty.
         expect("the first timeline is untouched", site.files("0001*/*/*"), old_objects)
         expect("and restorable", site.fetch(at(old_ms))["revision"], fork + 1)
 
