@@ -212,7 +212,7 @@ Test(times, an_updated_view_equals_a_new_one)
     for (uint64_t seed = 1; seed <= 200; seed++) {
         CLEANUP(time_record_fini) struct time_record r = {0};
         CLEANUP(time_view_fini) struct time_view v = {0};
-        struct time_view_args args = {&r, {EPOCH, 0}};
+        struct time_view_args args = {.record = &r, .now = {EPOCH, 0}};
         struct prng prng;
 
         prng_init(&prng, seed);
