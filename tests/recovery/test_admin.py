@@ -168,7 +168,8 @@ def test_restore_reads_pipes_and_packed_files():
         sealed = subprocess.check_output(["age", "-r", h.recipient], input=packed)
         (h.root / "saved.gz").write_bytes(packed)
         for words, data in ((["-"], packed), (["saved.gz"], b""), (["-", "--identity", "key"], sealed)):
-            client.put("key", "later")
+            with h.member.client() as fresh:  # The first one may not have reconnected yet.
+                fresh.put("key", "later")
             h.member.stop()
             h.refuses(1, "-: ", "restore", "-", data=packed[:-9])
             h.run("restore", *words, data=data)
