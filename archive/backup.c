@@ -116,7 +116,8 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
     for (size_t i = 0; i < ARRAY_LEN(reason_names); i++)
         if (strcmp(a->reason, reason_names[i]) == 0)
             b.reason = (enum reason)i;
-    if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id))
+    if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id) ||
+        sscanf(a->timeline, "%*[^/]/%16" SCNx64, &s.wal) != 1)
         return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||
@@ -128,7 +129,9 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
     r = make_file(&s, dir, &file, e);
     tree_remove(dir); /* The mapping keeps the file. */
     b.time_ms = member_now_ms(&s.member);
-    if (r != 0 || observe(&s, e) != 0 || upload(&s, file.map, &b, began_ms, e) != 0)
+    /* The WALs are written again, because the location may have been emptied. */
+    if (r != 0 || observe(&s, e) != 0 || site_enroll(&s, &s.timeline.id, e) != 0 ||
+        upload(&s, file.map, &b, began_ms, e) != 0)
         return STATUS_FAILED;
     if (retention_apply(s.store, &s.timeline.id, s.settings.keep, e) != 0)
         return REFUSE(e, STATUS_FAILED, "cannot remove old objects: %s", e->text);

@@ -25,25 +25,6 @@ static int probe(struct site *s, struct io_error *e)
                                store_location(s->store));
 }
 
-/* A cluster that is installed again at the same addresses has the same IDs. Were it let in, a
- * restore would take its empty state and its CA for the newest. */
-static enum status check_history(struct site *s, const struct timeline_id *id, struct io_error *e)
-{
-    s->timeline.id = *id;
-    if (timeline_load_backups(s->store, &s->timeline, e) != 0 ||
-        (head_get(s->store, id, &s->timeline.head, e) != 0 && e->code != IO_NOT_FOUND &&
-         e->code != IO_CORRUPT) ||
-        member_observe(&s->member, e) != 0)
-        return STATUS_FAILED;
-    if (!site_is_behind_timeline(s))
-        return STATUS_OK;
-    return REFUSE(e, STATUS_FOREIGN,
-                  "%s has the backups of another cluster with the same ID, %" PRIx64
-                  ", and with revisions that this one lacks. Restore from there, or choose "
-                  "another location",
-                  store_location(s->store), id->cluster_id);
-}
-
 enum status command_check(const struct arguments *a, struct io_error *e)
 {
     CLEANUP(site_fini) struct site s = {.args = a};
@@ -60,8 +41,6 @@ enum status command_check(const struct arguments *a, struct io_error *e)
         (s.settings.continues == NULL && store_create(s.store, e) != 0))
         return STATUS_FAILED;
     status = site_find_timeline(&s, 0, &id, &is_new, e);
-    if (status == STATUS_OK && !is_new && s.settings.continues == NULL)
-        status = check_history(&s, &id, e);
     if (status != STATUS_OK)
         return status;
     return probe(&s, e) == 0 && layout_put_json(s.store, LAYOUT_MARKER,

@@ -51,6 +51,7 @@ struct feed {
     struct sealed sealed;
     struct buf spare; /* the memory of a full segment, which is cheaper than new pages */
     uint32_t tail;    /* of open->last; 0: unknown */
+    int64_t until_ms; /* of what precedes the open segment */
 
     struct grpc_rpc *watch;
     bool is_over;      /* the watch is to be closed */
@@ -304,6 +305,7 @@ struct feed *feed_new(struct member *member, const char *dir, const struct head 
     f->dir = dir;
     f->open = spool_new(f, head->revision);
     f->tail = head->tail;
+    f->until_ms = head->until_ms;
     open_watch(f);
     return f;
 }
@@ -347,7 +349,8 @@ struct feed_state feed_state(const struct feed *f)
 
 /* ---- sealing ---- */
 
-/* Returns the latest time. */
+/* Returns the latest of the cluster's times, or 0. An arrival does not count: it can be days late,
+ * and the cluster may have gone on meanwhile. */
 static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_revision)
 {
     CLEANUP(freep) int64_t *revisions = xcalloc(TIMES_MAX, sizeof(*revisions));
@@ -381,7 +384,7 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
                 (mark.time_ms != next.time_ms || mark.is_arrival != next.is_arrival))
                 segment_put_mark(&s->file.pending, &mark);
             mark = next;
-            latest_ms = MAX(latest_ms, mark.time_ms);
+            latest_ms = MAX(latest_ms, mark.is_arrival ? 0 : mark.time_ms);
         }
     }
     segment_put_mark(&s->file.pending, &mark);
@@ -415,6 +418,9 @@ int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e)
     object->until_ms = put_marks(f, s, &compact_revision);
     if (o->is_current && o->revision <= s->last)
         object->until_ms = MAX(object->until_ms, o->confirmed_ms);
+    if (object->until_ms == 0)
+        object->until_ms = f->until_ms;
+    f->until_ms = object->until_ms;
     if (segment_end(&s->file, id, object, compact_revision, e) != 0)
         return -1;
     return scratch_view(&s->file, &f->sealed.content, e);

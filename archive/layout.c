@@ -42,9 +42,9 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret)
     return starts_with(text, ret->text) && strcspn(text, "/") == strlen(ret->text);
 }
 
-struct name name_of_timeline(const struct timeline_id *id)
+struct name name_of_wal(const struct timeline_id *id, uint64_t wal)
 {
-    return NAME(TIMELINES "%s", id->text);
+    return NAME(TIMELINES "%s/%" PRIx64, id->text, wal);
 }
 
 struct name name_of_head(const struct timeline_id *id)
@@ -167,6 +167,7 @@ static bool visit_catalog(void *user, const struct store_object *o)
     bool is_marker = starts_with(o->name, TIMELINES);
     struct timeline_id id;
     size_t at = 0;
+    uint64_t wal;
 
     if (!timeline_id_parse(o->name + (is_marker ? strlen(TIMELINES) : 0), &id) ||
         strchr(o->name, '/') == NULL)
@@ -175,8 +176,11 @@ static bool visit_catalog(void *user, const struct store_object *o)
         at++;
     if (at == c->count)
         APPEND(c->timelines, c->count) = (struct timeline){.id = id};
+    wal = strtoull(strrchr(o->name, '/') + 1, NULL, 16);
     if (!is_marker)
         take_object(&c->timelines[at], o);
+    else if (strcmp(name_of_wal(&id, wal).text, o->name) == 0)
+        APPEND(c->timelines[at].wals, c->timelines[at].wal_count) = wal;
     return true;
 }
 
@@ -254,6 +258,7 @@ void timeline_fini(struct timeline *t)
     free(t->unverified);
     free(t->segments);
     free(t->authorities);
+    free(t->wals);
     *t = (struct timeline){0};
 }
 

@@ -64,6 +64,8 @@ struct timeline {
     struct segment_object *segments;
     struct authority_object *authorities;
     size_t backup_count, unverified_count, segment_count, authority_count;
+    uint64_t *wals; /* of the members that have had this history */
+    size_t wal_count;
     bool has_claim;
     struct head head; /* zero until somebody reads it */
 };
@@ -77,7 +79,7 @@ struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, ui
 /* Whether the text is an ID, up to its end or a slash. */
 bool timeline_id_parse(const char *text, struct timeline_id *ret);
 
-struct name name_of_timeline(const struct timeline_id *id);
+struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
 struct name name_of_claim(const struct timeline_id *id);
 struct name name_of_manifest(const char *backup_name);
@@ -92,11 +94,12 @@ bool name_is_encrypted(const char *name);
 
 /* Refuses a location of a later format. One without a marker is accepted. */
 int layout_check_format(struct store *store, struct io_error *e);
-/* Objects with other names are ignored. The first lists everything, the second only the IDs. */
+/* Objects with other names are ignored. The first lists everything, the second only the IDs and
+ * the WALs. */
 int catalog_load(struct store *store, struct catalog *ret, struct io_error *e);
 int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e);
 void catalog_fini(struct catalog *c); /* also after a failure */
-/* Replaces all lists but the segments, or after a failure none. */
+/* Replaces all lists but the segments, or after a failure none. The WALs are dropped. */
 int timeline_load_backups(struct store *store, struct timeline *t, struct io_error *e);
 /* Adds the segments that begin at or before a revision. */
 int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,

@@ -86,11 +86,26 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->incarnation = field_id(view, "incarnation");
     o->member_id = field_id(view, "id");
     o->rank = 0;
-    json_array_foreach(json_object_get(view, "members"), i, other)
-        o->rank += field_id(other, "id") < o->member_id && field_flag(other, "connected");
-    *ret_has_leader = field_id(view, "leader") != 0;
-    if (o->cluster_id == 0 || o->member_id == 0)
-        return io_fail(e, IO_TRANSIENT, "the member at %s has no cluster yet", m->endpoint);
+    *ret_has_leader = false;
+    json_array_foreach(json_object_get(view, "members"), i, other) {
+        uint64_t id = field_id(other, "id"), wal = field_id(other, "wal");
+
+        o->rank += id < o->member_id && field_flag(other, "connected");
+        if (wal == 0 || o->wals.count == ARRAY_LEN(o->wals.list))
+            continue;
+        if (id == o->member_id)
+            o->wal = wal;
+        o->wals.list[o->wals.count++] = wal;
+        if (id == field_id(view, "leader")) {
+            o->wals.list[o->wals.count - 1] = o->wals.list[0];
+            o->wals.list[0] = wal;
+            *ret_has_leader = true;
+        }
+    }
+    if (o->cluster_id == 0 || o->wal == 0)
+        return io_fail(e, IO_TRANSIENT,
+                       "the member at %s has no cluster yet, or runs an earlier release",
+                       m->endpoint);
     return 0;
 }
 
@@ -156,8 +171,9 @@ int member_observe(struct member *m, struct io_error *e)
     if ((!o.is_current && read_revision(m, true, &o, e) != 0) ||
         read_view(m, &o, &has_leader, e) != 0)
         return -1;
-    if (o.cluster_id != before.cluster_id || o.incarnation != before.incarnation)
+    if (o.wal != before.wal || o.incarnation != before.incarnation)
         return io_fail(e, IO_TRANSIENT, "the member at %s has just been replaced", m->endpoint);
+    o.is_current = o.is_current && has_leader;
     m->seen = o;
     return 0;
 }

@@ -7,8 +7,23 @@
 
 #define MEMBER_TIMEOUT_NS UINT64_C(5000000000)
 
+/* The random numbers of the WALs that a member replicates with, and its own. The leader's is first. */
+struct wals {
+    uint64_t list[64];
+    size_t count;
+};
+
+static inline bool wals_have(const struct wals *w, uint64_t wal)
+{
+    for (size_t i = 0; i < w->count; i++)
+        if (w->list[i] == wal)
+            return true;
+    return false;
+}
+
 struct observation {
-    uint64_t cluster_id, incarnation, member_id;
+    uint64_t cluster_id, incarnation, member_id, wal;
+    struct wals wals;
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;
     /* Whether a quorum has confirmed it. Only then are the other fields set. */

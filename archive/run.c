@@ -65,13 +65,12 @@ static int attach(struct service *v, struct io_error *e)
     struct timeline_id id;
     bool is_new;
 
-    if (site_find_timeline(s, v->spent, &id, &is_new, e) != STATUS_OK)
-        return -1;
-    if (is_new && !s->member.seen.is_current)
-        return io_fail(e, IO_TRANSIENT, "the member has no quorum");
-    if (is_new && layout_put_json(s->store, name_of_timeline(&id).text, json_object(), e) != 0)
+    s->enrolled.count = 0;
+    if (site_find_timeline(s, v->spent, &id, &is_new, e) != STATUS_OK ||
+        (is_new && site_enroll(s, &id, e) != 0))
         return -1;
     s->timeline.id = id;
+    s->wal = s->member.seen.wal;
     if (schedule_look(&v->schedule, s, e) == 0 &&
         (head_get(s->store, &id, &s->timeline.head, e) == 0 || e->code == IO_NOT_FOUND ||
          e->code == IO_CORRUPT)) {
@@ -82,9 +81,29 @@ static int attach(struct service *v, struct io_error *e)
     return -1;
 }
 
+/* Hands the timeline on to new members, unless those show that the cluster has a later one. */
+static int follow_members(struct service *v, struct io_error *e)
+{
+    const struct wals *wals = &v->site.member.seen.wals;
+    size_t known = 0;
+
+    while (known < wals->count && wals_have(&v->site.enrolled, wals->list[known]))
+        known++;
+    if (known == wals->count)
+        return 0;
+    if (uploader_check_timeline(&v->uploader, &v->site, e) != 0)
+        return -1;
+    return v->uploader.is_displaced ? 0 : site_enroll(&v->site, &v->site.timeline.id, e);
+}
+
+/* A copy of a disk has the same WAL. The timeline was read before the observation. */
 static bool has_other_history(const struct service *v)
 {
-    return site_is_behind_timeline(&v->site) ||
+    const struct timeline *t = &v->site.timeline;
+    const struct backup *b = timeline_newest_backup(t);
+    const struct observation *o = &v->site.member.seen;
+
+    return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
            (v->uploader.feed != NULL && feed_state(v->uploader.feed).is_diverged);
 }
 
@@ -126,7 +145,9 @@ static int step(struct service *v, struct io_error *e)
     }
     if (u->feed != NULL)
         r = feed_resume(u->feed, e);
-    if (s->settings.archive && uploader_step(u, s, false, e) != 0)
+    if (follow_members(v, e) != 0)
+        return -1;
+    if (s->settings.archive && !u->is_displaced && uploader_step(u, s, false, e) != 0)
         r = -1;
     if (u->is_displaced || (u->feed != NULL && feed_state(u->feed).is_diverged))
         return r;

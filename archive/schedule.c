@@ -155,6 +155,7 @@ static int step_authority(struct schedule *c, struct site *s, struct io_error *e
 
 static int start_child(struct schedule *c, struct site *s, enum reason reason, struct io_error *e)
 {
+    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRIx64, s->timeline.id.text, s->wal);
     const char *const argv[] = {"conclave-archive",
                                 "backup",
                                 "--settings",
@@ -164,7 +165,7 @@ static int start_child(struct schedule *c, struct site *s, enum reason reason, s
                                 "--endpoints",
                                 s->args->endpoint,
                                 "--timeline",
-                                s->timeline.id.text,
+                                timeline,
                                 "--reason",
                                 reason_names[reason],
                                 NULL};

@@ -55,6 +55,14 @@ void site_fini(struct site *s)
     member_fini(&s->member);
 }
 
+static bool shares_wal(const struct timeline *t, const struct observation *o)
+{
+    for (size_t i = 0; i < t->wal_count; i++)
+        if (wals_have(&o->wals, t->wals[i]))
+            return true;
+    return false;
+}
+
 enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
                                bool *ret_is_new, struct io_error *e)
 {
@@ -68,20 +76,25 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
         return STATUS_FAILED;
     for (size_t i = 0; i < c.count; i++) {
         const struct timeline_id *id = &c.timelines[i].id;
+        bool is_shared = shares_wal(&c.timelines[i], o);
 
-        is_related = is_related || id->cluster_id == o->cluster_id || id->cluster_id == continued;
-        if (id->cluster_id == o->cluster_id && id->incarnation == o->incarnation &&
+        is_related = is_related || is_shared || id->cluster_id == continued;
+        if (is_shared && id->cluster_id == o->cluster_id && id->incarnation == o->incarnation &&
             id->number > MAX(own.number, spent))
             own = *id;
         if (id->number >= newest.number)
             newest = *id;
     }
+    if (own.number == 0 && !o->is_current) /* The others' WALs may be there. */
+        return REFUSE(e, STATUS_FAILED, "the member has no quorum");
     if (c.count > 0 && !is_related)
         return REFUSE(e, STATUS_FOREIGN,
-                      "%s has the backups of another cluster, %" PRIx64
+                      "%s has the backups of another cluster%s, %" PRIx64
                       ". Choose another location, or if this cluster was restored from there, "
                       "run \"conclave backup\" with --continue %" PRIx64,
-                      store_location(s->store), newest.cluster_id, newest.cluster_id);
+                      store_location(s->store),
+                      newest.cluster_id == o->cluster_id ? " with the same ID" : "",
+                      newest.cluster_id, newest.cluster_id);
     *ret_is_new = own.number == 0;
     *ret = own.number != 0
                ? own
@@ -89,19 +102,21 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
     return STATUS_OK;
 }
 
-bool site_is_on_timeline(const struct site *s)
+int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
-    return s->timeline.id.cluster_id == s->member.seen.cluster_id &&
-           s->timeline.id.incarnation == s->member.seen.incarnation;
+    const struct wals *wals = &s->member.seen.wals;
+
+    for (size_t i = 0; i < wals->count; i++)
+        if (layout_put_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) != 0)
+            return -1;
+    s->enrolled = *wals;
+    return 0;
 }
 
-bool site_is_behind_timeline(const struct site *s)
+bool site_is_on_timeline(const struct site *s)
 {
-    const struct backup *b = timeline_newest_backup(&s->timeline);
-    const struct observation *o = &s->member.seen;
-
-    return o->is_current &&
-           o->revision < MAX(s->timeline.head.revision, b != NULL ? b->revision : 0);
+    return s->timeline.id.number != 0 && s->wal == s->member.seen.wal &&
+           s->timeline.id.incarnation == s->member.seen.incarnation;
 }
 
 uint64_t site_recipients_digest(const struct site *s)

@@ -17,6 +17,8 @@ struct site {
     struct store *store;
     struct member member;
     struct timeline timeline; /* without segments; its number is 0 until one is chosen */
+    uint64_t wal;             /* the member's at that time */
+    struct wals enrolled;     /* the last ones that were written there */
 };
 
 /* Functions that take an io_error return 0 or -1, unless they return a status. */
@@ -32,13 +34,16 @@ void site_fini(struct site *s);
 /*
  * Finds the newest timeline of the observed cluster, or else names a new one, for which *ret_is_new
  * is set. Timelines up to the number `spent` are of another history. Writes nothing.
+ *
+ * The IDs are not enough, since a cluster that is wiped or restored again has the same ones. The
+ * timeline must also name a WAL that the member has or replicates with.
  */
 enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
                                bool *ret_is_new, struct io_error *e);
-/* Whether the observed cluster has the IDs of the timeline. */
+/* Adds the observed WALs to a timeline. */
+int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e);
+/* Whether the observed member is still the one for which the timeline was chosen. */
 bool site_is_on_timeline(const struct site *s);
-/* Whether the timeline, as read before the observation, has revisions that the cluster lacks. */
-bool site_is_behind_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
 /* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */

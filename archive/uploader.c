@@ -145,16 +145,22 @@ static void begin_chain(struct site *s, int64_t lost)
     head->tail = 0;
 }
 
-static int take_over(struct uploader *u, struct site *s, struct io_error *e)
+int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error *e)
 {
-    struct head *head = &s->timeline.head;
     struct timeline_id newest;
     bool is_new;
 
     if (site_find_timeline(s, 0, &newest, &is_new, e) != STATUS_OK)
         return -1;
     u->is_displaced = is_new || newest.number != s->timeline.id.number;
-    if (!u->is_displaced && look(u, s, e) != 0)
+    return 0;
+}
+
+static int take_over(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+
+    if (uploader_check_timeline(u, s, e) != 0 || (!u->is_displaced && look(u, s, e) != 0))
         return -1;
     if (u->is_displaced || !is_overdue(u, s))
         return 0;

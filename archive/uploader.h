@@ -24,6 +24,8 @@ struct uploader {
 
 /* Keeps the timeline's head current. `is_final` uploads what there is at once. Returns 0 or -1. */
 int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e);
+/* Sets is_displaced from the list of timelines. Returns 0 or -1. */
+int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error *e);
 void uploader_fini(struct uploader *u);
 
 #endif

@@ -17,6 +17,7 @@
 #include "raftd/raftd.h"
 #include "raftd/raftd_conf.h"
 #include "raftd/requests/changes.h"
+#include "raftd/wal/wal.h"
 
 enum { SILENCE_MS_MAX = 5000 }; /* Followers ping each other every other second. */
 
@@ -51,6 +52,17 @@ bool raftd_view_hears(const struct raftd *r, uint64_t id)
            self_now_ms(&r->self) - stats.last_seen_ms < SILENCE_MS_MAX;
 }
 
+/* The WAL of a member that certainly has this one's history, or 0. A peer that is merely connected
+ * may be left from an earlier cluster with the same IDs. */
+static uint64_t shared_wal(const struct raftd *r, uint64_t id, bool follows)
+{
+    if (id == r->self.member_id)
+        return disk_wal(r->disk) != NULL ? wal_number(disk_wal(r->disk)) : 0;
+    return r->logs != NULL && (follows || id == consensus_status(r->consensus)->leader)
+               ? peer_logs_known_log(r->logs, id)
+               : 0;
+}
+
 static void put_member(const struct raftd *r, const struct raftd_member *m, struct buf *b)
 {
     const struct raft *raft = consensus_raft(r->consensus);
@@ -58,6 +70,9 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
     CLEANUP(url_list_fini) struct url_list client_urls = {0};
     struct raft_progress progress;
     struct peer_stats stats;
+    bool follows =
+        raft != NULL && raft_get_progress(raft, m->id, &progress) && progress.match_index != 0;
+    uint64_t wal = shared_wal(r, m->id, follows);
 
     url_list_split(bytes_str(m->client_urls), &client_urls);
     buf_appendf(b, "{\"id\":\"%" PRIx64 "\",\"name\":", m->id);
@@ -72,8 +87,10 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
     /* A new leader does not know the position of a member that it has not heard from. */
     if (m->id == r->self.member_id && consensus_is_leader(r->consensus))
         buf_appendf(b, ",\"lag\":0");
-    else if (raft != NULL && raft_get_progress(raft, m->id, &progress) && progress.match_index != 0)
+    else if (follows)
         buf_appendf(b, ",\"lag\":%" PRIu64, commit_index - MIN(commit_index, progress.match_index));
+    if (wal != 0)
+        buf_appendf(b, ",\"wal\":\"%" PRIx64 "\"", wal);
     buf_append_u8(b, '}');
 }
 

@@ -355,30 +355,42 @@ def test_timelines():
         with altered(dict.fromkeys(site.files("0002*/backups/*.db*"))):
             expect("a newer timeline without a backup is not passed over", "--timeline 0001-" in site.refusal())
 
-        # A wiped member bootstraps with the same IDs. Its revision is higher than the archive's, and then lower.
-        # A backup is due before it may take over.
-        (head,) = site.files("0001*/head.json")
-        replace_json(head, {**json.loads(read(head)), "uploader": "1"})
-        site.set(interval_s=1)
-        for number, writes in ((3, 5), (4, 0)):
-            archiver.member.crash()
-            shutil.rmtree(archiver.member.data_dir)
-            archiver.member.start()
-            for i in range(writes):
-                put(client, f"wiped{i}")
-            if writes == 0:
-                site.set(continues=None)
-                expect("it cannot be set up there unasked", "same ID" in site.check(archiver.member, status=5))
-                site.set(continues=old_id)
-                site.check(archiver.member)
+        # A wiped member bootstraps with the same IDs, and neither its revision nor its history gives it away.
+        member, saved = archiver.member, f"{site.dir}/saved"
+
+        def replace_disk(source, writes):
+            member.crash()
+            shutil.rmtree(member.data_dir)
+            if source:
+                shutil.copytree(source, member.data_dir)
+            member.start()
+            member.wait_healthy()
+            return [put(client, f"{writes}-{i}") for i in range(writes)]
+
+        def begins(number):
             archiver.start()
-            until("a wiped cluster gets a timeline", lambda n=number: site.files(f"000{n}*/backups/*-schedule.*.json"))
+            until(f"timeline {number} begins", lambda: site.files(f"000{number}*/backups/*-schedule.*.json"))
+            archiver.reach(put(client, "key"), now_ms())
             archiver.stop()
+        compact(client, replace_disk(None, 5)[-1])
+        site.set(interval_s=1)
+        site.check(member)
+        member.stop()
+        shutil.copytree(member.data_dir, saved)
+        member.start()
+        begins(3)
+        # An older copy of its disk has a higher revision than the archive, and then a lower one.
+        # A backup is due before it may take over.
+        (head,) = site.files("0003*/head.json")
+        replace_json(head, {**json.loads(read(head)), "uploader": "1"})
+        for number, writes in ((4, 5), (5, 0)):
+            replace_disk(saved, writes)
+            begins(number)
         site.set(interval_s=3600)
         archiver.start().reach(put(client, "key"), now_ms())
-        (head,) = site.files("0004*/head.json")
+        (head,) = site.files("0005*/head.json")
         ahead = {**json.loads(read(head)), "revision": 100}
-        until("it leaves the timeline to a clone that has its ID", lambda: site.files("0005*") or replace_json(head, ahead))
+        until("it leaves the timeline to a clone that has its ID", lambda: site.files("0006*") or replace_json(head, ahead))
         archiver.stop()
         os.rename(site.location, f"{site.dir}/unmounted")
         os.mkdir(site.location)
@@ -386,6 +398,38 @@ def test_timelines():
         os.rename(f"{site.dir}/unmounted", site.location)  # It fails unless the directory is still empty.
         expect("the first timeline is untouched", site.files("0001*/*/*"), old_objects)
         expect("and restorable", site.fetch(at(old_ms))["revision"], fork + 1)
+
+
+def test_a_timeline_outlives_its_members_but_not_a_wipe():
+    with Cluster(1, flags=FAST) as cluster, Site(cluster.start(), archive=False, keep=1) as site:
+        (old,) = cluster.members
+        old.own_way = cluster.way()
+        site.check(old)
+        first = site.archiver(old).start()
+        first.reach(1)
+        new = cluster.add_member()
+        new.start()
+        until("the new member is enrolled", lambda: len(site.files("timelines/*/*")) == 2)
+        first.stop()
+        cluster.move_leader(new)
+        cluster.remove_member(old)
+        old.crash()
+        second = site.archiver(new).start()
+        second.reach(1)
+        shutil.rmtree(f"{site.location}/timelines")  # A backup writes them again.
+        back_up(second)
+        second.stop()
+        expect("one timeline", len(site.timelines()), 1)
+        new.crash()
+        backups = site.backups()
+        shutil.rmtree(old.data_dir)
+        old.start()
+        old.wait_healthy()
+        expect("it cannot be set up there unasked", "same ID" in site.check(old, status=5))
+        site.set(continues=site.timelines()[0]["cluster_id"], interval_s=1)
+        first.start()
+        until("the wiped cluster makes backups", lambda: site.files("0002*/backups/*-000002-*.json"))
+        expect("which displace none", site.timelines()[0]["backups"], backups)
 
 
 def test_members_take_over():
@@ -431,6 +475,12 @@ def test_members_take_over():
         bucket.up()
         third.wait("without a quorum it uploads what it has", lambda s: "quorum" in s["error"] and s["archive_revision"] == last)
         throughout("but it claims no later time", lambda: third.status()["archive_ms"] < crashed_ms + 1000, 8 * PERIOD_S)
+        third.stop()
+        (head,) = (name for name in bucket.keys() if name.endswith("head.json"))
+        bucket.objects[head] = json.dumps({**json.loads(bucket.objects[head]), "revision": last - 1, "tail": 0}).encode()
+        third.start()
+        until("it uploads that again after a start", lambda: json.loads(bucket.objects[head])["revision"] == last)
+        expect("and does not date it by its own clock", site.timelines()[0]["spans"][-1]["last_ms"] < crashed_ms + 1000)
         site.fetch()
         with restored(site.output, cluster.user) as copy, copy.client() as other:
             expect("the users and the last write", other.get("last")[0].mod_revision, last)
