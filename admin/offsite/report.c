@@ -88,6 +88,8 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
     put_settings(&text, &s);
     buf_appendf(&text, "CA:           %s\n", describe_ca(m, &s, &status));
     put_status(&text, &status);
+    if (lists)
+        admin_progress("Listing %s.", s.location);
     failed =
         lists ? access_run_archive(settings, words, (struct admin_run){.out = &list, .err = &err})
               : 0;

@@ -20,6 +20,8 @@
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/cli/moment.h"
+#include "lib/offsite/settings.h"
+#include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -45,10 +47,10 @@ static int check_others_stopped(const struct managed *m, json_t *authority,
 {
     CLEANUP(guard_fini) struct guard g = {0};
 
-    if (authority != NULL)
-        return restore_ca_check(m, authority, ctl_args_string(args, "expel"));
+    /* A host without a CA knows of no others, and a new CA does not concern them. */
     if (!m->is_enrolled)
-        return 0; /* This host knows of no others, and the new CA does not concern them. */
+        return authority != NULL ? restore_ca_check(m, authority, ctl_args_string(args, "expel"))
+                                 : 0;
     guard_look(&g, m, GUARD_RESTORE);
     return guard_check(&g, ctl_args_string(args, "expel"), false);
 }
@@ -64,11 +66,15 @@ static int check_authority(const struct managed *m, const struct ctl_args *args)
     return managed_check_authority(m);
 }
 
-static int check_ca_flags(const struct managed *m, const struct restore_source *source,
-                          const struct ctl_args *args)
+/* An enrolled host may be one whose restore was interrupted, with a new CA or with the stored one. */
+static int choose_ca(const struct managed *m, struct restore_source *source,
+                     const struct ctl_args *args)
 {
-    if (m->is_enrolled && ctl_args_bool(args, "new-ca"))
-        return admin_fail_usage("--new-ca is for a host without a cluster, and this one has a CA");
+    if (m->is_enrolled && ctl_args_bool(args, "new-ca") && !restore_ca_is_unused(m))
+        return admin_fail_usage(
+            "this host has a CA that others use. For a new one, run `conclave leave --force` first");
+    if (m->is_enrolled && source->authority != NULL && !restore_ca_compare(m, source->authority))
+        json_decref(TAKE(source->authority));
     if (source->authority != NULL &&
         (ctl_args_given(args, "cluster-name") || ctl_args_given(args, "cert-lifetime")))
         return admin_fail_usage(
@@ -175,8 +181,11 @@ static int run(const struct ctl_args *args)
         check_authority(&m, args) < 0 || init_plan(&m, args) < 0)
         return -1;
     source.trust_dir = m.trust_dir;
-    source.wants_authority = !m.is_enrolled && !ctl_args_bool(args, "new-ca");
-    if (restore_source_open(&source) < 0 || check_ca_flags(&m, &source, args) < 0 ||
+    /* A member whose off-host backups work must not depend on the stored CA. */
+    source.wants_authority =
+        !ctl_args_bool(args, "new-ca") &&
+        !(m.is_enrolled && trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE));
+    if (restore_source_open(&source) < 0 || choose_ca(&m, &source, args) < 0 ||
         verify(&source, &backup) < 0 || check_others_stopped(&m, source.authority, args) < 0 ||
         confirm(&m, &source, yes) < 0 ||
         (!yes && check_others_stopped(&m, source.authority, args) < 0))
@@ -185,8 +194,8 @@ static int run(const struct ctl_args *args)
         json_pack("{sI sb sO*}", "revision", (json_int_t)(field_number(backup, "revision") + bump),
                   "ca_restored", source.authority != NULL, "fetched", source.fetched);
     /* With the timer stopped, the new cluster gets a first backup of its own. */
-    if ((source.authority != NULL ? restore_ca_install(&m, source.authority)
-                                  : init_create_ca(&m, args)) < 0 ||
+    if ((source.authority != NULL && !m.is_enrolled ? restore_ca_install(&m, source.authority)
+                                                    : init_create_ca(&m, args)) < 0 ||
         restore(&m, source.path, bump) < 0 || managed_take_over(&m, result) < 0 ||
         managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
         managed_back_up(&m) < 0)

@@ -1,6 +1,7 @@
 /* See restore_ca.h. */
 #include "admin/recovery/restore_ca.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include "admin/cli/output.h"
@@ -14,6 +15,23 @@
 #include "lib/util/buf.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
+
+bool restore_ca_is_unused(const struct managed *m)
+{
+    json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
+    json_auto_t *own = registry_keys_of(registry, m->host.key_id);
+
+    return json_object_size(registry_table(registry, "hosts")) == json_array_size(own);
+}
+
+bool restore_ca_compare(const struct managed *m, const json_t *authority)
+{
+    if (field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain))
+        return registry_get(authority, "hosts", m->host.key_id) == NULL;
+    admin_warn(
+        "the location has another CA, which is NOT restored, so its hosts and clients cannot connect. To restore it, run `conclave leave --force` here first");
+    return false;
+}
 
 static int create(const struct managed *m, const char *dir, json_t *authority)
 {
@@ -77,22 +95,34 @@ int restore_ca_install(const struct managed *m, json_t *authority)
     return create(m, m->trust_dir, authority);
 }
 
+/* The values come from the location, and the line is for root's shell. */
+static void put_flag(struct buf *b, const char *flag, const char *value)
+{
+    buf_appendf(b, " --%s '", flag);
+    for (const char *c = value; *c != '\0'; c++)
+        if (*c == '\'')
+            buf_appendf(b, "'\\''");
+        else
+            buf_append_u8(b, iscntrl((unsigned char)*c) ? '?' : (uint8_t)*c);
+    buf_append_u8(b, '\'');
+}
+
 static void put_resumption(struct buf *b, const struct offsite_settings *s, const char *cluster_id,
                            const char *credentials_file)
 {
-    bool is_bucket = *s->location != '/', has_file = *credentials_file != '\0' &&
-                                                     strchr(credentials_file, '\'') == NULL &&
-                                                     !starts_with(credentials_file, "/dev/");
+    bool is_bucket = *s->location != '/';
+    bool has_file = *credentials_file != '\0' && !starts_with(credentials_file, "/dev/");
 
     buf_appendf(
         b,
-        "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup --to '%s' --continue %s",
-        is_bucket && !has_file ? ", with the AWS_* variables set" : "", s->location, cluster_id);
+        "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup",
+        is_bucket && !has_file ? ", with the AWS_* variables set" : "");
+    put_flag(b, "to", s->location);
+    buf_appendf(b, " --continue %s", cluster_id);
     if (is_bucket && has_file)
-        buf_appendf(b, " --credentials-file '%s'", credentials_file);
+        put_flag(b, "credentials-file", credentials_file);
     for (size_t i = 0; i < s->recipient_count; i++)
-        buf_appendf(b, " --encrypt-to '%.*s'", (int)strcspn(s->recipients[i], "'"),
-                    s->recipients[i]);
+        put_flag(b, "encrypt-to", s->recipients[i]);
     if (s->keep != OFFSITE_KEEP_DEFAULT)
         buf_appendf(b, " --keep %" PRId64, s->keep);
     if (s->interval_s != OFFSITE_INTERVAL_S_DEFAULT)

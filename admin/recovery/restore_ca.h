@@ -4,6 +4,10 @@
 
 #include "admin/membership/managed.h"
 
+/* Whether this host's CA has certified no other host or client. */
+bool restore_ca_is_unused(const struct managed *m);
+/* Whether this host's CA was restored from `authority`. Warns if the two are unrelated. */
+bool restore_ca_compare(const struct managed *m, const json_t *authority);
 /* Applies the guard to the members that `authority` names, and changes nothing. */
 int restore_ca_check(const struct managed *m, json_t *authority, const char *expel);
 int restore_ca_install(const struct managed *m, json_t *authority);

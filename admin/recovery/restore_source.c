@@ -14,6 +14,7 @@
 #include "lib/offsite/settings.h"
 #include "lib/stream/pack.h"
 #include "lib/stream/plain_file.h"
+#include "lib/trust/authority.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
@@ -91,7 +92,7 @@ static int fetch(struct restore_source *s)
     if ((fd = open(output, O_RDONLY | O_CLOEXEC)) < 0)
         return admin_fail_path(output, errno);
     if (s->wants_authority && field_flag(s->fetched, "authority") &&
-        (s->authority = json_load_file(authority, 0, NULL)) == NULL)
+        !registry_has_signing_key(s->authority = json_load_file(authority, 0, NULL)))
         return admin_fail("the stored CA is corrupt; to restore without it, add --new-ca");
     time_ms = field_number(s->fetched, "time_ms");
     s->point = xasprintf("revision %" PRId64 "%s%s", field_number(s->fetched, "revision"),

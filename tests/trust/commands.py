@@ -5,9 +5,12 @@ import gzip
 import http.server
 import ipaddress
 import json
+import os
 import re
+import shlex
 import shutil
 import socketserver
+import subprocess
 import threading
 from functools import partial
 
@@ -472,3 +475,45 @@ def offsite_settings_reach_all_members_and_no_other_host():
         insist(lambda: n3.ask("offsite", settings=None))
         until("they are off", lambda: [keep_at(host) for host in (n1, n2, n3)] == [None] * 3)
         expect([host for host in e.hosts if "s3cr3t" in host.log()], [], "logs with the secret")
+
+
+@case
+def interrupted_restore_of_a_ca_is_repeated():
+    def restore(host, *flags, status=1):
+        """Fails when it is about to start the member, unless it is expected to succeed."""
+        (host.root / "systemctl").write_text('#!/bin/sh\necho active\n' + '[ "$1" != stop ]\n' * (status != 0))
+        (host.root / "systemctl").chmod(0o755)
+        (host.root / "log").touch()
+        host.environment |= {"CONCLAVE_LIBEXECDIR": str(helpers), "PATH": f"{host.root}:{os.environ['PATH']}"}
+        done = subprocess.run([host.prefix / "bin/conclave", "restore", helpers, "--yes", f"--name={host.name}",
+                               f"--address={host.address}", *flags], capture_output=True, text=True, timeout=120,
+                              env=host.environment | {"CONCLAVE_ROOT": str(host.root)}, check=False)
+        expect(done.returncode, status, f"the status after {done.stderr}")
+        return done.stdout + done.stderr
+
+    with Estate() as e:
+        n1, helpers, new, copy = e.first, e.dir / "helpers", Host(e, "new"), Host(e, "copy")
+        shutil.copytree(e.prefix / "libexec/conclave", helpers, copy_function=os.symlink, ignore=lambda *_: ["conclave-archive"])
+        (helpers / "conclave-archive").write_text(
+            f'#!/bin/sh\ncp {BACKUP} "$5"\n[ "$6" != --authority-output ] || cp {e.dir}/ca "$7"\n'
+            """echo '{"revision": 1, "cluster_id": "7", "authority": true}'\n""")
+        (helpers / "conclave-archive").chmod(0o755)
+        (e.dir / "ca").write_text("{}")
+        expect("stored CA is corrupt" in restore(new), True, "the refusal of an empty CA")
+        insist(lambda: n1.ask("offsite", settings={"location": "/mnt/it's", "recipients": ["ssh-ed25519 A Jo's"]}))
+        (e.dir / "ca").write_text(n1.read("authority/registry.json"))
+        n1.stop()
+        for flags in (["--new-ca"], ["--new-ca"], []):
+            said = restore(copy, *flags)
+            expect(("Restoring." in said, "NOT restored" in said), (True, not flags), f"{flags} said {said!r}")
+        restore(new)
+        restore(new, "--new-ca", status=2)
+        e.add_member(new.peer_url, name="new")
+        e.force(new)
+        new.start()
+        config = new.root / "etc/conclave/conclave.yml"
+        config.write_text(config.read_text().replace("cluster:\n", f"admin-socket: {new.root}/admin.sock\ncluster:\n  proxy: 'off'\n"))
+        lines = [shlex.split(line) for line in restore(new, status=0).splitlines() if line.startswith("    conclave ")]
+        expect(lines[:2], [["conclave", "renumber", f"new={new.address}"],
+                           ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's"]], "the advice")
+        expect(n1.key_id() in new.read("revoked"), True, "whether the former member is revoked")
