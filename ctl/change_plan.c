@@ -8,6 +8,7 @@
 #include <unistd.h>
 #include "ctl/change_spool.h"
 #include "ctl/ctl_progress.h"
+#include "ctl/print.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/xmalloc.h"
@@ -61,8 +62,7 @@ struct change_plan *change_plan_new(struct ctl *c)
 
     ctl_globals(c);
     assert(c->client == NULL);
-    if (c->format != CTL_FORMAT_SIMPLE && c->format != CTL_FORMAT_JSON)
-        ctl_die(CTL_EXIT_BAD_FEATURE, "this command has the output formats simple and json");
+    print_require_simple_or_json(c);
     if (c->request_bytes_max == 0)
         c->request_bytes_max = INT32_MAX;
     *p = (struct change_plan){.c = c,

@@ -8,6 +8,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl_moment.h"
 #include "ctl/event_reader.h"
+#include "ctl/print.h"
 #include "ctl/range_reader.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
@@ -92,7 +93,7 @@ static void print_group(struct history *h)
     request.revisions = h->revisions;
     request.n_revisions = h->count;
     if (h->times.loop != NULL && h->count > 0)
-        times = ctl_moment_times(&h->times, &request);
+        times = ctl_moment_times(&h->times, &request, true);
     for (size_t i = 0; i < h->count; i++) {
         /* Just before the recorded time, so that "revert --to" with it excludes the change. */
         int64_t time_ms = times != NULL && times->times_ms[i] > 0 ? times->times_ms[i] - 1 : 0;
@@ -111,10 +112,7 @@ static void print_group(struct history *h)
 static struct bytes keep(struct history *h, struct bytes bytes)
 {
     h->bytes += bytes.len;
-    return bytes.len == 0
-               ? BYTES_EMPTY
-               : bytes_of(memcpy(arena_alloc(&h->arena, bytes.len), bytes.data, bytes.len),
-                          bytes.len);
+    return bytes_of(arena_copy(&h->arena, bytes.data, bytes.len), bytes.len);
 }
 
 static void add_line(struct history *h, struct line line)
@@ -177,7 +175,7 @@ static void on_compacted(void *user, int64_t compact_revision)
 static void connect_for_times(struct history *h)
 {
     const Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
-    Conclavepb__TimesResponse *response = ctl_moment_times(h->c, &request);
+    Conclavepb__TimesResponse *response = ctl_moment_times(h->c, &request, false);
 
     if (response == NULL) {
         fputs("This server records no times, so only revisions are shown.\n", stderr);
@@ -223,8 +221,7 @@ static int run_history(struct ctl *c, struct ctl_args *a)
     struct grpc_error error = {0};
 
     ctl_globals(c);
-    if (c->format != CTL_FORMAT_SIMPLE && c->format != CTL_FORMAT_JSON)
-        ctl_die(CTL_EXIT_BAD_FEATURE, "this command has the output formats simple and json");
+    print_require_simple_or_json(c);
     h.c = c;
     h.is_short = c->format == CTL_FORMAT_SIMPLE && !ctl_args_bool(a, "full");
     h.limit = (uint64_t)ctl_args_int(a, "limit");

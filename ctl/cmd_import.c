@@ -59,12 +59,9 @@ static int try_read(struct import *im, const struct key_value *wanted, size_t co
     }
     txn.success = list;
     txn.n_success = count;
-    while ((code = ctl_try(im->c, &etcd_method_txn, &txn, ret, ret_error)) != 0 &&
-           im->revision != 0 && ctl_retry_helps(code, ret_error->message) &&
-           !ctl_retry_is_over(im->c, since_ns)) {
-        grpc_error_fini(ret_error);
-        ctl_retry_pause(im->c);
-    }
+    do
+        code = ctl_try(im->c, &etcd_method_txn, &txn, ret, ret_error);
+    while (code != 0 && im->revision != 0 && ctl_retry(im->c, since_ns, ret_error));
     return code;
 }
 
@@ -124,9 +121,7 @@ static void compare_batch(struct import *im)
 static struct bytes keep(struct import *im, struct bytes bytes)
 {
     im->batch_bytes += bytes.len;
-    if (bytes.len != 0)
-        bytes.data = memcpy(arena_alloc(&im->arena, bytes.len), bytes.data, bytes.len);
-    return bytes;
+    return bytes_of(arena_copy(&im->arena, bytes.data, bytes.len), bytes.len);
 }
 
 static void take_key(void *user, const struct key_value *kv, uint64_t line)

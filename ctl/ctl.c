@@ -305,12 +305,16 @@ int ctl_run(struct loop *loop, const char *const *argv, const char *const *env, 
     return WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
 }
 
-int ctl_run_restore(const char **argv)
+char *ctl_libexec_path(const char *name)
 {
     const char *dir = getenv("CONCLAVE_LIBEXECDIR");
-    CLEANUP(freep)
-    char *program =
-        xasprintf("%s/conclave-restore", dir != NULL && *dir != '\0' ? dir : LIBEXECDIR);
+
+    return xasprintf("%s/%s", dir != NULL && *dir != '\0' ? dir : LIBEXECDIR, name);
+}
+
+int ctl_run_restore(const char **argv)
+{
+    CLEANUP(freep) char *program = ctl_libexec_path("conclave-restore");
     CLEANUP(freep) char *why = NULL;
     int status;
 

@@ -128,6 +128,7 @@ struct ctl_spawn_hook {
 };
 pid_t ctl_spawn_hooked(const char *const *argv, const char *const *env, size_t env_count,
                        unsigned flags, struct ctl_spawn_hook hook, char **ret_error);
+char *ctl_libexec_path(const char *name); /* of one of our programs; free() */
 /* conclave-restore with the arguments from argv[1] on, ended by NULL: its exit code. */
 int ctl_run_restore(const char **argv);
 char *ctl_signal_text(int signum); /* "signal: killed"; free() */

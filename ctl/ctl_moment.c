@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include "ctl/ctl_retry.h"
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
 
@@ -25,13 +26,18 @@ static ProtobufCMessage *ask_each(struct ctl *c, const Conclavepb__TimesRequest 
     return response;
 }
 
-Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request)
+Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request,
+                                            bool retries)
 {
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
     ProtobufCMessage *response = NULL;
     Conclavepb__TimesResponse *r;
-    int code = ctl_try(c, &etcd_method_times, request, &response, &error);
+    uint64_t since_ns = loop_clock_ns();
+    int code;
 
+    do
+        code = ctl_try(c, &etcd_method_times, request, &response, &error);
+    while (code != 0 && retries && ctl_retry(c, since_ns, &error));
     if (code != 0 && code != GRPC_UNIMPLEMENTED)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
     if (code != 0 && c->endpoint_count > 1)
@@ -57,7 +63,7 @@ static struct moment parse(struct ctl *c, const char *text)
     char *why;
 
     if (!moment_is_revision(text))
-        clock = ctl_moment_times(c, &request);
+        clock = ctl_moment_times(c, &request, false);
     if (moment_parse(text, clock != NULL ? clock->now_ms : clock_unix_ns() / 1000000, &moment,
                      &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "%s", why);
@@ -77,7 +83,7 @@ static int64_t revision_at(struct ctl *c, int64_t time_ms, int64_t *ret_oldest_m
 
     request.times_ms = &time_ms;
     request.n_times_ms = 1;
-    r = ctl_moment_times(c, &request);
+    r = ctl_moment_times(c, &request, false);
     if (r == NULL)
         fail_without_times();
     revision = r->revisions[0];
@@ -93,7 +99,7 @@ static void print_revision(struct ctl *c, int64_t revision)
 
     request.revisions = &revision;
     request.n_revisions = 1;
-    r = ctl_moment_times(c, &request);
+    r = ctl_moment_times(c, &request, false);
     if (r != NULL && r->times_ms[0] != 0)
         fprintf(stderr, "Revision %" PRId64 " was made at about %s.\n", revision,
                 moment_format((r->times_ms[0] - 1) / 1000 * 1000).text);

@@ -5,8 +5,10 @@
 #include "ctl/ctl.h"
 #include "lib/etcd/history.pb-c.h"
 
-/* The response of Times (ctl_answer_free), or NULL if no endpoint has that method. */
-Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request);
+/* The response of Times (ctl_answer_free), or NULL if no endpoint has that method. With
+ * `retries` it outlasts an election, for a command that has begun. */
+Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request,
+                                            bool retries);
 
 /*
  * The revision that `text` names, or that was current at that time. Prints what was understood on

@@ -33,4 +33,14 @@ static inline void ctl_retry_pause(struct ctl *c)
         loop_run_once(c->loop, loop_ms_from_ns(end_ns - now_ns));
 }
 
+/* If another attempt may help, pauses, clears the error and returns true. */
+static inline bool ctl_retry(struct ctl *c, uint64_t since_ns, struct grpc_error *error)
+{
+    if (!ctl_retry_helps(error->code, error->message) || ctl_retry_is_over(c, since_ns))
+        return false;
+    grpc_error_fini(error);
+    ctl_retry_pause(c);
+    return true;
+}
+
 #endif

@@ -125,12 +125,10 @@ static void catch_up(struct guarded_writer *w)
     int64_t revision;
 
     while (range_reader_current_revision(w->c, *w->args.range, &revision, &error) != 0) {
-        if (!ctl_retry_helps(error.code, error.message) || ctl_retry_is_over(w->c, w->success_ns)) {
+        if (!ctl_retry(w->c, w->success_ns, &error)) {
             fail(w, error.message);
             return;
         }
-        grpc_error_fini(&error);
-        ctl_retry_pause(w->c);
     }
     why = event_reader_reach(w->deletions, revision);
     if (why != NULL)

@@ -22,6 +22,7 @@ bool print_encoded_or_lines(const struct ctl *c, const void *message);
 /* The end of a command that says one line: that line, or the answer encoded. Frees the answer. */
 void print_done(const struct ctl *c, void *answer, const char *fmt, ...) PRINTF_LIKE(3, 4);
 NORETURN void print_unsupported(const struct ctl *c);
+void print_require_simple_or_json(const struct ctl *c); /* dies otherwise */
 NORETURN void print_marshal_unsupported(const char *go_type);
 
 void print_header_fields(const Etcdserverpb__ResponseHeader *header);

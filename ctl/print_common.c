@@ -40,6 +40,12 @@ void print_unsupported(const struct ctl *c)
             c->format == CTL_FORMAT_TABLE ? "table" : "fields");
 }
 
+void print_require_simple_or_json(const struct ctl *c)
+{
+    if (c->format != CTL_FORMAT_SIMPLE && c->format != CTL_FORMAT_JSON)
+        ctl_die(CTL_EXIT_BAD_FEATURE, "this command has the output formats simple and json");
+}
+
 void print_marshal_unsupported(const char *go_type)
 {
     ctl_die(CTL_EXIT_BAD_FEATURE, "marshal unsupported for type %s", go_type);

@@ -103,11 +103,8 @@ static void read_page(struct range_reader *r, bool is_first)
     while ((code = request_page(r)) != 0) {
         bool is_too_large = code == GRPC_RESOURCE_EXHAUSTED && r->limit > 1;
 
-        if (!is_too_large && (is_first || !ctl_retry_helps(code, r->error.message) ||
-                              ctl_retry_is_over(r->c, since_ns)))
+        if (!is_too_large && (is_first || !ctl_retry(r->c, since_ns, &r->error)))
             fail(r);
-        if (!is_too_large)
-            ctl_retry_pause(r->c);
         r->limit = MAX(r->limit / STEP, 1);
     }
     page = buf_bytes(&r->page);

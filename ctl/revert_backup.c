@@ -5,7 +5,6 @@
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include "ctl/backup_file.h"
-#include "install_dirs.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/compression.h"
 #include "lib/util/clock.h"
@@ -41,10 +40,7 @@ static int run_fetch(const struct ctl_args *a, const char *program, const char *
 
 static int open_fetched(const struct ctl_args *a, struct snapshot_file *ret, char **ret_error)
 {
-    const char *dir = getenv("CONCLAVE_LIBEXECDIR");
-    CLEANUP(freep)
-    char *program =
-        xasprintf("%s/conclave-archive", dir != NULL && *dir != '\0' ? dir : LIBEXECDIR);
+    CLEANUP(freep) char *program = ctl_libexec_path("conclave-archive");
     CLEANUP(freep) char *output = NULL;
     struct scratch_dir scratch = {0};
     char *why = scratch_dir_open(&scratch);

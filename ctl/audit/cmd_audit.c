@@ -9,6 +9,7 @@
 #include "ctl/export_file.h"
 #include "ctl/print.h"
 #include "lib/cli/ctl_text.h"
+#include "lib/http/http_path.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
@@ -271,14 +272,11 @@ static struct moment limit_of(const struct ctl_args *a, const char *flag)
 /* The log has v2 keys as absolute paths, whatever the client wrote. */
 static void clean_v2_range(const struct ctl_args *a, struct key_range *range, struct buf *path)
 {
-    const char *given = a->argv[0];
     static ProtobufCBinaryData end; /* lives as long as the range */
 
     if (a->argc != 1 || ctl_args_bool(a, "from-key"))
         return;
-    v2_path_clean(path, bytes_str(given));
-    if (range->end.len != 0 && path->len > 1 && given[strlen(given) - 1] == '/')
-        buf_append_u8(path, '/');
+    (range->end.len != 0 ? http_clean_path : v2_path_clean)(path, bytes_str(a->argv[0]));
     range->key = key_data(buf_bytes(path));
     if (range->end.len != 0)
         range->end = end = ctl_prefix_end(range->key);
@@ -317,8 +315,7 @@ static int run_audit(struct ctl *c, struct ctl_args *a)
         clean_v2_range(a, &all->range, &v2_path);
     ctl_globals(c);
     all->keeps_json = c->format == CTL_FORMAT_JSON;
-    if (!all->keeps_json && c->format != CTL_FORMAT_SIMPLE)
-        print_unsupported(c);
+    print_require_simple_or_json(c);
     /* From "--log *.log KEY", the shell makes a range. */
     if (ctl_args_given(a, "log") && a->argc == 2 && stat(a->argv[0], &st) == 0 &&
         S_ISREG(st.st_mode))

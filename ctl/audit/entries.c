@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include <xxhash.h>
+#include "lib/http/http_path.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -18,21 +19,18 @@ enum { DISORDER_US_MAX = 60000000 };
 
 /* ---- keys ---- */
 
-int logged_key_cmp(struct logged_key a, struct bytes b)
+/* Whether the order of `a` and `b`, as -1, 0 or 1, is from `min` to `max`. */
+static enum truth is_ordered(struct logged_key a, struct bytes b, int min, int max)
 {
     int order = bytes_cmp(a.start, b);
 
-    if (a.len > a.start.len && bytes_has_prefix(b, a.start))
-        return b.len == a.start.len ? 1 : CUT_ORDER;
-    return order < 0 ? -1 : order > 0;
-}
-
-/* Whether the order of `a` and `b` is from `min` to `max`. */
-static enum truth is_ordered(struct logged_key a, struct bytes b, int min, int max)
-{
-    int order = logged_key_cmp(a, b);
-
-    return order == CUT_ORDER ? MAYBE : order >= min && order <= max ? YES : NO;
+    if (a.len > a.start.len && bytes_has_prefix(b, a.start)) {
+        if (b.len > a.start.len)
+            return MAYBE; /* What was cut off decides. */
+        order = 1;
+    }
+    order = (order > 0) - (order < 0);
+    return order >= min && order <= max ? YES : NO;
 }
 
 static void match(const struct key_range *range, struct change *c)
@@ -62,24 +60,9 @@ static void match(const struct key_range *range, struct change *c)
 
 void v2_path_clean(struct buf *out, struct bytes path)
 {
-    size_t root = out->len;
-
-    for (size_t at = 0, len; at < path.len; at += len + 1) {
-        const uint8_t *slash = memchr(path.data + at, '/', path.len - at);
-        struct bytes name;
-
-        len = slash != NULL ? (size_t)(slash - path.data) - at : path.len - at;
-        name = bytes_of(path.data + at, len);
-        if (bytes_eq(name, BYTES_LIT(".."))) {
-            while (out->len > root && out->data[--out->len] != '/')
-                continue;
-        } else if (len != 0 && !bytes_eq(name, BYTES_LIT("."))) {
-            buf_append_u8(out, '/');
-            buf_append_bytes(out, name);
-        }
-    }
-    if (out->len == root)
-        buf_append_u8(out, '/');
+    http_clean_path(out, path);
+    if (out->len > 1 && out->data[out->len - 1] == '/')
+        out->len--;
 }
 
 /* ---- fields ---- */
@@ -133,15 +116,10 @@ static int64_t time_us_of(const char *text)
     return (int64_t)timegm(&tm) * 1000000 + strtol(rest, NULL, 10);
 }
 
-static void *keep(struct entries *all, const void *data, size_t len)
-{
-    return len != 0 ? memcpy(arena_alloc(&all->arena, len), data, len) : NULL;
-}
-
 /* Servers escape control characters, but the file may be from elsewhere. */
 static const char *keep_text(struct entries *all, const char *text)
 {
-    char *copy = keep(all, text, strlen(text) + 1);
+    char *copy = arena_copy(&all->arena, text, strlen(text) + 1);
 
     for (char *p = copy; *p != '\0'; p++)
         if ((uint8_t)*p < ' ' || *p == 0x7f)
@@ -156,8 +134,8 @@ static void add_change(struct entries *all, struct change c)
     match(&all->range, &c);
     if (c.is_hit == NO)
         return;
-    c.key.start.data = keep(all, c.key.start.data, c.key.start.len);
-    c.end.start.data = keep(all, c.end.start.data, c.end.start.len);
+    c.key.start.data = arena_copy(&all->arena, c.key.start.data, c.key.start.len);
+    c.end.start.data = arena_copy(&all->arena, c.end.start.data, c.end.start.len);
     buf_append(&all->changes, &c, sizeof(c));
 }
 
@@ -241,7 +219,7 @@ static void add_entry(struct entries *all, json_t *line, struct entry e, uint64_
     struct entry *kept;
 
     if (end == 0) {
-        e.changes = keep(all, all->changes.data, all->changes.len);
+        e.changes = arena_copy(&all->arena, all->changes.data, all->changes.len);
         e.change_count = all->changes.len / sizeof(struct change);
         e.user = keep_text(all, text_of(line, "user"));
         e.client = keep_text(all, text_of(line, "client"));

@@ -66,11 +66,7 @@ int entries_place(const struct entries *all, const struct entry *e);
 bool entries_have_server(const struct entries *all, const char *name);
 void entries_fini(struct entries *all);
 
-/* Negative, zero or positive, and CUT_ORDER if what was cut off decides. */
-enum { CUT_ORDER = 2 };
-int logged_key_cmp(struct logged_key a, struct bytes b);
-
-/* Resolves ".", ".." and repeated slashes as the v2 API does. Appends to `out`. */
+/* Puts the path into the empty `out`, as the v2 API understands it. */
 void v2_path_clean(struct buf *out, struct bytes path);
 
 #endif

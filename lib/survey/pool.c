@@ -18,8 +18,7 @@ void *pool_grow(struct arena *pool, void *array, size_t count, size_t size)
 
 char *pool_take(struct arena *pool, char *text)
 {
-    char *copy =
-        text != NULL ? memcpy(arena_alloc(pool, strlen(text) + 1), text, strlen(text) + 1) : NULL;
+    char *copy = text != NULL ? arena_copy(pool, text, strlen(text) + 1) : NULL;
 
     free(text);
     return copy;

@@ -72,3 +72,8 @@ void *arena_zalloc(struct arena *a, size_t size)
 {
     return memset(arena_alloc(a, size), 0, size);
 }
+
+void *arena_copy(struct arena *a, const void *data, size_t size)
+{
+    return size != 0 ? memcpy(arena_alloc(a, size), data, size) : NULL;
+}

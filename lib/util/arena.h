@@ -21,5 +21,6 @@ void arena_fini(struct arena *a);  /* also for CLEANUP(arena_fini) */
 void arena_reset(struct arena *a); /* everything allocated becomes invalid */
 void *arena_alloc(struct arena *a, size_t size) __attribute__((returns_nonnull)); /* 16-aligned */
 void *arena_zalloc(struct arena *a, size_t size) __attribute__((returns_nonnull));
+void *arena_copy(struct arena *a, const void *data, size_t size); /* NULL if size is 0 */
 
 #endif

@@ -301,10 +301,17 @@ def cut_within_a_revision(cluster, client):
     deletion = fill(client, values) + 1
     delete(client, b"/f/", prefix=True)
     with Relay(cluster.members[0]) as relay:
-        relay.cut_watch_at = lambda response: len(response) > 100_000
+        def fail(_, context):
+            context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: leader changed")
+
+        def cut(response):
+            if len(response) > 100_000:
+                relay.hooks["Times"] = fail
+            return len(response) > 100_000
+        relay.cut_watch_at = cut
         lines = Ctl([relay], "history", "--prefix", "/f/", "--since", deletion, "-w", "json").end().lines()
-        expect("the watch was cut", relay.cut_watch_at, None)
-    expect("each deletion once", [line["key"] for line in lines] == sorted(values))
+        expect("the watch was cut, and a request for times failed", (relay.cut_watch_at, relay.hooks), (None, {}))
+    expect("each deletion once, with its time", [line["key"] for line in lines if "time" in line] == sorted(values))
 
 
 def killed_fetch(cluster):
