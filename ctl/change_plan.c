@@ -16,7 +16,8 @@
 enum {
     SAMPLE_KEYS = 10,     /* of each kind */
     CROWDED_PERCENT = 75, /* of the quota; quota-auto-compaction starts there */
-    RECORD_BYTES = 64,    /* about what the quota counts besides a key and its value */
+    LARGE_BYTES = 1 << 20,
+    RECORD_BYTES = 64, /* about what the quota counts besides a key and its value */
 };
 
 enum kind {
@@ -48,7 +49,7 @@ static const char *const result_names[GUARDED_RESULT_COUNT] = {[GUARDED_WRITTEN]
 
 struct change_plan {
     struct ctl *c;
-    bool overwrites, overwrites_leased, deletes, lists_all, is_dry;
+    bool overwrites, overwrites_leased, deletes, lists_all, is_dry, needs_copy;
     uint64_t key_count, counts[KIND_COUNT], added_bytes;
     uint64_t settled, results[GUARDED_RESULT_COUNT];
     struct change_spool puts, deletions;
@@ -158,8 +159,8 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
             printf("%9" PRIu64 " %s\n", p->counts[i], kinds[i].summary);
 }
 
-/* The writes may cause the compaction that discards their source. Silent if the quota is unknown. */
-static void warn_of_quota(const struct change_plan *p)
+/* The use of the quota after the writes, or 0 if it is unknown. */
+static double percent_of_quota(const struct change_plan *p)
 {
     const Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
@@ -168,18 +169,26 @@ static void warn_of_quota(const struct change_plan *p)
     double percent;
 
     if (ctl_try(p->c, &etcd_method_status, &request, &response, &error) != 0)
-        return;
+        return 0;
     r = (const Etcdserverpb__StatusResponse *)(void *)response;
     percent = r->dbsizequota <= 0 ? 0
                                   : 100 * ((double)r->dbsizeinuse + (double)p->added_bytes) /
                                         (double)r->dbsizequota;
+    ctl_answer_free(response);
+    return percent;
+}
+
+/* Whether the writes may cause the compaction that discards their source. */
+static bool check_quota(const struct change_plan *p)
+{
+    double percent = percent_of_quota(p);
+
     if (percent >= CROWDED_PERCENT)
         fprintf(stderr,
                 "Warning: about %.0f%% of the quota will be in use, so a compaction may discard "
-                "the history to revert to. Save a snapshot first, to continue with --from after "
-                "an interruption.\n",
+                "the history.\n",
                 percent);
-    ctl_answer_free(response);
+    return percent >= CROWDED_PERCENT || (percent == 0 && p->added_bytes >= LARGE_BYTES);
 }
 
 static void confirm(uint64_t count)
@@ -251,13 +260,25 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
                       uint64_t total)
 {
     CLEANUP(freep) char *error = NULL;
+    CLEANUP(freep) char *copy = NULL;
 
+    if (p->needs_copy && p->puts.count > 0) {
+        copy = change_spool_export(&p->puts, origin->wanted_revision, *origin->range);
+        fprintf(stderr,
+                "The values are kept in a file until all are written. If this run does not finish "
+                "and the history is gone, continue with:\n  conclavectl import %s%s\n",
+                p->overwrites ? "" : "--overwrite=false ", copy);
+    }
     p->progress = (struct ctl_progress){.verb = "Written", .total = total};
     error = write_spool(p, &p->puts, p->counts[CREATE] > 0 ? origin->range : NULL,
                         origin->present_revision);
     if (error == NULL)
         error = write_spool(p, &p->deletions, NULL, 0);
     ctl_progress_erase(&p->progress);
+    if (copy != NULL && p->results[GUARDED_WRITTEN] == total)
+        (void)unlink(copy);
+    else if (copy != NULL)
+        fprintf(stderr, "The values remain in %s; delete it when you are done.\n", copy);
     print_result(p, total, origin->wanted_revision);
     if (error != NULL)
         ctl_die(CTL_EXIT_ERROR, "%s", error);
@@ -274,8 +295,11 @@ int change_plan_run(struct change_plan *p, const struct change_plan_origin *orig
     ctl_progress_erase(&p->progress);
     print_plan(p, origin);
     ctl_flush();
-    if (total > 1 && origin->is_from_history)
-        warn_of_quota(p);
+    p->needs_copy = total > 1 && origin->is_from_history && check_quota(p);
+    if (origin->is_foreign)
+        fputs("Warning: none of this cluster's members is in the backup. It is of another cluster, "
+              "or older than a restore or the replacement of all members.\n",
+              stderr);
     if (total > 0 && !p->is_dry && !ctl_args_bool(p->c->args, "yes"))
         confirm(total);
     if (!p->is_dry && (total > 0 || p->c->format == CTL_FORMAT_JSON))

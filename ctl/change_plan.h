@@ -35,6 +35,7 @@ struct change_plan_origin {
      * deleted after present_revision. NULL: such keys are written. */
     const struct key_range *range;
     bool is_from_history; /* so a compaction discards the wanted values */
+    bool is_foreign;      /* The wanted keys seem to be another cluster's. */
 };
 
 /* Prints the counts, asks, writes, prints the result and frees the plan. Returns the exit status. */

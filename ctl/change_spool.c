@@ -3,10 +3,13 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "ctl/export_file.h"
 #include "lib/stream/plain_file.h"
+#include "lib/util/xmalloc.h"
 
 enum { MEMORY_BYTES = 1 << 20 };
 
@@ -15,10 +18,10 @@ struct head {
     int64_t mod_revision; /* negative for a deletion */
 };
 
-NORETURN static void fail(const struct change_spool *s, int error)
+NORETURN static void fail(int error)
 {
     ctl_die(CTL_EXIT_ERROR, "cannot keep the plan in %s: %s; set TMPDIR to another directory",
-            s->dir, strerror(error));
+            plain_file_default_dir(), strerror(error));
 }
 
 static void flush(struct change_spool *s)
@@ -26,14 +29,15 @@ static void flush(struct change_spool *s)
     int r;
 
     if (s->file == NULL) {
-        int fd = plain_file_create(NULL, &s->dir);
+        CLEANUP(freep) char *dir = NULL;
+        int fd = plain_file_create(NULL, &dir);
 
         if (fd < 0 || (s->file = fdopen(fd, "r")) == NULL)
-            fail(s, errno);
+            fail(errno);
     }
     r = plain_file_append(fileno(s->file), buf_bytes(&s->newest));
     if (r < 0)
-        fail(s, -r);
+        fail(-r);
     buf_clear(&s->newest);
 }
 
@@ -43,7 +47,7 @@ void change_spool_add(struct change_spool *s, const struct guarded_change *chang
                               change->keeps_lease,
                               change->deletes ? -change->mod_revision : change->mod_revision};
 
-    assert(!s->is_reading);
+    assert(s->read_count == 0);
     if (s->newest.len >= MEMORY_BYTES)
         flush(s);
     buf_append(&s->newest, &head, sizeof(head));
@@ -60,7 +64,7 @@ static void take(struct change_spool *s, void *to, size_t len)
     if (got == len)
         return;
     if (got != 0 || (s->file != NULL && ferror(s->file) != 0) || len > s->newest.len - s->taken)
-        fail(s, EIO);
+        fail(EIO);
     memcpy(to, s->newest.data + s->taken, len);
     s->taken += len;
 }
@@ -70,12 +74,10 @@ bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
     struct head head;
     uint8_t *data;
 
-    if (s->count == 0)
+    if (s->read_count == s->count)
         return false;
-    if (!s->is_reading && s->file != NULL && lseek(fileno(s->file), 0, SEEK_SET) != 0)
-        fail(s, errno);
-    s->is_reading = true;
-    s->count--;
+    if (s->read_count++ == 0 && s->file != NULL && fseek(s->file, 0, SEEK_SET) != 0)
+        fail(errno);
     take(s, &head, sizeof(head));
     data = buf_reserve(&s->record, (size_t)head.key_len + head.value_len);
     take(s, data, (size_t)head.key_len + head.value_len);
@@ -87,11 +89,42 @@ bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
     return true;
 }
 
+char *change_spool_export(struct change_spool *s, int64_t revision, struct key_range range)
+{
+    char *path = xasprintf("%s/conclave-revert-XXXXXX.json", plain_file_default_dir());
+    CLEANUP(closep) int fd = mkostemps(path, (int)strlen(".json"), O_CLOEXEC);
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    struct guarded_change change;
+    int r = 0;
+
+    if (fd < 0)
+        fail(errno);
+    export_put_head(&out, revision, NULL, range);
+    while (r == 0 && change_spool_next(s, &change)) {
+        export_put_entry(&out, &(struct key_value){.key = change.key, .value = change.value},
+                         s->read_count == 1);
+        if (out.len >= MEMORY_BYTES) {
+            r = plain_file_append(fd, buf_bytes(&out));
+            buf_clear(&out);
+        }
+    }
+    buf_append_bytes(&out, BYTES_LIT(EXPORT_TAIL));
+    if (r == 0)
+        r = plain_file_append(fd, buf_bytes(&out));
+    if (r == 0 && fsync(fd) != 0)
+        r = -errno;
+    if (r != 0) {
+        (void)unlink(path);
+        fail(-r);
+    }
+    s->read_count = s->taken = 0;
+    return path;
+}
+
 void change_spool_fini(struct change_spool *s)
 {
     if (s->file != NULL)
         fclose(s->file);
-    free(s->dir);
     buf_fini(&s->newest);
     buf_fini(&s->record);
 }

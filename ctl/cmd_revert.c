@@ -9,6 +9,8 @@
 
 #define REMEDY "read a backup or the archive with --from"
 
+enum { PASS_KEYS = 1 << 19 };
+
 /* From the cluster's history, or else from a snapshot. */
 struct earlier_state {
     struct range_reader *history;
@@ -19,8 +21,10 @@ struct earlier_state {
 
 static void open_backup(struct earlier_state *s, const struct ctl_args *a, struct key_range range)
 {
-    struct snapshot_keys_args args = {
-        .file = &s->file, .range = range, .namespace = bytes_str(ctl_args_string(a, "namespace"))};
+    struct snapshot_keys_args args = {.file = &s->file,
+                                      .range = range,
+                                      .namespace = bytes_str(ctl_args_string(a, "namespace")),
+                                      .pass_keys = PASS_KEYS};
     char *why;
 
     args.revision = revert_backup_open(a, &s->file);
@@ -100,6 +104,7 @@ static int run_revert(struct ctl *c, struct ctl_args *a)
     origin.is_from_history = earlier.history != NULL;
     origin.wanted_revision = earlier.revision;
     origin.present_revision = range_reader_revision(now);
+    origin.is_foreign = earlier.snapshot != NULL && revert_backup_is_foreign(c, &earlier.file);
     join(&earlier, now, plan);
     range_reader_free(now);
     range_reader_free(earlier.history);

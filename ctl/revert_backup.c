@@ -1,15 +1,18 @@
 /* See revert_backup.h. */
 #include "ctl/revert_backup.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include "ctl/backup_file.h"
 #include "lib/cli/moment.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/stream/compression.h"
 #include "lib/util/clock.h"
 #include "lib/util/scratch_dir.h"
 #include "lib/util/xmalloc.h"
+#include "stored/kv/etcd_buckets.h"
 
 /* Returns the exit status of the program, which has printed its own error. */
 static int run_fetch(const struct ctl_args *a, const char *program, const char *output)
@@ -98,4 +101,40 @@ int64_t revert_backup_open(const struct ctl_args *a, struct snapshot_file *ret)
         bbolt_check(&ret->db, &why) != 0)
         ctl_die(CTL_EXIT_ERROR, "%s: %s", fetches ? "the fetched snapshot" : from, why);
     return revision;
+}
+
+static bool has_member(const struct bbolt_bucket *members, uint64_t id)
+{
+    struct bytes value;
+    char name[17];
+
+    (void)snprintf(name, sizeof(name), "%" PRIx64, id);
+    return bbolt_get(members, bytes_str(name), &value) == 0;
+}
+
+/* A snapshot has no cluster ID. A proxy may list itself, without an ID, instead of the members. */
+bool revert_backup_is_foreign(struct ctl *c, const struct snapshot_file *file)
+{
+    const Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    struct bbolt_bucket root = bbolt_root(&file->db), members;
+    const Etcdserverpb__MemberListResponse *r;
+    bool has_ids = false, is_shared = false;
+    ProtobufCMessage *response;
+    struct bbolt_cursor cursor;
+    struct bbolt_item item;
+
+    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_MEMBERS]), &members) != 0)
+        return false;
+    bbolt_cursor_init(&cursor, &members);
+    if (bbolt_cursor_next(&cursor, &item) != 1 ||
+        ctl_try(c, &etcd_method_member_list, &request, &response, &error) != 0)
+        return false;
+    r = (const Etcdserverpb__MemberListResponse *)(void *)response;
+    for (size_t i = 0; i < r->n_members; i++) {
+        has_ids = has_ids || r->members[i]->id != 0;
+        is_shared = is_shared || has_member(&members, r->members[i]->id);
+    }
+    ctl_answer_free(response);
+    return has_ids && !is_shared;
 }

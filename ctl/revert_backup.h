@@ -9,4 +9,7 @@
  * file has a name afterwards. Returns the revision to read in it, or 0 for its newest. */
 int64_t revert_backup_open(const struct ctl_args *a, struct snapshot_file *ret);
 
+/* True if the snapshot and the cluster both name members, and have none in common. */
+bool revert_backup_is_foreign(struct ctl *c, const struct snapshot_file *file);
+
 #endif

@@ -1,5 +1,4 @@
-/* The keys of a range in a snapshot file, in key order. Values stay in the file; the index takes 32
- * to 128 bytes for each key. */
+/* The keys of a range in a snapshot file, in key order and in bounded memory. */
 #ifndef CONCLAVE_CTL_SNAPSHOT_KEYS_H
 #define CONCLAVE_CTL_SNAPSHOT_KEYS_H
 
@@ -13,6 +12,7 @@ struct snapshot_keys_args {
     struct key_range range;
     struct bytes namespace; /* only keys with this prefix count, and without it */
     int64_t revision;       /* 0: the newest */
+    size_t pass_keys;       /* at least so many for each reading of the file, at 128 bytes each */
 };
 
 /* NULL and *ret_error (free()) if the file is corrupt or lacks the revision. */

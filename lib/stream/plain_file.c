@@ -50,10 +50,15 @@ static char *existing_ancestor(const char *dir)
 }
 
 /* /var/tmp and not /tmp, which is often in memory. */
-int plain_file_create(const char *dir, char **ret_place)
+const char *plain_file_default_dir(void)
 {
     const char *tmp = getenv("TMPDIR");
 
+    return tmp != NULL && *tmp != '\0' ? tmp : "/var/tmp";
+}
+
+int plain_file_create(const char *dir, char **ret_place)
+{
     if (dir != NULL) {
         CLEANUP(freep) char *place = existing_ancestor(dir);
         int fd = create_unnamed(place);
@@ -63,7 +68,7 @@ int plain_file_create(const char *dir, char **ret_place)
             return fd;
         }
     }
-    *ret_place = xstrdup(tmp != NULL && *tmp != '\0' ? tmp : "/var/tmp");
+    *ret_place = xstrdup(plain_file_default_dir());
     return create_unnamed(*ret_place);
 }
 

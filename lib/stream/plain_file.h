@@ -21,6 +21,7 @@ void plain_file_close(struct plain_file *f); /* accepts a zeroed one */
 /* An empty file of the same kind. Returns its descriptor or -1 with errno, and in both cases its
  * directory (free()). */
 int plain_file_create(const char *dir, char **ret_place);
+const char *plain_file_default_dir(void); /* $TMPDIR or /var/tmp */
 
 /* Writes, but leaves 128 MiB free, or a tenth of a small disk: a member may be running on it. Returns
  * 0 or a negative errno. */

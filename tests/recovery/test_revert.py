@@ -221,8 +221,12 @@ def snapshots(cluster, client):
                               ([directory / "bare.db", "--skip-hash-check"], values),
                               ([path, "--to", early], dict.fromkeys(values, b"early"))):
             delete(client, b"/s/", prefix=True)
-            revert(cluster.members, "/s/", "--yes", "--from", *words, stdin=cat.stdout).end()
+            run = revert(cluster.members, "/s/", "--yes", "--from", *words, stdin=cat.stdout).end()
             expect(f"the keys from {words}", contents(client, "/s/"), wanted)
+            expect(f"no warning: {run.err}", "another cluster" not in run.err)
+    (directory / "other.db").write_bytes(data[:-32].replace(own := b"%x" % cluster.members[0].id, b"f" * len(own)))
+    run = revert(cluster.members, "/s/", "--dry-run", "--skip-hash-check", "--from", directory / "other.db").end()
+    expect(f"a backup with other members: {run.err}", "another cluster" in run.err)
 
 
 def own_permissions(cluster, client):
@@ -253,6 +257,35 @@ def test_commands(kind):
             part(cluster, client)
 
 
+def source_is_compacted(cluster, client, kind):
+    """The revert dies after its first write, and a compaction follows. etcd 3.4 does not report its quota."""
+    values = {key: key * (2400 if kind == "conclave" else 700) for key in numbered(b"/q/", 200)}
+    before = fill(client, values, per_txn=1)
+    delete(client, b"/q/", prefix=True)
+    os.mkdir(directory := pathlib.Path(cluster.dir, "tmp"))
+    run = revert(cluster.members, "/q/", "--to", before, "--dry-run").end()
+    expect(f"the warning of the quota: {run.err}", "quota" in run.err, kind == "conclave")
+    with Relay(cluster.members[0]) as relay:
+        def kill(forward, _):
+            relay.hooks["Txn"] = kill  # The first transactions are refused as too large.
+            response = forward()
+            run.process.kill()
+            return response
+        relay.hooks["Txn"] = kill
+        run = revert([relay], "/q/", "--to", before, "--yes", env={"TMPDIR": directory})
+        run.end(-9)
+    compact(client)
+    (copy,) = directory.iterdir()
+    expect("the mode of the copy", copy.stat().st_mode & 0o777, 0o600)
+    Ctl(cluster.members, *run.err.splitlines()[-1].split()[1:], "--yes").end()
+    expect("the printed command brings back all values", contents(client, "/q/") == values)
+    copy.unlink()
+    before = delete(client, b"/q/", prefix=True) - 1
+    if kind == "etcd":  # It has room for another round.
+        expect("a copy", "import" in revert(cluster.members, "/q/", "--to", before, "--yes", env={"TMPDIR": directory}).end().err)
+        expect("the files after a complete run", os.listdir(directory), [])
+
+
 @options(cases=SERVERS)
 def test_limits(kind):
     flags = [*QUICK, "--max-txn-ops", "5", "--max-request-bytes", "20000", "--quota-backend-bytes", str(8 << 20)]
@@ -267,12 +300,9 @@ def test_limits(kind):
         expect("what does not fit", run.keys("too_large"), [long_key])
         expect("the keys", contents(client, "/l/"), values)
         expect("no warning of the quota", "quota" not in run.err)
-        if kind == "conclave":  # etcd 3.4 does not report its quota.
-            large = fill(client, dict.fromkeys(numbered(b"/q/", 200), b"v" * 19000), per_txn=1)
-            delete(client, b"/q/", prefix=True)
-            expect("a warning of the quota", "quota" in revert(cluster.members, "/q/", "--to", large, "--dry-run").end().err)
+        source_is_compacted(cluster, client, kind)
 
-        delete(client, b"/l/", prefix=True)
+        before = delete(client, b"/l/", prefix=True) - 1
         client.put("/l/new", "x")
         client.call("Maintenance/Alarm", pb.AlarmRequest(action="ACTIVATE", memberID=cluster.members[0].id, alarm="NOSPACE"))
         expect("a put is refused", error_of(client.put, "any"))
@@ -382,5 +412,5 @@ def test_times_and_locations():
             compact(client)
             words = ["--from", site.location, "--to", before, "--yes"]
             expect("the missing key is named", "--identity" in revert([member], "/t/", *words).end(1).err)
-            revert([member], "/t/", *words, "--identity", key).end()
+            expect("no warning", "another cluster" not in revert([member], "/t/", *words, "--identity", key).end().err)
             expect("the keys", contents(client, "/t/"), values)
