@@ -332,7 +332,7 @@ def cut_within_a_revision(cluster, client):
     delete(client, b"/f/", prefix=True)
     with Relay(cluster.members[0]) as relay:
         def fail(_, context):
-            context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: leader changed")
+            context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
 
         def cut(response):
             if len(response) > 100_000:
