@@ -24,10 +24,23 @@ bool restore_ca_is_unused(const struct managed *m)
     return json_object_size(registry_table(registry, "hosts")) == json_array_size(own);
 }
 
+/* A host that has merely joined since the CA was stored has declared nobody lost. */
+static bool is_successor(const struct managed *m, const json_t *authority)
+{
+    json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(authority, "hosts"), id, host)
+        if (registry_is_keeper(host) && registry_get(registry, "lost", id) == NULL)
+            return false;
+    return registry_get(authority, "hosts", m->host.key_id) == NULL;
+}
+
 bool restore_ca_compare(const struct managed *m, const json_t *authority)
 {
     if (field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain))
-        return registry_get(authority, "hosts", m->host.key_id) == NULL;
+        return is_successor(m, authority);
     admin_warn(
         "the location has another CA, which is NOT restored, so its hosts and clients cannot connect. To restore it, run `conclave leave --force` here first");
     return false;

@@ -501,11 +501,15 @@ def interrupted_restore_of_a_ca_is_repeated():
         (e.dir / "ca").write_text("{}")
         expect("stored CA is corrupt" in restore(new), True, "the refusal of an empty CA")
         insist(lambda: n1.ask("offsite", settings={"location": "/mnt/it's", "recipients": ["ssh-ed25519 A Jo's"]}))
-        (e.dir / "ca").write_text(n1.read("authority/registry.json"))
+        (e.dir / "ca").write_text(stored := n1.read("authority/registry.json"))
         n1.stop()
         for flags in (["--new-ca"], ["--new-ca"], []):
             said = restore(copy, *flags)
             expect(("Restoring." in said, "NOT restored" in said), (True, not flags), f"{flags} said {said!r}")
+        # The same CA from before this host's time is not one that it has restored.
+        (e.dir / "ca").write_text(copy.read("authority/registry.json").replace(copy.key_id(), n1.key_id()))
+        expect("Restoring." in restore(copy, "--cluster-name=conclave"), True, "whether a later member's restore begins")
+        (e.dir / "ca").write_text(stored)
         restore(new)
         restore(new, "--new-ca", status=2)
         e.add_member(new.peer_url, name="new")
