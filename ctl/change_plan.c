@@ -266,7 +266,8 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
         copy = change_spool_export(&p->puts, origin->wanted_revision, *origin->range);
         fprintf(stderr,
                 "The values are kept in a file until all are written. If this run does not finish "
-                "and the history is gone, continue with:\n  conclavectl import %s%s\n",
+                "and the history is gone, add its connection flags to:\n"
+                "  conclavectl import %s%s\n",
                 p->overwrites ? "" : "--overwrite=false ", copy);
     }
     p->progress = (struct ctl_progress){.verb = "Written", .total = total};
