@@ -66,14 +66,16 @@ static enum status read_planned_backup(struct fetch *f, struct io_error *e)
 static enum status read_authority(struct fetch *f, struct io_error *e)
 {
     const struct authority_object *a = reader_find_authority(&f->reader, f->plan.timeline);
+    enum status status =
+        a != NULL ? reader_download(&f->reader, a->name, &f->authority, NULL, e) : STATUS_OK;
 
-    if (a != NULL)
-        return reader_download(&f->reader, a->name, &f->authority, NULL, e);
-    if (f->plan.timeline->authority_count > 0)
+    if (status == STATUS_NOT_RESTORABLE)
+        return REFUSE(e, status, "%s. To restore without the CA, add --new-ca", e->text);
+    if (a == NULL && f->plan.timeline->authority_count > 0)
         fputs("Warning: the stored CA is not used. Later backups were made without it, so it may "
               "lack revocations.\n",
               stderr);
-    return STATUS_OK;
+    return status;
 }
 
 static enum status collect(struct fetch *f, struct io_error *e)
@@ -135,9 +137,9 @@ static void print_json(const struct fetch *f)
 {
     const struct timeline *t = f->plan.timeline;
 
-    printf("{\"revision\":%" PRId64 ",\"time_ms\":%" PRId64
+    printf("{\"revision\":%" PRId64 ",\"time_ms\":%" PRId64 ",\"to_ms\":%" PRId64
            ",\"timeline\":\"%s\",\"cluster_id\":\"",
-           f->replay.revision, f->replay.time_ms, t != NULL ? t->id.text : "");
+           f->replay.revision, f->replay.time_ms, f->plan.time_ms, t != NULL ? t->id.text : "");
     if (t != NULL)
         printf("%" PRIx64, t->id.cluster_id);
     printf("\",\"backup_revision\":%" PRId64 ",\"authority\":%s}\n", f->base.revision,

@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "lib/stream/pack.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
@@ -87,11 +88,6 @@ static bool ends_with(const char *text, const char *end)
     return strlen(text) >= strlen(end) && strcmp(text + strlen(text) - strlen(end), end) == 0;
 }
 
-bool name_is_encrypted(const char *name)
-{
-    return ends_with(name, ".age");
-}
-
 static const char *suffix_of(const char *name)
 {
     static const char *const suffixes[] = {".zst.age", ".age", ".zst"};
@@ -150,7 +146,8 @@ static void take_object(struct timeline *t, const struct store_object *o)
         APPEND(t->segments, t->segment_count) = s;
     } else if (sscanf(rest, "/backups/authority-%18" SCNd64 "-%18" SCNd64 "-%16" SCNx64, &a.version,
                       &a.number, &a.digest) == 3) {
-        if (strcmp(name_of_authority(&t->id, &a, suffix).text, o->name) != 0)
+        if (!name_is_encrypted(o->name) ||
+            strcmp(name_of_authority(&t->id, &a, suffix).text, o->name) != 0)
             return;
         a.name = xstrdup(o->name);
         APPEND(t->authorities, t->authority_count) = a;

@@ -90,7 +90,6 @@ struct name name_of_segment(const struct timeline_id *id, const struct segment_o
                             const char *suffix);
 struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
                               const char *suffix);
-bool name_is_encrypted(const char *name);
 
 /* Refuses a location of a later format. One without a marker is accepted. */
 int layout_check_format(struct store *store, struct io_error *e);

@@ -5,6 +5,7 @@
 #include "archive/reader.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
+#include "lib/stream/pack.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 

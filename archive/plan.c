@@ -144,14 +144,15 @@ static const struct timeline *find_baseless(const struct reader *r, const struct
     return NULL;
 }
 
-/* For a time, the newest backup before it, because a later one would have later users. */
+/* For a time, the newest backup before it, because a later one would have later users. One whose
+ * object is missing counts too, because an earlier one would have earlier users. */
 static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
                                           const struct moment *to)
 {
     for (size_t i = t->backup_count; i-- > 0;) {
         const struct backup *b = &t->backups[i];
 
-        if (b->bytes > 0 && (r->backup_name == NULL || strcmp(b->name, r->backup_name) == 0) &&
+        if ((r->backup_name == NULL || strcmp(b->name, r->backup_name) == 0) &&
             (to->time_ms != 0 ? was_made_by(t, b, to->time_ms) : b->revision <= to->revision))
             return b;
     }

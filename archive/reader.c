@@ -112,7 +112,7 @@ enum status reader_download(struct reader *r, const char *name, struct scratch *
     bool is_readable = in != NULL && source_peek(in, 1, &first, e) == 0;
 
     if (is_readable) {
-        in = unpack(ret_packed != NULL ? store_measure(in, ret_packed) : in,
+        in = unpack(ret_packed != NULL ? store_measure(in, ret_packed) : in, name,
                     buf_bytes(&r->identity), e);
         if (in != NULL && scratch_append_source(to, in, e) == 0)
             return STATUS_OK;

@@ -90,7 +90,8 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
     if (c.count > 0 && !is_related)
         return REFUSE(e, STATUS_FOREIGN,
                       "%s has the backups of another cluster%s, %" PRIx64
-                      ". Choose another location, or if this cluster was restored from there, "
+                      ". Choose another location, or if this cluster was restored from there or "
+                      "has replaced all members since, "
                       "run \"conclave backup\" with --continue %" PRIx64,
                       store_location(s->store),
                       newest.cluster_id == o->cluster_id ? " with the same ID" : "",

@@ -117,7 +117,8 @@ static int decrypt(struct restore_source *s)
     if ((fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600)) < 0)
         return admin_fail_path(path, errno);
     if ((in = source_open(s->name, &e)) == NULL ||
-        (in = unpack(in, buf_bytes(&keys), &e)) == NULL || source_copy(in, fd, path, &e) < 0)
+        (in = unpack(in, s->name, buf_bytes(&keys), &e)) == NULL ||
+        source_copy(in, fd, path, &e) < 0)
         return admin_fail("%s: %s", s->name, e.text);
     return keep_copy(s, fd);
 }

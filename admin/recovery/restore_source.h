@@ -14,7 +14,7 @@ struct restore_source {
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */
     int copy_fd;       /* 0: there is no copy */
-    json_t *fetched;   /* of a location: revision, time_ms and cluster_id */
+    json_t *fetched;   /* of a location: what fetch --json printed */
     json_t *authority; /* the stored CA, if it was wanted and there is one */
     char *point;       /* "revision N", with its time if that is known */
 };

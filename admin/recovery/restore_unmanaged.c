@@ -17,6 +17,7 @@
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "admin/recovery/revocations.h"
+#include "lib/cli/moment.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
 #include "lib/util/json_fields.h"
@@ -254,14 +255,18 @@ static int check_others(struct restore *r)
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */
 static int confirm_moment(const struct restore *r)
 {
+    /* A time's revision can have a later backup, which would give the others another cluster. */
+    int64_t to_ms = field_number(r->source.fetched, "to_ms");
+    CLEANUP(freep) char *to =
+        to_ms != 0 ? xasprintf("\"%s\"", moment_format(to_ms).text)
+                   : xasprintf("%" PRId64, field_number(r->source.fetched, "revision"));
+
     if (field_is(r->source.fetched, "timeline", ""))
         return 0;
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
-        "This host gets the data at %s. Restore the other members with --to %" PRId64
-        " --timeline %s.",
-        r->source.point, field_number(r->source.fetched, "revision"),
-        field_text(r->source.fetched, "timeline"));
+        "This host gets the data at %s. Restore the other members with --to %s --timeline %s.",
+        r->source.point, to, field_text(r->source.fetched, "timeline"));
 }
 
 static int replace_data(struct restore *r)

@@ -242,6 +242,13 @@ const char *pack_suffix(const struct pack_options *o)
     return o->compress ? ".zst" : "";
 }
 
+bool name_is_encrypted(const char *name)
+{
+    const char *dot = strrchr(name, '.');
+
+    return dot != NULL && strcmp(dot, ".age") == 0;
+}
+
 static int read_keys(const char *path, struct buf *ret, struct io_error *e)
 {
     static const char *const argv[] = {"age", "--decrypt", NULL};
@@ -266,7 +273,8 @@ int pack_read_identity(const char *path, struct buf *ret, struct io_error *e)
     return 0;
 }
 
-struct source *unpack(struct source *in, struct bytes identity, struct io_error *e)
+struct source *unpack(struct source *in, const char *name, struct bytes identity,
+                      struct io_error *e)
 {
     static const char *const argv[] = {"age", "--decrypt", "--identity", "/dev/fd/3", NULL};
     enum format format = FORMAT_PLAIN;
@@ -274,6 +282,8 @@ struct source *unpack(struct source *in, struct bytes identity, struct io_error 
 
     if (r == 0 && format == FORMAT_AGE && identity.len == 0)
         r = io_fail(e, IO_DENIED, "the data is encrypted; name the private key with --identity");
+    if (r == 0 && format != FORMAT_AGE && name_is_encrypted(name))
+        r = io_fail(e, IO_CORRUPT, "the data is not encrypted, although its name ends in .age");
     if (r < 0) {
         source_free(in);
         return NULL;

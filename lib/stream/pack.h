@@ -17,6 +17,7 @@ struct pack_options {
 /* Has age try the key. The error never quotes it, because it may be a private one. 0 or -1. */
 int pack_check_recipient(const char *recipient, struct io_error *e);
 const char *pack_suffix(const struct pack_options *o); /* "", ".zst", ".age" or ".zst.age" */
+bool name_is_encrypted(const char *name);
 struct source *pack(struct source *in, const struct pack_options *o, struct io_error *e);
 
 /* Reads a file of private keys once, for any number of objects; it may be a pipe. If age has
@@ -24,7 +25,9 @@ struct source *pack(struct source *in, const struct pack_options *o, struct io_e
 int pack_read_identity(const char *path, struct buf *ret, struct io_error *e);
 /* Recognizes the steps by content, so the data itself must not begin like a packed format. A missing
  * (empty) or wrong identity is IO_DENIED. Only a read that returns 0 proves the data complete;
- * truncation is IO_CORRUPT, except of data that is neither compressed nor encrypted. */
-struct source *unpack(struct source *in, struct bytes identity, struct io_error *e);
+ * truncation is IO_CORRUPT, except of data that is neither compressed nor encrypted. So is data that
+ * lacks the encryption which its `name` promises. */
+struct source *unpack(struct source *in, const char *name, struct bytes identity,
+                      struct io_error *e);
 
 #endif

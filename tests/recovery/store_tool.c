@@ -97,7 +97,7 @@ static int run(int argc, char **argv, struct io_error *e)
     if (strcmp(argv[optind], "pack") == 0)
         return print_source(pack(source_of_fd(STDIN_FILENO), &packing, e), e);
     if (strcmp(argv[optind], "unpack") == 0)
-        return print_source(unpack(source_of_fd(STDIN_FILENO), buf_bytes(&identity), e), e);
+        return print_source(unpack(source_of_fd(STDIN_FILENO), "", buf_bytes(&identity), e), e);
     if (strcmp(argv[optind], "check") == 0)
         return pack_check_recipient(argv[optind + 1], e);
     return use_store(&o, &packing, argv + optind, e);

@@ -150,6 +150,9 @@ def test_bucket_is_set_up_changed_and_restored_from():
         killed_restore_leaves_nothing(h, bucket)
         h.refuses(1, "--identity", "restore", bucket.url())
         h.refuses(1, "nothing was restored", "restore", bucket.url(), "--identity=key", "--to", last + 1)
+        end_ms = json.loads(h.status_file.read_text())["archive_ms"]
+        moment = time.strftime("%F %T", time.gmtime(end_ms // 1000)) + f".{end_ms % 1000:03} UTC".replace(".000", "")
+        h.refuses(0, f'other members with --to "{moment}" ', "restore", bucket.url(), "--identity=key", "--to", moment, env={"TZ": "UTC"})
         h.refuses(0, f"other members with --to {second}", "restore", bucket.url(), "--identity=key", "--to", second)
         expect("the value", h.value(), b"second")
         until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2)
@@ -175,6 +178,8 @@ def test_restore_reads_pipes_and_packed_files():
             h.run("restore", *words, data=data)
             expect(f"the value after {words}", h.value(), b"saved")
         h.refuses(1, "age", "restore", "-", data=sealed)
+        (h.root / "saved.age").write_bytes(packed)
+        h.refuses(1, "not encrypted", "restore", "saved.age", "--identity=key")
         h.refuses(2, "needs a location", "restore", "-", "--to=2", data=packed)
 
 

@@ -119,9 +119,10 @@ def test_revisions_times_and_leases():
         expect("before the beginning", "before the oldest backup" in site.refusal("1h ago"))
         site.refusal("yesterday-ish", status=2)
         location = site.backups()[-1]["location"]
-        with altered({location: b"x"}):
-            advised = re.search('--to "(.*)": (.*)', site.refusal(at(before_ms)))
-            expect("the advice for a corrupt backup", site.fetch(advised[1], location=advised[2])["revision"], good)
+        for content in (b"x", b"", None):
+            with altered({location: content}):
+                advised = re.search('--to "(.*)": (.*)', site.refusal(at(before_ms)))
+                expect("the advice for a corrupt backup", site.fetch(advised[1], location=advised[2])["revision"], good)
         expect("one backup", site.fetch(location=location)["revision"], base)
         expect("a copy of it", site.fetch(location=shutil.copy(location, site.dir))["revision"], base)
         expect("an empty location", "has no backup" in site.refusal(location=archiver.state))
@@ -326,6 +327,14 @@ def test_encryption_and_the_ca():
         segment = site.files("*/segments/*")[-1]
         with altered({segment: read(segment)[:-1]}):
             expect("a truncated encrypted segment", os.path.basename(segment) in site.refusal())
+        ca = site.files("*/backups/auth*")[-1]
+        for path, advice in ((segment, "use --to"), (ca, "--new-ca")):
+            for content in (b"", subprocess.check_output(["age", "-d", "-i", site.identity[1], path])):
+                with altered({path: content}):
+                    text = site.refusal(None, "--authority-output", stored)
+                    expect(f"plaintext in {text}", "not encrypted" in text and advice in text)
+        with altered({re.sub(r"authority-0(.*)\.age", r"authority-1\1", ca): b'{"version":9}'}):
+            expect("a CA in the clear is foreign", fetched_version(), 5)
         site.set(recipients=[])
         archiver.start()
         until("a backup without encryption", lambda: not site.backups()[-1]["encrypted"])
