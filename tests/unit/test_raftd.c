@@ -618,6 +618,7 @@ Test(raftd, leadership_is_moved)
     cr_expect_eq(out, OUT_LEADER_TRANSFER_TIMEOUT, "%s", outcome_name(out));
     node_kill(leader, SIGCONT);
     WAIT(c, cluster_leader(c) != NULL);
+    put_until_done(leader); /* It still finds the request to campaign, and may win. */
     put_until_done(other);
     put_many(other, 10);
     cluster_free(c);
