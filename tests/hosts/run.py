@@ -25,20 +25,25 @@ import outcomes  # noqa: E402
 # Modules with a class Site and a list STEPS, the longest first. Each runs on a network of its own.
 SCENARIOS = [
     "managed",
-    "adopt_return",
     "adopt",
     "life",
-    "addresses",
     "offsite",
     "secure",
-    "secure_adopted",
     "status",
-    "adopt_units",
     "commands",
+]
+# Only with --long or by name: the seeded searches, and the rarer uses of the commands.
+LONG = [
+    "adopt_return",
+    "addresses",
+    "careless",
+    "round_trip",
+    "secure_adopted",
+    "secure_adopted:STEPS_PLAIN",
+    "adopt_units",
+    "interrupt",
     "commands:STEPS_AFTER_SETUP",
 ]
-# Only with --long or by name: the seeded searches, and a second pass through a scenario.
-LONG = ["careless", "round_trip", "secure_adopted:STEPS_PLAIN", "interrupt"]
 
 
 class Report:
