@@ -1,8 +1,8 @@
 #!/usr/bin/python3
 """What the continuous archive costs the puts, and how long a restore from it takes: archive.py --conclave PREFIX
 
-One member archives to a directory, compressed, and encrypted if age is installed. Rounds of puts without the archiver
-and with it alternate. Then archives of --puts revisions and of ten times as many are fetched and restored.
+One member archives to a directory, compressed, and encrypted if age is installed. Bursts of puts go in turn to it and to
+a cluster without an archive. Then archives of --puts revisions and of ten times as many are fetched and restored.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import math
 import os
 import shutil
 import statistics
@@ -36,7 +37,7 @@ class Setup:
     def puts(self, *limit: str) -> float:
         """Returns the rate."""
         return float(json.loads(subprocess.check_output(
-            [self.args.bench, "--endpoints", self.cluster.endpoints[0], "--workload", "put", "--connections", "8",
+            [self.args.bench, "--endpoints", ",".join(self.cluster.endpoints), "--workload", "put", "--connections", "8",
              "--streams", str(self.args.streams), "--key-space", "100000", "--value-size", "256", "--json", *limit]))["rate"])
 
     def catch_up(self) -> float:
@@ -70,7 +71,7 @@ class Setup:
 
 @contextlib.contextmanager
 def fresh(args: argparse.Namespace) -> Iterator[Setup]:
-    cluster = Cluster(Server("conclave", f"{args.conclave}/bin/conclave"), 1,
+    cluster = Cluster(Server("conclave", f"{args.conclave}/bin/conclave"), args.members,
                       tempfile.mkdtemp(prefix="archive-bench-", dir=args.dir), [])
     try:
         cluster.start()
@@ -86,16 +87,18 @@ def timed(*command: str) -> float:
 
 
 def measure_cost(args: argparse.Namespace) -> None:
-    alone, archived, lags = [], [], []
-    for _ in range(args.rounds):
-        with fresh(args) as setup:
-            alone.append(setup.puts("--duration", str(args.seconds)))
-        with fresh(args) as setup, setup.archiving():
-            archived.append(setup.puts("--duration", str(args.seconds)))
-            lags.append(setup.catch_up())
-    without, with_it = statistics.median(alone), statistics.median(archived)
-    print(f"puts per second: {without:,.0f} alone, {with_it:,.0f} archived ({with_it / without - 1:+.1%}); "
-          f"the last put was archived after at most {max(lags):.1f} s")
+    """In short pairs, because the machine's speed drifts. An unfinished segment waits for its member's next burst."""
+    for values, flags in (("text", ()), ("random", ("--random-values",))):
+        with fresh(args) as alone, fresh(args) as archived, archived.archiving():
+            rates: dict[Setup, list[float]] = {alone: [], archived: []}
+            for pair in range(args.rounds):
+                for setup in (alone, archived) if pair % 2 else (archived, alone):
+                    rates[setup].append(setup.puts("--duration", str(args.seconds), *flags))
+            lag = archived.catch_up()
+        logs = [math.log(with_it / without) for without, with_it in zip(rates[alone], rates[archived], strict=True)]
+        print(f"{values} values: {statistics.median(rates[alone]):,.0f} puts/s alone, "
+              f"{math.expm1(statistics.mean(logs)):+.1%} with the archive, standard error "
+              f"{statistics.stdev(logs) / len(logs) ** .5:.1%}; the last put was archived after {lag:.1f} s")
 
 
 def measure_restore(args: argparse.Namespace, count: int) -> None:
@@ -114,8 +117,9 @@ def main() -> None:
     parser.add_argument("--conclave", required=True, metavar="PREFIX")
     parser.add_argument("--bench", default=find_program("conclave-bench"), help="the path of conclave-bench")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="where the data and the archive go")
-    parser.add_argument("--rounds", type=int, default=3, help="0 measures only restores")
-    parser.add_argument("--seconds", type=int, default=20)
+    parser.add_argument("--rounds", type=int, default=60, help="pairs of bursts; 0 measures only restores")
+    parser.add_argument("--seconds", type=float, default=0.5, help="of a burst")
+    parser.add_argument("--members", type=int, default=1, help="only the first one archives")
     parser.add_argument("--streams", type=int, default=32, help="puts in flight on each of 8 connections")
     parser.add_argument("--puts", type=int, default=300000, help="0 measures only the cost")
     args = parser.parse_args()

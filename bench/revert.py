@@ -19,6 +19,7 @@ from comparison import options, print_head, print_row, running, servers_of
 from servers import Cluster, numbers
 
 TXN_KEYS = 128
+DELETION_KEYS = 50_000
 
 
 def encoded(data: bytes) -> str:
@@ -40,6 +41,13 @@ def fill(cluster: Cluster, keys: int, value_bytes: int) -> None:
         assert all(pool.map(put, range(0, keys, TXN_KEYS)))
 
 
+def delete_all(cluster: Cluster, keys: int) -> int:
+    """In parts, since etcd times out on a million keys at once. Returns the revision of the first."""
+    return min(int(cluster.call(0, "kv/deleterange", {
+        "key": encoded(b"/shop/%09d" % first), "range_end": encoded(b"/shop/%09d" % (first + DELETION_KEYS)),
+    })["header"]["revision"]) for first in range(0, keys, DELETION_KEYS))
+
+
 def measure(command: list[str]) -> list[str]:
     """Seconds, and the peaks of anonymous and resident memory."""
     peaks = {"RssAnon": 0, "VmHWM": 0}
@@ -59,7 +67,7 @@ def compare(cluster: Cluster, program: str, keys: int, snapshot: str) -> None:
     subprocess.run([program, "--endpoints", cluster.endpoints[0], "snapshot", "save", snapshot], check=True,
                    capture_output=True)
     for source in ("history", "a snapshot"):
-        deletion = int(cluster.call(0, "kv/deleterange", RANGE)["header"]["revision"])
+        deletion = delete_all(cluster, keys)
         if source == "history":
             print_row("list the deletion", cluster.server.name,
                       *measure([*ctl, "history", "--prefix", "/shop/", "--since", str(deletion), "--full"]))
