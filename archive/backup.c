@@ -93,7 +93,7 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
     for (size_t i = 0; i < s->timeline.backup_count; i++)
         b->number = MAX(b->number, s->timeline.backups[i].number + 1);
     name = name_of_backup(&s->timeline.id, b, pack_suffix(&s->packing));
-    if (site_upload(s, name.text, source_of_bytes(content), &m.packed, e) != 0)
+    if (site_upload(s, name.text, content, &m.packed, e) != 0)
         return -1;
     m.took_ms = (int64_t)(clock_monotonic_ms() - began_ms);
     if (manifest_put(s->store, name.text, &m, e) != 0)

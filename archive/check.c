@@ -16,7 +16,7 @@ static int probe(struct site *s, struct io_error *e)
     struct store_digest digest;
     bool is_listed = false;
 
-    if (site_upload(s, name, source_of_bytes(BYTES_LIT("probe\n")), &digest, e) != 0 ||
+    if (site_upload(s, name, BYTES_LIT("probe\n"), &digest, e) != 0 ||
         store_list(s->store, name, note_listed, &is_listed, e) != 0 ||
         store_delete(s->store, name, e) != 0)
         return -1;

@@ -60,6 +60,7 @@ struct feed {
     bool has_doubt;    /* it has sent something before that */
     bool skips_check;  /* open->last is compacted, but the next revision is not */
     int64_t reading;   /* the revision of which only a part has arrived, or 0 */
+    int64_t now_ms;    /* when the latest response arrived */
     uint32_t crc;
     struct feed_state state;
     struct io_error error;
@@ -171,14 +172,12 @@ static void end_revision(struct feed *f)
         return;
     }
     if (f->reading > s->last) {
-        int64_t now_ms = member_now_ms(f->member);
-
-        if (s->arrival_count == 0 || llabs(now_ms - s->arrival_began_ms) > ARRIVAL_STEP_MS) {
+        if (s->arrival_count == 0 || llabs(f->now_ms - s->arrival_began_ms) > ARRIVAL_STEP_MS) {
             APPEND(s->arrivals, s->arrival_count).is_arrival = true;
-            s->arrival_began_ms = now_ms;
+            s->arrival_began_ms = f->now_ms;
         }
         s->arrivals[s->arrival_count - 1].revision = s->last = f->reading;
-        s->arrivals[s->arrival_count - 1].time_ms = now_ms;
+        s->arrivals[s->arrival_count - 1].time_ms = f->now_ms;
         s->whole_bytes = scratch_size(&s->file);
         f->has_doubt = f->has_doubt || !f->is_confirmed;
         f->skips_check = false;
@@ -240,6 +239,7 @@ static void on_response(void *user, struct bytes message)
     int64_t compacted = 0;
     bool is_fragment = false, has_events = false, is_canceled = false;
 
+    f->now_ms = member_now_ms(f->member);
     while (!f->is_over && pb_next(&r, &field)) {
         if (field.number == PB_WATCH_RESPONSE__EVENTS && field.type == PB_LENGTH) {
             has_events = true;
@@ -341,6 +341,7 @@ struct feed_state feed_state(const struct feed *f)
     struct feed_state state = f->state;
 
     state.has_revisions = f->open->last >= f->open->first && !f->has_doubt;
+    state.bytes = f->open->whole_bytes;
     state.is_full = f->open->whole_bytes >= SEGMENT_BYTES;
     if (f->has_doubt)
         state.lost = 0;
@@ -391,7 +392,7 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
     return latest_ms;
 }
 
-int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e)
+int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct io_error *e)
 {
     const struct observation *o = &f->member->seen;
     struct segment_object *object = &f->sealed.object;
@@ -421,7 +422,7 @@ int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e)
     if (object->until_ms == 0)
         object->until_ms = f->until_ms;
     f->until_ms = object->until_ms;
-    if (segment_end(&s->file, id, object, compact_revision, e) != 0)
+    if (segment_end(&s->file, id, wal, object, compact_revision, e) != 0)
         return -1;
     return scratch_view(&s->file, &f->sealed.content, e);
 }

@@ -14,6 +14,7 @@ struct feed_state {
     bool has_revisions, is_full; /* of the open segment; it can be sealed */
     bool is_checked;             /* the member has the history that the feed was to continue */
     bool is_diverged;            /* it has another one */
+    uint64_t bytes;              /* of the open segment */
     int64_t lost; /* nonzero: the revisions after the open segment up to this were compacted */
 };
 
@@ -35,7 +36,7 @@ struct feed_state feed_state(const struct feed *f);
 /* The sealed segment, or NULL. */
 const struct sealed *feed_sealed(const struct feed *f);
 /* Seals the open one. Runs the loop. After -1 the feed can only be freed. */
-int feed_seal(struct feed *f, const struct timeline_id *id, struct io_error *e);
+int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct io_error *e);
 void feed_release(struct feed *f); /* the sealed one is uploaded */
 
 #endif

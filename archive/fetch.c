@@ -123,6 +123,9 @@ static void explain(const struct fetch *f, size_t guessed)
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
                 f->reader.catalog.count);
+    if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
+        fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
+              stderr);
     if (f->replay.is_rough)
         fputs("Warning: the archive knows only when it received the next revision, which may "
               "have been made before that time too.\n",

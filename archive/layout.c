@@ -259,6 +259,14 @@ void timeline_fini(struct timeline *t)
     *t = (struct timeline){0};
 }
 
+bool timeline_has_wal(const struct timeline *t, uint64_t wal)
+{
+    for (size_t i = 0; i < t->wal_count; i++)
+        if (t->wals[i] == wal)
+            return true;
+    return false;
+}
+
 const struct backup *timeline_newest_backup(const struct timeline *t)
 {
     for (size_t i = t->backup_count; i-- > 0;)

@@ -104,6 +104,7 @@ int timeline_load_backups(struct store *store, struct timeline *t, struct io_err
 int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,
                            struct io_error *e);
 void timeline_fini(struct timeline *t);
+bool timeline_has_wal(const struct timeline *t, uint64_t wal);
 /* The newest backup that has its data, or NULL. */
 const struct backup *timeline_newest_backup(const struct timeline *t);
 const struct authority_object *timeline_newest_authority(const struct timeline *t); /* or NULL */

@@ -111,7 +111,7 @@ static enum status take_download(struct progress *p, const struct segment_object
     if (d->status == STATUS_OK) {
         if (scratch_view(&d->file, &content, e) != 0)
             return STATUS_FAILED;
-        if (segment_parse(content, &p->plan->timeline->id, object, &s, e) == 0)
+        if (segment_parse(content, p->plan->timeline, object, &s, e) == 0)
             return take_segment(p, object, &s, e);
         d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", object->name, e->text);
     }

@@ -25,6 +25,8 @@ enum {
     STORE_STALL_S = 10,
     SETTINGS_POLL_MS = 500,
     FINAL_UPLOAD_S = 5,
+    GATHER_BYTES = 32 << 10,
+    GATHER_US = 10000,
 };
 
 struct service {
@@ -48,6 +50,11 @@ static void on_signal(int number)
     }
     is_stopping = true;
     is_cancelled = true;
+}
+
+static struct feed_state feed_of(const struct service *v)
+{
+    return v->uploader.feed != NULL ? feed_state(v->uploader.feed) : (struct feed_state){0};
 }
 
 /* ---- the timeline ---- */
@@ -104,7 +111,7 @@ static bool has_other_history(const struct service *v)
     const struct observation *o = &v->site.member.seen;
 
     return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
-           (v->uploader.feed != NULL && feed_state(v->uploader.feed).is_diverged);
+           feed_of(v).is_diverged;
 }
 
 /* Returns 0 once an observation has confirmed the timeline, or -1. */
@@ -149,10 +156,10 @@ static int step(struct service *v, struct io_error *e)
         return -1;
     if (s->settings.archive && !u->is_displaced && uploader_step(u, s, false, e) != 0)
         r = -1;
-    if (u->is_displaced || (u->feed != NULL && feed_state(u->feed).is_diverged))
+    if (u->is_displaced || feed_of(v).is_diverged)
         return r;
-    if (schedule_step(&v->schedule, s, u->feed != NULL && feed_state(u->feed).is_checked,
-                      &is_requested, r == 0 ? e : &later) != 0)
+    if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
+        0)
         return -1;
     if (r == 0 && v->schedule.failure.code != IO_OK)
         return io_fail(e, IO_FAILED, "%s", v->schedule.failure.text);
@@ -254,14 +261,14 @@ static void report(struct service *v, const struct io_error *failure)
 
 /* ---- the loop ---- */
 
-static bool has_backlog(const struct service *v)
+/* Waking up for each small response would cost the member more than sending it. */
+static void read_watch(struct service *v, uint64_t timeout_ms)
 {
-    struct feed_state f;
+    uint64_t before = feed_of(v).bytes;
 
-    if (v->uploader.feed == NULL)
-        return false;
-    f = feed_state(v->uploader.feed);
-    return f.is_full || f.lost != 0;
+    loop_run_once(v->site.member.loop, timeout_ms);
+    if (feed_of(v).bytes > before && feed_of(v).bytes < before + GATHER_BYTES)
+        usleep(GATHER_US);
 }
 
 static void rest(struct service *v, uint64_t until_ms, bool has_failed)
@@ -270,14 +277,14 @@ static void rest(struct service *v, uint64_t until_ms, bool has_failed)
     struct stat st;
 
     for (uint64_t now = polled_ms; now < until_ms && !is_stopping; now = clock_monotonic_ms()) {
-        if (!has_failed && has_backlog(v))
+        if (!has_failed && (feed_of(v).is_full || feed_of(v).lost != 0))
             return;
         if (now - polled_ms >= SETTINGS_POLL_MS) {
             if (settings_differ(v, &st))
                 return;
             polled_ms = now;
         }
-        loop_run_once(v->site.member.loop, MIN(until_ms - now, (uint64_t)SETTINGS_POLL_MS));
+        read_watch(v, MIN(until_ms - now, (uint64_t)SETTINGS_POLL_MS));
     }
 }
 

@@ -129,7 +129,7 @@ static int store_authority(struct schedule *c, struct site *s, const char *text,
     if (!lacks_authority(c, s, &own))
         return 0;
     if (site_upload(s, name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing)).text,
-                    source_of_bytes(bytes_str(text)), &digest, e) != 0)
+                    bytes_str(text), &digest, e) != 0)
         return -1;
     c->authority_settled = own.digest;
     c->has_authority = true;

@@ -11,7 +11,7 @@
 #define MAGIC BYTES_LIT("conclave segment 1\n")
 
 enum { CRC_BYTES = 4 };
-enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION };
+enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION, WAL };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
 enum { LEASE_ID = 1, LEASE_TTL };
 
@@ -77,8 +77,8 @@ void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
     pb_put_message(out, LEASE, buf_bytes(&m));
 }
 
-int segment_end(struct scratch *out, const struct timeline_id *id, const struct segment_object *s,
-                int64_t compact_revision, struct io_error *e)
+int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
+                const struct segment_object *s, int64_t compact_revision, struct io_error *e)
 {
     uint8_t crc[CRC_BYTES];
     struct bytes content;
@@ -88,6 +88,7 @@ int segment_end(struct scratch *out, const struct timeline_id *id, const struct 
     pb_put_i64(&out->pending, LAST, s->last);
     pb_put_i64(&out->pending, UNTIL_MS, s->until_ms);
     pb_put_i64(&out->pending, COMPACT_REVISION, compact_revision);
+    pb_put_u64(&out->pending, WAL, wal);
     if (scratch_view(out, &content, e) != 0)
         return -1;
     wire_store_be32(crc, crc32c(0, content.data, content.len));
@@ -134,13 +135,14 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
     return !r.bad && marked == s->last;
 }
 
-int segment_parse(struct bytes content, const struct timeline_id *id,
-                  const struct segment_object *s, struct segment *ret, struct io_error *e)
+int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
+                  struct segment *ret, struct io_error *e)
 {
     struct bytes body, event, rest;
     struct change c;
     struct pb_reader r;
     int64_t revision = s->first - 1;
+    uint64_t wal;
 
     *ret = (struct segment){0};
     if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + CRC_BYTES)
@@ -149,7 +151,7 @@ int segment_parse(struct bytes content, const struct timeline_id *id,
     if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
         return io_fail(e, IO_CORRUPT, "checksum mismatch");
     body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
-    if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(id->text)))
+    if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(t->id.text)))
         return io_fail(e, IO_CORRUPT, "it belongs to another cluster or timeline");
     r = pb_reader(body);
     while (segment_next_event(&r, &event, &c) &&
@@ -157,6 +159,11 @@ int segment_parse(struct bytes content, const struct timeline_id *id,
         revision = c.revision;
     ret->events = bytes_of(body.data, (size_t)(r.pos - body.data));
     rest = bytes_of(r.pos, body.len - ret->events.len);
+    wal = pb_find_u64(rest, WAL);
+    if (wal != 0 && t->wal_count > 0 && !timeline_has_wal(t, wal))
+        return io_fail(e, IO_CORRUPT,
+                       "it belongs to another cluster with the same ID, since %s does not exist",
+                       name_of_wal(&t->id, wal).text);
     if ((int64_t)pb_find_u64(rest, FIRST) != s->first ||
         (int64_t)pb_find_u64(rest, LAST) != s->last ||
         (int64_t)pb_find_u64(rest, UNTIL_MS) != s->until_ms)

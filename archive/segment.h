@@ -34,8 +34,8 @@ void segment_begin(struct buf *out);
 void segment_put_event(struct buf *out, struct bytes event);
 void segment_put_mark(struct buf *out, const struct time_mark *mark);
 void segment_put_lease(struct buf *out, const struct lease_ttl *lease);
-int segment_end(struct scratch *out, const struct timeline_id *id, const struct segment_object *s,
-                int64_t compact_revision, struct io_error *e);
+int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
+                const struct segment_object *s, int64_t compact_revision, struct io_error *e);
 
 struct segment {
     struct bytes events; /* for segment_next_event */
@@ -46,8 +46,8 @@ struct segment {
 };
 
 /* Verifies all of the content, and that it belongs under this name; else IO_CORRUPT. Borrows it. */
-int segment_parse(struct bytes content, const struct timeline_id *id,
-                  const struct segment_object *s, struct segment *ret, struct io_error *e);
+int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
+                  struct segment *ret, struct io_error *e);
 void segment_fini(struct segment *s); /* also after a failure */
 /* Reads verified events; false at their end. */
 bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret);

@@ -5,6 +5,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+enum { BUSY_SEGMENT_BYTES = 8 << 20 }; /* Only a member under load fills one so far. */
+
 int settings_read(const char *path, struct offsite_settings *ret, struct io_error *e)
 {
     char why[OFFSITE_ERROR_BYTES];
@@ -30,8 +32,9 @@ int site_open(struct site *s, const struct store_options *how, struct io_error *
 
     if (settings_read(s->args->settings, &s->settings, e) != 0)
         return -1;
-    s->packing = (struct pack_options){s->settings.compress, s->settings.recipients,
-                                       s->settings.recipient_count};
+    s->packing = (struct pack_options){.compress = s->settings.compress,
+                                       .recipients = s->settings.recipients,
+                                       .recipient_count = s->settings.recipient_count};
     o = settings_store_options(&s->settings);
     o.marker = s->settings.continues != NULL ? LAYOUT_MARKER : how->marker;
     o.cancel = how->cancel;
@@ -57,8 +60,8 @@ void site_fini(struct site *s)
 
 static bool shares_wal(const struct timeline *t, const struct observation *o)
 {
-    for (size_t i = 0; i < t->wal_count; i++)
-        if (wals_have(&o->wals, t->wals[i]))
+    for (size_t i = 0; i < o->wals.count; i++)
+        if (timeline_has_wal(t, o->wals.list[i]))
             return true;
     return false;
 }
@@ -145,12 +148,15 @@ static int read_back(struct site *s, const char *name, const struct store_digest
     return 0;
 }
 
-int site_upload(struct site *s, const char *name, struct source *taken, struct store_digest *ret,
+int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e)
 {
-    CLEANUP(source_freep) struct source *packed = pack(taken, &s->packing, e);
+    CLEANUP(source_freep) struct source *packed = NULL;
+    struct pack_options packing = s->packing;
     struct io_error ignored;
 
+    packing.is_hurried = ret == NULL && content.len >= BUSY_SEGMENT_BYTES;
+    packed = pack(source_of_bytes(content), &packing, e);
     if (packed == NULL || store_put(s->store, name, packed, ret, e) != 0)
         return -1;
     if (ret == NULL || read_back(s, name, ret, e) == 0)

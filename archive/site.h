@@ -47,7 +47,7 @@ bool site_is_on_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
 /* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */
-int site_upload(struct site *s, const char *name, struct source *taken, struct store_digest *ret,
+int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);
 
 #endif

@@ -40,8 +40,7 @@ static void put_segment(void *arg)
     struct name name =
         name_of_segment(&x->site->timeline.id, &x->segment->object, pack_suffix(&x->site->packing));
 
-    x->result =
-        site_upload(x->site, name.text, source_of_bytes(x->segment->content), NULL, x->error);
+    x->result = site_upload(x->site, name.text, x->segment->content, NULL, x->error);
 }
 
 static int perform(void (*run)(void *arg), struct errand *x)
@@ -202,7 +201,7 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
 
     if (feed_sealed(u->feed) == NULL) {
         u->sealed_ms = began_ms;
-        if (feed_seal(u->feed, &s->timeline.id, e) != 0) {
+        if (feed_seal(u->feed, &s->timeline.id, s->wal, e) != 0) {
             feed_free(TAKE(u->feed));
             return -1;
         }
@@ -231,7 +230,7 @@ static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct i
                                       .until_ms = head->until_ms}};
 
     segment_begin(&file.pending);
-    if (segment_end(&file, &s->timeline.id, &empty.object, 0, e) != 0 ||
+    if (segment_end(&file, &s->timeline.id, s->wal, &empty.object, 0, e) != 0 ||
         scratch_view(&file, &empty.content, e) != 0 ||
         perform(put_segment, &(struct errand){.site = s, .segment = &empty, .error = e}) != 0)
         return -1;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <strings.h>
 #include "archive/store/backend.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
 
 static const char *variable(const char *name, const char *other)
@@ -87,6 +88,7 @@ struct tap {
     struct sha256 *hash;       /* until the end */
     uint64_t bytes;
     struct store_digest *digest;
+    uint32_t *crc;
 };
 
 static ssize_t read_tap(struct source *s, void *to, size_t len, struct io_error *e)
@@ -98,6 +100,8 @@ static ssize_t read_tap(struct source *s, void *to, size_t len, struct io_error 
         n = source_read(t->in, to, len, e);
     if (n < 0)
         return t->store != NULL && t->name != NULL ? fail_at(t->store, "read", t->name, e) : -1;
+    if (t->crc != NULL)
+        *t->crc = crc32c(*t->crc, to, (size_t)n);
     if (t->hash != NULL && n > 0) {
         sha256_add(t->hash, bytes_of(to, (size_t)n));
         t->bytes += (uint64_t)n;
@@ -151,31 +155,30 @@ struct source *store_get(struct store *s, const char *name, struct io_error *e)
     return tap_new((struct tap){.in = in, .store = s, .name = xstrdup(name)});
 }
 
-static bool has_content(struct store *s, const char *name, const struct store_digest *wanted)
+/* By a CRC, which costs every upload far less than a SHA-256. */
+static bool has_content(struct store *s, const char *name, uint32_t wanted)
 {
     struct io_error ignored;
-    struct store_digest found;
+    uint32_t found = 0;
     CLEANUP(source_freep) struct source *in = store_get(s, name, &ignored);
 
     if (in == NULL)
         return false;
-    in = store_measure(in, &found);
-    return source_copy(in, -1, "", &ignored) == 0 &&
-           memcmp(found.sha256, wanted->sha256, SHA256_BYTES) == 0;
+    in = tap_new((struct tap){.in = in, .crc = &found});
+    return source_copy(in, -1, "", &ignored) == 0 && found == wanted;
 }
 
 int store_put(struct store *s, const char *name, struct source *data, struct store_digest *ret,
               struct io_error *e)
 {
-    struct store_digest digest = {0};
-    const struct tap tap = {.in = data, .borrows_input = true, .store = s, .digest = &digest};
+    uint32_t crc = 0;
+    const struct tap tap = {
+        .in = data, .borrows_input = true, .store = s, .digest = ret, .crc = &crc};
     CLEANUP(source_freep) struct source *in = tap_new(tap);
     int r = begin(s, name, e) == 0 ? s->backend->put(s, name, in, e) : -1;
 
-    if (r < 0 || (r > 0 && !has_content(s, name, &digest)))
+    if (r < 0 || (r > 0 && !has_content(s, name, crc)))
         return fail_at(s, "write", name, e);
-    if (ret != NULL)
-        *ret = digest;
     return 0;
 }
 

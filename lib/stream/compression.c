@@ -172,7 +172,7 @@ static struct codec *codec_new(struct source *in)
     return c;
 }
 
-struct source *source_compress(struct source *in)
+struct source *source_compress(struct source *in, int level)
 {
     struct codec *c = codec_new(in);
 
@@ -182,6 +182,7 @@ struct source *source_compress(struct source *in)
     if (c->compressor == NULL)
         PANIC("zstd is out of memory");
     ZSTD_CCtx_setParameter(c->compressor, ZSTD_c_checksumFlag, 1);
+    ZSTD_CCtx_setParameter(c->compressor, ZSTD_c_compressionLevel, level);
     return &c->source;
 }
 

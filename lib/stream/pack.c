@@ -203,8 +203,8 @@ struct source *pack(struct source *in, const struct pack_options *o, struct io_e
     CLEANUP(freep) const char **argv = xcalloc(2 * o->recipient_count + 3, sizeof(char *));
     size_t argc = 0;
 
-    if (o->compress)
-        in = source_compress(in);
+    if (o->compress) /* Both levels are fast ones, because this runs beside a member. */
+        in = source_compress(in, o->is_hurried ? -7 : 1);
     if (o->recipient_count == 0)
         return in;
     argv[argc++] = "age";

@@ -12,6 +12,7 @@ struct pack_options {
     bool compress;
     const char *const *recipients; /* public keys: "age1...", "ssh-ed25519 ...", "ssh-rsa ..." */
     size_t recipient_count;        /* 0: no encryption */
+    bool is_hurried;               /* CPU time matters more than size */
 };
 
 /* Has age try the key. The error never quotes it, because it may be a private one. 0 or -1. */

@@ -164,6 +164,11 @@ def test_corrupt_objects_are_reported():
                     text = site.refusal(to)
                     expect(f"{cause} in {text}", cause in text and re.search("--to 2|revisions 1 to 2 ", text))
                 expect("what comes before is restorable", site.fetch(2)["revision"], 2)
+        (member,) = site.files("timelines/*/*")
+        with altered({member: None, f"{os.path.dirname(member)}/1": b"{}"}):
+            expect("segments of a reinstalled cluster", "another cluster with the same ID" in site.refusal())
+        with altered(dict.fromkeys([head, *site.files("*/segments/*")])):
+            expect("a backup alone", "has no archive" in site.fetch()["stderr"])
         with altered({last: None}):
             expect("the last segment is missed", "no segment has revision 4" in site.refusal())
             expect("the gap", site.timelines()[0]["gaps"], [{"first_revision": 4, "last_revision": 4}])
