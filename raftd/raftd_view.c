@@ -72,7 +72,7 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
     struct peer_stats stats;
     bool follows =
         raft != NULL && raft_get_progress(raft, m->id, &progress) && progress.match_index != 0;
-    uint64_t wal = shared_wal(r, m->id, follows);
+    uint64_t wal = identity_log_digest(shared_wal(r, m->id, follows));
 
     url_list_split(bytes_str(m->client_urls), &client_urls);
     buf_appendf(b, "{\"id\":\"%" PRIx64 "\",\"name\":", m->id);

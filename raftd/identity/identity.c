@@ -268,8 +268,7 @@ uint64_t identity_incarnation(const struct identity *id)
     return id->is_forcing ? id->forced_incarnation : id->record.incarnation;
 }
 
-/* Any caller is told this, and the number of a repaired WAL is its secret salt. */
-static uint64_t log_digest(uint64_t log)
+uint64_t identity_log_digest(uint64_t log)
 {
     return log != 0 ? sha256_u64(bytes_of(&log, sizeof(log))) : 0;
 }
@@ -282,8 +281,8 @@ bool identity_introduce(const struct identity *id, const struct identity_peer *c
 
     *ret = (struct peer_introduction){
         .incarnation = identity_incarnation(id),
-        .own_log = log_digest(id->record.log),
-        .caller_log = is_ours ? log_digest(caller->log) : 0,
+        .own_log = identity_log_digest(id->record.log),
+        .caller_log = is_ours ? identity_log_digest(caller->log) : 0,
         .is_presumed = id->record.origin == ORIGIN_UNKNOWN && !id->is_forcing,
         .vouches = is_ours && id->record.origin == ORIGIN_FORCE,
     };
@@ -306,7 +305,8 @@ static bool note_met(struct identity *id, uint64_t member_id,
 /* For a member that took part in that incarnation under a release without the record. */
 static bool adopt(struct identity *id, uint64_t member_id, const struct peer_introduction *theirs)
 {
-    bool knows_log = theirs->caller_log != 0 && theirs->caller_log == log_digest(id->record.log);
+    bool knows_log =
+        theirs->caller_log != 0 && theirs->caller_log == identity_log_digest(id->record.log);
 
     if (id->record.origin != ORIGIN_UNKNOWN || id->is_forcing || theirs->is_presumed ||
         (!knows_log && !theirs->vouches))
@@ -327,7 +327,7 @@ static bool has_bootstrapped_again(const struct identity_peer *peer,
                                    const struct peer_introduction *theirs)
 {
     return theirs->incarnation == 0 && !theirs->is_presumed && peer->log != 0 &&
-           theirs->own_log != 0 && theirs->own_log != log_digest(peer->log);
+           theirs->own_log != 0 && theirs->own_log != identity_log_digest(peer->log);
 }
 
 bool identity_accepts(struct identity *id, const struct identity_peer *peer,

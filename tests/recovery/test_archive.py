@@ -165,6 +165,8 @@ def test_corrupt_objects_are_reported():
                     expect(f"{cause} in {text}", cause in text and re.search("--to 2|revisions 1 to 2 ", text))
                 expect("what comes before is restorable", site.fetch(2)["revision"], 2)
         (member,) = site.files("timelines/*/*")
+        number = re.search("^wal=(.*)", read(f"{archiver.member.data_dir}/member/identity").decode(), re.M)[1]
+        expect("the WAL number stays secret", int(os.path.basename(member), 16) != int(number, 16))
         with altered({member: None, f"{os.path.dirname(member)}/1": b"{}"}):
             expect("segments of a reinstalled cluster", "another cluster with the same ID" in site.refusal())
         with altered(dict.fromkeys([head, *site.files("*/segments/*")])):
