@@ -17,6 +17,7 @@
 #include "archive/retention.h"
 #include "archive/site.h"
 #include "install_dirs.h"
+#include "lib/etcd/history.pb-c.h"
 #include "lib/util/clock.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -73,6 +74,22 @@ static int observe(struct site *s, struct io_error *e)
                                   : io_fail(e, IO_FAILED, "the member is of another cluster now");
 }
 
+/* Readers take a backup's revision for the state up to its time, and making the file can take
+ * minutes. So that time is no later than the next revision's. */
+static void limit_time(struct member *m, struct backup *b)
+{
+    Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+    CLEANUP(member_free_response) Conclavepb__TimesResponse *response = NULL;
+    int64_t next = b->revision + 1;
+    struct io_error ignored;
+
+    request.revisions = &next;
+    request.n_revisions = 1;
+    response = member_call(m, &etcd_method_times, &request.base, &ignored);
+    if (response != NULL && response->n_times_ms == 1 && response->times_ms[0] > 0)
+        b->time_ms = MIN(b->time_ms, response->times_ms[0]);
+}
+
 static int upload(struct site *s, struct bytes content, struct backup *b, uint64_t began_ms,
                   struct io_error *e)
 {
@@ -89,6 +106,7 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
                           .authority_version = authority != NULL ? authority->version : 0,
                           .recipients = site_recipients_digest(s)};
     b->revision = base.revision;
+    limit_time(&s->member, b);
     b->number = 1;
     for (size_t i = 0; i < s->timeline.backup_count; i++)
         b->number = MAX(b->number, s->timeline.backups[i].number + 1);

@@ -174,6 +174,8 @@ static int check_output(const char *path, const char *dir, struct io_error *e)
 {
     struct stat st;
 
+    if (strcmp(path, "-") == 0)
+        return io_fail(e, IO_FAILED, "the output must be a file, not standard output");
     if (lstat(path, &st) == 0 && !S_ISREG(st.st_mode))
         return io_fail(e, IO_FAILED, "%s exists, and is not a regular file", path);
     return access(dir, W_OK) == 0 ? 0 : io_fail_errno(e, errno, dir);

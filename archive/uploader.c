@@ -8,6 +8,7 @@
 enum {
     QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
     SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
+    BACKLOG_PERIODS = 4, /* for which a member that catches up is given to confirm its quorum */
     SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
 };
 
@@ -16,6 +17,7 @@ struct errand {
     struct site *site;
     struct head head;
     const struct sealed *segment;
+    bool is_found;
     int result;
     struct io_error *error;
 };
@@ -43,6 +45,20 @@ static void put_segment(void *arg)
     x->result = site_upload(x->site, name.text, x->segment->content, NULL, x->error);
 }
 
+static bool note_object(void *user, const struct store_object *object)
+{
+    *(bool *)user = true;
+    return false;
+}
+
+static void find_segment(void *arg)
+{
+    struct errand *x = arg;
+    struct name name = name_of_segment(&x->site->timeline.id, &x->segment->object, "");
+
+    x->result = store_list(x->site->store, name.text, note_object, &x->is_found, x->error);
+}
+
 static int perform(void (*run)(void *arg), struct errand *x)
 {
     member_await(&x->site->member, run, x);
@@ -53,6 +69,22 @@ void uploader_fini(struct uploader *u)
 {
     feed_free(u->feed);
     *u = (struct uploader){0};
+}
+
+/* A head goes back if a put arrives late, or if the location is replaced by an older copy. Only
+ * that loses segments too, which have to be uploaded again. */
+static int check_published(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct errand x = {.site = s, .segment = &(struct sealed){.object = u->published}, .error = e};
+
+    if (perform(find_segment, &x) != 0)
+        return -1;
+    if (!x.is_found) {
+        log_to_stderr(LOG_LEVEL_WARN, "the location's archive has gone back from revision %" PRId64,
+                      u->published.last);
+        u->is_displaced = true;
+    }
+    return 0;
 }
 
 /* Reads the head, and gives up the role if that names another member and is as far as this one.
@@ -69,6 +101,8 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
         u->is_displaced = known->revision != 0 && !u->is_unpublished;
         x.head = *known;
     }
+    if (u->feed != NULL && x.head.revision < u->published.last && check_published(u, s, e) != 0)
+        return -1;
     u->looked_ms = clock_monotonic_ms();
     if (u->feed != NULL && (x.head.revision < known->revision ||
                             (x.head.revision == known->revision && x.head.tail == known->tail &&
@@ -100,6 +134,7 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
     u->is_unpublished = false;
+    u->published = u->uploaded;
     u->published_ms = clock_monotonic_ms();
     return 0;
 }
@@ -166,6 +201,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     if (head->revision == 0)
         begin_chain(s, 0);
     head->uploader = s->member.seen.member_id;
+    u->uploaded = (struct segment_object){.last = head->revision}; /* No object has that name. */
     if (publish(u, s, e) != 0) {
         *head = (struct head){0};
         uploader_fini(u);
@@ -173,6 +209,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     }
     u->feed = feed_new(&s->member, s->args->state, head);
     u->sealed_ms = 0;
+    u->cut_off_ms = s->member.seen.is_current ? 0 : clock_monotonic_ms();
     log_to_stderr(LOG_LEVEL_INFO, "uploading the archive of timeline %s after revision %" PRId64,
                   s->timeline.id.text, head->revision);
     return 0;
@@ -212,12 +249,13 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     head->revision = sealed->object.last;
     head->until_ms = sealed->object.until_ms;
     head->tail = sealed->tail;
+    u->uploaded = sealed->object;
     u->is_unpublished = true;
     feed_release(u->feed);
     /* After a slow upload another member may be further. */
     if (clock_monotonic_ms() - began_ms > s->args->period_ms / 4 && look(u, s, e) != 0)
         return -1;
-    return u->feed != NULL ? publish(u, s, e) : 0;
+    return u->feed != NULL && !u->is_displaced ? publish(u, s, e) : 0;
 }
 
 /* An empty segment takes over what the head says about the quiet time before the gap. */
@@ -261,6 +299,11 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
                    (is_final || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
 
+    /* What arrives without a quorum is a backlog, whose times only the leader knows. */
+    if (o->is_current || !f.has_revisions)
+        u->cut_off_ms = o->is_current ? 0 : now;
+    else if (!is_final && u->cut_off_ms != 0 && now - u->cut_off_ms < BACKLOG_PERIODS * period)
+        return 0;
     if (!has_segment && !is_idle && f.lost == 0 && !u->is_unpublished &&
         now - u->looked_ms < (QUIET_PERIODS + 1) * period)
         return 0;

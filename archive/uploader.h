@@ -15,11 +15,13 @@
 struct uploader {
     struct feed *feed; /* NULL on a member that stands by */
     uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
+    uint64_t cut_off_ms; /* when the member last had neither a quorum nor revisions to upload */
     uint64_t lagging_ms; /* since when the head has lacked this revision: */
     int64_t lagging_revision;
     unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
-    bool is_unpublished;    /* the timeline's head is newer here than in the store */
-    bool is_displaced;      /* the timeline is gone, or another member has begun a later one */
+    struct segment_object uploaded, published; /* the last one from here; and the last in a head */
+    bool is_unpublished; /* the timeline's head is newer here than in the store */
+    bool is_displaced;   /* the timeline is gone or set back, or there is a later one */
 };
 
 /* Keeps the timeline's head current. `is_final` uploads what there is at once. Returns 0 or -1. */

@@ -60,8 +60,9 @@ static int open_fetched(const struct ctl_args *a, struct snapshot_file *ret, cha
     return r;
 }
 
-static bool needs_fetch(const char *from)
+static bool needs_fetch(const char *from, bool has_moment)
 {
+    CLEANUP(freep) char *manifest = xasprintf("%s.json", from);
     CLEANUP(source_freep) struct source *file = NULL;
     enum format format;
     struct io_error e;
@@ -71,6 +72,8 @@ static bool needs_fetch(const char *from)
         return strstr(from, "://") != NULL;
     if (!S_ISREG(st.st_mode))
         return S_ISDIR(st.st_mode);
+    if (has_moment && stat(manifest, &st) == 0 && strstr(from, "/backups/0") != NULL)
+        return true; /* one backup of an archive */
     file = source_open(from, &e);
     return file != NULL && source_format(file, &format, &e) == 0 && format == FORMAT_AGE;
 }
@@ -92,7 +95,7 @@ static int64_t revision_in_file(const struct ctl_args *a)
 int64_t revert_backup_open(const struct ctl_args *a, struct snapshot_file *ret)
 {
     const char *from = ctl_args_string(a, "from");
-    bool fetches = needs_fetch(from);
+    bool fetches = needs_fetch(from, ctl_args_given(a, "to"));
     int64_t revision = fetches ? 0 : revision_in_file(a);
     char *why;
 

@@ -16,7 +16,7 @@ from archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, re
 from lib import Cluster, Skip, expect, options, throughout, until
 from lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from protobuf_wire import msg
-from reverting import CTL, compact, delete, delete_op, fill, numbered, put_op, txn
+from reverting import CTL, Ctl, compact, delete, delete_op, fill, numbered, put_op, txn
 
 FAST = ["--heartbeat-interval=20", "--election-timeout=400"]
 
@@ -227,6 +227,34 @@ def test_gaps_compactions_and_a_large_revision():
         expect("the quiet time before it", site.fetch(at(quiet_ms))["revision"], after)
         archiver.reach(put(client, "goes on"))
         expect("the new chain", site.fetch()["revision"], last + 1)
+
+
+def test_an_older_location_and_a_slow_backup():
+    with running() as (site, archiver, client):
+        archiver.reach(put(client, "kept"))
+        (head,) = site.files("*/head.json")
+        older, segments = json.loads(read(head)), site.files("*/segments/*")
+        archiver.reach(put(client, "forgotten"))
+        # As if the location had gone back to an older copy, between two requests.
+        for path in set(site.files("*/segments/*")) - set(segments):
+            os.remove(path)
+        until("the segment is uploaded again", lambda: len(site.files("*/segments/*")) > len(segments) or replace_json(head, older))
+        last = put(client, "later")
+        archiver.reach(last)
+        expect("nothing is missing", site.fetch()["revision"], last)
+        site.refusal(None, "--output", "-", status=2)
+        Ctl([archiver.member], "revert", "later", "--dry-run", "--from", site.backups()[0]["location"], "--to", last).end()
+
+        archiver.stop()
+        with open(f"{site.dir}/conclavectl", "w", encoding="utf-8") as file:
+            file.write(f'#!/bin/sh\n"{CTL}" "$@" && "{CTL}" "$1" "$2" put meanwhile v && sleep 0.3\n')
+        os.chmod(file.name, 0o755)
+        archiver.environment = {"CONCLAVE_BINDIR": site.dir}
+        last = put(client, "before")
+        archiver.start().reach(last)
+        backup_ms = back_up(archiver)["backup_ms"]
+        archiver.reach(last + 1)
+        expect("a backup claims no time after the next write", backup_ms <= site.fetch(last + 1)["time_ms"])
 
 
 def test_retention():
