@@ -15,12 +15,13 @@ const times = (request, signal) => call('history/times', request, {signal}).catc
 });
 
 /**
+ * Each time is just before the recorded one, so that entering it shows a state without that change.
  * @param {(bigint | string)[]} revisions at most 10,000 @param {AbortSignal} [signal]
  * @returns {Promise<number[] | null>} Unix milliseconds, each 0 if it is unknown; null if the server has no times
  */
 export async function timesOf(revisions, signal) {
   const response = await times({revisions: revisions.map(String)}, signal);
-  return response && revisions.map((_, i) => Number(response.times_ms?.[i] ?? 0));
+  return response && revisions.map((_, i) => Math.max(0, Number(response.times_ms?.[i] ?? 0) - 1));
 }
 
 /** @param {number} ms @returns {string} */

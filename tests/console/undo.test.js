@@ -119,9 +119,15 @@ test('undo-at-an-earlier-time', async (t) => {
   await see(row(page, 'gone/'), '7 deleted');
   assert.deepEqual(await names(page), ['gone/', 'mode', 'new', 'z']);
   await inspect(page, 'keys-difference');
+  // A change on a whole second is shown in the second before, which can be entered to exclude it.
+  await page.route('**/v3/history/times', async (route) => {
+    const json = await (await route.fetch()).json();
+    await route.fulfill({json: {...json, times_ms: json.times_ms?.map((ms) => String(ms - ms % 60000))}});
+  });
   await page.getByRole('link', {name: 'mode'}).click();
   await untilEqual(() => page.locator('main').locator('ins, del').allTextContents(), ['live', 'broken']);
-  await untilEqual(async () => (await page.locator('.versions time').allTextContents()).map((text) => /^\d{4}-/.test(text)), [true, true]);
+  await untilEqual(async () => (await page.locator('.versions time').allTextContents()).map((text) => /^\d{4}-.*:59 /.test(text)), [true, true]);
+  await page.unrouteAll();
   assert.equal(await page.getByRole('button', {name: /^(Edit|Delete)$/}).count(), 0);
   await page.goBack();
 
