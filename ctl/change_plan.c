@@ -143,10 +143,10 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
     if (is_sample)
         puts("... and more; --list shows all.");
     if (p->key_count == 0) {
-        puts(origin->range == NULL         ? "The file has no keys."
-             : origin->range->end.len == 0 ? "The key existed neither then nor now. For the keys "
-                                             "that begin with it, add --prefix."
-                                           : "The range had no keys then, and has none now.");
+        if (origin->range == NULL)
+            puts("The file has no keys.");
+        else
+            printf("No such key existed then, or exists now.%s\n", key_range_hint(*origin->range));
         return;
     }
     if (origin->wanted_revision != 0)

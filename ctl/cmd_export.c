@@ -113,8 +113,9 @@ static int run_export(struct ctl *c, struct ctl_args *a)
         check_written(path, fsync(fd) != 0 ? -errno : atomic_file_commit(unfinished, path, true));
         free(TAKE(unfinished));
     }
-    fprintf(stderr, "Exported %" PRIu64 " key%s at revision %" PRId64 ".\n", count,
-            count == 1 ? "" : "s", range_reader_revision(reader));
+    fprintf(stderr, "Exported %" PRIu64 " key%s at revision %" PRId64 ".%s\n", count,
+            count == 1 ? "" : "s", range_reader_revision(reader),
+            count == 0 ? key_range_hint(range) : "");
     range_reader_free(reader);
     return CTL_EXIT_SUCCESS;
 }

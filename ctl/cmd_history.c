@@ -66,8 +66,9 @@ static void print_simple(const struct history *h, const struct line *l, int64_t 
         printf("%s  ", time_ms != 0 ? moment_format(time_ms / 1000 * 1000).text : "(unknown time)");
     printf("%" PRId64 "  ", l->kv.mod_revision);
     if (l->type == SUMMARY) {
-        printf("...     in all %" PRIu64 " deleted and %" PRIu64 " put", l->deletion_count,
-               l->put_count);
+        printf("...     in all %" PRIu64 " deleted", l->deletion_count);
+        if (l->put_count != 0) /* --deletions does not see them */
+            printf(" and %" PRIu64 " put", l->put_count);
         if (l->kv.mod_revision > h->oldest)
             printf("; the state before is --to %" PRId64, l->kv.mod_revision - 1);
     } else {
@@ -202,7 +203,7 @@ static void print_history(struct history *h, const struct event_reader_args *arg
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     event_reader_free(reader);
     if (h->shown == 0)
-        fputs("No change was found.\n", stderr);
+        fprintf(stderr, "No change was found.%s\n", key_range_hint(args->range));
     if (h->oldest != 0)
         fprintf(stderr, "Changes before revision %" PRId64 " have been compacted.\n", h->oldest);
     if (h->is_cut)

@@ -15,6 +15,12 @@ struct key_range {
 struct key_range key_range_of_args(const struct ctl_args *a);
 bool key_range_has(const struct key_range *range, struct bytes key);
 
+/* Follows a sentence that says that nothing was found. */
+static inline const char *key_range_hint(struct key_range range)
+{
+    return range.end.len == 0 ? " For the keys that begin with this one, add --prefix." : "";
+}
+
 struct key_value {
     struct bytes key, value;
     int64_t create_revision, mod_revision, version, lease;

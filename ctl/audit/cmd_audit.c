@@ -225,6 +225,9 @@ static bool warn_of_gaps(struct search *s)
     if (is_short)
         WARN(&s->warnings, "the logs end at revision %" PRId64 ", and the cluster is at %" PRId64,
              last, s->cluster_revision);
+    else if (!all->is_v2 && all->since.revision > last + 1) /* such as 1355 for 13:55 */
+        WARN(&s->warnings, "the logs end at revision %" PRId64 ", and --since is revision %" PRId64,
+             last, all->since.revision);
     return count != 0 || is_short || (all->coverage.first > MAX(from, 2));
 }
 

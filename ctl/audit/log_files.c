@@ -40,6 +40,8 @@ static void end_line(struct log_files *f, struct reading *r)
     /* Truncation by logrotate's copytruncate, or a crash, can leave NULs before a line. */
     while (line.len != 0 && line.data[0] == 0)
         line = bytes_of(line.data + 1, line.len - 1);
+    if (line.len >= 3 && memcmp(line.data, "\xef\xbb\xbf", 3) == 0) /* an editor's BOM */
+        line = bytes_of(line.data + 3, line.len - 3);
     r->line_count++;
     if (r->line.len != 0 && !f->take_line(f->user, line) && r->bad_count++ == 0)
         r->first_bad = r->line_count;
@@ -77,7 +79,7 @@ static void read_source(struct log_files *f, const char *name, struct source *in
     else if (r.bad_count == 0 || r.bad_count < r.line_count)
         f->read_count++;
     else if (is_wanted)
-        fail(f, name, "it is not an audit log");
+        fail(f, name, "it is not an audit log in UTF-8");
     if (r.bad_count != 0 && r.bad_count < r.line_count)
         WARN(f->warnings, "%s has %" PRIu64 " torn or foreign lines; the first is line %" PRIu64,
              name, r.bad_count, r.first_bad);

@@ -227,7 +227,9 @@ def test_files():
         expect("a gap before --since", audit("--log", top, "--since", "2026-03-02 09:06", "k")["warnings"], [])
         expect("times", rows("--log", top, "--since=2026-03-02 10:03 +01:00", "--until=2026-03-02 09:06", "k"),
                [(3, "put", None), (5, "put", None), (None, "put", "result")])
-        write("n2/audit.log", line_of(4, 0, "n2"))
+        write("n2/audit.log", b"\xef\xbb\xbf" + line_of(4, 0, "n2").replace(b"\n", b"\r\n"))
+        expect("a time without its colon", audit("--log", top, "--since=1355", "k")["warnings"],
+               ["the logs end at revision 6, and --since is revision 1355"])
         found = audit("--log", top, "k")
         expect("a slow clock", ([c["line"].get("revision") for c in found["changes"]], found["warnings"]), ([2, 3, 4, 5, None, 6], []))
         expect("an expanded *", b"taken as a key" in run("--log", f"{top}/n1/audit.log", f"{top}/n2/audit.log", "~").stderr)

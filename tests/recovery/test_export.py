@@ -89,6 +89,8 @@ def test_rules():
         for key, key_lease in ("changed", 0), ("leased", lease), ("other", 0):
             client.put(key, "old", key_lease)
         before = contents(client)
+        for command in "export", "history":
+            expect(f"{command} of a prefix as a key", b"add --prefix" in run(m, command, "chan").stderr, True)
 
         entry = b'{"key":"k","value":"v"}'
         for data, says in (

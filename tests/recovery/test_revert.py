@@ -122,7 +122,7 @@ def history_of_changes(cluster, client):
     expect("the lease", lines[0]["lease"], f"{lease:x}")
     shown = history("--prefix", "/h/", "--deletions").out.splitlines()
     expect(f"a large deletion is summed up: {shown}",
-           len(shown) == 6 and shown[-1].endswith(f"1101 deleted and 0 put; the state before is --to {deletion - 1}"))
+           len(shown) == 6 and shown[-1].endswith(f"1101 deleted; the state before is --to {deletion - 1}"))
     run = history("/h/a", "--since", first + 1, "--limit", 1, "-w", "json")
     expect("--since and --limit", [line["revision"] for line in run.lines()], [deletion])
     expect(f"the way to go on: {run.err}", f"--since {deletion + 1}" in run.err)
