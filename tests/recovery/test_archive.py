@@ -528,3 +528,32 @@ def test_members_take_over():
         site.fetch()
         with restored(site.output, cluster.user) as copy, copy.client() as other:
             expect("the users and the last write", other.get("last")[0].mod_revision, last)
+
+
+def test_a_backlog_waits_for_the_quorum():
+    with Cluster(2, flags=FAST) as cluster, Site(cluster.start()) as site:
+        member, other = cluster.members
+        site.check(member)
+        archiver = site.archiver(member).start()
+        archiver.reach(1)
+        archiver.stop()
+        os.remove(f"{archiver.state}/status.json")
+        archiver.period_s = 30  # The wait outlasts the test. Rewriting the settings causes a step.
+        archiver.start().wait("it uploads", lambda s: s["is_uploader"])
+
+        archiver.process.send_signal(signal.SIGSTOP)
+        member.crash()
+        member.start()
+        cluster.wait_healthy()
+        with member.client() as client, other.client() as second:
+            missed = put(client, "missed")
+            second.get("missed")
+        other.freeze()
+        until("the member has no leader", lambda: (status := member.status()) and not status.leader)
+        resumed_ms = now_ms()
+        archiver.process.send_signal(signal.SIGCONT)
+        archiver.wait("it sees that", lambda s: site.set() or "quorum" in s["error"])
+        throughout("the backlog waits", lambda: site.set() or not site.files("*/segments/*"), 1.2)
+        other.thaw()
+        archiver.wait("it is uploaded", lambda s: site.set() or s["archive_revision"] == missed)
+        expect("with the cluster's time, not that of its arrival", site.fetch(missed)["time_ms"] <= resumed_ms)
