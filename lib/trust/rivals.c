@@ -39,6 +39,19 @@ static bool revokes_more(const json_t *bundle, const char *revoked)
     return false;
 }
 
+/* A rescued member lists only itself even before it has revoked the others. Members that have merely
+ * moved keep their names. */
+static bool forgets_most(const json_t *bundle, json_t *dropped, size_t known_count)
+{
+    size_t forgotten = 0;
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(dropped, name, address)
+        forgotten += json_object_get(json_object_get(bundle, "members"), name) == NULL;
+    return 2 * forgotten > known_count;
+}
+
 static bool trustd_confirms(const struct trust_peer *peer)
 {
     json_auto_t *request = json_pack("{sb}", "confirm", true);
@@ -115,7 +128,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
             json_object_del(dropped, name);
     }
     if (authorities == NULL || 2 * json_object_size(dropped) <= json_object_size(known) ||
-        !revokes_more(bundle, revoked))
+        (!revokes_more(bundle, revoked) && !forgets_most(bundle, dropped, json_object_size(known))))
         return NULL;
     json_object_foreach(dropped, name, address) {
         enum sign sign;
@@ -124,7 +137,8 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         sign =
             trustd_confirms(&peer) ? SIGN_READY : ask_member(dir, peer.address, host->client_port);
         if (sign == SIGN_READY) {
-            trust_note_split(dir);
+            if (revokes_more(bundle, revoked)) /* Otherwise the sender may only be behind. */
+                trust_note_split(dir);
             return TAKE(dropped);
         }
         responses += sign == SIGN_RESPONDS;

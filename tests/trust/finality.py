@@ -243,6 +243,22 @@ def quorum_outlives_a_mistaken_rescue():
 
 
 @case
+def host_stays_while_a_mistaken_rescue_has_revoked_nothing():
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        known = until("the proxy host knows all", lambda: app.conclave("cert", "renew") and "n3=" in app.read("members")
+                      and app.read("members"))
+        e.isolate(n2)
+        (app.root / "cuts" / f"{n2.address}:{e.port}").unlink()
+        app.cut(n1, n3)
+        with socket.create_server((n1.address, e.client_port)):
+            e.force(n2)
+            until("n2 lists only itself", lambda: app.call(n2, "members") and list(app.call(n2, "refresh")["members"]) == ["n2"])
+            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "the refusal")
+            expect(app.read("members"), known, "the members that the proxy host knows")
+
+
+@case
 def revocations_of_an_abandoned_rescue_are_undone():
     with Estate() as e:
         (n1, n2, n3), spare, app = e.three(), e.join("spare", "standby"), e.join("app", "proxy")
