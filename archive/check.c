@@ -4,12 +4,6 @@
 #include "archive/site.h"
 #include "lib/util/xmalloc.h"
 
-static bool note_listed(void *user, const struct store_object *object)
-{
-    *(bool *)user = true;
-    return false;
-}
-
 static int probe(struct site *s, struct io_error *e)
 {
     CLEANUP(freep) char *name = xasprintf("conclave-probe-%" PRIx64, s->member.seen.member_id);
@@ -17,8 +11,7 @@ static int probe(struct site *s, struct io_error *e)
     bool is_listed = false;
 
     if (site_upload(s, name, BYTES_LIT("probe\n"), &digest, e) != 0 ||
-        store_list(s->store, name, note_listed, &is_listed, e) != 0 ||
-        store_delete(s->store, name, e) != 0)
+        store_lists_any(s->store, name, &is_listed, e) != 0 || store_delete(s->store, name, e) != 0)
         return -1;
     return is_listed ? 0
                      : io_fail(e, IO_FAILED, "%s does not list an object that it has just stored",

@@ -45,18 +45,12 @@ static void put_segment(void *arg)
     x->result = site_upload(x->site, name.text, x->segment->content, NULL, x->error);
 }
 
-static bool note_object(void *user, const struct store_object *object)
-{
-    *(bool *)user = true;
-    return false;
-}
-
 static void find_segment(void *arg)
 {
     struct errand *x = arg;
     struct name name = name_of_segment(&x->site->timeline.id, &x->segment->object, "");
 
-    x->result = store_list(x->site->store, name.text, note_object, &x->is_found, x->error);
+    x->result = store_lists_any(x->site->store, name.text, &x->is_found, x->error);
 }
 
 static int perform(void (*run)(void *arg), struct errand *x)

@@ -199,6 +199,18 @@ int store_list(struct store *s, const char *prefix, store_visit *visit, void *us
     return 0;
 }
 
+static bool note_listed(void *user, const struct store_object *object)
+{
+    *(bool *)user = true;
+    return false;
+}
+
+int store_lists_any(struct store *s, const char *prefix, bool *ret, struct io_error *e)
+{
+    *ret = false;
+    return store_list(s, prefix, note_listed, ret, e);
+}
+
 int store_clean(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e)
 {
     if (store_check_cancel(s->cancel, e) < 0 || s->backend->clean(s, prefix, age_s, e) < 0)

@@ -74,6 +74,8 @@ typedef bool store_visit(void *user, const struct store_object *object);
  * may be "". A failure can follow some visits. */
 int store_list(struct store *s, const char *prefix, store_visit *visit, void *user,
                struct io_error *e);
+/* Whether the listing of `prefix` has an object. */
+int store_lists_any(struct store *s, const char *prefix, bool *ret, struct io_error *e);
 
 /* Removes the partial files and multipart uploads of puts that were killed, if they are older than
  * `age_s` by the store's clock. A younger one may be another member's put. A bucket does not say
