@@ -195,7 +195,7 @@ def frame(kind, flags, stream, payload=b""):
     return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
 
 
-def _literal(text):
+def hpack_string(text):
     """RFC 7541 section 5.2, without Huffman coding."""
     data, rest = text.encode(), len(text.encode()) - 127
     if rest < 0:
@@ -211,7 +211,7 @@ def header_frames(stream, path, headers=(), end=False):
     """Those of a gRPC call, unless `headers` say otherwise. A value of None removes a field."""
     all_fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "localhost",
                   "content-type": "application/grpc", "te": "trailers", **dict(headers)}
-    block = b"".join(b"\0" + _literal(name) + _literal(value) for name, value in all_fields.items() if value is not None)
+    block = b"".join(b"\0" + hpack_string(name) + hpack_string(value) for name, value in all_fields.items() if value is not None)
     return b"".join(frame(CONTINUATION if at else HEADERS,
                           (END_HEADERS if at + FRAME_BYTES >= len(block) else 0) | (END_STREAM if end and not at else 0),
                           stream, block[at:at + FRAME_BYTES]) for at in range(0, len(block), FRAME_BYTES))

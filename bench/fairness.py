@@ -1,0 +1,150 @@
+#!/usr/bin/python3
+"""Measures a light client next to a flooding one, and the rate of a lone client.
+
+    bench/fairness.py --conclave PREFIX --etcd "$(bench/fetch_etcd35.sh)"
+    bench/fairness.py --conclave PREFIX --conclave OLD_PREFIX --flood puts --place single --seconds 2
+    bench/fairness.py --conclave PREFIX --conclave OLD_PREFIX --lone
+
+The clients are those of tests/load. A place names the flooder's member and then the light client's. Each row has a
+fresh cluster. Latencies are in ms, as p50 / p99 / maximum.
+"""
+
+import argparse
+import collections
+import contextlib
+import json
+import os
+import shlex
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from typing import Any, Iterator
+
+TESTS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "tests")
+sys.path[:0] = [os.path.join(TESTS, "load"), TESTS]
+
+import neighbors  # noqa: E402
+from flooder import FLOODS  # noqa: E402
+from lib import Cluster, Target, links  # noqa: E402
+from servers import find_program  # noqa: E402
+
+KINDS = ("put", "get", "event", "watch", "keep-alive", "login")
+# conclave-bench's workload, connections, streams and value size
+LONE = {"put-1x1": ("put", 1, 1, 256), "put-1x1000": ("put", 1, 1000, 256), "put-100x10": ("put", 100, 10, 256),
+        "put-1x4000": ("put", 1, 4000, 256), "large-put-1x32": ("put", 1, 32, 1_000_000), "get-1x1000": ("get", 1, 1000, 256)}
+DELAYS = {"none": (0, 0), "fsync": (20, 0), "network": (0, 20)}  # ms of each fsync, and of a round trip
+
+
+@contextlib.contextmanager
+def running(target: Any, size: int, fsync_ms: float, round_trip_ms: float, mbit: float) -> Iterator[Any]:
+    with Cluster(size, neighbors.FLAGS, disks=fsync_ms > 0, target=target) as cluster:
+        cluster.start()
+        neighbors.fill(cluster)
+        for member in cluster.members if fsync_ms else ():
+            member.disk.slow(fsync_ms / 1000)
+        if round_trip_ms:
+            cluster.links.delay(round_trip_ms / 1000)
+        if mbit:
+            cluster.links.limit(mbit)
+        yield cluster
+
+
+def latencies(seconds: list[float]) -> str:
+    ordered = sorted(seconds)
+    return " / ".join(f"{ordered[int(q * (len(ordered) - 1) + 0.5)] * 1000:.0f}" for q in (0.5, 0.99, 1)) if seconds else ""
+
+
+def errors(counts: collections.Counter[str]) -> str:
+    return "; ".join(f"{count} x {error}" for error, count in counts.most_common(3)) or "0"
+
+
+def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any) -> list[str]:
+    with running(target, 1 if place == "single" else 3, args.fsync_ms, args.round_trip_ms, args.mbit) as cluster:
+        if flood == "logins" or args.auth:
+            neighbors.enable_auth(cluster)
+        flooded, used = neighbors.ways_in(cluster, place)
+        with neighbors.LightClient(used) as light, \
+                neighbors.Flood(flood, flooded, connections=args.connections, share=args.share) as load:
+            pids = ",".join(str(process["pid"]) for process in flooded.processes())
+            with subprocess.Popen(shlex.split(args.during.replace("PIDS", pids))) if args.during else contextlib.nullcontext():
+                time.sleep(args.seconds)
+    return [*(latencies(light.seconds[kind]) for kind in KINDS), errors(light.errors), "kept" if light.has_lease else "LOST",
+            f"{load.result['rate']:,.0f}", f"{load.result['received_mb_per_s']:.0f}",
+            errors(collections.Counter(load.result["failed"].values()))]
+
+
+def floods(args: argparse.Namespace, targets: dict[str, Any]) -> None:
+    columns = ["flood", "place", "server", *KINDS, "errors", "lease", "flood /s", "flood's MB/s in", "flood's errors"]
+    print("|", " | ".join(columns), "|\n|" + " --- |" * len(columns))
+    for flood in args.flood or FLOODS:
+        for place in args.place or neighbors.PLACES:
+            for name, target in targets.items():
+                if not (target.is_etcd and place == "proxy"):
+                    print("|", " | ".join([flood, place, name, *measure_flood(args, flood, place, target)]), "|", flush=True)
+
+
+def lone_rate(args: argparse.Namespace, load: str, way_in: Any) -> float:
+    workload, connections, streams, value_bytes = LONE[load]
+    output = subprocess.run([args.bench, "--json", "--endpoints", way_in.address, "--workload", workload, "--connections",
+                             str(connections), "--streams", str(streams), "--value-size", str(value_bytes),
+                             "--duration", str(args.seconds)], stdout=subprocess.PIPE, check=True).stdout
+    return float(json.loads(output)["rate"])
+
+
+def lone(args: argparse.Namespace, targets: dict[str, Any]) -> None:
+    """All servers run at once and get their bursts alternately, because the machine's speed drifts."""
+    print("| load | delay | place |", " | ".join(f"{name}, /s (range)" for name in targets), "| first / second |")
+    print("|" + " --- |" * (4 + len(targets)))
+    for delay in args.delay or DELAYS:
+        for place in args.place or ("single", "leader", "follower", "proxy"):
+            if (delay, place) == ("network", "single"):
+                continue
+            with contextlib.ExitStack() as stack:
+                ways = [neighbors.ways_in(stack.enter_context(running(target, 1 if place == "single" else 3, *DELAYS[delay], 0)),
+                                          "leader" if target.is_etcd and place == "proxy" else place)[0]
+                        for target in targets.values()]
+                for load in args.lone or LONE:
+                    rates = list(zip(*([lone_rate(args, load, way) for way in ways] for _ in range(args.rounds))))
+                    ratio = f"{statistics.median(a / b for a, b in zip(*rates[:2])):.2f}" if len(rates) > 1 else ""
+                    cells = [f"{statistics.median(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in rates]
+                    print("|", " | ".join([load, delay, place, *cells, ratio]), "|", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--conclave", action="append", default=[], metavar="PREFIX", help="may be repeated")
+    parser.add_argument("--etcd", metavar="PROGRAM")
+    parser.add_argument("--flood", nargs="+", choices=FLOODS, help="default: all")
+    parser.add_argument("--place", nargs="+", choices=neighbors.PLACES, help="default: all")
+    parser.add_argument("--seconds", type=float, default=10, help="of each flood or burst (default: 10)")
+    parser.add_argument("--connections", type=int, default=1, help="of the flooder (default: 1)")
+    parser.add_argument("--share", type=float, default=1, help="scales the flood's requests in flight")
+    parser.add_argument("--auth", action="store_true", help="the clients are different users")
+    parser.add_argument("--fsync-ms", type=float, default=0, help="added to each fsync during floods")
+    parser.add_argument("--round-trip-ms", type=float, default=0, help="between hosts during floods")
+    parser.add_argument("--mbit", type=float, default=0, help="the rate of each member's link during floods")
+    parser.add_argument("--during", metavar="COMMAND", help="runs during each flood; PIDS stands for the flooded processes")
+    parser.add_argument("--lone", nargs="*", choices=LONE, help="measure a lone client instead, with these loads or all")
+    parser.add_argument("--delay", nargs="+", choices=DELAYS, help="of --lone: 20 ms of what (default: all)")
+    parser.add_argument("--rounds", type=int, default=3, help="of --lone (default: 3)")
+    parser.add_argument("--bench", default=find_program("conclave-bench"), metavar="PROGRAM", help="conclave-bench, for --lone")
+    args = parser.parse_args()
+    targets = {prefix if len(args.conclave) > 1 else "Conclave": Target("conclave", os.path.abspath(prefix))
+               for prefix in args.conclave}
+    if args.etcd:
+        os.environ["CLUSTER_ETCD"] = os.path.abspath(args.etcd)
+        targets["etcd"] = Target("etcd")
+    if not targets:
+        parser.error("name a server with --conclave or --etcd")
+    if args.lone is not None and not args.bench:
+        parser.error("conclave-bench was not found: run this in the build directory, or use --bench")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    if args.round_trip_ms or args.mbit or (args.lone is not None and "network" in (args.delay or DELAYS)):
+        links.isolate()
+    (floods if args.lone is None else lone)(args, targets)
+
+
+if __name__ == "__main__":
+    main()
