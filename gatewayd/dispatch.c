@@ -8,6 +8,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/routes.h"
+#include "gatewayd/status/slow_requests.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
@@ -18,10 +19,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/utf8.h"
 
-enum {
-    LEADERLESS_TIMEOUTS = 3, /* etcd: maxNoLeaderCnt */
-    NS_PER_MS = 1000000,
-};
+enum { LEADERLESS_TIMEOUTS = 3 }; /* etcd: maxNoLeaderCnt */
 
 static const struct v3_handler *const handlers[ETCD_METHOD_COUNT] = {
 #define METHOD(id, ...) &v3_##id,
@@ -183,29 +181,13 @@ static void on_closed(struct server_call *base)
 
 /* ---- completion ---- */
 
-static void warn_if_slow(void *backend, const struct server_request *r)
-{
-    struct gatewayd *gw = backend;
-    const struct server_call *call = r->state;
-    uint64_t took_ns = loop_now_ns(gw->loop) - r->started_ns, others;
-
-    if (gw->conf->slow_call_ns == 0 || took_ns <= gw->conf->slow_call_ns || r->method == NULL ||
-        call == NULL || r->method->type != GRPC_UNARY || (r->method->flags & METHOD_BLOCKS) != 0 ||
-        !log_pace_allows(&gw->slow_calls, loop_now_ms(gw->loop), &others))
-        return;
-    log_warn("request took too long: %s/%s of %s took %" PRIu64 " ms, expected at most %" PRIu64
-             " ms (%zu bytes; %" PRIu64 " others since the last such line)",
-             r->method->service->name, r->method->name, http_req_peer(r->http), took_ns / NS_PER_MS,
-             gw->conf->slow_call_ns / NS_PER_MS, call->message.len, others);
-}
-
 static void on_finished(void *backend, const struct server_request *r)
 {
     struct gatewayd *gw = backend;
 
     activity_on_finished(backend, r);
     call_metrics_count(gw->call_metrics, r);
-    warn_if_slow(backend, r);
+    slow_requests_on_finished(gw, r);
 }
 
 static void put_incarnation(void *backend, struct buf *out)

@@ -15,6 +15,7 @@
 #include "gatewayd/status/own_brief.h"
 #include "gatewayd/status/own_hash.h"
 #include "gatewayd/status/sampler.h"
+#include "gatewayd/status/slow_requests.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/contest.h"
 #include "gatewayd/v3/health.h"
@@ -70,6 +71,7 @@ int gatewayd_init(void *state, struct daemon *d)
     gw->member_name = daemon_common(d)->member_name;
     list_init(&gw->withdrawals);
     list_init(&gw->hashings);
+    list_init(&gw->slow_requests);
     list_init(&gw->health_watches);
     gw->stop_on_defragment = gw->conf->stop_grpc_on_defrag ||
                              conf_gate(gw->conf->feature_gates, "StopGRPCServiceOnDefrag");
@@ -90,6 +92,7 @@ int gatewayd_init(void *state, struct daemon *d)
         .report_ops = &gather_backend_ops,
         .on_auth_changed = on_auth_changed,
         .on_lease_ended = on_lease_ended,
+        .on_stages = slow_requests_on_stages,
         .user = gw,
     };
     r = backend_new(&args, &gw->backend);
@@ -137,6 +140,7 @@ void gatewayd_fini(void *state)
     struct gatewayd *gw = state;
 
     server_free(gw->server);
+    slow_requests_flush(gw);
     contests_abandon(gw);
     auth_cache_free(gw->auth_cache);
     renewals_free(gw->renewals);

@@ -36,7 +36,6 @@ struct gatewayd_conf {
     char *data_dir, *wal_dir, *backup_record, *offsite_status;
     uint64_t max_txn_ops;
     uint64_t watch_progress_interval_ns;
-    uint64_t slow_call_ns; /* 0: none is */
     bool enable_v2, enable_v2_explicit;
     bool auth_open_cluster_info;
     bool stop_grpc_on_defrag;
@@ -65,13 +64,13 @@ struct gatewayd {
     struct activity *activity;           /* NULL while nobody is looking */
     struct loop_timer *leaderless_timer; /* active: there has been no leader for a short time */
     bool leaderless;                     /* it has fired */
-    struct log_pace slow_calls;
-    bool origin_warned;         /* the log has told of a request from a foreign web page */
-    struct log_pace loginless;  /* v3/identity.c */
-    struct list withdrawals;    /* v3/contest.c */
-    struct list hashings;       /* status/own_hash.c */
-    struct list health_watches; /* v3/health.c */
-    unsigned int defragments;   /* under way, while health tells of them */
+    struct list slow_requests;           /* status/slow_requests.c */
+    bool origin_warned;                  /* the log has told of a request from a foreign web page */
+    struct log_pace loginless;           /* v3/identity.c */
+    struct list withdrawals;             /* v3/contest.c */
+    struct list hashings;                /* status/own_hash.c */
+    struct list health_watches;          /* v3/health.c */
+    unsigned int defragments;            /* under way, while health tells of them */
     bool stop_on_defragment;
     uint64_t lease_id_last; /* chosen for a client; 0: none yet */
     uint64_t health_success, health_failures;

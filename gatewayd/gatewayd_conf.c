@@ -15,7 +15,6 @@ const struct conf_field gatewayd_conf_fields[] = {
     {FIELD("max-txn-ops", CONF_U64, max_txn_ops), .min = 1},
     {FIELD("watch-progress-notify-interval", CONF_DURATION, watch_progress_interval_ns),
      .min = 100000000},
-    {FIELD("warning-unary-request-duration", CONF_DURATION, slow_call_ns)},
     {FIELD("enable-v2", CONF_BOOL, enable_v2)},
     {FIELD("enable-v2-explicit", CONF_BOOL, enable_v2_explicit), .def = "false",
      .help = "enable-v2 is not at its default"},

@@ -10,6 +10,7 @@
 #include "lib/server/passive.h"
 #include "proxyd/endpoints_route.h"
 #include "proxyd/forward/attempts.h"
+#include "lib/server/slow_line.h"
 #include "proxyd/forward/forward_call.h"
 #include "proxyd/forward/forward_http.h"
 #include "proxyd/proxyd.h"
@@ -190,6 +191,24 @@ static void on_closed(struct server_call *base)
     forward_call_free(call->forward);
 }
 
+static void on_finished(void *backend, const struct server_request *r)
+{
+    struct slow_line *line;
+
+    status_count_response(backend, r);
+    if (r->front == &forward_http_front) {
+        forward_http_log_if_slow(r);
+    } else if (r->method != NULL && (line = slow_line_new(r)) != NULL) {
+        const struct proxy_call *call = call_of(r->state);
+
+        if (call->forward != NULL)
+            forward_call_explain(call->forward, line);
+        else
+            slow_line_rest(line, call->local != NULL ? "member" : "prepare");
+        slow_line_write(line);
+    }
+}
+
 static struct server_description describe(void *backend)
 {
     const struct proxyd *p = backend;
@@ -218,7 +237,7 @@ const struct server_backend proxyd_backend = {
         },
     .fronts = fronts,
     .on_started = status_count_request,
-    .on_finished = status_count_response,
+    .on_finished = on_finished,
     .describe = describe,
     .descriptors_reserved = members_descriptors_needed,
     .request_bytes_max = FORWARD_BYTES_MAX,

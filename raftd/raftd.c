@@ -54,6 +54,7 @@
 #include "raftd/requests/questions.h"
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
+#include "raftd/requests/timeline.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
 #include "raftd/upkeep/corruption.h"
@@ -348,7 +349,9 @@ static void make_requests(struct raftd *r)
         .changes = r->changes,
         .proposer = r->proposer,
     });
+    r->timeline = timeline_new();
     r->proposals = proposals_new(&(struct proposals_args){
+        .timeline = r->timeline,
         .self = &r->self,
         .consensus = r->consensus,
         .gateways = r->gateways,
@@ -618,6 +621,7 @@ static void free_objects(struct raftd *r)
     moves_free(r->moves);
     reads_free(r->reads);
     proposals_free(r->proposals);
+    timeline_free(r->timeline);
     forwarded_free(r->forwarded);
     proposer_free(r->proposer);
     changes_free(r->changes);

@@ -63,6 +63,7 @@ struct raftd {
     struct proposer *proposer;
     struct forwarded *forwarded;
     struct proposals *proposals;
+    struct timeline *timeline;
     struct reads *reads;
     struct moves *moves;
     struct questions *questions;

@@ -350,6 +350,15 @@ static int on_propose_for_key(struct raftd *r, const struct gateway_call *call, 
     return 0;
 }
 
+static void on_stages_get(struct raftd *r, const struct gateway_call *call)
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+    proposals_explain(r->proposals, call, &body);
+    ipc_link_send(gateways_link(r->gateways, call->gateway), PROTO_STAGES, call->request_id,
+                  buf_bytes(&body));
+}
+
 static int dispatch_gateway(struct raftd *r, const struct gateway_call *call,
                             const struct ipc_frame *f)
 {
@@ -373,6 +382,9 @@ static int dispatch_gateway(struct raftd *r, const struct gateway_call *call,
         return 0;
     case PROTO_VIEW_GET:
         reply(r, call, PROTO_VIEW, raftd_view);
+        return 0;
+    case PROTO_STAGES_GET:
+        on_stages_get(r, call);
         return 0;
     case PROTO_REPORT_QUERY:
         return reports_on_gateway_query(&r->reports, call, f->body);

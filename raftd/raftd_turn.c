@@ -33,6 +33,7 @@
 #include "raftd/requests/proposals.h"
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
+#include "raftd/requests/timeline.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
 #include "raftd/upkeep/corruption.h"
@@ -144,8 +145,10 @@ void raftd_turn(void *user)
     succession_answer_probe(r->succession);
     reads_flush(r->reads);
     readies_finish(r->readies);
+    timeline_note(r->timeline, raft, loop_now_ns(r->self.loop));
     campaign_if_alone(r, raft);
     soft_changed = carry_out_readies(r);
+    timeline_note(r->timeline, raft, loop_clock_ns());
     if (!raft_has_ready(raft))
         snap_receiver_settle(r->snap_receiver);
     leader_known = soft_changed && raft_leader(raft) != 0;

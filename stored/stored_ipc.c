@@ -308,6 +308,9 @@ static void gateway_on_frame(void *user, const struct ipc_frame *f)
         stored_reads_cancel(port->s->reads, port->gw, f->id);
         stored_auth_cancel(port->s->auth, port->gw, f->id);
         return;
+    case PROTO_STAGES_GET:
+        stored_reads_explain(port->s->reads, port->gw, f->id);
+        return;
     case PROTO_READ_ACK:
         if (proto_u64_decode(f->body, &bytes) != 0)
             break;

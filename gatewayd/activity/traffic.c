@@ -56,16 +56,6 @@ static struct bytes prefix_of_range(struct bytes key, struct bytes range_end)
     return key_prefix(key);
 }
 
-/* A request belongs to the first key that it may write, or else to its first key. */
-static bool choose_key(void *user, const struct request_key *key)
-{
-    struct request_key *chosen = user;
-
-    if (chosen->key.len == 0 || key->use != REQUEST_KEY_READ)
-        *chosen = *key;
-    return key->use == REQUEST_KEY_READ;
-}
-
 /* A proxy checks its members by reading an empty range and the key "\0", which concerns no data. */
 static bool is_probe(const struct request_key *k)
 {
@@ -78,12 +68,10 @@ static bool is_probe(const struct request_key *k)
 static void count_v3_key(struct activity *a, const struct etcd_method *method, struct bytes message,
                          const uint64_t counts[HITTER_COLUMNS])
 {
-    struct request_key chosen = {0};
+    struct request_key chosen = request_keys_main(method, message);
     struct key_prefix_room room;
     bool is_queue; /* The key is the name of a lock or election. */
 
-    request_keys_walk(method, message,
-                      &(struct request_key_visitor){.visit = choose_key, .user = &chosen});
     if (is_probe(&chosen))
         return;
     is_queue = chosen.use == REQUEST_KEY_LOCK || method == &etcd_method_leader ||

@@ -171,6 +171,7 @@ static bool try_send(struct backend *b, struct backend_call *call)
         break;
     }
     call->sent = true;
+    call->sent_ns = loop_now_ns(b->args.loop);
     return true;
 }
 
@@ -248,6 +249,9 @@ static void begin(struct backend *b, struct backend_call *call, enum backend_cal
     call->sent = false;
     call->received_bytes = 0;
     call->acked_bytes = 0;
+    call->began_ns = loop_now_ns(b->args.loop);
+    call->answered_ns = 0;
+    call->is_answered = false;
     call->id = ++b->next_id;
     list_init(&call->node);
     if (b->inflight_bytes + call->body.len > b->args.inflight_bytes_max) {
@@ -315,6 +319,11 @@ void backend_raft_call(struct backend *b, struct backend_call *call, enum proto_
 {
     call->member = member;
     begin(b, call, BACKEND_RAFT_CALL, (uint8_t)op);
+}
+
+bool backend_ask_stages(struct backend *b, const struct backend_call *call)
+{
+    return ipc_link_send(link_of(b, call), PROTO_STAGES_GET, call->id, BYTES_EMPTY);
 }
 
 struct buf *backend_stored_begin(struct backend *b, uint16_t type, uint64_t id)
@@ -437,7 +446,8 @@ static bool admit_response(struct backend *b, struct backend_call *call, uint64_
     hmap_remove(&b->calls_by_id, call->id); /* the parts that are on their way find no call */
     call->id = ++b->next_id;
     hmap_put(&b->calls_by_id, call->id, call);
-    call->sent = false;
+    call->sent = call->is_answered = false;
+    call->answered_ns = 0;
     expires_in(b, call, (uint64_t)ANSWER_STALL_MS * 1000000);
     return false;
 }
@@ -455,6 +465,9 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         finish(b, call, OUT_INTERNAL);
         return;
     }
+    if (call->received_bytes == 0)
+        call->answered_ns = frame->sent_ns;
+    call->is_answered = call->received_bytes + result.part.len == result.total_bytes;
     if (result.outcome != OUT_OK) {
         if (result.outcome == OUT_READ_TOO_SLOW)
             limit_hit(LIMIT_READ_STALL, 0, call->peer);
@@ -639,6 +652,10 @@ static void on_frame(void *user, const struct ipc_frame *frame)
     case PROTO_REPORT:
         if (b->args.report_ops != NULL)
             b->args.report_ops->message(b->args.user, frame->type, frame->id, frame->body);
+        break;
+    case PROTO_STAGES:
+        if (b->args.on_stages != NULL)
+            b->args.on_stages(b->args.user, frame->id, frame->body);
         break;
     case PROTO_RAFT_CALLED:
         on_raft_called(b, frame);

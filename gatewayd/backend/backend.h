@@ -77,6 +77,10 @@ struct backend_call {
     uint64_t expires_ns;
     uint64_t received_bytes; /* of the answer */
     uint64_t acked_bytes;
+    /* For the log of slow requests; they stay when the call is over. */
+    uint64_t began_ns, sent_ns;
+    uint64_t answered_ns; /* when stored sent the first part; 0: none has come */
+    bool is_answered;     /* stored has sent all, or an error in its place */
 };
 
 struct backend_watch_ops {
@@ -98,6 +102,7 @@ struct backend_args {
     void (*on_auth_changed)(void *user);
     /* `message` is a proto_lease_end; may be NULL */
     void (*on_lease_ended)(void *user, struct bytes message);
+    void (*on_stages)(void *user, uint64_t id, struct bytes body); /* for backend_ask_stages */
     /* The conversation with stored about watches (lib/proto/watch.h), no call; may be NULL */
     const struct backend_watch_ops *watch_ops;
     const struct backend_watch_ops *v2_wait_ops; /* the same of API 2 (lib/proto/v2.h) */
@@ -128,6 +133,9 @@ void backend_raft_call(struct backend *b, struct backend_call *call, enum proto_
 void backend_cancel(struct backend *b, struct backend_call *call);
 /* The caller consumed the answer up to call->received_bytes: lets stored send more. */
 void backend_consumed(struct backend *b, struct backend_call *call);
+
+/* Sends STAGES_GET for a proposal or read that was sent. Returns false if its link is down. */
+bool backend_ask_stages(struct backend *b, const struct backend_call *call);
 
 /* A message to stored: append the body to what begin returns, then end. NULL unless stored serves everything. */
 struct buf *backend_stored_begin(struct backend *b, uint16_t type, uint64_t id);

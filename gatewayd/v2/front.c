@@ -89,6 +89,11 @@ static void call_closed(struct v2_task *task)
 
 static const struct v2_task_ops call_ops = {.drained = call_drained, .closed = call_closed};
 
+const struct backend_call *v2_backend_call_of(struct v2_task *task)
+{
+    return task->ops == &call_ops ? &CONTAINER_OF(task, struct v2_call, task)->backend : NULL;
+}
+
 static struct v2_call *call_new(struct gatewayd *gw, struct http_req *req)
 {
     struct v2_call *call = http_req_memory(req, sizeof(*call));

@@ -157,5 +157,6 @@ void v2_wait_begin(struct v2_call *call, const struct proto_v2_wait *m);
 
 /* ---- front.c ---- */
 extern const struct server_front v2_front;
+const struct backend_call *v2_backend_call_of(struct v2_task *task); /* NULL for a wait */
 
 #endif

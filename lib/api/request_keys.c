@@ -120,3 +120,21 @@ void request_keys_walk(const struct etcd_method *method, struct bytes message,
     else if (layout->key != 0)
         walk_message(layout, message, visitor);
 }
+
+static bool choose_key(void *user, const struct request_key *key)
+{
+    struct request_key *chosen = user;
+
+    if (chosen->key.len == 0 || key->use != REQUEST_KEY_READ)
+        *chosen = *key;
+    return key->use == REQUEST_KEY_READ;
+}
+
+struct request_key request_keys_main(const struct etcd_method *method, struct bytes message)
+{
+    struct request_key chosen = {0};
+
+    request_keys_walk(method, message,
+                      &(struct request_key_visitor){.visit = choose_key, .user = &chosen});
+    return chosen;
+}

@@ -36,5 +36,7 @@ struct request_key_visitor {
  * Methods without keys, and the permissions of roles, have none. */
 void request_keys_walk(const struct etcd_method *method, struct bytes message,
                        const struct request_key_visitor *visitor);
+/* The first key that a request may write, or else its first key. Empty if it has none. */
+struct request_key request_keys_main(const struct etcd_method *method, struct bytes message);
 
 #endif

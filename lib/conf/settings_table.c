@@ -381,9 +381,10 @@ const struct setting_def setting_defs[] = {
      .help = "Rotation size in MB (maxsize), and the maximum number (maxbackups) and age in days "
              "(maxage) of rotated files, where 0 means no limit.", .in_sample = true},
     {.name = "warning-unary-request-duration", .type = SETTING_DURATION, .def = "300ms",
-     .daemons = FOR_GATEWAYD, .series = "3.6-", .group = "Profiling, monitoring, logging",
-     .help = "Log requests that take longer than this, at most one per second. 0 disables the "
-             "warning."},
+     .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "3.6-",
+     .group = "Profiling, monitoring, logging",
+     .help = "Log requests that take longer than this, at most one per second and connection. 0 "
+             "disables the warning."},
     {.name = "enable-distributed-tracing", .type = SETTING_BOOL, .def = "false",
      .effect = SETTING_MEANINGLESS, .series = "3.6-", .group = "Profiling, monitoring, logging",
      .help = "Conclave does not export traces."},

@@ -37,6 +37,7 @@ struct ipc_frame {
     uint16_t type;     /* enum proto_type, >= IPC_TYPE_RESERVED */
     uint64_t id;       /* correlation id, meaning by type */
     struct bytes body; /* borrowed until the callback returns */
+    uint64_t sent_ns;  /* when its batch was closed, on the clock that both daemons share */
 };
 
 struct ipc_link_ops {

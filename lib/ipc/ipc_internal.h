@@ -16,7 +16,7 @@
 
 enum {
     IPC_BATCH_MAGIC = 0x42434c43, /* "CLCB" */
-    IPC_BATCH_VERSION = 2,
+    IPC_BATCH_VERSION = 3,
     IPC_TYPE_HELLO = 1,
     /* A batch is closed when it is longer than this, so that a receiver starts before a sender is
      * done and no batch can be longer than this and one more frame. */
@@ -36,8 +36,9 @@ struct ipc_batch_header {
     uint32_t frames_len; /* bytes that follow */
     uint32_t frame_count;
     uint64_t consumed; /* bytes of the receiver's frames, headers included, handled so far */
+    uint64_t sent_ns;
 };
-static_assert(sizeof(struct ipc_batch_header) == 24, "wire layout");
+static_assert(sizeof(struct ipc_batch_header) == 32, "wire layout");
 
 struct ipc_frame_header {
     uint32_t body_len;

@@ -223,6 +223,7 @@ static void close_batch(struct ipc_link *l)
         .frames_len = (uint32_t)(l->out.len - sizeof(h)),
         .frame_count = l->out_frames,
         .consumed = reportable(l),
+        .sent_ns = loop_clock_ns(),
     };
 
     memcpy(l->out.data, &h, sizeof(h));
@@ -473,6 +474,7 @@ static void take_batch(struct ipc_link *l, struct bytes batch)
         loop_count_inputs(l->loop, h.frame_count - 1);
     take_report(l, h.consumed);
     reader = ipc_batch_reader(batch);
+    frame.sent_ns = h.sent_ns;
     while (l->state != DOWN && ipc_batch_next(&reader, &frame)) {
         if (l->state == GREETING)
             take_hello(l, &frame);

@@ -91,6 +91,11 @@ enum proto_type {
     PROTO_V2_TOLD = 154,      /* id: 0; body: proto_u64: an index of API 2 */
     PROTO_V2_WAIT_AGAIN = 155, /* id: wait, or 0 for all; body empty: stored has forgotten it */
 
+    /* ---- gatewayd and either of the others: stages.h ---- */
+
+    PROTO_STAGES_GET = 180, /* id: request id of an earlier PROPOSE or READ; body empty */
+    PROTO_STAGES = 181,     /* id: the same; body: proto_stages, or empty */
+
     /* ---- raftd and stored: raftd_stored.h ---- */
 
     /* raftd -> stored */

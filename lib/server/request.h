@@ -59,6 +59,7 @@ struct server_request {
     int code; /* the gRPC code that ended a v3 call; else SERVER_NO_CODE, and see http_req_status */
     uint64_t started_ns;
     uint64_t queued_ns;  /* how long it has waited for its turn among other clients' requests */
+    bool is_queued;      /* it still waits, or has ended while it did */
     bool hides_response; /* from a foreign web page: the response gets no CORS fields */
     bool is_console; /* it came below /console/ of this server, which its path no longer shows */
     bool refuses_writes; /* it came to a read-only console */

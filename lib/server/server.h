@@ -29,6 +29,7 @@ struct server_conf {
     uint64_t max_concurrent_streams;
     uint64_t max_connections;
     uint64_t response_budget_bytes; /* 0: unlimited */
+    uint64_t slow_request_ns;       /* 0: none is */
     uint64_t keepalive_min_time_ns, keepalive_interval_ns, keepalive_timeout_ns;
     char *host_whitelist, *cors; /* comma lists; "*": any */
     bool enable_grpc_gateway;
@@ -63,6 +64,7 @@ static inline bool server_conf_is_managed(const struct server_conf *c)
      .max = UINT32_MAX}, \
     {SERVER_FIELD(c, "max-connections", CONF_U64, max_connections), .min = 1}, \
     {SERVER_FIELD(c, "response-budget-bytes", CONF_U64, response_budget_bytes)}, \
+    {SERVER_FIELD(c, "warning-unary-request-duration", CONF_DURATION, slow_request_ns)}, \
     {SERVER_FIELD(c, "grpc-keepalive-min-time", CONF_DURATION, keepalive_min_time_ns)}, \
     {SERVER_FIELD(c, "grpc-keepalive-interval", CONF_DURATION, keepalive_interval_ns)}, \
     {SERVER_FIELD(c, "grpc-keepalive-timeout", CONF_DURATION, keepalive_timeout_ns)}, \

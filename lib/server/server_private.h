@@ -5,6 +5,7 @@
 #include "lib/log/log_pace.h"
 #include "lib/server/call.h"
 #include "lib/server/server.h"
+#include "lib/server/slow_line.h"
 #include "lib/server/uncertified.h"
 
 /* Who can connect to a listener. */
@@ -30,6 +31,7 @@ struct server {
     struct list waiting_calls;
     struct server_call_stats stats;
     struct log_pace rejected_pace;
+    struct slow_pace slow_pace;
     unsigned int draining; /* HTTP servers that have not finished */
     void (*on_stopped)(void *backend);
 };

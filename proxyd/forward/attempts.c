@@ -4,8 +4,10 @@
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
+#include "lib/server/slow_line.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/status.h"
+#include "proxyd/upstream/endpoint.h"
 #include "proxyd/upstream/members.h"
 
 enum { PAUSE_MS = 50, RETRY_MS_MAX = 5000, PROGRESS_MS = BUDGET_STALL_MS / 5 };
@@ -50,6 +52,7 @@ void attempts_next(struct attempts *a)
 {
     while ((a->at = pick(a)) != NULL) {
         a->tried |= UINT64_C(1) << endpoint_number(a->at);
+        a->sent_ns = loop_now_ns(a->p->loop);
         if (a->ops->send(a))
             return;
     }
@@ -99,8 +102,23 @@ void attempts_relay_progress(struct attempts *a, struct http_call *const *upstre
 
 void attempts_start(struct attempts *a)
 {
+    a->began_ns = loop_now_ns(a->p->loop);
     list_init(&a->waiting);
     attempts_next(a);
+}
+
+void attempts_explain(const struct attempts *a, bool is_sent, struct slow_line *line)
+{
+    if (a->began_ns == 0) {
+        slow_line_rest(line, "prepare");
+        return;
+    }
+    slow_line_pass(line, "prepare", a->began_ns);
+    if (is_sent) {
+        slow_line_add_field(line, "endpoint", a->at->url.text);
+        slow_line_pass(line, "queued", a->sent_ns);
+    }
+    slow_line_rest(line, is_sent ? "member" : "queued");
 }
 
 void attempts_fini(struct attempts *a)

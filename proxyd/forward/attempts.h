@@ -18,6 +18,7 @@ struct http_call;
 struct loop_timer;
 struct proxyd;
 struct server_request;
+struct slow_line;
 
 enum {
     FORWARD_BYTES_MAX = 64 << 20, /* of a request; the member applies its own, lower limit */
@@ -44,11 +45,12 @@ struct attempts {
     const struct server_request *request;
     const struct attempt_ops *ops;
     enum attempt_order order;
-    struct endpoint *at;       /* of the latest attempt */
-    uint64_t tried;            /* a bit for each endpoint of this round */
-    uint64_t give_up_ms;       /* 0: nothing has failed yet */
-    struct list waiting;       /* in proxyd.waiting */
-    struct budget_claim claim; /* for the response that the owner collects */
+    struct endpoint *at;        /* of the latest attempt */
+    uint64_t tried;             /* a bit for each endpoint of this round */
+    uint64_t give_up_ms;        /* 0: nothing has failed yet */
+    uint64_t began_ns, sent_ns; /* of the first and the latest attempt */
+    struct list waiting;        /* in proxyd.waiting */
+    struct budget_claim claim;  /* for the response that the owner collects */
     struct loop_timer *progress_timer;
     struct http_call *const *upstream; /* for that timer */
 };
@@ -71,6 +73,8 @@ bool attempts_claim(struct attempts *a, size_t bytes);
 void attempts_relay_progress(struct attempts *a, struct http_call *const *upstream);
 /* Counts the request as dropped, and calls ops->fail. */
 void attempts_fail(struct attempts *a, int status, const char *text);
+/* Adds the stages of a slow request. `is_sent`: an attempt is under way, or is just ending. */
+void attempts_explain(const struct attempts *a, bool is_sent, struct slow_line *line);
 void attempts_fini(struct attempts *a);
 
 /* Lets the requests that wait for a member try again. */

@@ -451,6 +451,11 @@ struct forward_call *forward_call_new(struct proxyd *p, struct server_call *call
     return f;
 }
 
+void forward_call_explain(const struct forward_call *f, struct slow_line *line)
+{
+    attempts_explain(&f->attempts, f->upstream != NULL, line);
+}
+
 void forward_call_free(struct forward_call *f)
 {
     if (f == NULL)

@@ -8,10 +8,12 @@
 struct forward_call;
 struct proxyd;
 struct server_call;
+struct slow_line;
 
 /* The result lives in the request's memory. */
 struct forward_call *forward_call_new(struct proxyd *p, struct server_call *call);
 void forward_call_drained(struct forward_call *f);
+void forward_call_explain(const struct forward_call *f, struct slow_line *line);
 void forward_call_free(struct forward_call *f); /* accepts NULL */
 
 #endif

@@ -11,6 +11,7 @@
 #include "lib/api/errors.h"
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"
+#include "lib/server/slow_line.h"
 #include "lib/util/go_text.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/forward/forward_headers.h"
@@ -89,6 +90,7 @@ static void end_response(struct forward *f)
 
     if (f->begun) {
         http_respond_end(f->req, NULL, 0);
+        server_request_finish(f->request);
         return;
     }
     body = body_of(f);
@@ -382,6 +384,20 @@ static void on_closed(void *backend, struct server_request *r)
         http_call_cancel(f->upstream);
     buf_fini(&f->response);
     buf_fini(&f->partial_event);
+}
+
+void forward_http_log_if_slow(const struct server_request *r)
+{
+    const struct forward *f = r->state;
+    struct slow_line *line = f == NULL || !f->waits ? slow_line_new(r) : NULL;
+
+    if (line == NULL)
+        return;
+    if (f != NULL)
+        attempts_explain(&f->attempts, f->upstream != NULL, line);
+    else
+        slow_line_rest(line, "prepare");
+    slow_line_write(line);
 }
 
 const struct server_front forward_http_front = {

@@ -760,6 +760,11 @@ int raft_log_term(const struct raft *r, raft_index index, raft_term *ret_term)
     return log_term(&r->log, index, ret_term);
 }
 
+const struct raft_entry *raft_log_entry(const struct raft *r, raft_index index)
+{
+    return index >= r->log.mem_first && index <= r->log.last ? log_entry(&r->log, index) : NULL;
+}
+
 const char *raft_msg_type_name(enum raft_msg_type type)
 {
     static const char *const names[] = {

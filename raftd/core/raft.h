@@ -373,6 +373,8 @@ raft_term raft_get_term(const struct raft *r);
 raft_id raft_transferee(const struct raft *r); /* 0: no transfer under way */
 /* 0 or -ENOENT (compacted, or beyond the end). */
 int raft_log_term(const struct raft *r, raft_index index, raft_term *ret_term);
+/* NULL unless the entry is in memory. Borrowed until the next input. */
+const struct raft_entry *raft_log_entry(const struct raft *r, raft_index index);
 
 enum raft_progress_state { RAFT_PROBE, RAFT_REPLICATE, RAFT_SNAPSHOT };
 struct raft_progress {

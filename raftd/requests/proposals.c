@@ -29,6 +29,7 @@
 #include "raftd/peer/peers.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/records.h"
+#include "raftd/requests/timeline.h"
 #include "raftd/self.h"
 
 enum {
@@ -111,6 +112,7 @@ static void refuse(struct proposals *p, const struct gateway_call *call, int out
 
 static void answer(struct proposals *p, struct record *rec, int outcome)
 {
+    timeline_add(p->args.timeline, &rec->call, rec->taken_ns, 0);
     refuse(p, &rec->call, outcome);
     record_free(p, rec);
 }
@@ -150,6 +152,8 @@ static void mark_sent(struct proposals *p, struct record *rec, struct bytes payl
     p->kept_bytes += rec->payload.len;
     rec->is_bound = forwarded && proposer_binds_to_term(p->args.proposer, rec->is_conf);
     rec->state = RECORD_SENT;
+    if (rec->taken_ns == 0)
+        rec->taken_ns = loop_now_ns(p->args.self->loop);
     rec->term = raft_get_term(consensus_raft(p->args.consensus));
     list_remove(&rec->age);
     list_push_back(&p->sent, &rec->age);
@@ -224,6 +228,7 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_
 
     out = admit(p, call, payload, &decoded);
     if (out != 0) {
+        timeline_add(p->args.timeline, call, 0, 0);
         refuse(p, call, out);
         return;
     }
@@ -348,8 +353,10 @@ void proposals_on_entry(void *user, const struct raft_entry *e, const struct pro
     if (payload->origin_member != p->args.self->member_id || payload->origin_generation == 0)
         return;
     rec = records_find(p->records, payload->origin_generation, payload->request_id);
-    if (rec != NULL)
-        record_free(p, rec); /* stored answers the gatewayd. */
+    if (rec == NULL)
+        return;
+    timeline_add(p->args.timeline, &rec->call, rec->taken_ns, e->index);
+    record_free(p, rec); /* stored answers the gatewayd. */
 }
 
 void proposals_on_aborted(struct proposals *p, const struct raft_entry *e)
@@ -404,6 +411,16 @@ void proposals_on_gateway_down(struct proposals *p, uint32_t gateway)
                 record_free(p, rec);
         }
     }
+}
+
+void proposals_explain(struct proposals *p, const struct gateway_call *call, struct buf *out)
+{
+    const struct record *rec = records_find(p->records, call->generation, call->request_id);
+
+    if (rec != NULL)
+        timeline_add(p->args.timeline, call, rec->taken_ns, 0);
+    timeline_explain(p->args.timeline, consensus_raft(p->args.consensus), p->args.self->member_id,
+                     call, out);
 }
 
 bool proposals_change_waits(const struct proposals *p)

@@ -11,6 +11,7 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct buf;
 struct consensus;
 struct feed;
 struct gateway_call;
@@ -22,6 +23,7 @@ struct proto_payload;
 struct raft_entry;
 struct raftd_self;
 struct roster;
+struct timeline;
 
 struct proposals_args {
     const struct raftd_self *self;
@@ -30,6 +32,7 @@ struct proposals_args {
     struct roster *roster;
     struct feed *feed;
     struct proposer *proposer;
+    struct timeline *timeline;
 };
 
 struct proposals *proposals_new(const struct proposals_args *args);
@@ -53,6 +56,8 @@ void proposals_on_aborted(struct proposals *p, const struct raft_entry *e);
 void proposals_expire(struct proposals *p);
 void proposals_on_gateway_down(struct proposals *p, uint32_t gateway);
 
+/* Appends the body of STAGES for a proposal that is under way or has just ended. */
+void proposals_explain(struct proposals *p, const struct gateway_call *call, struct buf *out);
 /* Whether a membership change is queued. */
 bool proposals_change_waits(const struct proposals *p);
 size_t proposals_pending_count(const struct proposals *p);

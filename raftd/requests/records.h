@@ -21,6 +21,7 @@ struct record {
     struct gateway_call call; /* the key; all fields below belong to the table's user */
     struct list age;
     uint64_t deadline_ms;
+    uint64_t taken_ns;    /* when it was first handed over; 0: never */
     uint64_t key_tag;     /* of the client's managed key, or 0 */
     uint64_t term;        /* SENT: the term in which the proposal was handed over */
     struct bytes payload; /* owned; empty in a SENT proposal that cannot be repeated */

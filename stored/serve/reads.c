@@ -25,6 +25,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/stages.h"
 #include "lib/server/limits.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
@@ -55,19 +56,50 @@ struct stored_barrier {
     struct list reads; /* struct stored_read.node */
 };
 
+/* ---- times, for gatewayd's log of slow requests ---- */
+
+static void note_times(struct reads_lane *lane, uint64_t id, uint64_t taken_ns, uint64_t ready_ns,
+                       bool is_over)
+{
+    id_notes_add(is_over ? &lane->reads->brief : &lane->reads->lasting,
+                 (struct id_note){lane->gw->generation, id, {taken_ns, ready_ns}});
+}
+
+static void note_waiting(const struct stored_read *read)
+{
+    if (read != NULL && read->taken_ns != 0)
+        note_times(read->lane, read->id, read->taken_ns, read->ready_ns, true);
+}
+
+void stored_reads_explain(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id)
+{
+    struct buf *body = ipc_link_begin(gw->link, PROTO_STAGES, id);
+    const uint64_t *note;
+
+    if (body == NULL)
+        return;
+    note_waiting(hmap_get(&reads->lanes[gw->index].by_id, id));
+    if ((note = id_notes_find(&reads->lasting, gw->generation, id)) != NULL ||
+        (note = id_notes_find(&reads->brief, gw->generation, id)) != NULL)
+        proto_stages_encode(body, &(struct proto_stages){.taken_ns = note[0], .ready_ns = note[1]});
+    ipc_link_end(gw->link);
+}
+
 /* ---- waiting ---- */
 
 static void serve_waiting(struct stored_read *read)
 {
     struct reads_lane *lane = read->lane;
+    bool is_over;
 
     list_remove(&read->node);
     hmap_remove(&lane->by_id, read->id); /* an answer in parts takes the id over */
-    stored_read_serve(
+    is_over = stored_read_serve(
         lane, read->id,
         &(struct proto_read){.kind = read->kind,
                              .identity = bytes_of(read->bytes, read->stamp_len),
                              .body = bytes_of(read->bytes + read->stamp_len, read->body_len)});
+    note_times(lane, read->id, read->taken_ns, read->ready_ns, is_over);
     stored_read_free(read);
 }
 
@@ -122,6 +154,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
 {
     struct reads_lane *lane = &reads->lanes[gw->index];
     struct stored_read *read;
+    uint64_t now_ns = loop_now_ns(reads->args.loop);
     struct proto_read m;
     bool served_now, lacks_key;
 
@@ -133,6 +166,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
         m.kind == PROTO_READ_LEASE_TTL) {
         int refused = kv_freeze_admit_read(kv_of(reads), m.kind);
 
+        if (m.kind == PROTO_READ_LEASE_TTL)
+            note_times(lane, id, now_ns, now_ns, false);
         if (refused == OUT_OK)
             refused = kv_auth_admit_read(kv_of(reads), m.kind, m.identity, m.body);
         if (refused == OUT_OK)
@@ -150,7 +185,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     served_now =
         !lacks_key && (!m.linearizable || stored_raftd_needs_no_barrier(reads->args.raftd));
     if (served_now && can_serve(lane) && list_empty(&lane->blocked)) {
-        stored_read_serve(lane, id, &m);
+        note_times(lane, id, now_ns, now_ns, stored_read_serve(lane, id, &m));
         return;
     }
     if (lane->by_id.count >= WAITING_READS_MAX ||
@@ -165,6 +200,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     read->lane = lane;
     read->id = id;
     read->kind = m.kind;
+    read->taken_ns = now_ns;
+    read->ready_ns = served_now ? now_ns : 0;
     read->stamp_len = m.identity.len;
     read->body_len = m.body.len;
     if (m.identity.len > 0)
@@ -189,6 +226,7 @@ void stored_reads_cancel(struct stored_reads *reads, struct stored_gateway *gw, 
     struct reads_lane *lane = &reads->lanes[gw->index];
     struct stored_read *read = hmap_get(&lane->by_id, id);
 
+    note_waiting(read);
     if (read != NULL)
         stored_read_free(read);
     stored_times_cancel(reads->args.times, gw, &id);
@@ -254,6 +292,7 @@ void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,
                 stored_gateway_send_result(read->lane->gw, read->id,
                                            m->outcome < OUT_COUNT ? m->outcome : OUT_INTERNAL,
                                            BYTES_EMPTY);
+                note_waiting(read);
                 stored_read_free(read);
             }
             barrier_free(b);
@@ -314,7 +353,7 @@ static void ask_barrier(struct stored_reads *reads)
 /* Serves the reads of each barrier whose index is applied, and frees those barriers. */
 static void serve_barriers(struct stored_reads *reads)
 {
-    uint64_t applied;
+    uint64_t applied, now_ns;
 
     if (list_empty(&reads->barriers))
         return;
@@ -324,9 +363,11 @@ static void serve_barriers(struct stored_reads *reads)
 
         if (!b->known || b->index > applied)
             continue;
+        now_ns = loop_clock_ns();
         while (!list_empty(&b->reads)) {
             struct stored_read *read = LIST_ENTRY(b->reads.next, struct stored_read, node);
 
+            read->ready_ns = now_ns;
             if (can_serve(read->lane)) {
                 serve_waiting(read);
             } else {

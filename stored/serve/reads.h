@@ -53,6 +53,8 @@ void stored_reads_free(struct stored_reads *reads);
 void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id,
                           struct bytes body);
 void stored_reads_cancel(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id);
+/* Responds to STAGES_GET. */
+void stored_reads_explain(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id);
 void stored_reads_ack(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id,
                       uint64_t bytes);
 void stored_reads_gateway_down(struct stored_reads *reads, struct stored_gateway *gw);

@@ -213,19 +213,19 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     return OUT_UNIMPLEMENTED;
 }
 
-void stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m)
+bool stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m)
 {
     struct stored_reads *reads = lane->reads;
     int r = execute(lane, id, m);
 
     stored_read_forget_secret(m);
     if (r == -EINPROGRESS)
-        return;
+        return false;
     if (r < 0) {
         log_error("cannot serve a read: %s", strerror(-r));
         stored_gateway_send_result(lane->gw, id, OUT_INTERNAL, BYTES_EMPTY);
         stored_turn_fatal(reads->args.turn, "the engine cannot be read");
-        return;
+        return true;
     }
     stored_gateway_send_result(lane->gw, id, r,
                                r == OUT_OK ? buf_bytes(reads->args.scratch) : BYTES_EMPTY);
@@ -233,4 +233,5 @@ void stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_
         buf_clear(reads->args.scratch);
         buf_trim(reads->args.scratch, STORED_RESULT_PART_BYTES);
     }
+    return true;
 }

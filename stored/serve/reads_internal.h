@@ -9,6 +9,7 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
+#include "lib/util/id_notes.h"
 #include "lib/util/list.h"
 #include "stored/serve/reads.h"
 #include "stored/state/state.h"
@@ -48,6 +49,7 @@ struct stored_read {
     uint64_t debt_ms, paid_bytes, blocking_ms; /* reads_stall.c */
     /* A waiting read keeps its request. */
     enum proto_read_kind kind;
+    uint64_t taken_ns, ready_ns; /* as in proto_stages */
     size_t stamp_len, body_len;
     uint8_t bytes[]; /* stamp, body */
 };
@@ -62,6 +64,9 @@ struct stored_reads {
     struct loop_timer *stall_timer;   /* runs while there are active reads */
     struct log_pace stall_log_pace;
     uint64_t stalled_total;
+    /* The times of reads that wait no longer. Those whose answers take a while are kept apart, so
+     * that the many others do not displace them. */
+    struct id_notes brief, lasting;
 };
 
 static inline struct kv *kv_of(const struct stored_reads *reads)
@@ -69,8 +74,8 @@ static inline struct kv *kv_of(const struct stored_reads *reads)
     return stored_state_kv(reads->args.state);
 }
 
-/* Answers a read now, or begins its answer. */
-void stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m);
+/* Answers a read now, or begins its answer and returns false. */
+bool stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m);
 /* Makes an active read, which owns the source that is not NULL. */
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
                                             struct kv_range *range, struct kv_hash *hash,

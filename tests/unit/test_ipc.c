@@ -559,13 +559,13 @@ static const struct {
     {"many more frames", 12, 0xffffffff},
     {"fewer frames", 12, 0},
     {"consumed more than was sent", 16, 1},
-    {"body longer than the batch", 24, 9},
-    {"body shorter", 24, 7},
-    {"body of 4 GiB", 24, 0xffffffff},
-    {"type 0", 28, 0},
-    {"reserved type", 28, 2},
-    {"a second HELLO", 28, IPC_TYPE_HELLO},
-    {"reserved field", 28, 0x10000 + TYPE_DATA},
+    {"body longer than the batch", 32, 9},
+    {"body shorter", 32, 7},
+    {"body of 4 GiB", 32, 0xffffffff},
+    {"type 0", 36, 0},
+    {"reserved type", 36, 2},
+    {"a second HELLO", 36, IPC_TYPE_HELLO},
+    {"reserved field", 36, 0x10000 + TYPE_DATA},
 };
 
 Test(ipc, malformed_batch_costs_the_connection_only)

@@ -1,0 +1,166 @@
+"""The log line of a slow request says who sent it, what it was about, and where its time went."""
+
+import base64
+import contextlib
+import http.client
+import json
+import re
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from lib import Cluster, Failure, error_of, expect, pb, until
+
+HOLD_S = 0.3  # for which a fault holds a request
+FLAGS = ["--warning-unary-request-duration=100ms", "--enable-v2"]
+WRITE = ["prepare", "queued", "handover", "wal", "replication", "apply", "respond"]
+READ = ["prepare", "queued", "handover", "read_index", "execute", "respond"]
+LINE = re.compile(r"request took too long: (.*) of \S+ took (\d+) ms, expected at most \d+ ms "
+                  r"\(\d+ bytes; (\d+) others since the last such line\): (.*)")
+
+
+def lines(member):
+    found = []
+    for what, total, others, rest in LINE.findall(member.log()):
+        fields = dict(word.split("=", 1) for word in rest.split(" "))
+        stages = {name: int(value[:-2]) for name, value in fields.items() if re.fullmatch(r"\d+ms", value)}
+        expect(f"the sum of {rest}", sum(stages.values()), int(total))
+        found.append({**fields, "what": what, "others": int(others), "stages": stages})
+    return found
+
+
+def explained(member, stage, attempt, stuck=False):
+    """Returns the line of attempt(), which must blame the stage. A busy machine can add time elsewhere, so it
+    has a few tries."""
+    for _ in range(4):
+        count = len(lines(member))
+        attempt()
+        with contextlib.suppress(Failure):
+            until("a line", lambda count=count: len(lines(member)) > count, 3)
+        new = lines(member)[count:]
+        for line in new:
+            if (line["stages"].get(stage, 0) >= max(sum(line["stages"].values()) * 0.7, HOLD_S * 700)
+                    and line.get("stuck") == (stage if stuck else None)):
+                return line
+    return expect(f"a line of {member} that blames {stage}, among {new}", None)
+
+
+def held(begin, end, request):
+    """An attempt in which a fault holds the request, and then lets it go."""
+    def attempt():
+        with ThreadPoolExecutor(1) as pool:
+            begin()
+            done = pool.submit(request)
+            time.sleep(HOLD_S)
+            end()
+            done.result()
+    return attempt
+
+
+def disks(*members):
+    return lambda: [m.disk.hang() for m in members], lambda: [m.disk.heal() for m in members]
+
+
+def paused(member, daemon):
+    return lambda: member.pause([daemon]), lambda: member.resume([member.pid(daemon)])
+
+
+def grpc(member, method, key, **fields):
+    """On a new connection, which gets a line of its own."""
+    def request():
+        with member.client() as client:
+            error_of(getattr(client, method), key, **fields)
+    return request
+
+
+def plain(member, verb, path, body=None, source="127.0.0.1", timeout_s=20):
+    def request():
+        with contextlib.closing(http.client.HTTPConnection(member.address, timeout=timeout_s, source_address=(source, 0))) as c:
+            c.request(verb, path, body, {"Content-Type": "application/x-www-form-urlencoded"} if verb == "PUT" else {})
+            with contextlib.suppress(TimeoutError):
+                c.getresponse().read()
+    return request
+
+
+def json_put(member, key, **settings):
+    return plain(member, "POST", "/v3/kv/put", json.dumps({"key": base64.b64encode(key).decode()}), **settings)
+
+
+def test_one_member():
+    with Cluster(1, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster:
+        member = cluster.members[0]
+        line = explained(member, "wal", held(*disks(member), json_put(member, b'a "b"\n\xff\\' + b"c" * 300)))
+        expect("the stages", list(line["stages"]), WRITE)
+        expect("the key", line["key"], r'"a\x20\x22b\x22\x0a\xff\x5c' + "c" * 248 + '"...')
+        expect("the rest", (line["what"], line["client"], line["result"]), ("etcdserverpb.KV/Put", "127.0.0.1", "OK"))
+
+        line = explained(member, "apply", held(*paused(member, "stored"), plain(member, "PUT", "/v2/keys/d%20e", "value=hidden")))
+        expect("v2", (line["what"], line["key"], line["result"][:2]), ("PUT /v2/keys", r'"/d\x20e"', "20"))
+        line = explained(member, "handover", held(*paused(member, "stored"), grpc(member, "range", "f", prefix=True)))
+        expect("a read", (line["key"], line["range_end"], list(line["stages"])), ('"f"', '"g"', READ))
+
+        pids = member.pause(["stored"])
+        line = explained(member, "apply", grpc(member, "put", "h", timeout=HOLD_S), stuck=True)
+        expect("a write that timed out", line["result"] in ("Canceled", "DeadlineExceeded"))
+        line = explained(member, "stored", plain(member, "GET", "/v2/keys/i", timeout_s=HOLD_S), stuck=True)
+        expect("a read that was given up", (line["key"], line["result"]), ('"/i"', "Canceled"))
+        member.resume(pids)
+
+        cluster.enable_auth()
+        with member.client() as client:
+            client.get("j")
+
+            def put():
+                with member.client() as other:
+                    other.token = client.token
+                    other.call("KV/Txn", pb.TxnRequest(compare=[{"key": b"compared"}],
+                                                       success=[{"request_put": {"key": b"j", "value": b"hidden"}}]))
+            line = explained(member, "wal", held(*disks(member), put))
+            expect("the user and the written key", (line["user"], line["key"]), ('"root"', '"j"'))
+            expect("secrets in the log", re.findall(f"hidden|secret|{re.escape(client.token)}", member.log()), [])
+
+
+def test_three_members_and_a_proxy():
+    with Cluster(3, FLAGS, disks=True).start() as cluster:
+        proxy = cluster.add_proxy()
+        leader, (follower, other) = cluster.wait_leader(), cluster.followers()
+        explained(leader, "replication", held(*disks(follower, other), grpc(leader, "put", "a")))
+        explained(follower, "wal", held(*disks(follower, other), grpc(follower, "put", "b")))
+        explained(follower, "replication", held(*paused(leader, "raftd"), grpc(follower, "put", "c")))
+        explained(follower, "read_index", held(*paused(leader, "raftd"), grpc(follower, "get", "d")))
+        explained(follower, "handover", held(*paused(follower, "raftd"), grpc(follower, "put", "e")))
+
+        def given_up(fault, member, method):
+            return held(*fault, grpc(member, method, "f", timeout=HOLD_S * 0.85))
+        explained(follower, "read_index", given_up(paused(leader, "raftd"), follower, "get"), stuck=True)
+        explained(leader, "replication", given_up(disks(follower, other), leader, "put"), stuck=True)
+        explained(leader, "wal", given_up(disks(*cluster.members), leader, "put"), stuck=True)
+
+        line = explained(proxy, "member", held(*disks(*cluster.members), grpc(proxy, "put", "g")))
+        expect("the proxy's line", (line["key"], line["endpoint"] in [m.client_url for m in cluster.members]), ('"g"', True))
+        explained(leader, "wal", held(*disks(leader, other), grpc(leader, "put", "h")))
+
+
+def test_flooder_hides_nobody():
+    """The requests end together, and the light client's is the last."""
+    body = b'{"key":"YQ=="}'
+    request = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+    with Cluster(1, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member = cluster.members[0]
+        host, _, port = member.address.rpartition(":")
+        member.disk.hang()
+        sources = ["127.0.0.2"] * 100 + ["127.0.0.3"]
+        connections = [stack.enter_context(socket.create_connection((host, int(port)), 20, (s, 0))) for s in sources]
+        for connection in connections:
+            connection.sendall(request)
+            until("the request is read", lambda: member.unread_bytes() == 0, pause_s=0.001)
+        time.sleep(HOLD_S)
+        began = time.monotonic()
+        member.disk.heal()
+        for connection in connections:
+            expect("the status", connection.recv(12), b"HTTP/1.1 200")
+        seconds = 1 + int(time.monotonic() - began)
+        until("the light client has a line", lambda: any(line["client"] == "127.0.0.3" for line in lines(member)))
+        flooder = [line for line in lines(member) if line["client"] == "127.0.0.2"]
+        expect(f"{len(flooder)} lines of the flooder in {seconds} s", 1 <= len(flooder) <= 3 * seconds)
+        expect("the others are counted", any(line["others"] for line in lines(member)))
