@@ -464,6 +464,8 @@ static void outcome_name(size_t outcome, char *to, size_t size)
 {
     if (outcome == GRPC_BROKEN)
         snprintf(to, size, "broken");
+    else if (outcome == GRPC_REFUSED)
+        snprintf(to, size, "refused");
     else if (outcome == GRPC_NO_STATUS)
         snprintf(to, size, "no status");
     else

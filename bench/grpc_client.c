@@ -32,6 +32,7 @@ enum {
     TABLE_MAX = 16,
     TABLE_BYTES = 4096, /* section 6.5.2 of RFC 9113 */
     OK_BYTES_MAX = 8,
+    REFUSED_STREAM = 7,
 };
 
 enum frame_type {
@@ -72,6 +73,7 @@ struct grpc_client {
     struct loop_hook *flush;
     struct buf in;  /* the beginning of a frame, between reads */
     struct buf out; /* of this turn, and what the socket did not take */
+    size_t out_at;  /* what it took of that */
 
     struct hmap by_id;
     struct list calls;
@@ -179,7 +181,7 @@ static void put_data(struct grpc_call *call, struct bytes data)
     call->window -= (int64_t)data.len;
     while (data.len > 0) {
         size_t len = MIN(data.len, (size_t)FRAME_BYTES_MAX);
-        bool last = len == data.len && !call->open && call->waiting.len == 0;
+        bool last = len == data.len && !call->open && call->waiting_at == call->waiting.len;
 
         put_frame(&c->out, len, FRAME_DATA, last ? FLAG_END_STREAM : 0, call->id);
         buf_append(&c->out, data.data, len);
@@ -193,15 +195,16 @@ static void put_data(struct grpc_call *call, struct bytes data)
 static void put_waiting(struct grpc_call *call)
 {
     int64_t window = MIN(call->client->window, call->window);
-    size_t len = MIN(call->waiting.len, (size_t)MAX(window, (int64_t)0));
-    struct buf all = call->waiting;
+    size_t len = MIN(call->waiting.len - call->waiting_at, (size_t)MAX(window, (int64_t)0));
 
     if (len == 0)
         return;
-    call->waiting = BUF_INIT;
-    buf_append(&call->waiting, all.data + len, all.len - len);
-    put_data(call, bytes_of(all.data, len));
-    buf_fini(&all);
+    call->waiting_at += len;
+    put_data(call, bytes_of(call->waiting.data + call->waiting_at - len, len));
+    if (call->waiting_at == call->waiting.len) {
+        buf_fini(&call->waiting);
+        call->waiting_at = 0;
+    }
 }
 
 static void put_all_waiting(struct grpc_client *c)
@@ -227,7 +230,7 @@ void grpc_call_send(struct grpc_call *call, struct bytes messages)
     }
     buf_append_bytes(&call->waiting, messages);
     c->windows_shut = true;
-    put_all_waiting(c);
+    put_waiting(call);
 }
 
 bool grpc_call_start(struct grpc_client *c, struct grpc_call *call, const char *path,
@@ -264,11 +267,14 @@ static int write_out(struct grpc_client *c)
     int r = transport_pending(t) > 0 ? t->ops->flush(t) : 0;
 
     if (r == 0 && c->out.len > 0) {
-        struct iovec iov = {.iov_base = c->out.data, .iov_len = c->out.len};
+        struct iovec iov = {.iov_base = c->out.data + c->out_at, .iov_len = c->out.len - c->out_at};
         ssize_t n = t->ops->writev(t, &iov, 1);
 
-        if (n > 0)
-            buf_consume(&c->out, (size_t)n);
+        c->out_at += (size_t)MAX(n, (ssize_t)0);
+        if (c->out_at > c->out.len / 2) {
+            buf_consume(&c->out, c->out_at);
+            c->out_at = 0;
+        }
         r = n < 0 && n != -EAGAIN ? (int)n : 0;
     }
     loop_io_set(c->io,
@@ -421,11 +427,13 @@ static void on_window(struct grpc_client *c, struct grpc_call *call, const struc
 {
     uint32_t bytes = f->payload.len == 4 ? get_u32(f->payload.data) & INT32_MAX : 0;
 
-    if (f->id == 0)
+    if (f->id == 0) {
         c->window += bytes;
-    else if (call != NULL)
+        put_all_waiting(c);
+    } else if (call != NULL) {
         call->window += bytes;
-    put_all_waiting(c);
+        put_waiting(call);
+    }
 }
 
 static void on_ping(struct grpc_client *c, const struct frame *f)
@@ -473,7 +481,8 @@ static int on_frame(struct grpc_client *c, struct frame *f)
         break;
     case FRAME_RST_STREAM:
         if (call != NULL)
-            call_end(call, GRPC_BROKEN);
+            call_end(call, len == 4 && get_u32(f->payload.data) == REFUSED_STREAM ? GRPC_REFUSED
+                                                                                  : GRPC_BROKEN);
         break;
     case FRAME_SETTINGS:
         r = on_settings(c, f);

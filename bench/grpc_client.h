@@ -28,7 +28,8 @@ struct tls_context;
 /* How a call ended: a gRPC code (0 is OK), or one of these. */
 enum {
     GRPC_NO_STATUS = GRPC_CODE_COUNT, /* an answer without one */
-    GRPC_BROKEN,                      /* reset, or the connection was lost */
+    GRPC_REFUSED,                     /* REFUSED_STREAM: it was not applied */
+    GRPC_BROKEN,                      /* any other reset, or the connection was lost */
     GRPC_OUTCOMES,
 };
 
@@ -60,7 +61,8 @@ struct grpc_call {
     int64_t window;     /* what the server still takes of this call */
     size_t taken;       /* of its data, and not given back to its window */
     bool open;          /* messages may follow */
-    struct buf waiting; /* for the windows */
+    struct buf waiting; /* for the windows, from waiting_at on */
+    size_t waiting_at;
     struct list link;
 };
 
