@@ -21,8 +21,6 @@
 #include "proxyd/upstream/members.h"
 #include "proxyd/upstream/peek.h"
 
-enum { SHORT_REQUEST_BYTES_MAX = 16 << 10 };
-
 /* The length of a response is not announced, so a large one claims this much to begin with. */
 enum { CLAIM_BYTES_MIN = 1 << 20 };
 
@@ -275,8 +273,9 @@ static enum traffic traffic_of(const struct forward *f)
 {
     if (f->waits)
         return TRAFFIC_WAIT;
-    if (http_req_body(f->req).len > SHORT_REQUEST_BYTES_MAX ||
-        (f->reads && f->request->protocol == SERVER_V2) ||
+    if (http_req_body(f->req).len > TRAFFIC_SHORT_BYTES_MAX)
+        return TRAFFIC_UPLOAD;
+    if ((f->reads && f->request->protocol == SERVER_V2) ||
         bytes_has_prefix(http_req_path(f->req), BYTES_LIT("/conclave/samples")))
         return TRAFFIC_BULK; /* any key may be a directory */
     return TRAFFIC_SHORT;

@@ -30,7 +30,7 @@ enum {
     CONNECT_TICKS = 2, /* the first choice of a cluster waits no longer for a silent endpoint */
     OUTAGE_TICKS = 6,  /* at least OUTAGE_NS */
     LEAVE_BEATS = 2,   /* by then all members have told of an election, and nothing moves for it */
-    DESCRIPTORS_MIN = 96, /* enough for the pools of seven members */
+    DESCRIPTORS_MIN = 104, /* enough for the pools of seven members */
     DESCRIPTORS_MAX = 1024,
     DESCRIPTORS_OTHER = 40, /* the daemon's own, name lookups, a peer, the cache, certificates */
 };

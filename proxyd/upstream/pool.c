@@ -44,7 +44,7 @@ enum {
 /* What paused readers leave unread counts against the member's queue limit for the connection. */
 static const size_t blocked_calls_max[TRAFFIC_COUNT] = {
     [TRAFFIC_SHORT] = 1, [TRAFFIC_KEEP_ALIVE] = 1, [TRAFFIC_GET] = 8,
-    [TRAFFIC_BULK] = 8,  [TRAFFIC_WAIT] = 32,
+    [TRAFFIC_BULK] = 8,  [TRAFFIC_UPLOAD] = 8,     [TRAFFIC_WAIT] = 32,
 };
 
 struct connection {

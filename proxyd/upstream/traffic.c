@@ -8,7 +8,7 @@
 #include "lib/etcd/fields.h"
 #include "proxyd/upstream/peek.h"
 
-enum { SHORT_BYTES_MAX = 64 * 1024, TXN_DEPTH_MAX = 4 };
+enum { TXN_DEPTH_MAX = 4 };
 
 static bool range_is_bulk(struct bytes range)
 {
@@ -44,7 +44,9 @@ static bool txn_is_bulk(struct bytes txn, unsigned int depth)
 
 enum traffic traffic_of_call(const struct etcd_method *method, struct bytes message)
 {
-    if (method->type != GRPC_UNARY || message.len > SHORT_BYTES_MAX)
+    if (message.len > TRAFFIC_SHORT_BYTES_MAX)
+        return TRAFFIC_UPLOAD;
+    if (method->type != GRPC_UNARY)
         return TRAFFIC_BULK;
     if (method == &etcd_method_range)
         return range_is_bulk(message) ? TRAFFIC_BULK : TRAFFIC_GET;

@@ -156,7 +156,7 @@ Test(proxy_upstream, lists_do_not_share_a_connection_with_writes)
         enum traffic traffic;
     } cases[] = {
         {&etcd_method_put, BYTES_LIT(KEY), TRAFFIC_SHORT},
-        {&etcd_method_put, bytes_of(large, sizeof(large)), TRAFFIC_BULK},
+        {&etcd_method_put, bytes_of(large, sizeof(large)), TRAFFIC_UPLOAD},
         {&etcd_method_range, BYTES_LIT(KEY), TRAFFIC_GET},
         {&etcd_method_range, BYTES_LIT(KEYS), TRAFFIC_BULK},
         {&etcd_method_range, BYTES_LIT(KEYS "\30\1"), TRAFFIC_GET}, /* limit 1 */
