@@ -18,7 +18,7 @@ struct h1c {
     bool keep_alive;
 };
 
-static struct http_field *add_field(void *call)
+static struct http_header *add_field(void *call)
 {
     return http_call_add_field(call);
 }

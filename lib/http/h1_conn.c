@@ -32,6 +32,7 @@ struct h1 {
     bool after_cr;   /* in an empty line before a request */
     bool keep_alive; /* of the current exchange */
     bool skip_rest;  /* what remains of the body is short enough to read */
+    bool is_sized;   /* the body has a Content-Length */
     bool upgraded;   /* the connection speaks something else now, until it ends */
 };
 
@@ -61,7 +62,7 @@ static void set_target(struct http_req *req, struct bytes url)
     }
 }
 
-static struct http_field *add_field(void *req)
+static struct http_header *add_field(void *req)
 {
     return http_req_add_field(req);
 }
@@ -89,6 +90,7 @@ static enum h1_fault take_head(struct h1 *h1)
     req->version = head.minor == 0 ? HTTP_VERSION_1_0 : HTTP_VERSION_1_1;
     set_target(req, head.target);
     h1->keep_alive = head.keep_alive && !conn->draining;
+    h1->is_sized = head.framing == H1_SIZED;
     h1->skip_rest = head.framing != H1_CHUNKED && head.length <= H1_SKIP_BYTES_MAX;
     req->start_ms = conn->read_ms;
     req->drain_due = http_out_pending(&conn->out) != 0; /* http_req_queued includes these bytes */
@@ -120,6 +122,8 @@ static enum h1_fault read_body(struct h1 *h1, const uint8_t *data, size_t len, s
         http_req_on_data(h1->cur, piece.data, piece.len);
     if (fault == H1_FINE && h1->reader.state == H1_COMPLETE)
         message_over(h1);
+    else if (fault == H1_FINE)
+        http_intake_ask(h1->cur, h1->is_sized ? h1->reader.left : UINT64_MAX);
     return fault;
 }
 
@@ -407,6 +411,12 @@ static void h1_proceed(struct http_req *req)
     http_conn_dirty(req->conn);
 }
 
+static void h1_admitted(struct http_req *req)
+{
+    if ((req->conn->io_events & LOOP_READ) == 0)
+        http_conn_dirty(req->conn); /* the flush resumes reading */
+}
+
 static void h1_release(struct http_req *req)
 {
     struct h1 *h1 = req->conn->proto_state;
@@ -560,5 +570,6 @@ const struct http_proto h1_proto = {
     .reset = h1_reset,
     .is_backlogged = h1_is_backlogged,
     .proceed = h1_proceed,
+    .admitted = h1_admitted,
     .release = h1_release,
 };

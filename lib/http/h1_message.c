@@ -180,7 +180,7 @@ static enum h1_fault parse_fields(struct buf *text, size_t at, h1_add_field add,
     while (r == H1_FINE && (line = next_line(text, &at)).len != 0) {
         const uint8_t *colon = memchr(line.data, ':', line.len);
         struct bytes name, value;
-        struct http_field *f;
+        struct http_header *f;
 
         if (colon == NULL)
             return H1_FIELD;

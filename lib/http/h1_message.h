@@ -90,7 +90,7 @@ enum h1_fault h1_collect_head(struct h1_reader *r, struct buf *text, const uint8
                               size_t len, size_t max, size_t *ret_used);
 /* Takes a complete head apart. Names get lower case where they stand; each field is stored in what
  * add returns. */
-typedef struct http_field *(*h1_add_field)(void *owner);
+typedef struct http_header *(*h1_add_field)(void *owner);
 enum h1_fault h1_parse_request(struct buf *text, h1_add_field add, void *owner,
                                struct h1_head *ret);
 enum h1_fault h1_parse_answer(struct buf *text, h1_add_field add, void *owner, struct h1_head *ret);

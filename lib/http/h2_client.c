@@ -1,7 +1,5 @@
 /*
- * HTTP/2 for a client connection: requests and their data (RFC 9113). It frames by itself, because a
- * session of nghttp2 costs a proxy more than the member spends on the whole request; nghttp2 only
- * decodes header blocks.
+ * HTTP/2 for a client connection: requests and their data (RFC 9113).
  *
  * A call usually gets its stream at once, and its headers and a small body
  * go straight into the output. Only a call that must wait has its fields copied. Larger bodies are sent
@@ -13,13 +11,11 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/http/h2_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {
-    CONN_WINDOW_BYTES = 16 * 1024 * 1024,
     STREAMS_BEFORE_SETTINGS = 100, /* RFC 9113 section 6.5.2 recommends no less */
-    ID_MAX = 0x7fffffff,
+    BLOCK_BYTES_MAX = 1 << 20,     /* must be decoded even if it is too large for its call */
     BUCKETS_MIN = 16,
     PSEUDO_FIELDS = 4,
     OUT_KEEP_BYTES = 128 * 1024,
@@ -27,40 +23,16 @@ enum {
 
 /* ---- requests ---- */
 
-/* The block lies behind a frame head at `at`. What exceeds a frame moves into CONTINUATION frames. */
-static void frame_block(struct h2c *h2, size_t at, uint32_t id, uint8_t flags)
-{
-    size_t len = h2->out.len - at - H2C_HEAD_BYTES;
-    CLEANUP(buf_fini) struct buf rest = BUF_INIT;
-
-    if (len <= H2C_FRAME_BYTES) {
-        h2c_store_head(h2->out.data + at, len, NGHTTP2_HEADERS, flags | NGHTTP2_FLAG_END_HEADERS,
-                       id);
-        return;
-    }
-    h2c_store_head(h2->out.data + at, H2C_FRAME_BYTES, NGHTTP2_HEADERS, flags, id);
-    h2->out.len = at + H2C_HEAD_BYTES + H2C_FRAME_BYTES;
-    buf_append(&rest, h2->out.data + h2->out.len, len - H2C_FRAME_BYTES);
-    for (size_t done = 0; done < rest.len; done += H2C_FRAME_BYTES) {
-        size_t n = MIN(rest.len - done, (size_t)H2C_FRAME_BYTES);
-
-        h2c_put_frame(h2, NGHTTP2_CONTINUATION, done + n == rest.len ? NGHTTP2_FLAG_END_HEADERS : 0,
-                      id, bytes_of(rest.data + done, n));
-    }
-}
-
 static void open_stream(struct h2c *h2, struct http_call *call, const struct http_header *pseudo,
                         const struct http_header *fields, size_t count, bool has_body)
 {
-    size_t at = h2->out.len;
+    size_t at = h2_begin_headers(&h2->out);
 
     h2c_add_stream(h2, call);
-    buf_reserve(&h2->out, H2C_HEAD_BYTES);
-    h2->out.len += H2C_HEAD_BYTES;
-    h2_encoder_begin(&h2->encoder, &h2->out);
+    h2_encoder_begin(&h2->encoder, false, &h2->out);
     h2_encoder_put(&h2->encoder, pseudo, PSEUDO_FIELDS, &h2->out);
     h2_encoder_put(&h2->encoder, fields, count, &h2->out);
-    frame_block(h2, at, call->stream_id, has_body ? 0 : NGHTTP2_FLAG_END_STREAM);
+    h2_end_headers(&h2->out, at, call->stream_id, has_body ? 0 : NGHTTP2_FLAG_END_STREAM);
     call->request_over = !has_body;
 }
 
@@ -97,11 +69,11 @@ static void wait_for_stream(struct h2c *h2, struct http_call *call,
 static void send_whole_body(struct h2c *h2, struct http_call *call,
                             const struct http_call_args *args, size_t len)
 {
-    uint8_t *to = buf_reserve(&h2->out, H2C_HEAD_BYTES + len);
+    uint8_t *to = buf_reserve(&h2->out, H2_HEAD_BYTES + len);
 
-    h2c_store_head(to, len, NGHTTP2_DATA, NGHTTP2_FLAG_END_STREAM, call->stream_id);
-    http_pieces_copy(to + H2C_HEAD_BYTES, args->body, args->body_count);
-    h2->out.len += H2C_HEAD_BYTES + len;
+    h2_store_head(to, len, NGHTTP2_DATA, NGHTTP2_FLAG_END_STREAM, call->stream_id);
+    http_pieces_copy(to + H2_HEAD_BYTES, args->body, args->body_count);
+    h2->out.len += H2_HEAD_BYTES + len;
     h2->send_window -= (int64_t)len;
     call->request_over = true;
 }
@@ -119,7 +91,7 @@ static void h2c_call(struct http_call *call, const struct http_call_args *args)
         {BYTES_LIT(":path"), args->path},
     };
 
-    if (h2->next_id > ID_MAX) {
+    if (h2->next_id > H2_ID_MAX) {
         call->error = -ENOBUFS;
         return;
     }
@@ -152,6 +124,8 @@ static void h2c_cancel(struct http_call *call)
 static void h2c_release(struct http_call *call)
 {
     h2c_forget(call->client->proto_state, call);
+    h2_block_unref(call->blocks[0]);
+    h2_block_unref(call->blocks[1]);
 }
 
 /* ---- the flush ---- */
@@ -164,7 +138,7 @@ static void open_waiting(struct h2c *h2)
         if (h2->client->held && !call->skips_hold)
             return;
         list_remove(&call->queue_link);
-        if (h2->next_id > ID_MAX) {
+        if (h2->next_id > H2_ID_MAX) {
             h2c_refuse(h2, call);
             continue;
         }
@@ -177,15 +151,15 @@ static void open_waiting(struct h2c *h2)
 static void send_frame(struct h2c *h2, struct http_call *call)
 {
     struct http_client *client = h2->client;
-    int64_t window = MIN(MIN(h2->send_window, call->send_window), (int64_t)H2C_FRAME_BYTES);
+    int64_t window = MIN(MIN(h2->send_window, call->send_window), (int64_t)H2_FRAME_BYTES);
     size_t len = MIN(call->queued, (size_t)MAX(window, (int64_t)0));
-    uint8_t head[H2C_HEAD_BYTES];
+    uint8_t head[H2_HEAD_BYTES];
 
     call->request_over = len == call->queued && !call->open;
     if (len == 0 && !call->request_over)
         return; /* SETTINGS has taken its window */
-    h2c_store_head(head, len, NGHTTP2_DATA, call->request_over ? NGHTTP2_FLAG_END_STREAM : 0,
-                   call->stream_id);
+    h2_store_head(head, len, NGHTTP2_DATA, call->request_over ? NGHTTP2_FLAG_END_STREAM : 0,
+                  call->stream_id);
     http_scratch_copy(&client->scratch, head, sizeof(head));
     http_scratch_take(&client->scratch, &call->chunks, len, &client->spent);
     client->wrote_secret = client->wrote_secret || call->secret;
@@ -247,13 +221,14 @@ static void h2c_start(struct http_client *client)
     list_init(&h2->sending);
     h2->bucket_count = BUCKETS_MIN;
     h2->buckets = xcalloc(BUCKETS_MIN, sizeof(struct http_call *));
-    h2->decoder = h2_fields_new();
+    h2->reader.block_bytes_max = BLOCK_BYTES_MAX;
+    h2_decoder_init(&h2->decoder, false, client->header_bytes_max);
     h2->next_id = 1;
     h2->streams_max = STREAMS_BEFORE_SETTINGS;
     h2->send_window = h2->stream_send_window = NGHTTP2_INITIAL_WINDOW_SIZE;
     h2->stream_recv_window = window != 0 ? window : HTTP_CALL_WINDOW_BYTES;
     h2->recv_window =
-        MAX(window != 0 ? window : CONN_WINDOW_BYTES, (uint32_t)NGHTTP2_INITIAL_WINDOW_SIZE);
+        MAX(window != 0 ? window : HTTP_CONN_WINDOW_BYTES, (uint32_t)NGHTTP2_INITIAL_WINDOW_SIZE);
     wire_store_be32(settings + 8, h2->stream_recv_window);
     buf_append_bytes(&h2->out, BYTES_LIT(HTTP_PREFACE));
     h2c_put_frame(h2, NGHTTP2_SETTINGS, 0, 0, bytes_of(settings, sizeof(settings)));
@@ -265,10 +240,9 @@ static void h2c_fini(struct http_client *client)
 {
     struct h2c *h2 = client->proto_state;
 
-    h2_fields_free(h2->decoder);
+    h2_decoder_fini(&h2->decoder);
     buf_fini(&h2->out);
-    buf_fini(&h2->rest);
-    buf_fini(&h2->block);
+    h2_reader_fini(&h2->reader);
     free(h2->buckets);
     free(h2);
 }

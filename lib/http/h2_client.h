@@ -2,15 +2,10 @@
 #ifndef CONCLAVE_HTTP_H2_CLIENT_H
 #define CONCLAVE_HTTP_H2_CLIENT_H
 
-#include <nghttp2/nghttp2.h>
+#include "lib/http/h2_block.h"
 #include "lib/http/h2_encoder.h"
+#include "lib/http/h2_frame.h"
 #include "lib/http/http_client_internal.h"
-#include "lib/wire/wire.h"
-
-enum {
-    H2C_HEAD_BYTES = 9,
-    H2C_FRAME_BYTES = 16384, /* of a payload, in both directions: the default is never raised */
-};
 
 struct h2c {
     struct http_client *client;
@@ -26,21 +21,12 @@ struct h2c {
     unsigned int acks;    /* in `out` */
     bool has_settings;
 
-    struct h2_fields *decoder;
-    struct buf rest;   /* an incomplete frame */
-    struct buf block;  /* of headers, until its last CONTINUATION */
-    uint32_t block_id; /* its stream; 0: none */
-    uint8_t block_flags;
+    struct h2_reader reader;
+    struct h2_decoder decoder;
     struct h2_encoder encoder;
 };
 
 /* h2_client_stream.c: frames, and the table of streams. */
-static inline void h2c_store_head(uint8_t *to, size_t len, uint8_t type, uint8_t flags, uint32_t id)
-{
-    wire_store_be32(to, (uint32_t)len << 8 | type);
-    to[4] = flags;
-    wire_store_be32(to + 5, id);
-}
 void h2c_put_frame(struct h2c *h2, uint8_t type, uint8_t flags, uint32_t id, struct bytes payload);
 void h2c_put_number(struct h2c *h2, uint8_t type, uint32_t id, uint32_t number);
 

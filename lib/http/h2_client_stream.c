@@ -8,18 +8,14 @@
 
 void h2c_put_frame(struct h2c *h2, uint8_t type, uint8_t flags, uint32_t id, struct bytes payload)
 {
-    h2c_store_head(buf_reserve(&h2->out, H2C_HEAD_BYTES), payload.len, type, flags, id);
-    h2->out.len += H2C_HEAD_BYTES;
-    buf_append_bytes(&h2->out, payload);
+    h2_put_frame(&h2->out, type, flags, id, payload);
     http_client_dirty(h2->client);
 }
 
 void h2c_put_number(struct h2c *h2, uint8_t type, uint32_t id, uint32_t number)
 {
-    uint8_t payload[4];
-
-    wire_store_be32(payload, number);
-    h2c_put_frame(h2, type, 0, id, bytes_of(payload, sizeof(payload)));
+    h2_put_number(&h2->out, type, id, number);
+    http_client_dirty(h2->client);
 }
 
 static void insert(struct h2c *h2, struct http_call *call)

@@ -11,6 +11,7 @@
 
 enum {
     STATIC_ENTRIES = 61,
+    VALUES_MAX = 4, /* of one name, in a table that is never emptied */
     INDEXED = 0x80,
     LITERAL_INDEXED = 0x40,
     SIZE_UPDATE = 0x20,
@@ -45,17 +46,20 @@ static size_t table_limit(const struct h2_encoder *e)
 
 void h2_encoder_set_table_limit(struct h2_encoder *e, uint32_t bytes)
 {
-    e->table_bytes_less = H2_ENCODER_TABLE_BYTES - MIN(bytes, (uint32_t)H2_ENCODER_TABLE_BYTES);
-    e->must_reset = true;
+    size_t less = H2_ENCODER_TABLE_BYTES - MIN(bytes, (uint32_t)H2_ENCODER_TABLE_BYTES);
+
+    e->must_reset = e->must_reset || less != e->table_bytes_less;
+    e->table_bytes_less = less;
 }
 
-void h2_encoder_begin(struct h2_encoder *e, struct buf *out)
+void h2_encoder_begin(struct h2_encoder *e, bool is_trailers, struct buf *out)
 {
-    e->position = 0;
+    e->position = is_trailers ? H2_ENCODER_HINTS - 2 : 0;
     if (!e->must_reset)
         return;
     put_integer(out, SIZE_UPDATE, 5, 0);
-    put_integer(out, SIZE_UPDATE, 5, table_limit(e));
+    if (table_limit(e) != 0)
+        put_integer(out, SIZE_UPDATE, 5, table_limit(e));
     e->table_bytes = e->text_len = e->entry_count = 0;
     e->must_reset = false;
 }
@@ -85,12 +89,23 @@ static bool is_worth_an_entry(const struct h2_encoder *e, const struct http_head
            !bytes_eq(field->name, BYTES_LIT("grpc-timeout")) && !has_password(field);
 }
 
+static size_t count_values(const struct h2_encoder *e, struct bytes name)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < e->entry_count; i++)
+        count += bytes_eq(bytes_of(e->text + e->entries[i].at, e->entries[i].name_len), name);
+    return count;
+}
+
 static bool add_entry(struct h2_encoder *e, const struct http_header *field)
 {
     size_t len = field->name.len + field->value.len;
 
+    if (e->keeps_entries && count_values(e, field->name) >= VALUES_MAX)
+        return false;
     if (e->table_bytes + len + H2_ENCODER_ENTRY_OVERHEAD > table_limit(e)) {
-        e->must_reset = true;
+        e->must_reset = !e->keeps_entries;
         return false;
     }
     e->entries[e->entry_count++] = (struct h2_encoder_entry){

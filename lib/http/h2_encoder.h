@@ -1,6 +1,6 @@
 /*
- * Encodes the header blocks of one HTTP/2 connection (RFC 7541). A client sends nearly the same fields
- * with each request, so the usual field costs one comparison and one byte.
+ * Encodes the header blocks of one HTTP/2 connection (RFC 7541). Nearly the same fields are sent
+ * on each stream, so the usual field costs one comparison and one byte.
  */
 #ifndef CONCLAVE_HTTP_H2_ENCODER_H
 #define CONCLAVE_HTTP_H2_ENCODER_H
@@ -20,6 +20,8 @@ struct h2_encoder {
     size_t table_bytes_less; /* than the default, as the peer demands */
     size_t table_bytes, text_len, entry_count, position;
     bool must_reset;
+    bool
+        keeps_entries; /* for a server: some clients mishandle size updates, so a full table stays */
     uint8_t hints[H2_ENCODER_HINTS]; /* the entry that the field at each position had last time */
     struct h2_encoder_entry {
         uint16_t at, name_len, value_len;
@@ -28,7 +30,8 @@ struct h2_encoder {
 };
 
 void h2_encoder_set_table_limit(struct h2_encoder *e, uint32_t bytes);
-void h2_encoder_begin(struct h2_encoder *e, struct buf *out); /* before the fields of each block */
+/* Before the fields of each block. */
+void h2_encoder_begin(struct h2_encoder *e, bool is_trailers, struct buf *out);
 void h2_encoder_put(struct h2_encoder *e, const struct http_header *fields, size_t count,
                     struct buf *out);
 

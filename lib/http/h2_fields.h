@@ -1,7 +1,4 @@
-/*
- * The fields of HTTP/2 header blocks (RFC 7541), for who frames HTTP/2 without a session of
- * nghttp2: the client and conclave-bench.
- */
+/* Decodes the fields of HTTP/2 header blocks (RFC 7541), for h2_block.c and conclave-bench. */
 #ifndef CONCLAVE_HTTP_H2_FIELDS_H
 #define CONCLAVE_HTTP_H2_FIELDS_H
 

@@ -51,7 +51,8 @@ static struct http_call *call_new(struct http_client *client, const struct http_
     call->reset_code = 0;
     call->open = args->body_open;
     call->started = call->answer_over = call->headers_told = false;
-    call->headers_bad = call->has_stream = false;
+    call->has_stream = false;
+    call->blocks[0] = call->blocks[1] = NULL;
     call->paced = args->paced;
     call->repeatable = args->repeatable;
     call->secret = args->secret;
@@ -96,13 +97,13 @@ void *http_call_alloc(struct http_call *call, size_t len)
     return (uint8_t *)block + 16;
 }
 
-struct http_field *http_call_add_field(struct http_call *call)
+struct http_header *http_call_add_field(struct http_call *call)
 {
-    struct http_field *f;
+    struct http_header *f;
 
     if (call->field_count == call->field_cap) {
         size_t cap = call->field_cap * 2;
-        struct http_field *grown = xreallocarray(NULL, cap, sizeof(*grown));
+        struct http_header *grown = xreallocarray(NULL, cap, sizeof(*grown));
 
         memcpy(grown, call->fields, call->field_count * sizeof(*grown));
         if (call->fields != call->inline_fields)
@@ -111,7 +112,7 @@ struct http_field *http_call_add_field(struct http_call *call)
         call->field_cap = cap;
     }
     f = &call->fields[call->field_count++];
-    *f = (struct http_field){0};
+    *f = (struct http_header){0};
     return f;
 }
 
@@ -218,15 +219,10 @@ size_t http_call_header_count(const struct http_call *call)
     return MIN(call->trailer_start, call->field_count);
 }
 
-static struct http_header field_at(const struct http_call *call, size_t i)
-{
-    assert(i < call->field_count);
-    return (struct http_header){call->fields[i].name, call->fields[i].value};
-}
-
 struct http_header http_call_header_at(const struct http_call *call, size_t i)
 {
-    return field_at(call, i);
+    assert(i < call->field_count);
+    return call->fields[i];
 }
 
 void http_call_consumed(struct http_call *call, size_t len)

@@ -34,18 +34,19 @@ struct http_call {
     bool paced, secret, repeatable;
 
     /* HTTP/2 */
-    bool has_stream, request_over, headers_bad, skips_hold;
+    bool has_stream, request_over, skips_hold;
     uint32_t stream_id;              /* 0: it never had a stream */
     uint32_t recv_used, recv_credit; /* of its window; the part of that which is consumed */
     int64_t send_window;
-    uint64_t length_left; /* of the response's content-length; UINT64_MAX: it has none */
+    uint64_t length_left;       /* of the response's content-length; UINT64_MAX: it has none */
+    struct h2_block *blocks[2]; /* of the headers and the trailers; one reference each */
     struct http_call *bucket_next;
     struct list queue_link; /* while it waits for a stream, or has data to send */
 
     struct http_chunk_queue chunks;
     size_t queued;
-    size_t unconsumed;         /* of a paced call's response */
-    struct http_field *fields; /* headers, then trailers */
+    size_t unconsumed;          /* of a paced call's response */
+    struct http_header *fields; /* headers, then trailers */
     size_t field_count;
     size_t field_cap;
     size_t trailer_start; /* index of the first trailer */
@@ -55,7 +56,7 @@ struct http_call {
     size_t arena_used;
     struct http_header *request_fields; /* HTTP/2, while it waits for a stream */
     size_t request_field_count;
-    struct http_field inline_fields[HTTP_CALL_FIELDS];
+    struct http_header inline_fields[HTTP_CALL_FIELDS];
     _Alignas(16) uint8_t arena[HTTP_CALL_ARENA_BYTES];
 };
 
@@ -134,7 +135,7 @@ void http_call_over_later(struct http_call *call, int error);
 void *http_call_alloc(struct http_call *call, size_t len);
 void http_call_push(struct http_call *call, const struct bytes *pieces,
                     size_t count); /* to the body */
-struct http_field *http_call_add_field(struct http_call *call);
+struct http_header *http_call_add_field(struct http_call *call);
 void http_call_on_headers(struct http_call *call, int status);
 void http_call_on_data(struct http_call *call, const uint8_t *data, size_t len);
 void http_call_on_trailers(struct http_call *call);

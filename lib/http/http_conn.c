@@ -83,11 +83,13 @@ int http_conn_new(struct http_server *server, int fd, const struct sockaddr *add
     http_format_peer(conn->peer, sizeof(conn->peer), addr);
     list_init(&conn->reqs);
     list_init(&conn->dirty_link);
+    list_init(&conn->unread_link);
+    http_intake_conn_init(conn);
     list_push_back(&server->conns, &conn->link);
     server->counters.connections++;
     server->counters.connections_total++;
     http_server_tick_start(server);
-    http_conn_update_io(conn);
+    http_conn_settle(conn);
     return 0;
 }
 
@@ -132,6 +134,8 @@ void http_conn_destroy(struct http_conn *conn)
     conn->transport.ops->close(&conn->transport);
     buf_fini(&conn->in);
     http_out_fini(&conn->out);
+    http_intake_conn_fini(conn);
+    list_remove(&conn->unread_link);
     list_remove(&conn->dirty_link);
     list_remove(&conn->link);
     server->counters.unread_bytes -= conn->unread;
@@ -152,15 +156,30 @@ static bool output_stuck(const struct http_conn *conn)
     return conn_unsent(conn) != 0 && conn->proto != NULL && conn->proto->is_backlogged(conn);
 }
 
-void http_conn_update_io(struct http_conn *conn)
+static bool body_waits(const struct http_conn *conn)
+{
+    return !list_empty(&conn->intake.waiting) && conn->proto->announce_window == NULL;
+}
+
+bool http_conn_wants_input(const struct http_conn *conn)
+{
+    return !conn->read_closed && !conn->doomed &&
+           (conn->lingering || (!conn->read_paused && !body_waits(conn) && !output_stuck(conn)));
+}
+
+void http_conn_settle(struct http_conn *conn)
 {
     unsigned int events = 0;
 
+    if (conn->doomed) {
+        http_conn_destroy(conn);
+        return;
+    }
     http_conn_count_unread(conn);
-    if (!conn->read_closed && (conn->lingering || (!conn->read_paused && !output_stuck(conn))))
+    if (!conn->is_muted && http_conn_wants_input(conn))
         events |= LOOP_READ;
     if (conn_unsent(conn) != 0) /* a client that has closed its side may still read */
-        events |= conn->read_closed ? LOOP_WRITE | LOOP_ERROR : LOOP_WRITE;
+        events |= conn->read_closed || conn->is_muted ? LOOP_WRITE | LOOP_ERROR : LOOP_WRITE;
     if (events == conn->io_events)
         return;
     conn->io_events = events;
@@ -318,42 +337,32 @@ static bool conn_choose_scheme(struct http_conn *conn)
     return true;
 }
 
-static void conn_read(struct http_conn *conn)
+size_t http_conn_read(struct http_conn *conn)
 {
     struct http_server *server = conn->server;
-    int r = 0;
+    ssize_t n;
 
     if (conn->optional.tls != NULL && !conn_choose_scheme(conn))
-        return;
+        return 0;
     if (!conn->established && !conn_handshake(conn))
-        return;
-    for (int i = 0; i < HTTP_READS_PER_TURN; i++) {
-        ssize_t n = conn->transport.ops->read(&conn->transport, server->read_buf, HTTP_READ_BYTES);
-
-        if (n == -EAGAIN)
-            break;
-        if (n < 0) {
-            http_conn_doom(conn);
-            break;
-        }
-        if (n == 0) {
-            conn_eof(conn);
-            break;
-        }
-        server->counters.bytes_in += (uint64_t)n;
-        conn->read_ms = loop_now_ms(server->loop);
-        server->read_secret = false;
-        r = conn_input(conn, server->read_buf, (size_t)n);
-        if (server->read_secret)
-            explicit_bzero(server->read_buf, (size_t)n);
-        if (r < 0) {
-            server->counters.protocol_errors++;
-            http_conn_finish(conn);
-            break;
-        }
-        if (n < HTTP_READ_BYTES || conn->doomed || conn->read_paused)
-            break;
+        return 0;
+    n = conn->transport.ops->read(&conn->transport, server->read_buf, HTTP_READ_BYTES);
+    if (n == 0)
+        conn_eof(conn);
+    else if (n < 0 && n != -EAGAIN)
+        http_conn_doom(conn);
+    if (n <= 0)
+        return 0;
+    server->counters.bytes_in += (uint64_t)n;
+    conn->read_ms = loop_now_ms(server->loop);
+    server->read_secret = false;
+    if (conn_input(conn, server->read_buf, (size_t)n) < 0) {
+        server->counters.protocol_errors++;
+        http_conn_finish(conn);
     }
+    if (server->read_secret)
+        explicit_bzero(server->read_buf, (size_t)n);
+    return (size_t)n;
 }
 
 static void conn_on_io(void *user, unsigned int events)
@@ -364,13 +373,10 @@ static void conn_on_io(void *user, unsigned int events)
         http_conn_dirty(conn);
     if ((events & LOOP_READ) != 0 ||
         ((events & LOOP_HANGUP) != 0 && (conn->io_events & LOOP_READ) != 0))
-        conn_read(conn);
+        http_turns_read(conn);
     else if ((events & LOOP_HANGUP) != 0)
         http_conn_doom(conn); /* not reading: nobody is left to write to */
-    if (conn->doomed)
-        http_conn_destroy(conn);
-    else
-        http_conn_update_io(conn);
+    http_conn_settle(conn);
 }
 
 /* All output has left and no more may come. */
@@ -459,33 +465,7 @@ void http_conn_flush(struct http_conn *conn)
                  list_empty(&conn->dirty_link))
             conn_finished(conn);
     }
-    if (conn->doomed)
-        http_conn_destroy(conn);
-    else
-        http_conn_update_io(conn);
-}
-
-/* A buffered body that does not get on holds memory for nothing. */
-static void conn_check_bodies(struct http_conn *conn, uint64_t now_ms)
-{
-    uint64_t body_ms_max = conn->server->limits.body_ms_max;
-
-    if (body_ms_max == 0)
-        return;
-    LIST_FOREACH(it, &conn->reqs) {
-        struct http_req *req = LIST_ENTRY(it, struct http_req, link);
-
-        if (req->seen && req->mode == HTTP_BODY_BUFFER && !req->body_complete && !req->discard &&
-            now_ms >= req->start_ms + body_ms_max) {
-            conn->server->counters.timeouts++;
-            http_conn_report(conn, HTTP_LIMIT_BODY_TIME, body_ms_max);
-            http_req_reset(req, HTTP_RESET_CANCEL);
-        } else if (req->version == HTTP_VERSION_2 && req->ended && !req->body_complete &&
-                   req->queued == 0 && req->body_left != UINT64_MAX &&
-                   now_ms >= req->start_ms + body_ms_max) {
-            http_req_reset(req, HTTP_RESET_NO_ERROR); /* the body to be skipped does not come */
-        }
-    }
+    http_conn_settle(conn);
 }
 
 void http_conn_tick(struct http_conn *conn, uint64_t now_ms)
@@ -502,7 +482,7 @@ void http_conn_tick(struct http_conn *conn, uint64_t now_ms)
     } else if (conn->proto == NULL && conn->draining && now_ms >= conn->server->drain_idle_ms) {
         conn->doomed = true;
     } else if (conn->proto != NULL && !conn->lingering) {
-        conn_check_bodies(conn, now_ms);
+        http_intake_tick(conn, now_ms);
         conn->proto->tick(conn, now_ms);
     }
     /* A full socket is reported writable only when a third of it is free again, which takes a slow

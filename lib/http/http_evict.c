@@ -55,7 +55,7 @@ static void evict(struct http_conn *conn, struct http_req *req)
     }
     /* gRPC clients repeat a refused stream unasked, so a write must not end that way. */
     http_req_reset(req, req->repeatable ? HTTP_RESET_REFUSED_STREAM : HTTP_RESET_ENHANCE_YOUR_CALM);
-    /* The stream stays open until the socket takes the reset; its handler need not wait. */
+    /* The stream stays open until the next flush; its handler need not wait. */
     if (req->seen)
         server->handler->on_closed(server->user, req);
     req->seen = false;

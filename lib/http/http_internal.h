@@ -5,11 +5,13 @@
  *   http_conn        one connection of the server: input, detection, output, deadlines
  *   h1_conn, h2_conn one protocol each, behind struct http_proto
  *   http_req         the exchange, with what both protocols share
+ *   http_intake      which request bodies may arrive
+ *   http_turns       how much of a turn each connection gets
  *   http_steer       sends clients to other servers while this one is unavailable
- *   http_server      listeners, the list of connections, the flush hook, drain
+ *   http_server      listeners, the list of connections, drain
  *
  * A connection is destroyed only at the top of its own stack: at the end of its input callback, of
- * its turn in the flush hook, or of its check in the tick. Everything else marks it doomed. So a
+ * its turn in a hook, or of its check in the tick. Everything else marks it doomed. So a
  * handler that answers any request from anywhere never pulls the ground from under a parser.
  */
 #ifndef CONCLAVE_HTTP_HTTP_INTERNAL_H
@@ -24,6 +26,7 @@
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 
+struct h2_block;
 struct http_conn;
 struct shared_bytes;
 
@@ -33,7 +36,9 @@ struct shared_bytes;
 
 enum {
     HTTP_READ_BYTES = 64 * 1024, /* one read(2) */
-    HTTP_READS_PER_TURN = 4,     /* then others get their turn */
+    HTTP_FREE_BODY_BYTES = 1024, /* such a body never waits */
+    HTTP_CONN_WINDOW_BYTES = 16 * 1024 * 1024,
+    HTTP_WIDE_CONNS = 4,
     HTTP_ACCEPTS_PER_TURN = 64,
     HTTP_HANDSHAKE_TURN_NS = 2000000,    /* for TLS handshakes; one step takes up to 1 ms */
     HTTP_REST_MS = 1000,                 /* nothing came for so long: buffers are given back */
@@ -127,71 +132,95 @@ struct http_chunk *http_chunk_new_shared(struct http_blocks *b, struct shared_by
 size_t http_pieces_len(const struct bytes *pieces, size_t count);
 void http_pieces_copy(uint8_t *to, const struct bytes *pieces, size_t count);
 
-/* One header field; refs belong to the protocol (nghttp2_rcbuf), NULL for HTTP/1.1. */
-struct http_field {
-    struct bytes name;
-    struct bytes value;
-    void *name_ref;
-    void *value_ref;
+/* Appends all nodes of `from` to `to`. */
+static inline void http_list_move(struct list *to, struct list *from)
+{
+    if (list_empty(from))
+        return;
+    from->next->prev = to->prev;
+    to->prev->next = from->next;
+    from->prev->next = to;
+    to->prev = from->prev;
+    list_init(from);
+}
+
+/* Of a buffered body (http_intake.c). */
+enum http_intake {
+    HTTP_INTAKE_NONE, /* it has not asked, or no longer counts */
+    HTTP_INTAKE_WAITING,
+    HTTP_INTAKE_ADMITTED,
+    HTTP_INTAKE_COMPLETE,
 };
 
 /* What a request needs until its answer has begun; one that then waits for long lets it go
  * (http_req_park). */
 struct http_room {
-    struct http_field fields[HTTP_REQ_FIELDS];
+    struct http_header fields[HTTP_REQ_FIELDS];
     _Alignas(16) uint8_t arena[HTTP_REQ_ARENA_BYTES];
 };
 
 struct http_req {
-    struct list link;       /* in conn->reqs, or in the pool */
-    struct list drain_link; /* HTTP/2: on_drained is due */
+    struct list link; /* in conn->reqs, or in the pool */
     struct http_conn *conn;
     void *user;
-    int status; /* of the answer */
     struct bytes method;
     struct bytes path;
     struct bytes authority;
-    struct http_room *room;    /* NULL: parked */
-    struct http_field *fields; /* the room's until they do not fit */
+    struct http_room *room;     /* NULL: parked */
+    struct http_header *fields; /* the block's, or the room's until they do not fit */
     size_t field_count;
-    size_t field_cap;
-    size_t header_bytes;
-    struct buf text; /* HTTP/1.1: where fields point */
     struct buf body;
     size_t body_bytes_max;
-    void *pseudo_refs[3]; /* HTTP/2: of method, path, authority */
     uint64_t start_ms;
-    uint64_t body_left;       /* HTTP/2: what content-length still promises; UINT64_MAX: nothing */
-    uint64_t response_length; /* of a response in pieces; UINT64_MAX: not known */
-    int32_t stream_id;
-    enum http_body_mode mode : 8;
-    enum http_version version : 8;
-    bool seen : 1; /* on_headers was called: on_closed is owed */
-    bool headers_too_large : 1;
-    bool malformed : 1;   /* HTTP/2: not HTTP; its stream is reset */
-    bool scheme_seen : 1; /* HTTP/2 */
-    bool host_seen : 1;   /* HTTP/2 */
-    bool body_complete : 1;
-    bool discard : 1; /* the rest of the body is of no interest */
-    bool secret : 1;  /* http_req_set_secret */
-    bool answered : 1;
-    bool answered_here : 1; /* by this library: what the handler answers later is ignored */
-    bool ended : 1;         /* the answer is complete as far as the handler is concerned */
-    bool head : 1;
-    bool drain_due : 1; /* data was queued since the last on_drained */
-    bool paused : 1;    /* HTTP/2: nothing is submitted; http_respond_data does */
-    bool chunked : 1;   /* HTTP/1.1 answer */
-    bool rst_sent : 1;
-    bool repeatable : 1;
-    bool ends_on_eof : 1;
+    uint64_t response_length; /* UINT64_MAX: not known */
+    int status;               /* of the answer */
+    uint32_t stream_id;
+    struct {
+        enum http_body_mode mode : 8;
+        enum http_version version : 8;
+        enum http_intake intake : 8;
+        bool seen : 1; /* on_headers was called: on_closed is owed */
+        bool body_complete : 1;
+        bool discard : 1;     /* the rest of the body is of no interest */
+        bool secret : 1;      /* http_req_set_secret */
+        bool is_prefixed : 1; /* http_req_set_prefixed */
+        bool has_length : 1;  /* `charged` is not a guess */
+        bool answered : 1;
+        bool answered_here : 1; /* by this library: what the handler answers later is ignored */
+        bool ended : 1;         /* the answer is complete as far as the handler is concerned */
+        bool head : 1;
+        bool drain_due : 1; /* data was queued since the last on_drained */
+        bool chunked : 1;   /* HTTP/1.1 answer */
+        bool rst_sent : 1;
+        bool repeatable : 1;
+        bool ends_on_eof : 1;
+        /* HTTP/2 */
+        bool continue_due : 1, head_due : 1, has_no_body : 1, has_sent_all : 1;
+        bool has_credit : 1; /* it has had a WINDOW_UPDATE */
+    };
     struct http_chunk_queue chunks;
     size_t queued;
-    size_t held;          /* by the handler */
-    uint64_t progress_ms; /* HTTP/2: when its queue last began to fill, or sent data */
-    const struct http_header *trailers; /* in the arena, or static */
-    size_t trailer_count;
+    size_t held;    /* by the handler */
     void *overflow; /* arena beyond the room's: singly linked blocks */
     size_t arena_used;
+
+    /* HTTP/2 */
+    struct h2_block *block; /* where its fields are; one reference */
+    struct list send_link;
+    uint64_t body_left;               /* what content-length still promises; UINT64_MAX: nothing */
+    int64_t send_credit, recv_credit; /* its windows, less those of a new stream */
+    uint64_t progress_ms;             /* when its queue last began to fill, or sent data */
+    const struct http_header *headers, *trailers; /* of the answer: in the arena, or static */
+    size_t header_count, trailer_count;
+
+    /* HTTP/1.1 */
+    struct buf text; /* where fields point */
+    size_t field_cap;
+
+    /* Unless `intake` is HTTP_INTAKE_NONE */
+    size_t charged; /* the expected size of the body */
+    uint64_t intake_ms;
+    struct list wait_link;
 };
 
 /* One protocol of a server connection. */
@@ -225,8 +254,11 @@ struct http_proto {
     uint64_t (*stalled_since_ms)(const struct http_req *req);
     /* Whether input has to wait while the socket is full. */
     bool (*is_backlogged)(const struct http_conn *conn);
-    void (*proceed)(struct http_req *req); /* 100 Continue */
-    void (*release)(struct http_req *req); /* drops field refs */
+    void (*proceed)(struct http_req *req);  /* 100 Continue */
+    void (*admitted)(struct http_req *req); /* the rest of its body may arrive */
+    /* intake.window_bytes has changed. NULL: there are no windows, so input stops while a body waits. */
+    void (*announce_window)(struct http_conn *conn);
+    void (*release)(struct http_req *req);
 };
 extern const struct http_proto h1_proto;
 extern const struct http_proto h2_proto;
@@ -237,9 +269,20 @@ struct http_scheme {
     unsigned int tag;
 };
 
+/* The sums are in bytes of request bodies. */
+struct http_conn_intake {
+    struct list link;    /* in server->intake.waiting, unless `waiting` is empty */
+    struct list waiting; /* requests */
+    size_t buffered;
+    size_t admitted, small, arriving; /* the last two are parts of the first */
+    uint32_t window_bytes;            /* of a new HTTP/2 stream */
+    uint64_t window_ms;               /* when that was last needed */
+};
+
 struct http_conn {
-    struct list link;       /* server->conns */
-    struct list dirty_link; /* server->dirty */
+    struct list link;        /* server->conns */
+    struct list dirty_link;  /* server->dirty */
+    struct list unread_link; /* server->unread */
     struct http_server *server;
     struct transport transport;
     struct loop_io *io;
@@ -274,6 +317,9 @@ struct http_conn {
     bool awaits_headers : 1; /* the deadline is header_ms_max, and some input has come */
     bool socket_full : 1;
     bool awaited_settings : 1; /* HTTP/2: the client acknowledged ours before its first request */
+    bool is_busy : 1;          /* its last read brought more than a few requests */
+    bool is_muted : 1;         /* it waits for its turn to be read, so its socket is not watched */
+    struct http_conn_intake intake;
     char peer[HTTP_PEER_BYTES];
 };
 
@@ -296,7 +342,15 @@ struct http_server {
     struct list listeners;
     struct list conns;
     struct list dirty;
-    struct loop_hook *flush;
+    struct list unread; /* connections with input that waits for its turn */
+    struct loop_hook *flush, *read_on;
+    uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
+    struct {
+        size_t admitted;     /* bytes */
+        struct list waiting; /* connections */
+        bool has_changed;
+        struct http_conn *wide[HTTP_WIDE_CONNS];
+    } intake;
     struct loop_timer *tick;
     struct http_scratch scratch;
     struct http_blocks blocks;
@@ -331,6 +385,23 @@ void http_steer_fini(struct http_server *server);
 void http_steer_hold(struct http_conn *conn); /* a new HTTP/2 connection, if need be */
 void http_steer_release(struct http_conn *conn);
 
+/* http_intake.c */
+void http_intake_conn_init(struct http_conn *conn);
+void http_intake_conn_fini(struct http_conn *conn);
+bool http_intake_refuses_request(const struct http_conn *conn);
+bool http_intake_refuses_data(const struct http_req *req, size_t len);
+/* After each piece of a body but the last. `left` is UINT64_MAX if it is not known. */
+void http_intake_ask(struct http_req *req, uint64_t left);
+void http_intake_complete(struct http_req *req);
+void http_intake_release(struct http_req *req);
+void http_intake_admit_waiting(struct http_server *server);
+void http_intake_tick(struct http_conn *conn, uint64_t now_ms);
+
+/* http_turns.c */
+void http_turns_read(struct http_conn *conn); /* now, or when its turn has come */
+void http_turns_read_on(void *server);        /* the two hooks */
+void http_turns_flush(void *server);
+
 /* http_conn.c */
 void http_format_peer(char *to, size_t size, const struct sockaddr *addr);
 int http_conn_new(struct http_server *server, int fd, const struct sockaddr *addr,
@@ -343,7 +414,9 @@ void http_conn_flush(struct http_conn *conn);                 /* from the flush 
 void http_conn_tick(struct http_conn *conn, uint64_t now_ms); /* may destroy */
 void http_conn_drain(struct http_conn *conn);
 void http_conn_destroy(struct http_conn *conn);
-void http_conn_update_io(struct http_conn *conn);
+void http_conn_settle(struct http_conn *conn); /* destroys it, or watches its socket as needed */
+bool http_conn_wants_input(const struct http_conn *conn);
+size_t http_conn_read(struct http_conn *conn); /* once; returns how many bytes */
 void http_conn_report(const struct http_conn *conn, enum http_limit limit, uint64_t value);
 /* Brings counters.unread_bytes up to date with this connection. */
 static inline void http_conn_count_unread(struct http_conn *conn)
@@ -357,7 +430,7 @@ static inline void http_conn_count_unread(struct http_conn *conn)
 /* http_req.c: what the protocols call */
 struct http_req *http_req_new(struct http_conn *conn, enum http_version version);
 void *http_req_alloc(struct http_req *req, size_t len);
-struct http_field *http_req_add_field(struct http_req *req); /* zeroed */
+struct http_header *http_req_add_field(struct http_req *req); /* zeroed */
 /* Headers are complete. has_body: more may come. */
 void http_req_on_headers(struct http_req *req, bool has_body, uint64_t content_length_or_max);
 void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len);

@@ -25,41 +25,34 @@ struct http_req *http_req_new(struct http_conn *conn, enum http_version version)
         req = LIST_ENTRY(node, struct http_req, link);
     } else {
         req = xmalloc(sizeof(*req));
-        req->text = BUF_INIT;
-        req->body = BUF_INIT;
-        list_init(&req->link);
-        list_init(&req->drain_link);
+        req->text = req->body = BUF_INIT;
         req->room = NULL;
     }
     if (req->room == NULL)
         req->room = xmalloc(sizeof(*req->room));
     req->conn = conn;
     req->user = NULL;
-    req->status = 0;
     req->method = req->path = req->authority = BYTES_EMPTY;
     req->fields = req->room->fields;
     req->field_count = 0;
     req->field_cap = HTTP_REQ_FIELDS;
-    req->header_bytes = 0;
     req->body_bytes_max = 0;
-    req->body_left = req->response_length = UINT64_MAX;
-    req->malformed = false;
-    req->scheme_seen = req->host_seen = false;
-    req->pseudo_refs[0] = req->pseudo_refs[1] = req->pseudo_refs[2] = NULL;
     req->start_ms = conn->read_ms;
-    req->stream_id = 0;
+    req->response_length = UINT64_MAX;
+    req->status = 0;
     req->mode = HTTP_BODY_BUFFER;
     req->version = version;
-    req->seen = req->headers_too_large = req->body_complete = req->discard = false;
-    req->secret = req->ends_on_eof = false;
-    req->answered = req->answered_here = req->ended = req->head = false;
-    req->drain_due = req->paused = req->chunked = req->rst_sent = req->repeatable = false;
+    req->intake = HTTP_INTAKE_NONE;
+    req->seen = req->body_complete = req->discard = req->secret = req->is_prefixed = false;
+    req->has_length = req->answered = req->answered_here = req->ended = req->head = false;
+    req->drain_due = req->chunked = req->rst_sent = req->repeatable = req->ends_on_eof = false;
+    req->continue_due = req->head_due = req->has_no_body = req->has_sent_all = false;
+    req->has_credit = false;
     req->chunks = (struct http_chunk_queue){NULL, NULL};
-    req->queued = req->held = 0;
-    req->trailers = NULL;
-    req->trailer_count = 0;
+    req->queued = req->held = req->arena_used = req->trailer_count = 0;
     req->overflow = NULL;
-    req->arena_used = 0;
+    req->send_credit = req->recv_credit = 0;
+    list_init(&req->send_link);
     list_push_back(&conn->reqs, &req->link);
     conn->req_count++;
     server->counters.requests++;
@@ -83,13 +76,13 @@ void *http_req_alloc(struct http_req *req, size_t len)
     return (uint8_t *)block + 16;
 }
 
-struct http_field *http_req_add_field(struct http_req *req)
+struct http_header *http_req_add_field(struct http_req *req)
 {
-    struct http_field *f;
+    struct http_header *f;
 
     if (req->field_count == req->field_cap) {
         size_t cap = req->field_cap * 2;
-        struct http_field *grown = xreallocarray(NULL, cap, sizeof(*grown));
+        struct http_header *grown = xreallocarray(NULL, cap, sizeof(*grown));
 
         memcpy(grown, req->fields, req->field_count * sizeof(*grown));
         if (req->fields != req->room->fields)
@@ -98,7 +91,7 @@ struct http_field *http_req_add_field(struct http_req *req)
         req->field_cap = cap;
     }
     f = &req->fields[req->field_count++];
-    *f = (struct http_field){0};
+    *f = (struct http_header){0};
     return f;
 }
 
@@ -112,7 +105,9 @@ static void req_free(struct http_req *req)
 
 static void body_drop(struct http_req *req)
 {
+    http_intake_release(req);
     req->conn->server->counters.buffered_bytes -= req->body.len;
+    req->conn->intake.buffered -= req->body.len;
     if (req->secret)
         buf_wipe(&req->body);
     buf_clear(&req->body);
@@ -193,7 +188,6 @@ static void req_release(struct http_req *req)
         http_conn_dirty(conn); /* the next write frees the chunks */
     }
     free_pieces(req);
-    list_remove(&req->drain_link);
     list_remove(&req->link);
     conn->req_count--;
     server->counters.requests--;
@@ -266,10 +260,19 @@ void http_req_on_headers(struct http_req *req, bool has_body, uint64_t content_l
     }
 }
 
+static void body_append(struct http_req *req, const uint8_t *data, size_t len)
+{
+    if (req->secret)
+        buf_append_secret(&req->body, data, len);
+    else
+        buf_append(&req->body, data, len);
+    req->conn->server->counters.buffered_bytes += len;
+    req->conn->intake.buffered += len;
+}
+
 void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len)
 {
     struct http_server *server = req->conn->server;
-    uint64_t *buffered = &server->counters.buffered_bytes;
 
     if (req->secret)
         server->read_secret = true;
@@ -281,17 +284,12 @@ void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len)
     }
     if (len > req->body_bytes_max - MIN(req->body.len, req->body_bytes_max)) {
         /* the start of the body says how long a gRPC message claims to be */
-        if (req->body.len < 16) {
-            size_t n = MIN(len, (size_t)16);
-
-            buf_append(&req->body, data, n);
-            *buffered += n;
-        }
+        if (req->body.len < 16)
+            body_append(req, data, MIN(len, (size_t)16));
         req_too_large(req);
         return;
     }
-    if (len >
-        server->limits.buffered_bytes_max - MIN(*buffered, server->limits.buffered_bytes_max)) {
+    if (http_intake_refuses_data(req, len)) {
         body_drop(req);
         req->discard = true;
         http_conn_report(req->conn, HTTP_LIMIT_BUFFERED_BYTES, server->limits.buffered_bytes_max);
@@ -301,11 +299,7 @@ void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len)
             http_req_refuse(req, 503, NULL);
         return;
     }
-    if (req->secret)
-        buf_append_secret(&req->body, data, len);
-    else
-        buf_append(&req->body, data, len);
-    *buffered += len;
+    body_append(req, data, len);
 }
 
 void http_req_on_end(struct http_req *req)
@@ -313,6 +307,7 @@ void http_req_on_end(struct http_req *req)
     const struct http_server *server = req->conn->server;
 
     req->body_complete = true;
+    http_intake_complete(req);
     if (req->discard || req->ended || !req->seen)
         return;
     if (req->mode == HTTP_BODY_STREAM)
@@ -386,7 +381,7 @@ struct bytes http_req_scheme(const struct http_req *req)
 struct bytes http_req_header_named(const struct http_req *req, struct bytes name)
 {
     for (size_t i = 0; i < req->field_count; i++) {
-        const struct http_field *f = &req->fields[i];
+        const struct http_header *f = &req->fields[i];
 
         if (f->name.len == name.len && memcmp(f->name.data, name.data, name.len) == 0)
             return f->value.data != NULL ? f->value : BYTES_LIT("");
@@ -402,12 +397,17 @@ size_t http_req_header_count(const struct http_req *req)
 struct http_header http_req_header_at(const struct http_req *req, size_t i)
 {
     assert(i < req->field_count);
-    return (struct http_header){req->fields[i].name, req->fields[i].value};
+    return req->fields[i];
 }
 
 void http_req_set_secret(struct http_req *req)
 {
     req->secret = true;
+}
+
+void http_req_set_prefixed(struct http_req *req)
+{
+    req->is_prefixed = true;
 }
 
 struct bytes http_req_body(const struct http_req *req)

@@ -1,7 +1,7 @@
 /*
- * The server: listeners with an accept budget, the list of connections, one hook that writes for
- * all of them at the end of a turn, one timer that looks at their deadlines (a scan: with a field
- * per connection it costs less than a timer each, and deadlines here need no precision), and drain.
+ * The server: listeners with an accept budget, the list of connections, one timer that looks at their
+ * deadlines (a scan: with a field per connection it costs less than a timer each, and deadlines here
+ * need no precision), and drain.
  */
 #include "lib/http/http_server.h"
 #include "lib/http/http_internal.h"
@@ -112,24 +112,6 @@ static void server_on_tick(void *user)
     drain_check(server);
 }
 
-static void server_on_flush(void *user)
-{
-    struct http_server *server = user;
-    struct list now;
-
-    /* What becomes dirty meanwhile is for the next turn. */
-    if (list_empty(&server->dirty))
-        return;
-    if (server->handler->on_flush != NULL)
-        server->handler->on_flush(server->user);
-    now = server->dirty;
-    now.next->prev = &now;
-    now.prev->next = &now;
-    list_init(&server->dirty);
-    for (struct list *it; (it = list_pop_front(&now)) != NULL;)
-        http_conn_flush(LIST_ENTRY(it, struct http_conn, dirty_link));
-}
-
 void http_server_tick_start(struct http_server *server)
 {
     uint64_t ms = tick_ms(&server->limits);
@@ -174,8 +156,12 @@ struct http_server *http_server_new(struct loop *loop, const struct http_handler
     list_init(&server->listeners);
     list_init(&server->conns);
     list_init(&server->dirty);
+    list_init(&server->unread);
+    list_init(&server->intake.waiting);
     list_init(&server->req_pool);
-    server->flush = loop_hook_new(loop, "http flush", LOOP_PHASE_FLUSH, server_on_flush, server);
+    server->flush = loop_hook_new(loop, "http flush", LOOP_PHASE_FLUSH, http_turns_flush, server);
+    server->read_on =
+        loop_hook_new(loop, "http input", LOOP_PHASE_WORK, http_turns_read_on, server);
     server->tick = loop_timer_new(loop, "http tick", server_on_tick, server);
     http_steer_init(server);
     server->read_buf = xmalloc(HTTP_READ_BYTES);
@@ -192,6 +178,7 @@ void http_server_free(struct http_server *server)
     while (!list_empty(&server->listeners))
         listener_free(LIST_ENTRY(server->listeners.next, struct http_listener, link));
     loop_hook_free(server->flush);
+    loop_hook_free(server->read_on);
     loop_timer_free(server->tick);
     http_steer_fini(server);
     http_req_pool_free(server);

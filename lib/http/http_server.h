@@ -48,6 +48,7 @@ enum http_limit {
     HTTP_LIMIT_HEADER_BYTES,
     HTTP_LIMIT_BODY_BYTES,
     HTTP_LIMIT_BUFFERED_BYTES,
+    HTTP_LIMIT_BODY_WAIT, /* a quarter of buffered_bytes_max */
     HTTP_LIMIT_QUEUED_BYTES,
     HTTP_LIMIT_HEADER_TIME,
     HTTP_LIMIT_BODY_TIME,
@@ -94,11 +95,12 @@ struct http_limits {
      * listen queue rather than take them: 0 */
     size_t descriptors_reserved;
     uint32_t streams_max;    /* concurrent per HTTP/2 connection: 4294967295, as etcd */
-    size_t requests_max;     /* open at once, all connections; then 503 / REFUSED_STREAM: 200000 */
+    size_t requests_max;     /* open at once, all connections; then REFUSED_STREAM: 200000 */
     size_t header_bytes_max; /* name + value + 32 each, per request: 65536 */
     size_t body_bytes_max;   /* preset of on_headers: 2 MiB */
-    size_t buffered_bytes_max; /* request bodies of all connections: 256 MiB; then 503 /
-                                  REFUSED_STREAM */
+    /* Request bodies of all connections. From a quarter on, clients wait (http_intake.c); above it
+     * they get 503 or REFUSED_STREAM: 256 MiB */
+    size_t buffered_bytes_max;
     size_t
         output_bytes_max; /* per HTTP/1.1 connection, made but not taken by the kernel; then its input
                                   waits: 256 KiB */
@@ -107,7 +109,7 @@ struct http_limits {
     size_t queued_bytes_max;
     uint64_t header_ms_max; /* from the first byte to the complete headers, and accept to first
                                 byte: 10 s */
-    uint64_t body_ms_max;   /* from the headers to the end of a buffered body, 0: none: 60 s */
+    uint64_t body_ms_max;   /* for a buffered body, without its wait, 0: none: 60 s */
     uint64_t idle_ms_max;   /* HTTP/1.1 between requests, 0: none: 120 s */
     /* Streams reset by the client, averaged over ten seconds; 0: none. A proxy relays the
      * cancellations of all its clients, so this has to exceed what one can forward: 100000 */
@@ -209,6 +211,8 @@ struct http_header http_req_header_at(const struct http_req *req, size_t i);
 struct bytes http_req_body(const struct http_req *req);
 /* From on_headers: a password is in the body. No copy is left when the request is gone. */
 void http_req_set_secret(struct http_req *req);
+/* From on_headers: the body has gRPC's prefix, which tells how much room it will need. */
+void http_req_set_prefixed(struct http_req *req);
 uint64_t http_req_start_ms(const struct http_req *req); /* loop clock; when its headers came */
 const char *http_req_peer(const struct http_req *req);  /* "127.0.0.1:1234", "[::1]:1234", "unix" */
 /* Common name of the client's verified certificate; NULL: none, or no TLS. */

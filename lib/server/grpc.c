@@ -381,6 +381,7 @@ static enum http_body_mode on_headers(void *backend, struct server_request *r,
     if (call == NULL)
         return HTTP_BODY_BUFFER;
     *body_bytes_max = call_message_bytes_max(r->server, r->method) + GRPC_PREFIX_BYTES;
+    http_req_set_prefixed(r->http);
     error = grpc_encoding_check(http_req_header(r->http, "grpc-encoding"));
     if (error != NULL)
         server_call_end(call, GRPC_UNIMPLEMENTED, error);

@@ -28,6 +28,8 @@ static const struct {
         "refused a request of more than", "bytes"},
     [HTTP_LIMIT_BUFFERED_BYTES] = {LIMIT_SCOPE_SERVER, "buffered-bytes",
         "refused a request: the bodies of all open requests exceed", "bytes"},
+    [HTTP_LIMIT_BODY_WAIT] = {LIMIT_SCOPE_SERVER, "buffered-bytes-wait",
+        "delayed a request: the bodies of admitted requests exceed", "bytes"},
     [HTTP_LIMIT_QUEUED_BYTES] = {LIMIT_SCOPE_SERVER, "connection-backlog",
         "refused a request: its connection accepts no data, and more than", "bytes are unread"},
     [HTTP_LIMIT_HEADER_TIME] = {LIMIT_SCOPE_SERVER, "header-timeout",

@@ -15,13 +15,13 @@ struct result {
     enum h1_fault fault;
     enum h1_state state;
     struct h1_head head;
-    struct http_field fields[FIELDS_MAX];
+    struct http_header fields[FIELDS_MAX];
     size_t field_count;
     struct buf text, body;
     size_t used;
 };
 
-static struct http_field *add(void *owner)
+static struct http_header *add(void *owner)
 {
     struct result *r = owner;
 

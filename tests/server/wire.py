@@ -400,7 +400,10 @@ class Http2:
 
     def _on_connection_frame(self, kind, flags, payload):
         if kind == SETTINGS and not flags & ACK:
+            before = (self.settings or {}).get(INITIAL_WINDOW_SIZE, DEFAULT_WINDOW)
             self.settings = {**(self.settings or {}), **dict(struct.iter_unpack(">HI", payload))}
+            for stream in self.streams.values():
+                stream.window += self.settings.get(INITIAL_WINDOW_SIZE, DEFAULT_WINDOW) - before
             self.send(frame(SETTINGS, ACK, 0))
         elif kind == PING and flags & ACK:
             self.pongs += 1

@@ -40,9 +40,9 @@ static const struct row rows[] = {
     {"a request", "GET / HTTP/1.1\r\n\r\n", NULL, 0, false},
 };
 
-static struct http_field fields[16];
+static struct http_header fields[16];
 
-static struct http_field *add(void *owner)
+static struct http_header *add(void *owner)
 {
     size_t *count = owner;
 

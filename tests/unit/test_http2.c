@@ -6,6 +6,7 @@
 #include "tests/unit/http_fixture.h"
 
 #include <malloc.h>
+#include "lib/util/prng.h"
 
 enum {
     F_DATA = 0,
@@ -1114,4 +1115,108 @@ Test(http2, client_that_does_not_read)
     for (uint32_t i = 0; i < requests; i++)
         cr_expect_eq(data_len(&f, 1 + 2 * i), f.big_bytes);
     fx_fini(&f);
+}
+
+/* Requests share a decoded block only while its references mean the same. */
+Test(http2, the_same_references_follow_the_table)
+{
+    static const char *const paths[] = {"/ok", "/grpc", "/pieces"};
+    struct fixture f;
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    uint32_t stream = 1;
+
+    fx_init(&f);
+    put_start(&b);
+    for (size_t i = 0; i < ARRAY_LEN(paths); i++) {
+        CLEANUP(buf_fini) struct buf block = BUF_INIT;
+
+        buf_append(&block, "\x83\x86", 2); /* POST and http, of the static table */
+        put_literal(&block, HPACK_KEEP, ":path", paths[i]);
+        for (int k = 0; k < 3; k++, stream += 2) {
+            put_frame(&b, F_HEADERS, END_HEADERS | END_STREAM, stream, block.data, block.len);
+            block.len = 2;
+            buf_append_u8(&block, HPACK_NEWEST);
+        }
+    }
+    send_buf(&f, &b);
+    cr_expect_eq(fx_count(fx_events(&f), "R/ok"), 3);
+    cr_expect_eq(fx_count(fx_events(&f), "R/grpc"), 3);
+    cr_expect_eq(fx_count(fx_events(&f), "R/pieces"), 3);
+    fx_fini(&f);
+}
+
+static void put_random_frame(struct buf *b, struct prng *prng, uint32_t *last_id)
+{
+    static const char *const paths[] = {"/ok",   "/echo",   "/grpc",   "/early", "/hold",
+                                        "/hold", "/pieces", "/stream", "/big"};
+    static const uint8_t zeros[16384];
+    uint64_t r = prng_next(prng), n = r >> 32;
+    uint32_t id = *last_id - 2 * (uint32_t)MIN((r >> 8) % 4, (uint64_t)*last_id / 2);
+
+    switch (r % 32) {
+    case 0 ... 9:
+        put_request(b, *last_id += 2, paths[n % ARRAY_LEN(paths)], (r >> 16) % 8 == 0);
+        break;
+    case 10 ... 21:
+        put_frame(b, F_DATA, ((r >> 16) % 8 == 0) | (r >> 20 & 8), id, zeros,
+                  1 + n % ((r >> 24) % 2 == 0 ? 10 : sizeof(zeros)));
+        break;
+    case 22 ... 23:
+        put_word_frame(b, F_RST, id, 8);
+        break;
+    case 24 ... 28:
+        put_word_frame(b, F_WINDOW, (r >> 16) % 2 == 0 ? 0 : id, 1 + n % 100000);
+        break;
+    case 29 ... 30:
+        put_setting(b, (r >> 16) % 2 == 0 ? 1 : 4, n % 3 == 0 ? 0 : n % 70000);
+        break;
+    default:
+        put_frame(b, n % 11, r >> 16 & 0x2d, id, zeros, (r >> 24) % 10);
+    }
+}
+
+/* The server asserts its own invariants, and the fixture those of the callbacks. H2_SEEDS lengthens
+ * the search. */
+Test(http2, random_frames_and_answers)
+{
+    const char *seeds = getenv("H2_SEEDS");
+    struct http_limits limits = http_limits_default;
+
+    limits.buffered_bytes_max = 200000;
+    limits.body_bytes_max = 40000;
+    for (uint64_t seed = 0; seed < (seeds != NULL ? strtoull(seeds, NULL, 10) : 500); seed++) {
+        CLEANUP(buf_fini) struct buf b = BUF_INIT;
+        struct fixture f;
+        struct prng prng;
+        struct frame fr;
+        uint32_t last_id = 1;
+        size_t pos = 0;
+
+        prng_init(&prng, seed);
+        fx_init_with(&f, &limits);
+        f.big_bytes = 50000;
+        put_start(&b);
+        put_request(&b, last_id, "/hold", 0);
+        for (int step = 0; step < 200 && !f.closed; step++) {
+            struct http_req *held = f.held[prng_next(&prng) % (f.held_count + 1)];
+            size_t n;
+
+            if (held != NULL && !http_req_answered(held) && step % 2 == 0)
+                respond_with_zeros(held, prng_next(&prng) % 70000);
+            else if (held != NULL && step % 7 == 0)
+                http_req_reset(held, HTTP_RESET_CANCEL);
+            put_random_frame(&b, &prng, &last_id);
+            n = prng_next(&prng) % 3 == 0 ? b.len : prng_next(&prng) % b.len;
+            fx_send(&f, b.data, n);
+            buf_consume(&b, n);
+            if (prng_next(&prng) % 2 == 0)
+                loop_run_once(f.loop, 0);
+            fx_read(&f);
+        }
+        fx_settle(&f);
+        while (next_frame(&f, &pos, &fr))
+            cr_assert(fr.type <= F_CONT && fr.stream <= last_id, "seed %zu", (size_t)seed);
+        cr_assert_eq(pos, f.got.len, "seed %zu", (size_t)seed);
+        fx_fini(&f);
+    }
 }

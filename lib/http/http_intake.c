@@ -1,0 +1,298 @@
+/*
+ * Decides which request bodies may arrive, so that a client which sends too much waits.
+ *
+ * A body is admitted as a whole, and counts until its request closes. So admitted bodies can always
+ * complete, however a client interleaves them. The others wait in the client: an HTTP/1.1 connection
+ * is not read, and an HTTP/2 stream gets no more window. Connections take turns, and one that has
+ * little admitted may use a reserve.
+ *
+ * What a client may send before it is asked to wait is the window of a new stream. That is tight on a
+ * connection whose bodies wait. It is wide on a few connections with large bodies, which saves them a
+ * round trip. If too much arrives all the same, the connections that hold a lot are refused.
+ */
+#include "lib/http/http_internal.h"
+
+#include <assert.h>
+#include "lib/wire/wire.h"
+
+enum {
+    SMALL_BYTES = 64 * 1024,      /* the usual window, so such a body arrives in any case */
+    SMALL_BYTES_MAX = 512 * 1024, /* of those, a connection gets so much without waiting */
+    WIDE_BYTES = 2 * 1024 * 1024, /* also the guess for a body of unknown length */
+    KEEP_WINDOW_MS = 1000,
+    STALE_MS = 5000,
+};
+
+/* ---- refusals ---- */
+
+/* Light connections may exceed a limit by an eighth. */
+static bool exceeds(uint64_t total, uint64_t max, bool is_light)
+{
+    return total > max + (is_light ? max / 8 : 0);
+}
+
+bool http_intake_refuses_request(const struct http_conn *conn)
+{
+    size_t max = conn->server->limits.requests_max;
+
+    return exceeds(conn->server->counters.requests + 1, max, conn->req_count < max / 2048);
+}
+
+bool http_intake_refuses_data(const struct http_req *req, size_t len)
+{
+    const struct http_conn *conn = req->conn;
+    size_t max = conn->server->limits.buffered_bytes_max;
+
+    return exceeds(conn->server->counters.buffered_bytes + len, max,
+                   req->intake == HTTP_INTAKE_ADMITTED ||
+                       conn->intake.buffered + len <= max / 1024);
+}
+
+/* ---- windows ---- */
+
+static void set_window(struct http_conn *conn, uint32_t bytes)
+{
+    conn->intake.window_ms = loop_now_ms(conn->server->loop);
+    if (conn->intake.window_bytes == bytes || conn->proto->announce_window == NULL)
+        return;
+    conn->intake.window_bytes = bytes;
+    conn->proto->announce_window(conn);
+}
+
+static bool is_tight(const struct http_conn *conn)
+{
+    return conn->intake.window_bytes == HTTP_FREE_BODY_BYTES;
+}
+
+static bool has_rested(const struct http_conn *conn)
+{
+    return loop_now_ms(conn->server->loop) >= conn->intake.window_ms + KEEP_WINDOW_MS;
+}
+
+static void widen(struct http_conn *conn)
+{
+    struct http_conn **wide = conn->server->intake.wide, **slot = NULL;
+
+    if (conn->proto->announce_window == NULL || is_tight(conn))
+        return;
+    for (size_t i = 0; i < HTTP_WIDE_CONNS; i++)
+        if (wide[i] == conn || (slot == NULL && (wide[i] == NULL || has_rested(wide[i]))))
+            slot = &wide[i];
+    if (slot == NULL)
+        return;
+    if (*slot != NULL && *slot != conn && !is_tight(*slot))
+        set_window(*slot, SMALL_BYTES);
+    *slot = conn;
+    set_window(conn, WIDE_BYTES);
+}
+
+/* ---- accounts ---- */
+
+static void count(struct http_req *req, size_t sign)
+{
+    struct http_conn_intake *own = &req->conn->intake;
+    size_t bytes = sign * req->charged;
+
+    req->conn->server->intake.admitted += bytes;
+    own->admitted += bytes;
+    if (req->charged <= SMALL_BYTES)
+        own->small += bytes;
+    if (req->intake == HTTP_INTAKE_ADMITTED)
+        own->arriving += bytes;
+}
+
+/* The only function that changes a request's state and charge. */
+static void move(struct http_req *req, enum http_intake state, size_t charged)
+{
+    struct http_conn *conn = req->conn;
+    struct http_server *server = conn->server;
+
+    if (req->intake == HTTP_INTAKE_WAITING) {
+        list_remove(&req->wait_link);
+        if (list_empty(&conn->intake.waiting))
+            list_remove(&conn->intake.link);
+    } else if (req->intake != HTTP_INTAKE_NONE) {
+        count(req, (size_t)-1);
+    }
+    req->intake = state;
+    req->charged = charged;
+    req->intake_ms = loop_now_ms(server->loop);
+    if (state == HTTP_INTAKE_WAITING) {
+        list_push_back(&conn->intake.waiting, &req->wait_link);
+        if (list_empty(&conn->intake.link))
+            list_push_back(&server->intake.waiting, &conn->intake.link);
+    } else if (state != HTTP_INTAKE_NONE) {
+        count(req, 1);
+    }
+    if (!list_empty(&server->intake.waiting)) {
+        server->intake.has_changed = true;
+        loop_hook_arm(server->flush);
+    }
+}
+
+/* ---- admission ---- */
+
+static size_t admitted_max(const struct http_server *server, bool with_reserve)
+{
+    return server->limits.buffered_bytes_max / 8 * (with_reserve ? 3 : 2);
+}
+
+/* What is buffered and not admitted cannot leave by itself, so something is admitted in any case. */
+static bool has_room(const struct http_server *server, bool with_reserve)
+{
+    return server->intake.admitted == 0 ||
+           (server->intake.admitted < admitted_max(server, with_reserve) &&
+            server->counters.buffered_bytes < server->limits.buffered_bytes_max / 4 * 3);
+}
+
+/* More than the connection's window at once would only make each body slower. */
+static bool may_admit(const struct http_conn *conn)
+{
+    return conn->intake.arriving < HTTP_CONN_WINDOW_BYTES &&
+           has_room(conn->server, conn->intake.admitted <= SMALL_BYTES_MAX);
+}
+
+static void admit(struct http_req *req, size_t bytes)
+{
+    move(req, HTTP_INTAKE_ADMITTED, bytes);
+    if (req->has_length && !req->secret && !req->discard && bytes > req->body.len)
+        buf_reserve(&req->body, bytes - req->body.len);
+    req->conn->proto->admitted(req);
+}
+
+static size_t expected_bytes(struct http_req *req, uint64_t left)
+{
+    enum { PREFIX_BYTES = 5 };
+    uint64_t bytes = req->body.len;
+
+    req->has_length = left != UINT64_MAX || (req->is_prefixed && bytes >= PREFIX_BYTES);
+    if (left != UINT64_MAX)
+        bytes += MIN(left, (uint64_t)req->body_bytes_max);
+    else if (req->has_length)
+        bytes = MAX(bytes, PREFIX_BYTES + (uint64_t)wire_load_be32(req->body.data + 1));
+    else if (bytes > HTTP_FREE_BODY_BYTES)
+        bytes += WIDE_BYTES;
+    return (size_t)MIN(bytes, (uint64_t)req->body_bytes_max);
+}
+
+void http_intake_ask(struct http_req *req, uint64_t left)
+{
+    struct http_conn *conn = req->conn;
+    size_t bytes;
+
+    if (req->intake != HTTP_INTAKE_NONE || req->mode != HTTP_BODY_BUFFER || req->discard ||
+        req->ended)
+        return;
+    bytes = expected_bytes(req, left);
+    if (bytes <= HTTP_FREE_BODY_BYTES)
+        return;
+    if ((bytes <= SMALL_BYTES && conn->intake.small < SMALL_BYTES_MAX) ||
+        (list_empty(&conn->intake.waiting) && may_admit(conn))) {
+        admit(req, bytes);
+        if (bytes > SMALL_BYTES)
+            widen(conn);
+        return;
+    }
+    if (!has_room(conn->server, false))
+        http_conn_report(conn, HTTP_LIMIT_BODY_WAIT, admitted_max(conn->server, false));
+    move(req, HTTP_INTAKE_WAITING, bytes);
+    set_window(conn, HTTP_FREE_BODY_BYTES);
+}
+
+/* Bodies that fit into their first window have not asked, but make the following ones do so. */
+void http_intake_complete(struct http_req *req)
+{
+    struct http_conn *conn = req->conn;
+
+    if (req->intake == HTTP_INTAKE_NONE && req->body.len <= HTTP_FREE_BODY_BYTES)
+        return;
+    if (req->intake == HTTP_INTAKE_NONE && conn->intake.small >= SMALL_BYTES_MAX &&
+        !has_room(conn->server, false))
+        set_window(conn, HTTP_FREE_BODY_BYTES);
+    move(req, HTTP_INTAKE_COMPLETE, req->body.len);
+}
+
+void http_intake_release(struct http_req *req)
+{
+    if (req->intake != HTTP_INTAKE_NONE)
+        move(req, HTTP_INTAKE_NONE, 0);
+}
+
+void http_intake_admit_waiting(struct http_server *server)
+{
+    struct list *waiting = &server->intake.waiting, passed;
+
+    if (!server->intake.has_changed)
+        return;
+    list_init(&passed);
+    while (!list_empty(waiting) && has_room(server, true)) {
+        struct http_conn *conn = LIST_ENTRY(list_pop_front(waiting), struct http_conn, intake.link);
+        struct http_req *req = LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link);
+        bool fits = may_admit(conn);
+
+        list_push_back(fits ? waiting : &passed, &conn->intake.link);
+        if (fits)
+            admit(req, req->charged);
+    }
+    http_list_move(&passed, waiting);
+    http_list_move(waiting, &passed);
+    server->intake.has_changed = false;
+}
+
+/* ---- time ---- */
+
+/* Others must not wait for a client that has stopped sending, nor for a request that stays open. */
+static void check_body(struct http_req *req, uint64_t now_ms)
+{
+    struct http_conn *conn = req->conn;
+    uint64_t ms_max = conn->server->limits.body_ms_max;
+    uint64_t since_ms = req->intake != HTTP_INTAKE_NONE ? req->intake_ms : req->start_ms;
+
+    if (req->intake == HTTP_INTAKE_COMPLETE && now_ms >= since_ms + STALE_MS)
+        http_intake_release(req);
+    if (req->body_complete || req->intake == HTTP_INTAKE_WAITING)
+        return;
+    if (req->intake == HTTP_INTAKE_ADMITTED && !req->answered && !has_room(conn->server, false) &&
+        now_ms >= MAX(since_ms, conn->read_ms) + STALE_MS) {
+        conn->server->counters.timeouts++;
+        http_conn_report(conn, HTTP_LIMIT_BODY_TIME, STALE_MS);
+        http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
+    } else if (ms_max == 0 || now_ms < since_ms + ms_max) {
+        return;
+    } else if (req->seen && req->mode == HTTP_BODY_BUFFER && !req->discard) {
+        conn->server->counters.timeouts++;
+        http_conn_report(conn, HTTP_LIMIT_BODY_TIME, ms_max);
+        http_req_reset(req, HTTP_RESET_CANCEL);
+    } else if (req->has_sent_all) {
+        http_req_reset(req, HTTP_RESET_NO_ERROR); /* the body to be skipped does not come */
+    }
+}
+
+void http_intake_tick(struct http_conn *conn, uint64_t now_ms)
+{
+    LIST_FOREACH(it, &conn->reqs)
+        check_body(LIST_ENTRY(it, struct http_req, link), now_ms);
+    if (!list_empty(&conn->intake.waiting))
+        conn->intake.window_ms = now_ms;
+    else if (is_tight(conn) && has_rested(conn))
+        set_window(conn, SMALL_BYTES);
+}
+
+void http_intake_conn_init(struct http_conn *conn)
+{
+    list_init(&conn->intake.link);
+    list_init(&conn->intake.waiting);
+    conn->intake.window_bytes = SMALL_BYTES;
+}
+
+void http_intake_conn_fini(struct http_conn *conn)
+{
+    struct http_conn **wide = conn->server->intake.wide;
+
+    assert(conn->intake.admitted == 0);
+    assert(conn->intake.buffered == 0);
+    assert(list_empty(&conn->intake.link));
+    for (size_t i = 0; i < HTTP_WIDE_CONNS; i++)
+        if (wide[i] == conn)
+            wide[i] = NULL;
+}

@@ -1,0 +1,113 @@
+/*
+ * Shares a turn of the loop among connections. Those that bring or take little are served at once.
+ * The busy ones share a fixed time for reading and one for writing, and go on in the next turn in the
+ * same order. So a turn stays short, whatever their number and their backlog.
+ */
+#include "lib/http/http_internal.h"
+
+enum {
+    TURN_NS = 2000000,
+    LIGHT_READ_BYTES = 1024,
+    LIGHT_WRITE_BYTES = 16 * 1024,
+    FULL_READ_BYTES = HTTP_READ_BYTES / 2, /* TLS does not fill the buffer */
+};
+
+static uint64_t *read_ns(struct http_server *server)
+{
+    uint64_t turn = loop_turn_count(server->loop);
+
+    if (server->read_turn != turn) {
+        server->read_turn = turn;
+        server->read_ns = 0;
+    }
+    return &server->read_ns;
+}
+
+static void queue(struct http_conn *conn)
+{
+    list_push_back(&conn->server->unread, &conn->unread_link);
+    loop_hook_arm(conn->server->read_on);
+}
+
+static void read_once(struct http_conn *conn)
+{
+    uint64_t start_ns = conn->is_busy ? loop_clock_ns() : 0;
+    size_t n = http_conn_read(conn);
+
+    if (start_ns != 0)
+        *read_ns(conn->server) += loop_clock_ns() - start_ns;
+    conn->is_busy = n > LIGHT_READ_BYTES;
+    if (n >= FULL_READ_BYTES)
+        queue(conn);
+}
+
+void http_turns_read(struct http_conn *conn)
+{
+    struct http_server *server = conn->server;
+
+    if (!list_empty(&conn->unread_link))
+        conn->is_muted = true; /* or the loop would report it in each turn */
+    else if (conn->is_busy && (!list_empty(&server->unread) || *read_ns(server) >= TURN_NS))
+        queue(conn);
+    else
+        read_once(conn);
+}
+
+void http_turns_read_on(void *user)
+{
+    struct http_server *server = user;
+
+    while (!list_empty(&server->unread) && *read_ns(server) < TURN_NS) {
+        struct http_conn *conn =
+            LIST_ENTRY(list_pop_front(&server->unread), struct http_conn, unread_link);
+
+        if (http_conn_wants_input(conn))
+            read_once(conn);
+        if (list_empty(&conn->unread_link))
+            conn->is_muted = false;
+        http_conn_settle(conn);
+    }
+    if (!list_empty(&server->unread))
+        loop_hook_arm(server->read_on);
+}
+
+/* What becomes dirty meanwhile is for the next turn. */
+static void write_dirty(struct http_server *server)
+{
+    struct list now, later;
+    uint64_t spent_ns = 0;
+
+    list_init(&now);
+    list_init(&later);
+    http_list_move(&now, &server->dirty);
+    while (!list_empty(&now)) {
+        struct http_conn *conn = LIST_ENTRY(list_pop_front(&now), struct http_conn, dirty_link);
+
+        if (conn->queued + http_out_pending(&conn->out) <= LIGHT_WRITE_BYTES) {
+            http_conn_flush(conn);
+        } else if (spent_ns < TURN_NS) {
+            uint64_t start_ns = loop_clock_ns();
+
+            http_conn_flush(conn);
+            spent_ns += loop_clock_ns() - start_ns;
+        } else {
+            list_push_back(&later, &conn->dirty_link);
+            loop_hook_arm(server->flush);
+        }
+    }
+    http_list_move(&later, &server->dirty);
+    http_list_move(&server->dirty, &later);
+}
+
+void http_turns_flush(void *user)
+{
+    struct http_server *server = user;
+
+    http_intake_admit_waiting(server);
+    if (list_empty(&server->dirty))
+        return;
+    if (server->handler->on_flush != NULL)
+        server->handler->on_flush(server->user);
+    write_dirty(server);
+    http_intake_admit_waiting(server); /* before new requests take what has been freed */
+}
