@@ -30,6 +30,28 @@ Test(crc32c, known_vectors)
     cr_assert_eq(crc32c(crc32c(0, rising, 13), rising + 13, 19), 0x46dd794eU);
 }
 
+Test(crc32c, matches_the_definition_at_every_length_and_alignment)
+{
+    enum { BYTES = 5000 };
+    static uint8_t data[BYTES];
+    struct prng p;
+
+    prng_init(&p, 3);
+    for (size_t i = 0; i < BYTES; i++)
+        data[i] = (uint8_t)prng_next(&p);
+    for (size_t start = 0; start < 9; start++) {
+        uint32_t seed = (uint32_t)prng_next(&p), sum = ~seed;
+        size_t end = start;
+
+        for (; end < BYTES && crc32c(seed, data + start, end - start) == ~sum; end++) {
+            sum ^= data[end];
+            for (int bit = 0; bit < 8; bit++)
+                sum = sum >> 1 ^ ((sum & 1) != 0 ? 0x82f63b78U : 0);
+        }
+        cr_assert_eq(end, BYTES, "differs for the bytes %zu to %zu", start, end);
+    }
+}
+
 /* Against a plain array as the model: inserts, replacements and removals in random order. */
 Test(hmap, matches_a_model)
 {
