@@ -40,6 +40,17 @@ AC_CHECK_LIB([crypt], [crypt_gensalt_rn], [CRYPT_LIBS=-lcrypt], [AC_MSG_ERROR([l
 AC_CHECK_LIB([leveldb], [leveldb_open], [LEVELDB_LIBS=-lleveldb], [AC_MSG_ERROR([LevelDB not found (libleveldb-dev)])])
 AC_CHECK_LIB([snappy], [snappy_uncompress], [LEVELDB_LIBS="$LEVELDB_LIBS -lsnappy"],
     [AC_MSG_ERROR([Snappy not found (libsnappy-dev)])])
+dnl Only the static library lets engine_leveldb.c replace its slow checksum.
+conclave_leveldb_crc=_ZN7leveldb6crc32c6ExtendEjPKcm
+conclave_leveldb_static="-l:libleveldb.a -lsnappy -l:libstdc++.so.6 -lm"
+LIBS="$conclave_save_LIBS $conclave_leveldb_static -lpthread"
+AC_MSG_CHECKING([for a static LevelDB whose checksum can be replaced])
+AC_LINK_IFELSE([AC_LANG_PROGRAM([[char $conclave_leveldb_crc(void), leveldb_open(void);]],
+        [[return $conclave_leveldb_crc() + leveldb_open();]])],
+    [AC_MSG_RESULT([yes])
+     LEVELDB_LIBS="-Wl,--wrap=$conclave_leveldb_crc $conclave_leveldb_static"],
+    [AC_MSG_RESULT([no])
+     AC_MSG_WARN([using the shared LevelDB, which may read and write large values more slowly])])
 LIBS=$conclave_save_LIBS
 AC_SUBST([NNG_LIBS])
 AC_SUBST([LEVELDB_LIBS])

@@ -25,6 +25,7 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
@@ -124,6 +125,16 @@ struct engine_leveldb {
     struct metrics_histogram writes;
     unsigned int level0_files;
 };
+
+/* The linker calls this in place of leveldb::crc32c::Extend (configure.ac). Debian builds that one
+ * without the CPU's instruction, and then it is the largest cost of a large value. */
+uint32_t engine_leveldb_crc(uint32_t crc, const char *data,
+                            size_t len) __asm__("__wrap__ZN7leveldb6crc32c6ExtendEjPKcm");
+
+uint32_t engine_leveldb_crc(uint32_t crc, const char *data, size_t len)
+{
+    return crc32c(crc, data, len);
+}
 
 /* Recognises LevelDB's errors that no restart fixes. "Invalid argument" means a truncated table. */
 static bool is_corruption(const char *text)
@@ -696,6 +707,7 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     char *error = NULL, *value;
     size_t len = 0;
 
+    leveldb_readoptions_set_fill_cache(e->read_options, ret->cap != 0);
     value = leveldb_get(e->db, e->read_options, (const char *)key.data, key.len, &len, &error);
     if (error != NULL) {
         fail_with(e, "read", error);
@@ -703,6 +715,10 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     }
     if (value == NULL)
         return -ENOENT;
+    if (ret->cap == 0) { /* It is from malloc. */
+        *ret = (struct buf){(uint8_t *)value, len, len};
+        return 0;
+    }
     buf_append(ret, value, len);
     leveldb_free(value);
     return 0;
