@@ -365,6 +365,7 @@ static int listen_for_gateway(struct stored *s, struct stored_gateway *gw)
                                                .name = name,
                                                .url = url,
                                                .listen = true,
+                                               .credit_bytes = IPC_CREDIT_BYTES_SHARED,
                                                .ops = &gateway_ops,
                                                .user = port},
                        &gw->link);

@@ -29,6 +29,7 @@ struct loop;
 enum {
     IPC_FRAME_BYTES_MAX = 64 << 20, /* one frame's body */
     IPC_CREDIT_BYTES_DEFAULT = 8 << 20,
+    IPC_CREDIT_BYTES_SHARED = 4 << 20, /* with it, all that a listener sends fits shared memory */
     IPC_LATE_MS = 5000,     /* a link that is not up by then says so in the log, and why */
     IPC_TYPE_RESERVED = 16, /* frame types below are the link's own (HELLO) */
 };
@@ -65,6 +66,7 @@ struct ipc_link_args {
 struct ipc_link_stats {
     uint64_t frames_sent, frames_received;
     uint64_t batches_sent, batches_received;
+    uint64_t batches_shared; /* sent through shared memory */
     uint64_t bytes_sent, bytes_received;
     uint64_t connects, malformed;
 };
@@ -90,6 +92,8 @@ void ipc_link_set_held(struct ipc_link *link, uint64_t bytes);
  */
 struct buf *ipc_link_begin(struct ipc_link *link, uint16_t type, uint64_t id);
 void ipc_link_end(struct ipc_link *link);
+/* Appends `rest` and ends the frame, with one copy less if it is large. */
+void ipc_link_end_with(struct ipc_link *link, struct bytes rest);
 /* Between begin and end, before the secret is appended, which is the last thing to be. The batch
  * leaves with the frame's end, and nothing of it stays in memory of either side. */
 void ipc_link_set_secret(struct ipc_link *link);

@@ -20,6 +20,15 @@ ssize_t ipc_batch_len(struct bytes start)
     return (ssize_t)(sizeof(h) + h.frames_len);
 }
 
+uint16_t ipc_batch_flags(struct bytes start)
+{
+    struct ipc_batch_header h = {0};
+
+    if (start.len >= sizeof(h))
+        memcpy(&h, start.data, sizeof(h));
+    return h.flags;
+}
+
 int ipc_batch_check(struct bytes batch, struct ipc_batch_header *ret)
 {
     struct ipc_batch_header h;

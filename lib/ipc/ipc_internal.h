@@ -18,14 +18,15 @@ enum {
     IPC_BATCH_MAGIC = 0x42434c43, /* "CLCB" */
     IPC_BATCH_VERSION = 3,
     IPC_TYPE_HELLO = 1,
-    /* A batch is closed when it is longer than this, so that a receiver starts before a sender is
-     * done and no batch can be longer than this and one more frame. */
-    IPC_BATCH_SPLIT_BYTES = 16 << 10,
+    /* A batch is closed when it is longer than this, so none is longer than this and one frame. */
+    IPC_BATCH_SPLIT_BYTES = 56 << 10,
 };
 
 enum ipc_batch_flag {
-    IPC_BATCH_REPORT = 1, /* tell at once what you have consumed: the sender is closing */
-    IPC_BATCH_SECRET = 2, /* a password is in it: wipe it once it is delivered */
+    IPC_BATCH_REPORT = 1,  /* tell at once what you have consumed: the sender is closing */
+    IPC_BATCH_SECRET = 2,  /* a password is in it: wipe it once it is delivered */
+    IPC_BATCH_MAPPED = 4,  /* its sender, a dialer, has mapped the ring (ipc_ring.h) */
+    IPC_BATCH_IN_RING = 8, /* instead of frames it has the struct ipc_ring_place of a whole batch */
 };
 
 /* On the wire as it is, little-endian. Frames follow without padding. */
@@ -56,6 +57,8 @@ enum {
 /* How long the batch is that starts here: 0 when its header is not complete, -EBADMSG when it is
  * not one of ours, else at most IPC_BATCH_BYTES_MAX. */
 ssize_t ipc_batch_len(struct bytes start);
+/* Those of the batch that starts here; 0 until its header is complete. */
+uint16_t ipc_batch_flags(struct bytes start);
 /* Checks a whole batch: header, every frame's bounds, their number, types, no byte left over.
  * 0 or -EBADMSG. */
 int ipc_batch_check(struct bytes batch, struct ipc_batch_header *ret);
@@ -96,6 +99,10 @@ void ipc_wall_wake(struct ipc_wall *w);  /* calls on_ready soon, as for a caller
 int ipc_wall_connect(struct ipc_wall *w);
 ssize_t ipc_wall_recv(struct ipc_wall *w, void *data, size_t len);
 ssize_t ipc_wall_send(struct ipc_wall *w, const void *data, size_t len); /* bytes taken */
+/* A descriptor can travel with the first bytes of a connection. The receiver asks for it before it
+ * reads them, and gets -ENOENT if there is none. */
+ssize_t ipc_wall_send_descriptor(struct ipc_wall *w, struct bytes data, int fd);
+int ipc_wall_peek_descriptor(struct ipc_wall *w);
 
 /* No more callers until the next ipc_wall_connect: they wait in the kernel. */
 void ipc_wall_settle(struct ipc_wall *w);

@@ -16,7 +16,8 @@
  *
  * Credits count the bytes of frames, not of HELLO or batch headers. Every batch reports what its
  * sender has consumed; when nothing is to be sent, an empty batch does, once a quarter of the
- * smaller credit is unreported.
+ * smaller credit is unreported. The same count frees the places of the ring, whose descriptor comes
+ * with the listener's HELLO.
  */
 #include "lib/ipc/ipc.h"
 
@@ -27,6 +28,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "lib/ipc/ipc_internal.h"
+#include "lib/ipc/ipc_ring.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/list.h"
@@ -35,10 +37,14 @@
 enum {
     REDIAL_MIN_MS = 5,
     REDIAL_MAX_MS = 25,
-    STABLE_MS = 1000,           /* a connection that lived so long was no flapping */
-    IN_BYTES = 64 << 10,        /* received at once, unless a batch is longer */
-    OUT_KEEP_BYTES = 256 << 10, /* of buffer, while there is something to send every now and then */
-    OUT_QUIET_BYTES = 4 << 10,  /* when there was nothing for half a second */
+    STABLE_MS = 1000, /* a connection that lived so long was no flapping */
+    /* A batch leaves early with so many frames in so many bytes, so that its receiver starts before
+     * the sender is done. A few large frames are not worth a system call and a wake-up. */
+    EARLY_FRAMES = 16,
+    EARLY_BYTES = 16 << 10,
+    IN_BYTES = 64 << 10,       /* the least room for a read */
+    KEEP_BYTES = 2 << 20,      /* of each buffer, while the link is in use */
+    OUT_QUIET_BYTES = 4 << 10, /* when there was nothing for half a second */
     QUIET_CHECK_MS = 500,
     HALF_CLOSED_MS = 100,
     LATE_AGAIN_MS = 60000,
@@ -68,6 +74,7 @@ struct ipc_link {
     struct loop_timer *connect_timer;
     struct loop_timer *quiet_check;
     uint64_t batches_seen; /* sent, as of the last look */
+    bool in_was_needed;    /* since then, a batch was longer than IN_BYTES */
 
     enum link_state state;
     bool broken; /* sending failed */
@@ -85,13 +92,20 @@ struct ipc_link {
     bool unreachable;    /* that was before any connection */
 
     struct buf in; /* what arrived of a batch that is not complete; the rest is the wall's */
+    size_t in_len; /* of that batch; 0: not known yet */
 
-    struct buf out; /* the batch being gathered: room for the header, then frames */
+    struct buf out;    /* the batch being gathered: room for the header, then frames */
+    struct bytes tail; /* its end, borrowed within ipc_link_end_with */
     uint32_t out_frames;
     size_t frame_start;
     bool in_frame;
     bool secret;         /* `out` has one */
     struct list backlog; /* of chunks; `out` gathers until it is empty */
+
+    struct ipc_ring *ring; /* NULL: everything goes through the stream */
+    bool may_share;        /* the dialer has mapped ours */
+    bool ring_unreported;  /* batches were taken from the listener's */
+    bool told_no_ring;
 
     uint64_t sent, peer_consumed; /* frame bytes of this connection: queued; consumed there */
     uint64_t consumed, reported;  /* frame bytes consumed here; told to the peer */
@@ -109,7 +123,7 @@ static void out_reset(struct ipc_link *l)
         buf_wipe(&l->out);
     l->secret = false;
     buf_clear(&l->out);
-    buf_trim(&l->out, OUT_KEEP_BYTES);
+    buf_trim(&l->out, KEEP_BYTES);
     buf_reserve(&l->out, sizeof(struct ipc_batch_header));
     l->out.len = sizeof(struct ipc_batch_header);
     l->out_frames = 0;
@@ -168,6 +182,9 @@ static void forget_connection(struct ipc_link *l)
 {
     if (l->state != DOWN) /* else it was never touched, and takes no memory yet */
         buf_wipe(&l->in);
+    l->in_len = 0;
+    ipc_ring_free(TAKE(l->ring));
+    l->may_share = l->ring_unreported = false;
     l->state = DOWN;
     l->broken = false;
     out_reset(l);
@@ -205,6 +222,76 @@ static void go_down(struct ipc_link *l)
     }
 }
 
+/* ---- the ring ---- */
+
+static void tell_no_ring(struct ipc_link *l, int r)
+{
+    if (!l->told_no_ring)
+        log_warn("%s cannot use shared memory, so large values are slower: %s", l->name,
+                 strerror(-r));
+    l->told_no_ring = true;
+}
+
+/* Sends the listener's HELLO, and returns how much of it the kernel took. */
+static size_t offer_ring(struct ipc_link *l)
+{
+    CLEANUP(closep) int fd = -1;
+    ssize_t n = ipc_ring_new(&l->ring, &fd);
+
+    if (n == 0)
+        n = ipc_wall_send_descriptor(l->wall, buf_bytes(&l->out), fd);
+    if (n < 0 && n != -EPIPE && n != -ECONNRESET)
+        tell_no_ring(l, (int)n);
+    return n < 0 ? 0 : (size_t)n;
+}
+
+/* False: nothing has arrived yet. */
+static bool accept_ring(struct ipc_link *l)
+{
+    CLEANUP(closep) int fd = ipc_wall_peek_descriptor(l->wall);
+    int r = fd < 0 ? fd : ipc_ring_map(fd, &l->ring);
+
+    if (r < 0 && fd != -EAGAIN && fd != -ENOENT)
+        tell_no_ring(l, r);
+    return fd != -EAGAIN;
+}
+
+/* Moves the closed batch to the ring, if it belongs there, and leaves its place in `out`. */
+static bool share_batch(struct ipc_link *l)
+{
+    struct ipc_batch_header h = {.magic = IPC_BATCH_MAGIC,
+                                 .version = IPC_BATCH_VERSION,
+                                 .flags = IPC_BATCH_IN_RING,
+                                 .frames_len = sizeof(struct ipc_ring_place)};
+    struct ipc_ring_place place;
+
+    if (!l->may_share || l->secret || l->out.len + l->tail.len < IPC_RING_BATCH_BYTES_MIN ||
+        !ipc_ring_put(l->ring, buf_bytes(&l->out), l->tail, l->sent, &place))
+        return false;
+    l->stats.batches_shared++;
+    buf_clear(&l->out);
+    buf_append(&l->out, &h, sizeof(h));
+    buf_append(&l->out, &place, sizeof(place));
+    return true;
+}
+
+/* The batch that `batch` stands for; empty if that is invalid. */
+static struct bytes resolve_batch(struct ipc_link *l, struct bytes batch)
+{
+    struct ipc_ring_place place;
+
+    if ((ipc_batch_flags(batch) & IPC_BATCH_IN_RING) == 0)
+        return batch;
+    if (l->listening || l->ring == NULL ||
+        batch.len != sizeof(struct ipc_batch_header) + sizeof(place))
+        return BYTES_EMPTY;
+    memcpy(&place, batch.data + sizeof(struct ipc_batch_header), sizeof(place));
+    l->ring_unreported = true;
+    batch = ipc_ring_get(l->ring, place);
+    return (ipc_batch_flags(batch) & (IPC_BATCH_IN_RING | IPC_BATCH_SECRET)) == 0 ? batch
+                                                                                  : BYTES_EMPTY;
+}
+
 /* ---- sending ---- */
 
 /* What may be reported: never less than before. */
@@ -219,8 +306,9 @@ static void close_batch(struct ipc_link *l)
         .magic = IPC_BATCH_MAGIC,
         .version = IPC_BATCH_VERSION,
         .flags =
-            (uint16_t)((l->stopping ? IPC_BATCH_REPORT : 0) | (l->secret ? IPC_BATCH_SECRET : 0)),
-        .frames_len = (uint32_t)(l->out.len - sizeof(h)),
+            (uint16_t)((l->stopping ? IPC_BATCH_REPORT : 0) | (l->secret ? IPC_BATCH_SECRET : 0) |
+                       (l->ring != NULL && !l->listening ? IPC_BATCH_MAPPED : 0)),
+        .frames_len = (uint32_t)(l->out.len + l->tail.len - sizeof(h)),
         .frame_count = l->out_frames,
         .consumed = reportable(l),
         .sent_ns = loop_clock_ns(),
@@ -229,7 +317,7 @@ static void close_batch(struct ipc_link *l)
     memcpy(l->out.data, &h, sizeof(h));
     l->stats.batches_sent++;
     l->stats.frames_sent += l->out_frames;
-    l->stats.bytes_sent += l->out.len;
+    l->stats.bytes_sent += l->out.len + l->tail.len;
     l->reported = h.consumed;
     l->report_now = false;
 }
@@ -284,10 +372,15 @@ static void flush(struct ipc_link *l)
     assert(!l->in_frame);
     if (l->state == DOWN || (l->out_frames == 0 && !(l->state == UP && l->report_now)))
         return;
-    if (!list_empty(&l->backlog) && l->out.len <= IPC_BATCH_SPLIT_BYTES && !l->secret)
+    if (!list_empty(&l->backlog) && l->out.len + l->tail.len <= IPC_BATCH_SPLIT_BYTES && !l->secret)
         return;
     close_batch(l);
-    if (list_empty(&l->backlog))
+    if (!share_batch(l))
+        buf_append_bytes(&l->out, l->tail);
+    l->tail = BYTES_EMPTY;
+    if (l->state == GREETING)
+        n = offer_ring(l);
+    else if (list_empty(&l->backlog))
         n = send_some(l, l->out.data, l->out.len);
     if (n < l->out.len) {
         push_backlog(l, n);
@@ -309,7 +402,7 @@ static struct buf *begin_frame(struct ipc_link *l, uint16_t type, uint64_t id)
 
 static size_t end_frame(struct ipc_link *l)
 {
-    size_t len = l->out.len - l->frame_start - sizeof(struct ipc_frame_header);
+    size_t len = l->out.len + l->tail.len - l->frame_start - sizeof(struct ipc_frame_header);
     uint32_t body_len = (uint32_t)len;
 
     assert(l->in_frame);
@@ -350,18 +443,28 @@ void ipc_link_end(struct ipc_link *l)
     l->sent += end_frame(l);
     if (l->sent - l->peer_consumed >= l->credit_bytes)
         l->full = true;
-    if (l->out.len > IPC_BATCH_SPLIT_BYTES || l->secret)
+    if (l->out.len + l->tail.len >
+            (l->out_frames >= EARLY_FRAMES ? EARLY_BYTES : IPC_BATCH_SPLIT_BYTES) ||
+        l->secret)
         flush(l);
+}
+
+void ipc_link_end_with(struct ipc_link *l, struct bytes rest)
+{
+    assert(l->in_frame);
+    if (rest.len > IPC_BATCH_SPLIT_BYTES)
+        l->tail = rest;
+    else
+        buf_append_bytes(&l->out, rest);
+    ipc_link_end(l);
+    assert(l->tail.len == 0);
 }
 
 bool ipc_link_send(struct ipc_link *l, uint16_t type, uint64_t id, struct bytes body)
 {
-    struct buf *b = ipc_link_begin(l, type, id);
-
-    if (b == NULL)
+    if (ipc_link_begin(l, type, id) == NULL)
         return false;
-    buf_append_bytes(b, body);
-    ipc_link_end(l);
+    ipc_link_end_with(l, body);
     return true;
 }
 
@@ -425,6 +528,8 @@ static void take_hello(struct ipc_link *l, const struct ipc_frame *hello)
 static void take_report(struct ipc_link *l, uint64_t consumed)
 {
     l->peer_consumed = MAX(l->peer_consumed, consumed);
+    if (l->may_share)
+        ipc_ring_release(l->ring, consumed);
     if (!l->full || l->sent - l->peer_consumed > l->credit_bytes / 2)
         return;
     l->full = false;
@@ -438,10 +543,11 @@ static void take_frame(struct ipc_link *l, const struct ipc_frame *frame)
         malformed(l);
         return;
     }
-    l->consumed += sizeof(struct ipc_frame_header) + frame->body.len;
     l->stats.frames_received++;
     if (!l->stopping)
         l->ops->on_frame(l->user, frame);
+    /* Only now: the callback may send a report, after which the ring's place is used again. */
+    l->consumed += sizeof(struct ipc_frame_header) + frame->body.len;
 }
 
 static void report_if_due(struct ipc_link *l, bool now)
@@ -472,6 +578,8 @@ static void take_batch(struct ipc_link *l, struct bytes batch)
     l->stats.bytes_received += batch.len;
     if (h.frame_count > 1)
         loop_count_inputs(l->loop, h.frame_count - 1);
+    if ((h.flags & IPC_BATCH_MAPPED) != 0)
+        l->may_share = l->listening && l->ring != NULL;
     take_report(l, h.consumed);
     reader = ipc_batch_reader(batch);
     frame.sent_ns = h.sent_ns;
@@ -486,11 +594,11 @@ static void take_batch(struct ipc_link *l, struct bytes batch)
     report_if_due(l, (h.flags & IPC_BATCH_REPORT) != 0);
 }
 
-/* Moves what is left to the start of a buffer in which its batch has room. Nothing stays where it
- * was: it may be a part of a secret. */
-static void keep_rest(struct ipc_link *l, size_t start, size_t batch_len)
+/* Moves the incomplete batch at `start` to the front of a buffer of `cap` bytes. */
+static void keep_rest(struct ipc_link *l, size_t start, size_t cap)
 {
-    size_t cap = MAX(batch_len, (size_t)IN_BYTES), len = l->in.len - start;
+    struct bytes rest = bytes_of(l->in.data + start, l->in.len - start);
+    bool is_secret = (ipc_batch_flags(rest) & IPC_BATCH_SECRET) != 0;
     uint8_t *data = l->in.data;
 
     if (cap != l->in.cap) {
@@ -499,14 +607,16 @@ static void keep_rest(struct ipc_link *l, size_t start, size_t batch_len)
             malformed(l);
             return;
         }
-        memcpy(data, l->in.data + start, len);
-        buf_wipe(&l->in);
+        memcpy(data, rest.data, rest.len);
+        if (is_secret)
+            buf_wipe(&l->in);
         buf_fini(&l->in);
     } else if (start > 0) {
-        memmove(data, data + start, len);
-        explicit_bzero(data + MAX(start, len), MIN(start, len));
+        memmove(data, rest.data, rest.len);
+        if (is_secret)
+            explicit_bzero(data + MAX(start, rest.len), MIN(start, rest.len));
     }
-    l->in = (struct buf){data, len, cap};
+    l->in = (struct buf){data, rest.len, cap};
 }
 
 /* All whole batches. */
@@ -525,19 +635,27 @@ static void take_input(struct ipc_link *l)
         }
         if (len == 0 || (size_t)len > rest.len)
             break;
-        take_batch(l, bytes_of(rest.data, (size_t)len));
+        take_batch(l, resolve_batch(l, bytes_of(rest.data, (size_t)len)));
         if (l->state == DOWN)
             return;
         pos += (size_t)len;
     }
-    keep_rest(l, pos, (size_t)len);
+    l->in_len = (size_t)len;
+    l->in_was_needed = l->in_was_needed || len > IN_BYTES;
+    keep_rest(l, pos, MAX((size_t)len, l->in.cap <= KEEP_BYTES ? l->in.cap : IN_BYTES));
 }
 
 /* One read at a time, so that others get their turn. false: nothing was there. */
 static bool receive(struct ipc_link *l)
 {
-    ssize_t n = ipc_wall_recv(l->wall, l->in.data + l->in.len, l->in.cap - l->in.len);
+    /* What is read beyond the end of a batch may have to be moved, so that is kept short. */
+    size_t end = l->in_len > IN_BYTES ? l->in_len : IN_BYTES;
+    ssize_t n;
 
+    if (l->state == GREETING && !l->listening && l->in.len == 0 && l->ring == NULL &&
+        !accept_ring(l))
+        return false;
+    n = ipc_wall_recv(l->wall, l->in.data + l->in.len, end - l->in.len);
     if (n == -EAGAIN)
         return false;
     if (n < 0) {
@@ -614,7 +732,7 @@ static void on_ready(void *user, unsigned int events)
 
 /* ---- life ---- */
 
-/* A link with nothing to send keeps no memory for it. */
+/* A quiet link gives its large buffers back. */
 static void on_quiet_check(void *user)
 {
     struct ipc_link *l = user;
@@ -624,6 +742,14 @@ static void on_quiet_check(void *user)
         buf_fini(&l->out);
         out_reset(l);
     }
+    if (!l->in_was_needed && l->in.len == 0)
+        keep_rest(l, 0, IN_BYTES);
+    l->in_was_needed = false;
+    if (l->may_share)
+        ipc_ring_rest(l->ring);
+    if (l->ring_unreported) /* or the listener could not let the ring rest */
+        report_if_due(l, reportable(l) > l->reported);
+    l->ring_unreported = l->ring_unreported && l->reported < l->consumed;
     l->batches_seen = l->stats.batches_sent;
     ipc_wall_keep_name(l->wall);
 }

@@ -110,6 +110,48 @@ ssize_t ipc_wall_send(struct ipc_wall *w, const void *data, size_t len)
     return r != 0 ? r : (ssize_t)nng_aio_count(w->trying.nng);
 }
 
+/* ---- descriptors, which nng cannot pass ---- */
+
+union descriptor_message {
+    struct cmsghdr header;
+    uint8_t room[CMSG_SPACE(sizeof(int))];
+};
+
+ssize_t ipc_wall_send_descriptor(struct ipc_wall *w, struct bytes data, int fd)
+{
+    union descriptor_message control = {.room = {0}};
+    struct iovec iov = {(void *)(uintptr_t)data.data, data.len};
+    struct msghdr m = {.msg_iov = &iov,
+                       .msg_iovlen = 1,
+                       .msg_control = &control,
+                       .msg_controllen = sizeof(control)};
+    ssize_t n;
+
+    control.header = (struct cmsghdr){
+        .cmsg_len = CMSG_LEN(sizeof(fd)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+    memcpy(control.room + CMSG_LEN(0), &fd, sizeof(fd));
+    n = sendmsg(w->conn.fd, &m, MSG_DONTWAIT | MSG_NOSIGNAL);
+    return n < 0 ? -errno : n;
+}
+
+int ipc_wall_peek_descriptor(struct ipc_wall *w)
+{
+    union descriptor_message control;
+    struct iovec iov = {&(uint8_t){0}, 1};
+    struct msghdr m = {.msg_iov = &iov,
+                       .msg_iovlen = 1,
+                       .msg_control = &control,
+                       .msg_controllen = CMSG_LEN(sizeof(int))}; /* the padding would fit two */
+    int fd;
+
+    if (recvmsg(w->conn.fd, &m, MSG_PEEK | MSG_DONTWAIT | MSG_CMSG_CLOEXEC) < 0)
+        return errno == EAGAIN ? -EAGAIN : -ENOENT; /* the read will report it */
+    if (m.msg_controllen < CMSG_LEN(sizeof(fd)) || control.header.cmsg_type != SCM_RIGHTS)
+        return (m.msg_flags & MSG_CTRUNC) != 0 ? -EMFILE : -ENOENT;
+    memcpy(&fd, control.room + CMSG_LEN(0), sizeof(fd));
+    return fd;
+}
+
 /* ---- life ---- */
 
 static int open_maker(struct ipc_wall *w)

@@ -74,10 +74,9 @@ void stored_gateway_send_result(struct stored_gateway *gw, uint64_t id, int outc
 
         if (b == NULL)
             return; /* the gatewayd that asked is gone */
-        proto_result_encode(b, &(struct proto_result){.outcome = (uint16_t)outcome,
-                                                      .total_bytes = total,
-                                                      .part = bytes_of(message.data, len)});
-        ipc_link_end(gw->link);
+        proto_result_encode(
+            b, &(struct proto_result){.outcome = (uint16_t)outcome, .total_bytes = total});
+        ipc_link_end_with(gw->link, bytes_of(message.data, len));
         if (len == message.len)
             return;
         message.data += len;
@@ -92,6 +91,6 @@ void stored_gateway_send_part(struct stored_gateway *gw, uint64_t id, uint64_t t
 
     if (out == NULL)
         return; /* The gatewayd is gone, and the read ends with its link. */
-    proto_result_encode(out, &(struct proto_result){.total_bytes = total, .part = part});
-    ipc_link_end(gw->link);
+    proto_result_encode(out, &(struct proto_result){.total_bytes = total});
+    ipc_link_end_with(gw->link, part);
 }

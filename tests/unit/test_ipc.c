@@ -16,8 +16,10 @@
 #include <unistd.h>
 #include "lib/ipc/ipc.h"
 #include "lib/ipc/ipc_internal.h"
+#include "lib/ipc/ipc_ring.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "tests/unit/memory_search.h"
 
@@ -549,6 +551,7 @@ static const struct {
 } malformed_rows[] = {
     {"magic", 0, 0x12345678},
     {"version", 4, 1},
+    {"in a ring that only a listener has", 4, IPC_BATCH_IN_RING << 16 | IPC_BATCH_VERSION},
     {"longer than any batch", 8, IPC_BATCH_BYTES_MAX},
     {"4 GiB", 8, 0xffffffff},
     {"no bytes for its frame", 8, 0},
@@ -885,6 +888,179 @@ Test(ipc, connections_leave_no_descriptors)
     WAIT_FOR(loop, count_descriptors() <= before); /* a thread of nng closes them */
     ipc_link_stop(a.link, 0);
     loop_free(loop);
+}
+
+/* ---- shared memory ---- */
+
+static size_t random_len(struct prng *p)
+{
+    return 1 + prng_below(p, 1ULL << (8 + prng_below(p, 14)));
+}
+
+/* The oracle is a list of the places in use. */
+Test(ipc, places_of_the_ring_never_overlap)
+{
+    enum { STEPS = 4000 };
+    static struct ipc_ring_place places[STEPS];
+    CLEANUP(freep) uint8_t *data = xcalloc(1, IPC_RING_BYTES + 1);
+    struct ipc_ring *ring, *view;
+    size_t first = 0, end = 0, refused = 0, overlaps = 0;
+    struct prng p;
+    int fd;
+
+    prng_init(&p, 1);
+    cr_assert_eq(ipc_ring_new(&ring, &fd), 0);
+    cr_assert_eq(ipc_ring_map(fd, &view), 0);
+    cr_assert_neq(ftruncate(fd, 0), 0);
+    for (size_t step = 0; step < STEPS; step++) {
+        struct bytes tail = bytes_of(data, step < 600 ? 1 : random_len(&p));
+        struct ipc_ring_place *new = &places[end];
+
+        if (!ipc_ring_put(ring, bytes_of(&end, sizeof(end)), tail, end + 1, new)) {
+            cr_assert_lt(first, end);
+            refused++;
+        } else {
+            for (size_t i = first; i < end; i++)
+                overlaps += new->offset < places[i].offset + places[i].len &&places[i].offset <
+                            new->offset + new->len;
+            end++;
+        }
+        if (step < 600 || prng_below(&p, 12) != 0)
+            continue;
+        ipc_ring_rest(ring);
+        ipc_ring_rest(ring);
+        for (size_t n = prng_below(&p, end - first + 1); n > 0; n--, first++)
+            cr_assert_arr_eq(ipc_ring_get(view, places[first]).data, &first, sizeof(first));
+        ipc_ring_release(ring, first);
+    }
+    cr_assert_eq(overlaps, 0);
+    cr_assert(refused > 100 && end > STEPS / 2, "%zu refused, %zu taken", refused, end);
+    ipc_ring_release(ring, end);
+    cr_assert_not(ipc_ring_put(ring, bytes_of(data, IPC_RING_BYTES + 1), BYTES_EMPTY, 0, places));
+    cr_assert_eq(ipc_ring_get(view, (struct ipc_ring_place){IPC_RING_BYTES, 1}).len, 0);
+    cr_assert_eq(ipc_ring_get(view, (struct ipc_ring_place){UINT32_MAX, 2}).len, 0);
+    ipc_ring_free(ring);
+    ipc_ring_free(view);
+    close(fd);
+}
+
+Test(ipc, a_ring_that_could_shrink_is_refused)
+{
+    CLEANUP(closep) int fd = memfd_create("unsealed", MFD_ALLOW_SEALING);
+    struct ipc_ring *ring;
+
+    cr_assert_eq(ftruncate(fd, IPC_RING_BYTES), 0);
+    cr_assert_eq(ipc_ring_map(fd, &ring), -EPROTO);
+}
+
+/* The resident kB of all rings of this process; -1 if it has none. */
+static long ring_kb(void)
+{
+    FILE *f = fopen("/proc/self/smaps", "re");
+    bool is_ring = false;
+    long sum = -1, kb;
+    char line[512];
+
+    cr_assert_not_null(f);
+    while (fgets(line, sizeof(line), f) != NULL) {
+        is_ring = is_ring || strstr(line, "conclave-link") != NULL;
+        if (is_ring && sscanf(line, "Rss: %ld", &kb) == 1) {
+            sum = MAX(sum, 0L) + kb;
+            is_ring = false;
+        }
+    }
+    fclose(f);
+    return sum;
+}
+
+Test(ipc, ring_and_stream_keep_the_order_and_the_ring_rests)
+{
+    struct loop *loop = loop_new();
+    struct end a = {0}, b = {0};
+    CLEANUP(freep) uint8_t *data = xmalloc((2 << 20) + 256);
+    uint64_t id = 0;
+    struct prng p;
+
+    for (size_t i = 0; i < (2 << 20) + 256; i++)
+        data[i] = (uint8_t)i;
+    prng_init(&p, 2);
+    start(&a, loop, true, "listener", 0);
+    start(&b, loop, false, "dialer", 0);
+    WAIT_FOR(loop, a.ups == 1 && b.ups == 1);
+    while (id < 600) {
+        for (uint64_t n = prng_below(&p, 80); n > 0; n--, id++) /* often more than the ring holds */
+            ipc_link_send(a.link, TYPE_DATA, id, bytes_of(data + id % 256, random_len(&p)));
+        loop_run_once(loop, 0);
+        if (prng_below(&p, 2) == 0)
+            WAIT_FOR(loop, b.frames == id);
+    }
+    WAIT_FOR(loop, b.frames == id);
+    cr_assert_gt(stats(&a).batches_shared, 20);
+    cr_assert_lt(stats(&a).batches_shared + 20, stats(&a).batches_sent);
+    cr_assert_gt(ring_kb(), 1000);
+    WAIT_FOR(loop, ring_kb() == 0);
+    ipc_link_stop(a.link, 0);
+    WAIT_FOR(loop, b.downs == 1);
+    cr_assert_eq(ring_kb(), -1);
+    ipc_link_stop(b.link, 0);
+    loop_free(loop);
+}
+
+Test(ipc, what_is_in_the_ring_outlives_its_sender)
+{
+    struct loop *loop = loop_new();
+    struct end a = {0}, b = {0};
+
+    start(&b, loop, false, "dialer", 0);
+    for (int round = 1; round <= 3; round++) {
+        start(&a, loop, true, "listener", 0);
+        WAIT_FOR(loop, a.ups == round && b.ups == round);
+        send_data(&a, 0, 1000000);
+        cr_assert_eq(stats(&a).batches_shared, 1);
+        ipc_link_stop(a.link, 0);
+        a.downs++;
+        WAIT_FOR(loop, b.downs == round);
+        cr_assert_eq(b.frames, (uint64_t)round);
+    }
+    ipc_link_stop(b.link, 0);
+    loop_free(loop);
+}
+
+static struct end *overwriter;
+
+/* Lets the sender see a response and send again, before it looks at the frame. */
+static void on_frame_late(void *user, const struct ipc_frame *frame)
+{
+    if (frame->id == 0) {
+        send_data(user, 0, 60000);
+        WAIT_FOR(overwriter->loop, overwriter->frames == 1);
+        send_data(overwriter, 1, frame->body.len);
+    }
+    on_frame(user, frame);
+}
+
+Test(ipc, a_frame_stays_whole_until_its_callback_returns)
+{
+    struct ipc_link_ops late_ops = ops;
+    struct end a = {0}, b = {.loop = loop_new(), .hello = "dialer"};
+    struct ipc_link_args args = {
+        .loop = b.loop, .name = "b", .url = url, .ops = &late_ops, .user = &b};
+
+    late_ops.on_frame = on_frame_late;
+    overwriter = &a;
+    start(&a, loop_new(), true, "listener", 0);
+    cr_assert_eq(ipc_link_start(&args, &b.link), 0);
+    while (a.ups == 0) {
+        loop_run_once(a.loop, 1);
+        loop_run_once(b.loop, 1);
+    }
+    send_data(&a, 0, 100000);
+    WAIT_FOR(b.loop, b.frames == 2);
+    cr_assert_eq(stats(&a).batches_shared, 2);
+    ipc_link_stop(a.link, 0);
+    ipc_link_stop(b.link, 0);
+    loop_free(a.loop);
+    loop_free(b.loop);
 }
 
 /* ---- secrets ---- */
