@@ -51,8 +51,8 @@ struct health_probe {
     uint64_t check_ns; /* of the daemons */
 };
 
-/* RangeRequest{key: "\0"}: the cheapest read there is. */
-static const struct bytes probe_range = BYTES_LIT("\x0a\x01\x00");
+/* RangeRequest{key: "\0", keys_only}: cheap, and of one part whatever the key holds. */
+static const struct bytes probe_range = BYTES_LIT("\x0a\x01\x00\x40\x01");
 
 static void run_next(struct health_probe *p);
 

@@ -1,6 +1,6 @@
 /*
  * KV.RangeStream (etcd 3.7): the response of a Range in chunks, so that neither side holds it whole.
- * stored sends a response in parts that end with a key-value, and each part becomes a chunk.
+ * stored sends a response in parts, and each becomes a chunk. Only a large key-value spans several.
  *
  * A range in key order is read in pages at the revision of the first. The next page is requested when
  * the client has taken the last, so a slow client holds no history. Any other order, or a filter,
@@ -29,6 +29,7 @@ struct range_stream {
     bool is_paged;
     struct buf key;  /* where the next page begins */
     struct buf body; /* of the request in flight */
+    struct buf cut;  /* the parts so far, while they end within a key-value */
     int64_t page_limit, page_keys;
     size_t page_bytes;
     int64_t sent; /* keys */
@@ -49,6 +50,7 @@ static void free_state(struct grpc_call *call)
 
     buf_fini(&s->key);
     buf_fini(&s->body);
+    buf_fini(&s->cut);
     buf_fini(&s->header);
     free(s);
 }
@@ -88,11 +90,22 @@ static void read_page(struct grpc_call *call)
 
     s->page_keys = 0;
     s->page_bytes = 0;
+    buf_fini(&s->cut);
     call->backend.done = on_part;
     call->backend.body = s->is_paged ? page_request(s) : call->base.message;
     call->backend.deadline_ns = call->base.deadline_ns;
     backend_read(call->gw->backend, &call->backend, PROTO_READ_RANGE,
                  s->revision == 0 && !s->request.serializable);
+}
+
+static bool is_cut(struct bytes part)
+{
+    struct pb_reader r = pb_reader(part);
+    struct pb_field f;
+
+    while (pb_next(&r, &f)) {
+    }
+    return r.bad;
 }
 
 /* Copies the part's key-values to `chunk`, and notes the rest. Returns false if it is malformed. */
@@ -204,12 +217,21 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     struct range_stream *s = call->state;
     CLEANUP(buf_fini) struct buf chunk = BUF_INIT;
+    CLEANUP(buf_fini) struct buf joined = BUF_INIT;
 
     if (outcome != OUT_OK) {
         on_failure(call, outcome);
         return;
     }
     s->reidentified = false;
+    if (s->cut.len > 0 || is_cut(part)) {
+        buf_append_bytes(&s->cut, part);
+        if (backend->received_bytes < total_bytes && is_cut(buf_bytes(&s->cut)))
+            return; /* The rest comes without an acknowledgement. */
+        joined = s->cut;
+        s->cut = BUF_INIT;
+        part = buf_bytes(&joined);
+    }
     if (!take_part(s, part, &chunk)) {
         backend_cancel(call->gw->backend, backend);
         grpc_fail_outcome(call, OUT_INTERNAL);

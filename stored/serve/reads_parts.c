@@ -29,6 +29,7 @@ enum {
     SLICE_NS = 1000000, /* per turn */
     GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 100,
+    PIECE_BYTES = 256 << 10, /* of a large value: gatewayd sends one while the next is copied */
 };
 
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
@@ -57,21 +58,42 @@ static void end_active(struct stored_read *read, int outcome)
     stored_read_free(read);
 }
 
-static int encode_part(struct stored_read *read, struct buf *out)
+static int encode_part(struct stored_read *read, struct buf *out, struct kv_loan *ret_loan)
 {
     return read->txn != NULL ? kv_txn_view_step(read->txn, STORED_PART_BYTES, out)
-                             : kv_range_step(read->range, STORED_PART_BYTES, out);
+                             : kv_range_step_lending(read->range, STORED_PART_BYTES, out, ret_loan);
+}
+
+/* Ends the frame that `out` has begun, and sends the loan in place of its hole. */
+static void end_with_loan(struct stored_read *read, uint64_t total, struct buf *out,
+                          const struct kv_loan *loan)
+{
+    struct buf *behind = read->lane->reads->args.scratch;
+    size_t end = loan->offset + loan->record.len, len = MIN(loan->record.len, (size_t)PIECE_BYTES);
+
+    buf_clear(behind);
+    buf_append(behind, out->data + end, out->len - end);
+    out->len = loan->offset;
+    ipc_link_end_with(read->lane->gw->link, bytes_of(loan->record.data, len));
+    for (size_t at = len; at < loan->record.len; at += len) {
+        len = MIN(len, loan->record.len - at);
+        stored_gateway_send_part(read->lane->gw, read->id, total,
+                                 bytes_of(loan->record.data + at, len));
+    }
+    if (behind->len > 0)
+        stored_gateway_send_part(read->lane->gw, read->id, total, buf_bytes(behind));
 }
 
 /* Encodes a part straight into the link's buffer. The first steps only measure the total. */
 static void step_range(struct stored_reads *reads, struct stored_read *read)
 {
     uint64_t total = read->txn != NULL ? kv_txn_view_total(read->txn) : kv_range_total(read->range);
+    struct kv_loan loan = {0};
     int r;
 
     if (total == 0) {
         buf_clear(reads->args.scratch);
-        r = encode_part(read, reads->args.scratch);
+        r = encode_part(read, reads->args.scratch, &loan);
         assert(r < 0 || (r == 1 && reads->args.scratch->len == 0));
     } else {
         struct buf *out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
@@ -79,9 +101,15 @@ static void step_range(struct stored_reads *reads, struct stored_read *read)
 
         proto_result_encode(out, &(struct proto_result){.total_bytes = total});
         at = out->len;
-        r = encode_part(read, out);
+        r = encode_part(read, out, &loan);
+        if (r < 0)
+            out->len = at; /* It has holes. */
         read->sent_bytes += out->len - at;
-        ipc_link_end(read->lane->gw->link);
+        if (r >= 0 && loan.record.len > 0)
+            end_with_loan(read, total, out, &loan);
+        else
+            ipc_link_end(read->lane->gw->link);
+        buf_fini(&loan.memory);
     }
     if (r < 0) {
         log_error("range: %s", strerror(-r));

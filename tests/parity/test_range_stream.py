@@ -181,6 +181,25 @@ def test_chunks_stay_small_where_values_grow():
         expect("chunks above gRPC's default limit", [c.ByteSize() for c in chunks if c.ByteSize() > 4 << 20], [])
 
 
+def test_values_that_span_several_parts():
+    rng = random.Random(1)
+    sizes = [65_500, 65_536, 10, 262_100, 262_144, 1_400_000, 1_400_000, 0, 700_000, 30_000, 524_288, 1_000_000] * 2
+    values = {f"k{i:02}".encode(): rng.randbytes(size) if i % 2 else b"x" * size for i, size in enumerate(sizes)}
+    with Cluster(1, ["--value-cache-bytes=4000000"]).start() as cluster, cluster.client() as client:
+        for key, value in values.items():
+            client.put(key, value)
+        requests = [pb.RangeRequest(key=key, range_end=end, limit=2) for key in values for end in (b"", b"l")]
+        for request in requests + [pb.RangeRequest(key=b"k", range_end=b"l", sort_order=order) for order in (0, 2)]:
+            keys = sorted((key for key in values if key == request.key or request.key < key < request.range_end),
+                          reverse=request.sort_order == 2)[:request.limit or None]
+            responses = [merge(list(chunks_of(client.channel, request)))]
+            if request.limit:
+                responses.append(client.call("KV/Range", request, pb.RangeResponse))
+            for response in responses:
+                expect("keys", [kv.key for kv in response.kvs], keys)
+                expect("keys with wrong values", [kv.key for kv in response.kvs if kv.value != values[kv.key]], [])
+
+
 def test_a_later_page_ends_its_walk_at_the_limit():
     """The count shows how far stored has walked. Field 1000 is what the gateway adds to such a page."""
     with Cluster(1).start() as cluster, cluster.client() as client:
