@@ -21,7 +21,7 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    READ_BYTES = 64 * 1024,
+    READ_BYTES = 256 * 1024,
     FRAME_HEADER_BYTES = 9,
     FRAME_BYTES_MAX = 16 * 1024, /* RFC 9113 section 4.2, unless somebody asks for more */
     WINDOW_BYTES = 65535,        /* section 6.9.2, before anybody says otherwise */
@@ -501,14 +501,14 @@ static int on_frame(struct grpc_client *c, struct frame *f)
     return r;
 }
 
-/* Every whole frame of c->in. */
-static int take_frames(struct grpc_client *c)
+/* Every whole frame; the rest goes to c->in. */
+static int take_frames(struct grpc_client *c, struct bytes in)
 {
     size_t at = 0;
     int r = 0;
 
-    while (r == 0 && c->in.len - at >= FRAME_HEADER_BYTES) {
-        const uint8_t *p = c->in.data + at;
+    while (r == 0 && in.len - at >= FRAME_HEADER_BYTES) {
+        const uint8_t *p = in.data + at;
         size_t len = (size_t)p[0] << 16 | (size_t)p[1] << 8 | p[2];
         struct frame f = {.type = p[3],
                           .flags = p[4],
@@ -517,26 +517,33 @@ static int take_frames(struct grpc_client *c)
 
         if (len > FRAME_BYTES_MAX)
             return -EBADMSG;
-        if (c->in.len - at < FRAME_HEADER_BYTES + len)
+        if (in.len - at < FRAME_HEADER_BYTES + len)
             break;
         at += FRAME_HEADER_BYTES + len;
         r = on_frame(c, &f);
     }
-    buf_consume(&c->in, at);
+    buf_clear(&c->in);
+    if (r == 0)
+        buf_append(&c->in, in.data + at, in.len - at);
     return r;
 }
 
 static int receive(struct grpc_client *c)
 {
     struct transport *t = &c->transport;
-    ssize_t n = t->ops->read(t, buf_reserve(&c->in, READ_BYTES), READ_BYTES);
+    /* One for all connections, so that it stays in the CPU's cache. */
+    static uint8_t room[FRAME_HEADER_BYTES + FRAME_BYTES_MAX + READ_BYTES];
+    uint8_t *at = room + sizeof(room) - READ_BYTES;
+    ssize_t n = t->ops->read(t, at, READ_BYTES);
 
     if (n == -EAGAIN)
         return 0;
     if (n <= 0)
         return n == 0 ? -ECONNRESET : (int)n;
-    c->in.len += (size_t)n;
-    return take_frames(c);
+    assert(c->in.len <= (size_t)(at - room));
+    if (c->in.len > 0)
+        memcpy(at - c->in.len, c->in.data, c->in.len);
+    return take_frames(c, bytes_of(at - c->in.len, c->in.len + (size_t)n));
 }
 
 /* ---- life ---- */

@@ -40,8 +40,7 @@ struct kv_engine_ops {
     void (*write)(struct kv_engine *e, uint64_t sequence, struct buf *batch);
     /* Every batch up to here is visible to get and to new iterators. */
     uint64_t (*written)(const struct kv_engine *e);
-    /* Appends the value. 0, -ENOENT, or another negative errno. For a large one, pass a buffer
-     * without memory: the engine then neither copies nor caches it. */
+    /* Appends the value. 0, -ENOENT, or another negative errno. */
     int (*get)(struct kv_engine *e, struct bytes key, struct buf *ret);
 
     /* An iterator sees the state of its creation, whatever is written later. fill_cache: the

@@ -241,20 +241,9 @@ uint64_t kv_durable_index(const struct kv *kv)
 
 /* ---- values ---- */
 
-int kv_read_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret)
-{
-    uint8_t key[KV_RECORD_KEY_BYTES];
-    size_t at = ret->len;
-    int r;
-
-    kv_record_key(key, main, sub);
-    r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), ret);
-    return kv_check_stored(kv->engine, r, main, sub,
-                           ret->len > at ? bytes_of(ret->data + at, ret->len - at) : BYTES_EMPTY);
-}
-
 int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret)
 {
+    uint8_t key[KV_RECORD_KEY_BYTES];
     struct bytes record;
     size_t at = ret->len;
     int r;
@@ -263,7 +252,10 @@ int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct b
         buf_append_bytes(ret, record);
         return 0;
     }
-    r = kv_read_record(kv, main, sub, ret);
+    kv_record_key(key, main, sub);
+    r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), ret);
+    r = kv_check_stored(kv->engine, r, main, sub,
+                        ret->len > at ? bytes_of(ret->data + at, ret->len - at) : BYTES_EMPTY);
     if (r == 0 && keep && ret->len - at <= kv->cache.segment_bytes)
         memcpy(kv_cache_add(&kv->cache, main, sub, ret->len - at, 0), ret->data + at,
                ret->len - at);

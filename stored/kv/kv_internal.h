@@ -332,8 +332,6 @@ uint64_t kv_tables_bytes(const struct kv *kv);
 
 /* Appends the record of a version; from the cache or the engine. Negative errno: it is gone. */
 int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret);
-/* The same from the engine alone. */
-int kv_read_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret);
 
 /* Checks what the engine has returned for a version that the index lists; a failure is reported.
  * `result` is that of the lookup. Returns 0 or a negative errno. */

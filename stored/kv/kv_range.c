@@ -91,8 +91,6 @@ struct kv_range {
 
     struct cold *cold;
     size_t cold_count, cold_cap;
-    size_t lend_bytes; /* from this size on a record is lent; 0: never */
-    struct cold lent;
 };
 
 /* ---- sizes ---- */
@@ -509,9 +507,12 @@ static int fill_few(struct kv_range *g, struct buf *out)
 
     for (size_t i = 0; i < g->cold_count && r == 0; i++) {
         const struct cold *c = &g->cold[i];
+        uint8_t key[KV_RECORD_KEY_BYTES];
 
         buf_clear(&kv->scratch);
-        r = kv_read_record(kv, c->main, c->sub, &kv->scratch);
+        kv_record_key(key, c->main, c->sub);
+        r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), &kv->scratch);
+        r = kv_check_stored(kv->engine, r, c->main, c->sub, buf_bytes(&kv->scratch));
         if (r == 0)
             r = fill_hole(g, c, buf_bytes(&kv->scratch), out);
     }
@@ -535,16 +536,13 @@ static void emit_record(struct kv_range *g, const struct kv_version *v, struct b
 
     pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(out, v->size);
-    if (g->lend_bytes != 0 && v->size >= g->lend_bytes && g->lent.size == 0) {
-        g->lent = (struct cold){v->main, v->sub, v->size, out->len};
-    } else if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
+    if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
         assert(record.len == v->size);
         buf_append_bytes(out, record);
         return;
-    } else {
-        remember_cold(g, v, out->len);
     }
     buf_reserve(out, v->size);
+    remember_cold(g, v, out->len);
     out->len += v->size;
 }
 
@@ -895,28 +893,6 @@ int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
     if (r < 0)
         return r;
     return g->phase != DONE;
-}
-
-int kv_range_step_lending(struct kv_range *g, size_t max_bytes, struct buf *message,
-                          struct kv_loan *ret)
-{
-    const struct cold *c = &g->lent;
-    int more, r = 0;
-
-    g->lend_bytes = max_bytes;
-    g->lent.size = 0;
-    more = kv_range_step(g, max_bytes, message);
-    g->lend_bytes = 0;
-    if (more < 0 || c->size == 0)
-        return more;
-    ret->offset = c->offset;
-    if (!kv_cache_get(&g->kv->cache, c->main, c->sub, &ret->record)) {
-        r = kv_read_record(g->kv, c->main, c->sub, &ret->memory);
-        ret->record = buf_bytes(&ret->memory);
-    }
-    if (r == 0 && ret->record.len != c->size)
-        r = kv_check_stored(g->kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
-    return r < 0 ? r : more;
 }
 
 uint64_t kv_range_total(const struct kv_range *g)
