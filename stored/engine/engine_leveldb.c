@@ -707,7 +707,6 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     char *error = NULL, *value;
     size_t len = 0;
 
-    leveldb_readoptions_set_fill_cache(e->read_options, ret->cap != 0);
     value = leveldb_get(e->db, e->read_options, (const char *)key.data, key.len, &len, &error);
     if (error != NULL) {
         fail_with(e, "read", error);
@@ -715,10 +714,6 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     }
     if (value == NULL)
         return -ENOENT;
-    if (ret->cap == 0) { /* It is from malloc. */
-        *ret = (struct buf){(uint8_t *)value, len, len};
-        return 0;
-    }
     buf_append(ret, value, len);
     leveldb_free(value);
     return 0;

@@ -162,15 +162,16 @@ void kv_range_free(struct kv_range *range);
  * keys. 1: call again (perhaps nothing was appended yet); 0: that was all; negative: failed. */
 int kv_range_step(struct kv_range *range, size_t max_bytes, struct buf *message);
 /* The same, but a key-value of max_bytes or more is not copied: `message` has a hole at
- * ret->offset, for ret->record. That is valid until the next call to the kv. The caller passes a
- * zeroed loan, and frees its memory. */
+ * ret->offset, for ret->record. The caller passes a zeroed loan, and ends it before any other call
+ * to the kv, also after a failure. */
 struct kv_loan {
     size_t offset;
     struct bytes record; /* empty: there is no hole */
-    struct buf memory;
+    struct kv_engine_iter *it;
 };
 int kv_range_step_lending(struct kv_range *range, size_t max_bytes, struct buf *message,
                           struct kv_loan *ret);
+void kv_loan_end(struct kv *kv, struct kv_loan *loan);
 /* Size of the whole message; 0: not known yet, and nothing was appended. */
 uint64_t kv_range_total(const struct kv_range *range);
 

@@ -91,6 +91,8 @@ struct kv_range {
 
     struct cold *cold;
     size_t cold_count, cold_cap;
+    size_t lend_bytes; /* from this size on a record is lent; 0: never */
+    struct cold lent;
 };
 
 /* ---- sizes ---- */
@@ -500,6 +502,28 @@ static int fill_many(struct kv_range *g, struct buf *out)
     return r;
 }
 
+/* An iterator points into the engine's block, where `get` would copy the record three times. */
+static int lend(struct kv *kv, const struct cold *c, struct kv_loan *ret)
+{
+    const struct kv_engine_ops *ops = kv->engine->ops;
+    uint8_t key[KV_RECORD_KEY_BYTES];
+    bool is_found;
+
+    ret->offset = c->offset;
+    if (kv_cache_get(&kv->cache, c->main, c->sub, &ret->record)) {
+        assert(ret->record.len == c->size);
+        return 0;
+    }
+    kv_record_key(key, c->main, c->sub);
+    ret->it = ops->iter_new(kv->engine, true);
+    is_found = find_cold(ops, ret->it, bytes_of(key, sizeof(key)), false);
+    if (ops->iter_result(ret->it) < 0)
+        return -EIO;
+    if (is_found && ops->iter_value(ret->it).len == c->size)
+        ret->record = ops->iter_value(ret->it);
+    return kv_check_stored(kv->engine, is_found ? 0 : -ENOENT, c->main, c->sub, ret->record);
+}
+
 static int fill_few(struct kv_range *g, struct buf *out)
 {
     struct kv *kv = g->kv;
@@ -536,13 +560,16 @@ static void emit_record(struct kv_range *g, const struct kv_version *v, struct b
 
     pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(out, v->size);
-    if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
+    if (g->lend_bytes != 0 && v->size >= g->lend_bytes && g->lent.size == 0) {
+        g->lent = (struct cold){v->main, v->sub, v->size, out->len};
+    } else if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
         assert(record.len == v->size);
         buf_append_bytes(out, record);
         return;
+    } else {
+        remember_cold(g, v, out->len);
     }
     buf_reserve(out, v->size);
-    remember_cold(g, v, out->len);
     out->len += v->size;
 }
 
@@ -893,6 +920,27 @@ int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
     if (r < 0)
         return r;
     return g->phase != DONE;
+}
+
+int kv_range_step_lending(struct kv_range *g, size_t max_bytes, struct buf *message,
+                          struct kv_loan *ret)
+{
+    int more, r = 0;
+
+    g->lend_bytes = max_bytes;
+    g->lent.size = 0;
+    more = kv_range_step(g, max_bytes, message);
+    g->lend_bytes = 0;
+    if (more >= 0 && g->lent.size > 0)
+        r = lend(g->kv, &g->lent, ret);
+    return r < 0 ? r : more;
+}
+
+void kv_loan_end(struct kv *kv, struct kv_loan *loan)
+{
+    if (loan->it != NULL)
+        kv->engine->ops->iter_free(loan->it);
+    *loan = (struct kv_loan){0};
 }
 
 uint64_t kv_range_total(const struct kv_range *g)

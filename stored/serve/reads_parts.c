@@ -109,7 +109,7 @@ static void step_range(struct stored_reads *reads, struct stored_read *read)
             end_with_loan(read, total, out, &loan);
         else
             ipc_link_end(read->lane->gw->link);
-        buf_fini(&loan.memory);
+        kv_loan_end(kv_of(reads), &loan);
     }
     if (r < 0) {
         log_error("range: %s", strerror(-r));

@@ -328,3 +328,52 @@ Test(kv_corruption, two_versions_of_a_key_in_the_compact_revision_are_no_corrupt
     }
     cr_expect_eq(engine_mem_corruption_count(h.engine), 0);
 }
+
+/* With steps of one byte, every record is lent. */
+static int read_with_loans(void)
+{
+    CLEANUP(buf_fini) struct buf copied = BUF_INIT, lent = BUF_INIT;
+    struct kv_range_request all = {.key = BYTES_LIT("k"), .range_end = BYTES_LIT("l")};
+    struct kv_range *range;
+    size_t loans = 0;
+    int r = 1;
+
+    cr_assert_eq(kv_range_new(h.kv, &all, &harness_header, &range), OUT_OK);
+    while (r == 1) {
+        struct kv_loan loan = {0};
+
+        r = kv_range_step_lending(range, 1, &lent, &loan);
+        loans += loan.record.len > 0;
+        if (r >= 0 && loan.record.len > 0)
+            memcpy(lent.data + loan.offset, loan.record.data, loan.record.len);
+        kv_loan_end(h.kv, &loan);
+    }
+    kv_range_free(range);
+    if (r < 0)
+        return r;
+    cr_assert_gt(loans, PUTS / 2);
+    cr_assert_eq(kv_range_now(h.kv, &all, &harness_header, 1 << 20, &copied), OUT_OK);
+    cr_assert(bytes_eq(buf_bytes(&lent), buf_bytes(&copied)));
+    return 0;
+}
+
+Test(kv_corruption, lent_records)
+{
+    CLEANUP(buf_fini) struct buf other = BUF_INIT, record = BUF_INIT;
+
+    harness_close(&h); /* empties the cache */
+    cr_assert_eq(harness_open(&h), 0);
+    fetch(COMPACTED + 1, &other);
+    fetch(COMPACTED + 2, &record);
+    store(COMPACTED + 2, NULL);
+    cr_assert_lt(read_with_loans(), 0);
+    store(COMPACTED + 2, &other);
+    cr_assert_lt(read_with_loans(), 0);
+    record.len--;
+    store(COMPACTED + 2, &record);
+    cr_assert_lt(read_with_loans(), 0);
+    cr_assert_eq(engine_mem_corruption_count(h.engine), 3);
+    record.len++;
+    store(COMPACTED + 2, &record);
+    cr_assert_eq(read_with_loans(), 0);
+}
