@@ -19,6 +19,7 @@ enum {
     BACKLOG_HEADS_MAX = 4096,
     BACKLOG_CONTROL_BYTES_MAX = 64 * 1024,
     CHUNK_BYTES_MAX = 64 * 1024, /* so that a large response is freed as it leaves */
+    THROUGH_BYTES = 32 * 1024,   /* from here on a copy costs more than a write of its own */
     CONTROL_KEEP_BYTES = 512,
     STREAM_SLOTS_KEEP = 64,
 };
@@ -191,10 +192,43 @@ static void push_large(struct http_req *req, struct bytes data)
     }
 }
 
+/* No other stream has to wait for it, and the response cannot end meanwhile. */
+static bool can_write_through(const struct http_req *req)
+{
+    const struct h2 *h2 = req->conn->proto_state;
+    const struct list *fresh = &h2->fresh;
+
+    return !req->ended && req->queued < THROUGH_BYTES && list_empty(&h2->bulk) &&
+           (list_empty(fresh) || (fresh->next == &req->send_link && fresh->prev == fresh->next)) &&
+           MIN(h2->send_window, h2_send_window(h2, req)) > (int64_t)req->queued &&
+           http_conn_can_send_now(req->conn);
+}
+
+/* Writes from the caller's memory, and copies only what the windows or the socket leave over. */
+static void write_through(struct http_req *req, struct bytes data)
+{
+    struct http_chunk lent = {.data = (uint8_t *)(uintptr_t)data.data, .len = data.len}, *c;
+    struct http_chunk_queue left;
+
+    push_chunk(req, &lent);
+    http_conn_send_now(req->conn);
+    left = req->chunks;
+    req->chunks = (struct http_chunk_queue){0};
+    while ((c = http_chunk_pop(&left)) != NULL && c != &lent)
+        http_chunk_push(&req->chunks, c);
+    req->queued -= lent.len - lent.off;
+    req->conn->queued -= lent.len - lent.off;
+    push_large(req, bytes_of(data.data + lent.off, lent.len - lent.off));
+}
+
 static void h2_data(struct http_req *req, const struct bytes *pieces, size_t count, size_t len)
 {
     struct http_chunk *c;
 
+    if (count == 1 && len >= THROUGH_BYTES && can_write_through(req)) {
+        write_through(req, pieces[0]);
+        return;
+    }
     if (len > (size_t)2 * CHUNK_BYTES_MAX) {
         for (size_t i = 0; i < count; i++)
             push_large(req, pieces[i]);

@@ -451,6 +451,18 @@ static int conn_send(struct http_conn *conn)
     return r;
 }
 
+bool http_conn_can_send_now(const struct http_conn *conn)
+{
+    return !conn->doomed && !conn->finish && conn->held_until_ms == 0 && conn_unsent(conn) == 0 &&
+           conn->server->scratch.len == 0;
+}
+
+void http_conn_send_now(struct http_conn *conn)
+{
+    if (conn_send(conn) < 0)
+        http_conn_doom(conn);
+}
+
 void http_conn_flush(struct http_conn *conn)
 {
     int r = 0;

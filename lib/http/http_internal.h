@@ -412,6 +412,9 @@ void http_conn_doom(struct http_conn *conn);
 void http_conn_finish(struct http_conn *conn);
 void http_conn_flush(struct http_conn *conn);                 /* from the flush hook; may destroy */
 void http_conn_tick(struct http_conn *conn, uint64_t now_ms); /* may destroy */
+/* Ahead of the flush hook. The caller sees to it that no request ends, which would call back. */
+bool http_conn_can_send_now(const struct http_conn *conn);
+void http_conn_send_now(struct http_conn *conn);
 void http_conn_drain(struct http_conn *conn);
 void http_conn_destroy(struct http_conn *conn);
 void http_conn_settle(struct http_conn *conn); /* destroys it, or watches its socket as needed */

@@ -12,6 +12,8 @@
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"
 
+static_assert(HTTP_REQ_ARENA_BYTES < HTTP_COPY_BYTES_MAX, "output outlives a request's arena");
+
 void http_scratch_clear(struct http_scratch *s)
 {
     buf_clear(&s->buf);
@@ -166,7 +168,7 @@ size_t http_scratch_take(struct http_scratch *s, struct http_chunk_queue *q, siz
         size_t n = MIN(c->len - c->off, len);
 
         /* A frame may have any number of pieces, so the last segment is left for copies. */
-        if (c->heap && n >= HTTP_COPY_BYTES_MAX && s->seg_count + 1 < HTTP_SEGMENTS_MAX)
+        if (n >= HTTP_COPY_BYTES_MAX && s->seg_count + 1 < HTTP_SEGMENTS_MAX)
             http_scratch_ref(s, c->data + c->off, n);
         else
             http_scratch_copy(s, c->data + c->off, n);

@@ -29,7 +29,7 @@ enum {
     SLICE_NS = 1000000, /* per turn */
     GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 100,
-    PIECE_BYTES = 256 << 10, /* of a large value: gatewayd sends one while the next is copied */
+    PIECE_BYTES = 250 << 10, /* of a large value: gatewayd sends one while the next is copied */
 };
 
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
