@@ -885,3 +885,40 @@ Test(engine, closing_brings_each_job_to_its_end_once)
     for (size_t i = 0; i < ARRAY_LEN(jobs); i++)
         cr_assert(jobs[i].found != jobs[i].cancelled && jobs[i].done_count == 1);
 }
+
+/* ---- the checksum ---- */
+
+uint32_t __real_crc32c(uint32_t crc, const void *data, size_t len);
+uint32_t __wrap_crc32c(uint32_t crc, const void *data, size_t len);
+__attribute__((weak)) uint32_t
+own_crc_of_leveldb(uint32_t crc, const void *data,
+                   size_t len) __asm__("__real__ZN7leveldb6crc32c6ExtendEjPKcm");
+
+static atomic_bool compares_crcs;
+static atomic_size_t equal_crc_bytes, unequal_crcs;
+
+uint32_t __wrap_crc32c(uint32_t crc, const void *data, size_t len)
+{
+    uint32_t ours = __real_crc32c(crc, data, len);
+
+    if (compares_crcs && own_crc_of_leveldb(crc, data, len) == ours)
+        equal_crc_bytes += len;
+    else if (compares_crcs)
+        unequal_crcs++;
+    return ours;
+}
+
+Test(engine, leveldb_uses_our_crc_which_equals_its_own)
+{
+    size_t bytes = 0;
+
+    cr_assert(own_crc_of_leveldb != NULL, "configure has found no static LevelDB");
+    compares_crcs = true;
+    for (uint64_t sequence = 1; sequence <= 30; sequence++) {
+        write_one(sequence, 2, sequence * sequence * 37);
+        bytes += 2 * sequence * sequence * 37;
+        wait_written(sequence);
+    }
+    cr_assert_geq(equal_crc_bytes, bytes);
+    cr_assert_eq(unequal_crcs, 0);
+}
