@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import math
 import os
 import shutil
 import statistics
@@ -19,6 +18,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 
+import rounds
 from servers import Cluster, Server, find_program
 
 
@@ -92,13 +92,13 @@ def measure_cost(args: argparse.Namespace) -> None:
         with fresh(args) as alone, fresh(args) as archived, archived.archiving():
             rates: dict[Setup, list[float]] = {alone: [], archived: []}
             for pair in range(args.rounds):
-                for setup in (alone, archived) if pair % 2 else (archived, alone):
+                for setup in rounds.in_turn((archived, alone), pair):
                     rates[setup].append(setup.puts("--duration", str(args.seconds), *flags))
             lag = archived.catch_up()
-        logs = [math.log(with_it / without) for without, with_it in zip(rates[alone], rates[archived], strict=True)]
+        change, error = rounds.change(rates[archived], rates[alone])
         print(f"{values} values: {statistics.median(rates[alone]):,.0f} puts/s alone, "
-              f"{math.expm1(statistics.mean(logs)):+.1%} with the archive, standard error "
-              f"{statistics.stdev(logs) / len(logs) ** .5:.1%}; the last put was archived after {lag:.1f} s")
+              f"{change:+.1%} with the archive, standard error "
+              f"{error:.1%}; the last put was archived after {lag:.1f} s")
 
 
 def measure_restore(args: argparse.Namespace, count: int) -> None:

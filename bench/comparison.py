@@ -6,12 +6,17 @@ import json
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from servers import Certificates, Cluster, Server, cpu_ns, find_program
 
 Figures = dict[str, Any]
+
+
+def column(results: Sequence[Figures], name: str, scale: float = 1) -> list[float]:
+    return [figures[name] * scale for figures in results]
 
 
 def options(description: str | None) -> argparse.ArgumentParser:
@@ -40,6 +45,16 @@ def running(server: Server, members: int, certificates: Certificates | None = No
         yield cluster
     finally:
         cluster.stop()
+
+
+def wait_quiet(*clusters: Cluster) -> None:
+    """Lets background work end, for at most five seconds, so that it does not fall into another server's turn."""
+    pids = [pid for cluster in clusters for pid in cluster.pids()]
+    for _ in range(200):
+        before = cpu_ns(pids)
+        time.sleep(0.025)
+        if cpu_ns(pids) - before < 4e6:
+            return
 
 
 def generator(cluster: Cluster, flags: str, member: int = 0) -> list[str]:

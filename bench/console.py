@@ -7,7 +7,6 @@ its background work would disturb the others' bursts.
 """
 
 import contextlib
-import math
 import random
 import re
 import statistics
@@ -16,7 +15,8 @@ import threading
 import urllib.request
 from collections.abc import Iterator
 
-from comparison import Figures, load, options, print_head, print_row, running
+import rounds
+from comparison import Figures, column, load, options, print_head, print_row, running
 from servers import Cluster, Server
 
 PUTS = "--workload put --connections 100 --streams 10 --key-space 10000 --duration {}"
@@ -84,11 +84,10 @@ def main() -> None:
     reference = next(iter(bursts.values()))
     print_head(["case"], ["puts/s", "CPU, us", "change of rate", "standard error"])
     for name, figures in bursts.items():
-        # Logarithms, because the mean of noisy ratios is too high.
-        logs = [math.log(burst["rate"] / base["rate"]) for burst, base in zip(figures, reference)]
+        change, error = rounds.change(column(figures, "rate"), column(reference, "rate"))
         print_row(name, f"{statistics.mean(burst['rate'] for burst in figures):,.0f}",
                   f"{statistics.mean(burst['cpu_us'] for burst in figures):.1f}",
-                  f"{math.expm1(statistics.mean(logs)):+.1%}", f"{statistics.stdev(logs) / len(logs) ** .5:.1%}")
+                  f"{change:+.1%}", f"{error:.1%}")
     print("", *counters, sep="\n")
 
 

@@ -3,8 +3,8 @@
 
     bench/gateway.py --conclave PREFIX --etcd "$(bench/fetch_etcd35.sh)"
 
-Prints two Markdown tables. A cell of the first holds requests per second, the forwarder's processor time
-per request (without a forwarder, the whole member's) and the median latency. The second is about many watchers of one key.
+Prints two Markdown tables. The first has requests per second, the forwarder's processor time per request (without a
+forwarder, the whole member's) and the median latency. The second is about many watchers of one key.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import argparse
 import contextlib
 import ctypes
 import json
+import operator
 import os
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -22,6 +22,8 @@ import time
 import urllib.request
 from typing import Any
 
+import rounds
+from comparison import column, print_head, print_row
 from servers import Cluster, Server, find_conclave, find_program, free_ports, tree
 
 SHAPES = ((1, 1), (100, 1), (100, 10))  # connections, and streams on each
@@ -82,27 +84,22 @@ def forwarders(conclave: str, etcd: str, member: Cluster) -> dict[str, list[str]
             "etcd gateway": [etcd, "gateway", *start], "etcd grpc-proxy": [etcd, "grpc-proxy", *start]}
 
 
-def cell(rounds: list[dict[str, Any]]) -> str:
-    requests, elapsed_s, cpu_s = (sum(r[name] for r in rounds) for name in ("ok", "elapsed_s", "cpu_s"))
-    latency_us = statistics.median(r["p50_us"] for r in rounds)
-    return f"{requests / elapsed_s:,.0f} / {cpu_s / requests * 1e6:.1f} / {latency_us:,.0f}"
-
-
 def print_requests(args: argparse.Namespace, routes: list[Route]) -> None:
-    shapes = SHAPES[-1:] if args.gets else SHAPES
-    print("Requests per second / us of CPU per request / median latency in us. Gets are linearizable.")
+    print(rounds.caption(args.rounds, args.seconds), "Gets are linearizable.")
     print("The CPU time is the forwarder's, or that of the whole member where nothing is between.")
-    print("\n| request | member | between | " + " | ".join(f"{c} x {s}" for c, s in shapes) + " |")
-    print("| --- | --- | --- |" + " ---: |" * len(shapes))
+    print_head(["request", "member", "between"], ["per second", "p50, us", "CPU, us", "of the member's alone"])
     for workload in ("get",) if args.gets else ("get", "put"):
-        cells: list[list[str]] = [[] for _ in routes]
-        for connections, streams in shapes:
-            rounds = [[route.load("--workload", workload, "--duration", args.seconds, *KEYS, "--connections",
-                                  connections, "--streams", streams) for route in routes] for _ in range(args.rounds)]
-            for i, row in enumerate(cells):
-                row.append(cell([results[i] for results in rounds]))
-        for route, row in zip(routes, cells):
-            print(f"| {workload} | {route.name} | {' | '.join(row)} |", flush=True)
+        for connections, streams in SHAPES[-1:] if args.gets else SHAPES:
+            flags = ["--workload", workload, "--duration", args.seconds, *KEYS, "--connections", connections, "--streams", streams]
+            results = rounds.alternate(routes, args.rounds, operator.methodcaller("load", *flags))
+            alone: list[float] = []
+            for route, side in zip(routes, results):
+                cpu_us = [figures["cpu_s"] / figures["ok"] * 1e6 for figures in side]
+                alone = alone if route.process else cpu_us
+                print_row(f"{workload}, {connections}x{streams}", route.name,
+                          rounds.figure([figures["ok"] / figures["elapsed_s"] for figures in side]),
+                          rounds.figure(column(side, "p50_us")), rounds.figure(cpu_us),
+                          rounds.ratio(cpu_us, alone) if route.process else "")
 
 
 def print_watchers(args: argparse.Namespace, routes: list[Route]) -> None:
@@ -110,6 +107,7 @@ def print_watchers(args: argparse.Namespace, routes: list[Route]) -> None:
     print(f"\n{args.watchers:,} watchers of one key, each on a stream of its own, over 100 connections.\n")
     print("| member | between | watches at the member | events/s |\n| --- | --- | ---: | ---: |")
     idle_counts = [route.member_watches() for route in routes]  # etcd's grpc-proxy has watches of its own
+    watches = []
     for route, before in zip(routes, idle_counts):
         deadline = time.monotonic() + 10
         while route.member_watches() > before and time.monotonic() < deadline:  # those of the previous route
@@ -118,17 +116,19 @@ def print_watchers(args: argparse.Namespace, routes: list[Route]) -> None:
                               stdout=subprocess.PIPE) as idle:
             if idle.stdout is None or idle.stdout.readline().strip() != b"ready":
                 raise RuntimeError(f"{route.name}: the watchers were not created")
-            watches = route.member_watches() - before
+            watches.append(route.member_watches() - before)
             idle.communicate()
-        rate = route.load("--workload", "watch-fanout", "--duration", 2 * args.seconds, *shape)["event_rate"]
-        print(f"| {route.name} | {watches:,} | {rate:,.0f} |", flush=True)
+    results = rounds.alternate(routes, args.rounds,
+                               lambda route: route.load("--workload", "watch-fanout", "--duration", args.seconds, *shape))
+    for route, count, side in zip(routes, watches, results):
+        print_row(route.name, f"{count:,}", rounds.figure(column(side, "event_rate")))
 
 
 def compare(args: argparse.Namespace, conclave: str, bench: str) -> None:
     with tempfile.TemporaryDirectory(prefix="bench-gateway-", dir="/var/tmp") as directory, \
             contextlib.ExitStack() as stack:
         routes = []
-        for server in (Server("Conclave", conclave), Server("etcd", args.etcd)):
+        for server in [Server("Conclave", conclave), Server("etcd", args.etcd)][:1 if args.gets else 2]:
             member = Cluster(server, 1, f"{directory}/{server.name}", [])
             stack.callback(member.stop)
             member.start()
@@ -137,7 +137,7 @@ def compare(args: argparse.Namespace, conclave: str, bench: str) -> None:
                     routes.append(stack.enter_context(contextlib.closing(Route(name, member, command, bench))))
                     routes[-1].wait_ready()
             routes[-1].load("--fill", "--total", 1, "--streams", 100, *KEYS)
-        print(server.version() + "\n")
+        print(Server("etcd", args.etcd).version() + "\n")
         print_requests(args, routes)
         if not args.gets:
             print_watchers(args, [route for route in routes if "gateway" not in route.name])
@@ -148,10 +148,9 @@ def main() -> None:
     parser.add_argument("--conclave", metavar="PREFIX", help="where Conclave is installed")
     parser.add_argument("--etcd", default="/usr/bin/etcd", help="default: %(default)s")
     parser.add_argument("--only", choices=["gateway", "proxy"], default="")
-    parser.add_argument("--gets", action="store_true", help="only gets at 100 x 10")
+    parser.add_argument("--gets", action="store_true", help="only gets at 100 x 10, and only from Conclave")
     parser.add_argument("--watchers", type=int, default=10000)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=0.4, help="of one round with one gateway")
+    rounds.add_options(parser)
     args = parser.parse_args()
     args.etcd = os.path.abspath(args.etcd)
     path, load = find_conclave(args.conclave), find_program("conclave-bench")

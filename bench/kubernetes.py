@@ -9,15 +9,16 @@ compared. Sizes are in MB. bench/README.md explains the columns.
 
 import argparse
 import concurrent.futures
+import functools
 import os
-import statistics
 import threading
 import time
 
-from comparison import Figures, load, print_head, print_row, running
+import rounds
+from comparison import Figures, column, load, print_head, print_row, running
 from servers import Cluster, Server, cpu_ns, disk_mb, numbers
 
-KEYS, REQUESTS = 10_000, 180_000
+KEYS, REQUESTS = 10_000, 250_000
 RECLAIM_S = 180  # The longest wait for a server to stop writing.
 COLUMNS = {"rate": "requests/s", "p99_ms": "p99, ms", "cpu_us": "CPU, us", "peak_files": "peak files",
            "peak_in_use": "peak in use", "files": "final files", "in_use": "final in use", "device": "device",
@@ -82,7 +83,7 @@ class Compactor:
                 changed, written = time.monotonic(), processes_written_mb(pids)
 
 
-def measure(args: argparse.Namespace, server: Server, members: int, workload: str) -> Figures:
+def measure(args: argparse.Namespace, members: int, workload: str, server: Server) -> Figures:
     keys, requests = max(1, int(KEYS * args.scale)), max(1, int(REQUESTS * args.scale))
     data = f"--key-space {keys} --value-size {args.value_size} --random-values"
     with running(server, members, flags=args.flags) as cluster:
@@ -99,7 +100,8 @@ def measure(args: argparse.Namespace, server: Server, members: int, workload: st
                 compactor.stop.set()
             compacting.result()
         compactor.finish(args.quiet)
-        return {**compactor.sizes, "rate": result["rate"], "p99_ms": result["p99_us"] / 1000,
+        return {**compactor.sizes, "rate": result["rate"], "elapsed_s": result["elapsed_s"],
+                "p99_ms": result["p99_us"] / 1000,
                 "cpu_us": (cpu_ns(pids) - cpu) / 1000 / requests,
                 "device": device_written_mb(cluster.directory) - device,
                 "processes": processes_written_mb(pids) - processes}
@@ -119,7 +121,7 @@ def main() -> None:
     parser.add_argument("--only", choices=("put", "update"), action="append", help="default: both")
     parser.add_argument("--members", type=int, action="append", help="may be repeated; default: 1 and 3")
     parser.add_argument("--scale", type=float, default=1, help=f"multiplies {KEYS} keys and {REQUESTS} requests")
-    parser.add_argument("--rounds", type=int, default=1, help="servers alternate, and medians are printed")
+    rounds.add_options(parser, timed=False)
     parser.add_argument("--value-size", type=int, default=6000, help="default: %(default)s")
     parser.add_argument("--connections", type=int, default=10, help="default: %(default)s")
     parser.add_argument("--streams", type=int, default=10, help="per connection; default: %(default)s")
@@ -128,16 +130,17 @@ def main() -> None:
     parser.add_argument("--flags", default="", help="more flags for every server")
     args = parser.parse_args()
     print_head(["workload", "members", "server"], list(COLUMNS.values()))
+    lengths = []
     for members in args.members or (1, 3):
         for workload in args.only or ("put", "update"):
-            rounds = [[measure(args, server, members, workload) for server in args.server] for _ in range(args.rounds)]
-            medians = [{name: statistics.median(r[name] for r in runs) for name in COLUMNS} for runs in zip(*rounds)]
-            for server, row in zip(args.server, medians):
-                print_row(workload, str(members), server.name,
-                          *(f"{row[name]:,.{1 if name == 'p99_ms' else 0}f}" for name in COLUMNS))
-            for server, row in zip(args.server[1:], medians[1:]):
+            results = rounds.alternate(args.server, args.rounds, functools.partial(measure, args, members, workload))
+            for server, side in zip(args.server, results):
+                print_row(workload, str(members), server.name, *(rounds.figure(column(side, name)) for name in COLUMNS))
+                lengths += column(side, "elapsed_s")
+            for server, side in zip(args.server[1:], results[1:]):
                 print_row(workload, str(members), f"{args.server[0].name} / {server.name}",
-                          *(f"{medians[0][name] / row[name]:.2f}" if row[name] else "-" for name in COLUMNS))
+                          *(rounds.ratio(column(results[0], name), column(side, name)) for name in COLUMNS))
+    print(f"\n{rounds.caption(args.rounds, min(lengths))} The longest took {max(lengths):.0f} s.")
 
 
 if __name__ == "__main__":

@@ -38,7 +38,8 @@ def by_server(label: str, column: str) -> Bars:
 
 
 def draw(name: str, title: str, bars: Bars, logarithmic: bool = False) -> None:
-    data = "".join("|".join(bar).replace(",", "") + "\n" for bar in bars)
+    medians = [(label, ours.split()[0], theirs.split()[0]) for label, ours, theirs in bars]  # without their spreads
+    data = "".join("|".join(bar).replace(",", "") + "\n" for bar in medians)
     scale = "set logscale y; set yrange [1:]" if logarithmic else "set yrange [0:]"
     script = f'$bars <<END\n{data}END\nset title "{title}"\n{scale}\n{SCRIPT}'
     (DOCS / "plots" / f"{name}.svg").write_text(subprocess.check_output(["gnuplot"], input=script, text=True))

@@ -3,8 +3,8 @@
 
     bench/single.py --conclave PREFIX --etcd "$(bench/fetch_etcd35.sh)"
 
-All servers run at once and take turns in short bursts, so that a change of the machine's speed hits
-them alike. Each figure is the median of the bursts. The part "redis" needs the package redis-server.
+All servers run at once and take turns, so that a change of the machine's speed hits them alike.
+The part "redis" needs the package redis-server.
 """
 
 import argparse
@@ -14,45 +14,42 @@ import functools
 import glob
 import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from comparison import Figures, load, options, print_head, print_row, running, servers_of
+import rounds
+from comparison import Figures, column, load, options, print_head, print_row, running, servers_of, wait_quiet
 from servers import Certificates, Cluster, cpu_ns, free_ports, numbers
 
 WORKLOADS = {"put": "put", "txn": "txn", "get": "get", "serializable get": "get-serializable",
              "keep-alive": "lease-keepalive"}
 KEYS = 10_000
-IDLE_S = 10
 
 
-def in_turns(bursts: Sequence[Callable[[], Figures]], rounds: int) -> list[Figures]:
-    results = [[burst() for burst in bursts] for _ in range(rounds)]
-    return [{name: statistics.median(figures[name] for figures in column)
-             for name in ("rate", "p50_us", "p99_us", "cpu_us")} for column in zip(*results, strict=True)]
-
-
-def cells(figures: Figures) -> list[str]:
-    return [f"{figures[name]:,.0f}" for name in ("p50_us", "p99_us", "cpu_us")]
+def cells(results: list[Figures]) -> list[str]:
+    return [rounds.figure(column(results, name)) for name in ("p50_us", "p99_us", "cpu_us")]
 
 
 def compare_at(args: argparse.Namespace, clusters: list[Cluster], place: str, members: list[int]) -> None:
-    for title, workload in WORKLOADS.items():
-        flags = f"--workload {workload} --key-space {KEYS} --duration 0.1"
-        results = in_turns([functools.partial(load, cluster, flags, member)
-                            for cluster, member in zip(clusters, members, strict=True)], args.rounds)
-        print_row(title, place, *(cell for figures in results for cell in cells(figures)),
-                  f"{results[0]['rate'] / results[-1]['rate']:.1f}")
+    def measure(workload: str, i: int) -> Figures:
+        wait_quiet(*clusters)
+        return load(clusters[i], f"--workload {workload} --key-space {KEYS} --duration {args.seconds}", members[i])
+
+    for title in args.request or WORKLOADS:
+        results = rounds.alternate(range(len(clusters)), args.rounds, functools.partial(measure, WORKLOADS[title]))
+        print_row(title, place, *(cell for side in results for cell in cells(side)),
+                  rounds.ratio(column(results[0], "rate"), column(results[-1], "rate")))
 
 
 def one_client(args: argparse.Namespace) -> None:
-    columns = [column for server in servers_of(args) for column in (f"{server.name} p50", "p99", "CPU")]
+    columns = [title for server in servers_of(args) for title in (f"{server.name} p50", "p99", "CPU")]
     print_head(["request", "at"], [*columns, "rate ratio"])
     for tls, size in (False, 1), (False, 3), (True, 1), (True, 3):
+        if args.tls not in (None, "yes" if tls else "no"):
+            continue
         with contextlib.ExitStack() as stack:
             certificates = Certificates(stack.enter_context(tempfile.TemporaryDirectory())) if tls else None
             clusters = [stack.enter_context(running(server, size, certificates)) for server in servers_of(args)]
@@ -81,70 +78,85 @@ def redis_server() -> Iterator[tuple[int, int]]:
             process.terminate()
 
 
-def redis_burst(port: int, pid: int, connections: int, streams: int, total: int) -> Figures:
-    before = cpu_ns([pid])
-    command = f"redis-benchmark -p {port} -t set -d 256 -r {KEYS} -c {connections} -P {streams} -n {total} --csv"
-    row = next(csv.DictReader(subprocess.check_output(command.split(), text=True).splitlines()))
-    return {"rate": float(row["rps"]), "p50_us": 1000 * float(row["p50_latency_ms"]),
-            "p99_us": 1000 * float(row["p99_latency_ms"]), "cpu_us": (cpu_ns([pid]) - before) / 1000 / total}
+def redis_round(port: int, pid: int, connections: int, streams: int, seconds: float) -> Figures:
+    """redis-benchmark takes only a number of requests, so it is repeated with more until it lasts long enough."""
+    total = 100 * connections * streams
+    while True:
+        before = cpu_ns([pid])
+        command = f"redis-benchmark -p {port} -t set -d 256 -r {KEYS} -c {connections} -P {streams} -n {total} --csv"
+        row = next(csv.DictReader(subprocess.check_output(command.split(), text=True).splitlines()))
+        rate = float(row["rps"])
+        if total / rate >= seconds:
+            return {"rate": rate, "p50_us": 1000 * float(row["p50_latency_ms"]),
+                    "p99_us": 1000 * float(row["p99_latency_ms"]), "cpu_us": (cpu_ns([pid]) - before) / 1000 / total}
+        total = int(rate * seconds * 1.3) + connections * streams
 
 
-def put_burst(cluster: Cluster, flags: str, syncs_us: list[float]) -> Figures:
-    """Also appends the mean time of the log's syncs during the burst."""
+def put_round(cluster: Cluster, flags: str) -> Figures:
+    """Adds the mean time of the log's syncs."""
     before = cluster.wal_syncs(0)
     figures = load(cluster, flags)
     after = cluster.wal_syncs(0)
-    syncs_us.append(1e6 * (after["sum"] - before["sum"]) / (after["count"] - before["count"]))
-    return figures
+    wait_quiet(cluster)
+    return {**figures, "sync_us": 1e6 * (after["sum"] - before["sum"]) / (after["count"] - before["count"])}
 
 
 def redis(args: argparse.Namespace) -> None:
-    print_head(["puts", "server"], ["per second", "p50", "p99", "CPU", "mean sync"])
+    print_head(["puts", "server"], ["per second", "p50", "p99", "CPU", "mean sync", "rate ratio", "CPU ratio"])
     conclave = servers_of(args)[0]
     with running(conclave, 1) as plain, running(conclave, 1, flags="--busy-poll 400us") as polling, \
             redis_server() as (port, pid):
-        for connections, streams, total in (1, 1, 500), (100, 1, 15_000), (100, 10, 50_000):
-            flags = f"--key-space {KEYS} --connections {connections} --streams {streams} --total {total}"
+        for connections, streams in (1, 1), (100, 1), (100, 10):
+            flags = f"--key-space {KEYS} --connections {connections} --streams {streams} --duration {args.seconds}"
             clusters = {"Conclave": plain, **({"Conclave, `busy-poll: 400us`": polling} if connections == 1 else {})}
-            syncs: dict[str, list[float]] = {name: [] for name in clusters}
-            bursts = [functools.partial(put_burst, cluster, flags, syncs[name]) for name, cluster in clusters.items()]
-            bursts.append(functools.partial(redis_burst, port, pid, connections, streams, total))
-            for name, figures in zip([*clusters, "Redis"], in_turns(bursts, args.rounds), strict=True):
-                print_row(f"{connections}x{streams}", name, f"{figures['rate']:,.0f}", *cells(figures),
-                          f"{statistics.median(syncs[name]):,.0f}" if name in syncs else "")
+            sides: list[Callable[[], Figures]] = [functools.partial(put_round, c, flags) for c in clusters.values()]
+            sides.append(functools.partial(redis_round, port, pid, connections, streams, args.seconds))
+            results = rounds.alternate(sides, args.rounds, lambda side: side())
+            for name, side in zip([*clusters, "Redis"], results, strict=True):
+                ours = [rounds.figure(column(side, "sync_us")),
+                        *(rounds.ratio(column(side, f), column(results[-1], f)) for f in ("rate", "cpu_us"))
+                        ] if name in clusters else [""] * 3
+                print_row(f"{connections}x{streams}", name, rounds.figure(column(side, "rate")), *cells(side), *ours)
 
 
-def idle_cost(cluster: Cluster) -> list[str]:
-    """Of the leader, which has the most to do. A thread wakes up once for each time that it slept."""
-    pids = cluster.pids(cluster.leader())
+def idle_costs(args: argparse.Namespace, clusters: Sequence[Cluster]) -> list[list[str]]:
+    """Of the leaders, which have the most to do, all at once. A thread wakes up once for each time that it slept."""
+    leaders = [cluster.pids(cluster.leader()) for cluster in clusters]
 
-    def sleeps() -> int:
+    def totals(pids: list[int]) -> tuple[float, float]:
         return sum(dict(numbers(path)).get("voluntary_ctxt_switches", 0)
-                   for pid in pids for path in glob.glob(f"/proc/{pid}/task/*/status"))
+                   for pid in pids for path in glob.glob(f"/proc/{pid}/task/*/status")), cpu_ns(pids) / 1e7
 
-    time.sleep(2)
-    slept, used = sleeps(), cpu_ns(pids)
-    time.sleep(IDLE_S)
-    return [f"{(sleeps() - slept) / IDLE_S:.0f}", f"{(cpu_ns(pids) - used) / 1e7 / IDLE_S:.2f}"]
+    samples = []
+    for pause in 2, *[args.seconds] * args.rounds:
+        time.sleep(pause)
+        samples.append([totals(pids) for pids in leaders])
+    return [[rounds.figure([(b[k] - a[k]) / args.seconds for a, b in zip(series, series[1:])]) for k in (0, 1)]
+            for series in zip(*samples)]
 
 
 def idle(args: argparse.Namespace) -> None:
     print_head(["idle", "server"], ["wake-ups/s", "CPU, %", "with a lease: wake-ups/s", "CPU, %"])
-    for size, title in (1, "one member"), (3, "leader of three"):
-        for server in servers_of(args):
-            with running(server, size) as cluster:
-                load(cluster, "--workload get --total 1000")
-                empty = idle_cost(cluster)
-                cluster.call(0, "lease/grant", {"TTL": 3600})
-                print_row(title, server.name, *empty, *idle_cost(cluster))
+    with contextlib.ExitStack() as stack:
+        clusters = [stack.enter_context(running(server, size)) for size in (1, 3) for server in servers_of(args)]
+        for cluster in clusters:
+            load(cluster, "--workload get --total 1000")
+        empty = idle_costs(args, clusters)
+        for cluster in clusters:
+            cluster.call(0, "lease/grant", {"TTL": 3600})
+        for cluster, without, with_lease in zip(clusters, empty, idle_costs(args, clusters), strict=True):
+            print_row("one member" if cluster.members == 1 else "leader of three", cluster.server.name, *without, *with_lease)
 
 
 def main() -> None:
     parts = {part.__name__: part for part in (one_client, redis, idle)}
     parser = options(__doc__)
     parser.add_argument("--only", choices=parts, action="append", help="may be repeated; default: all")
-    parser.add_argument("--rounds", type=int, default=15, help="default: %(default)s")
+    parser.add_argument("--request", choices=WORKLOADS, action="append", help="of one client; may be repeated; default: all")
+    parser.add_argument("--tls", choices=("no", "yes"), help="of one client; default: both")
+    rounds.add_options(parser)
     args = parser.parse_args()
+    print(rounds.caption(args.rounds, args.seconds))
     for name in args.only or parts:
         parts[name](args)
 

@@ -15,8 +15,9 @@ import signal
 import subprocess
 import time
 
+import rounds
 from comparison import generator, load, options, print_head, print_row, running, servers_of
-from servers import Cluster, cpu_ns, signal_all
+from servers import Cluster, Server, cpu_ns, signal_all
 
 COUNT_ALL = {"key": base64.b64encode(b"bench/").decode(), "range_end": base64.b64encode(b"bench0").decode(),
              "count_only": True}
@@ -53,7 +54,7 @@ def wait_for_worst_moment(cluster: Cluster) -> None:
         time.sleep(0.01)
 
 
-def measure(cluster: Cluster, keys: int) -> None:
+def measure(cluster: Cluster, keys: int) -> list[float]:
     puts = f"--key-space {keys} --random-values --connections 100 --streams 10"
     load(cluster, f"{puts} --fill --shuffle --total 100000")
     memory = cluster.memory()
@@ -63,17 +64,24 @@ def measure(cluster: Cluster, keys: int) -> None:
         wait_for_worst_moment(cluster)
         signal_all(cluster.pids(), signal.SIGKILL)
     _, after_kill, cpu = restart(cluster, keys)
-    print_row(cluster.server.name, f"{memory['pss_mb']:,.0f}", *(f"{s:.1f}" for s in (stop, after_stop, after_kill, cpu)))
+    return [memory["pss_mb"], stop, after_stop, after_kill, cpu]
 
 
 def main() -> None:
     parser = options(__doc__)
     parser.add_argument("--keys", type=int, default=10_000_000, help="default: %(default)s")
+    rounds.add_options(parser, timed=False)
     args = parser.parse_args()
-    print_head(["server"], ["PSS, MB", "clean stop, s", "start after it, s", "start after a kill, s", "its CPU, s"])
-    for server in servers_of(args):
+
+    def one_round(server: Server) -> list[float]:
         with running(server, 1) as cluster:
-            measure(cluster, args.keys)
+            return measure(cluster, args.keys)
+
+    results = rounds.alternate(servers_of(args), args.rounds, one_round)
+    print(rounds.caption(args.rounds))
+    print_head(["server"], ["PSS, MB", "clean stop, s", "start after it, s", "start after a kill, s", "its CPU, s"])
+    for server, side in zip(servers_of(args), results):
+        print_row(server.name, *map(rounds.figure, zip(*side)))
 
 
 if __name__ == "__main__":

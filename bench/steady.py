@@ -17,8 +17,9 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
+import rounds
 from comparison import Figures, generator, load, load_beside, options, print_head, print_row, running, servers_of
-from servers import Cluster, free_ports
+from servers import Cluster, Server, free_ports
 
 # Where the kernel groups processes by session, a nice value counts only if the session has it too.
 ELSEWHERE = ["sh", "-c", 'echo 19 >/proc/self/autogroup; exec nice -n 19 "$@"', "sh"]
@@ -30,12 +31,11 @@ def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def slowest_sync(before: dict[str, float], after: dict[str, float]) -> str:
-    """The bucket of the histogram, in ms. It shows whether the slowest put waited for the disk."""
+def slowest_sync(before: dict[str, float], after: dict[str, float]) -> float:
+    """The upper bound of its bucket of the histogram, in ms. It shows whether the slowest put waited for the disk."""
     added = {name: after[name] - before[name] for name in after if name != "sum"}
     count = added.pop("count")
-    bound = 1000 * min(float(name) for name in added if added[name] == count)
-    return f"{bound // 2:.0f}-{bound:.0f}"
+    return 1000 * min(float(name) for name in added if added[name] == count)
 
 
 class Jobs:
@@ -44,6 +44,7 @@ class Jobs:
     def __init__(self, args: argparse.Namespace, cluster: Cluster) -> None:
         self.args = args
         self.cluster = cluster
+        self.rows: dict[str, list[float]] = {}
         self.keys = f"--key-space {max(1, self.scaled(args.keys))} --random-values"
         self.puts = f"{self.keys} --workload put --connections 10 --streams 100 --rate {args.rate}"
 
@@ -72,10 +73,8 @@ class Jobs:
             yield
             took = time.monotonic() - start
             time.sleep(max(1.0, self.args.seconds - took))  # A server may go on working after its answer.
-        print_row(title, self.cluster.server.name, f"{took:.1f}",
-                  *(f"{us / 1000:,.1f}" for us in (usual["p99_us"], beside["p99_us"], beside["max_us"])),
-                  slowest_sync(syncs, self.cluster.wal_syncs(0)), f"{beside['cpu_us']:,.0f}",
-                  str(sum(beside["errors"].values())))
+        self.rows[title] = [took, *(us / 1000 for us in (usual["p99_us"], beside["p99_us"], beside["max_us"])),
+                            slowest_sync(syncs, self.cluster.wal_syncs(0)), beside["cpu_us"], sum(beside["errors"].values())]
 
     def restart(self, command: list[str]) -> None:
         self.cluster.processes[0].terminate()
@@ -188,18 +187,27 @@ def main() -> None:
     parser.add_argument("--settle", type=float, default=10, help="seconds of rest after filling; default: %(default)s")
     parser.add_argument("--lease-ttl", type=int, default=70, help="must outlast the granting; default: %(default)s")
     parser.add_argument("--wal-in", metavar="DIR", help="keeps the log away from the keyspace's disk")
+    rounds.add_options(parser, timed=False)
     args = parser.parse_args()
     if args.keys < 10_000 and not args.single_puts:
         parser.error("fewer than 10,000 keys need --single-puts")
     wanted = [name for name in JOBS if not args.only or name in args.only]
-    print_head(["job", "server"], ["takes, s", "usual p99", "p99", "slowest", "slowest sync", "CPU, us", "errors"])
-    for server in servers_of(args):
+
+    def measure(server: Server) -> dict[str, list[float]]:
         with tempfile.TemporaryDirectory(dir=args.wal_in) as directory, \
                 running(server, 1, flags=f"--wal-dir {directory}/wal" if args.wal_in else "") as cluster:
             jobs = Jobs(args, cluster)
             jobs.fill(10_000_000 if "compaction" in wanted else 0)
             for name in wanted:
                 JOBS[name](jobs)
+            return jobs.rows
+
+    results = rounds.alternate(servers_of(args), args.rounds, measure)
+    print(rounds.caption(args.rounds))
+    print_head(["job", "server"], ["takes, s", "usual p99", "p99", "slowest", "syncs below", "CPU, us", "errors"])
+    for title in results[0][0]:
+        for server, side in zip(servers_of(args), results):
+            print_row(title, server.name, *map(rounds.figure, zip(*(rows[title] for rows in side))))
 
 
 if __name__ == "__main__":
