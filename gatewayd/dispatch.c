@@ -135,6 +135,7 @@ static void run_call(void *backend, struct server_call *base)
 
     call->gw = backend;
     call->backend.peer = http_req_peer(base->request->http);
+    call->backend.request = base->request;
     call->backend.key_tag = server_key_tag(base->request->http);
     call->handler = handlers[base->method->index];
     call->backend.partial_service = call->auth_waiter.partial_service =

@@ -91,6 +91,7 @@ int gatewayd_init(void *state, struct daemon *d)
         .v2_wait_ops = &v2_wait_backend_ops,
         .report_ops = &gather_backend_ops,
         .on_auth_changed = on_auth_changed,
+        .on_waits_for_room = server_request_step_aside,
         .on_lease_ended = on_lease_ended,
         .on_stages = slow_requests_on_stages,
         .user = gw,

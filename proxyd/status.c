@@ -146,6 +146,7 @@ static void put_metrics(const struct proxyd *p, struct buf *b)
     limits_put_metrics(b, LIMIT_SCOPE_SERVER);
     server_put_audit_metrics(p->server, b);
     server_put_securing_metrics(p->server, b);
+    server_put_schedule_metrics(p->server, b);
     budget_put_metrics(b);
     metrics_process(b, "proxyd");
 }

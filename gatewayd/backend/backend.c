@@ -442,6 +442,8 @@ static bool admit_response(struct backend *b, struct backend_call *call, uint64_
         budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
                      call->peer, on_room))
         return true;
+    if (call->request != NULL)
+        b->args.on_waits_for_room(call->request);
     ipc_link_send(b->stored, PROTO_CANCEL, call->id, BYTES_EMPTY);
     hmap_remove(&b->calls_by_id, call->id); /* the parts that are on their way find no call */
     call->id = ++b->next_id;

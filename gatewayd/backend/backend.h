@@ -34,6 +34,7 @@ struct backend;
 struct backend_call;
 struct buf;
 struct loop;
+struct server_request;
 
 /*
  * Part of an answer, or its end. `outcome` 0: `part` is the next piece of a response message of
@@ -62,7 +63,8 @@ struct backend_call {
     uint64_t deadline_ns;  /* loop clock; 0: the request timeout alone */
     bool patient;          /* no request timeout: the deadline alone, or none */
     const char *peer;      /* the client's address, for the log; may be NULL */
-    uint64_t key_tag;      /* of the client's managed key, so that the leader can refuse it; or 0 */
+    struct server_request *request; /* the client's; may be NULL */
+    uint64_t key_tag; /* of the client's managed key, so that the leader can refuse it; or 0 */
     enum member_service partial_service; /* A read is also sent while stored serves only this. */
     /* the backend's */
     struct backend *owner;
@@ -100,6 +102,7 @@ struct backend_args {
     void (*on_change)(void *user); /* links or raft status changed; may be NULL */
     /* identities handed out are not good any more; may be NULL */
     void (*on_auth_changed)(void *user);
+    void (*on_waits_for_room)(struct server_request *request); /* for calls that have one */
     /* `message` is a proto_lease_end; may be NULL */
     void (*on_lease_ended)(void *user, struct bytes message);
     void (*on_stages)(void *user, uint64_t id, struct bytes body); /* for backend_ask_stages */

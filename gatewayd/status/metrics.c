@@ -412,6 +412,7 @@ static void render(struct scrape *s)
     put_scrapes(b, s->base.gw);
     limits_put_metrics(b, LIMIT_SCOPE_SERVER);
     server_put_audit_metrics(s->base.gw->server, b);
+    server_put_schedule_metrics(s->base.gw->server, b);
     budget_put_metrics(b);
     metrics_process(b, "gatewayd");
     metrics_member_process(b);

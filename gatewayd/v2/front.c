@@ -101,6 +101,7 @@ static struct v2_call *call_new(struct gatewayd *gw, struct http_req *req)
     call->task.ops = &call_ops;
     call->gw = gw;
     call->req = req;
+    call->backend.request = server_request_of(req);
     call->backend.key_tag = server_key_tag(req);
     call->path = plain_path(req, &call->path_text);
     server_request_of(req)->state = &call->task;

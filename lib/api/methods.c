@@ -35,6 +35,7 @@ enum {
     REVISION = METHOD_REVISION,
     BLOCKS = METHOD_BLOCKS,
     NAMESPACE = METHOD_NAMESPACE,
+    DIRECT = METHOD_DIRECT,
 };
 
 #define METHOD(id, service, rpc, kind, rule, bits, ...)                                            \

@@ -425,6 +425,11 @@ const char *http_req_peer(const struct http_req *req)
     return req->conn->peer;
 }
 
+const void *http_req_connection(const struct http_req *req)
+{
+    return req->conn;
+}
+
 const char *http_req_peer_cn(const struct http_req *req)
 {
     return req->conn->transport.ops->peer_cn(&req->conn->transport);

@@ -215,6 +215,7 @@ void http_req_set_secret(struct http_req *req);
 void http_req_set_prefixed(struct http_req *req);
 uint64_t http_req_start_ms(const struct http_req *req); /* loop clock; when its headers came */
 const char *http_req_peer(const struct http_req *req);  /* "127.0.0.1:1234", "[::1]:1234", "unix" */
+const void *http_req_connection(const struct http_req *req); /* only tells connections apart */
 /* Common name of the client's verified certificate; NULL: none, or no TLS. */
 const char *http_req_peer_cn(const struct http_req *req);
 const struct tls_stream *http_req_tls(const struct http_req *req); /* NULL: no TLS */

@@ -110,7 +110,7 @@ static void record_call(const struct server_request *r, const struct server_call
         record.result = AUDIT_DENIED;
     /* Nothing was attempted, or the steps have said it all. */
     if (record.result != AUDIT_DENIED &&
-        (!c->has_run || (c->audit.has_steps && c->audit.step == NULL)))
+        (!r->has_started || (c->audit.has_steps && c->audit.step == NULL)))
         return;
     if (effects == NULL)
         effects = effects_of(r->server->audit, method, c->audit.reply);

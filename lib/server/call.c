@@ -128,8 +128,6 @@ static struct bytes token_of(const struct server_call *call)
 
 void call_run(struct server_call *call, struct bytes message)
 {
-    struct server *s = server_of(call);
-
     if (server_call_is_late(call)) {
         server_call_fail(call, OUT_TIMEOUT);
         return;
@@ -147,7 +145,7 @@ void call_run(struct server_call *call, struct bytes message)
         server_call_waits(call);
     else
         count_received(call, message.len);
-    s->ops->calls.run(s->backend, call);
+    schedule_call(call);
 }
 
 void call_message(struct server_call *call, struct bytes message)
@@ -393,7 +391,7 @@ void call_on_closed(void *backend, struct server_request *r)
     if (!call->ended)
         mark_ended(call, GRPC_CANCELED);
     server_request_finish(r);
-    if (call->has_run)
+    if (r->has_started)
         r->server->ops->calls.on_closed(call);
     call->writer->closed(call);
     loop_timer_free(call->deadline_timer);

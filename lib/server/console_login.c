@@ -82,7 +82,7 @@ static void pass_on(struct server_request *r, const struct console_login *login)
     void *backend = r->server->backend;
 
     if (login->is_buffered)
-        r->front->on_request(backend, r);
+        schedule_http(r);
     if (login->held.len != 0)
         r->front->on_data(backend, r, buf_bytes(&login->held));
     if (login->has_ended && !r->is_finished)

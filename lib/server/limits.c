@@ -88,6 +88,8 @@ static const struct {
         "refused a request: those that wait for raftd or stored exceed", "bytes"},
     [LIMIT_AUTH_QUEUE] = {LIMIT_SCOPE_STORED, "auth-queue",
         "refused a login:", "passwords or tokens wait for a worker"},
+    [LIMIT_WAITING_BYTES] = {LIMIT_SCOPE_SERVER, "waiting-bytes",
+        "refused a request of the longest queue: those that wait for their turn exceed", "bytes"},
     [LIMIT_PROXY_WATCHES] = {LIMIT_SCOPE_SERVER, "proxy-watches",
         "ended a stream with more than", "watches"},
     [LIMIT_PROXY_KEEP_ALIVES] = {LIMIT_SCOPE_SERVER, "proxy-keep-alives",

@@ -214,7 +214,7 @@ static void on_request(void *user, struct http_req *req)
     if (UNLIKELY(r->login != NULL))
         console_login_hold(r, CONSOLE_LOGIN_REQUEST, BYTES_EMPTY);
     else
-        r->front->on_request(r->server->backend, r);
+        schedule_http(r);
 }
 
 static void on_too_large(void *user, struct http_req *req)

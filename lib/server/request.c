@@ -61,6 +61,8 @@ void server_request_finish(struct server_request *r)
     if (r->is_finished)
         return;
     r->is_finished = true;
+    if (r->lane != NULL)
+        schedule_leave(r, 0);
     if (UNLIKELY(log_enabled(LOG_LEVEL_DEBUG)))
         log_finished(r);
     audit_request_finished(r);

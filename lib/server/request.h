@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/api/methods.h"
+#include "lib/fair/lane.h"
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 
@@ -30,6 +31,8 @@ struct server;
 /* A proxy marks the requests of its console with this field. Any client can send it too, so it
  * grants nothing. */
 #define SERVER_CONSOLE_FIELD "x-conclave-console"
+/* A proxy says here for how many microseconds it has held a request back. */
+#define SERVER_WAITED_FIELD "x-conclave-waited"
 
 #define SERVER_READ_ONLY_TEXT "the console is read-only (console: read-only)"
 
@@ -66,7 +69,10 @@ struct server_request {
     bool has_sent;       /* the backend's on_sent has run */
     bool is_refused;     /* by a rule of this server, and not by a backend's permissions */
     bool is_forwarded;   /* to a member, which records it in its own audit log */
+    bool has_started;    /* it has had its turn */
     bool is_finished;
+    struct lane *lane; /* schedule.h; NULL while it is in none */
+    struct ticket ticket;
     uint64_t v2_number; /* for the audit log: the index of a v2 write, or the ID of a new member */
     struct bytes v2_change; /* likewise: what a PUT of a v2 user or role sets, grants or revokes */
     bool v2_is_recursive;   /* likewise: a DELETE also removes what is below its key */
@@ -150,6 +156,10 @@ bool server_request_user_field(const struct server_request *r, struct buf *text,
 /* The same for SERVER_INCARNATION_FIELD. */
 bool server_request_incarnation_field(const struct server_request *r, struct buf *text,
                                       struct http_header *ret);
+
+/* The request now waits for something else than the cluster, so another may have its place in the
+ * window (schedule.h). */
+void server_request_step_aside(struct server_request *r);
 
 /* Runs the completion hook, unless it has run. The functions below and the end of a call do this;
  * for other responses the pipeline does it when the exchange closes. */

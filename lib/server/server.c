@@ -54,6 +54,7 @@ struct server *server_new(struct loop *loop, const struct server_conf *conf,
     s->ops = ops;
     s->backend = backend;
     s->audit = audit_new(loop);
+    s->schedule = schedule_new(loop);
     s->trusted_proxies = trusted_proxies_new(conf->trusted_proxies);
     list_init(&s->waiting_calls);
     server_call_stats_init(&s->stats);
@@ -70,6 +71,7 @@ void server_free(struct server *s)
     budget_stop();
     http_server_free(s->clients);
     http_server_free(s->metrics);
+    schedule_free(s->schedule);
     loop_timer_free(s->trust_check);
     tls_context_free(s->tls);
     tls_context_free(s->console_tls);

@@ -149,6 +149,7 @@ void server_stop(struct server *s, void (*done)(void *backend));
 
 const struct http_counters *server_counters(const struct server *s); /* without the metrics ports */
 void server_put_audit_metrics(const struct server *s, struct buf *out);
+void server_put_schedule_metrics(const struct server *s, struct buf *out);
 void server_put_securing_metrics(const struct server *s, struct buf *out);
 /* Whether other hosts can reach a client port without a certificate. */
 bool server_has_open_port(const struct server *s);

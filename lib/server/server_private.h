@@ -4,6 +4,7 @@
 
 #include "lib/log/log_pace.h"
 #include "lib/server/call.h"
+#include "lib/server/schedule.h"
 #include "lib/server/server.h"
 #include "lib/server/slow_line.h"
 #include "lib/server/uncertified.h"
@@ -24,6 +25,7 @@ struct server {
     const char *run_dir;             /* borrowed; NULL before server_start */
     struct tls_context *console_tls; /* asks for no client certificate; NULL: not needed */
     struct audit *audit;
+    struct schedule *schedule;
     struct trusted_proxies *trusted_proxies;
     struct uncertified uncertified;
     bool has_open_port;
@@ -49,6 +51,8 @@ static inline bool server_console_port_is_wider(const struct server *s)
 
 static inline void server_request_count_sent(struct server_request *r, size_t len)
 {
+    if (r->lane != NULL)
+        schedule_leave(r, len);
     if (r->server->ops->on_sent != NULL)
         r->server->ops->on_sent(r->server->backend, r, len);
     r->has_sent = true;

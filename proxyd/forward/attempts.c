@@ -78,7 +78,10 @@ static void on_room(struct budget_claim *claim)
 
 bool attempts_claim(struct attempts *a, size_t bytes)
 {
-    return budget_claim(&a->claim, bytes, http_req_peer(a->request->http), on_room);
+    if (budget_claim(&a->claim, bytes, http_req_peer(a->request->http), on_room))
+        return true;
+    server_request_step_aside(a->request);
+    return false;
 }
 
 static void on_progress_timer(void *user)

@@ -42,7 +42,7 @@ struct attempt_ops {
 /* Embedded in its owner, who sets the first four fields and zeroes the rest. */
 struct attempts {
     struct proxyd *p;
-    const struct server_request *request;
+    struct server_request *request;
     const struct attempt_ops *ops;
     enum attempt_order order;
     struct endpoint *at;        /* of the latest attempt */

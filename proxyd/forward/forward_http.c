@@ -60,6 +60,7 @@ static void begin(struct forward *f)
     struct bytes collected = buf_bytes(&f->response);
 
     f->begun = true;
+    server_request_step_aside(f->request);
     http_call_set_repeatable(f->upstream, f->waits);
     http_respond_begin(f->req, http_call_status(f->upstream), fields.list, fields.count);
     http_respond_data(f->req, &collected, 1);

@@ -22,8 +22,11 @@ def metric(member, name):
     return next(int(line.split()[-1]) for line in ask(member, "/metrics")[1].splitlines() if line.startswith(name))
 
 
-def waiting(member):
-    return metric(member, "conclave_stored_auth_queue_length")
+def waiting(member, proxy=None):
+    """For a hash, or for their turn at the member or the proxy."""
+    text = ask(member, "/metrics")[1] + (ask(proxy, "/proxy/metrics")[1] if proxy else "")
+    return sum(int(line.split()[-1]) for line in text.splitlines()
+               if line.startswith(("conclave_stored_auth_queue_length", "conclave_requests_waiting")))
 
 
 @contextlib.contextmanager
@@ -88,8 +91,8 @@ def drains(target):
             for name, callers in kinds.items():
                 before = metric(m, "conclave_stored_auth_queue_dropped_total")
                 with callers(node):
-                    until(f"{name}: a queue", lambda: waiting(m) > CALLERS * 3 // 4)
-                until(f"{name}: no queue", lambda: waiting(m) == 0)
+                    until(f"{name}: a queue", lambda: waiting(m, proxies.members[0]) > CALLERS * 3 // 4)
+                until(f"{name}: no queue", lambda: waiting(m, proxies.members[0]) == 0)
                 dropped = metric(m, "conclave_stored_auth_queue_dropped_total") - before
                 if dropped == 0:
                     raise Failure(f"{name} at {node.client_url}: every password was hashed")
@@ -111,7 +114,7 @@ def overtakes(target):
             must(m, "--user=root:pw", "--dial-timeout=30s", "get", "k")
             if waiting(m) == 0:
                 raise Failure("the login waited for the whole backlog")
-            with http_callers(m, json_login, 300):
-                until("the log names the limit", lambda: "auth-queue" in m.log())
+        with http_callers(m, v2_login, 1200):  # These wait in stored.
+            until("the log names the limit", lambda: "auth-queue" in m.log())
         cluster.stop()
     return "and the queue is bounded"

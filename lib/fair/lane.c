@@ -1,0 +1,164 @@
+/* See lane.h. */
+#include "lib/fair/lane.h"
+
+#include <assert.h>
+
+enum {
+    /* A connection's responses then leave in batches, which saves system calls. */
+    QUANTUM_MAX = 128 * LANE_REQUEST_COST,
+    SLOWNESS_MAX = 32, /* A stall must not put its victims deep in debt. */
+    RESERVE_COST_MAX = 32 * LANE_REQUEST_COST,
+};
+#define OVERDUE_NS UINT64_C(1000000000)
+/* Longer than an election. The backend then gets all requests, so that they time out as usual. */
+#define STALLED_NS UINT64_C(3000000000)
+
+void lane_init(struct lane *l, const struct lane_rules *rules)
+{
+    *l = (struct lane){.rules = *rules};
+    window_init(&l->window, rules->window);
+    fair_queue_init(&l->queue);
+    list_init(&l->in_flight);
+}
+
+void lane_fini(struct lane *l)
+{
+    assert(list_empty(&l->in_flight) && l->window.used == 0);
+    fair_queue_fini(&l->queue);
+}
+
+static struct ticket *ticket_of(struct fair_item *item)
+{
+    return CONTAINER_OF(item, struct ticket, item);
+}
+
+static void start(struct lane *l, struct ticket *t, enum ticket_state state, uint64_t now_ns)
+{
+    t->state = state;
+    t->since_ns = now_ns;
+    list_push_back(&l->in_flight, &t->item.link);
+    if (state == TICKET_IN_WINDOW)
+        t->probe = window_enter(&l->window, t->item.cost);
+    else
+        for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
+            f->reserved += t->item.cost;
+}
+
+bool lane_try_start(struct lane *l, struct ticket *t, uint64_t now_ns)
+{
+    assert(t->state == TICKET_NONE);
+    if (l->queue.count > 0 || !window_has_room(&l->window, now_ns))
+        return false;
+    start(l, t, TICKET_IN_WINDOW, now_ns);
+    return true;
+}
+
+/* No connection, user or address can take all of the reserve, which is an eighth of a large window. */
+static bool fits_reserve(const struct lane *l, const struct fair_item *item)
+{
+    uint64_t share = MAX(window_limit(&l->window) / 32, l->rules.reserve);
+    const struct flow *f = item->flow;
+
+    if (f->bytes != 0 || item->cost > RESERVE_COST_MAX)
+        return false;
+    for (uint64_t shares = 1; f != NULL; shares++, f = f->parent)
+        if (f->reserved >= shares * share)
+            return false;
+    return true;
+}
+
+static bool overtakes(const struct lane *l, const struct flow *user, uint64_t now_ns)
+{
+    return l->rules.overtake_ns != 0 && user->bytes != 0 &&
+           now_ns - ticket_of(fair_queue_first(user))->since_ns >= l->rules.overtake_ns;
+}
+
+bool lane_start_or_wait(struct lane *l, struct ticket *t, const uint64_t ids[FAIR_LEVELS],
+                        uint64_t now_ns)
+{
+    t->item.flow = fair_queue_ref(&l->queue, ids);
+    if (fits_reserve(l, &t->item)) {
+        start(l, t, TICKET_IN_RESERVE, now_ns);
+        return true;
+    }
+    if (l->queue.count == 0)
+        l->progress_ns = now_ns;
+    t->state = TICKET_WAITING;
+    t->since_ns = now_ns;
+    fair_queue_push(&l->queue, &t->item, overtakes(l, t->item.flow->parent, now_ns));
+    return false;
+}
+
+static void leave(struct lane *l, struct ticket *t, uint64_t latency_ns, bool lingers,
+                  uint64_t now_ns)
+{
+    list_remove(&t->item.link);
+    if (t->state == TICKET_IN_RESERVE) {
+        for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
+            f->reserved -= t->item.cost;
+        return;
+    }
+    window_leave(&l->window,
+                 &(struct window_result){
+                     .cost = t->state == TICKET_IN_WINDOW ? t->item.cost : 0,
+                     .probe = t->probe,
+                     .latency_ns = latency_ns,
+                     .lingers = lingers,
+                     .others_wait = l->queue.count > 0,
+                 },
+                 now_ns);
+    t->probe = 0;
+}
+
+/* They wait for something else than their turn, such as room under the quota or a lost member. */
+static void release_overdue(struct lane *l, uint64_t now_ns)
+{
+    while (!list_empty(&l->in_flight)) {
+        struct ticket *t = LIST_ENTRY(l->in_flight.next, struct ticket, item.link);
+
+        if (now_ns - t->since_ns < OVERDUE_NS + 4 * l->window.latency_ns)
+            return;
+        leave(l, t, 0, false, now_ns);
+        t->state = TICKET_OVERDUE;
+    }
+}
+
+struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_ns)
+{
+    struct ticket *t;
+
+    if (l->queue.count == 0)
+        return NULL;
+    release_overdue(l, now_ns);
+    if (!window_has_room(&l->window, now_ns) &&
+        now_ns - l->progress_ns < STALLED_NS + 4 * l->window.latency_ns)
+        return NULL;
+    t = ticket_of(fair_queue_pop(&l->queue, MIN(l->window.size / 4, (uint64_t)QUANTUM_MAX)));
+    *ret_waited_ns = now_ns - t->since_ns;
+    start(l, t, TICKET_IN_WINDOW, now_ns);
+    return t;
+}
+
+void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
+              uint64_t now_ns)
+{
+    uint64_t latency_ns = end == TICKET_SERVED ? now_ns - t->since_ns : 0;
+
+    assert(t->state != TICKET_NONE);
+    if (t->state == TICKET_WAITING) {
+        fair_queue_remove(&l->queue, &t->item);
+    } else {
+        /* Without the second term, slow requests would take the window from as many quick ones. */
+        uint64_t debt = response_bytes +
+                        t->item.cost * MIN(latency_ns / WINDOW_SLACK_NS, (uint64_t)SLOWNESS_MAX);
+
+        if (latency_ns != 0)
+            l->progress_ns = now_ns;
+        leave(l, t, latency_ns, end == TICKET_UNOBSERVED, now_ns);
+        for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
+            f->debt += f->bytes != 0 ? debt : 0;
+    }
+    if (t->item.flow != NULL)
+        fair_queue_unref(&l->queue, TAKE(t->item.flow));
+    t->state = TICKET_NONE;
+}

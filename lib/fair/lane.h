@@ -1,0 +1,71 @@
+/*
+ * Schedules the requests of one kind: a window (window.h) in front of the cluster, and a fair queue
+ * (fair_queue.h) for what does not fit. A connection without a backlog may pass a full window through
+ * a small reserve. While nothing waits, a request costs no lookup and no allocation.
+ *
+ * It has no clock and no I/O, so the same calls give the same decisions.
+ */
+#ifndef CONCLAVE_FAIR_LANE_H
+#define CONCLAVE_FAIR_LANE_H
+
+#include "lib/fair/fair_queue.h"
+#include "lib/fair/window.h"
+
+/* Costs are in bytes. A request without any takes the cluster about as long as this many do. */
+enum { LANE_REQUEST_COST = 2048 };
+
+struct lane_rules {
+    uint64_t window;  /* at first */
+    uint64_t reserve; /* of a connection, at least */
+    /* A new connection goes first among those of its user, once the next has waited so long.
+     * 0: never. */
+    uint64_t overtake_ns;
+};
+
+enum ticket_state {
+    TICKET_NONE,
+    TICKET_WAITING,
+    TICKET_IN_WINDOW,
+    TICKET_IN_RESERVE,
+    TICKET_OVERDUE, /* in flight for so long that it no longer counts */
+};
+
+/* A request's place in a lane. Its owner zeroes it, and sets item.cost and item.bytes. */
+struct ticket {
+    struct fair_item item;
+    uint64_t since_ns; /* of its state */
+    uint32_t probe;
+    enum ticket_state state;
+};
+
+enum ticket_end {
+    TICKET_SERVED,     /* the cluster has responded */
+    TICKET_UNSERVED,   /* it causes no more work, and its time means nothing */
+    TICKET_UNOBSERVED, /* its work may go on, but nobody will report the end */
+};
+
+struct lane {
+    struct lane_rules rules;
+    struct window window;
+    struct fair_queue queue;
+    struct list in_flight; /* oldest first */
+    uint64_t progress_ns;  /* when a request was last served, or the queue began */
+};
+
+void lane_init(struct lane *l, const struct lane_rules *rules);
+void lane_fini(struct lane *l); /* all tickets have ended */
+
+/* Returns true if the request may start, because nothing waits and there is room. */
+bool lane_try_start(struct lane *l, struct ticket *t, uint64_t now_ns);
+/* After lane_try_start has failed. Returns true if the request may start in the reserve; otherwise it
+ * waits. `ids` are those of fair_queue_ref. */
+bool lane_start_or_wait(struct lane *l, struct ticket *t, const uint64_t ids[FAIR_LEVELS],
+                        uint64_t now_ns);
+/* Returns a waiting request that may start now, or NULL. Call it after lane_end, and every few
+ * milliseconds while any wait. */
+struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_ns);
+/* For a ticket in any state but TICKET_NONE. The response is charged to its flow's next turn. */
+void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
+              uint64_t now_ns);
+
+#endif

@@ -1,0 +1,225 @@
+/* See window.h. */
+#include "lib/fair/window.h"
+
+#include <assert.h>
+
+#include "lib/util/macros.h"
+
+enum {
+    GROWTH_MAX = 4,   /* per round trip */
+    FEW_REQUESTS = 8, /* are no load; also the samples of a probe */
+    SQUEEZED_NS_MAX = 130000000,
+    TARGETS_PER_PERIOD = 64, /* at least, because a probe costs about one */
+    FORGET_NS = 1000000000,
+};
+#define PERIOD_NS_MIN (UINT64_C(1) << 31) /* between common probes */
+
+void window_init(struct window *w, uint64_t initial)
+{
+    *w = (struct window){.initial = initial, .size = initial, .floor = initial};
+}
+
+/* With group commit a write waits for the previous fsync and for its own, before any work counts. */
+uint64_t window_target_ns(const struct window *w)
+{
+    return MAX(w->base_ns + WINDOW_SLACK_NS,
+               2 * w->base_ns + MIN(w->base_ns, (uint64_t)WINDOW_SLACK_NS));
+}
+
+uint64_t window_limit(const struct window *w)
+{
+    return w->probe.number != 0 ? w->probe.limit : w->size;
+}
+
+static void remember(struct window *w, uint64_t now_ns)
+{
+    w->forget_at_ns = now_ns + FORGET_NS + 4 * w->latency_ns;
+}
+
+/* The next load may be of another kind, and the disk or the leader may have changed. */
+static void forget(struct window *w, uint64_t now_ns)
+{
+    w->size = w->floor = w->initial;
+    w->base_ns = w->probed_ns = w->late_since_ns = 0;
+    w->is_blameless = false;
+    w->probe.number = 0;
+    remember(w, now_ns);
+}
+
+/* ---- probes ---- */
+
+static void start_probe(struct window *w, uint64_t used, bool is_common, uint64_t now_ns)
+{
+    w->probe_count = w->probe_count % UINT32_MAX + 1;
+    w->probe = (struct window_probe){
+        .number = w->probe_count,
+        .is_common = is_common,
+        .began_ns = now_ns,
+        .limit = used / 8 + 1,
+        .least_ns = UINT64_MAX,
+        .used_before = used,
+        .latency_before_ns = w->latency_ns,
+    };
+}
+
+/* A sample may have waited for another client's fsync, so a higher one counts only in part. But if
+ * the target is out of reach at any size, what two probes in a row have seen is taken. */
+static void update_base(struct window *w)
+{
+    const struct window_probe *p = &w->probe;
+
+    if (p->least_ns < w->base_ns)
+        w->base_ns = p->least_ns;
+    else if (p->is_common && w->is_blameless && w->size == w->floor)
+        w->base_ns = MAX(w->base_ns, MIN(p->least_ns, w->probed_ns));
+    else if (p->is_common)
+        w->base_ns += MIN(p->least_ns - w->base_ns, w->base_ns) / 8;
+    w->probed_ns = p->least_ns;
+}
+
+static void end_probe(struct window *w)
+{
+    struct window_probe *p = &w->probe;
+
+    p->number = 0;
+    w->late_since_ns = 0;
+    w->is_blameless = p->timed == 0 || 3 * p->sum_ns >= p->timed * p->latency_before_ns;
+    if (p->timed > 0)
+        update_base(w);
+    if (w->is_blameless || p->latency_before_ns <= window_target_ns(w))
+        return;
+    w->size = MIN(w->size, p->used_before * window_target_ns(w) / p->latency_before_ns + 1);
+    w->floor = MIN(w->floor, w->size / 4 + 1);
+}
+
+static void continue_probe(struct window *w, const struct window_result *r)
+{
+    struct window_probe *p = &w->probe;
+
+    if (p->started == 0)
+        p->latency_before_ns = MAX(p->latency_before_ns, w->latency_ns);
+    if (r->probe != p->number)
+        return;
+    if (r->latency_ns != 0) {
+        p->timed++;
+        p->sum_ns += r->latency_ns;
+        p->least_ns = MIN(p->least_ns, r->latency_ns);
+    }
+    if (--p->pending == 0)
+        end_probe(w);
+}
+
+/* Periods are powers of two, and follow the latency, which hosts have in common, so that they agree
+ * on most moments. But a window that a slower disk has squeezed must not wait long. */
+static uint64_t last_common_moment(const struct window *w, uint64_t now_ns)
+{
+    uint64_t cost_ns = MAX(window_target_ns(w), MIN(w->latency_ns, (uint64_t)SQUEEZED_NS_MAX));
+    uint64_t period_ns = PERIOD_NS_MIN;
+
+    while (period_ns < TARGETS_PER_PERIOD * cost_ns)
+        period_ns *= 2;
+    return now_ns - MIN((now_ns + w->wall_offset_ns) & (period_ns - 1), now_ns);
+}
+
+static void consider_probe(struct window *w, const struct window_result *r, uint64_t now_ns)
+{
+    uint64_t entered_ns = now_ns - r->latency_ns, moment_ns;
+    uint64_t used = MAX(w->used + r->cost, r->others_wait ? w->size : 0);
+
+    if (w->latency_ns <= window_target_ns(w))
+        w->late_since_ns = 0;
+    else if (w->late_since_ns == 0)
+        w->late_since_ns = now_ns;
+    if (!r->others_wait && (w->count <= FEW_REQUESTS || w->latency_ns <= WINDOW_SLACK_NS))
+        return;
+    moment_ns = last_common_moment(w, now_ns);
+    if (entered_ns <= moment_ns && moment_ns > w->common_probe_at_ns) {
+        w->common_probe_at_ns = now_ns;
+        start_probe(w, used, true, now_ns);
+        /* A host with little in flight would otherwise time the queues of the others. */
+        w->probe.opens_ns = moment_ns + w->latency_ns * 7 / 8;
+    } else if (w->size == w->floor && !w->is_blameless && w->late_since_ns != 0 &&
+               entered_ns >= w->late_since_ns) { /* One stall delays only what is in flight. */
+        start_probe(w, used, false, now_ns);
+    }
+}
+
+/* ---- requests ---- */
+
+bool window_has_room(struct window *w, uint64_t now_ns)
+{
+    if (now_ns >= w->forget_at_ns)
+        forget(w, now_ns);
+    if (w->probe.number != 0 &&
+        now_ns - w->probe.began_ns > 4 * w->probe.latency_before_ns + WINDOW_SLACK_NS)
+        end_probe(w); /* A few slow requests must not keep the window narrow. */
+    if (now_ns >= w->lingers_until_ns)
+        w->lingering = 0;
+    if (w->used + w->lingering < window_limit(w) &&
+        (w->probe.number == 0 || now_ns >= w->probe.opens_ns))
+        return true;
+    remember(w, now_ns);
+    return false;
+}
+
+uint32_t window_enter(struct window *w, uint64_t cost)
+{
+    struct window_probe *p = &w->probe;
+
+    assert(cost != 0);
+    w->used += cost;
+    w->count++;
+    if (p->number == 0 || p->timed > 0 || p->started == FEW_REQUESTS)
+        return 0;
+    p->started++;
+    p->pending++;
+    return p->number;
+}
+
+/* ---- responses ---- */
+
+static void note_latency(struct window *w, uint64_t latency_ns)
+{
+    w->latency_ns = w->base_ns == 0 ? latency_ns : (7 * w->latency_ns + latency_ns) / 8;
+    if (w->base_ns == 0 || (w->probed_ns == 0 && latency_ns < w->base_ns))
+        w->base_ns = latency_ns;
+    else if (w->latency_ns < w->base_ns / 2)
+        w->base_ns = w->latency_ns;
+}
+
+/* Over one round trip this multiplies the size by the ratio of the target to the latency. */
+static void resize(struct window *w, const struct window_result *r)
+{
+    uint64_t earned = MIN(r->cost * window_target_ns(w) / r->latency_ns, GROWTH_MAX * r->cost);
+
+    if (earned < r->cost) {
+        w->size -= MIN(r->cost - earned, w->size - w->floor);
+    } else if (r->others_wait) {
+        w->size += earned - r->cost;
+        w->floor = MAX(w->floor, MIN(w->size / 4, w->initial));
+    }
+}
+
+void window_leave(struct window *w, const struct window_result *r, uint64_t now_ns)
+{
+    assert(r->cost <= w->used);
+    w->used -= r->cost;
+    w->count -= r->cost != 0;
+    if (r->lingers && now_ns >= w->lingers_until_ns) {
+        w->lingering = 0;
+        w->lingers_until_ns = now_ns + window_target_ns(w);
+    }
+    if (r->lingers)
+        w->lingering += r->cost;
+    if (w->count > FEW_REQUESTS)
+        remember(w, now_ns);
+    if (r->latency_ns != 0)
+        note_latency(w, r->latency_ns);
+    if (w->probe.number != 0) {
+        continue_probe(w, r);
+    } else if (r->latency_ns != 0) {
+        resize(w, r);
+        consider_probe(w, r, now_ns);
+    }
+    assert(0 < w->floor && w->floor <= w->size);
+}

@@ -1,0 +1,333 @@
+/* See schedule.h. */
+#include "lib/server/schedule.h"
+
+#include <assert.h>
+#include <stdlib.h>
+#include <xxhash.h>
+
+#include "lib/etcd/fields.h"
+#include "lib/http/http_path.h"
+#include "lib/loop/loop.h"
+#include "lib/server/client.h"
+#include "lib/server/server_private.h"
+#include "lib/util/clock.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
+
+enum lane_kind { LANE_WRITES, LANE_GETS, LANE_SCANS, LANE_LOGINS, LANE_COUNT };
+
+enum {
+    TICK_MS = 5,
+    TXN_STEP_COST = LANE_REQUEST_COST / 4,
+    /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
+    WAITING_BYTES_MAX = 256 << 20,
+};
+#define SECOND UINT64_C(1000000000)
+#define REQUESTS(n) ((n)*LANE_REQUEST_COST)
+
+/* A first window is some milliseconds of work. After a rush of logins the oldest have given up. */
+static const struct {
+    const char *label;
+    struct lane_rules rules;
+} kinds[LANE_COUNT] = {
+    [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(640), .reserve = REQUESTS(2)}},
+    [LANE_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
+    [LANE_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
+    [LANE_LOGINS] = {"kind=\"login\"",
+                     {.window = REQUESTS(4),
+                      .reserve = REQUESTS(1) / 2,
+                      .overtake_ns = SECOND / 2}},
+};
+
+struct schedule {
+    struct loop *loop;
+    struct loop_hook *hook;
+    struct loop_timer *tick; /* runs while requests wait */
+    uint64_t clock_due_ns;
+    struct lane lanes[LANE_COUNT];
+    uint64_t delayed[LANE_COUNT];
+};
+
+static struct server_request *request_of(struct fair_item *item)
+{
+    return CONTAINER_OF(item, struct server_request, ticket.item);
+}
+
+/* ---- what a request is ---- */
+
+static enum lane_kind kind_of_call(const struct server_call *call)
+{
+    const struct etcd_method *m = call->method;
+
+    if ((m->flags & METHOD_DIRECT) != 0)
+        return LANE_COUNT;
+    if ((m->flags & METHOD_SECRET) != 0)
+        return LANE_LOGINS;
+    if (call->is_compressed || !etcd_request_reads(m, call->message))
+        return LANE_WRITES;
+    if (m == &etcd_method_range)
+        return pb_find_bytes(call->message, PB_RANGE_REQUEST__RANGE_END).len != 0 ? LANE_SCANS
+                                                                                  : LANE_GETS;
+    return m == &etcd_method_txn || m == &etcd_method_range_stream || m == &etcd_method_lease_list
+               ? LANE_SCANS
+               : LANE_GETS;
+}
+
+static uint64_t cost_of_steps(const struct server_call *call)
+{
+    struct pb_reader r = pb_reader(call->message);
+    struct pb_field step;
+    uint64_t cost = 0;
+
+    while (call->method == &etcd_method_txn && pb_next(&r, &step))
+        cost += TXN_STEP_COST;
+    return cost;
+}
+
+static enum lane_kind kind_of_http(const struct server_request *r)
+{
+    struct bytes path = http_req_path(r->http);
+
+    if (r->protocol != SERVER_V2 || strcmp(r->route, "/v2/keys") != 0)
+        return LANE_COUNT;
+    if (!server_request_verb_reads(r))
+        return LANE_WRITES;
+    if (http_query_has(path, "wait", NULL) && !http_query_has(path, "wait", "false"))
+        return LANE_COUNT;
+    return http_query_has(path, "recursive", "true") ? LANE_SCANS : LANE_GETS;
+}
+
+static uint64_t hash(struct bytes text, uint64_t seed)
+{
+    return XXH3_64bits_withSeed(text.data, text.len, seed);
+}
+
+/* Credentials are not verified yet, and a proxy need not be trusted. What they claim only divides the
+ * share of their own address. */
+static void identify(const struct server_request *r, uint64_t ret[FAIR_LEVELS])
+{
+    const struct server_call *call = r->method != NULL ? r->state : NULL;
+    const char *name = http_req_peer_cn(r->http);
+    const void *connection = http_req_connection(r->http);
+    struct bytes claim = call != NULL ? call->token : http_req_header(r->http, "authorization");
+
+    if (r->method == &etcd_method_authenticate)
+        claim = pb_find_bytes(call->message, PB_AUTHENTICATE_REQUEST__NAME);
+    else if (claim.len == 0 && name != NULL)
+        claim = bytes_str(name);
+    ret[0] = hash(server_request_client(r), 0);
+    ret[1] = hash(claim, ret[0]);
+    if (server_request_is_from_proxy(r))
+        ret[1] = hash(http_req_header(r->http, SERVER_FORWARDED_FIELD), ret[1]);
+    ret[2] = hash(bytes_of(&connection, sizeof(connection)), ret[1]);
+}
+
+/* ---- leaving ---- */
+
+static void leave(struct server_request *r, enum ticket_end end, size_t len)
+{
+    struct schedule *s = r->server->schedule;
+    struct lane *lane = TAKE(r->lane);
+
+    if (r->is_queued)
+        r->queued_ns = loop_now_ns(s->loop) - r->ticket.since_ns;
+    lane_end(lane, &r->ticket, end, len, loop_now_ns(s->loop));
+    if (lane->queue.count > 0)
+        loop_hook_arm(s->hook);
+}
+
+static enum ticket_end end_of(const struct server_request *r)
+{
+    int status = http_req_status(r->http);
+
+    if (r->code == GRPC_CANCELED || r->code == GRPC_DEADLINE_EXCEEDED ||
+        (r->is_finished && r->code == SERVER_NO_CODE && status == 0))
+        return TICKET_UNOBSERVED;
+    if (r->code == GRPC_UNAVAILABLE || (r->code == SERVER_NO_CODE && status >= 500))
+        return TICKET_UNSERVED;
+    return TICKET_SERVED;
+}
+
+void schedule_leave(struct server_request *r, size_t len)
+{
+    leave(r, end_of(r), len);
+}
+
+void server_request_step_aside(struct server_request *r)
+{
+    if (r->lane != NULL)
+        leave(r, TICKET_UNSERVED, 0);
+}
+
+/* ---- starting ---- */
+
+static void run(struct server_request *r)
+{
+    struct server *server = r->server;
+
+    r->has_started = true;
+    if (r->method == NULL) {
+        r->front->on_request(server->backend, r);
+        return;
+    }
+    if (r->lane != NULL && /* These may take any time. */
+        ((r->method->flags & METHOD_BLOCKS) != 0 || r->method == &etcd_method_compact))
+        leave(r, TICKET_UNOBSERVED, 0);
+    server->ops->calls.run(server->backend, r->state);
+}
+
+/* Otherwise a client whose backlog outlasts its timeout would have all its writes applied, and would
+ * see all of them fail. */
+static bool would_be_late(const struct server_request *r, uint64_t now_ns)
+{
+    const struct server_call *call = r->state;
+    const struct window *w = &r->lane->window;
+
+    return r->method != NULL && call->deadline_ns != 0 &&
+           call->deadline_ns <=
+               now_ns + MIN(2 * MIN(w->latency_ns, window_target_ns(w)), r->queued_ns / 8);
+}
+
+static void start_waiting(void *user)
+{
+    struct schedule *s = user;
+    uint64_t now_ns = loop_now_ns(s->loop), waited_ns;
+    size_t waiting = 0;
+
+    for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
+        for (struct ticket *t; (t = lane_next(lane, now_ns, &waited_ns)) != NULL;) {
+            struct server_request *r = request_of(&t->item);
+
+            r->queued_ns = waited_ns;
+            r->is_queued = would_be_late(r, now_ns);
+            if (r->is_queued) {
+                lane_end(TAKE(r->lane), t, TICKET_UNSERVED, 0, now_ns);
+                server_call_arm_deadline(r->state);
+            } else {
+                run(r);
+            }
+        }
+        waiting += lane->queue.count;
+    }
+    if (waiting == 0)
+        loop_timer_stop(s->tick);
+}
+
+static void refuse_excess(struct schedule *s)
+{
+    static const char text[] = "etcdserver: too many requests";
+
+    for (;;) {
+        struct fair_queue *longest = &s->lanes[0].queue;
+        struct server_request *r;
+        uint64_t bytes = 0;
+
+        for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
+            bytes += lane->queue.root.bytes;
+            if (lane->queue.root.bytes > longest->root.bytes)
+                longest = &lane->queue;
+        }
+        if (bytes <= WAITING_BYTES_MAX)
+            return;
+        r = request_of(fair_queue_last_of_longest(longest));
+        limit_hit(LIMIT_WAITING_BYTES, WAITING_BYTES_MAX, http_req_peer(r->http));
+        if (r->method != NULL)
+            server_call_end(r->state, GRPC_RESOURCE_EXHAUSTED, text);
+        else
+            server_respond_text(r->http, 429, bytes_str(text));
+        assert(r->lane == NULL);
+    }
+}
+
+static void follow_wall_clock(struct schedule *s, uint64_t now_ns)
+{
+    uint64_t offset_ns = (uint64_t)clock_unix_ns() - loop_clock_ns();
+
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        s->lanes[i].window.wall_offset_ns = offset_ns;
+    s->clock_due_ns = now_ns + SECOND;
+}
+
+static bool may_start(struct server_request *r, enum lane_kind kind, size_t bytes, uint64_t cost)
+{
+    struct schedule *s = r->server->schedule;
+    uint64_t now_ns = loop_now_ns(s->loop), ids[FAIR_LEVELS];
+
+    /* The console's check of a login is finished from the start, so nothing would end its ticket. */
+    if (kind == LANE_COUNT || server_request_is_admin(r) || r->is_finished)
+        return true;
+    if (UNLIKELY(now_ns >= s->clock_due_ns))
+        follow_wall_clock(s, now_ns);
+    r->lane = &s->lanes[kind];
+    r->ticket.item.bytes = bytes + 1;
+    r->ticket.item.cost = LANE_REQUEST_COST + bytes + cost;
+    if (LIKELY(lane_try_start(r->lane, &r->ticket, now_ns)))
+        return true;
+    identify(r, ids);
+    if (lane_start_or_wait(r->lane, &r->ticket, ids, now_ns))
+        return true;
+    r->is_queued = true;
+    s->delayed[kind]++;
+    if (r->method != NULL && r->protocol != SERVER_GRPC) /* A gRPC client cancels it in time. */
+        server_call_arm_deadline(r->state);
+    if (!loop_timer_active(s->tick))
+        loop_timer_start(s->tick, TICK_MS, TICK_MS);
+    refuse_excess(s);
+    return false;
+}
+
+void schedule_call(struct server_call *call)
+{
+    if (may_start(call->request, kind_of_call(call), call->message.len, cost_of_steps(call)))
+        run(call->request);
+}
+
+void schedule_http(struct server_request *r)
+{
+    if (r->method != NULL) /* its front makes a call of it */
+        r->front->on_request(r->server->backend, r);
+    else if (may_start(r, kind_of_http(r), http_req_body(r->http).len, 0))
+        run(r);
+}
+
+/* ---- the schedule ---- */
+
+struct schedule *schedule_new(struct loop *loop)
+{
+    struct schedule *s = xcalloc(1, sizeof(*s));
+
+    s->loop = loop;
+    s->hook = loop_hook_new(loop, "waiting requests", LOOP_PHASE_WORK, start_waiting, s);
+    s->tick = loop_timer_new(loop, "waiting requests", start_waiting, s);
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        lane_init(&s->lanes[i], &kinds[i].rules);
+    return s;
+}
+
+void schedule_free(struct schedule *s)
+{
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        lane_fini(&s->lanes[i]);
+    loop_hook_free(s->hook);
+    loop_timer_free(s->tick);
+    free(s);
+}
+
+void server_put_schedule_metrics(const struct server *server, struct buf *out)
+{
+    static const char waiting[] = "conclave_requests_waiting",
+                      delayed[] = "conclave_requests_delayed_total",
+                      window[] = "conclave_request_window_bytes";
+    const struct schedule *s = server->schedule;
+
+    metrics_family(out, waiting, "gauge", "Requests that wait for their turn.");
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        metrics_sample(out, waiting, kinds[i].label, s->lanes[i].queue.count);
+    metrics_family(out, delayed, "counter", "Requests that had to wait for their turn.");
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        metrics_sample(out, delayed, kinds[i].label, s->delayed[i]);
+    metrics_family(out, window, "gauge",
+                   "How much may be in flight; each request counts 2048 bytes more than it has.");
+    for (size_t i = 0; i < LANE_COUNT; i++)
+        metrics_sample(out, window, kinds[i].label, s->lanes[i].window.size);
+}

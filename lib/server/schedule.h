@@ -1,0 +1,27 @@
+/*
+ * Fairness between clients: decides when the backend gets a request. Writes, gets, scans and logins
+ * each have a lane (lib/fair/lane.h), because their latencies have nothing in common. Streams,
+ * maintenance, health checks and the admin socket do not wait.
+ *
+ * A request leaves its lane with the first byte of its response, so a slow reader holds no place.
+ */
+#ifndef CONCLAVE_SERVER_SCHEDULE_H
+#define CONCLAVE_SERVER_SCHEDULE_H
+
+#include "lib/server/request.h"
+
+struct loop;
+struct schedule;
+struct server_call;
+
+struct schedule *schedule_new(struct loop *loop);
+void schedule_free(struct schedule *s); /* after all requests have finished */
+
+/* Both pass the request on, at once or from the loop, unless it finishes first. */
+void schedule_call(struct server_call *call); /* to the backend's `run` */
+void schedule_http(struct server_request *r); /* to its front's on_request */
+
+/* The response begins with `len` bytes, or the request has finished. */
+void schedule_leave(struct server_request *r, size_t len);
+
+#endif

@@ -1,0 +1,414 @@
+/*
+ * lib/fair: seeded searches of the queue against an oracle, and of lanes in front of a simulated
+ * cluster. FAIR_SEEDS sets the number of seeds, and FAIR_FIRST_SEED the first.
+ */
+#include <criterion/criterion.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "lib/fair/lane.h"
+#include "lib/util/prng.h"
+#include "lib/util/xmalloc.h"
+
+#define US UINT64_C(1000)
+#define MS UINT64_C(1000000)
+#define SECOND UINT64_C(1000000000)
+#define PICK(p, ...)                                                                               \
+    ((uint64_t[]){__VA_ARGS__})[prng_below(p, ARRAY_LEN(((uint64_t[]){__VA_ARGS__})))]
+#define FOR_SEEDS(seed, count)                                                                     \
+    for (uint64_t seed = setting("FAIR_FIRST_SEED", 1), end = seed + setting("FAIR_SEEDS", count); \
+         seed < end; seed++)
+/* cr_assert is too slow for millions of steps. */
+#define CHECK(condition, seed)                                                                     \
+    do {                                                                                           \
+        if (!(condition))                                                                          \
+            cr_assert_fail("seed %" PRIu64 ": %s", seed, #condition);                              \
+    } while (0)
+
+enum { COST = LANE_REQUEST_COST };
+
+static const struct lane_rules rules = {.window = 640 * COST, .reserve = 2 * COST};
+
+static uint64_t setting(const char *name, uint64_t otherwise)
+{
+    return getenv(name) != NULL ? strtoull(getenv(name), NULL, 10) : otherwise;
+}
+
+struct request {
+    struct ticket ticket;
+    struct list stage;
+    uint64_t address, user, connection, number;
+    uint64_t sent_ns, due_ns, work_ns;
+    size_t member;
+};
+
+static struct request *request_of(struct ticket *t)
+{
+    return t != NULL ? CONTAINER_OF(t, struct request, ticket) : NULL;
+}
+
+static bool submit(struct lane *l, struct request *r, uint64_t bytes, uint64_t now_ns)
+{
+    uint64_t user = r->address << 8 | r->user;
+
+    r->ticket = (struct ticket){.item = {.cost = COST + bytes, .bytes = bytes + 1}};
+    return lane_try_start(l, &r->ticket, now_ns) ||
+           lane_start_or_wait(l, &r->ticket,
+                              (uint64_t[]){r->address, user, user << 16 | r->connection}, now_ns);
+}
+
+static struct request *next(struct lane *l, uint64_t now_ns)
+{
+    uint64_t waited_ns;
+
+    return request_of(lane_next(l, now_ns, &waited_ns));
+}
+
+static void end_all(struct lane *l, struct request *all, size_t count, uint64_t now_ns)
+{
+    for (struct request *r = all; r < all + count; r++)
+        if (r->ticket.state != TICKET_NONE)
+            lane_end(l, &r->ticket, TICKET_UNSERVED, 0, now_ns);
+    lane_fini(l); /* asserts that no flow and no cost is left */
+}
+
+/* ---- any sequence of calls ---- */
+
+enum { SLOTS = 300, FAN = 3 };
+
+static void check_longest(const struct lane *l, const struct request *all, uint64_t seed)
+{
+    uint64_t addresses[FAN] = {0}, users[FAN] = {0}, connections[FAN] = {0};
+    const struct request *last =
+        CONTAINER_OF(fair_queue_last_of_longest(&l->queue), struct request, ticket.item);
+    size_t waiting = 0;
+
+    for (const struct request *r = all; r < all + SLOTS; r++) {
+        uint64_t bytes = r->ticket.state == TICKET_WAITING ? r->ticket.item.bytes : 0;
+
+        waiting += bytes != 0;
+        addresses[r->address] += bytes;
+        if (bytes == 0 || r->address != last->address)
+            continue;
+        users[r->user] += bytes;
+        connections[r->connection] += r->user == last->user ? bytes : 0;
+        CHECK(r->user != last->user || r->connection != last->connection ||
+                  r->number <= last->number,
+              seed);
+    }
+    CHECK(waiting == l->queue.count, seed);
+    for (size_t i = 0; i < FAN; i++)
+        CHECK(addresses[i] <= addresses[last->address] && users[i] <= users[last->user] &&
+                  connections[i] <= connections[last->connection],
+              seed);
+}
+
+Test(fair, connections_keep_their_order_and_nothing_is_lost)
+{
+    FOR_SEEDS(seed, 30)
+    {
+        struct request all[SLOTS] = {0}, *r;
+        uint64_t started[FAN][FAN][FAN] = {0}, now_ns = SECOND;
+        struct prng p;
+        struct lane l;
+
+        prng_init(&p, seed);
+        lane_init(&l, &(struct lane_rules){PICK(&p, 1, 4, 32) * COST, COST, PICK(&p, 0, MS)});
+        for (int step = 0; step < 3000 || l.queue.count > 0; step++) {
+            CHECK(step < 4000, seed); /* Without any response, the queue still empties. */
+            now_ns += step >= 3000 ? 100 * MS : prng_below(&p, 500) == 0 ? SECOND : PICK(&p, 0, MS);
+            r = &all[prng_below(&p, SLOTS)];
+            if (step >= 3000) {
+                r = NULL;
+            } else if (r->ticket.state != TICKET_NONE) {
+                lane_end(&l, &r->ticket, (enum ticket_end)prng_below(&p, 3), PICK(&p, 0, 1 << 20),
+                         now_ns);
+                r = NULL;
+            } else {
+                *r = (struct request){.address = prng_below(&p, FAN),
+                                      .user = prng_below(&p, FAN),
+                                      .connection = prng_below(&p, FAN),
+                                      .number = (uint64_t)step + 1};
+                r = submit(&l, r, PICK(&p, 0, 0, 300, 6000, 1 << 20), now_ns) ? r : NULL;
+            }
+            for (; r != NULL || (r = next(&l, now_ns)) != NULL; r = NULL) {
+                CHECK(r->number > started[r->address][r->user][r->connection], seed);
+                started[r->address][r->user][r->connection] = r->number;
+            }
+            if (l.queue.count > 0 && step % 16 == 0)
+                check_longest(&l, all, seed);
+        }
+        end_all(&l, all, SLOTS, now_ns);
+    }
+}
+
+/* The oracle divides the cost equally at each level. */
+Test(fair, backlogs_share_the_cost_equally_at_each_level)
+{
+    enum { BACKLOG = 40, TOTAL = 400 << 20 };
+
+    FOR_SEEDS(seed, 10)
+    {
+        struct request all[FAN * FAN * FAN * BACKLOG] = {0}, *r = all;
+        uint64_t bytes[FAN][FAN][FAN] = {0};
+        double share[FAN][FAN][FAN] = {0};
+        struct prng p;
+        struct lane l;
+
+        prng_init(&p, seed);
+        lane_init(&l, &(struct lane_rules){.window = 1});
+        l.queue.root.clock = UINT64_MAX - (TOTAL / 8 * UINT64_C(65536)); /* It wraps on the way. */
+        for (uint64_t a = 0; a < FAN; a++)
+            for (uint64_t u = 0, users = 1 + prng_below(&p, FAN); u < users; u++)
+                for (uint64_t c = 0, count = 1 + prng_below(&p, FAN); c < count; c++) {
+                    share[a][u][c] = (double)TOTAL / (double)(FAN * users * count);
+                    bytes[a][u][c] = PICK(&p, 0, 6000, 200000);
+                    for (size_t i = 0; i < BACKLOG; i++, r++) {
+                        *r = (struct request){.address = a, .user = u, .connection = c};
+                        submit(&l, r, bytes[a][u][c], SECOND);
+                    }
+                }
+        r = all;
+        for (uint64_t served = 0; served < TOTAL; r = next(&l, SECOND)) {
+            served += r->ticket.item.cost;
+            share[r->address][r->user][r->connection] -= (double)r->ticket.item.cost;
+            lane_end(&l, &r->ticket, TICKET_UNSERVED, 0, SECOND);
+            CHECK(!submit(&l, r, bytes[r->address][r->user][r->connection], SECOND), seed);
+        }
+        for (size_t i = 0; i < FAN * FAN * FAN; i++)
+            CHECK(abs((int)share[i / FAN / FAN][i / FAN % FAN][i % FAN]) < 600000, seed);
+        end_all(&l, all, ARRAY_LEN(all), SECOND);
+    }
+}
+
+/* ---- single rules ---- */
+
+/* Each request of the flood has its own connection. */
+static void flood(struct lane *l, struct request *all, size_t count, uint64_t bytes)
+{
+    for (size_t i = 0; i < count; i++) {
+        all[i].connection = i;
+        submit(l, &all[i], bytes, SECOND);
+    }
+}
+
+Test(fair, a_cheaper_request_overtakes_a_thousand_connections_of_its_own_user)
+{
+    static struct request all[1001] = {[1000].connection = 1000};
+    struct lane l;
+
+    lane_init(&l, &rules);
+    flood(&l, all, 1000, 1 << 20);
+    cr_assert_not(submit(&l, &all[1000], 100000, SECOND), "it is too large for the reserve");
+    lane_end(&l, &all[0].ticket, TICKET_SERVED, 0, SECOND + 20 * MS);
+    cr_assert_eq(next(&l, SECOND + 20 * MS), &all[1000]);
+    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+}
+
+Test(fair, a_flood_leaves_some_of_the_reserve_to_other_users_and_addresses)
+{
+    static struct request all[2002] = {[2000].user = 1, [2001].address = 1};
+    struct lane l;
+
+    lane_init(&l, &rules);
+    flood(&l, all, 2000, 0);
+    cr_assert(submit(&l, &all[2000], 0, SECOND) && submit(&l, &all[2001], 0, SECOND));
+    end_all(&l, all, ARRAY_LEN(all), SECOND);
+}
+
+Test(fair, a_new_login_overtakes_an_old_backlog)
+{
+    static struct request all[101] = {[100].connection = 100};
+    struct lane l;
+
+    lane_init(&l, &(struct lane_rules){.window = 1, .overtake_ns = 500 * MS});
+    flood(&l, all, 100, 0);
+    cr_assert_not(submit(&l, &all[100], 0, SECOND + 500 * MS));
+    lane_end(&l, &all[0].ticket, TICKET_SERVED, 0, SECOND + 600 * MS);
+    cr_assert_eq(next(&l, SECOND + 600 * MS), &all[100]);
+    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+}
+
+Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
+{
+    struct request all[5] = {0};
+    struct lane l;
+
+    lane_init(&l, &(struct lane_rules){.window = COST});
+    flood(&l, all, ARRAY_LEN(all), 0);
+    lane_end(&l, &all[0].ticket, TICKET_UNOBSERVED, 0, SECOND);
+    cr_assert_null(next(&l, SECOND + MS), "the cluster still works on the canceled one");
+    cr_assert_not_null(next(&l, SECOND + WINDOW_SLACK_NS));
+    cr_assert_null(next(&l, 2 * SECOND));
+    cr_assert_not_null(next(&l, 3 * SECOND), "the previous one is overdue");
+    cr_assert_null(next(&l, 3 * SECOND));
+    while (next(&l, 4 * SECOND) != NULL)
+        continue;
+    cr_assert_eq(l.queue.count, 0, "in an outage all are let through");
+    end_all(&l, all, ARRAY_LEN(all), 4 * SECOND);
+}
+
+/* ---- a simulated cluster: group commit, then a delay, then one processor ---- */
+
+enum { MEMBERS = 3, LIGHT_ADDRESS = 1 };
+#define STEP_NS (250 * US)
+
+struct world {
+    uint64_t members, connections, in_flight, bytes, work_ns; /* of the flood */
+    uint64_t fsync_ns, delay_ns;
+    uint64_t first_fsync_ns; /* until the first second is over */
+    uint64_t stall_at_ns;    /* an election of half a second; 0: none */
+    uint64_t light_member, wall_ns;
+};
+
+struct run {
+    const struct world *world;
+    struct lane lanes[MEMBERS];
+    struct list unsynced, syncing, synced;
+    uint64_t now_ns, synced_at_ns, busy_until_ns;
+    bool is_scheduled;
+    uint64_t served, light_count, light_late;
+};
+
+static void send_request(struct run *s, struct request *r)
+{
+    uint64_t bytes = r->address == LIGHT_ADDRESS ? 100 : s->world->bytes;
+
+    r->sent_ns = s->now_ns;
+    if (!s->is_scheduled || submit(&s->lanes[r->member], r, bytes, s->now_ns))
+        list_push_back(&s->unsynced, &r->stage);
+}
+
+static struct request *first_in(const struct list *stage)
+{
+    return list_empty(stage) ? NULL : LIST_ENTRY(stage->next, struct request, stage);
+}
+
+static void run_disk(struct run *s, uint64_t elapsed_ns)
+{
+    const struct world *w = s->world;
+    bool is_stalled = w->stall_at_ns != 0 && elapsed_ns - w->stall_at_ns < 500 * MS;
+
+    if (s->now_ns < s->synced_at_ns || is_stalled)
+        return;
+    while (!list_empty(&s->syncing)) {
+        first_in(&s->syncing)->due_ns = s->now_ns + w->delay_ns;
+        list_push_back(&s->synced, list_pop_front(&s->syncing));
+    }
+    if (!list_empty(&s->unsynced))
+        s->synced_at_ns = s->now_ns + (elapsed_ns < SECOND ? w->first_fsync_ns : w->fsync_ns);
+    while (!list_empty(&s->unsynced))
+        list_push_back(&s->syncing, list_pop_front(&s->unsynced));
+}
+
+/* Counts from `from_ns` on. The light client pauses for 20 ms between its requests. */
+static struct run simulate(const struct world *w, bool is_scheduled, uint64_t from_ns,
+                           uint64_t until_ns, uint64_t light_ns_max)
+{
+    struct run s = {.world = w, .now_ns = SECOND, .is_scheduled = is_scheduled};
+    CLEANUP(freep) struct request *all = xcalloc(w->in_flight + 1, sizeof(*all));
+    struct request *light = &all[w->in_flight], *r;
+    uint64_t light_at_ns = s.now_ns;
+
+    list_init(&s.unsynced);
+    list_init(&s.syncing);
+    list_init(&s.synced);
+    for (size_t m = 0; m < MEMBERS; m++) {
+        lane_init(&s.lanes[m], &rules);
+        s.lanes[m].window.wall_offset_ns = w->wall_ns + m * 300 * US;
+    }
+    *light = (struct request){.address = LIGHT_ADDRESS, .member = w->light_member, .work_ns = US};
+    for (size_t i = 0; i < w->in_flight; i++) {
+        all[i] = (struct request){
+            .connection = i % w->connections, .member = i % w->members, .work_ns = w->work_ns};
+        send_request(&s, &all[i]);
+    }
+    for (uint64_t elapsed_ns = 0; elapsed_ns < until_ns;
+         elapsed_ns += STEP_NS, s.now_ns += STEP_NS) {
+        if (s.now_ns == light_at_ns)
+            send_request(&s, light);
+        run_disk(&s, elapsed_ns);
+        while ((r = first_in(&s.synced)) != NULL &&
+               MAX(s.busy_until_ns, r->due_ns) + r->work_ns <= s.now_ns) {
+            s.busy_until_ns = MAX(s.busy_until_ns, r->due_ns) + r->work_ns;
+            list_remove(&r->stage);
+            if (is_scheduled)
+                lane_end(&s.lanes[r->member], &r->ticket, TICKET_SERVED, 30, s.now_ns);
+            if (r != light) {
+                s.served += elapsed_ns >= from_ns;
+                send_request(&s, r);
+                continue;
+            }
+            s.light_count += elapsed_ns >= from_ns;
+            s.light_late += elapsed_ns >= from_ns && s.now_ns - r->sent_ns > light_ns_max;
+            light_at_ns = s.now_ns + 20 * MS;
+        }
+        for (size_t m = 0; m < MEMBERS; m++)
+            while ((r = next(&s.lanes[m], s.now_ns)) != NULL)
+                list_push_back(&s.unsynced, &r->stage);
+    }
+    for (r = all; r <= light; r++)
+        if (r->ticket.state != TICKET_NONE)
+            lane_end(&s.lanes[r->member], &r->ticket, TICKET_UNSERVED, 0, s.now_ns);
+    for (size_t m = 0; m < MEMBERS; m++)
+        lane_fini(&s.lanes[m]);
+    return s;
+}
+
+static struct world random_world(struct prng *p)
+{
+    static const uint64_t floods[][3] = {
+        /* in flight, bytes, work */
+        {10000, 300, 20 * US},   {1000, 300, 20 * US},   {10000, 6000, 80 * US},
+        {1000, 1 << 20, 3 * MS}, {10000, 100, 500 * US}, {300, 100, 2 * MS},
+    };
+    const uint64_t *f = floods[prng_below(p, ARRAY_LEN(floods))];
+    struct world w = {.in_flight = f[0], .bytes = f[1], .work_ns = f[2]};
+
+    /* Three windows need longer than this simulation to find out that small requests are heavy. */
+    w.members = w.bytes > 100 ? PICK(p, 1, MEMBERS) : 1;
+    w.connections = PICK(p, 1, 100, 10000);
+    w.first_fsync_ns = w.fsync_ns = PICK(p, 500 * US, 2 * MS, 20 * MS);
+    w.delay_ns = w.fsync_ns < 20 * MS ? PICK(p, 0, 0, 20 * MS) : 0;
+    w.light_member = prng_below(p, MEMBERS);
+    w.wall_ns = prng_next(p) >> 4;
+    if (prng_below(p, 4) == 0)
+        w.first_fsync_ns = PICK(p, 500 * US, 20 * MS);
+    else if (prng_below(p, 4) == 0)
+        w.stall_at_ns = MS + prng_below(p, SECOND);
+    return w;
+}
+
+Test(fair, a_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout = 3600)
+{
+    FOR_SEEDS(seed, 12)
+    {
+        struct prng p;
+        struct world w;
+        struct run with, without;
+        uint64_t light_ns_max, from_ns;
+
+        prng_init(&p, seed);
+        w = random_world(&p);
+        light_ns_max = MAX(50 * MS, 5 * (w.fsync_ns + w.delay_ns + w.work_ns));
+        /* Each window rounds up to whole requests, and its reserve takes them for light. */
+        if (w.members > 1 || w.bytes <= 100)
+            light_ns_max += light_ns_max / 2;
+        /* A change of the base takes two common probes, and a stall can mislead one. */
+        from_ns = w.first_fsync_ns != w.fsync_ns || (w.stall_at_ns != 0 && w.bytes <= 100)
+                      ? 10 * SECOND
+                      : 3 * SECOND;
+        with = simulate(&w, true, from_ns, from_ns + 5 * SECOND, light_ns_max);
+        without = simulate(&w, false, from_ns, from_ns + 5 * SECOND, light_ns_max);
+        cr_expect(with.served >= without.served * 95 / 100 && with.light_count > 0 &&
+                      with.light_late <= with.light_count / 50,
+                  "seed %" PRIu64 ": %" PRIu64 " of %" PRIu64 " served, %" PRIu64 " of %" PRIu64
+                  " light requests late; members %" PRIu64 ", connections %" PRIu64
+                  ", work %" PRIu64 " us, fsync %" PRIu64 " then %" PRIu64 " us, delay %" PRIu64
+                  " us, stall at %" PRIu64 " ms",
+                  seed, with.served, without.served, with.light_late, with.light_count, w.members,
+                  w.connections, w.work_ns / US, w.first_fsync_ns / US, w.fsync_ns / US,
+                  w.delay_ns / US, w.stall_at_ns / MS);
+    }
+}
