@@ -154,7 +154,7 @@ static json_t *get_activity(struct top *t)
 
 /* ---- output ---- */
 
-static size_t row_count(const struct top *t)
+static size_t row_count(const struct top *t, const json_t *activity)
 {
     size_t rows = (size_t)ctl_args_int(t->ctl->args, "rows");
     struct winsize size;
@@ -162,7 +162,7 @@ static size_t row_count(const struct top *t)
     if (!t->refreshes || ctl_args_given(t->ctl->args, "rows") ||
         ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0 || size.ws_row == 0)
         return rows;
-    return (size_t)MIN(MAX((size.ws_row - TOP_LINES_WITHOUT_ROWS) / TOP_TABLES, 1), ROWS_MAX);
+    return (size_t)MIN(MAX(top_rows_that_fit(activity, size.ws_row), 1), ROWS_MAX);
 }
 
 static void print_json(json_t *activity, json_t *space)
@@ -183,7 +183,7 @@ static bool show(struct top *t)
 
     if (space == NULL)
         return false;
-    top_select(activity, space, t->sort_field, row_count(t));
+    top_select(activity, space, t->sort_field, row_count(t, activity));
     if (c->format == CTL_FORMAT_JSON) {
         print_json(activity, space);
         return true;

@@ -54,12 +54,20 @@ static void sort_names(json_t *names)
     }
 }
 
+int top_rows_that_fit(const json_t *activity, int lines)
+{
+    int tables = json_array_size(json_object_get(activity, "held_back")) > 0 ? 5 : 4;
+
+    return (lines - 4) / tables - 2;
+}
+
 void top_select(json_t *activity, json_t *space, const char *field, size_t rows)
 {
     sort_names(json_object_get(activity, "members"));
     sort_names(json_object_get(activity, "missing"));
     for (size_t i = 0; i < ARRAY_LEN(lists); i++)
         select_rows(json_object_get(activity, lists[i].field), field, rows);
+    select_rows(json_object_get(activity, "held_back"), "waiting", rows);
     select_rows(json_object_get(space, "prefixes"), "bytes", rows);
 }
 
@@ -103,6 +111,17 @@ static void print_activity_row(FILE *out, const json_t *row, const char *name)
     print_name(out, name);
 }
 
+static void print_held_back_row(FILE *out, const json_t *row, const char *name)
+{
+    double requests = number(row, "requests"), waiting = number(row, "waiting");
+
+    print_rate(out, requests);
+    print_rate(out, waiting);
+    print_rate(out, requests > 0 ? 1000 * waiting / requests : 0);
+    fprintf(out, "%11s", "");
+    print_name(out, name);
+}
+
 static void print_space_row(FILE *out, const json_t *row, const char *name)
 {
     fprintf(out, "%11" PRId64, field_number(row, "keys"));
@@ -129,6 +148,8 @@ static void print_rows(FILE *out, const json_t *rows,
 
 void top_print(FILE *out, const json_t *activity, const json_t *space)
 {
+    const json_t *held_back = json_object_get(activity, "held_back");
+
     fprintf(out, "Last %.0f s", number(activity, "window_seconds"));
     print_members(out, " on ", json_object_get(activity, "members"));
     print_members(out, "; missing: ", json_object_get(activity, "missing"));
@@ -144,6 +165,9 @@ void top_print(FILE *out, const json_t *activity, const json_t *space)
             print_activity_row(out, json_object_get(activity, "total"), "(total)");
         print_rows(out, rows, print_activity_row);
     }
+    if (json_array_size(held_back) > 0)
+        fprintf(out, "\n%11s%11s%11s%11s  HELD BACK\n", "DELAYED/s", "WAITING", "WAIT ms", "");
+    print_rows(out, held_back, print_held_back_row);
     fprintf(out, "\n%11s%11s%11s%11s  SPACE BY PREFIX at revision ", "KEYS", "LIVE", "HISTORY",
             "SIZE");
     top_print_text(out, field_text(space, "revision"));

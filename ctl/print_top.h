@@ -5,11 +5,8 @@
 #include <jansson.h>
 #include <stdio.h>
 
-enum {
-    TOP_TABLES = 4,
-    TOP_LINES_WITHOUT_ROWS = 4 + 2 * TOP_TABLES, /* at most */
-};
-
+/* How many rows each table may have, so that all fit into so many lines; may be 0 or less. */
+int top_rows_that_fit(const json_t *activity, int lines);
 /* Sorts the members by name and the rows of `activity` by a field, and cuts all tables to `rows`. */
 void top_select(json_t *activity, json_t *space, const char *field, size_t rows);
 void top_print(FILE *out, const json_t *activity, const json_t *space);

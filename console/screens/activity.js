@@ -7,7 +7,8 @@ import {compact, count, duration, plural, size} from '../lib/units.js';
 
 /** @typedef {'requests' | 'writes' | 'bytes_in' | 'bytes_out'} Figure */
 /** @typedef {{name: string} & Record<Figure, number>} Row per second */
-/** @typedef {{window_seconds: number, members: string[], missing?: string[], total: Row, clients: Row[], users: Row[], prefixes: Row[]}} Activity */
+/** @typedef {{name: string, requests: number, waiting: number}} HeldBack */
+/** @typedef {{window_seconds: number, members: string[], missing?: string[], total: Row, clients: Row[], users: Row[], prefixes: Row[], held_back?: HeldBack[]}} Activity */
 /** @typedef {{keys: number, bytes: number, history_bytes: number}} Usage `bytes` includes the history */
 /** @typedef {Usage & {revision: string, exact: boolean, prefixes: (Usage & {name: string})[]}} Space */
 
@@ -26,8 +27,13 @@ function prefixCell({name}) {
   return h('a', {class: 'mono', href: address('keys', name.endsWith(' (v2)') ? {prefix, api: 'v2'} : {prefix})}, nameText(name || '(no prefix)'));
 }
 
-/** @param {Row} row @returns {import('../lib/dom.js').Child} */
+/** @param {{name: string}} row @returns {import('../lib/dom.js').Child} */
 const nameCell = ({name}) => name ? h('span', {class: 'mono'}, nameText(name)) : h('span', {class: 'muted'}, 'anonymous');
+
+/** @param {HeldBack[]} rows @returns {HTMLElement} */
+const heldBackCard = (rows) => card('Held back', null, table('Clients that wait for their turn', ['Client', '>Delayed requests', '>Waiting', '>Mean wait, ms'],
+  rows.toSorted((a, b) => b.waiting - a.waiting).slice(0, ROWS).map((row) =>
+    [nameCell(row), compact(row.requests), compact(row.waiting), compact(1000 * row.waiting / (row.requests || 1))])));
 
 /** @param {Space} space @returns {import('../lib/dom.js').Child} */
 function spaceTable(space) {
@@ -69,7 +75,8 @@ export function render(view) {
       h('div', {class: 'tiles'}, FIGURES.map(([figure, title, format]) => h('button', {
         type: 'button', 'aria-pressed': String(figure === order), title: `Sort by ${title.toLowerCase()}`,
         onclick: () => (order = figure, draw(activity)),
-      }, h('span', {}, title), ' ', h('b', {}, `${format(activity.total[figure])}/s`)))));
+      }, h('span', {}, title), ' ', h('b', {}, `${format(activity.total[figure])}/s`)))),
+      activity.held_back?.length ? heldBackCard(activity.held_back) : null);
     fill(prefixes, ranking('Prefix', activity.prefixes, prefixCell));
     fill(clients, ranking('Client', activity.clients, nameCell));
     fill(users, ranking('User', activity.users, nameCell));

@@ -2,7 +2,8 @@
  * See counters.h. The window is a ring of periods, of which the oldest is cleared for reuse.
  *
  * A report is: u32 milliseconds, the total's counts, and for each list a u16 number of rows, each
- * with its name, counts and credits. Later releases may append more.
+ * with its name, counts and credits. Later releases may append more, and earlier ones end before
+ * ACTIVITY_HELD_BACK.
  */
 #include "gatewayd/activity/counters.h"
 
@@ -25,8 +26,10 @@ enum {
     IDLE_MS = 60000,
     RATE_WINDOW_MS_MIN = 1000, /* One request in the first millisecond is not 1000 per second. */
     ROW_BYTES_MAX = 4 + HITTER_NAME_BYTES_MAX + 2 * 8 * HITTER_COLUMNS,
+    HELD_BACK_PER_COLUMN = 50,
+    ROWS_MAX = ACTIVITY_HELD_BACK * HITTERS_MAX / 2 + HITTER_COLUMNS * HELD_BACK_PER_COLUMN,
 };
-static_assert(ACTIVITY_LIST_COUNT * (HITTERS_MAX / 2 + 1) * ROW_BYTES_MAX <= PROTO_REPORT_BYTES_MAX,
+static_assert((ROWS_MAX + ACTIVITY_LIST_COUNT) * ROW_BYTES_MAX <= PROTO_REPORT_BYTES_MAX,
               "a report fits");
 
 struct activity {
@@ -110,6 +113,8 @@ static struct bytes reported_name(const struct hitter *row, size_t list)
 static void put_list(struct buf *out, const struct activity *a, size_t list)
 {
     CLEANUP(freep) struct heavy_hitters *sum = xmalloc(sizeof(*sum));
+    const struct hitter *rows[HITTERS_MAX];
+    size_t count;
 
     heavy_hitters_clear(sum);
     for (size_t period = 0; period < PERIOD_COUNT; period++) {
@@ -119,11 +124,15 @@ static void put_list(struct buf *out, const struct activity *a, size_t list)
             heavy_hitters_merge(sum, reported_name(row, list), row->counts, row->credits);
     }
     heavy_hitters_shrink(sum);
-    wire_put_u16(out, (uint16_t)sum->count);
-    for (const struct hitter *row = sum->rows; row < sum->rows + sum->count; row++) {
-        wire_put_bytes(out, hitter_name(row));
-        put_columns(out, row->counts);
-        put_columns(out, row->credits);
+    for (count = 0; count < sum->count; count++)
+        rows[count] = &sum->rows[count];
+    if (list == ACTIVITY_HELD_BACK)
+        count = heavy_hitters_top(sum, HELD_BACK_PER_COLUMN, rows);
+    wire_put_u16(out, (uint16_t)count);
+    for (size_t i = 0; i < count; i++) {
+        wire_put_bytes(out, hitter_name(rows[i]));
+        put_columns(out, rows[i]->counts);
+        put_columns(out, rows[i]->credits);
     }
 }
 
@@ -167,6 +176,8 @@ static int64_t read_report(struct activity_counts *rates, struct bytes report)
     for (size_t column = 0; rates != NULL && column < HITTER_COLUMNS; column++)
         rates->total[column] += counts[column];
     for (size_t list = 0; list < ACTIVITY_LIST_COUNT; list++) {
+        if (list == ACTIVITY_HELD_BACK && r.pos == r.end)
+            break;
         for (size_t left = wire_get_u16(&r); left > 0 && !r.bad; left--) {
             struct bytes name = wire_get_bytes(&r);
 

@@ -13,9 +13,16 @@ struct activity;
 struct gatewayd;
 struct gather_job;
 
-/* Both orders are part of the report, which other releases read. */
+/* These orders are part of the report, which other releases read. */
 enum activity_column { ACTIVITY_REQUESTS, ACTIVITY_WRITES, ACTIVITY_BYTES_IN, ACTIVITY_BYTES_OUT };
-enum activity_list { ACTIVITY_CLIENTS, ACTIVITY_USERS, ACTIVITY_PREFIXES, ACTIVITY_LIST_COUNT };
+enum activity_list {
+    ACTIVITY_CLIENTS,
+    ACTIVITY_USERS,
+    ACTIVITY_PREFIXES,
+    ACTIVITY_HELD_BACK, /* requests that have waited for their turn; has the columns below */
+    ACTIVITY_LIST_COUNT
+};
+enum { ACTIVITY_DELAYED, ACTIVITY_WAITED_US };
 
 struct activity_counts {
     uint64_t total[HITTER_COLUMNS];

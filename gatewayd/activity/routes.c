@@ -88,7 +88,17 @@ static void put_row(struct buf *out, struct bytes name, const uint64_t rates[HIT
     buf_append_u8(out, '}');
 }
 
-static void put_list(struct buf *out, const char *field, const struct heavy_hitters *list)
+static void put_held_back(struct buf *out, struct bytes name, const uint64_t rates[HITTER_COLUMNS])
+{
+    buf_appendf(out, "{\"name\":");
+    key_put_json(out, name);
+    buf_appendf(out, ",\"requests\":%.3f,\"waiting\":%.6f}",
+                (double)rates[ACTIVITY_DELAYED] / ACTIVITY_RATE_SCALE,
+                (double)rates[ACTIVITY_WAITED_US] / ACTIVITY_RATE_SCALE / 1e6);
+}
+
+static void put_list(struct buf *out, const char *field, const struct heavy_hitters *list,
+                     typeof(put_row) *put)
 {
     const struct hitter *rows[HITTERS_MAX];
     size_t count = heavy_hitters_top(list, ROWS_PER_COLUMN, rows);
@@ -97,7 +107,7 @@ static void put_list(struct buf *out, const char *field, const struct heavy_hitt
     for (size_t i = 0; i < count; i++) {
         if (i > 0)
             buf_append_u8(out, ',');
-        put_row(out, hitter_name(rows[i]), rows[i]->counts);
+        put(out, hitter_name(rows[i]), rows[i]->counts);
     }
     buf_append_u8(out, ']');
 }
@@ -110,9 +120,10 @@ static void put_activity(struct buf *out, const struct cluster_activity *sum)
     buf_append_bytes(out, buf_bytes(&sum->missing));
     buf_appendf(out, "],\"total\":");
     put_row(out, BYTES_EMPTY, sum->rates.total);
-    put_list(out, "clients", &sum->rates.lists[ACTIVITY_CLIENTS]);
-    put_list(out, "users", &sum->rates.lists[ACTIVITY_USERS]);
-    put_list(out, "prefixes", &sum->rates.lists[ACTIVITY_PREFIXES]);
+    put_list(out, "clients", &sum->rates.lists[ACTIVITY_CLIENTS], put_row);
+    put_list(out, "users", &sum->rates.lists[ACTIVITY_USERS], put_row);
+    put_list(out, "prefixes", &sum->rates.lists[ACTIVITY_PREFIXES], put_row);
+    put_list(out, "held_back", &sum->rates.lists[ACTIVITY_HELD_BACK], put_held_back);
     buf_appendf(out, "}\n");
 }
 

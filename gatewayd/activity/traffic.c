@@ -1,6 +1,8 @@
 /* See traffic.h. */
 #include "gatewayd/activity/traffic.h"
 
+#include <stdio.h>
+
 #include "gatewayd/activity/counters.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/api/request_keys.h"
@@ -9,7 +11,7 @@
 #include "lib/server/client.h"
 #include "lib/util/key_prefix.h"
 
-enum { HEALTH_CHECK_BYTES_MAX = 256 };
+enum { HEALTH_CHECK_BYTES_MAX = 256, WAITED_DIGITS_MAX = 6 };
 
 /* The route and the size decide, and no header, so that other load cannot pass for a health check. */
 static bool is_health_check(const struct server_request *r, const uint64_t counts[HITTER_COLUMNS])
@@ -140,8 +142,37 @@ static void count_http(struct activity *a, const struct server_request *r, size_
 
 /* ---- the hooks ---- */
 
+static uint64_t waited_at_proxy_us(const struct server_request *r)
+{
+    struct bytes text = http_req_header(r->http, SERVER_WAITED_FIELD);
+    uint64_t ms = 0;
+
+    for (size_t i = 0; i < MIN(text.len, (size_t)WAITED_DIGITS_MAX); i++)
+        ms = 10 * ms + (uint8_t)(text.data[i] - '0') % 10;
+    return 1000 * ms;
+}
+
+static void count_wait(struct activity *a, const struct server_request *r)
+{
+    const uint64_t counts[HITTER_COLUMNS] = {
+        [ACTIVITY_DELAYED] = 1, [ACTIVITY_WAITED_US] = r->queued_ns / 1000 + waited_at_proxy_us(r)};
+    struct bytes client = server_request_client(r);
+    char name[HITTER_NAME_BYTES_MAX + 1];
+
+    if (counts[ACTIVITY_WAITED_US] == 0)
+        return;
+    if (r->user != NULL) {
+        snprintf(name, sizeof(name), "%.*s %s", (int)client.len, (const char *)client.data,
+                 r->user);
+        client = bytes_str(name);
+    }
+    heavy_hitters_add(&activity_current(a)->lists[ACTIVITY_HELD_BACK], client, counts);
+}
+
 static void count(struct activity *a, const struct server_request *r, size_t sent)
 {
+    if (!r->has_sent)
+        count_wait(a, r);
     if (r->method != NULL)
         count_call(a, r, sent);
     else

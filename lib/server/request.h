@@ -31,7 +31,7 @@ struct server;
 /* A proxy marks the requests of its console with this field. Any client can send it too, so it
  * grants nothing. */
 #define SERVER_CONSOLE_FIELD "x-conclave-console"
-/* A proxy says here for how many microseconds it has held a request back. */
+/* A proxy says here for how many milliseconds it has held a request back. */
 #define SERVER_WAITED_FIELD "x-conclave-waited"
 
 #define SERVER_READ_ONLY_TEXT "the console is read-only (console: read-only)"

@@ -16,6 +16,7 @@
 
 #define PROXY_IDS BYTES_LIT(SERVER_PROXY_FIELD)
 #define FORWARDED_FOR BYTES_LIT("x-forwarded-for")
+#define WAITED BYTES_LIT(SERVER_WAITED_FIELD)
 #define VIA BYTES_LIT("via")
 /* With this field, members do not take the name in the proxy's certificate for a user. */
 #define FOR_OTHERS BYTES_LIT("grpcgateway-accept")
@@ -121,13 +122,23 @@ static struct bytes via_of(const struct http_req *req)
 }
 
 /* The text that a list points into, in the order in which it is written. */
-enum { TEXT_FORWARDED_FOR, TEXT_PROXY_IDS, TEXT_VIA, TEXT_CONNECTION, TEXT_TIMEOUT, TEXT_COUNT };
+enum {
+    TEXT_FORWARDED_FOR,
+    TEXT_PROXY_IDS,
+    TEXT_VIA,
+    TEXT_CONNECTION,
+    TEXT_TIMEOUT,
+    TEXT_WAITED,
+    TEXT_COUNT
+};
 
 /* Starts a request's list with the fields to which each proxy adds itself. `timeout_ms` is -1 for
  * none. Returns the names that the Connection field declares hop-by-hop. */
 static struct bytes begin_request(struct proxyd *p, const struct http_req *req, int64_t timeout_ms)
 {
-    enum { MS_MAX = 99999999 }; /* grpc-timeout has eight digits */
+    enum { MS_MAX = 99999999 };   /* grpc-timeout has eight digits */
+    enum { WAITED_STEP_MS = 10 }; /* Equal header blocks are cheaper for both sides. */
+    uint64_t waited_ms = server_request_of(req)->queued_ns / 1000000;
     const struct bytes names[] = {FORWARDED_FOR, PROXY_IDS, VIA};
     const struct bytes own[] = {client_of(req), bytes_str(p->id), via_of(req)};
     struct buf *text = &p->field_text;
@@ -150,6 +161,9 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
             10);
         buf_append_u8(text, timeout_ms <= MS_MAX ? 'm' : 'S');
     }
+    at[TEXT_WAITED] = text->len;
+    if (waited_ms >= WAITED_STEP_MS / 2)
+        digits_append(text, (waited_ms + WAITED_STEP_MS / 2) / WAITED_STEP_MS * WAITED_STEP_MS, 10);
     at[TEXT_COUNT] = text->len;
     for (size_t i = 0; i < TEXT_COUNT; i++)
         values[i] = bytes_of(text->data + at[i], at[i + 1] - at[i]);
@@ -160,6 +174,8 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
         add(p, BYTES_LIT(SERVER_CONSOLE_FIELD), BYTES_LIT("1"));
     if (timeout_ms >= 0)
         add(p, BYTES_LIT("grpc-timeout"), values[TEXT_TIMEOUT]);
+    if (values[TEXT_WAITED].len != 0)
+        add(p, WAITED, values[TEXT_WAITED]);
     return values[TEXT_CONNECTION];
 }
 

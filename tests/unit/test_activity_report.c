@@ -69,13 +69,21 @@ Test(activity_report, the_largest_fits_and_may_be_extended)
 Test(activity_report, a_truncated_one_adds_nothing)
 {
     CLEANUP(freep) struct activity_counts *rates = xcalloc(1, sizeof(*rates));
+    size_t earlier_len;
 
     make_report(3);
+    /* Three lists of equal length are the whole report of an earlier release. */
+    earlier_len = report.len - (report.len - 4 - sizeof(rates->total)) / ACTIVITY_LIST_COUNT;
     for (size_t len = 0; len < report.len; len++)
-        cr_assert_eq(activity_add_report(rates, bytes_of(report.data, len)), -EBADMSG, "%zu", len);
+        if (len != earlier_len)
+            cr_assert_eq(activity_add_report(rates, bytes_of(report.data, len)), -EBADMSG, "%zu",
+                         len);
     cr_assert_eq(rates->total[ACTIVITY_REQUESTS], 0);
     for (size_t list = 0; list < ACTIVITY_LIST_COUNT; list++)
         cr_assert_eq(rates->lists[list].count, 0);
+    cr_assert_eq(activity_add_report(rates, bytes_of(report.data, earlier_len)), 2000);
+    cr_assert_eq(rates->lists[ACTIVITY_PREFIXES].count, 3);
+    cr_assert_eq(rates->lists[ACTIVITY_HELD_BACK].count, 0);
 }
 
 /* Arbitrary names and overflowing counts fill the tables, which must then still make room. */
@@ -86,7 +94,7 @@ Test(activity_report, damaged_ones_keep_the_tables_bounded)
 
     prng_init(&p, 1);
     make_report(100);
-    for (int round = 0; round < 600; round++) {
+    for (int round = 0; round < 1500; round++) {
         CLEANUP(buf_fini) struct buf damaged = BUF_INIT;
 
         buf_append_bytes(&damaged, buf_bytes(&report));

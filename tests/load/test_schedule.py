@@ -1,0 +1,124 @@
+"""The order in which a member and a proxy pass requests on, while a hung disk keeps their window full."""
+
+import contextlib
+import json
+import subprocess
+import zlib
+
+from lib import Cluster, expect, options, until, wire
+
+FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
+DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
+
+
+def waiting(way_in):
+    path = "/metrics" if way_in in way_in.cluster.members else "/proxy/metrics"
+    name = 'conclave_requests_waiting{kind="write"} '
+    return next(int(line[len(name):]) for line in way_in.http(path)[1].splitlines() if line.startswith(name))
+
+
+def put(connection, key, headers=()):
+    return connection.start(wire.PUT, wire.msg((1, key), (2, VALUE)), headers, end=True)
+
+
+def revisions(member, prefix):
+    with member.client() as client:
+        return {kv.key.decode(): kv.mod_revision for kv in client.range(prefix, prefix=True, keys_only=True).kvs}
+
+
+def top(way_in, *flags):
+    return subprocess.run([way_in.target.program + "ctl", "--endpoints", way_in.client_url, "top", "--interval=100ms", *flags],
+                          stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def check_turns(member, way_in):
+    endpoint, prefix = way_in.endpoint(), way_in.name + "/"
+    with contextlib.ExitStack() as stack:
+        flooder, light = (stack.enter_context(wire.Http2(endpoint)) for _ in range(2))
+        websocket = stack.enter_context(wire.WebSocket(endpoint, "/v3/kv/put"))
+        body = {kind: {"key": wire.b64(prefix + kind), "value": wire.b64(VALUE)} for kind in ("json", "websocket")}
+        member.disk.hang()
+        flood = [put(flooder, f"{prefix}{number:03}") for number in range(FLOOD)]
+        flooder.cancel(put(flooder, prefix + "canceled"))
+        late = put(flooder, prefix + "late", {"grpc-timeout": "20m"})
+        expired = wire.http_call(endpoint, "POST", "/v3/kv/put", {"key": wire.b64(prefix + "late"), "value": wire.b64(VALUE)},
+                                 {"grpc-timeout": "50m"})
+        call = put(light, prefix + "grpc")
+        websocket.send(body["websocket"])
+        posts = [stack.enter_context(endpoint.send(request)) for request in (
+            wire.http_request("POST", "/v3/kv/put", body["json"]), wire.http_request("PUT", "/v2/keys/a", b"value=" + VALUE))]
+        expect("the backlog waits", waiting(way_in) > FLOOD // 2)
+        member.disk.heal()
+        expect("the errors", {flooder.finish(each).code for each in flood} | {light.finish(call).code}, {0})
+        expect("the late call", (flooder.finish(late).code, expired[0]), (DEADLINE_EXCEEDED, 504))
+        expect("the WebSocket", "header" in websocket.message())
+        expect("JSON and v2", [wire.http_response(sock).status // 100 for sock in posts], [2, 2])
+    written = revisions(member, prefix)
+    light_revisions = [written.pop(prefix + kind) for kind in ("grpc", "json", "websocket")]
+    expect("neither the canceled nor the late call was applied", len(written), FLOOD)
+    expect("the others went before half of the flood", max(light_revisions) < sorted(written.values())[FLOOD // 2])
+    if way_in is member:  # A proxy has several connections to a member.
+        expect("the order of one connection", list(written.values()), sorted(written.values()))
+
+
+def check_v2_and_locks_wait(member):
+    """Locks that wait for a holder, and long polls, keep no place in a window."""
+    endpoint = member.endpoint()
+    with contextlib.ExitStack() as stack, member.client() as client, wire.Http2(endpoint) as waiters:
+        for _ in range(30):
+            stack.enter_context(endpoint.send(wire.http_request("GET", "/v2/keys/b?wait=true&recursive=true")))
+            waiters.start("/v3lockpb.Lock/Lock", wire.msg((1, "lock"), (2, client.grant(600)), (15, VALUE)), end=True)
+        until("all have asked for the lock", lambda: client.range("lock/", prefix=True, count_only=True).count == 30)
+        member.disk.hang()
+        for _ in range(30):
+            stack.enter_context(endpoint.send(wire.http_request("PUT", "/v2/keys/a", b"value=" + VALUE * 5)))
+        until("v2 writes wait", lambda: waiting(member) > 0)
+        member.disk.heal()
+
+
+@options(timeout_s=60)
+def test_light_clients_go_before_a_backlog():
+    with Cluster(1, ["--enable-v2"], disks=True) as cluster:
+        cluster.start()
+        member, proxy = cluster.members[0], cluster.add_proxy()
+        member.http("/conclave/activity")  # It begins to count.
+        check_turns(member, proxy)
+        held_back, = json.loads(top(proxy, "-w", "json"))["activity"]["held_back"]
+        expect("top knows of the proxy's queue", held_back["name"] == "127.0.0.1" and held_back["waiting"] > 0)
+        expect("top's table", "HELD BACK" in top(member))
+        check_turns(member, member)
+        check_v2_and_locks_wait(member)
+
+
+@options(timeout_s=60)
+def test_only_the_longest_queue_is_refused():
+    """Compressed requests take more memory than flow control has admitted."""
+    count, value = 12, bytes(30 << 20)
+    with Cluster(1, ["--max-request-bytes", str(32 << 20)], disks=True) as cluster:
+        cluster.start()
+        member = cluster.members[0]
+        padded = zlib.compressobj(1, wbits=31)
+        padding = padded.compress(wire.msg((15, value)))
+        with wire.Http2(member.endpoint()) as flooder, wire.Http2(member.endpoint()) as light:
+            def start(connection, key):
+                stream = connection.open(wire.PUT, {"grpc-encoding": "gzip"})
+                rest = padded.copy()
+                message = padding + rest.compress(wire.msg((1, key))) + rest.flush()
+                connection.write(stream, wire.framed(message, 1), end=True)
+                return stream
+
+            member.disk.hang()
+            flood = [start(flooder, f"k/{number:02}") for number in range(count)]
+            flooder.finish(flood[-1])
+            other = start(light, "k/light")
+            light.ping()
+            flooder.ping()
+            refused = {f"k/{number:02}" for number, each in enumerate(flood) if each.ended}
+            expect("the refusals", {(each.code, each.text) for each in flood if each.ended},
+                   {(RESOURCE_EXHAUSTED, "etcdserver: too many requests")})
+            for each in flood:
+                flooder.cancel(each)
+            member.disk.heal()
+            expect("the light client's put", light.finish(other).code, 0)
+        expect("refused puts that were applied", refused & set(revisions(member, "k/")), set())
+        expect("the log names the limit", "waiting-bytes" in member.log())
