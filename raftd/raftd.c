@@ -345,7 +345,6 @@ static void make_requests(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .feed = r->feed,
         .changes = r->changes,
         .proposer = r->proposer,
     });
@@ -356,7 +355,6 @@ static void make_requests(struct raftd *r)
         .consensus = r->consensus,
         .gateways = r->gateways,
         .roster = r->roster,
-        .feed = r->feed,
         .proposer = r->proposer,
     });
     r->reads = reads_new(&(struct reads_args){

@@ -31,6 +31,7 @@
 #include "raftd/requests/forwarded.h"
 #include "raftd/requests/moves.h"
 #include "raftd/requests/proposals.h"
+#include "raftd/requests/proposer.h"
 #include "raftd/requests/reads.h"
 #include "raftd/requests/role.h"
 #include "raftd/requests/timeline.h"
@@ -146,6 +147,8 @@ void raftd_turn(void *user)
     reads_flush(r->reads);
     readies_finish(r->readies);
     timeline_note(r->timeline, raft, loop_now_ns(r->self.loop));
+    if (proposer_begin_retry(r->proposer))
+        raftd_flush_proposals(r);
     campaign_if_alone(r, raft);
     soft_changed = carry_out_readies(r);
     timeline_note(r->timeline, raft, loop_clock_ns());

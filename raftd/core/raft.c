@@ -317,11 +317,14 @@ int raft_conf_change_allowed(const struct raft *r)
 }
 
 /* Entries stay in memory until they are committed and durable here, and the followers alone can
- * commit them. Those that wait for the disk get as much room as those that wait for a quorum. */
+ * commit them. Those that wait for the disk get as much room as those that wait for a quorum.
+ * Small entries have a reserve, so that large ones cannot shut them out. */
 static bool is_overloaded(const struct raft *r, size_t more_bytes)
 {
     size_t max = r->config.uncommitted_bytes_max;
 
+    if (more_bytes <= max / 1024)
+        max += max / 16;
     if (r->log.stored < r->log.commit && r->log.bytes > 2 * max + r->config.window_bytes)
         return true;
     return r->uncommitted_bytes > 0 && r->uncommitted_bytes + more_bytes > max;

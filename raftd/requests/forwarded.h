@@ -1,6 +1,6 @@
 /*
- * The proposals that other members forward to this one. Each is appended or refused. A refusal
- * promises the sender that this attempt has entered no log and never will.
+ * The proposals that other members forward to this one. Each is appended or refused, perhaps after
+ * a wait. A refusal promises the sender that this attempt has entered no log and never will.
  */
 #ifndef CONCLAVE_RAFTD_REQUESTS_FORWARDED_H
 #define CONCLAVE_RAFTD_REQUESTS_FORWARDED_H
@@ -10,7 +10,6 @@
 
 struct changes;
 struct consensus;
-struct feed;
 struct forwarded;
 struct peer_frame;
 struct peers;
@@ -21,7 +20,6 @@ struct forwarded_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct peers *peers;
-    struct feed *feed;
     struct changes *changes;
     struct proposer *proposer;
 };
@@ -30,7 +28,7 @@ struct forwarded *forwarded_new(const struct forwarded_args *args);
 void forwarded_free(struct forwarded *fw);
 /* Takes PROPOSE or PROPOSE_IN_TERM. Returns 0 or -EBADMSG. */
 int forwarded_on_frame(struct forwarded *fw, uint64_t from, const struct peer_frame *f);
-/* Tries the waiting membership changes again, and refuses those that have timed out. */
+/* Tries the waiting proposals again, and refuses those that have timed out. */
 void forwarded_flush(struct forwarded *fw);
 bool forwarded_change_waits(const struct forwarded *fw);
 

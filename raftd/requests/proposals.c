@@ -23,7 +23,6 @@
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
-#include "raftd/keyspace/feed.h"
 #include "raftd/links/gateways.h"
 #include "raftd/members/roster.h"
 #include "raftd/peer/peers.h"
@@ -34,8 +33,8 @@
 
 enum {
     PENDING_MAX = 200000,        /* proposals in either state */
-    QUEUED_MAX = 5000,           /* a new proposal is refused if so many are queued, */
-    QUEUED_BYTES_MAX = 32 << 20, /* or so many bytes */
+    QUEUED_MAX = 5000,           /* a new proposal is refused if so many wait for a leader, */
+    QUEUED_BYTES_MAX = 32 << 20, /* or so many bytes wait for any reason */
     KEPT_BYTES_MAX = 32 << 20,   /* beyond this, a proposal is sent without keeping its payload */
 };
 
@@ -192,9 +191,8 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
         return OUT_MALFORMED;
     if (proposer_is_too_large(p->args.proposer, ret->body))
         return OUT_REQUEST_TOO_LARGE;
-    if (feed_is_congested(p->args.feed) || records_count(p->records) >= PENDING_MAX) {
-        limit_hit(feed_is_congested(p->args.feed) ? LIMIT_APPLY_BACKLOG : LIMIT_PENDING_PROPOSALS,
-                  PENDING_MAX, NULL);
+    if (records_count(p->records) >= PENDING_MAX) {
+        limit_hit(LIMIT_PENDING_PROPOSALS, PENDING_MAX, NULL);
         return OUT_TOO_MANY_REQUESTS;
     }
     if (records_find(p->records, ret->origin_generation, call->request_id) != NULL)
@@ -205,9 +203,17 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
 /* A removed member says that it has not proposed the write, so that a proxy repeats it elsewhere. */
 static int hand_over(struct proposals *p, const struct record *rec, struct bytes payload)
 {
-    return roster_is_removed(p->args.roster)
-               ? OUT_NO_LEADER
-               : proposer_hand_over(p->args.proposer, rec->key_tag, payload, rec->is_conf);
+    if (roster_is_removed(p->args.roster))
+        return OUT_NO_LEADER;
+    if (!rec->is_conf && proposer_admit(p->args.proposer, p->args.self->member_id) != 0)
+        return -EAGAIN;
+    return proposer_hand_over(p->args.proposer, rec->key_tag, payload, rec->is_conf);
+}
+
+static bool queue_is_full(const struct proposals *p, size_t more_bytes)
+{
+    return p->queued_bytes + more_bytes > QUEUED_BYTES_MAX ||
+           (p->queued_count >= QUEUED_MAX && !proposer_is_overloaded(p->args.proposer));
 }
 
 /* A new proposal does not overtake those that are queued, except that writes pass a membership
@@ -243,7 +249,7 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_
         consensus_arm(p->args.consensus);
     } else if (out != -EAGAIN) {
         answer(p, rec, out);
-    } else if (p->queued_count >= QUEUED_MAX || p->queued_bytes + payload.len > QUEUED_BYTES_MAX) {
+    } else if (queue_is_full(p, payload.len)) {
         limit_hit(LIMIT_QUEUED_PROPOSALS, 0, NULL);
         answer(p, rec, OUT_TOO_MANY_REQUESTS);
     } else {
@@ -378,25 +384,28 @@ static int outcome_of_late(const struct record *rec)
     return rec->state == RECORD_QUEUED && !rec->is_conf ? OUT_NOT_PROPOSED : OUT_TIMEOUT;
 }
 
-static void expire(struct proposals *p, struct list *list)
+/* Returns the oldest proposal of the list if its deadline is not after `ms`. A proposal that has
+ * changed lists can stand behind younger ones. It then expires with them, at most one timeout late. */
+static struct record *first_due(const struct list *list, uint64_t ms)
 {
-    uint64_t now = self_now_ms(p->args.self);
+    struct record *rec = list_empty(list) ? NULL : LIST_ENTRY(list->next, struct record, age);
 
-    /* A proposal that has changed lists can stand behind younger ones. It then expires with
-     * them, at most one timeout late. */
-    while (!list_empty(list)) {
-        struct record *rec = LIST_ENTRY(list->next, struct record, age);
-
-        if (rec->deadline_ms > now)
-            return;
-        answer(p, rec, outcome_of_late(rec));
-    }
+    return rec != NULL && rec->deadline_ms <= ms ? rec : NULL;
 }
 
 void proposals_expire(struct proposals *p)
 {
-    expire(p, &p->queued);
-    expire(p, &p->sent);
+    uint64_t now = self_now_ms(p->args.self);
+    struct record *rec;
+
+    /* The refusal has to precede gatewayd's timeout, which leaves the outcome open. */
+    while (proposer_is_overloaded(p->args.proposer) &&
+           (rec = first_due(&p->queued, now + p->args.self->request_timeout_ms / 2)) != NULL) {
+        limit_hit(LIMIT_QUEUED_PROPOSALS, 0, NULL);
+        answer(p, rec, OUT_TOO_MANY_REQUESTS);
+    }
+    while ((rec = first_due(&p->queued, now)) != NULL || (rec = first_due(&p->sent, now)) != NULL)
+        answer(p, rec, outcome_of_late(rec));
 }
 
 void proposals_on_gateway_down(struct proposals *p, uint32_t gateway)

@@ -13,7 +13,6 @@
 
 struct buf;
 struct consensus;
-struct feed;
 struct gateway_call;
 struct gateways;
 struct peer_frame;
@@ -30,7 +29,6 @@ struct proposals_args {
     struct consensus *consensus;
     struct gateways *gateways;
     struct roster *roster;
-    struct feed *feed;
     struct proposer *proposer;
     struct timeline *timeline;
 };

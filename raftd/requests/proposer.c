@@ -1,4 +1,10 @@
-/* Appends or forwards payloads, and puts V2_BEGIN ahead of the first entry of API 2. */
+/*
+ * Appends or forwards payloads, and puts V2_BEGIN ahead of the first entry of API 2.
+ *
+ * While stored is far behind, the clients of each member get an allowance of proposals, which is
+ * renewed when stored has worked off the backlog that there was at its first use. A member whose
+ * clients write little therefore never waits for another's, and a stalled stored bounds the log.
+ */
 #include "raftd/requests/proposer.h"
 
 #include <errno.h>
@@ -23,12 +29,21 @@ enum {
     REQUEST_OVERHEAD = 512 << 10, /* allowed in a payload's body beside the request itself */
     /* The rest of the queue is left for appends, in case this member becomes the leader. */
     BACKLOG_BYTES_MAX = PEERS_QUEUE_BYTES_MAX - (24 << 20),
+    ALLOWANCE = 256,
+};
+
+struct allowance {
+    uint64_t member_id;
+    uint64_t renewal_index;
+    uint32_t used;
 };
 
 struct proposer {
     struct proposer_args args;
     bool v2_begun;              /* as stored says */
     raft_term v2_proposed_term; /* in which this member appended V2_BEGIN */
+    struct allowance allowances[RAFT_MEMBERS_MAX];
+    bool delays, delayed_before; /* since the last proposer_begin_retry; in the round before */
 };
 
 struct proposer *proposer_new(const struct proposer_args *args)
@@ -47,6 +62,58 @@ void proposer_free(struct proposer *p)
 bool proposer_is_too_large(const struct proposer *p, struct bytes body)
 {
     return body.len > p->args.self->conf->max_request_bytes + REQUEST_OVERHEAD;
+}
+
+/* ---- overload ---- */
+
+static int delay(struct proposer *p, enum limit limit)
+{
+    if (!p->delays && !p->delayed_before)
+        limit_hit(limit, 0, NULL);
+    p->delays = true;
+    return -EAGAIN;
+}
+
+/* NULL: former members still hold all places. */
+static struct allowance *allowance_of(struct proposer *p, uint64_t member_id)
+{
+    struct allowance *spare = NULL;
+
+    for (struct allowance *a = p->allowances; a < p->allowances + RAFT_MEMBERS_MAX; a++) {
+        if (a->renewal_index <= feed_applied_index(p->args.feed))
+            spare = spare != NULL ? spare : a;
+        else if (a->member_id == member_id)
+            return a;
+    }
+    if (spare != NULL)
+        *spare =
+            (struct allowance){member_id, consensus_status(p->args.consensus)->commit_index, 0};
+    return spare;
+}
+
+int proposer_admit(struct proposer *p, uint64_t member_id)
+{
+    struct allowance *a;
+
+    if (LIKELY(!feed_is_congested(p->args.feed)))
+        return 0;
+    a = allowance_of(p, member_id);
+    if (a == NULL || a->used == ALLOWANCE)
+        return delay(p, LIMIT_APPLY_BACKLOG);
+    a->used++;
+    return 0;
+}
+
+bool proposer_is_overloaded(const struct proposer *p)
+{
+    return p->delays;
+}
+
+bool proposer_begin_retry(struct proposer *p)
+{
+    p->delayed_before = p->delays;
+    p->delays = false;
+    return p->delayed_before;
 }
 
 /* ---- appending ---- */
@@ -80,9 +147,7 @@ int proposer_append(struct proposer *p, struct bytes payload)
 
     if (out == 0)
         out = raft_propose(consensus_raft(p->args.consensus), RAFT_ENTRY_NORMAL, payload, &place);
-    if (out == OUT_TOO_MANY_REQUESTS)
-        limit_hit(LIMIT_UNCOMMITTED_BYTES, 0, NULL);
-    return out;
+    return out == OUT_TOO_MANY_REQUESTS ? delay(p, LIMIT_UNCOMMITTED_BYTES) : out;
 }
 
 /* ---- forwarding ---- */
@@ -170,8 +235,6 @@ int proposer_on_stored(struct proposer *p, struct bytes body)
     if (m.term != 0 && (!consensus_is_leader(p->args.consensus) ||
                         raft_get_term(consensus_raft(p->args.consensus)) != m.term))
         return 0; /* stored decided this as the leader of a term that is over. */
-    if (feed_is_congested(p->args.feed))
-        return 0;
     proposer_propose_own(p, m.kind, m.body);
     return 0;
 }

@@ -30,8 +30,15 @@ bool proposer_is_too_large(const struct proposer *p, struct bytes body);
 /* stored has executed V2_BEGIN. */
 void proposer_on_v2_begun(struct proposer *p);
 
-/* Appends a payload that is no membership change. Returns 0, OUT_NOT_CAPABLE, or an outcome of
- * raft_propose. */
+/* Whether a write of that member's clients may be appended or forwarded now: 0 or -EAGAIN. */
+int proposer_admit(struct proposer *p, uint64_t member_id);
+/* Whether a proposal waits because of an overload. */
+bool proposer_is_overloaded(const struct proposer *p);
+/* The same, once per turn. After true, the caller offers the waiting proposals again. */
+bool proposer_begin_retry(struct proposer *p);
+
+/* Appends a payload that is no membership change. Returns 0, -EAGAIN if the log has no room,
+ * OUT_NOT_CAPABLE, or another outcome of raft_propose. */
 int proposer_append(struct proposer *p, struct bytes payload);
 /* Whether a payload that is forwarded now can enter the log in the current term only. */
 bool proposer_binds_to_term(const struct proposer *p, bool is_conf);

@@ -51,21 +51,28 @@ static void send_members(struct node *n)
     ipc_link_send(n->stored, PROTO_MEMBERS, 0, buf_bytes(&b));
 }
 
-static void send_applied(struct node *n)
+static void report(struct node *n, uint64_t index, uint64_t hash)
 {
-    struct proto_applied a = {.applied_index = n->state.applied,
-                              .durable_index = n->state.applied,
-                              .chain_hash = n->state.hash};
-    struct buf *b;
+    struct proto_applied a = {.applied_index = index, .durable_index = index, .chain_hash = hash};
+    struct buf *b = ipc_link_begin(n->stored, PROTO_APPLIED, 0);
 
-    if (n->hold_applied || n->applied_told == n->state.applied)
-        return;
-    b = ipc_link_begin(n->stored, PROTO_APPLIED, 0);
     if (b == NULL)
         return;
     proto_applied_encode(b, &a);
     ipc_link_end(n->stored);
-    n->applied_told = n->state.applied;
+    n->applied_told = index;
+}
+
+static void send_applied(struct node *n)
+{
+    if (!n->hold_applied && n->applied_told != n->state.applied)
+        report(n, n->state.applied, n->state.hash);
+}
+
+void node_report_one(struct node *n)
+{
+    if (n->applied_told < n->state.applied)
+        report(n, n->applied_told + 1, n->c->chain_hash[n->applied_told + 1]);
 }
 
 static void send_contents(struct node *n, uint64_t hash)
@@ -116,6 +123,7 @@ static void execute(struct node *n, const struct proto_entry *e)
     n->state.applied = e->index;
     n->state.term = e->term;
     n->state.hash = mix(n->state.hash + e->index, e->data);
+    c->chain_hash[e->index] = n->state.hash;
     if (e->data.len == 0)
         return;
     cr_assert_eq(proto_payload_decode(e->data, &p), 0);

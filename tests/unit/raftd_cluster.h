@@ -75,6 +75,7 @@ struct cluster {
     struct node nodes[NODES_MAX];
     const char *conf;           /* extra lines for all */
     uint64_t log_hash[LOG_MAX]; /* of the entry executed at this index by whoever was first */
+    uint64_t chain_hash[LOG_MAX];
     uint64_t log_last;
     /* by request id; ids are unique over all nodes */
     uint8_t done[REQUESTS_MAX]; /* times executed, per log position (not per member) */
@@ -103,6 +104,8 @@ void node_stored_stop(struct node *n);
 void node_gateway_start(struct node *n);
 void node_gateway_stop(struct node *n);
 void node_release_staged(struct node *n);
+/* With hold_applied: reports one more entry, so that the stored is slow, but not stalled. */
+void node_report_one(struct node *n);
 bool node_exited(struct node *n);
 
 /* Runs the loop until the condition holds; fails the test after 20 s. */

@@ -186,6 +186,24 @@ Test(raft_slow, a_ready_without_write_leaves_the_promises_behind)
     net_free(n);
 }
 
+Test(raft_slow, large_entries_leave_room_for_small_ones)
+{
+    static const uint8_t large[1024];
+    struct raft_config config = {.uncommitted_bytes_max = 4 * sizeof(large)};
+    struct net *n = net_new_conf(3, 3, &config);
+    struct raft_proposed p;
+    size_t count = 0;
+
+    net_elect(n, 1);
+    while (raft_propose(net_raft(n, 1), 0, bytes_of(large, sizeof(large)), &p) == 0)
+        count++;
+    cr_assert_eq(count, 4);
+    for (count = 0; raft_propose(net_raft(n, 1), 0, BYTES_LIT("x"), &p) == 0;)
+        count++;
+    cr_assert_eq(count, config.uncommitted_bytes_max / 16);
+    net_free(n);
+}
+
 Test(raft_slow, a_leader_whose_disk_hangs_does_not_fill_its_memory)
 {
     struct raft_config config = {.uncommitted_bytes_max = 200, .window_bytes = 100};

@@ -168,6 +168,68 @@ Test(raftd, three_members)
 }
 
 /* Who never writes by it can go back to a release that does not know it. */
+/* For a WAIT: the stored of `slow` makes just enough progress. */
+static bool crawl(struct node *slow, uint64_t *next_ns)
+{
+    if (loop_clock_ns() >= *next_ns) {
+        node_report_one(slow);
+        *next_ns = loop_clock_ns() + 10000000;
+    }
+    return true;
+}
+
+static void flood_while_stored_is_slow(struct node *flooded, struct node *light, struct node *slow)
+{
+    enum { BACKLOG = 5100, FLOOD = 2000 };
+    struct cluster *c = slow->c;
+    uint64_t next_ns = 0, first, id, done = 0;
+    unsigned int alarms = c->alarm_count;
+
+    slow->hold_applied = true;
+    while (slow->state.applied < slow->applied_told + BACKLOG) {
+        for (int i = 0; i < 100; i++)
+            id = node_propose(flooded, PROTO_KIND_PUT, BYTES_LIT("backlog"));
+        WAIT(c, crawl(slow, &next_ns) && c->done[id] && cluster_converged(c));
+    }
+    first = c->last_request + 1;
+    for (int i = 0; i < FLOOD; i++)
+        node_propose(flooded, PROTO_KIND_PUT, BYTES_LIT("flood"));
+    for (int i = 0; i < 10; i++) {
+        id = node_propose(light, PROTO_KIND_PUT, BYTES_LIT("light"));
+        WAIT(c, crawl(slow, &next_ns) && request_settled(c, id));
+        cr_assert_eq(c->done[id], 1, "the light write: %s", outcome_name(c->failed[id]));
+    }
+    proto_propose_own_encode(ipc_link_begin(slow->stored, PROTO_PROPOSE_OWN, 0),
+                             &(struct proto_propose_own){.kind = PROTO_KIND_ALARM});
+    ipc_link_end(slow->stored);
+    WAIT(c, crawl(slow, &next_ns) && c->alarm_count > alarms);
+    for (id = first; id < first + FLOOD; id++)
+        done += c->done[id];
+    cr_assert_lt(done, FLOOD, "the flood waits");
+
+    slow->hold_applied = false;
+    put_many(light, 1);
+    for (id = first; id < first + FLOOD; id++) {
+        WAIT(c, request_settled(c, id));
+        cr_assert_eq(c->done[id], 1, "the flood: %s", outcome_name(c->failed[id]));
+    }
+    WAIT(c, cluster_converged(c));
+}
+
+Test(raftd, a_backlog_delays_only_the_member_that_floods)
+{
+    struct cluster *c = cluster_new(3, NULL);
+    struct node *leader, *follower;
+
+    start_all(c);
+    leader = cluster_leader(c);
+    follower = &c->nodes[(leader->i + 1) % 3];
+    flood_while_stored_is_slow(leader, follower, leader);
+    flood_while_stored_is_slow(follower, leader, leader);
+    flood_while_stored_is_slow(follower, &c->nodes[(leader->i + 2) % 3], leader);
+    cluster_free(c);
+}
+
 Test(raftd, api_2_begins_with_its_first_write)
 {
     struct cluster *c = cluster_new(3, NULL);
