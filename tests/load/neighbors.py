@@ -91,6 +91,8 @@ class LightClient:
         work = [("put", self.put, PAUSE_S), ("get", self.get, PAUSE_S), ("event", self.event, PAUSE_S),
                 ("watch", self.watch, PAUSE_S), ("keep-alive", lambda: self.keep_alive(self.long_lease), PAUSE_S),
                 ("keep-alive", lambda: self.keep_alive(self.lease), LEASE_TTL_S / 3)]
+        self.abandon_lease()
+        work.append(("lease check", self.check_expiry, PAUSE_S))
         if self.client.user:
             self.other = Client([way_in.address], user=self.client.user)
             work.append(("login", lambda: self.other.log_in(TIMEOUT_S), 10 * PAUSE_S))
@@ -125,6 +127,17 @@ class LightClient:
             except StopIteration:
                 self.errors[f"{kind}: the stream ended"] += 1
             self.seconds[kind].append(time.monotonic() - start)
+
+    def abandon_lease(self):
+        self.client.put("light/abandoned", lease=self.client.grant(LEASE_TTL_S))
+        self.expires_at = time.monotonic() + LEASE_TTL_S
+
+    def check_expiry(self):
+        """Records how late the abandoned lease expires, or how late it is at the end."""
+        late_s = time.monotonic() - self.expires_at
+        if late_s > 0 and (self.ended.is_set() or self.client.get("light/abandoned", timeout=TIMEOUT_S)[0] is None):
+            self.seconds["expiry"].append(late_s)
+            self.abandon_lease()
 
     def put(self):
         self.client.put("light/key", "value", timeout=TIMEOUT_S)
