@@ -4,6 +4,9 @@
  *
  * A large revision is kept once, however many watchers it goes to: what stored sends for each of
  * them is compared with what is there already (gatewayd/backend/large_events.h).
+ *
+ * Clients take turns in both directions: each has only a few creations on their way to stored, and
+ * what stored sends passes through watch_turns.h.
  */
 #include "gatewayd/backend/watches.h"
 
@@ -13,6 +16,7 @@
 
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/large_events.h"
+#include "gatewayd/backend/watch_turns.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
@@ -24,7 +28,10 @@
 #include "lib/wire/pb.h"
 
 enum {
-    WATCHERS_MAX = 1 << 20,
+    FEW_WATCHERS = 1024,      /* a client with fewer may use PROTO_WATCHERS_RESERVE */
+    CREATING_MAX = 256,       /* of one client */
+    MESSAGE_COST = 256,       /* of a message without events */
+    RUN_COST_MAX = 256 << 10, /* of deliveries that are done or queued as one */
     NUMBERS_MIN = 64,
     KEEP_BYTES = 1 << 20,   /* of buffers, between messages */
     SHARE_BYTES = 64 << 10, /* events of one response that are not copied for each watcher */
@@ -44,13 +51,36 @@ struct watches_stream {
     void *user;
     uint32_t number;
     bool known; /* to the stored of this link */
+    struct watch_client *client;
     struct list watchers;
+    struct watcher *unsent;   /* the first such one; those after it are unsent too */
+    struct list creator_node; /* in client.creators */
+    uint32_t creating_count;  /* sent, and not yet answered */
+    uint32_t progress_count;  /* requests that wait for the unsent watchers */
     struct list touched_node; /* in ws.touched */
     uint64_t received_units, acked_units;
     uint64_t received_events, pending_events;
 };
 
+/* An event of WATCH_EVENTS. */
+struct table_entry {
+    int64_t revision;
+    uint32_t offset, len; /* in the message */
+};
+
+/* A message from stored that waits for its client's turn. */
+struct deferred {
+    struct watch_work work;
+    uint16_t type;
+    uint64_t id;
+    struct shared_bytes *body;
+    /* Of WATCH_EVENTS it is only one run of a group, whose lists are in `body`. */
+    struct shared_bytes *table;
+    struct proto_watch_group run;
+};
+
 struct watches {
+    struct watch_turns turns;
     struct backend **backend;
     struct loop_hook *flush_hook;
     struct list touched;
@@ -60,12 +90,9 @@ struct watches {
     int64_t revision; /* the newest one heard of */
     uint64_t watcher_count, stream_count, behind_count, events_total, pending_events;
     /* decoding WATCH_EVENTS */
-    struct table_entry {
-        int64_t revision;
-        struct bytes bytes;
-    } * table;
+    struct table_entry *table;
     size_t table_cap;
-    struct buf joined;
+    struct buf joined, ids;
     struct large_events *large;
 };
 
@@ -137,6 +164,7 @@ static void watcher_free(struct watcher *w)
     list_remove(&w->node);
     number_give(&ws->watchers, w->number);
     ws->watcher_count--;
+    w->stream->client->watcher_count--;
     drop_partial(w);
     free(w);
 }
@@ -150,9 +178,12 @@ static void send_create(struct watcher *w)
     if (b == NULL)
         return;
     w->stream->known = true;
+    w->stream->creating_count++;
+    w->stream->client->creating_count++;
     proto_watch_create_encode(
         b, &(struct proto_watch_create){
                .stream = w->stream->number,
+               .client = w->stream->client->id,
                .start_revision = w->announced ? w->next : w->start_revision,
                .flags = (uint8_t)(w->flags | (w->announced ? PROTO_WATCH_AGAIN : 0)),
                .identity = bytes_of(range_end + w->range_end_len, w->identity_len),
@@ -168,14 +199,42 @@ static void send_empty(struct watches *ws, uint16_t type, uint32_t number)
         backend_stored_end(*ws->backend);
 }
 
+/* `w` is the stream's first unsent watcher, or NULL. */
+static void set_unsent(struct watches_stream *s, struct watcher *w)
+{
+    s->unsent = w;
+    list_remove(&s->creator_node);
+    if (w != NULL)
+        list_push_back(&s->client->creators, &s->creator_node);
+}
+
+static void send_unsent(struct watches *ws, struct watch_client *c)
+{
+    while (ws->linked && c->creating_count < CREATING_MAX && !list_empty(&c->creators)) {
+        struct watches_stream *s =
+            LIST_ENTRY(c->creators.next, struct watches_stream, creator_node);
+        struct watcher *w = s->unsent;
+
+        w->unsent = false;
+        send_create(w);
+        if (w->cancel_wanted)
+            send_empty(ws, PROTO_WATCH_CANCEL, w->number);
+        set_unsent(s, watches_stream_next(s, w));
+        for (; s->unsent == NULL && s->progress_count > 0; s->progress_count--)
+            watches_progress(s, NULL);
+    }
+}
+
 struct watcher *watches_create(struct watches_stream *s, const struct watches_create_args *args)
 {
     struct watches *ws = s->ws;
     struct watcher *w;
     uint8_t *p;
 
-    if (ws->watcher_count >= WATCHERS_MAX) {
-        limit_hit(LIMIT_WATCHERS, WATCHERS_MAX, NULL);
+    if (ws->watcher_count >=
+        PROTO_WATCHERS_MAX +
+            (s->client->watcher_count < FEW_WATCHERS ? PROTO_WATCHERS_RESERVE : 0U)) {
+        limit_hit(LIMIT_WATCHERS, PROTO_WATCHERS_MAX, NULL);
         return NULL;
     }
     w = xmalloc(offsetof(struct watcher, bytes) + args->key.len + args->range_end.len +
@@ -197,9 +256,12 @@ struct watcher *watches_create(struct watches_stream *s, const struct watches_cr
         memcpy(p, args->identity.data, args->identity.len);
     w->number = number_take(&ws->watchers, w);
     ws->watcher_count++;
+    s->client->watcher_count++;
     list_push_back(&s->watchers, &w->node);
-    if (ws->linked)
-        send_create(w);
+    w->unsent = true;
+    if (s->unsent == NULL)
+        set_unsent(s, w);
+    send_unsent(ws, s->client);
     return w;
 }
 
@@ -236,10 +298,8 @@ void watches_cancel(struct watcher *w)
     if (w->cancel_wanted || w->state == WATCHER_OVER)
         return;
     w->cancel_wanted = true;
-    if (!ws->linked) {
-        /* on_up goes through with it: then the answer comes from there in any case */
-        return;
-    }
+    if (w->unsent || !ws->linked)
+        return; /* The request follows the creation. */
     if (w->state == WATCHER_OPEN)
         w->state = WATCHER_CANCELING;
     send_empty(ws, PROTO_WATCH_CANCEL, w->number);
@@ -248,8 +308,13 @@ void watches_cancel(struct watcher *w)
 void watches_progress(struct watches_stream *s, const struct watcher *w)
 {
     uint32_t number = w != NULL ? w->number : s->number;
-    struct buf *b = backend_stored_begin(*s->ws->backend, PROTO_WATCH_PROGRESS, number);
+    struct buf *b;
 
+    if (w == NULL && s->unsent != NULL) { /* stored would answer for only a part of the stream. */
+        s->progress_count++;
+        return;
+    }
+    b = backend_stored_begin(*s->ws->backend, PROTO_WATCH_PROGRESS, number);
     if (b == NULL)
         return;
     proto_watch_progress_encode(b, &(struct proto_watch_progress){.whole_stream = w == NULL});
@@ -258,15 +323,17 @@ void watches_progress(struct watches_stream *s, const struct watcher *w)
 
 /* ---- streams ---- */
 
-struct watches_stream *watches_stream_new(struct watches *ws, const struct watches_ops *ops,
-                                          void *user)
+struct watches_stream *watches_stream_new(struct watches *ws, uint32_t client,
+                                          const struct watches_ops *ops, void *user)
 {
     struct watches_stream *s = xcalloc(1, sizeof(*s));
 
     s->ws = ws;
     s->ops = ops;
     s->user = user;
+    s->client = watch_client_ref(&ws->turns, client);
     list_init(&s->watchers);
+    list_init(&s->creator_node);
     list_init(&s->touched_node);
     s->number = number_take(&ws->streams, s);
     ws->stream_count++;
@@ -286,6 +353,8 @@ static void stream_free(struct watches_stream *s)
         watcher_free(LIST_ENTRY(s->watchers.next, struct watcher, node));
     list_remove(&s->touched_node);
     number_give(&s->ws->streams, s->number);
+    s->client->creating_count -= s->creating_count;
+    watch_client_unref(&s->ws->turns, s->client);
     free(s);
 }
 
@@ -299,6 +368,7 @@ static void count_events(struct watches_stream *s, uint64_t events)
 void watches_stream_close(struct watches_stream *s)
 {
     set_pending(s, 0);
+    set_unsent(s, NULL);
     s->ops = NULL;
     s->ws->stream_count--;
     list_remove(&s->touched_node);
@@ -327,19 +397,6 @@ void watches_stream_consumed(struct watches_stream *s, uint64_t waiting_bytes)
     s->acked_units = consumed;
 }
 
-static void on_flush(void *user)
-{
-    struct watches *ws = user;
-    struct list *node;
-
-    while ((node = list_pop_front(&ws->touched)) != NULL) {
-        struct watches_stream *s = LIST_ENTRY(node, struct watches_stream, touched_node);
-
-        if (s->ops != NULL)
-            s->ops->flush(s->user);
-    }
-}
-
 /* ---- what stored says ---- */
 
 static void on_created(struct watches *ws, uint64_t number, struct bytes body)
@@ -348,9 +405,13 @@ static void on_created(struct watches *ws, uint64_t number, struct bytes body)
     struct proto_watch_created m;
     struct watches_stream *s;
 
-    if (w == NULL || w->state != WATCHER_NEW || proto_watch_created_decode(body, &m) != 0)
+    if (w == NULL || w->state != WATCHER_NEW || w->unsent ||
+        proto_watch_created_decode(body, &m) != 0)
         return;
     s = w->stream;
+    s->creating_count--;
+    s->client->creating_count--;
+    send_unsent(ws, s->client);
     ws->revision = MAX(ws->revision, m.revision);
     if (s->ops == NULL)
         return; /* the stream closes */
@@ -422,20 +483,25 @@ static void deliver_blocks(struct watcher *w, int64_t revision, struct shared_by
 }
 
 /* The events of a group, one behind the other. */
-static struct bytes join_hits(struct watches *ws, const struct proto_watch_ids *hits)
+static struct bytes join_hits(struct watches *ws, const uint8_t *body,
+                              const struct table_entry *table, const struct proto_watch_ids *hits)
 {
-    if (hits->count == 1)
-        return ws->table[proto_watch_id(hits, 0)].bytes;
     buf_clear(&ws->joined);
-    for (uint32_t i = 0; i < hits->count; i++)
-        buf_append_bytes(&ws->joined, ws->table[proto_watch_id(hits, i)].bytes);
+    for (uint32_t i = 0; i < hits->count; i++) {
+        const struct table_entry *e = &table[proto_watch_id(hits, i)];
+
+        if (hits->count == 1)
+            return bytes_of(body + e->offset, e->len);
+        buf_append(&ws->joined, body + e->offset, e->len);
+    }
     return buf_bytes(&ws->joined);
 }
 
-static void deliver_group(struct watches *ws, const struct proto_watch_group *group)
+static void deliver_group(struct watches *ws, const uint8_t *body, const struct table_entry *table,
+                          const struct proto_watch_group *group)
 {
-    struct bytes events = join_hits(ws, &group->hits);
-    int64_t revision = ws->table[proto_watch_id(&group->hits, group->hits.count - 1)].revision;
+    struct bytes events = join_hits(ws, body, table, &group->hits);
+    int64_t revision = table[proto_watch_id(&group->hits, group->hits.count - 1)].revision;
     struct shared_bytes *shared = NULL;
 
     ws->revision = MAX(ws->revision, revision);
@@ -456,35 +522,6 @@ static void deliver_group(struct watches *ws, const struct proto_watch_group *gr
             deliver(w, revision, events);
     }
     shared_bytes_unref(shared);
-}
-
-static int on_events(struct watches *ws, struct bytes body)
-{
-    struct wire_reader r = wire_reader(body);
-    uint32_t count = wire_get_u32(&r);
-    struct proto_watch_group group;
-
-    if (count > body.len)
-        return -1;
-    if (count > ws->table_cap) {
-        ws->table_cap = count;
-        ws->table = xreallocarray(ws->table, count, sizeof(ws->table[0]));
-    }
-    for (uint32_t i = 0; i < count; i++) {
-        struct proto_watch_event event;
-
-        if (proto_watch_event_read(&r, &event) != 0)
-            return -1;
-        ws->table[i] = (struct table_entry){event.revision, event.bytes};
-    }
-    while (r.pos < r.end) {
-        if (proto_watch_group_read(&r, count, &group) != 0)
-            return -1;
-        deliver_group(ws, &group);
-    }
-    buf_clear(&ws->joined);
-    buf_trim(&ws->joined, KEEP_BYTES);
-    return 0;
 }
 
 static void take_history(struct watcher *w, const struct proto_watch_history *h)
@@ -584,9 +621,13 @@ static int on_progressed(struct watches *ws, uint64_t number, struct bytes body)
     return 0;
 }
 
-static void on_message(void *user, uint16_t type, uint64_t id, struct bytes body)
+static void log_malformed(uint16_t type)
 {
-    struct watches *ws = ((struct gatewayd *)user)->watches;
+    log_error("stored sent a malformed watch message of type %u", (unsigned int)type);
+}
+
+static void take_message(struct watches *ws, uint16_t type, uint64_t id, struct bytes body)
+{
     struct proto_u64 head;
     int r = 0;
 
@@ -599,9 +640,6 @@ static void on_message(void *user, uint16_t type, uint64_t id, struct bytes body
         break;
     case PROTO_WATCH_CLOSED:
         on_closed(ws, id);
-        break;
-    case PROTO_WATCH_EVENTS:
-        r = on_events(ws, body);
         break;
     case PROTO_WATCH_HISTORY:
         r = on_history(ws, body);
@@ -623,7 +661,190 @@ static void on_message(void *user, uint16_t type, uint64_t id, struct bytes body
         r = -1;
     }
     if (r != 0)
-        log_error("stored sent a malformed watch message of type %u", (unsigned int)type);
+        log_malformed(type);
+}
+
+/* ---- the clients' turns ---- */
+
+static struct watch_client *client_of_watcher(const struct watches *ws, uint64_t number)
+{
+    const struct watcher *w = number_find(&ws->watchers, number);
+
+    return w != NULL ? w->stream->client : NULL;
+}
+
+static void defer(struct watches *ws, struct watch_client *c, const struct deferred *d)
+{
+    struct deferred *copy = xmemdup(d, sizeof(*d));
+
+    watch_turns_queue(&ws->turns, c, &copy->work);
+    loop_hook_arm(ws->flush_hook);
+}
+
+static void drop_deferred(void *user, struct watch_work *work)
+{
+    struct deferred *d = CONTAINER_OF(work, struct deferred, work);
+
+    shared_bytes_unref(d->body);
+    shared_bytes_unref(d->table);
+    free(d);
+}
+
+static void run_deferred(void *user, struct watch_work *work)
+{
+    struct deferred *d = CONTAINER_OF(work, struct deferred, work);
+
+    if (d->type == PROTO_WATCH_EVENTS)
+        deliver_group(user, d->body->data, (const void *)d->table->data, &d->run);
+    else
+        take_message(user, d->type, d->id, shared_bytes_get(d->body));
+    drop_deferred(user, work);
+}
+
+/* A WATCH_EVENTS that is being read. It is copied when its first run is deferred. */
+struct events_message {
+    struct bytes body, table;
+    struct shared_bytes *body_copy, *table_copy;
+};
+
+static void defer_run(struct watches *ws, struct watch_client *c, struct events_message *m,
+                      struct proto_watch_group run, uint64_t cost)
+{
+    if (m->body_copy == NULL) {
+        m->body_copy = shared_bytes_new(m->body);
+        m->table_copy = shared_bytes_new(m->table);
+    }
+    run.hits.data = m->body_copy->data + (run.hits.data - m->body.data);
+    run.ids.data = m->body_copy->data + (run.ids.data - m->body.data);
+    defer(ws, c,
+          &(struct deferred){.work.cost = cost,
+                             .type = PROTO_WATCH_EVENTS,
+                             .body = shared_bytes_ref(m->body_copy),
+                             .table = shared_bytes_ref(m->table_copy),
+                             .run = run});
+}
+
+/* Cuts a group into runs of one client's watchers. Runs that may go now are delivered together. */
+static void take_group(struct watches *ws, struct events_message *m,
+                       const struct proto_watch_group *group)
+{
+    struct proto_watch_group now = {.hits = group->hits}, run = now;
+    uint64_t each = 0;
+
+    for (uint32_t i = 0; i < group->hits.count; i++)
+        each += ws->table[proto_watch_id(&group->hits, i)].len;
+    /* Large events are not copied for each watcher, but they still have to be written. */
+    each = proto_watch_units(each >= SHARE_BYTES && group->ids.count > 1 ? each / 8 : each);
+    buf_clear(&ws->ids);
+    for (uint32_t at = 0; at < group->ids.count; at += run.ids.count) {
+        struct watch_client *c = client_of_watcher(ws, proto_watch_id(&group->ids, at));
+
+        run.ids = (struct proto_watch_ids){group->ids.data + at * sizeof(uint32_t), 1};
+        while (at + run.ids.count < group->ids.count && run.ids.count * each < RUN_COST_MAX &&
+               client_of_watcher(ws, proto_watch_id(&run.ids, run.ids.count)) == c)
+            run.ids.count++;
+        if (c == NULL || watch_turns_take(&ws->turns, c, run.ids.count * each))
+            buf_append(&ws->ids, run.ids.data, run.ids.count * sizeof(uint32_t));
+        else
+            defer_run(ws, c, m, run, run.ids.count * each);
+    }
+    now.ids = (struct proto_watch_ids){ws->ids.data, (uint32_t)(ws->ids.len / sizeof(uint32_t))};
+    if (now.ids.count > 0)
+        deliver_group(ws, m->body.data, ws->table, &now);
+}
+
+static int on_events(struct watches *ws, struct bytes body)
+{
+    struct wire_reader r = wire_reader(body);
+    uint32_t count = wire_get_u32(&r);
+    struct events_message m = {.body = body};
+    struct proto_watch_group group;
+    int result = 0;
+
+    if (count > body.len)
+        return -1;
+    if (count > ws->table_cap) {
+        ws->table_cap = count;
+        ws->table = xreallocarray(ws->table, count, sizeof(ws->table[0]));
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        struct proto_watch_event event;
+
+        if (proto_watch_event_read(&r, &event) != 0)
+            return -1;
+        ws->table[i] =
+            (struct table_entry){event.revision, (uint32_t)(r.pos - event.bytes.len - body.data),
+                                 (uint32_t)event.bytes.len};
+    }
+    m.table = bytes_of(ws->table, count * sizeof(ws->table[0]));
+    while (r.pos < r.end && (result = proto_watch_group_read(&r, count, &group)) == 0)
+        take_group(ws, &m, &group);
+    shared_bytes_unref(m.body_copy);
+    shared_bytes_unref(m.table_copy);
+    return result;
+}
+
+/* Every other message concerns one stream at most. NULL: none. */
+static struct watch_client *client_of_message(const struct watches *ws, uint16_t type, uint64_t id,
+                                              struct bytes body, uint64_t *cost)
+{
+    struct proto_watch_progress progress;
+    struct proto_watch_history history;
+    struct proto_watch_behind behind;
+    const struct watches_stream *s;
+
+    if (type == PROTO_WATCH_HISTORY && proto_watch_history_decode(body, &history) == 0 &&
+        history.ids.count > 0) {
+        *cost = history.ids.count * proto_watch_units(history.events.len);
+        return client_of_watcher(ws, proto_watch_id(&history.ids, 0));
+    }
+    if (type == PROTO_WATCH_BEHIND && proto_watch_behind_decode(body, &behind) == 0 &&
+        behind.ids.count > 0)
+        return client_of_watcher(ws, proto_watch_id(&behind.ids, 0));
+    if (type == PROTO_WATCH_CLOSED ||
+        (type == PROTO_WATCH_PROGRESSED && proto_watch_progress_decode(body, &progress) == 0 &&
+         progress.whole_stream)) {
+        s = number_find(&ws->streams, id);
+        return s != NULL ? s->client : NULL;
+    }
+    return type != PROTO_WATCH_HEAD ? client_of_watcher(ws, id) : NULL;
+}
+
+static void on_message(void *user, uint16_t type, uint64_t id, struct bytes body)
+{
+    struct watches *ws = ((struct gatewayd *)user)->watches;
+    struct deferred d = {.work.cost = MESSAGE_COST, .type = type, .id = id};
+    struct watch_client *c;
+
+    if (type == PROTO_WATCH_EVENTS) {
+        if (on_events(ws, body) != 0)
+            log_malformed(type);
+        return;
+    }
+    c = client_of_message(ws, type, id, body, &d.work.cost);
+    if (c == NULL || watch_turns_take(&ws->turns, c, d.work.cost)) {
+        take_message(ws, type, id, body);
+        return;
+    }
+    d.body = shared_bytes_new(body);
+    defer(ws, c, &d);
+}
+
+static void on_flush(void *user)
+{
+    struct watches *ws = user;
+    struct list *node;
+
+    if (watch_turns_run(&ws->turns, WATCH_TURNS_BUDGET, run_deferred, ws))
+        loop_hook_arm(ws->flush_hook);
+    buf_clear(&ws->joined);
+    buf_trim(&ws->joined, KEEP_BYTES);
+    while ((node = list_pop_front(&ws->touched)) != NULL) {
+        struct watches_stream *s = LIST_ENTRY(node, struct watches_stream, touched_node);
+
+        if (s->ops != NULL)
+            s->ops->flush(s->user);
+    }
 }
 
 /* ---- the link ---- */
@@ -636,15 +857,8 @@ static void on_up(void *user)
     for (uint32_t i = 0; i < ws->streams.used; i++) {
         struct watches_stream *s = ws->streams.slots[i];
 
-        if (s == NULL)
-            continue;
-        LIST_FOREACH(it, &s->watchers) {
-            struct watcher *w = LIST_ENTRY(it, struct watcher, node);
-
-            send_create(w);
-            if (w->cancel_wanted)
-                send_empty(ws, PROTO_WATCH_CANCEL, w->number);
-        }
+        if (s != NULL)
+            send_unsent(ws, s->client);
     }
 }
 
@@ -652,6 +866,8 @@ static void on_up(void *user)
 static void forget_link(struct watches *ws, struct watches_stream *s)
 {
     s->known = false;
+    s->client->creating_count -= s->creating_count;
+    s->creating_count = 0;
     s->received_units = s->acked_units = s->received_events = 0;
     if (s->ops == NULL) {
         stream_free(s);
@@ -671,7 +887,9 @@ static void forget_link(struct watches *ws, struct watches_stream *s)
         }
         set_behind(w, true);
         w->state = WATCHER_NEW;
+        w->unsent = true;
     }
+    set_unsent(s, watches_stream_next(s, NULL));
 }
 
 static void on_down(void *user)
@@ -679,6 +897,8 @@ static void on_down(void *user)
     struct watches *ws = ((struct gatewayd *)user)->watches;
 
     ws->linked = false;
+    /* The head counts on every message before it. */
+    watch_turns_run(&ws->turns, UINT64_MAX, run_deferred, ws);
     for (uint32_t i = 0; i < ws->streams.used; i++) {
         struct watches_stream *s = ws->streams.slots[i];
 
@@ -697,6 +917,7 @@ struct watches *watches_new(struct loop *loop, struct backend **backend)
     struct watches *ws = xcalloc(1, sizeof(*ws));
 
     ws->backend = backend;
+    watch_turns_init(&ws->turns, loop);
     list_init(&ws->touched);
     ws->large = large_events_new(loop);
     ws->flush_hook = loop_hook_new(loop, "watches", LOOP_PHASE_WORK, on_flush, ws);
@@ -707,6 +928,7 @@ void watches_free(struct watches *ws)
 {
     if (ws == NULL)
         return;
+    watch_turns_run(&ws->turns, UINT64_MAX, drop_deferred, NULL);
     for (uint32_t i = 0; i < ws->streams.used; i++) {
         struct watches_stream *s = ws->streams.slots[i];
 
@@ -720,6 +942,8 @@ void watches_free(struct watches *ws)
     numbers_fini(&ws->streams);
     free(ws->table);
     buf_fini(&ws->joined);
+    buf_fini(&ws->ids);
+    watch_turns_fini(&ws->turns);
     free(ws);
 }
 

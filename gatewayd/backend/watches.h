@@ -51,8 +51,9 @@ struct watcher {
     bool announced : 1; /* the owner was told `created` */
     bool cancel_wanted : 1;
     bool behind : 1;
-    uint8_t state; /* enum watcher_state */
-    uint8_t flags; /* PROTO_WATCH_*; read only */
+    bool unsent : 1; /* the stored of this link has not been sent it */
+    uint8_t state;   /* enum watcher_state */
+    uint8_t flags;   /* PROTO_WATCH_*; read only */
     uint32_t number;
     uint32_t key_len, range_end_len, identity_len;
     int64_t start_revision; /* asked for; read only */
@@ -88,8 +89,9 @@ struct watches *watches_new(struct loop *loop, struct backend **backend);
 void watches_free(struct watches *ws); /* every stream was closed; NULL is fine */
 extern const struct backend_watch_ops watches_backend_ops; /* user: struct gatewayd */
 
-struct watches_stream *watches_stream_new(struct watches *ws, const struct watches_ops *ops,
-                                          void *user);
+/* The streams of one `client` share their turns. */
+struct watches_stream *watches_stream_new(struct watches *ws, uint32_t client,
+                                          const struct watches_ops *ops, void *user);
 /* Its watchers end silently. */
 void watches_stream_close(struct watches_stream *s);
 /* Of what was delivered, so many bytes are still waiting here for the client. */

@@ -14,6 +14,7 @@
 #include "lib/http/http_server.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
+#include "lib/server/client.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -167,7 +168,8 @@ struct contest *contest_new(struct grpc_call *call, struct bytes name)
     c->on_watch_lost = watch_lost;
     buf_append_bytes(&c->prefix, name);
     buf_append_u8(&c->prefix, '/');
-    c->stream = watches_stream_new(call->gw->watches, &watch_ops, c);
+    c->stream = watches_stream_new(
+        call->gw->watches, server_request_connection_hash(call->base.request), &watch_ops, c);
     call->state = c;
     call->free_state = free_contest;
     if (call->base.method->type == GRPC_UNARY)

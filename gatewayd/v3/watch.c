@@ -19,6 +19,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
+#include "lib/server/client.h"
 #include "lib/server/passive.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"
@@ -618,7 +619,8 @@ static void watch(struct grpc_call *call)
     call->state = wc;
     call->free_state = free_state;
     wc->call = call;
-    wc->stream = watches_stream_new(call->gw->watches, &ops, wc);
+    wc->stream = watches_stream_new(call->gw->watches,
+                                    server_request_connection_hash(call->base.request), &ops, wc);
 }
 
 const struct v3_handler v3_watch = {

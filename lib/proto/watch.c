@@ -6,6 +6,7 @@
 void proto_watch_create_encode(struct buf *b, const struct proto_watch_create *m)
 {
     wire_put_u32(b, m->stream);
+    wire_put_u32(b, m->client);
     wire_put_i64(b, m->start_revision);
     wire_put_u8(b, m->flags);
     wire_put_bytes(b, m->identity);
@@ -18,6 +19,7 @@ int proto_watch_create_decode(struct bytes body, struct proto_watch_create *ret)
     struct wire_reader r = wire_reader(body);
 
     ret->stream = wire_get_u32(&r);
+    ret->client = wire_get_u32(&r);
     ret->start_revision = wire_get_i64(&r);
     ret->flags = wire_get_u8(&r);
     ret->identity = wire_get_bytes(&r);

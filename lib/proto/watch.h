@@ -42,6 +42,8 @@ enum {
 enum {
     PROTO_WATCH_DELIVERY_UNITS = 64,    /* a response around the events */
     PROTO_WATCH_ACK_STEP_UNITS = 16384, /* gatewayd acknowledges at least this often */
+    PROTO_WATCHERS_MAX = 1 << 20,       /* of one gatewayd, */
+    PROTO_WATCHERS_RESERVE = 1 << 16,   /* and so many more for clients that have few */
 };
 
 /* What a delivery of so many event bytes costs its stream. */
@@ -52,6 +54,7 @@ static inline uint64_t proto_watch_units(size_t event_bytes)
 
 struct proto_watch_create {
     uint32_t stream;
+    uint32_t client;        /* the streams of one client share their turns at the history */
     int64_t start_revision; /* 0: after the current one; may lie in the future */
     uint8_t flags;
     struct bytes identity;  /* as in proto_read */

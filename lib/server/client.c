@@ -7,6 +7,7 @@
 
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/network.h"
 #include "lib/util/xmalloc.h"
 
@@ -155,4 +156,12 @@ void server_request_find_client(struct server_request *r)
         is_trusted = lists_address(trusted, &address);
         is_local = network_is_loopback(&address);
     }
+}
+
+uint32_t server_request_connection_hash(const struct server_request *r)
+{
+    struct bytes peer = bytes_str(http_req_peer(r->http));
+    struct bytes behind = http_req_header(r->http, SERVER_CONNECTION_FIELD);
+
+    return crc32c(crc32c(0, peer.data, peer.len), behind.data, behind.len);
 }

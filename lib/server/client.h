@@ -14,6 +14,9 @@
 struct trusted_proxies;
 
 #define SERVER_FORWARDED_FIELD "x-forwarded-for"
+/* With this field, a proxy tells its clients' watches apart. It grants no more than another
+ * connection would. */
+#define SERVER_CONNECTION_FIELD "x-conclave-connection"
 
 /* The address without port and brackets: "10.0.0.7", "::1" or "unix". It is always printable, and
  * lives as long as the request, also after http_req_park. */
@@ -21,6 +24,9 @@ static inline struct bytes server_request_client(const struct server_request *r)
 {
     return r->client;
 }
+
+/* A hash of the client's connection, also if that ends at a proxy. */
+uint32_t server_request_connection_hash(const struct server_request *r);
 
 /* The tag (lib/tls/tls.h) of the managed key with which the request's connection was made, or 0. */
 uint64_t server_key_tag(const struct http_req *req);

@@ -1,9 +1,11 @@
 /* See local_call.h. */
 #include "proxyd/streams/local_call.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "lib/server/call.h"
+#include "lib/server/client.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/server/passive.h"
 #include "lib/util/xmalloc.h"
@@ -122,6 +124,8 @@ struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
     if (client->token.data != NULL)
         call->caller.token = xstrndup((const char *)client->token.data, client->token.len);
     call->caller.forwarded_for = forward_chain_of(client->request);
+    snprintf(call->caller.connection, sizeof(call->caller.connection), "%x",
+             server_request_connection_hash(client->request));
     call->caller.is_console = server_request_is_from_console(client->request);
     call->caller.is_passive = server_request_is_passive(client->request);
     call->caller.request = client->request;

@@ -32,7 +32,7 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
 {
     static const struct caller nobody;
     const struct caller *caller = args->caller != NULL ? args->caller : &nobody;
-    struct http_header headers[10] = {
+    struct http_header headers[11] = {
         HTTP_HEADER("content-type", "application/grpc"),
         HTTP_HEADER("te", "trailers"),
         /* With this header, members do not take the name in the proxy's certificate for a user. */
@@ -46,6 +46,9 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
     if (caller->forwarded_for != NULL)
         headers[count++] = (struct http_header){BYTES_LIT(SERVER_FORWARDED_FIELD),
                                                 bytes_str(caller->forwarded_for)};
+    if (caller->connection[0] != '\0')
+        headers[count++] =
+            (struct http_header){BYTES_LIT(SERVER_CONNECTION_FIELD), bytes_str(caller->connection)};
     if (caller->is_console)
         headers[count++] = HTTP_HEADER(SERVER_CONSOLE_FIELD, "1");
     if (caller->is_passive)

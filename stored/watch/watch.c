@@ -112,7 +112,31 @@ static void group_put(struct watch_hub *hub, struct watch_group *g)
 
 /* ---- streams ---- */
 
-static struct watch_stream *stream_get(struct watch_hub *hub, uint32_t number)
+static struct watch_client *client_get(struct watch_hub *hub, uint32_t id)
+{
+    struct watch_client *client = hmap_get(&hub->clients, id);
+
+    if (client == NULL) {
+        client = xcalloc(1, sizeof(*client));
+        client->id = id;
+        list_init(&client->runnable);
+        list_init(&client->node);
+        hmap_put(&hub->clients, id, client);
+    }
+    client->stream_count++;
+    return client;
+}
+
+static void client_put(struct watch_hub *hub, struct watch_client *client)
+{
+    if (--client->stream_count > 0)
+        return;
+    list_remove(&client->node);
+    hmap_remove(&hub->clients, client->id);
+    free(client);
+}
+
+static struct watch_stream *stream_get(struct watch_hub *hub, uint32_t number, uint32_t client)
 {
     struct watch_stream *s = hmap_get(&hub->streams, number);
 
@@ -120,6 +144,7 @@ static struct watch_stream *stream_get(struct watch_hub *hub, uint32_t number)
         return s;
     s = xcalloc(1, sizeof(*s));
     s->number = number;
+    s->client = client_get(hub, client);
     list_init(&s->cohorts);
     list_init(&s->behind);
     list_init(&s->node);
@@ -131,10 +156,13 @@ void watch_stream_schedule(struct watch_hub *hub, struct watch_stream *s)
 {
     bool wants = !list_empty(&s->behind) && watch_stream_has_credit(hub, s);
 
-    if (!wants)
+    if (!wants) {
         list_remove(&s->node);
-    else if (list_empty(&s->node))
-        list_push_back(&hub->runnable, &s->node);
+    } else if (list_empty(&s->node)) {
+        list_push_back(&s->client->runnable, &s->node);
+        if (list_empty(&s->client->node))
+            list_push_back(&hub->runnable, &s->client->node);
+    }
 }
 
 void watch_stream_charge(struct watch_hub *hub, struct watch_stream *s, uint64_t units)
@@ -306,7 +334,7 @@ struct watch_hub *watch_hub_new(const struct watch_hub_args *args)
 
     hub->args = *args;
     hub->message_events = 1;
-    hub->watchers = hub->streams = hub->heads = HMAP_INIT;
+    hub->watchers = hub->streams = hub->clients = hub->heads = HMAP_INIT;
     watch_ranges_init(&hub->ranges);
     list_init(&hub->runnable);
     list_init(&hub->waiting);
@@ -329,6 +357,7 @@ static void drop_stream(struct watch_hub *hub, struct watch_stream *s, size_t *m
     }
     hub->unacked_units -= s->sent_units - s->acked_units;
     list_remove(&s->node);
+    client_put(hub, s->client);
     hmap_remove(&hub->streams, s->number);
     buf_fini(&s->identity);
     free(s);
@@ -358,6 +387,7 @@ void watch_hub_free(struct watch_hub *hub)
     watch_ranges_fini(&hub->ranges);
     hmap_fini(&hub->watchers);
     hmap_fini(&hub->streams);
+    hmap_fini(&hub->clients);
     hmap_fini(&hub->heads);
     buf_fini(&hub->progress_streams);
     buf_fini(&hub->table);
@@ -445,7 +475,7 @@ void watch_hub_create(struct watch_hub *hub, uint32_t id, const struct proto_wat
         watch_log_retain(hub->args.log);
     }
     created.at_head = created.next > hub->head;
-    s = stream_get(hub, m->stream);
+    s = stream_get(hub, m->stream, m->client);
     if (m->identity.len > 0) {
         buf_clear(&s->identity);
         buf_append_bytes(&s->identity, m->identity);
@@ -601,27 +631,39 @@ void watch_hub_tell_progress(struct watch_hub *hub)
 
 /* ---- time ---- */
 
+/* Moves the next client and its next stream to the ends of their rows. NULL: none is runnable. */
+static struct watch_stream *next_runnable(struct watch_hub *hub)
+{
+    struct list *node;
+
+    while ((node = list_pop_front(&hub->runnable)) != NULL) {
+        struct watch_client *client = LIST_ENTRY(node, struct watch_client, node);
+
+        while ((node = list_pop_front(&client->runnable)) != NULL) {
+            struct watch_stream *s = LIST_ENTRY(node, struct watch_stream, node);
+
+            watch_stream_schedule(hub, s);
+            if (!list_empty(&s->node))
+                return s;
+        }
+    }
+    return NULL;
+}
+
 int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
 {
+    struct watch_stream *s;
     struct list *node;
 
     hub->now_ms = now_ms;
     if (hub->head > kv_settled_revision(watch_log_kv(hub->args.log)))
         return 0;
     while ((node = list_pop_front(&hub->waiting)) != NULL)
-        list_push_back(&hub->runnable, node);
-    while (!list_empty(&hub->runnable)) {
-        struct watch_stream *s = LIST_ENTRY(hub->runnable.next, struct watch_stream, node);
-        struct watch_cohort *c;
+        watch_stream_schedule(hub, LIST_ENTRY(node, struct watch_stream, node));
+    while (hub->args.sink->writable(hub->args.user) && (s = next_runnable(hub)) != NULL) {
+        struct watch_cohort *c = LIST_ENTRY(s->behind.next, struct watch_cohort, node);
         int r;
 
-        if (!hub->args.sink->writable(hub->args.user))
-            return 0;
-        list_remove(&s->node);
-        watch_stream_schedule(hub, s); /* to the end of the row, or out of it */
-        if (list_empty(&s->node))
-            continue;
-        c = LIST_ENTRY(s->behind.next, struct watch_cohort, node);
         list_remove(&c->node);
         list_push_back(&s->behind, &c->node);
         r = watch_history_step(hub, c);

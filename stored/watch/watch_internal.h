@@ -31,11 +31,20 @@ struct watch_group {
     size_t hit_bytes;
 };
 
+/* Clients take turns at the history, and so do the streams of a client. */
+struct watch_client {
+    uint32_t id;
+    size_t stream_count;
+    struct list runnable; /* struct watch_stream.node */
+    struct list node;     /* in hub.runnable, if it may have a runnable stream */
+};
+
 struct watch_stream {
     uint32_t number;
+    struct watch_client *client;
     struct list cohorts; /* all: struct watch_cohort.stream_node */
     struct list behind;  /* struct watch_cohort.node; the front is served next */
-    struct list node;    /* in hub.runnable or hub.waiting, when there is one behind and credit */
+    struct list node;    /* in client.runnable or hub.waiting, if one is behind and has credit */
     uint64_t open_round; /* watch_hub_mark_open; 0: none */
     struct buf identity; /* of its last watcher that had one */
     uint64_t sent_units, acked_units;
@@ -64,13 +73,14 @@ struct watch_hub {
     int64_t told;         /* head as gatewayd knows it */
     int64_t compacted;    /* behind ones were checked against this compact revision */
     struct hmap watchers; /* id -> cohort */
-    struct hmap streams;
+    struct hmap streams, clients;
     struct hmap heads; /* group and stream number -> joined cohort */
     struct watch_ranges ranges;
     uint32_t last_group;
-    struct list runnable, waiting; /* struct watch_stream.node; waiting: for the engine to write */
-    size_t behind_count;           /* watchers */
-    uint64_t open_round;           /* the highest of its streams */
+    struct list runnable; /* struct watch_client.node */
+    struct list waiting;  /* struct watch_stream.node: for the engine to write */
+    size_t behind_count;  /* watchers */
+    uint64_t open_round;  /* the highest of its streams */
     uint64_t unacked_units;
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */

@@ -28,8 +28,7 @@
 #include "stored/watch/watch_log.h"
 
 enum {
-    LOG_BYTES = 8 << 20,    /* of recent events, beyond those that must stay */
-    WATCHERS_MAX = 1 << 20, /* per gatewayd */
+    LOG_BYTES = 8 << 20, /* of recent events, beyond those that must stay */
     WINDOW_UNITS = 512 << 10,
     SMALL_WINDOW_UNITS = 64 << 10, /* replaces the window once ALL_UNITS are unacknowledged */
     ALL_UNITS = 64 << 20,
@@ -70,7 +69,7 @@ static struct watch_hub *hub_of(struct watch_lane *lane)
             .log = lane->watch->log,
             .sink = &link_sink,
             .user = lane,
-            .watchers_max = WATCHERS_MAX,
+            .watchers_max = PROTO_WATCHERS_MAX + PROTO_WATCHERS_RESERVE,
             .window_units = WINDOW_UNITS,
             .all_units = ALL_UNITS,
             .small_window_units = SMALL_WINDOW_UNITS,

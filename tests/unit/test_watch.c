@@ -558,6 +558,7 @@ static void create(struct world *w, uint32_t id)
     watch_hub_create(w->hub, id,
                      &(struct proto_watch_create){
                          .stream = c->stream,
+                         .client = c->stream % 3,
                          .start_revision = c->start,
                          .flags = c->flags,
                          .key = KEY(c->key),
@@ -749,6 +750,7 @@ static void create_as(struct world *w, uint32_t id, const struct client *as)
     w->clients[id].partial = partial;
     watch_hub_create(w->hub, id,
                      &(struct proto_watch_create){.stream = as->stream,
+                                                  .client = as->stream == 0,
                                                   .start_revision = as->start,
                                                   .flags = as->flags,
                                                   .key = KEY(as->key),
@@ -887,6 +889,20 @@ Test(watch, one_that_takes_nothing_is_bounded_and_ends)
     cr_assert_eq(w->closed, 3);
     watch_hub_get_stats(w->hub, &stats);
     cr_assert(stats.watcher_count == 0 && stats.stream_count == 0 && stats.unacked_units == 0);
+    end_world(w);
+}
+
+Test(watch, clients_take_turns_at_the_history)
+{
+    struct world *w = small_world();
+
+    put_and_dispatch(w, 1);
+    for (uint32_t stream = STREAMS; stream-- > 0;)
+        create_as(w, stream, &(struct client){.key = "k01", .start = 1, .stream = stream});
+    for (int step = 0; step < 2; step++)
+        cr_assert_eq(watch_hub_work(w->hub, 0, w->now_ms), 1);
+    cr_assert_eq(w->clients[0].got, 1, "it came last, but is the only stream of its client");
+    cr_assert_eq(w->clients[1].got, 0);
     end_world(w);
 }
 

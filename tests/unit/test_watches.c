@@ -21,7 +21,7 @@ struct sent {
     uint64_t id;
     struct buf body;
 };
-static struct sent sent[64];
+static struct sent sent[4096];
 static size_t sent_count;
 static bool link_up;
 
@@ -201,7 +201,7 @@ static void begin(void)
     gw.watches = watches_new(gw.loop, &backend);
     link_up = true;
     watches_backend_ops.up(&gw);
-    stream = watches_stream_new(gw.watches, &ops, NULL);
+    stream = watches_stream_new(gw.watches, 0, &ops, NULL);
 }
 
 static void end(void)
@@ -391,7 +391,7 @@ Test(watches, a_closed_stream_keeps_its_numbers_until_stored_knows)
     expect_sent(1, PROTO_WATCH_CLOSE, 0);
     say_event(id, 12);
     cr_assert_eq(told.events, 0);
-    stream = watches_stream_new(gw.watches, &ops, NULL);
+    stream = watches_stream_new(gw.watches, 0, &ops, NULL);
     cr_assert_neq(create(0)->number, id);
     {
         struct buf b = BUF_INIT;
@@ -530,4 +530,97 @@ Test(watch_ids, finds_what_was_added_and_nothing_else)
     watch_ids_fini(&ids);
     for (size_t i = 0; i < COUNT; i++)
         free(watchers[i]);
+}
+
+/* ---- clients take turns ---- */
+
+static struct watcher *create_in(struct watches_stream *s)
+{
+    return watches_create(s, &(struct watches_create_args){.key = BYTES_LIT("k")});
+}
+
+Test(watches, a_creation_passes_those_of_another_client)
+{
+    enum { FLOOD = 1000 };
+    struct watches_stream *light = watches_stream_new(gw.watches, 1, &ops, NULL);
+    size_t ahead;
+
+    for (size_t i = 0; i < FLOOD; i++)
+        create(0);
+    watches_progress(stream, NULL);
+    ahead = sent_count;
+    cr_assert_lt(ahead, FLOOD / 2);
+    create_in(light);
+    cr_assert_eq(sent_create(ahead).client, 1);
+    for (size_t i = 0; i <= FLOOD; i++) {
+        cr_assert(i == ahead || sent[i].id == i - (i > ahead), "creations keep their order");
+        say_created(sent[i].id, OUT_OK, true, 10, 11);
+    }
+    cr_assert_eq(told.created, FLOOD + 1);
+    expect_sent(FLOOD + 1, PROTO_WATCH_PROGRESS, 0);
+    watches_stream_close(light);
+}
+
+static void say_large_event(uint32_t id, int64_t revision)
+{
+    static const uint8_t event[100 << 10];
+    struct buf b = BUF_INIT;
+
+    wire_put_u32(&b, 1);
+    proto_watch_event_put(&b, revision, bytes_of(event, sizeof(event)));
+    proto_watch_ids_put(&b, &(uint32_t){0}, 1);
+    proto_watch_ids_put(&b, &id, 1);
+    say(PROTO_WATCH_EVENTS, 0, &b);
+}
+
+Test(watches, an_event_passes_those_of_another_client)
+{
+    enum { FLOOD = 100 };
+    struct watches_stream *other = watches_stream_new(gw.watches, 1, &ops, NULL);
+    uint32_t busy = create(0)->number, light = create_in(other)->number;
+    size_t before;
+
+    say_created(busy, OUT_OK, true, 0, 1);
+    say_created(light, OUT_OK, true, 0, 1);
+    for (int64_t revision = 1; revision <= FLOOD; revision++)
+        say_large_event(busy, revision);
+    say_canceled(busy, false, OUT_COMPACTED, 0);
+    before = told.events;
+    cr_assert_lt(before, FLOOD / 2);
+    say_event(light, FLOOD + 1);
+    cr_assert_eq(told.events, before + 1);
+    while (told.canceled == 0) {
+        before = told.events;
+        loop_run_once(gw.loop, 0);
+        cr_assert_lt(told.events - before, FLOOD / 2);
+    }
+    cr_assert_eq(told.events, FLOOD + 1, "the end follows all events");
+    cr_assert_eq(told.next, FLOOD + 1);
+    watches_stream_close(other);
+}
+
+Test(watches, waiting_events_outlive_stored)
+{
+    enum { FLOOD = 100 };
+    uint32_t id = create(0)->number;
+
+    say_created(id, OUT_OK, true, 0, 1);
+    for (int64_t revision = 1; revision <= FLOOD; revision++)
+        say_large_event(id, revision);
+    say_head(FLOOD + 5);
+    restart_stored();
+    cr_assert_eq(told.events, FLOOD);
+    cr_assert_eq(sent_create(0).start_revision, FLOOD + 6);
+}
+
+Test(watches, a_client_with_few_watchers_passes_the_limit)
+{
+    struct watches_stream *light = watches_stream_new(gw.watches, 1, &ops, NULL);
+    size_t count = 0;
+
+    while (create(0) != NULL)
+        count++;
+    cr_assert_eq(count, PROTO_WATCHERS_MAX);
+    cr_assert_not_null(create_in(light));
+    watches_stream_close(light);
 }
