@@ -4,7 +4,9 @@
 #include <assert.h>
 #include <errno.h>
 #include <linux/pkt_sched.h>
+#include <linux/sockios.h>
 #include <netinet/tcp.h>
+#include <sys/ioctl.h>
 #include <sys/uio.h>
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
@@ -16,6 +18,7 @@ enum {
     /* For a connection that has nothing to send: seconds of silence, then between probes. */
     KEEPALIVE_IDLE_S = 5,
     KEEPALIVE_INTERVAL_S = 2,
+    LINK_MTU_MAX = 16384, /* only the loopback interface has more */
 };
 
 /* The connection ends if sent bytes stay unacknowledged or unread for dead_ms. After a network
@@ -74,6 +77,20 @@ void peer_conn_watch(struct peer_conn *c, unsigned int events)
         return;
     c->events = events;
     loop_io_set(c->io, events);
+}
+
+bool peer_conn_measure(const struct peer_conn *c, struct peer_window_input *ret)
+{
+    struct tcp_info info;
+    socklen_t len = sizeof(info);
+    int bytes;
+
+    if (getsockopt(c->transport.fd, IPPROTO_TCP, TCP_INFO, &info, &len) != 0 ||
+        info.tcpi_pmtu > LINK_MTU_MAX || ioctl(c->transport.fd, SIOCOUTQ, &bytes) != 0)
+        return false;
+    ret->rtt_us = info.tcpi_rtt;
+    ret->unacknowledged = (size_t)bytes;
+    return true;
 }
 
 int peer_conn_flush(struct peer_conn *c)

@@ -2,6 +2,7 @@
  * For the files of this folder; from the socket up:
  *
  *   peer_conn.c      a socket on the loop, plain or TLS
+ *   peer_window.c    how much bulk data may be in the network
  *   peer_names.c     addresses, and names that need a resolver
  *   peer_reverse.c   all names of an address
  *   peer_tls.c       how https:// URLs are set up, and where a certificate may be used from
@@ -26,6 +27,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
 #include "lib/util/url.h"
+#include "raftd/peer/peer_window.h"
 #include "raftd/peer/peers.h"
 
 struct tls_context;
@@ -55,6 +57,8 @@ int peer_conn_handshake(struct peer_conn *c); /* 0, -EAGAIN, or why it failed */
 int peer_conn_greet(struct peer_conn *c, struct bytes greeting);
 /* Sets what to wait for; output that the socket did not take is always waited for. */
 void peer_conn_watch(struct peer_conn *c, unsigned int events);
+/* Sets rtt_us and unacknowledged. False: the connection crosses no link, or the kernel does not say. */
+bool peer_conn_measure(const struct peer_conn *c, struct peer_window_input *ret);
 int peer_conn_flush(struct peer_conn *c);  /* such output; negative errno: over */
 void peer_conn_close(struct peer_conn *c); /* more than once is fine */
 
@@ -149,7 +153,7 @@ struct lane {
     struct peer *peer;
     enum peer_lane kind;
     enum lane_state state;
-    struct loop_timer *timer; /* WAITING: dials; later, until UP: gives up */
+    struct loop_timer *timer; /* WAITING: dials; then gives up; UP: asks the window again */
     uint32_t backoff_ms;
     uint64_t up_since_ms;
     struct url url; /* that is dialled */
@@ -162,6 +166,8 @@ struct lane {
     struct buf out;    /* from out_at; only of this connection */
     size_t out_at;
     size_t out_peak; /* since the last peers_lane_rest */
+    struct peer_window window;
+    size_t room; /* what the window has granted */
     bool overflowed;
     bool has_revoked_keys; /* This connection was sent all of them, and is sent each new one. */
 };
@@ -246,7 +252,7 @@ struct peers {
     bool needs_v2;
     struct lane *current; /* between begin and end */
     size_t current_start;
-    uint64_t last_ping_ms;
+    uint64_t last_ping_ms, probe_began_us;
     struct buf scratch; /* what one read brought; empty between callbacks */
     struct peers_totals totals;
 

@@ -33,6 +33,7 @@ enum {
     STABLE_MS = 1000,         /* a connection that lived so long was no flapping */
     WRITE_BYTES = 256 * 1024, /* one write; TLS holds as much once more */
     WRITES_PER_TURN = 8,
+    AHEAD_BYTES = 32 * 1024,
 };
 
 static void on_io(void *user, unsigned int events);
@@ -43,7 +44,8 @@ static void lane_close(struct lane *l)
     loop_timer_stop(l->timer);
     buf_fini(&l->answer);
     buf_fini(&l->out);
-    l->out_at = 0;
+    l->out_at = l->room = 0;
+    l->window = (struct peer_window){0};
     l->overflowed = false;
     l->has_revoked_keys = false;
     l->state = LANE_CLOSED;
@@ -137,8 +139,32 @@ static void connect_failed(struct lane *l, int error)
 
 /* ---- output ---- */
 
+static bool is_ahead(const struct lane *l)
+{
+    for (size_t i = 0; i < l->peers->count && l->kind == PEER_LANE_ENTRIES; i++) {
+        const struct lane *other = &l->peers->list[i]->lanes[PEER_LANE_ENTRIES];
+
+        if (other->out.len - other->out_at > l->out.len - l->out_at + AHEAD_BYTES)
+            return true;
+    }
+    return false;
+}
+
+static size_t ask_window(struct lane *l)
+{
+    struct peer_window_input in = {.now_us = loop_clock_ns() / 1000,
+                                   .waiting = l->out.len - l->out_at,
+                                   .probe_began_us = &l->peers->probe_began_us,
+                                   .is_ahead = is_ahead(l)};
+
+    if (l->kind == PEER_LANE_MAIN || !peer_conn_measure(&l->conn, &in))
+        return SIZE_MAX;
+    return peer_window_room(&l->window, &in);
+}
+
 static int write_out(struct lane *l)
 {
+    bool is_held = false;
     struct transport *t = &l->conn.transport;
     int r = peer_conn_flush(&l->conn);
 
@@ -150,12 +176,19 @@ static int write_out(struct lane *l)
     for (int i = 0; i < WRITES_PER_TURN && r == 0 && l->out_at < l->out.len; i++) {
         struct iovec iov = {.iov_base = l->out.data + l->out_at,
                             .iov_len = MIN(l->out.len - l->out_at, (size_t)WRITE_BYTES)};
-        ssize_t n = t->ops->writev(t, &iov, 1);
+        ssize_t n;
 
+        if (l->room == 0 && (l->room = ask_window(l)) == 0) {
+            is_held = true;
+            break;
+        }
+        iov.iov_len = MIN(iov.iov_len, l->room);
+        n = t->ops->writev(t, &iov, 1);
         if (n < 0 && n != -EAGAIN)
             return (int)n;
         if (n > 0) {
             l->out_at += (size_t)n;
+            l->room -= (size_t)n;
             l->peer->stats.bytes_sent += (uint64_t)n;
         }
         if (n < (ssize_t)iov.iov_len || transport_pending(t) > 0)
@@ -169,7 +202,9 @@ static int write_out(struct lane *l)
         buf_consume(&l->out, l->out_at);
         l->out_at = 0;
     }
-    peer_conn_watch(&l->conn, l->out.len > 0 ? LOOP_READ | LOOP_WRITE : LOOP_READ);
+    if (is_held && !loop_timer_active(l->timer))
+        loop_timer_start(l->timer, 1, 0);
+    peer_conn_watch(&l->conn, l->out.len > 0 && !is_held ? LOOP_READ | LOOP_WRITE : LOOP_READ);
     return r;
 }
 
@@ -431,6 +466,8 @@ static void on_timer(void *user)
 
     if (l->state == LANE_WAITING)
         dial(l);
+    else if (l->state == LANE_UP)
+        peers_lane_flush(l);
     else if (l->state == LANE_CONNECTING && l->address_at < l->address_count) {
         peer_conn_close(&l->conn);
         connect_next(l);
@@ -518,6 +555,7 @@ void peers_lane_fini(struct lane *l)
 {
     peer_lookup_forget(l->lookup);
     loop_timer_free(l->timer);
+    l->room = SIZE_MAX;
     if (l->state == LANE_UP)
         (void)write_out(l); /* what was said last, as far as it goes */
     peer_conn_close(&l->conn);
