@@ -30,7 +30,7 @@ from flooder import FLOODS  # noqa: E402
 from lib import Cluster, Target, links  # noqa: E402
 from servers import find_program  # noqa: E402
 
-KINDS = ("put", "get", "event", "watch", "keep-alive", "expiry", "login")
+KINDS = ("put", "get", "list", "event", "watch", "keep-alive", "expiry", "login")
 # conclave-bench's workload, connections, streams and value size
 LONE = {"put-1x1": ("put", 1, 1, 256), "put-1x1000": ("put", 1, 1000, 256), "put-100x10": ("put", 100, 10, 256),
         "put-1x4000": ("put", 1, 4000, 256), "large-put-1x32": ("put", 1, 32, 1_000_000), "get-1x1000": ("get", 1, 1000, 256)}

@@ -8,6 +8,7 @@ round robin, one frame at a time.
 
 import collections
 import json
+import mmap
 import os
 import select
 import socket
@@ -28,7 +29,6 @@ LOGIN = ("flooder", "password")
 HEAD = struct.Struct(">BHBBI")  # of a frame
 OUT_BYTES = 256 << 10
 RECEIVE_WINDOW = 16 << 20
-DRAIN_S = 60
 
 
 @dataclass
@@ -71,9 +71,9 @@ FLOODS = {
 class Tally:
     """The calls of all connections."""
 
-    def __init__(self, key_space, total):
-        self.key_space, self.total = key_space, total
-        self.started = self.completed = self.received_bytes = 0
+    def __init__(self, key_space, first):
+        self.key_space, self.started = key_space, first
+        self.completed = self.received_bytes = 0
         self.failed = {}  # the errors, by number of the call
 
 
@@ -82,9 +82,9 @@ class Call:
 
 
 class Connection:
-    def __init__(self, address, source, token, tally):
+    def __init__(self, address, token, tally):
         host, port = address.rsplit(":", 1)
-        self.sock = socket.create_connection((host, int(port)), source_address=source and (source, 0))
+        self.sock = socket.create_connection((host, int(port)))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock.setblocking(False)
         self.tally, self.token = tally, token
@@ -150,7 +150,7 @@ class Connection:
 
     def produce(self):
         """Returns whether there is something to write."""
-        while self.due and len(self.out) < OUT_BYTES and self.tally.started < self.tally.total:
+        while self.due and len(self.out) < OUT_BYTES:
             self.start(self.due.popleft())
         while self.sending and len(self.out) < OUT_BYTES and self.window > 0:
             self.send_frame(self.sending.popleft())
@@ -248,9 +248,9 @@ class Connection:
         self.give_back(0, payload_bytes)
 
 
-def exchange(connections, others, timeout_s=None):
-    """One round of writing and reading. Returns whether one of `others` is readable."""
-    readable, writable, _ = select.select(connections + others, [c for c in connections if c.produce()], [], timeout_s)
+def exchange(connections):
+    """One round of writing and reading. Returns False when the input has ended."""
+    readable, writable, _ = select.select([*connections, sys.stdin], [c for c in connections if c.produce()], [])
     for connection in list(connections):
         try:
             if connection in writable:
@@ -261,30 +261,26 @@ def exchange(connections, others, timeout_s=None):
             connections.remove(connection)
             for stream in list(connection.open):
                 connection.end(stream, f"broken: {e}")
-    return any(other in readable for other in others)
+    return sys.stdin not in readable
 
 
-def main(flood, address, connections=1, share=1.0, source=None, token=None, key_space=100_000, total=1 << 30, drain=False):
-    """`share` scales the calls in flight. At most `total` are made. With `drain`, unary calls are awaited at the end."""
-    tally = Tally(key_space, total)
-    live = [Connection(address, source, token, tally) for _ in range(connections)]
-    for calls in FLOODS[flood]():
+def main(flood, address, progress_fd, connections=1, share=1.0, token=None, key_space=100_000, first=0):
+    """`share` scales the calls in flight, whose numbers begin at `first`. The file of `progress_fd` always has the
+    number of responses, or of their bytes if the streams have no end."""
+    tally, kinds = Tally(key_space, first), FLOODS[flood]()
+    progress = memoryview(mmap.mmap(progress_fd, 8)).cast("Q")
+    live = [Connection(address, token, tally) for _ in range(connections)]
+    for calls in kinds:
         for i in range(max(1, round(calls.count * share))):
             live[i % connections].due.append(calls)
     print("ready", flush=True)
     start = time.monotonic()
-    while not exchange(live, [sys.stdin]):
-        pass
+    while exchange(live):
+        progress[0] = tally.received_bytes if kinds[0].responses == 0 else tally.completed
     seconds = time.monotonic() - start
-    rates = {"rate": tally.completed / seconds, "received_mb_per_s": tally.received_bytes / seconds / 1e6}
-
-    def pending():
-        return (call.number for c in live for call in c.open.values() if call.calls.responses is None)
-    tally.total = 0
-    while drain and next(pending(), None) is not None and time.monotonic() < start + seconds + DRAIN_S:
-        exchange(live, [], 1)
-    json.dump({**rates, "started": tally.started, "completed": tally.completed, "received_bytes": tally.received_bytes,
-               "failed": tally.failed, "pending": list(pending())}, sys.stdout)
+    json.dump({"rate": tally.completed / seconds, "received_mb_per_s": tally.received_bytes / seconds / 1e6,
+               "started": tally.started, "failed": tally.failed,
+               "pending": [call.number for connection in live for call in connection.open.values()]}, sys.stdout)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,8 @@
 
 import collections
 import json
+import mmap
+import os
 import subprocess
 import sys
 import threading
@@ -54,12 +56,19 @@ class Flood:
                 client.log_in()
                 settings["token"] = client.token
         self.result = None
+        shared = settings["progress_fd"] = os.memfd_create("progress")
+        os.ftruncate(shared, 8)
+        self._progress = memoryview(mmap.mmap(shared, 8)).cast("Q")
         # Linux shares the CPU between sessions, and each member has its own.
         self.process = subprocess.Popen(
             [sys.executable, flooder.__file__, json.dumps({"flood": flood, "address": way_in.address, **settings})],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True, pass_fds=[shared])
+        os.close(shared)
         if self.process.stdout.readline() != b"ready\n":
             raise Failure("the flooder did not start")
+
+    def progress(self):
+        return self._progress[0]
 
     def __enter__(self):
         return self
@@ -88,14 +97,15 @@ class LightClient:
         self.lease = self.client.grant(LEASE_TTL_S)
         self.client.put("light/leased", lease=self.lease)
         # The short lease is kept alive as rarely as etcd's client does it.
-        work = [("put", self.put, PAUSE_S), ("get", self.get, PAUSE_S), ("event", self.event, PAUSE_S),
+        work = [("put", self.put, PAUSE_S), ("get", self.get, PAUSE_S), ("list", self.list, PAUSE_S),
+                ("event", self.event, PAUSE_S),
                 ("watch", self.watch, PAUSE_S), ("keep-alive", lambda: self.keep_alive(self.long_lease), PAUSE_S),
                 ("keep-alive", lambda: self.keep_alive(self.lease), LEASE_TTL_S / 3)]
         self.abandon_lease()
         work.append(("lease check", self.check_expiry, PAUSE_S))
         if self.client.user:
             self.other = Client([way_in.address], user=self.client.user)
-            work.append(("login", lambda: self.other.log_in(TIMEOUT_S), 10 * PAUSE_S))
+            work.append(("login", self.log_in, 10 * PAUSE_S))
         self.threads = [threading.Thread(target=self.repeat, args=each, daemon=True) for each in work]
 
     def __enter__(self):
@@ -144,6 +154,15 @@ class LightClient:
 
     def get(self):
         self.client.get("light/key", timeout=TIMEOUT_S)
+
+    def list(self):
+        self.client.range("light/", prefix=True, timeout=TIMEOUT_S)
+
+    def grant(self):
+        self.client.grant(LEASE_TTL_S, TIMEOUT_S)
+
+    def log_in(self):
+        self.other.log_in(TIMEOUT_S)
 
     def event(self):
         """A put, and its event."""
