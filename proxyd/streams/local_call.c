@@ -1,7 +1,6 @@
 /* See local_call.h. */
 #include "proxyd/streams/local_call.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "lib/server/call.h"
@@ -124,8 +123,7 @@ struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
     if (client->token.data != NULL)
         call->caller.token = xstrndup((const char *)client->token.data, client->token.len);
     call->caller.forwarded_for = forward_chain_of(client->request);
-    snprintf(call->caller.connection, sizeof(call->caller.connection), "%x",
-             server_request_connection_hash(client->request));
+    call->caller.connection = server_request_connection_hash(client->request);
     call->caller.is_console = server_request_is_from_console(client->request);
     call->caller.is_passive = server_request_is_passive(client->request);
     call->caller.request = client->request;

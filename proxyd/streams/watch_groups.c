@@ -15,7 +15,11 @@
 #include "proxyd/streams/watch_message.h"
 #include "proxyd/upstream/grpc_call.h"
 
-enum { SWEEP_MS = 50 };
+enum {
+    SWEEP_MS = 50,
+    CLIENT_DELIVERIES_MAX = 16384, /* in one iteration of the loop: about 10 ms */
+    CLIENT_SLOTS = 1024,
+};
 
 struct watch_groups {
     struct hmap by_hash;
@@ -23,6 +27,11 @@ struct watch_groups {
     size_t feed_count;
     struct buf bodies; /* struct shared_bytes *: responses that a client may not have read */
     struct loop_timer *sweep;
+    struct loop *loop;
+    struct client_load {
+        uint64_t turn;
+        size_t deliveries;
+    } loads[CLIENT_SLOTS]; /* by the hash of the client's connection */
 };
 
 struct watch_group {
@@ -150,6 +159,18 @@ static void deliver(struct subscriber *s, const struct watch_response *r, struct
         s->ops->response(s, r, body_of(s->group->gs, r, s->at.next));
 }
 
+/* A group has no flow control, so it cannot make a client wait that multiplies its work. On that
+ * client's own feed, the member does. */
+static bool takes_too_much(struct subscriber *s)
+{
+    struct watch_groups *gs = s->group->gs;
+    struct client_load *load = &gs->loads[s->client % CLIENT_SLOTS];
+
+    if (load->turn != loop_turn_count(gs->loop))
+        *load = (struct client_load){.turn = loop_turn_count(gs->loop)};
+    return ++load->deliveries > CLIENT_DELIVERIES_MAX;
+}
+
 static void on_response(void *user, const struct watch_response *r)
 {
     struct watch_group *g = user;
@@ -162,10 +183,14 @@ static void on_response(void *user, const struct watch_response *r)
     g->is_in_fragments = r->fragment;
     begin_calls(g, &todo);
     while ((s = next_call(g, &todo)) != NULL) {
-        if (may_leave && s->ops->is_full(s))
+        if (may_leave && takes_too_much(s)) {
+            subscriber_fini(s);
+            s->ops->left(s);
+        } else if (may_leave && s->ops->is_full(s)) {
             leave(s);
-        else
+        } else {
             deliver(s, r, body);
+        }
     }
 }
 
@@ -244,6 +269,7 @@ void subscriber_init(struct subscriber *s, struct watch_groups *gs, struct bytes
     g->candidate_count++;
     s->ops = ops;
     s->group = g;
+    s->client = caller->connection;
     list_init(&s->link);
 }
 
@@ -299,6 +325,7 @@ struct watch_groups *watch_groups_new(struct proxyd *p)
     for (size_t i = 0; i < ARRAY_LEN(callers); i++)
         gs->feeds[i] = watch_feed_new(&(struct watch_feed_args){
             .p = p, .caller = &callers[i], .feed_count = &gs->feed_count});
+    gs->loop = p->loop;
     gs->sweep = loop_timer_new(p->loop, "watch groups", on_sweep, gs);
     return gs;
 }

@@ -41,6 +41,7 @@ struct subscriber {
     struct watch_group *group;
     struct list link; /* while it has joined */
     struct watch_position at;
+    uint32_t client;
     bool has_joined, is_leaving;
 };
 

@@ -31,6 +31,7 @@ struct http_client *dial(const struct proxyd *p, const struct dial_args *args)
     }
     return http_client_connect(p->loop, args->address, (uint16_t)strtoul(url->port, NULL, 10),
                                &(struct http_client_options){
+                                   .window_bytes = args->window_bytes,
                                    .version = args->is_peer ? HTTP_VERSION_1_1 : HTTP_VERSION_2,
                                    .connect_ms_max = dial_bounded_ms(c->dial_ms),
                                    .tcp_keepalive_s = KEEPALIVE_S,

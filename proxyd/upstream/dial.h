@@ -14,6 +14,7 @@ struct dial_args {
     const char *address;     /* numeric, of the URL's host */
     struct tls_context *tls; /* used if the URL is https, or the host is managed */
     bool is_peer;            /* HTTP/1.1; otherwise HTTP/2, with calls held until the release */
+    uint32_t window_bytes;   /* as in struct http_client_options */
     const struct http_client_handler *handler;
     void (*on_goaway)(void *user, struct http_client *client);
     void *user;

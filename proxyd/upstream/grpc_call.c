@@ -6,6 +6,7 @@
 #include "lib/api/errors.h"
 #include "lib/server/client.h"
 #include "lib/server/passive.h"
+#include "lib/util/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/upstream/peek.h"
 
@@ -39,6 +40,7 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
         HTTP_HEADER("grpcgateway-accept", "application/grpc"),
         {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(args->proxy_id)},
     };
+    char digits[DIGITS_MAX];
     size_t count = 4;
 
     if (caller->token != NULL)
@@ -46,9 +48,10 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
     if (caller->forwarded_for != NULL)
         headers[count++] = (struct http_header){BYTES_LIT(SERVER_FORWARDED_FIELD),
                                                 bytes_str(caller->forwarded_for)};
-    if (caller->connection[0] != '\0')
+    if (caller->connection != 0)
         headers[count++] =
-            (struct http_header){BYTES_LIT(SERVER_CONNECTION_FIELD), bytes_str(caller->connection)};
+            (struct http_header){BYTES_LIT(SERVER_CONNECTION_FIELD),
+                                 bytes_of(digits, digits_put(digits, caller->connection, 16))};
     if (caller->is_console)
         headers[count++] = HTTP_HEADER(SERVER_CONSOLE_FIELD, "1");
     if (caller->is_passive)

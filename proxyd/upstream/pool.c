@@ -37,6 +37,8 @@ enum {
     /* A member tolerates 1,000 resets at once and 100 a second, and then sends GOAWAY. */
     RESETS_MAX = 500,
     RESETS_PER_TICK = 100,
+    /* The member can let a quiet watch pass busy ones only with what it has not sent yet. */
+    WAIT_WINDOW_BYTES = 1 << 20,
     POOL_CONNECTIONS_MIN = TRAFFIC_COUNT + 3, /* with the control connection and two that drain */
     CALLS_MAX = 1000000000,                   /* stream IDs last for 2^30 */
 };
@@ -178,7 +180,7 @@ static void on_disconnected(void *user, struct http_client *client, int error)
 }
 
 /* NULL with errno. */
-static struct connection *connection_new(struct pool *pool)
+static struct connection *connection_new(struct pool *pool, uint32_t window_bytes)
 {
     static const struct http_client_handler handler = {.on_disconnected = on_disconnected};
     struct connection *c = xcalloc(1, sizeof(*c));
@@ -186,6 +188,7 @@ static struct connection *connection_new(struct pool *pool)
     c->client = dial(pool->args.p, &(struct dial_args){.url = pool->args.url,
                                                        .address = pool->address,
                                                        .tls = pool->args.tls,
+                                                       .window_bytes = window_bytes,
                                                        .handler = &handler,
                                                        .on_goaway = on_goaway,
                                                        .user = c});
@@ -240,7 +243,7 @@ static struct connection *grow(struct pool *pool, enum traffic traffic, size_t c
         warn_shared(pool, "the descriptors that are reserved for members are in use");
         return NULL;
     }
-    c = connection_new(pool);
+    c = connection_new(pool, traffic == TRAFFIC_WAIT ? WAIT_WINDOW_BYTES : 0);
     if (c != NULL) {
         list_push_back(&pool->classes[traffic], &c->link);
         return c;
@@ -391,7 +394,7 @@ int pool_open(struct pool *pool, const char *address)
     free(pool->address);
     pool->address = xstrdup(address);
     pool->no_dial_ticks = 0;
-    pool->control = connection_new(pool);
+    pool->control = connection_new(pool, 0);
     return pool->control != NULL ? 0 : -errno;
 }
 
