@@ -61,7 +61,7 @@ def errors(counts: collections.Counter[str]) -> str:
 
 
 def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any) -> list[str]:
-    with running(target, 1 if place == "single" else 3, args.fsync_ms, args.round_trip_ms, args.mbit) as cluster:
+    with running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit) as cluster:
         if flood == "logins" or args.auth:
             neighbors.enable_auth(cluster)
         flooded, used = neighbors.ways_in(cluster, place)
@@ -81,7 +81,7 @@ def floods(args: argparse.Namespace, targets: dict[str, Any]) -> None:
     for flood in args.flood or FLOODS:
         for place in args.place or neighbors.PLACES:
             for name, target in targets.items():
-                if not (target.is_etcd and place == "proxy"):
+                if not (target.is_etcd and "proxy" in place):
                     print("|", " | ".join([flood, place, name, *measure_flood(args, flood, place, target)]), "|", flush=True)
 
 
@@ -99,11 +99,11 @@ def lone(args: argparse.Namespace, targets: dict[str, Any]) -> None:
     print("|" + " --- |" * (4 + len(targets)))
     for delay in args.delay or DELAYS:
         for place in args.place or ("single", "leader", "follower", "proxy"):
-            if (delay, place) == ("network", "single"):
+            if delay == "network" and place == "single":
                 continue
             with contextlib.ExitStack() as stack:
-                ways = [neighbors.ways_in(stack.enter_context(running(target, 1 if place == "single" else 3, *DELAYS[delay], 0)),
-                                          "leader" if target.is_etcd and place == "proxy" else place)[0]
+                ways = [neighbors.ways_in(stack.enter_context(running(target, 1 if "single" in place else 3, *DELAYS[delay], 0)),
+                                          "leader" if target.is_etcd and "proxy" in place else place)[0]
                         for target in targets.values()]
                 for load in args.lone or LONE:
                     rates = list(zip(*([lone_rate(args, load, way) for way in ways] for _ in range(args.rounds))))

@@ -14,7 +14,7 @@
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 
-enum { WATCH_TURNS_BUDGET = 1 << 20 }; /* a millisecond or two */
+enum { WATCH_TURNS_BUDGET = 256 << 10 }; /* up to a millisecond */
 
 struct loop;
 

@@ -28,10 +28,10 @@
 #include "lib/wire/pb.h"
 
 enum {
-    FEW_WATCHERS = 1024,      /* a client with fewer may use PROTO_WATCHERS_RESERVE */
-    CREATING_MAX = 256,       /* of one client */
-    MESSAGE_COST = 256,       /* of a message without events */
-    RUN_COST_MAX = 256 << 10, /* of deliveries that are done or queued as one */
+    FEW_WATCHERS = 1024,     /* a client with fewer may use PROTO_WATCHERS_RESERVE */
+    CREATING_MAX = 256,      /* of one client */
+    MESSAGE_COST = 256,      /* of a message without events */
+    RUN_COST_MAX = 64 << 10, /* of deliveries that are done or queued as one */
     NUMBERS_MIN = 64,
     KEEP_BYTES = 1 << 20,   /* of buffers, between messages */
     SHARE_BYTES = 64 << 10, /* events of one response that are not copied for each watcher */

@@ -18,12 +18,12 @@ PAUSE_S = 0.02  # between the light client's requests of one kind
 TIMEOUT_S = 10
 # Where the flooder and the light client connect. The members are the leader and then its followers.
 PLACES = {"single": (0, 0), "leader": (0, 0), "follower": (1, 1), "leader-follower": (0, 1), "follower-leader": (1, 0),
-          "follower-follower": (1, 2), "proxy": None}
+          "follower-follower": (1, 2), "proxy": None, "single-proxy": None}
 
 
 def ways_in(cluster, place):
     """The flooder's member or proxy, and the light client's."""
-    if place == "proxy":
+    if PLACES[place] is None:
         return [cluster.others[0] if cluster.others else cluster.add_proxy()] * 2
     members = [cluster.wait_leader(), *cluster.followers()]
     return [members[i] for i in PLACES[place]]

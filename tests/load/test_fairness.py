@@ -84,7 +84,7 @@ def play(cluster, flood, place, connections, first):
 def test_search(seed):
     rng = random.Random(seed)
     floods = rng.sample(list(flooder.FLOODS), len(flooder.FLOODS))
-    places = [place for place in PLACES if place != "single"]
+    places = [place for place in PLACES if "single" not in place]
     places = rng.sample(places * 2, len(floods))
     auth_from, number = min(floods.index("logins"), rng.randrange(len(floods))), 0
     with Cluster(3, [*FLAGS, "--bcrypt-cost", "6"]) as cluster:
