@@ -83,13 +83,15 @@ bool peer_conn_measure(const struct peer_conn *c, struct peer_window_input *ret)
 {
     struct tcp_info info;
     socklen_t len = sizeof(info);
-    int bytes;
+    int bytes, unsent;
 
     if (getsockopt(c->transport.fd, IPPROTO_TCP, TCP_INFO, &info, &len) != 0 ||
-        info.tcpi_pmtu > LINK_MTU_MAX || ioctl(c->transport.fd, SIOCOUTQ, &bytes) != 0)
+        info.tcpi_pmtu > LINK_MTU_MAX || ioctl(c->transport.fd, SIOCOUTQ, &bytes) != 0 ||
+        ioctl(c->transport.fd, SIOCOUTQNSD, &unsent) != 0)
         return false;
     ret->rtt_us = info.tcpi_rtt;
     ret->unacknowledged = (size_t)bytes;
+    ret->unsent = (size_t)unsent;
     return true;
 }
 

@@ -43,8 +43,9 @@ static void resize(struct peer_window *w, const struct peer_window_input *in)
     w->granted = 0;
     if (!w->was_full && (rtt_us <= target_us || w->size <= FIRST_BYTES))
         return; /* An unused window does not grow, and a small one is not to blame. */
-    wanted = w->size * target_us / rtt_us + (in->is_ahead ? AHEAD_SHARE_BYTES : SHARE_BYTES);
-    if (rtt_us < w->base_us + (target_us - w->base_us) / 4)
+    wanted = (w->size - MIN(w->size, (uint64_t)in->unsent)) * target_us / rtt_us +
+             (in->is_ahead ? AHEAD_SHARE_BYTES : SHARE_BYTES);
+    if (in->unsent == 0 && rtt_us < w->base_us + (target_us - w->base_us) / 4)
         wanted = 2 * w->size;
     w->size = MIN(MAX(wanted, w->size / 2), 2 * w->size);
     w->was_full = false;

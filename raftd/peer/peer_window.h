@@ -32,6 +32,7 @@ struct peer_window {
 struct peer_window_input {
     uint64_t now_us, rtt_us;  /* the latter is the kernel's mean */
     size_t unacknowledged;    /* bytes in the kernel and the network */
+    size_t unsent;            /* those of them that TCP itself holds back */
     size_t waiting;           /* bytes that the caller wants to write */
     uint64_t *probe_began_us; /* shared by all windows; 0 at first */
     bool is_ahead;            /* of another follower, which should get more of the link */

@@ -57,7 +57,7 @@ int peer_conn_handshake(struct peer_conn *c); /* 0, -EAGAIN, or why it failed */
 int peer_conn_greet(struct peer_conn *c, struct bytes greeting);
 /* Sets what to wait for; output that the socket did not take is always waited for. */
 void peer_conn_watch(struct peer_conn *c, unsigned int events);
-/* Sets rtt_us and unacknowledged. False: the connection crosses no link, or the kernel does not say. */
+/* Sets what the kernel knows. False: the connection crosses no link, or the kernel does not say. */
 bool peer_conn_measure(const struct peer_conn *c, struct peer_window_input *ret);
 int peer_conn_flush(struct peer_conn *c);  /* such output; negative errno: over */
 void peer_conn_close(struct peer_conn *c); /* more than once is fine */
