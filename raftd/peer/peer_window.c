@@ -4,9 +4,9 @@
 #include "lib/util/macros.h"
 
 enum {
-    FIRST_BYTES = 64 << 10,
-    SHARE_BYTES = 12 << 10,
-    AHEAD_SHARE_BYTES = 4 << 10,
+    FIRST_BYTES = 32 << 10,
+    SHARE_BYTES = 24 << 10,
+    AHEAD_SHARE_BYTES = 6 << 10,
     PROBE_BYTES = 4 << 10, /* several segments, so that the acknowledgement is not delayed */
     ROOM_BYTES_MAX = 256 << 10,
     SLACK_US = 10000, /* the link stays busy if the loop is late by this */
@@ -38,16 +38,17 @@ static void resize(struct peer_window *w, const struct peer_window_input *in)
         w->state = WINDOW_DRAINING;
         return;
     }
-    if (in->unacknowledged >= w->granted)
-        return; /* The last change does not show yet. */
+    if (in->unacknowledged >= w->granted || in->now_us - w->since_us < SLACK_US)
+        return; /* The last change does not show in the kernel's mean yet. */
     w->granted = 0;
+    w->since_us = in->now_us;
     if (!w->was_full && (rtt_us <= target_us || w->size <= FIRST_BYTES))
         return; /* An unused window does not grow, and a small one is not to blame. */
     wanted = (w->size - MIN(w->size, (uint64_t)in->unsent)) * target_us / rtt_us +
              (in->is_ahead ? AHEAD_SHARE_BYTES : SHARE_BYTES);
     if (in->unsent == 0 && rtt_us < w->base_us + (target_us - w->base_us) / 4)
         wanted = 2 * w->size;
-    w->size = MIN(MAX(wanted, w->size / 2), 2 * w->size);
+    w->size = MIN(MAX(wanted, rtt_us > target_us ? w->size / 2 : w->size), 2 * w->size);
     w->was_full = false;
 }
 
@@ -57,7 +58,7 @@ size_t peer_window_room(struct peer_window *w, const struct peer_window_input *i
 
     if (w->size == 0)
         *w = (struct peer_window){
-            .size = FIRST_BYTES, .base_us = in->rtt_us, .timed_us = UINT64_MAX};
+            .size = FIRST_BYTES, .base_us = in->rtt_us, .timed_us = in->rtt_us};
     if (w->state == WINDOW_OPEN)
         resize(w, in);
     if (w->state != WINDOW_OPEN && in->unacknowledged > 0)

@@ -25,7 +25,7 @@ struct peer_window {
     uint64_t granted; /* in this round, which lasts until a byte of it is acknowledged */
     bool was_full;
     uint64_t base_us;             /* the round trip without a queue */
-    uint64_t since_us;            /* of WINDOW_TIMING */
+    uint64_t since_us;            /* of this round, or of WINDOW_TIMING */
     uint64_t probed_us, timed_us; /* when the last probe ended, and its result */
 };
 

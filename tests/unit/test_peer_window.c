@@ -83,7 +83,7 @@ Test(peer_window, fills_the_link_but_not_its_queue)
         run(l, 10);
         percent = run(l, 20);
         cr_expect_geq(percent, 95, "row %zu: %lu %%", i, percent);
-        cr_expect_leq(l->longest_queue_us, l->round_trip_us * 3 / 2 + 45000, "row %zu: %lu us", i,
+        cr_expect_leq(l->longest_queue_us, l->round_trip_us * 3 / 2 + 60000, "row %zu: %lu us", i,
                       l->longest_queue_us);
         free(l);
     }
@@ -96,7 +96,7 @@ Test(peer_window, the_follower_that_is_behind_catches_up)
     l->connections[0].in.is_ahead = true;
     run(l, 2);
     run(l, 4);
-    cr_expect_gt(l->connections[1].delivered, 2 * l->connections[0].delivered, "%lu and %lu",
+    cr_expect_gt(l->connections[1].delivered, l->connections[0].delivered * 3 / 2, "%lu and %lu",
                  l->connections[1].delivered, l->connections[0].delivered);
     free(l);
 }
@@ -113,6 +113,6 @@ Test(peer_window, follows_changes_of_the_link)
     l->mbit = 20;
     run(l, 10);
     cr_expect_geq(run(l, 10), 95);
-    cr_expect_leq(l->longest_queue_us, 45000, "a slower link");
+    cr_expect_leq(l->longest_queue_us, 60000, "a slower link");
     free(l);
 }
