@@ -507,38 +507,43 @@ int64_t kv_export_revision(const struct kv_export *e)
     return e->revision;
 }
 
-static void hash_add(struct kv_export *e, struct bytes data)
-{
-    if (e->sha == NULL)
-        e->sha = sha256_new();
-    sha256_add(e->sha, data);
-}
-
-int kv_export_step(struct kv_export *e, size_t max_bytes, struct buf *out)
+int kv_export_produce(struct kv_export *e, size_t max_bytes, struct buf *out)
 {
     size_t at = out->len;
-    uint8_t digest[SHA256_BYTES];
     struct bbolt_layout layout;
     int r = 1;
 
     assert(e->measured);
-    if (e->done)
-        return 0;
+    assert(!e->done);
     if (e->writer == NULL)
         walk_begin(e, bbolt_writer_new(&e->layout, out));
     else
         bbolt_writer_redirect(e->writer, out);
     while (r == 1 && out->len - at < max_bytes)
         r = walk_on(e);
+    e->done = r == 0;
+    if (e->done)
+        bbolt_writer_finish(e->writer, &layout);
+    return r;
+}
+
+int kv_export_step(struct kv_export *e, size_t max_bytes, struct buf *out)
+{
+    size_t at = out->len;
+    uint8_t digest[SHA256_BYTES];
+    int r;
+
+    if (e->done)
+        return 0;
+    r = kv_export_produce(e, max_bytes, out);
     if (r < 0)
         return r;
-    if (r == 0)
-        bbolt_writer_finish(e->writer, &layout);
-    hash_add(e, bytes_of(out->data + at, out->len - at));
-    if (r == 1)
-        return 1;
-    sha256_end(e->sha, digest);
-    buf_append(out, digest, sizeof(digest));
-    e->done = true;
-    return 0;
+    if (e->sha == NULL)
+        e->sha = sha256_new();
+    sha256_add(e->sha, bytes_of(out->data + at, out->len - at));
+    if (r == 0) {
+        sha256_end(e->sha, digest);
+        buf_append(out, digest, sizeof(digest));
+    }
+    return r;
 }

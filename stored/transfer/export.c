@@ -1,14 +1,15 @@
 /*
- * Produces Maintenance.Snapshot on a worker, at most two pieces ahead of the link.
+ * Produces Maintenance.Snapshot on workers, at most two pieces ahead of the link.
  *
  * One job is one slice: it measures some versions or produces a piece. The worker owns the export
  * during a slice and the loop owns it in between. A slice can take seconds after a compaction, so
- * a cancelled export is freed when its job ends.
+ * a cancelled export is freed when its jobs end. The hash can cost as much as both walks, so a
+ * second job hashes the piece that is being sent while the next one is produced.
  *
  * A backup may take longer, but a put may not. While many entries are executed, the export
  * therefore keeps a fixed pace. The pace is per processor, because the client often shares our
- * processors and needs more of them than we do. The pieces are small, because a put passes half a
- * dozen threads and would wait for a burst at each.
+ * processors and needs more of them than we do. While there are writes, the pieces are small,
+ * because a put passes half a dozen threads and would wait for a burst at each.
  */
 #include "stored/transfer/transfer_internal.h"
 
@@ -23,6 +24,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/processors.h"
+#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
 #include "stored/engine/kv_engine.h"
@@ -35,7 +37,8 @@ enum {
     TAKE_LEASES = 4096,     /* per turn: some tenths of a millisecond */
     MEASURE_RECORDS = 1024, /* per slice: less than a millisecond */
     PIECE_BYTES = 64 << 10,
-    PIECE_BYTES_KEPT = 256 << 10,    /* a large value makes a larger piece */
+    IDLE_SCALE = 7, /* of both without writes; a piece and its last page then fit into 512 KiB */
+    PIECE_BYTES_KEPT = 512 << 10,    /* a large value makes a larger piece */
     LOOK_MS = 50,                    /* the interval over which the load is measured */
     BUSY_ENTRIES = 50,               /* per LOOK_MS: 1000 entries per second */
     BUSY_NS_PER_KIB = 56000,         /* of one processor: 18 MB/s */
@@ -46,8 +49,11 @@ enum {
 struct stored_export {
     struct stored_transfer *transfer; /* loop thread only */
     struct kv_export *export;
-    bool running; /* a job is under way */
-    bool ended;   /* the last piece was produced */
+    bool running; /* a slice is under way */
+    size_t scale; /* of that slice */
+    bool hashing; /* a job reads `taken` and owns `sha` */
+    struct sha256 *sha;
+    bool ended; /* the last piece was produced */
     bool measured;
     int result; /* of the worker, once it failed */
     uint64_t total, begun_ns;
@@ -64,7 +70,10 @@ struct stored_export {
 
 static void release(struct stored_export *x)
 {
+    if (x->running || x->hashing)
+        return; /* The last job to end comes here again. */
     x->transfer->export_count--;
+    sha256_free(x->sha);
     kv_export_free(x->export);
     buf_fini(&x->taken);
     buf_fini(&x->made);
@@ -78,13 +87,21 @@ static void run(void *arg)
     int r;
 
     if (!x->measured) {
-        r = kv_export_measure(x->export, MEASURE_RECORDS);
+        r = kv_export_measure(x->export, x->scale * MEASURE_RECORDS);
         x->measured = r == 0;
     } else {
-        r = kv_export_step(x->export, PIECE_BYTES, &x->made);
+        r = kv_export_produce(x->export, x->scale * PIECE_BYTES, &x->made);
         x->ended = r == 0;
     }
     x->result = r < 0 ? r : 0;
+}
+
+/* Worker thread. */
+static void hash(void *arg)
+{
+    struct stored_export *x = arg;
+
+    sha256_add(x->sha, buf_bytes(&x->taken));
 }
 
 /* ---- pace ---- */
@@ -153,9 +170,46 @@ static void start(struct stored_export *x)
     if (x->running || x->ended || x->result < 0 || x->made.len > 0)
         return;
     x->running = true;
+    x->scale = x->busy || stored_turn_is_gentle(x->transfer->args.turn) ? 1 : IDLE_SCALE;
     kv_engine_submit(
         engine_of(x->transfer),
         (struct kv_engine_job){.run = run, .done = done, .arg = x, .cancelled = &x->cancelled});
+}
+
+static void hash_done(void *arg)
+{
+    struct stored_export *x = arg;
+
+    x->hashing = false;
+    if (x->cancelled)
+        release(x);
+    else
+        stored_turn_request(x->transfer->args.turn);
+}
+
+static void take_piece(struct stored_export *x)
+{
+    struct buf spare = x->taken;
+
+    spend(x, x->made.len);
+    buf_clear(&spare);
+    buf_trim(&spare, PIECE_BYTES_KEPT);
+    x->taken = x->made;
+    x->made = spare;
+    x->taken_at = 0;
+    x->hashing = true;
+    kv_engine_submit(engine_of(x->transfer),
+                     (struct kv_engine_job){
+                         .run = hash, .done = hash_done, .arg = x, .cancelled = &x->cancelled});
+    start(x);
+}
+
+static void take_hash(struct stored_export *x)
+{
+    buf_clear(&x->taken);
+    sha256_end(x->sha, buf_reserve(&x->taken, SHA256_BYTES));
+    x->taken.len = SHA256_BYTES;
+    x->taken_at = 0;
 }
 
 struct stored_export *stored_export_new(struct stored_transfer *transfer)
@@ -171,6 +225,7 @@ struct stored_export *stored_export_new(struct stored_transfer *transfer)
     x->transfer = transfer;
     x->begun_ns = loop_clock_ns();
     x->export = kv_export_new(kv_of(transfer));
+    x->sha = sha256_new();
     x->pace_timer = loop_timer_new(transfer->args.loop, "snapshot pace", on_pace, x);
     x->look_ns = x->begun_ns;
     x->look_index = kv_applied_index(kv_of(x->transfer));
@@ -185,20 +240,17 @@ void stored_export_free(struct stored_export *x)
     metrics_histogram_add(&x->transfer->snapshots, loop_clock_ns() - x->begun_ns);
     loop_timer_free(TAKE(x->pace_timer));
     x->cancelled = true;
-    if (!x->running)
-        release(x); /* Otherwise done() frees the rest. */
+    release(x);
 }
 
 int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *ret_part)
 {
-    struct buf spare;
-
     if (x->taken_at == x->taken.len) {
-        if (x->running)
+        if (x->running || x->hashing)
             return 0;
         if (x->result < 0)
             return x->result;
-        if (x->made.len == 0) {
+        if (x->made.len == 0 && !x->ended) {
             if (!kv_export_take_leases(x->export, TAKE_LEASES))
                 stored_turn_request(x->transfer->args.turn);
             else if (transfer_prepare_view(x->transfer, kv_export_view(x->export)) &&
@@ -206,16 +258,12 @@ int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *
                 start(x);
             return 0; /* A turn also follows when the engine has written. */
         }
-        if (!has_room(x))
+        if (x->made.len == 0)
+            take_hash(x);
+        else if (has_room(x))
+            take_piece(x);
+        else
             return 0;
-        spend(x, x->made.len);
-        buf_clear(&x->taken);
-        buf_trim(&x->taken, PIECE_BYTES_KEPT);
-        spare = x->taken;
-        x->taken = x->made;
-        x->made = spare;
-        x->taken_at = 0;
-        start(x);
     }
     *ret_part = bytes_of(x->taken.data + x->taken_at, MIN(max_bytes, x->taken.len - x->taken_at));
     x->taken_at += ret_part->len;
