@@ -28,8 +28,9 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    ZERO_CHUNK_BYTES = 256 << 10,
-    /* Sync this often while zeroing: a sync of the live segment then never waits behind more. */
+    /* Zeros bypass the page cache, so a write to the live segment waits behind one chunk at most. */
+    ZERO_CHUNK_BYTES = 64 << 10,
+    /* The same for a cache in the device, or where the file system lacks direct writes. */
     ZERO_SYNC_BYTES = 2 << 20,
     /* The log may be waiting for the segment, and on a slow disk those syncs would take a minute. */
     ZERO_MS_MAX = 1000,
@@ -66,6 +67,17 @@ static int posix_size(void *user, int file, uint64_t *ret_bytes)
     if (fstat(file, &st) < 0)
         return -errno;
     *ret_bytes = (uint64_t)st.st_size;
+    return 0;
+}
+
+static int start_direct(int file)
+{
+    int flags = fcntl(file, F_GETFL);
+
+    if (flags < 0)
+        return -errno;
+    if ((flags & O_DIRECT) == 0 && fcntl(file, F_SETFL, flags | O_DIRECT) < 0)
+        return errno == EINVAL ? -EOPNOTSUPP : -errno;
     return 0;
 }
 
@@ -138,13 +150,11 @@ static int posix_drop_cache(void *user, int file)
 static int posix_write_sync(void *user, int file, const void *data, size_t len, uint64_t offset)
 {
     struct iovec iov = {.iov_base = (void *)data, .iov_len = len};
-    int flags = fcntl(file, F_GETFL);
+    int r = start_direct(file);
     ssize_t n;
 
-    if (flags < 0)
-        return -errno;
-    if ((flags & O_DIRECT) == 0 && fcntl(file, F_SETFL, flags | O_DIRECT) < 0)
-        return errno == EINVAL ? -EOPNOTSUPP : -errno;
+    if (r < 0)
+        return r;
     do
         n = pwritev2(file, &iov, 1, (off_t)offset, RWF_DSYNC);
     while (n < 0 && errno == EINTR);
@@ -156,11 +166,35 @@ static int posix_write_sync(void *user, int file, const void *data, size_t len, 
     return -EOPNOTSUPP;
 }
 
+/* Allocated blocks read as zeros anyway, so only those may be left out when time is up. */
+static int write_zeros(void *user, int file, uint64_t offset, uint64_t end, bool is_allocated)
+{
+    CLEANUP(freep) char *zeros = aligned_alloc(WAL_IO_BLOCK_BYTES, ZERO_CHUNK_BYTES);
+    uint64_t end_ns = loop_clock_ns() + UINT64_C(1000000) * ZERO_MS_MAX;
+
+    if (zeros == NULL)
+        return -ENOMEM;
+    memset(zeros, 0, ZERO_CHUNK_BYTES);
+    for (uint64_t unsynced = 0; offset < end;) {
+        size_t n = (size_t)MIN(end - offset, (uint64_t)ZERO_CHUNK_BYTES);
+        int r = posix_pwrite(user, file, zeros, n, offset);
+
+        offset += n;
+        unsynced += n;
+        if (r == 0 && unsynced >= ZERO_SYNC_BYTES && offset < end && loop_clock_ns() < end_ns) {
+            r = posix_fdatasync(user, file);
+            unsynced = 0;
+        }
+        if (r < 0 || (is_allocated && loop_clock_ns() >= end_ns))
+            return r;
+    }
+    return 0;
+}
+
 static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
 {
-    CLEANUP(freep) char *zeros = NULL;
     struct stat st;
-    uint64_t offset, end_ns = loop_clock_ns() + UINT64_C(1000000) * ZERO_MS_MAX;
+    uint64_t offset;
     bool is_allocated;
     int r;
 
@@ -175,24 +209,11 @@ static int posix_preallocate(void *user, int file, uint64_t bytes, bool prezero)
     is_allocated = r == 0;
     if (is_allocated && !prezero)
         return posix_fdatasync(user, file);
-    zeros = xcalloc(1, ZERO_CHUNK_BYTES);
-    for (uint64_t unsynced = 0; offset < bytes;) {
-        size_t n = (size_t)MIN(bytes - offset, (uint64_t)ZERO_CHUNK_BYTES);
-
-        r = posix_pwrite(user, file, zeros, n, offset);
-        if (r < 0)
-            return r;
-        offset += n;
-        unsynced += n;
-        if (offset == bytes ||
-            (unsynced >= ZERO_SYNC_BYTES && (is_allocated || loop_clock_ns() < end_ns))) {
-            r = posix_fdatasync(user, file);
-            if (r < 0 || (is_allocated && loop_clock_ns() >= end_ns))
-                return r;
-            unsynced = 0;
-        }
-    }
-    return 0;
+    if (is_allocated) /* Otherwise all must be written, which is faster through the cache. */
+        start_direct(file);
+    r = write_zeros(user, file, offset, bytes, is_allocated);
+    stop_direct(file);
+    return r < 0 ? r : posix_fdatasync(user, file);
 }
 
 static bool posix_is_displaced(void *user, int file, const char *path)

@@ -5,11 +5,13 @@
 #include <criterion/criterion.h>
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
@@ -527,4 +529,43 @@ Test(wal_thread, segments_are_prezeroed_only_for_small_syncs)
     cr_assert_eq(wal_info(f.wal)->last_index, last);
     cr_assert_eq(wal_info(f.wal)->repaired_bytes, 0);
     teardown(&f);
+}
+
+static size_t cached_pages(int file, size_t bytes)
+{
+    size_t pages = bytes / (size_t)getpagesize(), count = 0;
+    CLEANUP(freep) unsigned char *is_cached = xmalloc(pages);
+    void *map = mmap(NULL, bytes, PROT_READ, MAP_SHARED, file, 0);
+
+    cr_assert_eq(mincore(map, bytes, is_cached), 0);
+    for (size_t i = 0; i < pages; i++)
+        count += is_cached[i] & 1;
+    munmap(map, bytes);
+    return count;
+}
+
+/* From the cache they would reach the disk in bursts, and delay the syncs of the live segment. */
+Test(wal_thread, zeros_bypass_the_page_cache)
+{
+    enum { BYTES = 1 << 20, ODD_BYTES = 2 * BYTES + 100 };
+    static uint8_t block[WAL_IO_BLOCK_BYTES] __attribute__((aligned(WAL_IO_BLOCK_BYTES))) = {7};
+    const struct wal_io_ops *ops = wal_io_posix.ops;
+    CLEANUP(freep) uint8_t *all = xmalloc(ODD_BYTES + 1);
+    char path[] = "test_wal_thread.XXXXXX";
+    CLEANUP(closep) int file = mkstemp(path);
+    bool can_bypass;
+    size_t len;
+
+    cr_assert_eq(unlink(path), 0);
+    can_bypass =
+        ops->write_sync(NULL, file, block, sizeof(block), 0) == 0 && cached_pages(file, BYTES) == 0;
+    cr_assert_eq(fcntl(file, F_SETFL, 0), 0);
+    if (!can_bypass)
+        cr_assert_eq(ops->pwrite(NULL, file, block, sizeof(block), 0), 0);
+    cr_assert_eq(ops->preallocate(NULL, file, BYTES, true), 0);
+    cr_assert(!can_bypass || cached_pages(file, BYTES) == 0);
+    cr_assert_eq(ops->preallocate(NULL, file, ODD_BYTES, true), 0);
+    cr_assert_eq(ops->pread(NULL, file, all, ODD_BYTES + 1, 0, &len), 0);
+    cr_assert_eq(len, ODD_BYTES);
+    cr_assert(all[0] == 7 && all[1] == 0 && memcmp(all + 1, all + 2, ODD_BYTES - 2) == 0);
 }
