@@ -113,6 +113,7 @@ static int process_init(void *state, struct daemon *d)
                                        .corrupt = on_corrupt,
                                        .repaired = on_repaired,
                                        .holds_gateways = true,
+                                       .exits_after_stop = true,
                                        .user = p,
                                    });
 }

@@ -79,6 +79,7 @@ static void make_base(struct stored *s)
         .loop = s->args.loop,
         .conf = s->args.conf,
         .turn = s->turn,
+        .exits_after_stop = s->args.exits_after_stop,
     });
     s->raftd = stored_raftd_new(&(struct stored_raftd_args){
         .state = s->state,

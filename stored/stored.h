@@ -59,6 +59,7 @@ struct stored_args {
     void (*repaired)(void *user); /* The keyspace was replaced, and a new process has to open it. */
     /* No gatewayd is served before `ready`, as the keyspace may be empty or an older copy. */
     bool holds_gateways;
+    bool exits_after_stop; /* so the stop need not free all memory */
     void *user;
 };
 

@@ -151,6 +151,14 @@ uint64_t kv_tables_generation(const struct kv *kv)
     return kv->tables_generation;
 }
 
+void kv_leave_index(struct kv *kv)
+{
+    static const void *volatile reachable; /* for leak checkers */
+
+    assert(reachable == NULL);
+    reachable = TAKE(kv->index.root);
+}
+
 void kv_free(struct kv *kv)
 {
     if (kv == NULL)

@@ -72,6 +72,8 @@ struct kv_args {
  * another format. *ret_error (free()) says more. */
 int kv_open(const struct kv_args *args, struct kv **ret_kv, char **ret_error, char **ret_warning);
 void kv_free(struct kv *kv);
+/* Before the kv_free of a process that exits: freeing millions of keys one by one takes seconds. */
+void kv_leave_index(struct kv *kv);
 
 struct kv_state {
     uint64_t applied_index, applied_term, chain_hash;

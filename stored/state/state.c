@@ -332,6 +332,9 @@ void stored_state_close(struct stored_state *state)
         kv_ending_finish(state->kv);
     if (state->engine != NULL) /* A cancelled transfer keeps its view until its job ends. */
         engine_leveldb_finish_jobs(state->engine);
+    if (state->kv != NULL && state->args.exits_after_stop &&
+        stored_turn_is_stopping(state->args.turn) && !stored_turn_has_failed(state->args.turn))
+        kv_leave_index(state->kv);
     kv_free(TAKE(state->kv));
     stored_state_release_checkpoint(state);
     engine_leveldb_close(TAKE(state->engine));

@@ -21,6 +21,7 @@ struct stored_state_args {
     const struct stored_conf *conf;
     struct stored_turn *turn;
     const char *run_dir;
+    bool exits_after_stop;
 };
 
 struct stored_state *stored_state_new(const struct stored_state_args *args);

@@ -12,7 +12,7 @@
  * The cost of a checkpoint grows with the number of keys, and the cost of a start with the changes
  * since the last checkpoint. A large store therefore waits for more changes than
  * checkpoint-entries. A clean stop writes a checkpoint in one go, unless replaying the changes is
- * faster and hardly delays the next start.
+ * faster and hardly delays the next start. A member that has become idle writes that one in advance.
  */
 #include "stored/upkeep/checkpoint.h"
 
@@ -50,6 +50,8 @@ enum {
     KEYS_PER_CHANGE = 10,       /* a checkpoint is due after one change for every ten keys */
     KEYS_PER_CHANGE_STOP = 32,  /* replaying a change costs as much as writing this many keys */
     CHANGES_AT_STOP_MAX = 5000, /* a start replays so many in a tenth of a second */
+    IDLE_MS = 3000,
+    KEYS_PER_IDLE_MS = 200, /* That is ten times as long as writing them takes. */
 };
 
 enum checkpoint_state { PRODUCING, SYNCING, WAITING, RENAMING, PLACED };
@@ -78,8 +80,9 @@ struct stored_checkpoint {
     uint64_t index;               /* of the checkpoint in place */
     uint64_t changes;             /* kv_stats.change_count as of that index */
     uint64_t begun_ns;
-    uint64_t failed_ns; /* 0: the last one did not fail */
-    bool is_wanted;     /* there is no usable file in place */
+    uint64_t seen_changes, seen_ms; /* kv_stats.change_count, and since when it has been that */
+    uint64_t failed_ns;             /* 0: the last one did not fail */
+    bool is_wanted;                 /* there is no usable file in place */
 };
 
 static struct kv *kv_of(const struct stored_checkpoint *cp)
@@ -354,6 +357,18 @@ void stored_checkpoint_rewrite(struct stored_checkpoint *cp)
     cp->is_wanted = true;
 }
 
+static bool is_idle_after_many_changes(struct stored_checkpoint *cp, const struct kv_stats *stats)
+{
+    uint64_t now = loop_now_ms(cp->args.loop);
+
+    if (stats->change_count != cp->seen_changes) {
+        cp->seen_changes = stats->change_count;
+        cp->seen_ms = now;
+    }
+    return stats->change_count - cp->changes >= CHANGES_AT_STOP_MAX &&
+           now - cp->seen_ms >= MAX(count_keys(cp, stats) / KEYS_PER_IDLE_MS, (uint64_t)IDLE_MS);
+}
+
 static void on_timer(void *user)
 {
     struct stored_checkpoint *cp = user;
@@ -374,7 +389,7 @@ static void on_timer(void *user)
           changes_since(cp, &stats) >=
               MAX(cp->args.conf->checkpoint_entries, count_keys(cp, &stats) / KEYS_PER_CHANGE);
     if (cp->args.conf->checkpoint_interval_ns != 0)
-        due = due ||
+        due = due || is_idle_after_many_changes(cp, &stats) ||
               loop_now_ns(cp->args.loop) - cp->begun_ns >= cp->args.conf->checkpoint_interval_ns;
     if (due)
         begin(cp);

@@ -188,6 +188,14 @@ Test(stored_upkeep, a_stop_writes_a_checkpoint_only_when_much_changed)
     cr_assert_eq(stored_checkpoint_index(one.s.checkpoint), 1110);
 }
 
+Test(stored_upkeep, an_idle_member_writes_the_checkpoint_of_its_stop_in_advance)
+{
+    one.conf.checkpoint_interval_ns = UINT64_MAX;
+    one.conf.checkpoint_entries = UINT64_MAX;
+    side_put_many(&one, 5000, 10);
+    until(stored_checkpoint_index(one.s.checkpoint) == 5000);
+}
+
 /* A start replays versions, however few entries they came in. */
 Test(stored_upkeep, a_checkpoint_is_due_by_versions_too)
 {
