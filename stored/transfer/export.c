@@ -125,8 +125,11 @@ static bool has_room(struct stored_export *x)
     return false;
 }
 
+/* Bytes that went at full speed are free, or the first writes would stop the export for long. */
 static void spend(struct stored_export *x, uint64_t bytes)
 {
+    if (!x->busy)
+        return;
     x->next_ns = MAX(x->next_ns, loop_clock_ns() - LATE_NS) + bytes / 1024 * x->busy_ns_per_kib;
 }
 
