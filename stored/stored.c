@@ -211,6 +211,14 @@ static void make_transfer(struct stored *s)
     });
 }
 
+static void respond_in_parts(void *user, struct stored_gateway *gw, uint64_t id,
+                             struct kv_response *response)
+{
+    struct stored *s = user;
+
+    stored_reads_respond_to_write(s->reads, gw, id, response);
+}
+
 static void make_write_path(struct stored *s)
 {
     s->report = stored_report_new(&(struct stored_report_args){
@@ -230,6 +238,8 @@ static void make_write_path(struct stored *s)
         .compact = s->compact,
         .contents = s->contents,
         .report = s->report,
+        .respond = respond_in_parts,
+        .user = s,
     });
 }
 

@@ -63,7 +63,7 @@ void stored_steps_turn(void *user)
     if (stored_apply_work(s->apply))
         after_apply(s);
     stored_times_work(s->times);
-    stored_apply_end_leases(s->apply, loop_now_ns(s->args.loop));
+    stored_apply_delete_keys(s->apply, loop_now_ns(s->args.loop));
     events_left = stored_watch_work(s->watch);
     stored_reads_work(s->reads);
     token_service_work(stored_auth_tokens(s->auth));

@@ -351,13 +351,19 @@ bool backend_call_active(const struct backend_call *call)
     return call->node.next != NULL && !list_empty(&call->node);
 }
 
+static bool is_in_stored(const struct backend_call *call)
+{
+    return call->type == BACKEND_READ ? call->sent
+                                      : call->claim.is_granted || call->claim.is_waiting;
+}
+
 void backend_cancel(struct backend *b, struct backend_call *call)
 {
     if (!backend_call_active(call))
         return;
-    forget(b, call);
-    if (call->type == BACKEND_READ && call->sent)
+    if (is_in_stored(call))
         ipc_link_send(b->stored, PROTO_CANCEL, call->id, BYTES_EMPTY);
+    forget(b, call);
 }
 
 /* What has arrived is charged by whoever holds it. */
@@ -369,19 +375,22 @@ static void update_claim(struct backend_call *call)
         budget_resize(&call->claim, window_end - MIN(call->received_bytes, window_end));
 }
 
-void backend_consumed(struct backend *b, struct backend_call *call)
+static void acknowledge(struct backend *b, struct backend_call *call)
 {
-    struct buf *body;
+    struct buf *body = ipc_link_begin(b->stored, PROTO_READ_ACK, call->id);
 
-    if (!backend_call_active(call) || call->received_bytes - call->acked_bytes < ACK_STEP_BYTES)
-        return;
-    body = ipc_link_begin(b->stored, PROTO_READ_ACK, call->id);
     if (body == NULL)
         return;
     proto_u64_encode(body, &(struct proto_u64){.value = call->received_bytes});
     ipc_link_end(b->stored);
     call->acked_bytes = call->received_bytes;
     update_claim(call);
+}
+
+void backend_consumed(struct backend *b, struct backend_call *call)
+{
+    if (backend_call_active(call) && call->received_bytes - call->acked_bytes >= ACK_STEP_BYTES)
+        acknowledge(b, call);
 }
 
 static void on_expire_tick(void *user)
@@ -404,7 +413,7 @@ static void on_expire_tick(void *user)
         }
         if (late == NULL)
             return;
-        if (late->type == BACKEND_READ && late->sent)
+        if (is_in_stored(late))
             ipc_link_send(b->stored, PROTO_CANCEL, late->id, BYTES_EMPTY);
         finish(b, late, is_refused(b, late) ? OUT_NO_LEADER : OUT_TIMEOUT);
     }
@@ -422,6 +431,22 @@ static void on_room(struct budget_claim *claim)
         b->unsent = true;
 }
 
+static void on_room_for_write(struct budget_claim *claim)
+{
+    struct backend_call *call = CONTAINER_OF(claim, struct backend_call, claim);
+
+    acknowledge(call->owner, call);
+}
+
+/* stored has announced a write's response, and sends it after an acknowledgment. */
+static void claim_for_write(struct backend *b, struct backend_call *call, uint64_t total_bytes)
+{
+    expires_in(b, call, (uint64_t)ANSWER_STALL_MS * 1000000);
+    if (budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
+                     call->peer, on_room_for_write))
+        acknowledge(b, call);
+}
+
 /* These can be large, and are cheap to begin again. */
 static bool can_wait_for_room(const struct backend_call *call)
 {
@@ -434,10 +459,6 @@ static bool can_wait_for_room(const struct backend_call *call)
 /* Decides about a large response when its first part arrives. */
 static bool admit_response(struct backend *b, struct backend_call *call, uint64_t total_bytes)
 {
-    if (call->type == BACKEND_PROPOSE && !budget_admits_write_response(total_bytes, call->peer)) {
-        finish(b, call, OUT_TIMEOUT_CONN_LOST);
-        return false;
-    }
     if (!can_wait_for_room(call) ||
         budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
                      call->peer, on_room))
@@ -460,8 +481,12 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
     struct proto_result result;
     bool over;
 
-    if (call == NULL || (call->type != BACKEND_READ && call->type != BACKEND_PROPOSE))
-        return; /* too late: canceled or timed out */
+    if (call == NULL || (call->type != BACKEND_READ && call->type != BACKEND_PROPOSE)) {
+        /* It was canceled or has timed out, which stored does not know of a write. */
+        if (proto_result_decode(frame->body, &result) == 0 && result.part.len < result.total_bytes)
+            ipc_link_send(b->stored, PROTO_CANCEL, frame->id, BYTES_EMPTY);
+        return;
+    }
     if (proto_result_decode(frame->body, &result) != 0 ||
         result.part.len > result.total_bytes - MIN(call->received_bytes, result.total_bytes)) {
         finish(b, call, OUT_INTERNAL);
@@ -474,6 +499,11 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         if (result.outcome == OUT_READ_TOO_SLOW)
             limit_hit(LIMIT_READ_STALL, 0, call->peer);
         finish(b, call, result.outcome);
+        return;
+    }
+    if (call->type == BACKEND_PROPOSE && result.part.len == 0 &&
+        result.total_bytes > BUDGET_SMALL_BYTES && !is_in_stored(call)) {
+        claim_for_write(b, call, result.total_bytes);
         return;
     }
     if (result.total_bytes > BUDGET_SMALL_BYTES && call->received_bytes == 0 &&
@@ -750,6 +780,8 @@ static void fail_sent(struct backend *b, enum backend_call_type type)
 
         if (call->type != type || !call->sent)
             continue;
+        if (type == BACKEND_PROPOSE && is_in_stored(call) && ipc_link_is_up(b->stored))
+            continue; /* It has been applied, and its response does not need raftd. */
         if (type == BACKEND_READ && call->received_bytes == 0) {
             call->sent = false;
             b->unsent = true;

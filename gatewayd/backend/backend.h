@@ -13,7 +13,8 @@
  * shorter deadline ends with OUT_TIMEOUT.
  *
  * A large response needs room in the budget (lib/server/budget.h). Without room, the read is
- * canceled in stored and sent again later; the caller sees only the delay.
+ * canceled in stored and sent again later, and a write's response waits in stored. The
+ * caller sees only the delay.
  *
  * Loop thread only.
  */

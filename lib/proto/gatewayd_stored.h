@@ -63,7 +63,9 @@ void proto_read_encode(struct buf *b, const struct proto_read *m);
 int proto_read_decode(struct bytes body, struct proto_read *ret);
 
 /* What stored may send of one answer beyond what READ_ACK has acknowledged, so that a client that
- * reads slowly holds neither daemon's memory. Answers of at most one window need no ack. */
+ * reads slowly holds neither daemon's memory. Answers of at most one window need no ack. A write's
+ * answer cannot be asked for again when there is room. A large one therefore begins with an empty
+ * part, and continues after an ack. */
 enum { PROTO_RESULT_WINDOW_BYTES = 1 << 20 };
 
 /* A TimesRequest has at most so many revisions and so many times, each of at most 11 bytes. */

@@ -57,13 +57,13 @@ enum proto_type {
     /* ---- gatewayd and stored: gatewayd_stored.h, watch.h, v2.h, v2_auth.h ---- */
 
     /* gatewayd -> stored */
-    PROTO_READ = 32,         /* id: request id; body: proto_read */
-    PROTO_CANCEL = 33,       /* id: request id of a READ whose caller went away; body empty */
-    PROTO_READ_ACK = 34,     /* id: request id of a READ; body: proto_u64: answer bytes consumed */
-    PROTO_WATCH_CREATE = 64, /* id: watcher; body: proto_watch_create; then WATCH_CREATED */
-    PROTO_WATCH_CANCEL = 65, /* id: watcher; body empty; answered by WATCH_CANCELED, always */
-    PROTO_WATCH_CLOSE = 66,  /* id: stream; body empty: all its watchers end; WATCH_CLOSED */
-    PROTO_WATCH_ACK = 67,    /* id: stream; body: proto_u64: units consumed so far */
+    PROTO_READ = 32,           /* id: request id; body: proto_read */
+    PROTO_CANCEL = 33,         /* id: request id of a READ whose caller went away; body empty */
+    PROTO_READ_ACK = 34,       /* id: that of a RESULT; body: proto_u64: answer bytes consumed */
+    PROTO_WATCH_CREATE = 64,   /* id: watcher; body: proto_watch_create; then WATCH_CREATED */
+    PROTO_WATCH_CANCEL = 65,   /* id: watcher; body empty; answered by WATCH_CANCELED, always */
+    PROTO_WATCH_CLOSE = 66,    /* id: stream; body empty: all its watchers end; WATCH_CLOSED */
+    PROTO_WATCH_ACK = 67,      /* id: stream; body: proto_u64: units consumed so far */
     PROTO_WATCH_PROGRESS = 68, /* id: watcher or stream; body: proto_watch_progress */
     PROTO_V2_WAIT = 150,       /* id: wait; body: proto_v2_wait */
     PROTO_V2_UNWAIT = 151,     /* id: wait; body empty: its client went away; not answered */

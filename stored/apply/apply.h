@@ -8,12 +8,14 @@
 #include "lib/util/bytes.h"
 
 struct buf;
+struct kv_response;
 struct loop;
 struct stored_apply;
 struct stored_auth;
 struct stored_compact;
 struct stored_conf;
 struct stored_contents;
+struct stored_gateway;
 struct stored_gateways;
 struct stored_raftd;
 struct stored_report;
@@ -33,6 +35,10 @@ struct stored_apply_args {
     struct stored_compact *compact;
     struct stored_contents *contents;
     struct stored_report *report;
+    /* Takes a response that has to be sent in parts. */
+    void (*respond)(void *user, struct stored_gateway *gw, uint64_t id,
+                    struct kv_response *response);
+    void *user;
 };
 
 struct stored_apply *stored_apply_new(const struct stored_apply_args *args);
@@ -42,8 +48,8 @@ void stored_apply_free(struct stored_apply *apply);
 void stored_apply_committed(struct stored_apply *apply, struct bytes body);
 /* Executes queued entries for one slice. Returns whether the keyspace may have changed. */
 bool stored_apply_work(struct stored_apply *apply);
-/* Deletes a slice of the keys of large leases that have ended. */
-void stored_apply_end_leases(struct stored_apply *apply, uint64_t turn_began_ns);
+/* Deletes a slice of the keys of large ranges and leases. */
+void stored_apply_delete_keys(struct stored_apply *apply, uint64_t turn_began_ns);
 /* Forgets the queue. raftd sends the entries above the applied index again. */
 void stored_apply_reset(struct stored_apply *apply);
 

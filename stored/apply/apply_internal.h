@@ -17,10 +17,11 @@ struct kv;
 
 struct stored_apply {
     struct stored_apply_args args;
-    struct buf committed;  /* bodies of COMMITTED messages */
-    size_t committed_pos;  /* the first entry that is not executed yet */
-    bool out_of_order;     /* raftd left a gap; its entries are ignored until it connects again */
-    uint64_t slow_applies; /* counts turns */
+    struct buf committed;   /* bodies of COMMITTED messages */
+    size_t committed_pos;   /* the first entry that is not executed yet */
+    bool out_of_order;      /* raftd left a gap; its entries are ignored until it connects again */
+    uint64_t unfinished_ns; /* spent on the next entry so far */
+    uint64_t slow_applies;  /* counts turns */
     struct log_pace slow_entries;
     struct metrics_histogram applied[PROTO_KIND_MAX + 1][2]; /* by kind and success */
 };

@@ -50,6 +50,7 @@ struct engine_batch {
     struct engine_batch *next;
     uint64_t sequence;
     struct buf ops; /* kv_engine.h "The bytes of a batch" */
+    bool is_fenced;
 };
 
 struct engine_sync {
@@ -92,7 +93,7 @@ struct engine_leveldb {
     uint64_t synced_bytes;   /* written_bytes when the last sync began */
     uint64_t log_bytes;      /* of the entries since then */
     uint64_t measured_bytes; /* written_bytes when disk_bytes was looked at */
-    bool sync_again;
+    bool sync_again, fences_next;
     size_t iter_count;
     uint64_t opened_manifest_bytes;
     bool is_reopen_due;
@@ -215,7 +216,7 @@ static struct engine_batch *take_batches(struct engine_leveldb *e)
     if (head != NULL) {
         bytes = head->ops.len;
         for (last = head; last->next != NULL; last = last->next) {
-            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX)
+            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX || last->next->is_fenced)
                 break;
             bytes += last->next->ops.len;
         }
@@ -255,9 +256,25 @@ static unsigned int level0_files(leveldb_t *db)
     return n;
 }
 
+/* SYNCED is left to the workers' syncs, one of which may be running. */
+static bool pass_fence(struct engine_leveldb *e)
+{
+    struct engine_sync_args args = {
+        .dir = e->path, .mode = ENGINE_SYNC_GENTLY, .manifest_number = e->manifest_number};
+    CLEANUP(freep) char *error = NULL;
+    struct engine_dir_sizes sizes;
+
+    if (e->args.no_fsync || engine_sync_dir(&args, &sizes, &error) == 0)
+        return true;
+    fail(e, false, error);
+    return false;
+}
+
 static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
 {
     uint64_t bytes = 0, sequence = 0, started = loop_clock_ns(), took;
+    /* Without a database, reopening has failed. */
+    bool may_write = e->db != NULL && (!head->is_fenced || pass_fence(e));
     unsigned int level0 = UINT_MAX;
     char *error = NULL;
 
@@ -268,7 +285,7 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
         assert(b->sequence > sequence);
         sequence = b->sequence;
     }
-    if (e->db != NULL) /* Otherwise reopening has failed. */
+    if (may_write)
         leveldb_write(e->db, e->write_options, e->write_batch, &error);
     took = loop_clock_ns() - started;
     while (head != NULL) {
@@ -280,7 +297,7 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
     }
     if (error != NULL)
         fail_with(e, "write", error);
-    if (error != NULL || e->db == NULL)
+    if (error != NULL || !may_write)
         return;
     if (e->written_bytes + bytes - e->level0_polled_at >= LEVEL0_POLL_BYTES ||
         e->level0_files > 0) {
@@ -672,7 +689,8 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
     assert(sequence > e->handed_sequence);
     assert(batch->len > 0);
     e->handed_sequence = sequence;
-    *b = (struct engine_batch){.sequence = sequence, .ops = *batch};
+    *b = (struct engine_batch){.sequence = sequence, .ops = *batch, .is_fenced = e->fences_next};
+    e->fences_next = false;
     *batch = BUF_INIT;
     pthread_mutex_lock(&e->lock);
     *e->queue_tail = b;
@@ -688,6 +706,11 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
     pthread_mutex_unlock(&e->lock);
     if (wake)
         pthread_cond_signal(&e->queue_grew);
+}
+
+static void ops_fence(struct kv_engine *kv)
+{
+    engine_of(kv)->fences_next = true;
 }
 
 static uint64_t ops_written(const struct kv_engine *kv)
@@ -816,6 +839,7 @@ static void ops_corrupt(struct kv_engine *kv, const char *text)
 
 static const struct kv_engine_ops engine_ops = {
     .write = ops_write,
+    .fence = ops_fence,
     .written = ops_written,
     .get = ops_get,
     .iter_new = ops_iter_new,

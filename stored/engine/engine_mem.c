@@ -31,6 +31,7 @@ struct tables {
 struct batch {
     uint64_t sequence;
     struct buf ops;
+    bool is_fenced;
 };
 
 struct batches {
@@ -40,7 +41,7 @@ struct batches {
 
 struct engine_mem {
     struct kv_engine kv;
-    bool manual;
+    bool manual, fences_next;
     struct tables now, synced;
     struct batches queued;   /* not written */
     struct batches unsynced; /* written since the last sync */
@@ -211,6 +212,8 @@ static void batches_clear(struct batches *b)
 
 static void write_batch(struct engine_mem *e, struct batch *b)
 {
+    if (b->is_fenced)
+        engine_mem_sync(e);
     execute(&e->now, buf_bytes(&b->ops));
     e->written = b->sequence;
     if (e->manual)
@@ -290,15 +293,21 @@ uint64_t engine_mem_bytes(const struct engine_mem *e)
 
 /* ---- the engine's operations ---- */
 
+static void mem_fence(struct kv_engine *kv)
+{
+    CONTAINER_OF(kv, struct engine_mem, kv)->fences_next = true;
+}
+
 static void mem_write(struct kv_engine *kv, uint64_t sequence, struct buf *ops)
 {
     struct engine_mem *e = CONTAINER_OF(kv, struct engine_mem, kv);
-    struct batch b = {.sequence = sequence, .ops = *ops};
+    struct batch b = {.sequence = sequence, .ops = *ops, .is_fenced = e->fences_next};
 
     assert(sequence > e->handed);
     assert(ops->len > 0);
     *ops = BUF_INIT;
     e->handed = sequence;
+    e->fences_next = false;
     if (e->manual)
         batches_push(&e->queued, b);
     else
@@ -424,6 +433,7 @@ void engine_mem_tamper(struct engine_mem *e, struct bytes ops)
 
 static const struct kv_engine_ops mem_ops = {
     .write = mem_write,
+    .fence = mem_fence,
     .written = mem_written,
     .get = mem_get,
     .iter_new = mem_iter_new,

@@ -38,6 +38,8 @@ struct kv_engine_job {
 struct kv_engine_ops {
     /* Takes the batch (leaves BUF_INIT behind); not empty; sequence above every earlier one. */
     void (*write)(struct kv_engine *e, uint64_t sequence, struct buf *batch);
+    /* The next batch survives a crash of the host only if all earlier ones do. It costs an fsync. */
+    void (*fence)(struct kv_engine *e);
     /* Every batch up to here is visible to get and to new iterators. */
     uint64_t (*written)(const struct kv_engine *e);
     /* Appends the value. 0, -ENOENT, or another negative errno. */

@@ -165,6 +165,7 @@ void kv_free(struct kv *kv)
         return;
     assert(list_empty(&kv->pins));
     kv_ending_drop(kv);
+    kv_path_free(kv->path);
     kv_index_fini(&kv->index);
     kv_cache_fini(&kv->cache);
     store_members_fini(&kv->members);
@@ -187,6 +188,7 @@ void kv_free(struct kv *kv)
     kv_extents_fini(&kv->extents);
     buf_fini(&kv->scratch);
     buf_fini(&kv->scratch2);
+    buf_fini(&kv->reply_nodes);
     arena_fini(&kv->arena);
     free(kv->handed);
     free(kv);
@@ -199,7 +201,7 @@ uint64_t kv_hand_over(struct kv *kv, struct buf *batch)
     uint64_t sequence;
 
     assert(!kv->in_turn);
-    kv_ending_finish(kv); /* A batch stands for everything that was applied before it. */
+    kv_ending_before_batch(kv);
     sequence = kv->sequence;
     if (kv->handed_count == kv->handed_cap) {
         kv->handed_count -= kv->handed_first;
@@ -229,7 +231,7 @@ void kv_on_written(struct kv *kv, uint64_t sequence)
            kv->handed[kv->handed_written].sequence <= sequence;
          kv->handed_written++)
         kv->written_revision = kv->handed[kv->handed_written].revision;
-    kv_cache_written(&kv->cache, sequence);
+    kv_cache_written(&kv->cache, kv_ending_puts_written(kv, sequence));
 }
 
 void kv_on_durable(struct kv *kv, uint64_t sequence)
@@ -270,6 +272,29 @@ int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct b
     return r;
 }
 
+int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, struct kv_record *ret)
+{
+    int r;
+
+    buf_clear(&kv->scratch2);
+    r = kv_get_record(kv, v->main, v->sub, keep, &kv->scratch2);
+    return r == 0 ? kv_record_decode(buf_bytes(&kv->scratch2), ret) : r;
+}
+
+/* The index knows only the lease of the newest version. */
+int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_version *v,
+                     int64_t *ret)
+{
+    struct kv_record record = {.lease = e->lease};
+    int r = 0;
+
+    if (kv->lease_seen && (e->mod_revision != v->main || e->mod_sub != v->sub))
+        r = kv_version_record(kv, v, false, &record);
+    if (r == 0)
+        *ret = record.lease;
+    return r;
+}
+
 struct kv_bounds kv_bounds(struct bytes key, struct bytes range_end)
 {
     if (range_end.len == 0)
@@ -301,7 +326,7 @@ int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_tx
     bool lease_missing = m->lease != 0 && !kv_lease_exists(kv, m->lease);
     bool key_missing = false;
 
-    kv_ending_reach(kv, m->key, BYTES_EMPTY); /* for kv_write_put too, which always follows */
+    kv_ending_reach(kv, m->key);
     if (m->ignore_value || m->ignore_lease) {
         const struct kv_entry *e = kv_index_find(&kv->index, m->key);
 
@@ -327,10 +352,29 @@ static void batch_record(struct kv *kv, const struct kv_writer *w, struct bytes 
         kv_observe(kv, w->main, w->sub, record);
 }
 
-int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request *m,
-                 const struct kv_header *header, struct buf *answer)
+static struct kv_entry *find_for_write(struct kv *kv, struct bytes key)
 {
-    const struct kv_entry *old = kv_index_find(&kv->index, m->key);
+    struct kv_entry *e = kv_index_find(&kv->index, key);
+
+    if (e != NULL && UNLIKELY(kv->endings.keys_left > 0))
+        kv_ending_reach_entry(kv, e);
+    return e;
+}
+
+static int append_prev_kv(struct kv *kv, const struct kv_writer *w, const struct kv_entry *e,
+                          struct bytes key, struct kv_reply *reply)
+{
+    if (e->size > kv_reply_room(reply))
+        return kv_reply_query(reply, w, key, BYTES_EMPTY);
+    pb_put_tag(reply->out, PB_PUT_RESPONSE__PREV_KV, PB_LENGTH);
+    pb_put_varint(reply->out, e->size);
+    return kv_get_record(kv, e->mod_revision, e->mod_sub, false, reply->out);
+}
+
+int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request *m,
+                 const struct kv_header *header, struct kv_reply *reply)
+{
+    const struct kv_entry *old = find_for_write(kv, m->key);
     bool was_live = old != NULL && kv_entry_is_live(old);
     int64_t old_lease = was_live ? old->lease : 0;
     /* Given `was_live ? old->version + 1 : 1`, gcc 14.2 reads through `old` even if it is NULL. */
@@ -349,20 +393,20 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     uint8_t *p;
     int r;
 
-    if (was_live && (m->ignore_value || (m->prev_kv && answer != NULL))) {
-        buf_clear(&kv->scratch);
-        r = kv_get_record(kv, old->mod_revision, old->mod_sub, false, &kv->scratch);
-        if (r == 0)
-            r = kv_record_decode(buf_bytes(&kv->scratch), &old_record);
+    if (reply != NULL) {
+        kv_put_header(reply->out, header, w->main);
+        r = m->prev_kv && was_live ? append_prev_kv(kv, w, old, m->key, reply) : 0;
         if (r < 0)
             return r;
-        if (m->ignore_value)
-            record.value = old_record.value;
     }
-    if (answer != NULL) {
-        kv_put_header(answer, header, w->main);
-        if (m->prev_kv && was_live)
-            pb_put_message(answer, PB_PUT_RESPONSE__PREV_KV, buf_bytes(&kv->scratch));
+    if (was_live && m->ignore_value) {
+        r = kv_version_record(
+            kv,
+            &(struct kv_version){.main = old->mod_revision, .sub = old->mod_sub, .size = old->size},
+            false, &old_record);
+        if (r < 0)
+            return r;
+        record.value = old_record.value;
     }
     size = kv_record_size(&record);
     assert(size <= KV_RECORD_BYTES_MAX);
@@ -382,6 +426,8 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
                                      .lease = record.lease,
                                      .size = (uint32_t)size,
                                  });
+    if (UNLIKELY(kv->endings.queued_count > 0))
+        kv_ending_note_put(kv, e);
     kv->lease_seen = kv->lease_seen || record.lease != 0;
     if (old_lease != record.lease) {
         lease_table_detach(&kv->leases, old_lease, m->key);
@@ -389,15 +435,6 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     }
     w->sub++;
     return OUT_OK;
-}
-
-static int append_prev_kv(struct kv *kv, const struct kv_entry *e, struct buf *answer)
-{
-    size_t at = kv_pb_begin(answer, PB_DELETE_RANGE_RESPONSE__PREV_KVS);
-    int r = kv_get_record(kv, e->mod_revision, e->mod_sub, false, answer);
-
-    kv_pb_end(answer, at);
-    return r;
 }
 
 static void delete_entry(struct kv *kv, struct kv_writer *w, struct kv_entry *e)
@@ -416,37 +453,37 @@ static void delete_entry(struct kv *kv, struct kv_writer *w, struct kv_entry *e)
 }
 
 int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_request *m,
-                    const struct kv_header *header, struct buf *answer)
+                    const struct kv_header *header, struct kv_reply *reply)
 {
     struct kv_bounds bounds = kv_bounds(m->key, m->range_end);
-    uint64_t count, deleted = 0;
+    uint64_t left = kv_is_ending(kv) ? kv_ending_count(kv, w, bounds) : kv_count_live(kv, &bounds);
     struct kv_index_iter it;
-    struct kv_entry *e;
-    int r = 0;
+    int r = OUT_OK;
 
-    kv_ending_reach(kv, m->key, m->range_end);
-    count = kv_count_live(kv, &bounds);
     kv->delete_total++;
-    if (answer != NULL) {
-        kv_put_header(answer, header, count > 0 || w->sub > 0 ? w->main : w->main - 1);
-        pb_put_u64(answer, PB_DELETE_RANGE_RESPONSE__DELETED, count);
+    if (reply != NULL) {
+        kv_put_header(reply->out, header, left > 0 || w->sub > 0 ? w->main : w->main - 1);
+        pb_put_u64(reply->out, PB_DELETE_RANGE_RESPONSE__DELETED, left);
+        if (m->prev_kv && left > 0)
+            r = kv_reply_query(reply, w, m->key, m->range_end);
     }
-    if (count == 0)
-        return OUT_OK;
-    kv_index_seek(&kv->index, bounds.from, &it);
-    for (; deleted < count && (e = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
-        if (!kv_entry_is_live(e))
-            continue;
-        assert(!kv_bounds_past(&bounds, kv_entry_key(e)));
-        if (m->prev_kv && answer != NULL) {
-            r = append_prev_kv(kv, e, answer);
-            if (r < 0)
-                return r;
+    if (left == 0 || r < 0)
+        return r;
+    for (kv_index_seek(&kv->index, bounds.from, &it); left > 0; kv_index_iter_next(&it)) {
+        struct kv_entry *e = kv_index_iter_get(&it);
+
+        assert(e != NULL && !kv_bounds_past(&bounds, kv_entry_key(e)));
+        if (!bounds.is_single && w->deleted++ >= kv->endings.keys_at_once &&
+            kv_ending_has_room(kv)) {
+            kv_ending_begin_range(kv, w, e, &bounds, left);
+            break;
         }
-        delete_entry(kv, w, e);
-        deleted++;
+        kv_ending_reach_entry(kv, e);
+        if (kv_entry_is_live(e)) {
+            delete_entry(kv, w, e);
+            left--;
+        }
     }
-    assert(deleted == count);
     return OUT_OK;
 }
 
@@ -486,6 +523,7 @@ int kv_check_alarms(const struct kv *kv, uint64_t cost)
 static int apply_put(struct kv *kv, struct apply *a, struct bytes body)
 {
     struct kv_put_request m;
+    struct kv_reply reply;
     int outcome = kv_decode_put(body, &m);
 
     if (outcome == OUT_OK)
@@ -496,12 +534,17 @@ static int apply_put(struct kv *kv, struct apply *a, struct bytes body)
         outcome = kv_check_put_state(kv, &m, false);
     if (outcome != OUT_OK)
         return outcome;
-    return kv_write_put(kv, &a->writer, &m, a->header, a->message);
+    if (a->answer == NULL)
+        return kv_write_put(kv, &a->writer, &m, NULL, NULL);
+    kv_reply_begin(&reply, kv, a->answer, KV_OP_PUT);
+    outcome = kv_write_put(kv, &a->writer, &m, a->header, &reply);
+    return outcome == OUT_OK ? kv_reply_end(&reply, &a->writer, a->answer) : outcome;
 }
 
 static int apply_delete(struct kv *kv, struct apply *a, struct bytes body)
 {
     struct kv_delete_request m;
+    struct kv_reply reply;
     int outcome = kv_decode_delete(body, &m);
 
     if (outcome == OUT_OK)
@@ -510,23 +553,11 @@ static int apply_delete(struct kv *kv, struct apply *a, struct bytes body)
         outcome = kv_check_alarms(kv, 0);
     if (outcome != OUT_OK)
         return outcome;
-    return kv_write_delete(kv, &a->writer, &m, a->header, a->message);
-}
-
-static int apply_txn(struct kv *kv, struct apply *a, struct bytes body)
-{
-    struct kv_txn_request m;
-    int outcome;
-
-    arena_reset(&kv->arena);
-    outcome = kv_decode_txn(body, SIZE_MAX, &kv->arena, &m);
-    if (outcome == OUT_OK)
-        outcome = kv_check_overlap(&m);
-    if (outcome == OUT_OK)
-        outcome = kv_check_alarms(kv, kv_txn_cost(&m));
-    if (outcome != OUT_OK)
-        return outcome;
-    return kv_txn_execute(kv, &a->writer, &m, a->header, a->message);
+    if (a->answer == NULL)
+        return kv_write_delete(kv, &a->writer, &m, NULL, NULL);
+    kv_reply_begin(&reply, kv, a->answer, KV_OP_DELETE);
+    outcome = kv_write_delete(kv, &a->writer, &m, a->header, &reply);
+    return outcome == OUT_OK ? kv_reply_end(&reply, &a->writer, a->answer) : outcome;
 }
 
 static int apply_compact(struct kv *kv, struct apply *a, struct bytes body)
@@ -725,6 +756,8 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     a->is_carried = proto_carried_read(&payload, &a->carried);
     if ((entry->type == PROTO_ENTRY_CONF) != (payload.kind == PROTO_KIND_CONF_CHANGE))
         return OUT_MALFORMED;
+    if (UNLIKELY(kv->path != NULL)) /* It has been admitted. */
+        return kv_txn_resume(kv, &a->writer, a->answer);
     outcome = kv_freeze_admit_entry(kv, payload.kind);
     if (outcome == OUT_OK)
         outcome = kv_auth_admit_entry(kv, &payload);
@@ -736,7 +769,7 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     case PROTO_KIND_DELETE_RANGE:
         return apply_delete(kv, a, payload.body);
     case PROTO_KIND_TXN:
-        return apply_txn(kv, a, payload.body);
+        return kv_txn_apply(kv, &a->writer, payload.body, a->answer);
     case PROTO_KIND_COMPACT:
         return apply_compact(kv, a, payload.body);
     case PROTO_KIND_ALARM:
@@ -827,15 +860,17 @@ int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *a
     int outcome;
 
     assert(kv->in_turn);
-    if (answer != NULL)
+    if (answer != NULL) {
         answer->wait_compact_revision = 0;
+        answer->rest = NULL;
+    }
     if (entry->index <= kv->applied_index && !SIM_BUG(APPLY_TWICE))
         return OUT_OK;
     if (entry->index > kv->applied_index + 1)
         return -EPROTO;
     outcome = apply_payload(kv, &a, entry);
     if (outcome < 0)
-        return outcome; /* the engine failed: the process ends, this turn is never handed over */
+        return outcome; /* Unless it is -EAGAIN, the process ends before this turn does. */
     if (outcome != OUT_OK && answer != NULL)
         answer->message->len = at;
     if (a.writer.sub > 0) {

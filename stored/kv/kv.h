@@ -32,6 +32,7 @@
 struct kv;
 struct kv_engine;
 struct kv_range_request;
+struct kv_response;
 struct lease_table;
 struct proto_entry;
 struct proto_fingerprint;
@@ -57,13 +58,15 @@ struct kv_args {
     /* Whether `checkpoint` stays valid until another one has been produced to its end. Opening is
      * then much faster (kv_packed.h). */
     bool keeps_checkpoint;
-    /* A lease with more keys ends in steps, and the caller must run kv_ending_step. 0: no limit. */
-    size_t lease_keys_at_once;
+    /* More keys are deleted or compared in steps: the caller must run kv_ending_step, and expect
+     * -EAGAIN from kv_apply. 0: no limit. */
+    size_t keys_at_once;
     /* The values of the v2 API's last events count as in use, but only up to this size: no request
      * can free them, so they must not be able to fill the quota. */
     uint64_t v2_history_bytes_max;
-    /* For tests; 0: the default. The size of an extent, and the garbage that any store may keep. */
-    uint64_t extent_bytes, slack_bytes;
+    /* For tests; 0: the default. The size of an extent, the garbage that any store may keep, and
+     * the memory of all sorted ranges together. */
+    uint64_t extent_bytes, slack_bytes, sort_bytes;
 };
 
 /* Loads the checkpoint, replays what is newer, cuts back at a gap in the batch chain (those
@@ -116,6 +119,10 @@ uint64_t kv_tables_generation(const struct kv *kv);
 struct kv_answer {
     const struct kv_header *header;
     struct buf *message; /* the response is appended, only when the outcome is OUT_OK */
+    /* Unless this is 0, a response of a txn or deletion that is larger, or long work, is not
+     * appended. The caller then gets `rest`, which yields all of it (kv_response.h). */
+    size_t max_bytes;
+    struct kv_response *rest;
     /* COMPACT with physical: the caller holds the answer back until kv_compact_unfinished() is
      * false or this revision is reached by kv_compact_finished_revision(); else 0 */
     int64_t wait_compact_revision;
@@ -124,21 +131,26 @@ struct kv_answer {
 void kv_begin_turn(struct kv *kv);
 /* Executes one entry; one at or below the applied index is ignored with OUT_OK and no answer.
  * Entries must come without a gap (-EPROTO otherwise; nothing is executed then). answer NULL:
- * nobody waits. */
+ * nobody waits. -EAGAIN: the entry needs more time. End the turn, run kv_ending_step, and pass the
+ * same entry again. */
 int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *answer);
 /* The chain hash after an entry that was carried over from etcd's log (proto_carried). */
 uint64_t kv_carried_hash(uint64_t index, uint64_t term);
 /* Hands the batch to the engine. Its sequence, 0 when the turn executed nothing. */
 uint64_t kv_end_turn(struct kv *kv);
 
-/* Whether the keys of a large lease are still being deleted (kv_ending.c). Entries and reads go on
- * meanwhile, but the engine and the observer lag behind. Beginning a
- * checkpoint, snapshot or hash finishes the work at once. */
+/* Whether the keys of a large range or lease are still being deleted (kv_ending.c). Entries and reads
+ * go on meanwhile, but the engine and the observer lag behind. Beginning a checkpoint or a snapshot
+ * finishes the work at once. */
 bool kv_is_ending(const struct kv *kv);
 /* The caller should apply no more entries until the steps are done. */
 bool kv_ending_is_full(const struct kv *kv);
 /* Events up to this revision have been observed and may be read. */
 int64_t kv_settled_revision(const struct kv *kv);
+/* A step now would pile up records that the engine has not written yet. */
+bool kv_ending_waits(const struct kv *kv);
+/* Whether a key in the set of a lease has been deleted. */
+bool kv_ending_has_detached(const struct kv *kv, struct bytes key);
 void kv_ending_step(struct kv *kv, size_t max_keys); /* outside of a turn */
 void kv_ending_finish(struct kv *kv);
 
@@ -150,7 +162,7 @@ uint64_t kv_durable_index(const struct kv *kv);
 /* ---- reading ---- */
 
 /* Answers a range whose message is at most max_bytes: no allocation but the message's. -E2BIG:
- * larger, or needs sorting or a long walk: use kv_range_new. The request passed kv_check_range. */
+ * larger, or needs a long walk: use kv_range_new. The request passed kv_check_range. */
 int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct kv_header *header,
                  size_t max_bytes, struct buf *message);
 
@@ -176,11 +188,13 @@ int kv_range_step_lending(struct kv_range *range, size_t max_bytes, struct buf *
 void kv_loan_end(struct kv *kv, struct kv_loan *loan);
 /* Size of the whole message; 0: not known yet, and nothing was appended. */
 uint64_t kv_range_total(const struct kv_range *range);
+/* Whether a step would exceed the memory for sorting, which other ranges hold. */
+bool kv_range_waits(const struct kv_range *range);
+/* Gives that memory up. The next steps then sort the remaining keys again. */
+void kv_range_yield(struct kv_range *range);
 
-/* A read-only txn (kv_txn_is_read_only) as a whole. Unless max_bytes is 0, returns -E2BIG where
- * kv_range_now would, or if the ranges together are larger: use kv_txn_view_new. */
-int kv_txn_read(struct kv *kv, struct bytes txn_request, const struct kv_header *header,
-                size_t max_bytes, struct buf *message);
+/* A read-only txn (kv_txn_is_read_only). */
+int kv_txn_read(struct kv *kv, struct bytes request, struct kv_answer *answer);
 /* MemberListResponse, AlarmResponse. */
 void kv_member_list(struct kv *kv, const struct kv_header *header, struct buf *message);
 void kv_alarm_list(struct kv *kv, struct bytes alarm_request, const struct kv_header *header,

@@ -110,6 +110,19 @@ uint64_t kv_auth_generation(const struct kv *kv)
     return kv->auth_generation;
 }
 
+struct lease_visit {
+    const struct kv *kv;
+    bool (*visit)(void *visitor, struct bytes key);
+    void *visitor;
+};
+
+static bool visit_attached(void *user, struct bytes key)
+{
+    const struct lease_visit *v = user;
+
+    return kv_ending_has_detached(v->kv, key) || v->visit(v->visitor, key);
+}
+
 static void each_lease_key(const void *user, int64_t lease,
                            bool (*visit)(void *visitor, struct bytes key), void *visitor)
 {
@@ -117,7 +130,7 @@ static void each_lease_key(const void *user, int64_t lease,
     const struct lease *l = lease_table_find_client(&kv->leases, lease);
 
     if (l != NULL)
-        lease_keys_each(&l->keys, visit, visitor);
+        lease_keys_each(&l->keys, visit_attached, &(struct lease_visit){kv, visit, visitor});
 }
 
 static struct auth_lease_keys lease_keys(const struct kv *kv)

@@ -47,6 +47,15 @@ void kv_compact_wake(struct kv *kv)
     buf_clear(&c->cursor);
 }
 
+void kv_unpin(struct kv *kv, struct kv_pin *pin)
+{
+    bool held_back = !list_empty(&pin->node) && pin->revision < kv->compact_revision;
+
+    list_remove(&pin->node);
+    if (held_back) /* Waking looks at all pins. */
+        kv_compact_wake(kv);
+}
+
 bool kv_compact_needs_sync(const struct kv *kv)
 {
     return kv->compact.is_walking && kv->durable_index < kv->compact.wait_index;

@@ -143,16 +143,26 @@ static uint32_t cells_up_to(const struct kv_history *h, int64_t revision)
     return from;
 }
 
-void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t sub)
+/* The same for the cells before (main, sub). */
+static uint32_t cells_before(const struct kv_history *h, int64_t main, uint32_t sub)
+{
+    uint32_t n = cells_up_to(h, main);
+
+    while (n > 0 && h->cells[n - 1].main == main && h->cells[n - 1].sub >= sub)
+        n -= h->cells[n - 1].size == KV_CELL_DELETED ? 2 : 1;
+    return n;
+}
+
+void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t old_sub, uint32_t sub)
 {
     struct kv_cell *c;
 
-    if (e->mod_revision == main) {
+    if (e->mod_revision == main && e->mod_sub == old_sub) {
         e->mod_sub = sub;
         return;
     }
-    c = &e->history->cells[cells_up_to(e->history, main) - 1];
-    assert(c->main == main);
+    c = &e->history->cells[cells_before(e->history, main, old_sub + 1) - 1];
+    assert(c->main == main && c->sub == old_sub);
     c->sub = sub;
 }
 
@@ -192,11 +202,11 @@ static void describe_cell(const struct kv_entry *e, uint32_t i, struct kv_versio
     ret->version = generation_version(&h->cells[j]) - (int64_t)(j - i - 1);
 }
 
-bool kv_entry_at(const struct kv_entry *e, int64_t revision, struct kv_version *ret)
+bool kv_entry_at_sub(const struct kv_entry *e, int64_t main, uint32_t sub, struct kv_version *ret)
 {
     uint32_t n;
 
-    if (e->mod_revision <= revision) {
+    if (e->mod_revision < main || (e->mod_revision == main && e->mod_sub < sub)) {
         if (!kv_entry_is_live(e))
             return false;
         *ret = (struct kv_version){.main = e->mod_revision,
@@ -208,7 +218,7 @@ bool kv_entry_at(const struct kv_entry *e, int64_t revision, struct kv_version *
     }
     if (e->history == NULL)
         return false;
-    n = cells_up_to(e->history, revision);
+    n = cells_before(e->history, main, sub);
     if (n == 0 || e->history->cells[n - 1].size == KV_CELL_DELETED)
         return false;
     describe_cell(e, n - 1, ret);

@@ -98,11 +98,16 @@ void kv_entry_free(struct kv_entry *e);
 void kv_entry_set_history(struct kv_entry *e, const void *cells, uint32_t count);
 /* The newest version becomes history; what is newer is the caller's to set. */
 void kv_entry_push_newest(struct kv_entry *e);
-/* Corrects the sub-revision of the key's one version in revision `main`. */
-void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t sub);
+/* Corrects the sub-revision of a deletion. */
+void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t old_sub, uint32_t sub);
 
-/* The version a read at `revision` sees; false: not live then. */
-bool kv_entry_at(const struct kv_entry *e, int64_t revision, struct kv_version *ret);
+/* The version that a read sees before the change (main, sub); false: not live then. */
+bool kv_entry_at_sub(const struct kv_entry *e, int64_t main, uint32_t sub, struct kv_version *ret);
+/* The same after all changes of a revision. */
+static inline bool kv_entry_at(const struct kv_entry *e, int64_t revision, struct kv_version *ret)
+{
+    return kv_entry_at_sub(e, revision, UINT32_MAX, ret);
+}
 /* An entry whose newest version is above `revision`, as it was at `revision`: all of *ret but key
  * and history (the lease is not known: 0), and how many cells were its history then. False: no
  * version existed. */

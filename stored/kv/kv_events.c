@@ -232,6 +232,8 @@ bool kv_log_iter_next(struct kv_log_iter *it, struct kv_event *ret)
     for (; it->ops->iter_valid(it->it); it->ops->iter_next(it->it)) {
         if (!kv_record_key_parse(it->ops->iter_key(it->it), &main, &sub))
             continue;
+        if (main > it->written_revision)
+            break; /* The pieces of an ending come before the revisions that precede them. */
         *ret = event_of(main, sub, it->ops->iter_value(it->it));
         if (ret->key.len == 0 || !follows(it, main, sub))
             return end_with_gap(it);

@@ -25,6 +25,7 @@ struct kv_hash {
     struct kv_pin pin;
     struct kv_header header;
     int64_t revision, current, compact_revision;
+    int64_t scanned_revision; /* 0: keys are still being deleted in steps */
     uint64_t needs_sequence, digest;
     struct kv_scan *scan; /* NULL: the engine has not written enough yet */
     uint32_t crc;
@@ -75,6 +76,19 @@ static bool has_live_keys(const struct kv *kv, int64_t revision)
     return false;
 }
 
+/* The digest is known for the whole log, whenever no ending is under way. */
+static void fix_end(struct kv_hash *h)
+{
+    struct kv *kv = h->kv;
+
+    if (h->scanned_revision != 0 || kv_is_ending(kv))
+        return;
+    h->scanned_revision = kv->revision;
+    h->needs_sequence = kv->sequence - 1;
+    h->digest = kv->extents.added;
+    h->has_live_keys = has_live_keys(kv, h->revision);
+}
+
 int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
                 struct kv_hash **ret_hash)
 {
@@ -85,17 +99,14 @@ int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
         return OUT_COMPACTED;
     if (revision > kv->revision)
         return OUT_FUTURE_REVISION;
-    kv_ending_finish(kv);
     h = xcalloc(1, sizeof(*h));
     h->kv = kv;
     h->header = *header;
     h->revision = revision > 0 ? revision : kv->revision;
     h->current = kv->revision;
     h->compact_revision = kv->compact_revision;
-    h->needs_sequence = kv->sequence - 1;
-    h->digest = kv->extents.added;
     h->crc = crc32c(0, "key", 3); /* the name of etcd's bucket */
-    h->has_live_keys = has_live_keys(kv, h->revision);
+    fix_end(h);
     h->pin.revision = kv->compact_revision;
     list_push_back(&kv->pins, &h->pin.node);
     *ret_hash = h;
@@ -173,6 +184,8 @@ bool kv_hash_waits(const struct kv_hash *h)
 {
     if (h->is_known)
         return false;
+    if (h->scanned_revision == 0)
+        return kv_is_ending(h->kv);
     return h->scan != NULL ? kv_scan_waits(h->scan) : !kv_has_written(h->kv, h->needs_sequence);
 }
 
@@ -182,11 +195,12 @@ static int add_versions(struct kv_hash *h, size_t max_records)
     struct kv_scanned v;
     int r = 1;
 
+    fix_end(h);
     if (kv_hash_waits(h))
         return 1;
-    if (h->scan == NULL) /* It reads to the end, because the digest is known for the whole. */
+    if (h->scan == NULL)
         h->scan = kv_scan_new(&(struct kv_scan_args){.engine = h->kv->engine,
-                                                     .last = {h->current, 0},
+                                                     .last = {h->scanned_revision, 0},
                                                      .digest = h->digest - h->kv->extents.erased});
     while (max_records-- > 0 && (r = kv_scan_next(h->scan, &v)) == 1)
         if (v.main <= h->revision && is_kept(h, v.main, v.sub, v.data))

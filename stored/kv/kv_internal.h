@@ -38,6 +38,7 @@
 #include "stored/kv/kv_extent.h"
 #include "stored/kv/kv_index.h"
 #include "stored/kv/kv_reclaim.h"
+#include "stored/kv/kv_sort.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/lease_table/lease_view.h"
 #include "stored/kv/store_alarms.h"
@@ -47,6 +48,7 @@
 
 enum {
     KV_CACHE_BYTES_DEFAULT = 32 << 20,
+    KV_SORT_BYTES_DEFAULT = 64 << 20,
     KV_SLACK_BYTES_DEFAULT = 40 << 20,
     KV_FORMAT = 3, /* 2: whole tables in batch records; 1: two families of keys, 'r' and 'i' */
     KV_RECORD_KEY_BYTES = 13,
@@ -124,15 +126,21 @@ struct kv_tables_parts {
     struct kv_tree_place tree; /* when that is not here */
 };
 
-/* Large leases whose keys are being deleted (kv_ending.c). */
+/* Large ranges and leases whose keys are being deleted (kv_ending.c). */
 struct kv_endings {
-    size_t keys_at_once; /* that one entry or read deletes without a pause */
+    size_t keys_at_once; /* that one entry deletes or compares without a pause */
     struct list queue;   /* oldest first */
-    size_t begun_count;  /* since the queue was empty */
-    int64_t settled;     /* the revision at that time */
-    uint64_t keys_left;  /* that the index still shows as live */
-    struct buf records;  /* the deletions, as a batch */
-    size_t observed;     /* the observer has heard of kv->batch up to here */
+    size_t queued_count;
+    uint64_t begun_keys, largest_keys; /* since the queue was empty: of all entries, and of one */
+    int64_t settled;                   /* the revision at that time */
+    bool is_awaited;                   /* by the next entry */
+    uint64_t keys_left;                /* that the index still shows as live */
+    struct buf records;                /* the next piece */
+    size_t record_count;
+    struct buf puts; /* into what is left of the ranges */
+    /* Sequences: of the first piece, and of the batch after the last one (UINT64_MAX: to come). */
+    uint64_t first_piece, after_pieces;
+    size_t observed; /* the observer has heard of kv->batch up to here */
 };
 
 struct kv {
@@ -184,6 +192,8 @@ struct kv {
     uint64_t tree_changes;       /* and what v2.change_count was then */
     struct kv_position placed;   /* the checkpoint that a start would use; zero: none */
     struct kv_endings endings;
+    struct kv_path *path; /* of the next entry, while its compares are evaluated */
+    struct kv_sort_budget sort_budget;
     struct kv_extents extents;
     struct kv_reclaim reclaim;
     struct kv_compact compact;
@@ -195,7 +205,7 @@ struct kv {
     bool lease_seen; /* some put ever carried one: a checkpoint must look it up */
 
     struct arena arena; /* of the request at hand */
-    struct buf scratch, scratch2;
+    struct buf scratch, scratch2, reply_nodes;
     uint64_t put_total, delete_total, txn_total, range_total, put_bytes;
     uint64_t loaded_index, replayed; /* when it was opened: see struct kv_stats */
 };
@@ -333,6 +343,16 @@ uint64_t kv_tables_bytes(const struct kv *kv);
 /* Appends the record of a version; from the cache or the engine. Negative errno: it is gone. */
 int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret);
 
+/* Decodes that record. Its bytes last until the next call. */
+int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, struct kv_record *ret);
+int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_version *v,
+                     int64_t *ret);
+/* What reading a record of this size may cost, in keys looked at. */
+static inline int kv_record_cost(uint32_t size)
+{
+    return 32 + (int)(size / 128);
+}
+
 /* Checks what the engine has returned for a version that the index lists; a failure is reported.
  * `result` is that of the lookup. Returns 0 or a negative errno. */
 int kv_check_stored(struct kv_engine *engine, int result, int64_t main, uint32_t sub,
@@ -362,11 +382,36 @@ uint64_t kv_count_live(const struct kv *kv, const struct kv_bounds *b);
 struct kv_writer {
     int64_t main;
     uint32_t sub;
+    uint64_t deleted, counted; /* keys that its deletions have looked at, for each purpose */
 };
+
+/* A response that is being built (kv_response.c). Everywhere, NULL means that nobody waits for one. */
+struct kv_reply {
+    struct kv *kv;
+    struct buf *out;
+    size_t start, max_bytes;
+    uint32_t open; /* the innermost operation's node */
+    size_t range_count;
+    bool is_late; /* The index has moved on since the request. */
+};
+void kv_reply_begin(struct kv_reply *reply, struct kv *kv, struct kv_answer *answer,
+                    enum kv_op_type type);
+/* These enclose the response of a txn's operation. */
+void kv_reply_open(struct kv_reply *reply, enum kv_op_type type);
+void kv_reply_close(struct kv_reply *reply);
+size_t kv_reply_room(const struct kv_reply *reply);
+/* Ends the operation's response with the key-values before the writer's next change, now or later.
+ * For a range, `key` is its request. Both are borrowed until kv_reply_end. */
+int kv_reply_query(struct kv_reply *reply, const struct kv_writer *w, struct bytes key,
+                   struct bytes range_end);
+int kv_reply_end(struct kv_reply *reply, const struct kv_writer *w, struct kv_answer *answer);
+/* Responds to a read-only txn once its path, which this takes, is chosen. */
+int kv_reply_later(struct kv *kv, struct kv_path *path, struct kv_answer *answer);
+
 int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request *m,
-                 const struct kv_header *header, struct buf *answer);
+                 const struct kv_header *header, struct kv_reply *reply);
 int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_request *m,
-                    const struct kv_header *header, struct buf *answer);
+                    const struct kv_header *header, struct kv_reply *reply);
 void kv_write_delete_key(struct kv *kv, struct kv_writer *w, struct bytes key); /* if it lives */
 int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_txn);
 /* etcd refuses writes while an alarm is active: CORRUPT everything, NOSPACE what stores. */
@@ -384,15 +429,37 @@ int kv_apply_lease_keeper(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_clock(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, struct bytes body);
 
-/* ---- the end of a large lease (kv_ending.c) ---- */
+/* ---- deleting in steps (kv_ending.c) ---- */
 /* Takes the keys, and gives them the writer's revision. */
-void kv_ending_begin(struct kv *kv, struct kv_writer *w, int64_t lease, struct lease_keys *keys);
-/* Makes the index true for a range. For a long range the first finishes all endings, and the second
- * returns false. */
-void kv_ending_reach(struct kv *kv, struct bytes key, struct bytes range_end);
-bool kv_ending_try_reach(struct kv *kv, struct bytes key, struct bytes range_end);
-/* Whether a read at this revision could meet keys that count as deleted. */
-bool kv_ending_affects(const struct kv *kv, int64_t revision);
+void kv_ending_begin_lease(struct kv *kv, struct kv_writer *w, int64_t lease,
+                           struct lease_keys *keys);
+/* The same for the `count` live keys from `first` on. */
+void kv_ending_begin_range(struct kv *kv, struct kv_writer *w, const struct kv_entry *first,
+                           const struct kv_bounds *bounds, uint64_t count);
+bool kv_ending_has_room(const struct kv *kv); /* for another range */
+/* Make the index true for a key. */
+void kv_ending_reach(struct kv *kv, struct bytes key);
+void kv_ending_reach_entry(struct kv *kv, struct kv_entry *e);
+/* Makes the lease's set of keys true. False: that is too much, and the entry has to wait. */
+bool kv_ending_reach_lease(struct kv *kv, const struct lease *l);
+void kv_ending_note_put(struct kv *kv, const struct kv_entry *e);
+/* What kv_count_live would return after all endings. */
+uint64_t kv_ending_count(struct kv *kv, struct kv_writer *w, struct kv_bounds b);
+/* Whether the index may show keys in these bounds that count as deleted. */
+bool kv_ending_touches(const struct kv *kv, const struct kv_bounds *b);
+/* Whether this is such a key, for a reader of the versions before `at`. */
+bool kv_ending_hides(const struct kv *kv, const struct kv_entry *e, struct kv_revision at);
+/* What every reader of the index uses in place of kv_entry_at_sub. */
+static inline bool kv_version_at(const struct kv *kv, const struct kv_entry *e,
+                                 struct kv_revision at, struct kv_version *ret)
+{
+    return kv_entry_at_sub(e, at.main, at.sub, ret) &&
+           (LIKELY(kv->endings.keys_left == 0) || !kv_ending_hides(kv, e, at));
+}
+/* Completes all endings, because a batch stands for everything that was applied before it. */
+void kv_ending_before_batch(struct kv *kv);
+/* The engine has written this sequence. Returns the one up to which that holds for puts. */
+uint64_t kv_ending_puts_written(struct kv *kv, uint64_t sequence);
 void kv_ending_drop(struct kv *kv);
 
 /* ---- API 2 (kv_v2.c) ---- */
@@ -400,17 +467,66 @@ int kv_v2_apply(struct kv *kv, const struct proto_payload *payload, const struct
                 struct buf *message);
 void kv_v2_expire(struct kv *kv, struct lease *l); /* the node that hangs on it goes with it */
 
-/* Appends a RangeResponse. current: the newest revision it may see, header's revision. */
-int kv_range_whole(struct kv *kv, const struct kv_range_request *m, int64_t current,
-                   const struct kv_header *header, struct buf *answer);
+/* ---- ranges within other requests (kv_range.c) ---- */
+
+struct kv_query {
+    struct kv_range_request m;
+    /* KV_OP_RANGE yields a RangeResponse; a put or a deletion only its field with prev_kv. */
+    enum kv_op_type type;
+    struct kv_revision at; /* It sees the versions before this one. */
+};
+struct kv_range_size {
+    uint64_t total;           /* of the message; 0: nothing is known yet */
+    uint64_t count, answered; /* live keys in the range, and key-values in the message */
+    uint64_t kvs_bytes;
+    uint64_t sorted_bytes; /* at least those of the values */
+    bool more;
+};
+/* As kv_range_now, while `at` is the index's next change. ret_size may be NULL. */
+int kv_query_now(struct kv *kv, const struct kv_query *q, const struct kv_header *header,
+                 size_t max_bytes, struct buf *message, struct kv_range_size *ret_size);
+/* At any later time. The caller keeps the request's bytes, and a pin. */
+struct kv_range *kv_query_new(struct kv *kv, const struct kv_query *q,
+                              const struct kv_range_size *size);
+struct kv_range_size kv_range_size(const struct kv_range *range);
 /* The request's revision against the store: OUT_OK, OUT_COMPACTED, OUT_FUTURE_REVISION. */
 int kv_check_range_revision(const struct kv *kv, const struct kv_range_request *m);
 
-/* The txn was checked by kv_check_overlap. answer may be NULL. */
-int kv_txn_execute(struct kv *kv, struct kv_writer *w, struct kv_txn_request *m,
-                   const struct kv_header *header, struct buf *answer);
-/* Decodes a read-only txn into kv->arena, evaluates its compares and checks the chosen path. */
-int kv_txn_plan_read(struct kv *kv, struct bytes txn_request, struct kv_txn_request *m);
+/* ---- the compares of a txn (kv_path.c) ---- */
+
+struct kv_path {
+    struct kv_txn_request txn; /* with `succeeded` set along the path */
+    struct arena arena;
+    struct kv *kv;
+    struct kv_revision at;
+    struct kv_txn_request *current; /* NULL: the path is chosen */
+    struct buf nested;              /* the txns that are left */
+    size_t compare;                 /* of the current txn, */
+    struct buf cursor;              /* and its next key */
+    bool has_key;
+    size_t work; /* of this slice */
+};
+/* Sets `succeeded` along the path. Returns an outcome or a negative errno; -EAGAIN: use slices. */
+int kv_path_choose(struct kv *kv, struct kv_txn_request *m);
+/* Copies the request, which is valid. The caller keeps the present revision from compaction. */
+struct kv_path *kv_path_new(struct kv *kv, struct bytes txn_request);
+int kv_path_step(struct kv_path *path); /* -EAGAIN: call again */
+void kv_path_free(struct kv_path *path);
+
+/* ---- txns (kv_txn.c) ---- */
+
+static inline const struct kv_op *kv_txn_branch(const struct kv_txn_request *m, size_t *ret_count)
+{
+    *ret_count = m->succeeded ? m->success_count : m->failure_count;
+    return m->succeeded ? m->success : m->failure;
+}
+/* -EAGAIN: kv->path is set, and kv_txn_resume continues. answer may be NULL. */
+int kv_txn_apply(struct kv *kv, struct kv_writer *w, struct bytes request,
+                 struct kv_answer *answer);
+int kv_txn_resume(struct kv *kv, struct kv_writer *w, struct kv_answer *answer);
+/* Checks and executes a path that is chosen. */
+int kv_txn_execute(struct kv *kv, struct kv_writer *w, const struct kv_txn_request *m,
+                   struct kv_reply *reply);
 
 /* ---- auth (kv_auth.c) ---- */
 /* May whoever asked for this entry have it executed? OUT_OK or the refusal. */
@@ -421,9 +537,10 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t ind
                   const struct kv_header *header, struct buf *message);
 
 /* ---- compaction ---- */
-int64_t kv_compact_limit(const struct kv *kv); /* how far it may go with the pins as they are */
-void kv_compact_wake(struct kv *kv);           /* the compact revision or a pin moved */
-void kv_compact_finish(struct kv *kv);         /* at a start */
+int64_t kv_compact_limit(const struct kv *kv);    /* how far it may go with the pins as they are */
+void kv_compact_wake(struct kv *kv);              /* the compact revision or a pin moved */
+void kv_unpin(struct kv *kv, struct kv_pin *pin); /* harmless if it is in no list */
+void kv_compact_finish(struct kv *kv);            /* at a start */
 void kv_hash_note_compaction(struct kv *kv);
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: its sequence */
 

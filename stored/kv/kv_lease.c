@@ -6,6 +6,7 @@
 #include "stored/kv/kv_internal.h"
 
 #include <assert.h>
+#include <errno.h>
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
@@ -106,7 +107,7 @@ static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool 
     end.key_count = keys.count;
     if (keys.count > kv->endings.keys_at_once) {
         observe_end(kv, end, NULL);
-        kv_ending_begin(kv, w, end.lease, &keys);
+        kv_ending_begin_lease(kv, w, end.lease, &keys);
         return;
     }
     sorted = lease_keys_sorted(&keys);
@@ -143,6 +144,8 @@ int kv_apply_lease_revoke(struct kv *kv, struct kv_writer *w, struct bytes body,
     l = lease_table_find_client(&kv->leases, id);
     if (l == NULL)
         return OUT_LEASE_NOT_FOUND;
+    if (!kv_ending_reach_lease(kv, l))
+        return -EAGAIN;
     kv->lease_revoked_total++;
     end_lease(kv, w, l, false);
     if (message != NULL)
@@ -196,6 +199,12 @@ int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, str
         return OUT_MALFORMED;
     if (!is_of_keeper(kv, term, keeper))
         return OUT_NOT_LEADER;
+    for (struct wire_reader ids = r; kv_is_ending(kv) && ids.pos < ids.end;) {
+        const struct lease *l = lease_table_find_client(&kv->leases, wire_get_i64(&ids));
+
+        if (l != NULL && !kv_ending_reach_lease(kv, l))
+            return -EAGAIN;
+    }
     while (r.pos < r.end) {
         struct lease *l = lease_table_find_as_of(&kv->leases, wire_get_i64(&r), granted);
 

@@ -1,16 +1,15 @@
 /*
  * Ranges. One struct kv_range walks through phases, each in bounded slices:
  *
- *     PREPARE  finds count, the items to answer and the size of the message. At the newest
- *              revision without options it is arithmetic on the index; otherwise a walk.
- *     VALUES   sort by value only: fetches every value to compare.
- *     SORT     bottom-up merge sort of the items, some comparisons per slice.
- *     MEASURE  sums the items up when their order decided which ones are answered.
+ *     COUNT    finds the count and the size of the message. At the newest revision without options
+ *              it is arithmetic on the index; otherwise a walk.
+ *     MEASURE  sums the sizes up when the order decides which keys are in the response.
  *     EMIT     writes the message: header, key-values, more, count.
  *
- * Without sort and filter nothing is collected: EMIT walks the index again from where the last
- * slice ended. With them the items are kept (32 bytes each); entries cannot go away meanwhile,
- * because the pin keeps compaction from every version the range sees.
+ * In key order nothing is collected: EMIT walks the index again from where the last slice ended. In
+ * another order MEASURE and EMIT take their keys from a window (kv_sort.h), which a walk fills whenever
+ * it is used up. Its entries cannot go away, because the pin keeps compaction from every version the
+ * range sees.
  *
  * A slice of EMIT copies cached records and leaves holes for the others, which are then fetched
  * from the engine in revision order: the order they are stored in.
@@ -29,22 +28,21 @@
 #include "stored/engine/kv_engine.h"
 
 enum {
-    WALK_SLICE = 4096,   /* keys looked at per slice: well under a millisecond */
-    COLD_SLICE = 256,    /* records read from the engine per slice */
-    ENDING_SLICE = 128,  /* keys of an ended lease deleted per slice */
-    MANY_COLD = 8,       /* from so many on an iterator is worth its making */
-    NEAR_REVISIONS = 4,  /* it steps over so many, each with a batch record, rather than to seek */
-    AHEAD = 16,          /* records whose memory is fetched while those before are copied */
-    NOW_WALK_MAX = 1024, /* keys kv_range_now looks at */
-    NOW_ITEMS_MAX = 128, /* it collects for sorting and filtering */
+    WALK_SLICE = 4096,  /* keys looked at per slice: well under a millisecond */
+    SORT_COST = 4,      /* of a key that goes into or out of a window, in such keys */
+    COLD_SLICE = 256,   /* records read from the engine per slice */
+    MANY_COLD = 8,      /* from so many on an iterator is worth its making */
+    NEAR_REVISIONS = 4, /* it steps over so many, each with a batch record, rather than to seek */
+    AHEAD = 16,         /* records whose memory is fetched while those before are copied */
+    NOW_BYTES_PER_KEY = 64, /* kv_range_now looks at one key for so many bytes that it may append */
+    EARLY_LIMIT_MAX = 128,  /* The walk of COUNT fills a window of up to so many keys too. */
 };
 
-enum phase { PREPARE, VALUES, SORT, MEASURE, EMIT, DONE };
+enum phase { COUNT, MEASURE, EMIT, DONE };
 
 struct item {
     const struct kv_entry *entry;
     struct kv_version v;
-    struct bytes value; /* VALUES only; in the arena */
 };
 
 struct cold {
@@ -55,39 +53,32 @@ struct cold {
 
 struct kv_range {
     struct kv *kv;
-    struct kv_range_request m; /* key and range_end point to `keys` when it is on the heap */
+    struct kv_range_request m; /* key and range_end point to `keys` after kv_range_new */
+    enum kv_op_type type;
     struct buf keys;
     struct kv_bounds bounds;
     const struct kv_header *header;
     struct kv_header header_copy;
     struct kv_pin pin;
 
-    int64_t revision; /* what it sees */
-    int64_t current;  /* what the header says */
-    bool at_head;     /* nothing was applied since: the index's newest versions are it */
-    bool waits;       /* for the keys of a large lease to be deleted */
-    bool collects;    /* items are kept: sorting or filters */
-    bool sorts, descends;
+    struct kv_revision at; /* It sees the versions before this one. */
+    int64_t current;       /* what the header says */
+    bool sorts;
     uint64_t take_max; /* in key order; UINT64_MAX: all */
 
     enum phase phase;
     struct buf cursor; /* the key a walk goes on with; empty: bounds.from */
-    uint64_t count;    /* live keys in the range */
+    struct kv_range_size size;
     bool counted;      /* count and answered were calculated: a walk only sums sizes up */
-    uint64_t measured; /* then: keys of them it has seen */
-    uint64_t matched;  /* that pass the filters, up to take_max */
-    uint64_t answered; /* key-values of the answer */
-    uint64_t kvs_bytes;
-    bool more;
-    uint64_t total;
-    uint64_t emitted;
+    uint64_t matched;  /* keys of this walk that pass the filters, up to take_max */
+    uint32_t size_max; /* of their records */
+    uint64_t taken;    /* keys that this phase has measured or emitted */
     bool header_done;
 
-    struct item *items, *merged;
-    size_t item_count, item_cap;
-    size_t sort_width, sort_left, sort_a, sort_b, sort_out; /* state of the merge */
-    size_t position;                                        /* of VALUES, MEASURE */
-    struct arena values;
+    struct kv_sort sort;
+    bool is_filled, is_sorted; /* of its window */
+    size_t next;               /* in the window */
+    struct kv_sort_item last;  /* entry and place of the key that was taken last */
 
     struct cold *cold;
     size_t cold_count, cold_cap;
@@ -97,36 +88,41 @@ struct kv_range {
 
 /* ---- sizes ---- */
 
-/* keys_only leaves out value and lease, unless VALUE was the sort target (etcd 3.7). */
-static bool keeps_lease(const struct kv_range *g)
-{
-    return g->m.sort_target == KV_BY_VALUE;
-}
-
-static struct kv_record keys_only_record(const struct kv_entry *e, const struct kv_version *v)
-{
-    return (struct kv_record){
-        .key = kv_entry_key(e),
-        .create_revision = v->create_revision,
-        .mod_revision = v->main,
-        .version = v->version,
-    };
-}
-
 static bool emits_records(const struct kv_range *g)
 {
     return !g->m.keys_only;
 }
 
-static uint64_t framed_size(const struct kv_range *g, const struct kv_entry *e,
-                            const struct kv_version *v)
+static uint32_t kvs_field(const struct kv_range *g)
+{
+    return g->type == KV_OP_PUT      ? PB_PUT_RESPONSE__PREV_KV
+           : g->type == KV_OP_DELETE ? PB_DELETE_RANGE_RESPONSE__PREV_KVS
+                                     : PB_RANGE_RESPONSE__KVS;
+}
+
+/* keys_only leaves out value and lease, unless VALUE was the sort target (etcd 3.7). */
+static int keys_only_record(const struct kv_range *g, const struct item *item,
+                            struct kv_record *ret)
+{
+    *ret = (struct kv_record){
+        .key = kv_entry_key(item->entry),
+        .create_revision = item->v.create_revision,
+        .mod_revision = item->v.main,
+        .version = item->v.version,
+    };
+    return g->m.sort_target == KV_BY_VALUE
+               ? kv_version_lease(g->kv, item->entry, &item->v, &ret->lease)
+               : 0;
+}
+
+static int add_size(struct kv_range *g, const struct item *item)
 {
     struct kv_record record;
+    int r = emits_records(g) ? 0 : keys_only_record(g, item, &record);
 
-    if (emits_records(g))
-        return kv_framed_size(v->size);
-    record = keys_only_record(e, v);
-    return kv_framed_size((uint32_t)kv_record_size(&record));
+    g->size.kvs_bytes +=
+        kv_framed_size(emits_records(g) ? item->v.size : (uint32_t)kv_record_size(&record));
+    return r;
 }
 
 static size_t header_size(const struct kv_range *g)
@@ -141,10 +137,16 @@ static size_t header_size(const struct kv_range *g)
     return pb_size_message(PB_RANGE_RESPONSE__HEADER, n);
 }
 
-static void set_total(struct kv_range *g)
+static void begin_emit(struct kv_range *g)
 {
-    g->total = header_size(g) + g->kvs_bytes + pb_size_u64(PB_RANGE_RESPONSE__MORE, g->more) +
-               pb_size_u64(PB_RANGE_RESPONSE__COUNT, g->count);
+    g->size.total = g->size.kvs_bytes;
+    if (g->type == KV_OP_RANGE)
+        g->size.total += header_size(g) + pb_size_u64(PB_RANGE_RESPONSE__MORE, g->size.more) +
+                         pb_size_u64(PB_RANGE_RESPONSE__COUNT, g->size.count);
+    assert(g->size.total > 0);
+    buf_clear(&g->cursor);
+    g->taken = 0;
+    g->phase = EMIT;
 }
 
 /* ---- filters ---- */
@@ -176,248 +178,229 @@ static void keep_cursor(struct kv_range *g, struct bytes key)
     buf_append_bytes(&g->cursor, key);
 }
 
-static void collect(struct kv_range *g, const struct kv_entry *e, const struct kv_version *v)
+/* The value is borrowed until the next record is read. */
+static int sort_item_of(struct kv_range *g, const struct item *item, uint32_t place,
+                        struct kv_sort_item *ret)
 {
-    if (g->item_count == g->item_cap) {
-        g->item_cap = g->item_cap * 2 + 64;
-        g->items = xreallocarray(g->items, g->item_cap, sizeof(g->items[0]));
-    }
-    g->items[g->item_count++] = (struct item){.entry = e, .v = *v};
-}
+    struct kv_record record = {0};
+    int r = 0;
 
-static bool wants_kvs(const struct kv_range *g)
-{
-    return !g->m.count_only;
-}
-
-/* One live key of the range. */
-static void visit(struct kv_range *g, const struct kv_entry *e, const struct kv_version *v)
-{
-    if (g->counted) {
-        g->measured++;
-        g->kvs_bytes += framed_size(g, e, v);
-        return;
-    }
-    g->count++;
-    if (!wants_kvs(g) || !passes(&g->m, v))
-        return;
-    if (g->matched >= g->take_max) {
-        g->more = true;
-        return;
-    }
-    g->matched++;
-    if (g->collects) {
-        collect(g, e, v);
-    } else {
-        g->answered++;
-        g->kvs_bytes += framed_size(g, e, v);
-    }
-}
-
-/* Looks at up to max keys. True: the walk is complete. */
-static bool walk(struct kv_range *g, size_t max)
-{
-    struct kv_index_iter it;
-    const struct kv_entry *e;
-    struct kv_version v;
-
-    for (seek(g, &it); (e = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
-        if (kv_bounds_past(&g->bounds, kv_entry_key(e)) ||
-            (g->counted && g->measured == g->answered) || (g->m.skips_count && g->more))
-            return true;
-        if (max-- == 0) {
-            keep_cursor(g, kv_entry_key(e));
-            return false;
-        }
-        if (kv_entry_at(e, g->revision, &v))
-            visit(g, e, &v);
-    }
-    return true;
-}
-
-/* Newest revision, key order, no filter: the index knows the count and, of whole records, the
- * size. Only while nothing has been applied since. */
-static bool is_countable(const struct kv_range *g)
-{
-    return g->at_head && !g->collects && !g->counted && g->cursor.len == 0;
-}
-
-/* True: that was all of PREPARE; false: sizes are to be summed up by a walk. */
-static bool calculate(struct kv_range *g)
-{
-    uint64_t from;
-
-    g->count = kv_count_live(g->kv, &g->bounds);
-    if (!wants_kvs(g) || g->count == 0)
-        return true;
-    g->answered = MIN(g->count, g->take_max);
-    g->more = g->count > g->take_max;
-    if (!emits_records(g)) {
-        g->counted = true;
-        return false;
-    }
-    from = kv_index_rank(&g->kv->index, g->bounds.from);
-    g->kvs_bytes = kv_index_bytes_at(&g->kv->index, from + g->answered) -
-                   kv_index_bytes_at(&g->kv->index, from);
-    return true;
-}
-
-/* ---- sorting ---- */
-
-static int item_cmp(const struct kv_range *g, const struct item *a, const struct item *b)
-{
-    int64_t x = 0, y = 0;
-
+    *ret = (struct kv_sort_item){.entry = item->entry, .place = place};
     switch (g->m.sort_target) {
     case KV_BY_VERSION:
-        x = a->v.version, y = b->v.version;
+        ret->number = item->v.version;
         break;
     case KV_BY_CREATE:
-        x = a->v.create_revision, y = b->v.create_revision;
+        ret->number = item->v.create_revision;
         break;
     case KV_BY_MOD:
-        x = a->v.main, y = b->v.main;
+        ret->number = item->v.main;
         break;
     case KV_BY_VALUE:
-        return bytes_cmp(a->value, b->value);
+        r = kv_version_record(g->kv, &item->v, false, &record);
+        ret->value = record.value.data;
+        ret->value_len = (uint32_t)record.value.len;
+        break;
     default:
-        return bytes_cmp(kv_entry_key(a->entry), kv_entry_key(b->entry));
+        ret->number = place;
     }
-    return x < y ? -1 : x > y;
+    return r;
 }
 
-static void sort_begin(struct kv_range *g)
+/* One live key of the range. Returns what that has cost, or a negative errno. */
+static int visit(struct kv_range *g, const struct item *item)
 {
-    g->merged = xreallocarray(NULL, g->item_count + 1, sizeof(g->merged[0]));
-    g->sort_width = 1;
-    g->sort_left = g->sort_a = g->sort_out = 0;
-    g->sort_b = MIN((size_t)1, g->item_count);
-}
+    struct kv_sort_item sortable;
+    int r = 0;
 
-/* Bottom-up merge sort, stable, resumable after any step. True: sorted. */
-static bool sort_some(struct kv_range *g, size_t steps)
-{
-    while (g->sort_width < g->item_count) {
-        size_t mid = MIN(g->sort_left + g->sort_width, g->item_count);
-        size_t end = MIN(mid + g->sort_width, g->item_count);
-
-        while (g->sort_out < end) {
-            bool left;
-
-            if (steps-- == 0)
-                return false;
-            if (g->sort_a == mid)
-                left = false;
-            else if (g->sort_b == end)
-                left = true;
-            else {
-                int r = item_cmp(g, &g->items[g->sort_a], &g->items[g->sort_b]);
-
-                left = g->descends ? r >= 0 : r <= 0;
-            }
-            g->merged[g->sort_out++] = g->items[left ? g->sort_a++ : g->sort_b++];
-        }
-        g->sort_left = end;
-        if (end == g->item_count) {
-            struct item *swap = g->items;
-
-            g->items = g->merged;
-            g->merged = swap;
-            g->sort_width *= 2;
-            g->sort_left = g->sort_out = 0;
-        }
-        g->sort_a = g->sort_left;
-        g->sort_b = MIN(g->sort_left + g->sort_width, g->item_count);
+    g->size.count += g->phase == COUNT && !g->counted;
+    if (g->m.count_only || !passes(&g->m, &item->v))
+        return 0;
+    if (g->matched == g->take_max) {
+        g->size.more = true;
+        return 0;
     }
-    return true;
+    g->matched++;
+    if (g->phase == COUNT) {
+        r = add_size(g, item);
+        g->size.sorted_bytes += item->v.size;
+        g->size_max = MAX(g->size_max, item->v.size);
+    }
+    if (r < 0 || g->sort.items == NULL)
+        return r;
+    r = sort_item_of(g, item, (uint32_t)g->matched, &sortable);
+    if (r == 0)
+        kv_sort_offer(&g->sort, &sortable);
+    return r < 0 ? r : g->sort.by_value ? kv_record_cost(item->v.size) : SORT_COST - 1;
 }
 
-/* ---- phases ---- */
-
-static int fetch_values(struct kv_range *g, size_t max)
+static bool has_seen_enough(const struct kv_range *g)
 {
-    struct kv *kv = g->kv;
+    if (g->counted || g->phase != COUNT)
+        return g->matched == g->take_max;
+    return g->m.skips_count && g->size.more;
+}
 
-    for (; g->position < g->item_count && max > 0; max--, g->position++) {
-        struct item *item = &g->items[g->position];
-        struct kv_record record;
-        uint8_t *copy;
-        int r;
+/* Does so much work, in keys looked at. Returns 0 at the end, -EAGAIN, or another negative errno. */
+static int walk(struct kv_range *g, size_t max)
+{
+    struct kv_index_iter it;
+    struct item item;
+    size_t work = 0;
 
-        buf_clear(&kv->scratch);
-        r = kv_get_record(kv, item->v.main, item->v.sub, false, &kv->scratch);
-        if (r == 0)
-            r = kv_record_decode(buf_bytes(&kv->scratch), &record);
+    for (seek(g, &it); (item.entry = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
+        int r = 0;
+
+        if (kv_bounds_past(&g->bounds, kv_entry_key(item.entry)) || has_seen_enough(g))
+            break;
+        if (work >= max) {
+            keep_cursor(g, kv_entry_key(item.entry));
+            return -EAGAIN;
+        }
+        if (kv_version_at(g->kv, item.entry, g->at, &item.v))
+            r = visit(g, &item);
         if (r < 0)
             return r;
-        copy = arena_alloc(&g->values, record.value.len);
-        if (record.value.len > 0)
-            memcpy(copy, record.value.data, record.value.len);
-        item->value = bytes_of(copy, record.value.len);
+        work += 1 + (size_t)r;
     }
+    buf_clear(&g->cursor);
     return 0;
 }
 
-/* keys_only with its lease: the size needs the record. */
-static int lease_of(struct kv_range *g, const struct item *item, int64_t *ret)
+/* ---- counting ---- */
+
+/* For the newest versions in key order, the index knows the count and the size of whole records. */
+static void calculate(struct kv_range *g)
 {
-    struct kv *kv = g->kv;
-    struct kv_record record;
+    struct kv_range_size *size = &g->size;
+    uint64_t from;
+
+    if (g->sorts || (has_filter(&g->m) && !g->m.count_only) || kv_ending_touches(g->kv, &g->bounds))
+        return;
+    size->count = kv_count_live(g->kv, &g->bounds);
+    if (!g->m.count_only && size->count > 0) {
+        size->answered = MIN(size->count, g->take_max);
+        size->more = size->count > g->take_max;
+        if (!emits_records(g)) {
+            g->counted = true;
+            g->take_max = size->answered;
+            return;
+        }
+        from = kv_index_rank(&g->kv->index, g->bounds.from);
+        size->kvs_bytes = kv_index_bytes_at(&g->kv->index, from + size->answered) -
+                          kv_index_bytes_at(&g->kv->index, from);
+    }
+    begin_emit(g);
+}
+
+static int count(struct kv_range *g, size_t max)
+{
+    struct kv_range_size *size = &g->size;
+    uint64_t limit = g->m.limit > 0 ? (uint64_t)g->m.limit : UINT64_MAX;
     int r;
 
-    *ret = 0;
-    if (!kv->lease_seen)
-        return 0;
-    buf_clear(&kv->scratch);
-    r = kv_get_record(kv, item->v.main, item->v.sub, false, &kv->scratch);
-    if (r == 0)
-        r = kv_record_decode(buf_bytes(&kv->scratch), &record);
-    if (r == 0)
-        *ret = record.lease;
-    return r;
-}
-
-static int item_size(struct kv_range *g, const struct item *item, uint64_t *ret)
-{
-    struct kv_record record;
-    int r = 0;
-
-    if (emits_records(g) || !keeps_lease(g)) {
-        *ret = framed_size(g, item->entry, &item->v);
+    if (g->sorts && !g->sort.by_value && limit <= EARLY_LIMIT_MAX && g->sort.items == NULL)
+        kv_sort_begin(&g->sort, limit, kv_sort_bytes(&g->sort, limit, 0), NULL);
+    r = walk(g, max);
+    if (r < 0)
+        return r;
+    g->is_filled = g->sort.items != NULL;
+    size->answered = MIN(g->matched, limit);
+    size->sorted_bytes = MIN(size->sorted_bytes, size->answered * g->size_max);
+    if (size->answered == g->matched) {
+        begin_emit(g);
         return 0;
     }
-    record = keys_only_record(item->entry, &item->v);
-    r = lease_of(g, item, &record.lease);
-    *ret = kv_framed_size((uint32_t)kv_record_size(&record));
-    return r;
+    size->more = true;
+    size->kvs_bytes = 0;
+    g->phase = MEASURE;
+    return 0;
 }
 
-static void limit_items(struct kv_range *g)
+/* ---- windows ---- */
+
+static struct item item_of(const struct kv_range *g, const struct kv_entry *e)
 {
-    if (g->m.limit > 0 && g->item_count > (uint64_t)g->m.limit) {
-        g->item_count = (size_t)g->m.limit;
-        g->more = true;
+    struct item item = {.entry = e};
+    bool is_live = kv_version_at(g->kv, e, g->at, &item.v);
+
+    assert(is_live);
+    return item;
+}
+
+static uint64_t window_bytes(const struct kv_range *g)
+{
+    return kv_sort_bytes(&g->sort, g->size.answered - g->taken, g->size.sorted_bytes);
+}
+
+static void drop_window(struct kv_range *g)
+{
+    kv_sort_end(&g->sort);
+    buf_clear(&g->cursor);
+    g->is_filled = g->is_sorted = false;
+    g->next = 0;
+}
+
+static bool needs_window(const struct kv_range *g)
+{
+    return g->sorts && g->phase != COUNT && g->taken < g->size.answered && !g->is_sorted;
+}
+
+static int begin_window(struct kv_range *g)
+{
+    struct kv_sort_item after;
+
+    if (g->taken > 0) {
+        struct item last = item_of(g, g->last.entry);
+        int r = sort_item_of(g, &last, g->last.place, &after);
+
+        if (r < 0)
+            return r;
     }
-    g->answered = g->item_count;
-    g->position = 0;
-    /* The rest may wait long for its client, so it keeps only what it will send. */
-    g->item_cap = g->item_count + 1;
-    g->items = xreallocarray(g->items, g->item_cap, sizeof(g->items[0]));
-    free(TAKE(g->merged));
-    arena_fini(&g->values);
-    g->values = ARENA_INIT;
+    kv_sort_begin(&g->sort, g->size.answered - g->taken, window_bytes(g),
+                  g->taken > 0 ? &after : NULL);
+    g->matched = 0;
+    return 0;
+}
+
+static int make_window(struct kv_range *g, size_t max)
+{
+    int r = g->sort.items == NULL ? begin_window(g) : 0;
+
+    if (r == 0 && !g->is_filled)
+        r = walk(g, max);
+    if (r < 0)
+        return r;
+    assert(g->sort.count > 0);
+    g->is_filled = true;
+    g->is_sorted = kv_sort_finish(&g->sort, max / SORT_COST);
+    return g->is_sorted ? 0 : -EAGAIN;
+}
+
+static struct item take_from_window(struct kv_range *g)
+{
+    g->last = g->sort.items[g->next++];
+    if (g->next + AHEAD < g->sort.count)
+        __builtin_prefetch(g->sort.items[g->next + AHEAD].entry);
+    return item_of(g, g->last.entry);
 }
 
 static int measure(struct kv_range *g, size_t max)
 {
-    for (; g->position < g->item_count && max > 0; max--, g->position++) {
-        uint64_t size;
-        int r = item_size(g, &g->items[g->position], &size);
+    int r = 0;
 
-        if (r < 0)
-            return r;
-        g->kvs_bytes += size;
+    for (; r == 0 && max > 0 && g->next < g->sort.count; max--, g->taken++) {
+        struct item item = take_from_window(g);
+
+        r = add_size(g, &item);
     }
+    if (r < 0 || g->next < g->sort.count)
+        return r;
+    g->next = 0;
+    if (g->sort.count < g->size.answered) /* Otherwise EMIT has the same keys. */
+        drop_window(g);
+    if (g->taken == g->size.answered)
+        begin_emit(g);
     return 0;
 }
 
@@ -446,7 +429,7 @@ static int fill_hole(struct kv_range *g, const struct cold *c, struct bytes reco
 {
     struct kv_cache *cache = &g->kv->cache;
     /* what a long range reads is not what the next request wants */
-    bool keep = g->answered * (c->size + 16u) <= cache->budget_bytes / 4;
+    bool keep = g->size.answered * (c->size + 16u) <= cache->budget_bytes / 4;
 
     if (record.len != c->size)
         return kv_check_stored(g->kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
@@ -558,7 +541,7 @@ static void emit_record(struct kv_range *g, const struct kv_version *v, struct b
 {
     struct bytes record;
 
-    pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
+    pb_put_tag(out, kvs_field(g), PB_LENGTH);
     pb_put_varint(out, v->size);
     if (g->lend_bytes != 0 && v->size >= g->lend_bytes && g->lent.size == 0) {
         g->lent = (struct cold){v->main, v->sub, v->size, out->len};
@@ -577,15 +560,13 @@ static int emit_item(struct kv_range *g, const struct item *item, struct buf *ou
 {
     struct kv_record record;
     size_t size;
-    int r = 0;
+    int r;
 
     if (emits_records(g)) {
         emit_record(g, &item->v, out);
         return 0;
     }
-    record = keys_only_record(item->entry, &item->v);
-    if (keeps_lease(g))
-        r = lease_of(g, item, &record.lease);
+    r = keys_only_record(g, item, &record);
     size = kv_record_size(&record);
     pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(out, size);
@@ -608,125 +589,87 @@ static void prefetch(const struct kv_range *g, const struct item *items, size_t 
         kv_cache_prefetch_record(c, items[i].v.main, items[i].v.sub, items[i].v.size);
 }
 
-static int emit_collected(struct kv_range *g, size_t max_bytes, struct buf *out)
+/* Looks at the next key, and returns whether it belongs to the response. */
+static bool next_item(struct kv_range *g, struct kv_index_iter *it, struct item *ret)
 {
-    size_t at = out->len;
-    int r = 0;
-
-    while (r == 0 && g->emitted < g->answered && out->len - at < max_bytes &&
-           g->cold_count < COLD_SLICE) {
-        const struct item *items = &g->items[g->emitted];
-        size_t n = (size_t)MIN(g->answered - g->emitted, (uint64_t)AHEAD);
-
-        prefetch(g, items, n);
-        for (size_t i = 0; i < n && r == 0 && out->len - at < max_bytes; i++, g->emitted++)
-            r = emit_item(g, &items[i], out);
+    if (g->sorts) {
+        *ret = take_from_window(g);
+        return true;
     }
-    return r;
+    ret->entry = kv_index_iter_get(it);
+    assert(ret->entry != NULL);
+    kv_index_iter_next(it);
+    return kv_version_at(g->kv, ret->entry, g->at, &ret->v) && passes(&g->m, &ret->v);
 }
 
-static int emit_walking(struct kv_range *g, size_t max_bytes, struct buf *out)
+static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
 {
+    uint64_t end = g->sorts ? g->taken + g->sort.count - g->next : g->size.answered;
+    size_t at = out->len, skipped = 0;
+    struct kv_index_iter it = {0};
     struct item items[AHEAD];
-    struct kv_index_iter it;
-    const struct kv_entry *e;
-    size_t at = out->len, looked = 0;
     int r = 0;
 
-    seek(g, &it);
-    for (;;) {
+    if (!g->sorts)
+        seek(g, &it);
+    while (r == 0 && g->taken < end && out->len - at < max_bytes && g->cold_count < COLD_SLICE &&
+           skipped < max) {
         size_t n = 0, bytes = out->len - at;
 
-        for (; n < AHEAD && g->emitted + n < g->answered && bytes < max_bytes &&
-               looked < WALK_SLICE && (e = kv_index_iter_get(&it)) != NULL;
-             kv_index_iter_next(&it), looked++) {
-            if (!kv_entry_at(e, g->revision, &items[n].v))
-                continue;
-            bytes += items[n].v.size;
-            items[n++].entry = e;
+        while (n < AHEAD && g->taken + n < end && bytes < max_bytes && skipped < max) {
+            if (next_item(g, &it, &items[n]))
+                bytes += items[n++].v.size;
+            else
+                skipped++;
         }
         prefetch(g, items, n);
         for (size_t i = 0; i < n && r == 0; i++)
             r = emit_item(g, &items[i], out);
-        g->emitted += n;
-        e = kv_index_iter_get(&it);
-        if (r < 0 || e == NULL || g->emitted == g->answered)
-            return r;
-        if (out->len - at >= max_bytes || g->cold_count >= COLD_SLICE || looked >= WALK_SLICE) {
-            keep_cursor(g, kv_entry_key(e));
-            return 0;
-        }
+        g->taken += n;
     }
+    if (g->sorts && g->taken == end)
+        drop_window(g);
+    else if (!g->sorts && g->taken < end)
+        keep_cursor(g, kv_entry_key(kv_index_iter_get(&it)));
+    if (r == 0)
+        r = fill_cold(g, out);
+    return r == 0 && skipped == max && g->taken < end ? -EAGAIN : r;
 }
 
-static int emit(struct kv_range *g, size_t max_bytes, struct buf *out)
+static int emit(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
 {
-    int r = 0;
+    int r = g->taken < g->size.answered ? emit_items(g, max, max_bytes, out) : 0;
 
-    if (!g->header_done) {
-        kv_put_header(out, g->header, g->current);
-        g->header_done = true;
+    if (r < 0 || g->taken < g->size.answered)
+        return r;
+    if (g->type == KV_OP_RANGE) {
+        pb_put_bool(out, PB_RANGE_RESPONSE__MORE, g->size.more);
+        pb_put_u64(out, PB_RANGE_RESPONSE__COUNT, g->size.count);
     }
-    if (g->emitted < g->answered) {
-        r = g->collects ? emit_collected(g, max_bytes, out) : emit_walking(g, max_bytes, out);
-        if (r == 0)
-            r = fill_cold(g, out);
-        if (r < 0 || g->emitted < g->answered)
-            return r;
-    }
-    pb_put_bool(out, PB_RANGE_RESPONSE__MORE, g->more);
-    pb_put_u64(out, PB_RANGE_RESPONSE__COUNT, g->count);
     g->phase = DONE;
     return 0;
 }
 
-static void begin_emit(struct kv_range *g)
+/* One slice of one phase. -EAGAIN: it has done all the work that it may. */
+static int step(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
 {
-    set_total(g);
-    buf_clear(&g->cursor);
-    g->phase = EMIT;
-}
-
-/* One slice of one phase. */
-static int step(struct kv_range *g, size_t walk_max, size_t max_bytes, struct buf *out)
-{
-    int r = 0;
-
+    if (g->phase == EMIT && g->type == KV_OP_RANGE && !g->header_done) {
+        kv_put_header(out, g->header, g->current);
+        g->header_done = true;
+    }
+    if (needs_window(g))
+        return make_window(g, max);
     switch (g->phase) {
-    case PREPARE:
-        if (!(is_countable(g) && calculate(g)) && !walk(g, walk_max))
-            break;
-        if (!g->collects) {
-            begin_emit(g);
-            break;
-        }
-        g->phase = g->sorts && g->m.sort_target == KV_BY_VALUE ? VALUES : SORT;
-        break;
-    case VALUES:
-        r = fetch_values(g, COLD_SLICE);
-        if (g->position == g->item_count)
-            g->phase = SORT;
-        break;
-    case SORT:
-        if (g->sorts && g->merged == NULL)
-            sort_begin(g);
-        if (g->sorts && !sort_some(g, walk_max))
-            break;
-        limit_items(g);
-        g->phase = MEASURE;
-        break;
+    case COUNT:
+        return count(g, max);
     case MEASURE:
-        r = measure(g, walk_max);
-        if (g->position == g->item_count)
-            begin_emit(g);
-        break;
+        return measure(g, max);
     case EMIT:
-        r = emit(g, max_bytes, out);
-        break;
+        return emit(g, max, max_bytes, out);
     case DONE:
         break;
     }
-    return r;
+    return 0;
 }
 
 /* ---- entry points ---- */
@@ -740,64 +683,49 @@ int kv_check_range_revision(const struct kv *kv, const struct kv_range_request *
     return m->revision < kv->compact_revision ? OUT_COMPACTED : OUT_OK;
 }
 
-/* Facts 5.1: which options push the limit down into the walk. */
-static void plan(struct kv_range *g)
+static void begin(struct kv_range *g, struct kv *kv, const struct kv_query *q,
+                  const struct kv_header *header)
 {
-    const struct kv_range_request *m = &g->m;
-    bool by_key = m->sort_target == KV_BY_KEY;
+    const struct kv_range_request *m = &q->m;
     uint64_t limit = m->limit > 0 ? (uint64_t)m->limit : UINT64_MAX;
 
-    g->bounds = kv_bounds(m->key, m->range_end);
-    g->take_max = UINT64_MAX;
-    if (m->count_only)
-        return;
-    g->sorts = !by_key || m->sort_order == KV_SORT_DESCEND;
-    g->descends = m->sort_order == KV_SORT_DESCEND;
-    g->collects = g->sorts || has_filter(m);
-    if (!g->collects)
-        g->take_max = limit;
-    else if (m->sort_order == KV_SORT_NONE && !has_filter(m) && limit < UINT64_MAX)
-        g->take_max = limit + 1; /* the first in key order, then sorted, then one too many */
-}
-
-static void begin(struct kv_range *g, struct kv *kv, const struct kv_range_request *m,
-                  int64_t current, const struct kv_header *header)
-{
     *g = (struct kv_range){
         .kv = kv,
         .m = *m,
+        .type = q->type,
+        .bounds = kv_bounds(m->key, m->range_end),
         .header = header,
-        .current = current,
-        .revision = m->revision > 0 ? m->revision : current,
-        .values = ARENA_INIT,
+        .at = m->revision > 0 ? (struct kv_revision){m->revision + 1, 0} : q->at,
+        .current = q->at.main - (q->at.sub == 0),
+        .sorts =
+            !m->count_only && (m->sort_target != KV_BY_KEY || m->sort_order == KV_SORT_DESCEND),
+        .take_max = limit,
+        .sort = {.budget = &kv->sort_budget,
+                 .by_value = m->sort_target == KV_BY_VALUE,
+                 .descends = m->sort_order == KV_SORT_DESCEND},
     };
     list_init(&g->pin.node);
-    g->at_head = g->revision == current;
-    plan(g);
+    /* Without an order or a filter, etcd sorts only the first keys, and one too many. */
+    if (g->sorts)
+        g->take_max = m->sort_order == KV_SORT_NONE && !has_filter(m) && m->limit > 0 ? limit + 1
+                                                                                      : UINT64_MAX;
+}
+
+/* The same, while the query's position is that of the index. */
+static void begin_now(struct kv_range *g, struct kv *kv, const struct kv_query *q,
+                      const struct kv_header *header)
+{
+    begin(g, kv, q, header);
+    if (q->m.revision <= 0 || q->m.revision == g->current)
+        calculate(g);
 }
 
 static void end(struct kv_range *g)
 {
+    kv_sort_end(&g->sort);
     buf_fini(&g->cursor);
     buf_fini(&g->keys);
-    free(g->items);
-    free(g->merged);
     free(g->cold);
-    arena_fini(&g->values);
-}
-
-int kv_range_whole(struct kv *kv, const struct kv_range_request *m, int64_t current,
-                   const struct kv_header *header, struct buf *answer)
-{
-    struct kv_range g;
-    int r = 0;
-
-    kv_ending_reach(kv, m->key, m->range_end);
-    begin(&g, kv, m, current, header);
-    while (r == 0 && g.phase != DONE)
-        r = step(&g, SIZE_MAX - 1, SIZE_MAX, answer);
-    end(&g);
-    return r;
 }
 
 /* The most frequent request of all: one key, newest revision, everything of it. */
@@ -827,69 +755,89 @@ static int get_now(struct kv *kv, const struct kv_range_request *m, const struct
     return OUT_OK;
 }
 
+int kv_query_now(struct kv *kv, const struct kv_query *q, const struct kv_header *header,
+                 size_t max_bytes, struct buf *message, struct kv_range_size *ret_size)
+{
+    size_t at = message->len, max = MIN(max_bytes / NOW_BYTES_PER_KEY, (size_t)WALK_SLICE);
+    struct kv_range g;
+    int r = 0;
+
+    if (q->m.range_end.len == 0)
+        kv_ending_reach(kv, q->m.key);
+    begin_now(&g, kv, q, header);
+    while (r == 0 && g.phase != DONE)
+        r = max == 0 || g.size.total > max_bytes || kv_range_waits(&g)
+                ? -EAGAIN
+                : step(&g, max, max_bytes, message);
+    if (ret_size != NULL)
+        *ret_size = g.size;
+    end(&g);
+    if (r < 0)
+        message->len = at;
+    return r == -EAGAIN ? -E2BIG : r;
+}
+
+static struct kv_query query_of(const struct kv *kv, const struct kv_range_request *m)
+{
+    return (struct kv_query){.m = *m, .type = KV_OP_RANGE, .at = {kv->revision + 1, 0}};
+}
+
 int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct kv_header *header,
                  size_t max_bytes, struct buf *message)
 {
-    struct kv_range g;
-    size_t at = message->len;
+    struct kv_query q;
     int r = kv_check_range_revision(kv, m);
 
     assert(!kv->in_turn);
     if (r != OUT_OK)
         return r;
-    if (!kv_ending_try_reach(kv, m->key, m->range_end))
-        return -E2BIG;
     if (m->range_end.len == 0 && m->revision <= 0 && !m->keys_only && !m->count_only &&
-        !has_filter(m))
+        !has_filter(m)) {
+        kv_ending_reach(kv, m->key);
         return get_now(kv, m, header, max_bytes, message);
-
-    begin(&g, kv, m, kv->revision, header);
-    if (is_countable(&g) && calculate(&g)) {
-        begin_emit(&g);
-    } else if (!walk(&g, NOW_WALK_MAX) || g.item_count > NOW_ITEMS_MAX) {
-        r = -E2BIG;
-    } else if (!g.collects) {
-        begin_emit(&g);
-    } else {
-        g.phase = g.sorts && m->sort_target == KV_BY_VALUE ? VALUES : SORT;
     }
-    while (r == 0 && g.phase != EMIT)
-        r = step(&g, NOW_WALK_MAX * 16, max_bytes, message);
-    if (r == 0 && g.total > max_bytes)
-        r = -E2BIG;
-    while (r == 0 && g.phase != DONE)
-        r = step(&g, NOW_WALK_MAX, max_bytes, message);
-    end(&g);
-    if (r == 0)
-        kv->range_total++;
-    else
-        message->len = at;
+    q = query_of(kv, m);
+    r = kv_query_now(kv, &q, header, max_bytes, message, NULL);
+    kv->range_total += r == 0;
     return r;
+}
+
+struct kv_range *kv_query_new(struct kv *kv, const struct kv_query *q,
+                              const struct kv_range_size *size)
+{
+    struct kv_range *g = xmalloc(sizeof(*g));
+
+    begin(g, kv, q, NULL);
+    if (size->total != 0) {
+        g->size = *size;
+        begin_emit(g);
+        assert(g->size.total == size->total);
+    }
+    return g;
 }
 
 int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct kv_header *header,
                  struct kv_range **ret_range)
 {
+    struct kv_query q = query_of(kv, m);
+    struct buf keys = BUF_INIT;
     struct kv_range *g;
     int r = kv_check_range_revision(kv, m);
 
     assert(!kv->in_turn);
     if (r != OUT_OK)
         return r;
+    buf_append_bytes(&keys, m->key);
+    buf_append_bytes(&keys, m->range_end);
+    q.m.key = bytes_of(keys.data, m->key.len);
+    q.m.range_end = bytes_of(keys.data + m->key.len, m->range_end.len);
     g = xmalloc(sizeof(*g));
-    begin(g, kv, m, kv->revision, &g->header_copy);
+    begin_now(g, kv, &q, header);
+    g->keys = keys;
     g->header_copy = *header;
-    buf_append_bytes(&g->keys, m->key);
-    buf_append_bytes(&g->keys, m->range_end);
-    g->m.key = bytes_of(g->keys.data, m->key.len);
-    g->m.range_end = bytes_of(g->keys.data + m->key.len, m->range_end.len);
-    plan(g);
-    g->pin.revision = g->revision;
+    g->header = &g->header_copy;
+    g->pin.revision = g->at.main - 1;
     list_push_back(&kv->pins, &g->pin.node);
-    g->waits = !kv_ending_try_reach(kv, m->key, m->range_end);
-    /* at once: after the next write the index no longer tells, and a walk over the range must */
-    if (!g->waits && is_countable(g) && calculate(g))
-        begin_emit(g);
     kv->range_total++;
     *ret_range = g;
     return OUT_OK;
@@ -899,27 +847,16 @@ void kv_range_free(struct kv_range *g)
 {
     if (g == NULL)
         return;
-    list_remove(&g->pin.node);
-    kv_compact_wake(g->kv);
+    kv_unpin(g->kv, &g->pin);
     end(g);
     free(g);
 }
 
 int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
 {
-    int r;
+    int r = step(g, WALK_SLICE, max_bytes, message);
 
-    assert(!g->kv->in_turn);
-    if (g->waits && kv_ending_affects(g->kv, g->revision)) {
-        kv_ending_step(g->kv, ENDING_SLICE);
-        return 1;
-    }
-    if (g->kv->revision != g->current)
-        g->at_head = false;
-    r = step(g, WALK_SLICE, max_bytes, message);
-    if (r < 0)
-        return r;
-    return g->phase != DONE;
+    return r < 0 && r != -EAGAIN ? r : g->phase != DONE;
 }
 
 int kv_range_step_lending(struct kv_range *g, size_t max_bytes, struct buf *message,
@@ -945,5 +882,22 @@ void kv_loan_end(struct kv *kv, struct kv_loan *loan)
 
 uint64_t kv_range_total(const struct kv_range *g)
 {
-    return g->total;
+    return g->size.total;
+}
+
+struct kv_range_size kv_range_size(const struct kv_range *g)
+{
+    return g->size;
+}
+
+bool kv_range_waits(const struct kv_range *g)
+{
+    return needs_window(g) && g->sort.items == NULL &&
+           kv_sort_should_wait(&g->sort, window_bytes(g));
+}
+
+void kv_range_yield(struct kv_range *g)
+{
+    if (g->phase != COUNT && g->sort.items != NULL)
+        drop_window(g);
 }

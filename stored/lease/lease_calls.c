@@ -147,7 +147,8 @@ static void put_ttl(struct stored_leases *leases, struct buf *out, const struct 
         return;
     keys = lease_keys_sorted(&l->keys);
     for (size_t i = 0; i < l->keys.count; i++)
-        pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, keys[i]);
+        if (!kv_ending_has_detached(kv_of(leases), keys[i]))
+            pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, keys[i]);
     free(keys);
 }
 

@@ -14,8 +14,6 @@
 
 enum {
     DRAIN_MS = 200,
-    /* Writes can produce responses faster than the link carries them, and cannot wait for it. */
-    BACKLOG_BYTES_MAX = 256 << 20,
     LARGE_RESULT_BYTES = 2 << 20,
 };
 
@@ -62,8 +60,9 @@ void stored_gateway_send_result(struct stored_gateway *gw, uint64_t id, int outc
 
     assert(outcome >= 0 && outcome < OUT_COUNT);
     assert(outcome == OUT_OK || message.len == 0);
-    if (message.len >= LARGE_RESULT_BYTES && ipc_link_backlog(gw->link) > BACKLOG_BYTES_MAX) {
-        limit_hit(LIMIT_RESULT_BACKLOG, BACKLOG_BYTES_MAX, NULL);
+    if (message.len >= LARGE_RESULT_BYTES &&
+        ipc_link_backlog(gw->link) > STORED_BACKLOG_BYTES_MAX) {
+        limit_hit(LIMIT_RESULT_BACKLOG, STORED_BACKLOG_BYTES_MAX, NULL);
         outcome = OUT_TIMEOUT_CONN_LOST; /* the client must not conclude that its write failed */
         message = BYTES_EMPTY;
     }

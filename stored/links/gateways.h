@@ -15,6 +15,8 @@ struct ipc_link;
 enum {
     STORED_PART_BYTES = 64 << 10,       /* of an answer that is produced in slices */
     STORED_RESULT_PART_BYTES = 1 << 20, /* of an answer that exists as a whole */
+    /* Writes can produce responses faster than clients take them, and cannot wait for that. */
+    STORED_BACKLOG_BYTES_MAX = 256 << 20,
 };
 
 struct stored_gateway {

@@ -87,12 +87,22 @@ void stored_reads_explain(struct stored_reads *reads, struct stored_gateway *gw,
 
 /* ---- waiting ---- */
 
+/* Beginning a snapshot would delete the remaining keys of a large deletion in one go. */
+static bool is_postponed(const struct stored_reads *reads, enum proto_read_kind kind)
+{
+    return kind == PROTO_READ_SNAPSHOT && kv_is_ending(kv_of(reads));
+}
+
 static void serve_waiting(struct stored_read *read)
 {
     struct reads_lane *lane = read->lane;
     bool is_over;
 
     list_remove(&read->node);
+    if (is_postponed(lane->reads, read->kind)) {
+        list_push_back(&lane->reads->postponed, &read->node);
+        return;
+    }
     hmap_remove(&lane->by_id, read->id); /* an answer in parts takes the id over */
     is_over = stored_read_serve(
         lane, read->id,
@@ -184,7 +194,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
                 stored_auth_awaits_key(reads->args.auth);
     served_now =
         !lacks_key && (!m.linearizable || stored_raftd_needs_no_barrier(reads->args.raftd));
-    if (served_now && can_serve(lane) && list_empty(&lane->blocked)) {
+    if (served_now && can_serve(lane) && list_empty(&lane->blocked) &&
+        !is_postponed(reads, m.kind)) {
         note_times(lane, id, now_ns, now_ns, stored_read_serve(lane, id, &m));
         return;
     }
@@ -241,6 +252,7 @@ void stored_reads_ack(struct stored_reads *reads, struct stored_gateway *gw, uin
     if (read == NULL || bytes > read->sent_bytes || bytes < read->acked_bytes)
         return; /* The read has ended, or the count is impossible. */
     read->acked_bytes = bytes;
+    read->is_acked = true;
     stored_turn_request(reads->args.turn);
 }
 
@@ -391,6 +403,12 @@ void stored_reads_work(struct stored_reads *reads)
 {
     while (!list_empty(&reads->keyless) && !stored_auth_awaits_key(reads->args.auth))
         list_push_back(&barrier_to_ask(reads)->reads, list_pop_front(&reads->keyless));
+    while (!list_empty(&reads->postponed) && !kv_is_ending(kv_of(reads))) {
+        struct stored_read *read =
+            LIST_ENTRY(list_pop_front(&reads->postponed), struct stored_read, node);
+
+        list_push_back(&read->lane->blocked, &read->node);
+    }
     serve_barriers(reads);
     ask_barrier(reads);
     for (uint64_t i = 0; i < reads->args.gateways->count; i++)
@@ -412,6 +430,7 @@ struct stored_reads *stored_reads_new(const struct stored_reads_args *args)
     list_init(&reads->barriers);
     list_init(&reads->active);
     list_init(&reads->keyless);
+    list_init(&reads->postponed);
     reads->barrier_timer =
         loop_timer_new(reads->args.loop, "barrier retry", on_barrier_retry, reads);
     reads->stall_timer =

@@ -7,6 +7,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/log/log.h"
+#include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
@@ -15,7 +16,6 @@
 #include "stored/auth/auth_service.h"
 #include "stored/auth/auth_snapshot.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_txn_view.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_v2.h"
@@ -31,6 +31,19 @@
 #include "stored/upkeep/defragment.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
+
+enum {
+    BUSY_TURN_NS = 1000000,
+    BUSY_NOW_BYTES = 4 << 10,
+};
+
+/* The largest response that is produced at once. When a turn has grown long, all but the smallest
+ * join the responses in parts, so that the requests behind them need not wait. */
+static size_t now_bytes(const struct stored_reads *reads)
+{
+    return loop_clock_ns() - loop_now_ns(reads->args.loop) < BUSY_TURN_NS ? STORED_PART_BYTES
+                                                                          : BUSY_NOW_BYTES;
+}
 
 static uint64_t count_active(const struct stored_reads *reads)
 {
@@ -61,19 +74,14 @@ static int decode_hash_kv(struct bytes message, int64_t *ret_revision)
 static int read_txn(struct reads_lane *lane, uint64_t id, struct bytes body,
                     const struct kv_header *header)
 {
-    struct kv *kv = kv_of(lane->reads);
-    struct kv_txn_view *view;
-    struct stored_read *read;
-    int r = kv_txn_read(kv, body, header, STORED_PART_BYTES, lane->reads->args.scratch);
+    struct kv_answer answer = {.header = header,
+                               .message = lane->reads->args.scratch,
+                               .max_bytes = now_bytes(lane->reads)};
+    int r = kv_txn_read(kv_of(lane->reads), body, &answer);
 
-    if (r != -E2BIG)
+    if (answer.rest == NULL)
         return r;
-    r = kv_txn_view_new(kv, body, header, &view);
-    if (r != OUT_OK)
-        return r;
-    read = stored_read_start_parts(lane, id, NULL, NULL, NULL);
-    read->txn = view;
-    read->held_revision = kv_txn_view_revision(view);
+    stored_read_start_response(lane, id, answer.rest);
     return -EINPROGRESS;
 }
 
@@ -110,7 +118,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
             r = kv_check_range(&range_request);
         if (r != OUT_OK)
             return r;
-        r = kv_range_now(kv_of(reads), &range_request, &header, STORED_PART_BYTES, out);
+        r = kv_range_now(kv_of(reads), &range_request, &header,
+                         range_request.range_end.len > 0 ? now_bytes(reads) : STORED_PART_BYTES,
+                         out);
         if (r != -E2BIG)
             return r;
         buf_clear(out);

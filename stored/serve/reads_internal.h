@@ -17,7 +17,7 @@
 struct kv;
 struct kv_hash;
 struct kv_range;
-struct kv_txn_view;
+struct kv_response;
 struct loop_timer;
 struct proto_read;
 struct stored_export;
@@ -31,22 +31,24 @@ struct reads_lane {
     struct hmap by_id;   /* every struct stored_read, waiting or active */
     struct list blocked; /* reads that wait only for room on the link, or for our ids */
     uint64_t waiting_bytes;
+    uint64_t write_bytes; /* that the responses of writes hold */
 };
 
 struct stored_read {
-    struct list node; /* in a barrier, in lane->blocked, or in reads->keyless or active */
+    struct list node; /* in a barrier, in lane->blocked, or in one of the lists of `reads` */
     struct reads_lane *lane;
     uint64_t id;
     /* An active read has one of these sources. */
     struct kv_range *range;
-    struct kv_txn_view *txn;
+    struct kv_response *response;
     struct kv_hash *hash;
     struct buf hash_message;
     struct stored_export *export;
     struct v2_list *list;
     uint64_t sent_bytes, acked_bytes;
-    int64_t held_revision;                     /* a compaction above it has to wait for this read */
-    uint64_t debt_ms, paid_bytes, blocking_ms; /* reads_stall.c */
+    bool is_of_write, is_announced, is_acked;
+    int64_t held_revision; /* a compaction above it has to wait for this read */
+    uint64_t debt_ms, paid_bytes, blocking_ms, idle_ms; /* reads_stall.c */
     /* A waiting read keeps its request. */
     enum proto_read_kind kind;
     uint64_t taken_ns, ready_ns; /* as in proto_stages */
@@ -60,6 +62,7 @@ struct stored_reads {
     struct list barriers;             /* oldest first */
     struct loop_timer *barrier_timer; /* runs while the next barrier waits for a leader */
     struct list keyless;              /* reads that wait for the key for stamps */
+    struct list postponed;            /* snapshots that wait until keys have been deleted */
     struct list active;               /* answers in parts, served round robin */
     struct loop_timer *stall_timer;   /* runs while there are active reads */
     struct log_pace stall_log_pace;
@@ -80,11 +83,14 @@ bool stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
                                             struct kv_range *range, struct kv_hash *hash,
                                             struct stored_export *export);
+struct stored_read *stored_read_start_response(struct reads_lane *lane, uint64_t id,
+                                               struct kv_response *response);
 
 void stored_reads_send_parts(struct stored_reads *reads);
 
 /* Whether the link and the client's window have room for another part. */
 bool stored_read_may_send(const struct stored_read *read);
+bool stored_read_waits_to_sort(const struct stored_read *read);
 /* From now on the active read is ended if its client is too slow. */
 void stored_read_watch_pace(struct stored_read *read);
 void stored_reads_on_stall_timer(void *user);

@@ -14,12 +14,14 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/budget.h"
+#include "lib/server/limits.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_txn_view.h"
+#include "stored/kv/kv_response.h"
 #include "stored/links/gateways.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
@@ -51,6 +53,33 @@ struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id
     return read;
 }
 
+struct stored_read *stored_read_start_response(struct reads_lane *lane, uint64_t id,
+                                               struct kv_response *response)
+{
+    struct stored_read *read = stored_read_start_parts(lane, id, NULL, NULL, NULL);
+
+    read->response = response;
+    read->held_revision = kv_response_revision(response);
+    return read;
+}
+
+void stored_reads_respond_to_write(struct stored_reads *reads, struct stored_gateway *gw,
+                                   uint64_t id, struct kv_response *response)
+{
+    struct reads_lane *lane = &reads->lanes[gw->index];
+
+    if (hmap_get(&lane->by_id, id) != NULL) { /* An entry with this id has been applied before. */
+        kv_response_free(response);
+    } else if (lane->write_bytes > STORED_BACKLOG_BYTES_MAX) {
+        limit_hit(LIMIT_RESULT_BACKLOG, STORED_BACKLOG_BYTES_MAX, NULL);
+        stored_gateway_send_result(gw, id, OUT_TIMEOUT_CONN_LOST, BYTES_EMPTY);
+        kv_response_free(response);
+    } else {
+        stored_read_start_response(lane, id, response)->is_of_write = true;
+        lane->write_bytes += kv_response_bytes(response);
+    }
+}
+
 static void end_active(struct stored_read *read, int outcome)
 {
     if (outcome != OUT_OK)
@@ -60,8 +89,9 @@ static void end_active(struct stored_read *read, int outcome)
 
 static int encode_part(struct stored_read *read, struct buf *out, struct kv_loan *ret_loan)
 {
-    return read->txn != NULL ? kv_txn_view_step(read->txn, STORED_PART_BYTES, out)
-                             : kv_range_step_lending(read->range, STORED_PART_BYTES, out, ret_loan);
+    return read->response != NULL
+               ? kv_response_step(read->response, STORED_PART_BYTES, out)
+               : kv_range_step_lending(read->range, STORED_PART_BYTES, out, ret_loan);
 }
 
 /* Ends the frame that `out` has begun, and sends the loan in place of its hole. */
@@ -87,14 +117,20 @@ static void end_with_loan(struct stored_read *read, uint64_t total, struct buf *
 /* Encodes a part straight into the link's buffer. The first steps only measure the total. */
 static void step_range(struct stored_reads *reads, struct stored_read *read)
 {
-    uint64_t total = read->txn != NULL ? kv_txn_view_total(read->txn) : kv_range_total(read->range);
+    uint64_t total =
+        read->response != NULL ? kv_response_total(read->response) : kv_range_total(read->range);
     struct kv_loan loan = {0};
     int r;
 
+    if (read->is_of_write && !read->is_announced && total > BUDGET_SMALL_BYTES) {
+        read->is_announced = true;
+        stored_gateway_send_part(read->lane->gw, read->id, total, BYTES_EMPTY);
+        return;
+    }
     if (total == 0) {
         buf_clear(reads->args.scratch);
         r = encode_part(read, reads->args.scratch, &loan);
-        assert(r < 0 || (r == 1 && reads->args.scratch->len == 0));
+        assert(r < 0 || reads->args.scratch->len == 0);
     } else {
         struct buf *out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
         size_t at;
@@ -118,7 +154,7 @@ static void step_range(struct stored_reads *reads, struct stored_read *read)
         return;
     }
     if (r == 0)
-        end_active(read, OUT_OK);
+        end_active(read, read->response != NULL ? kv_response_outcome(read->response) : OUT_OK);
 }
 
 static void step_hash(struct stored_reads *reads, struct stored_read *read)
@@ -200,13 +236,14 @@ void stored_reads_send_parts(struct stored_reads *reads)
             /* The read moves to the next round first, because a step may free it. */
             list_remove(&read->node);
             list_push_back(&round, &read->node);
-            if (!stored_read_may_send(read) || (read->hash != NULL && kv_hash_waits(read->hash)))
+            if (!stored_read_may_send(read) || stored_read_waits_to_sort(read) ||
+                (read->hash != NULL && kv_hash_waits(read->hash)))
                 continue;
             if (read->export != NULL) {
                 progress = step_export(reads, read) || progress;
             } else {
                 progress = true;
-                if (read->range != NULL || read->txn != NULL)
+                if (read->range != NULL || read->response != NULL)
                     step_range(reads, read);
                 else if (read->list != NULL)
                     step_list(reads, read);

@@ -9,7 +9,7 @@
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_txn_view.h"
+#include "stored/kv/kv_response.h"
 #include "stored/transfer/transfer.h"
 #include "stored/serve/v2_service.h"
 
@@ -34,8 +34,10 @@ void stored_read_free(struct stored_read *read)
     if (hmap_get(&lane->by_id, read->id) == read)
         hmap_remove(&lane->by_id, read->id);
     lane->waiting_bytes -= read->stamp_len + read->body_len;
+    if (read->is_of_write)
+        lane->write_bytes -= kv_response_bytes(read->response);
     kv_range_free(read->range);
-    kv_txn_view_free(read->txn);
+    kv_response_free(read->response);
     kv_hash_free(read->hash);
     stored_export_free(read->export);
     stored_v2_list_free(read->list);

@@ -18,6 +18,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_response.h"
 #include "stored/links/gateways.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
@@ -31,13 +32,23 @@ enum {
     PAYOFF_BYTES = 2 * PROTO_RESULT_WINDOW_BYTES,
     HARMLESS_DIVISOR = 8, /* no compaction waits for the read */
     NEARLY_FULL_FACTOR = 6,
+    SORT_IDLE_MS_MAX = 1000,
     BLOCKING_MS_MAX = 1000, /* while writes wait for the history that the read holds */
 };
 
 bool stored_read_may_send(const struct stored_read *read)
 {
+    if (read->is_announced && !read->is_acked)
+        return false; /* gatewayd has no room for it yet. */
     return ipc_link_writable(read->lane->gw->link) &&
            read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
+}
+
+bool stored_read_waits_to_sort(const struct stored_read *read)
+{
+    return ((read->range != NULL && kv_range_waits(read->range)) ||
+            (read->response != NULL && kv_response_waits(read->response))) &&
+           stored_read_may_send(read);
 }
 
 void stored_read_watch_pace(struct stored_read *read)
@@ -77,11 +88,24 @@ static const char *charge(struct stored_reads *reads, struct stored_read *read,
     return read->debt_ms >= timeout_ms ? "its client reads too slowly (read-stall-timeout)" : NULL;
 }
 
+/* A client that reads slowly must not keep the memory for sorting from the others. */
+static void yield_if_idle(struct stored_read *read)
+{
+    if (stored_read_may_send(read) || (read->idle_ms += TICK_MS) < SORT_IDLE_MS_MAX)
+        return;
+    read->idle_ms = 0;
+    if (read->range != NULL)
+        kv_range_yield(read->range);
+    if (read->response != NULL)
+        kv_response_yield(read->response);
+}
+
 static void end_read(struct stored_reads *reads, struct stored_read *read, const char *why)
 {
     const char *kind = read->export != NULL ? "snapshot download"
                        : read->list != NULL ? "v2 listing"
                        : read->hash != NULL ? "hash"
+                       : read->is_of_write  ? "write's response"
                                             : "range";
     uint64_t others;
 
@@ -100,6 +124,7 @@ void stored_reads_on_stall_timer(void *user)
     struct stored_reads *reads = user;
     struct quota_usage usage;
     struct kv_state state;
+    bool sort_waits = false;
 
     if (list_empty(&reads->active)) {
         loop_timer_stop(reads->stall_timer);
@@ -107,11 +132,18 @@ void stored_reads_on_stall_timer(void *user)
     }
     kv_get_state(kv_of(reads), &state);
     usage = stored_space_usage(reads->args.space);
+    LIST_FOREACH(it, &reads->active)
+        sort_waits =
+            sort_waits || stored_read_waits_to_sort(LIST_ENTRY(it, struct stored_read, node));
     LIST_FOREACH_SAFE(it, tmp, &reads->active) {
         struct stored_read *read = LIST_ENTRY(it, struct stored_read, node);
         const char *why = charge(reads, read, state.compact_revision, &usage);
 
         if (why != NULL)
             end_read(reads, read, why);
+        else if (sort_waits)
+            yield_if_idle(read);
     }
+    if (sort_waits)
+        stored_turn_request(reads->args.turn);
 }

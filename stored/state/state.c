@@ -24,7 +24,7 @@
 #include "stored/turn/turn.h"
 
 enum {
-    LEASE_KEYS_AT_ONCE = 2000, /* two or three milliseconds */
+    KEYS_AT_ONCE = 2000, /* two or three milliseconds */
     V2_HISTORY_QUOTA_PART = 8,
     LOCK_RETRY_MS = 20,
     LOCK_LOG_EVERY = 500, /* retries */
@@ -304,7 +304,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
     r = kv_open(&(struct kv_args){.engine = engine_leveldb_kv(state->engine),
                                   .cache_bytes = state->args.conf->value_cache_bytes,
                                   .auth_token_ttl_ms = token_ttl_ms,
-                                  .lease_keys_at_once = LEASE_KEYS_AT_ONCE,
+                                  .keys_at_once = KEYS_AT_ONCE,
                                   .keeps_checkpoint = true,
                                   .v2_history_bytes_max =
                                       quota != 0 ? quota / V2_HISTORY_QUOTA_PART : UINT64_MAX,

@@ -743,11 +743,6 @@ void watch_hub_tick(struct watch_hub *hub, uint64_t now_ms)
     }
 }
 
-int64_t watch_hub_needs_above(const struct watch_hub *hub)
-{
-    return hub->watchers.count > 0 ? hub->head : INT64_MAX;
-}
-
 void watch_hub_get_stats(const struct watch_hub *hub, struct watch_hub_stats *ret)
 {
     *ret = (struct watch_hub_stats){.watcher_count = hub->watchers.count,

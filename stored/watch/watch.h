@@ -82,8 +82,8 @@ void watch_hub_restart(struct watch_hub *hub, uint64_t now_ms);
 /* Every so often: tells the head, cancels the watchers of stalled streams. */
 void watch_hub_tick(struct watch_hub *hub, uint64_t now_ms);
 
-/* Events above this revision have to stay in the log's memory; INT64_MAX: none. */
-int64_t watch_hub_needs_above(const struct watch_hub *hub);
+/* The events from this place on have to stay in the log's memory; UINT64_MAX: none. */
+uint64_t watch_hub_first_needed(const struct watch_hub *hub);
 
 struct watch_hub_stats {
     size_t watcher_count, stream_count, behind_count, range_count;

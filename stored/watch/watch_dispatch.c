@@ -305,20 +305,35 @@ static bool is_large(const struct watch_log *log, uint64_t from)
 }
 
 /* Matches a slice of a revision that is more than a message. After the last slice, the cohorts that
- * it concerns fall behind. */
+ * it concerns fall behind. The revision may still be growing, and the log may drop what is matched. */
 static void dispatch_large(struct watch_hub *hub, uint64_t from)
 {
-    struct chunk c = {.hub = hub,
-                      .from = from + hub->large_matched,
-                      .last = watch_log_at(hub->args.log, from).main,
-                      .only_fall = true};
+    struct chunk c = {.hub = hub, .from = from, .last = hub->head + 1, .only_fall = true};
     uint64_t end = watch_log_find(hub->args.log, c.last + 1);
+    bool is_last = end - from <= MESSAGE_EVENTS_MAX;
 
-    c.to = MIN(c.from + MESSAGE_EVENTS_MAX, end);
+    c.to = is_last ? end : from + MESSAGE_EVENTS_MAX;
     match(&c);
-    hub->large_matched = c.to - from;
-    if (c.to == end)
+    hub->large_matched = c.to;
+    if (is_last)
         give_all(&c);
+}
+
+/* is_large leaves an event over, so the last slice waits until the revision is settled. */
+static bool can_dispatch(const struct watch_hub *hub, uint64_t place)
+{
+    const struct watch_log *log = hub->args.log;
+
+    return place < settled_end(log) ||
+           (is_large(log, place) && watch_log_at(log, place).main == hub->head + 1);
+}
+
+uint64_t watch_hub_first_needed(const struct watch_hub *hub)
+{
+    if (hub->watchers.count == 0)
+        return UINT64_MAX;
+    return hub->large_matched > 0 ? hub->large_matched
+                                  : watch_log_find(hub->args.log, hub->head + 1);
 }
 
 static int dispatch_chunk(struct watch_hub *hub, uint64_t from, bool only_fall)
@@ -389,19 +404,19 @@ int watch_hub_dispatch(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now
         hub->head = state.revision;
         return 0;
     }
-    assert(watch_log_floor(log) <= hub->head + 1);
-    place = hub->head < state.revision ? watch_log_find(log, hub->head + 1) : watch_log_end(log);
-    while (r == 0 && place < settled_end(log)) {
+    assert(watch_log_floor(log) <= hub->head + 1 || hub->large_matched > 0);
+    place = hub->head < state.revision ? watch_hub_first_needed(hub) : watch_log_end(log);
+    while (r == 0 && can_dispatch(hub, place)) {
         bool writable = hub->args.sink->writable(hub->args.user);
 
         if (!writable && watch_log_bytes(log) <= LAG_BYTES_MAX)
             break;
-        if (is_large(log, place))
+        if (hub->large_matched > 0 || is_large(log, place))
             dispatch_large(hub, place);
         else
             r = dispatch_chunk(hub, place, !writable);
-        place = watch_log_find(log, hub->head + 1);
-        if (r == 0 && place < settled_end(log) && loop_clock_ns() >= deadline_ns)
+        place = watch_hub_first_needed(hub);
+        if (r == 0 && can_dispatch(hub, place) && loop_clock_ns() >= deadline_ns)
             return 1;
     }
     if (r == 0 && state.compact_revision > hub->compacted)

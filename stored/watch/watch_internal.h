@@ -90,7 +90,7 @@ struct watch_hub {
 
     /* dispatch */
     struct list touched, fell;
-    uint64_t large_matched;  /* events of a large revision head + 1; their groups stay touched */
+    uint64_t large_matched;  /* a place in a large revision head + 1; its groups stay touched */
     uint64_t message_events; /* so many revisions' events are looked at for one message */
     struct buf table;        /* events of the message being made */
     uint32_t table_count;

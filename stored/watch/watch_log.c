@@ -202,10 +202,10 @@ void watch_log_release(struct watch_log *log)
         kv_set_observer(log->kv, NULL, NULL);
 }
 
-void watch_log_trim(struct watch_log *log, int64_t dispatched)
+void watch_log_trim(struct watch_log *log, uint64_t needed)
 {
     while (log->bytes > log->budget_bytes && log->oldest != log->newest &&
-           entry_at(log, log->oldest->end - 1)->main <= dispatched) {
+           log->oldest->end <= needed) {
         /* the rest of a revision whose beginning goes is of no use alone */
         log->floor = entry_at(log, log->oldest->end - 1)->main + 1;
         drop_oldest(log);

@@ -33,8 +33,8 @@ int64_t watch_log_revision(const struct watch_log *log); /* of the keyspace */
 /* Somebody watches: events are kept from the next one on, and until as many releases. */
 void watch_log_retain(struct watch_log *log);
 void watch_log_release(struct watch_log *log);
-/* Everything at or below this revision may be dropped when the budget wants it. */
-void watch_log_trim(struct watch_log *log, int64_t dispatched);
+/* The events before this place may be dropped when the budget wants it. */
+void watch_log_trim(struct watch_log *log, uint64_t needed);
 
 /* Events in memory have places; first <= place < end are there. A place stays good while its event
  * is. */

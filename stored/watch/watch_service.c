@@ -275,11 +275,11 @@ void stored_watch_applied(struct stored_watch *watch)
 
 static void trim_log(struct stored_watch *watch)
 {
-    int64_t needed = INT64_MAX;
+    uint64_t needed = UINT64_MAX;
 
     for (uint64_t i = 0; i < watch->args.gateways->count; i++)
         if (watch->lanes[i].hub != NULL)
-            needed = MIN(needed, watch_hub_needs_above(watch->lanes[i].hub));
+            needed = MIN(needed, watch_hub_first_needed(watch->lanes[i].hub));
     watch_log_trim(watch->log, needed);
 }
 

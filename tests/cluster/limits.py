@@ -131,17 +131,17 @@ class Call:
         return self.end()
 
 
-@contextlib.contextmanager
-def trickling(call):
+def trickle(call, stop):
     """Reads 16 KiB ten times a second."""
-    stop = threading.Event()
+    while not stop.wait(0.1):
+        call.grant(16384)
+        call.next_frame()
 
-    def run():
-        while not stop.wait(0.1):
-            call.grant(16384)
-            call.next_frame()
 
-    thread = threading.Thread(target=run)
+@contextlib.contextmanager
+def trickling(call, stop=None):
+    stop = stop or threading.Event()
+    thread = threading.Thread(target=trickle, args=(call, stop))
     thread.start()
     try:
         yield
@@ -268,7 +268,7 @@ def names_the_limit(log, limit):
 def budget_of_member(target):
     if target.is_etcd:
         return "skipped: etcd has no budget"
-    with Cluster(target, 1, [f"--response-budget-bytes={16 * MIB}"]).start() as cluster, proxy(cluster) as p:
+    with Cluster(target, 1, [f"--response-budget-bytes={8 * MIB}"]).start() as cluster, proxy(cluster) as p:
         member = cluster.members[0]
         values = fill(member, 200)
         read = pb.RangeRequest(**KEYS)
@@ -278,20 +278,28 @@ def budget_of_member(target):
         slow_at_proxy = Call(p, RANGE, read).begun()
         idle_read = Call(member, RANGE, read).begun()
         idle_json = begin(member, "POST", "/v3/kv/range", json.dumps({name: b64(key) for name, key in KEYS.items()}))
-        slow = Call(member, TXN, write).begun()  # larger than the budget
-        with trickling(slow), trickling(slow_at_proxy):
-            idle_write = Call(member, TXN, write).begun()
-            until("twice the budget is in use", lambda: metric(member, USED) >= 32 * MIB)
-            expect("response beyond twice the budget", Call(member, TXN, write).end(), b"")
-            expect("dropped responses", hits(member, "write-response"), 1)
+        idle_write = Call(member, TXN, write).begun()
+        hurry = threading.Event()
+
+        def write_and_read_slowly():
+            call = Call(member, TXN, write)
+            trickle(call, hurry)
+            return [record.value for record in pb.TxnResponse.FromString(call.read()).responses[1].response_range.kvs]
+
+        with ThreadPoolExecutor(10) as pool, trickling(slow_at_proxy, hurry):
+            slow = [pool.submit(write_and_read_slowly) for _ in range(10)]  # Their windows exceed the budget.
+            until("all writes are applied", lambda: metric(member, "etcd_mvcc_put_total") == len(values) + 11)
+            waits = until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
+            costs_a_window_each(member, "reads and writes", 7)
             waiting = Call(member, RANGE, read)
-            until("a large read waits", lambda: hits(member, "response-budget-wait"))
+            until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
             serves_small_requests(member)
             expect("idle read", idle_read.end(), REFUSED_STREAM)
             expect("idle write", idle_write.end(), ENHANCE_YOUR_CALM)
             until("the idle JSON client is evicted", lambda: hits(member, "response-budget") >= 3)
-        records = pb.TxnResponse.FromString(slow.read()).responses[1].response_range.kvs
-        expect("slow reader", [record.value for record in records], values)
+        for result in slow:
+            expect("slow reader", result.result(), values)
+        expect("dropped responses", hits(member, "write-response"), 0)
         for what, call in (("slow reader at a proxy", slow_at_proxy), ("delayed read", waiting)):
             expect(what, [record.value for record in pb.RangeResponse.FromString(call.read()).kvs], values)
         with contextlib.suppress(http.client.IncompleteRead, ConnectionError):

@@ -217,6 +217,30 @@ def random_requests(seed, count):
         revision += 1 if kind < 0.6 else 0
 
 
+def large_requests(seed, count):
+    """Requests over so many keys that they are served in slices. Values differ, because etcd's sort is not stable."""
+    rng = random.Random(seed)
+    keys = 4000
+    values = (b"%064d" % value for value in rng.sample(range(1 << 30), 8 * keys))
+
+    def span():
+        return {"key": b"%04d" % rng.randrange(keys // 4), "range_end": rng.choice((b"\0", b"%04d" % rng.randrange(keys)))}
+
+    def op():
+        if rng.random() < 0.3:
+            return delete(**span(), prev_kv=rng.random() < 0.5)
+        return get(**span(), limit=rng.choice((0, 2, 1000)), sort_order=rng.randrange(3), sort_target=rng.choice((0, 4)),
+                   min_mod_revision=rng.choice((0, 0, 20)), count_only=rng.random() < 0.1)
+
+    for _ in range(count):
+        for first in range(0, keys, 125):
+            yield T(success=[put(key=b"%04d" % i, value=next(values)) for i in range(first, first + 125)])
+        yield T(compare=[Cmp(result=1, target=0, version=0, **span())],
+                success=[op(), put(key=b"+", value=b"1", prev_kv=True), Op(request_txn=T(success=[op(), op()])), op()])
+        yield D(**span(), prev_kv=True)
+        yield R(**ALL, count_only=True)
+
+
 def call(client, request):
     methods = {R: client.kv.Range, P: client.kv.Put, D: client.kv.DeleteRange, T: client.kv.Txn,
                C: client.kv.Compact, pb.MemberListRequest: client.cluster.MemberList,
@@ -262,8 +286,8 @@ def compare(name, requests, ours, theirs):
 def main():
     seeds = [int(a) for a in sys.argv[1:]] or [1, 2, 3]
     total = differ = 0
-    for name, requests in [("edges", edges())] + [(f"seed {s}", random_requests(s, 400))
-                                                  for s in seeds]:
+    for name, requests in [("edges", edges()), ("large", large_requests(seeds[0], 4)),
+                           *((f"seed {s}", random_requests(s, 400)) for s in seeds)]:
         with harness.Cluster(harness.Target.from_environment(), 1).start() as a, \
                 harness.Cluster(harness.Target("etcd"), 1).start() as b, \
                 a.members[0].client() as ours, b.members[0].client() as theirs:

@@ -126,7 +126,8 @@ static void run(struct bytes input)
         if (kind == READ_RANGE)
             read_range(t.asked.kv, body, &out);
         else if (kind == READ_TXN)
-            kv_txn_read(t.asked.kv, body, &harness_header, 0, &out);
+            kv_txn_read(t.asked.kv, body,
+                        &(struct kv_answer){.header = &harness_header, .message = &out});
         else if (kind == READ_ALARMS)
             kv_alarm_list(t.asked.kv, body, &harness_header, &out);
         else if (kind == READ_V2)

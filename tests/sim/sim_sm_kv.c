@@ -88,7 +88,7 @@ struct sm *sm_open(struct sim *s, struct sm_store *st, raft_id member)
                            .cache_bytes = 2000,
                            .extent_bytes = 1000,
                            .slack_bytes = 1000,
-                           .lease_keys_at_once = member % 2, /* Both ways must agree. */
+                           .keys_at_once = member % 2, /* Both ways must agree. */
                            .keeps_checkpoint = true,
                            .checkpoint = buf_bytes(&st->checkpoint)};
     int r;
@@ -307,7 +307,11 @@ int sm_apply(struct sm *sm, const struct raft_entry *e, const struct sim_op *op,
     kv_get_state(sm->kv, &st);
     *ret_ignored = e->index <= st.applied_index && !SIM_BUG(APPLY_TWICE);
     *result = (struct op_result){0};
-    r = kv_apply(sm->kv, &entry, op != NULL ? &answer : NULL);
+    while ((r = kv_apply(sm->kv, &entry, op != NULL ? &answer : NULL)) == -EAGAIN) {
+        kv_end_turn(sm->kv);
+        kv_ending_step(sm->kv, 2);
+        kv_begin_turn(sm->kv);
+    }
     CHECK(sm->sim, r >= 0, "node %" PRIu64 ": entry %" PRIu64 " cannot be executed: %s",
           sm->header.member_id, e->index, strerror(-r));
     result->outcome = r;

@@ -32,10 +32,11 @@ void harness_close(struct harness *h)
     buf_fini(&h->loaded);
 }
 
-void harness_end_leases_in_steps(struct harness *h, size_t keys_at_once)
+void harness_work_in_steps(struct harness *h, size_t keys_at_once, size_t sort_bytes)
 {
     harness_close(h);
-    h->lease_keys_at_once = keys_at_once;
+    h->keys_at_once = keys_at_once;
+    h->sort_bytes = sort_bytes;
     cr_assert_eq(harness_open(h), 0);
 }
 
@@ -55,7 +56,8 @@ int harness_open(struct harness *h)
         .extent_bytes = h->extent_bytes,
         .slack_bytes = h->slack_bytes,
         .keeps_checkpoint = true,
-        .lease_keys_at_once = h->lease_keys_at_once,
+        .keys_at_once = h->keys_at_once,
+        .sort_bytes = h->sort_bytes,
     };
     char *error, *warning;
     struct kv_state state;
@@ -81,7 +83,8 @@ int harness_apply_at(struct harness *h, uint64_t index, enum proto_kind kind, st
 {
     CLEANUP(buf_fini) struct buf payload = BUF_INIT;
     struct proto_entry entry = {.index = index, .term = h->term};
-    struct kv_answer answer = {.header = &harness_header, .message = &h->answer};
+    struct kv_answer answer = {
+        .header = &harness_header, .message = &h->answer, .max_bytes = h->answer_bytes};
     int outcome;
 
     if (kind == PROTO_KIND_CONF_CHANGE)
@@ -95,7 +98,13 @@ int harness_apply_at(struct harness *h, uint64_t index, enum proto_kind kind, st
     buf_clear(&h->answer);
     if (!h->in_turn)
         kv_begin_turn(h->kv);
-    outcome = kv_apply(h->kv, &entry, &answer);
+    while ((outcome = kv_apply(h->kv, &entry, &answer)) == -EAGAIN) {
+        kv_end_turn(h->kv);
+        kv_ending_step(h->kv, 2);
+        kv_begin_turn(h->kv);
+        h->retries++;
+    }
+    h->rest = answer.rest;
     if (!h->in_turn)
         kv_end_turn(h->kv);
     return outcome;
@@ -339,6 +348,7 @@ Etcdserverpb__TxnResponse *harness_txn_answer(struct harness *h)
 
 void harness_finish_compaction(struct harness *h)
 {
+    kv_ending_finish(h->kv);
     for (;;) {
         while (kv_compact_pending(h->kv))
             kv_compact_step(h->kv, 7);
@@ -358,8 +368,10 @@ uint32_t harness_hash(struct harness *h, int64_t revision)
     int r;
 
     cr_assert_eq(kv_hash_new(h->kv, revision, &harness_header, &hash), 0);
-    while ((r = kv_hash_step(hash, 5, &message)) == 1)
+    while ((r = kv_hash_step(hash, 5, &message)) == 1) {
+        kv_ending_step(h->kv, 5);
         kv_on_written(h->kv, engine_mem_write(h->engine, SIZE_MAX));
+    }
     cr_assert_eq(r, 0);
     kv_hash_free(hash);
     m = etcdserverpb__hash_kvresponse__unpack(NULL, message.len, message.data);
@@ -384,6 +396,7 @@ void harness_checkpoint(struct harness *h)
 
 static void write_and_sync(struct harness *h)
 {
+    kv_ending_finish(h->kv);
     kv_on_written(h->kv, engine_mem_write(h->engine, SIZE_MAX));
     kv_on_durable(h->kv, engine_mem_sync(h->engine));
 }
@@ -424,8 +437,10 @@ int harness_scrub(struct harness *h)
     uint64_t bytes;
     int r;
 
-    while ((r = kv_scrub_step(scrub, &bytes)) == 1 || r == -EAGAIN)
+    while ((r = kv_scrub_step(scrub, &bytes)) == 1 || r == -EAGAIN) {
+        kv_ending_step(h->kv, 1);
         kv_on_written(h->kv, engine_mem_write(h->engine, 1));
+    }
     kv_scrub_free(scrub);
     return r;
 }

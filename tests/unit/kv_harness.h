@@ -23,7 +23,10 @@ struct harness {
     uint64_t index;
     uint64_t term;
     uint64_t cache_bytes, extent_bytes, slack_bytes;
-    size_t lease_keys_at_once;
+    size_t keys_at_once, sort_bytes;
+    size_t answer_bytes;      /* kv_answer.max_bytes */
+    struct kv_response *rest; /* of the last entry; the test frees it */
+    size_t retries;           /* of entries that needed more time */
     struct buf answer, checkpoint;
     struct buf loaded; /* a copy of the checkpoint, which the keyspace borrows */
     bool in_turn;      /* the test holds the turn open */
@@ -56,8 +59,8 @@ void harness_fini(struct harness *h);
 /* Opens a keyspace on the engine as it is; the index goes on from what is applied. 0 or errno. */
 int harness_open(struct harness *h);
 void harness_close(struct harness *h);
-/* Opens the still empty keyspace again, with this limit. */
-void harness_end_leases_in_steps(struct harness *h, size_t keys_at_once);
+/* Opens the still empty keyspace again, with these limits. */
+void harness_work_in_steps(struct harness *h, size_t keys_at_once, size_t sort_bytes);
 
 /* One entry in its own turn (or in the open one). Outcome; the answer is in h->answer. */
 int harness_apply(struct harness *h, enum proto_kind kind, struct bytes body);

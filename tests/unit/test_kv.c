@@ -653,7 +653,9 @@ Test(kv, compares)
         cr_expect_eq(m->header->revision, 6);
         etcdserverpb__txn_response__free_unpacked(m, NULL);
         buf_clear(&read);
-        cr_expect_eq(kv_txn_read(h.kv, buf_bytes(&body), &harness_header, 0, &read), OUT_OK);
+        cr_expect_eq(kv_txn_read(h.kv, buf_bytes(&body),
+                                 &(struct kv_answer){.header = &harness_header, .message = &read}),
+                     OUT_OK);
         cr_expect(bytes_eq(buf_bytes(&read), buf_bytes(&h.answer)), "a read txn answers the same");
     }
     cr_expect_eq(revision(), 6);

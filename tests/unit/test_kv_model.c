@@ -196,8 +196,8 @@ static void random_range(struct world *w, struct harness *h)
     if (prng_below(&w->prng, 2) == 0)
         m.revision = random_revision(w);
     if (prng_below(&w->prng, 2) == 0)
-        m.limit = (int64_t)prng_below(&w->prng, 6);
-    if (prng_below(&w->prng, 3) == 0) {
+        m.limit = (int64_t)prng_below(&w->prng, 10);
+    if (prng_below(&w->prng, 2) == 0) {
         m.sort_order = (int32_t)prng_below(&w->prng, 3);
         m.sort_target = (int32_t)prng_below(&w->prng, 5);
     }
@@ -221,13 +221,15 @@ static void add_entry(struct world *w, enum proto_kind kind, struct buf body)
 static void random_entry(struct world *w)
 {
     unsigned int from = (unsigned int)prng_below(&w->prng, KEYS);
-    unsigned int to = from + 1 + (unsigned int)prng_below(&w->prng, MIN(4u, KEYS - from));
+    unsigned int span = prng_below(&w->prng, 8) == 0 ? KEYS : 4;
+    unsigned int to = from + 1 + (unsigned int)prng_below(&w->prng, MIN(span, KEYS - from));
     struct log_entry entry = {.kind = PROTO_KIND_PUT};
     char key[8], end[8], value[24];
 
     key_name(from, key);
     key_name(to, end);
-    snprintf(value, sizeof(value), "%lu", (unsigned long)prng_below(&w->prng, 100000));
+    snprintf(value, sizeof(value), "%lu",
+             (unsigned long)prng_below(&w->prng, from % 2 ? 100000 : 4));
     switch (prng_below(&w->prng, 12)) {
     case 0:
     case 1:
@@ -313,6 +315,7 @@ static void feed(struct world *w, struct harness *h)
 
 static void write_some(struct world *w, struct harness *h)
 {
+    kv_ending_step(h->kv, 1 + prng_below(&w->prng, 12));
     kv_on_written(h->kv, engine_mem_write(h->engine, prng_below(&w->prng, 6)));
     if (prng_below(&w->prng, 3) == 0)
         kv_on_durable(h->kv, engine_mem_sync(h->engine));
@@ -491,6 +494,7 @@ static void run(uint64_t seed, unsigned int steps)
     harness_init(&w.a, false);
     harness_init(&w.b, true);
     w.b.cache_bytes = 1;
+    harness_work_in_steps(&w.b, seed % 3, 100 + seed % 7 * 100); /* windows of a few keys */
     for (unsigned int step = 0; step < steps; step++) {
         random_entry(&w);
         misfortune(&w, &w.b);

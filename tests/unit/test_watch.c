@@ -369,7 +369,7 @@ static void world_init(struct world *w, uint64_t seed, uint64_t window)
     prng_init(&w->prng, seed);
     w->history = xcalloc(EVENTS_MAX, sizeof(*w->history));
     harness_init(&w->h, true);
-    harness_end_leases_in_steps(&w->h, 2);
+    harness_work_in_steps(&w->h, 2, 0);
     w->log = watch_log_new(4096);
     watch_log_attach(w->log, w->h.kv);
     w->hub = watch_hub_new(&(struct watch_hub_args){.log = w->log,
@@ -518,7 +518,7 @@ static void turn(struct world *w)
     kv_end_turn(w->h.kv);
     w->h.in_turn = false;
     cr_assert(watch_hub_dispatch(w->hub, below(w, 2) == 0 ? 0 : UINT64_MAX, w->now_ms) >= 0);
-    watch_log_trim(w->log, watch_hub_needs_above(w->hub));
+    watch_log_trim(w->log, watch_hub_first_needed(w->hub));
 }
 
 static void create(struct world *w, uint32_t id)
@@ -940,7 +940,7 @@ Test(watch, many_revisions_at_once)
 /* One revision that no message can hold goes in parts, and arrives whole. */
 Test(watch, one_very_large_revision)
 {
-    enum { MANY = 9000 };
+    enum { MANY = 13000 };
     static const struct {
         struct client as;
         size_t want;
@@ -954,6 +954,7 @@ Test(watch, one_very_large_revision)
     };
     enum { ROWS = ARRAY_LEN(rows) };
     struct world *w = xcalloc(1, sizeof(*w));
+    size_t held_bytes;
     char value[300];
 
     world_init(w, 1, 1 << 20);
@@ -973,10 +974,16 @@ Test(watch, one_very_large_revision)
         create_as(w, 2 * ROWS + i, &(struct client){.key = "n", .range_end = "o", .stream = 3});
     cr_assert_eq(harness_delete(&w->h, "n", "o"), OUT_OK);
     w->revision++;
+    kv_ending_step(w->h.kv, MANY - 100);
+    held_bytes = watch_log_bytes(w->log);
     cr_assert_eq(watch_hub_dispatch(w->hub, 0, 0), 1, "it is matched in slices");
+    cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0, "its end has not come yet");
+    watch_log_trim(w->log, watch_hub_first_needed(w->hub));
+    cr_assert_lt(watch_log_bytes(w->log), held_bytes / 2, "what is matched is dropped");
     /* This watcher's only event was in the first slice. */
     watch_hub_cancel(w->hub, 3);
     create_as(w, 3, &(struct client){.key = "n00007", .stream = 2, .start = w->revision});
+    kv_ending_finish(w->h.kv);
     cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0);
     for (uint32_t i = 0; i < ROWS; i++) { /* and those that ask for it later */
         struct client late = rows[i].as;

@@ -1,11 +1,12 @@
-/* Generated read-only txns: in slices and among writes, they give the bytes of the whole response. */
+/* Reads in slices and among writes give the bytes of the whole response, in bounded memory. */
 #include <criterion/criterion.h>
-#include <errno.h>
+#include <stdio.h>
 
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "stored/kv/kv_txn_view.h"
+#include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_response.h"
 #include "tests/unit/kv_harness.h"
 
 static const char *const keys[] = {"a", "b", "c", "d", "e", "f", "g", "h"};
@@ -69,31 +70,34 @@ static struct txn_parts *some_txn(struct prng *p, struct arena *arena, int64_t r
     return txn;
 }
 
-static int read_in_slices(struct harness *h, struct prng *p, struct bytes body, struct buf *out)
+static int read_in_slices(struct harness *h, struct prng *p, struct kv_response *response,
+                          struct buf *out)
 {
-    struct kv_txn_view *view;
-    int r = kv_txn_view_new(h->kv, body, &harness_header, &view);
+    int r;
 
-    if (r != 0)
-        return r;
     do {
-        cr_assert(kv_txn_view_total(view) != 0 || out->len == 0);
+        cr_assert(kv_response_total(response) != 0 || out->len == 0);
         write_something(h, p);
         if (prng_below(p, 20) == 0)
             harness_compact(h, revision_of(h));
-    } while ((r = kv_txn_view_step(view, 1 + prng_below(p, 500), out)) == 1);
-    cr_assert_eq(kv_txn_view_total(view), out->len);
-    kv_txn_view_free(view);
+        if (prng_below(p, 20) == 0)
+            kv_response_yield(response);
+    } while ((r = kv_response_step(response, 1 + prng_below(p, 500), out)) == 1);
+    cr_assert_eq(r, 0);
+    cr_assert_eq(kv_response_total(response), out->len);
+    r = kv_response_outcome(response);
+    kv_response_free(response);
     return r;
 }
 
-Test(kv_txn_view, equals_the_whole_response)
+Test(kv_response, equals_the_whole_response)
 {
     size_t refused = 0, too_large = 0, small = 0;
     struct harness h;
     struct prng p;
 
     harness_init(&h, false);
+    harness_work_in_steps(&h, 0, 2000);
     prng_init(&p, 1);
     for (int i = 0; i < 20; i++)
         write_something(&h, &p);
@@ -102,19 +106,71 @@ Test(kv_txn_view, equals_the_whole_response)
         CLEANUP(buf_fini) struct buf body = txn_body(some_txn(&p, &arena, revision_of(&h), 0));
         CLEANUP(buf_fini) struct buf want = BUF_INIT;
         CLEANUP(buf_fini) struct buf got = BUF_INIT;
-        int outcome = kv_txn_read(h.kv, buf_bytes(&body), &harness_header, 0, &want);
-        int r = kv_txn_read(h.kv, buf_bytes(&body), &harness_header, 600, &got);
+        struct kv_answer whole = {.header = &harness_header, .message = &want};
+        struct kv_answer part = {
+            .header = &harness_header, .message = &got, .max_bytes = i % 2 == 0 ? 600 : 1};
+        int outcome = kv_txn_read(h.kv, buf_bytes(&body), &whole);
+        int r = kv_txn_read(h.kv, buf_bytes(&body), &part);
 
         refused += outcome != 0;
-        too_large += r == -E2BIG;
-        small += r == 0;
-        cr_assert(r == -E2BIG || (r == outcome && bytes_eq(buf_bytes(&got), buf_bytes(&want))),
-                  "txn %d", i);
+        too_large += part.rest != NULL;
+        small += r == 0 && part.rest == NULL;
         cr_assert(got.len < 800);
-        buf_clear(&got);
-        cr_assert_eq(read_in_slices(&h, &p, buf_bytes(&body), &got), outcome, "txn %d", i);
+        if (part.rest != NULL)
+            r = read_in_slices(&h, &p, part.rest, &got);
+        cr_assert_eq(r, outcome, "txn %d", i);
         cr_assert(bytes_eq(buf_bytes(&got), buf_bytes(&want)), "txn %d", i);
     }
     cr_expect(refused > 20 && too_large > 200 && small > 200);
+    harness_fini(&h);
+}
+
+static struct kv_range *begin_sorted(struct harness *h, int64_t limit, struct buf *out)
+{
+    struct kv_range_request m = {.key = KEY("k"),
+                                 .range_end = KEY("l"),
+                                 .limit = limit,
+                                 .sort_order = KV_SORT_DESCEND,
+                                 .sort_target = KV_BY_MOD};
+    struct kv_range *range;
+
+    cr_assert_eq(kv_range_new(h->kv, &m, &harness_header, &range), 0);
+    buf_clear(out);
+    while (!kv_range_waits(range) && out->len < 100 && kv_range_step(range, 1, out) == 1) {
+    }
+    return range;
+}
+
+Test(kv_response, sorted_ranges_share_one_budget)
+{
+    enum { KEYS = 2000, BUDGET = 100000, READS = 20 };
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    struct kv_range *ranges[READS], *small;
+    size_t waiting = 0;
+    struct harness h;
+
+    harness_init(&h, false);
+    harness_work_in_steps(&h, 0, BUDGET);
+    for (int i = 0; i < KEYS; i++) {
+        char key[16];
+
+        snprintf(key, sizeof(key), "k%d", i);
+        harness_put(&h, key, "v");
+    }
+    for (size_t i = 0; i < READS; i++) {
+        ranges[i] = begin_sorted(&h, 0, &out);
+        waiting += kv_range_waits(ranges[i]);
+        cr_assert_leq(h.kv->sort_budget.bytes, BUDGET);
+    }
+    cr_assert(waiting > 0 && waiting < READS);
+    small = begin_sorted(&h, 1, &out);
+    cr_assert_eq(kv_range_total(small), out.len, "a small limit does not wait");
+    kv_range_free(small);
+    for (size_t i = 0; i + 1 < READS; i++)
+        kv_range_yield(ranges[i]);
+    cr_assert_not(kv_range_waits(ranges[READS - 1]));
+    for (size_t i = 0; i < READS; i++)
+        kv_range_free(ranges[i]);
+    cr_assert_eq(h.kv->sort_budget.bytes, 0);
     harness_fini(&h);
 }

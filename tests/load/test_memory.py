@@ -1,0 +1,80 @@
+"""Requests about very many keys take little memory, and other requests are served while they run."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import large
+from large import MIB, Growth, at_once, key
+from lib import Cluster, expect, pb, until, wire
+
+KEYS = 100_000
+MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE
+RANGE, TXN = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"
+
+
+def within(what, growth, limit_mib):
+    """A sanitizer keeps freed memory, and has much of its own."""
+    with open(f"/proc/{growth.pids[0]}/maps") as maps:
+        is_sanitized = "san.so" in maps.read()
+    expect(f"{what}: {growth.bytes // MIB} MiB more memory", is_sanitized or growth.bytes <= limit_mib * MIB)
+
+
+def keys_of(response):
+    return tuple(record.key for record in pb.RangeResponse.FromString(response).kvs)
+
+
+def has_unapplied_entries(client):
+    status = wire.fields_of(client.call("Maintenance/Status"))
+    return status[5] > status[7]  # raftIndex, raftAppliedIndex
+
+
+def test_sorted_reads_and_ranges_of_writes():
+    with Cluster(1, large.FLAGS) as cluster:
+        member = cluster.start().members[0]
+        client = member.client()
+        large.fill(client, KEYS)
+        with Growth(member) as growth:
+            newest = at_once(client, 40, "KV/Range", large.sorted_range(MOD, limit=1), keys_of)
+            expect("the first key of the newest revision", newest, {(key(KEYS - 2000),)})
+            expect("equal values", at_once(client, 10, "KV/Range", large.sorted_range(VALUE, limit=2), keys_of), {(key(0), key(1))})
+        within("sorted reads with a limit", growth, 16)
+
+        # These clients take the first bytes of their responses, and then stop reading.
+        with Growth(member) as growth, wire.Http2(wire.Endpoint("member", member.address), window=1024) as stalled:
+            requests = [(RANGE, large.sorted_range(MOD))] * 40 + [(TXN, large.txn_of_ranges(100))] * 3
+            streams = [stalled.start(path, request.SerializeToString(), end=True) for path, request in requests]
+            stalled.wait(lambda: all(stream.data for stream in streams))
+            records = client.call("KV/Range", large.sorted_range(MOD), pb.RangeResponse).kvs
+            expect("the order", [record.key for record in records] == sorted(map(key, range(KEYS)), key=lambda k: -(int(k[2:]) // 2000)))
+        within("unread responses", growth, 140)
+
+        with ThreadPoolExecutor(1) as pool:
+            compared = pool.submit(client.call, "KV/Txn", large.txn_of_compares(500), pb.TxnResponse)
+            until("the txn is committed and not applied", lambda: has_unapplied_entries(client), 20, 0)
+            expect("a read during its compares", client.get(key(0), serializable=True)[1] < compared.result().header.revision)
+
+
+def test_writes_pass_a_large_deletion():
+    with Cluster(1, large.FLAGS) as cluster:
+        member = cluster.start().members[0]
+        client = member.client()
+        large.fill(client, 3 * KEYS)
+        with client.watch(key(3 * KEYS - 1)) as events:
+            next(events)
+            with Growth(member) as growth:
+                deleted = client.call("KV/DeleteRange", large.DELETE, pb.DeleteRangeResponse)
+                revision = client.put(key(3 * KEYS - 1), "again").header.revision
+                expect("the keys that are left", client.range(large.PREFIX, prefix=True).count, 1)
+                seen = []
+                while len(seen) < 2:
+                    seen += [(event.type, event.kv.mod_revision, event.kv.version) for event in next(events).events]
+            expect("the deletion", (deleted.deleted, deleted.header.revision), (3 * KEYS, revision - 1))
+            expect("the events", seen, [(1, revision - 1, 0), (0, revision, 1)])
+        within("the deletion", growth, 48)  # The index needs 19 MiB for the deleted versions.
+
+        large.fill(client, KEYS)
+        request = pb.DeleteRangeRequest(**large.ALL, prev_kv=True)
+        previous = client.call("KV/DeleteRange", request, pb.DeleteRangeResponse).prev_kvs
+        expect("prev_kv", [record.key for record in previous] == [*map(key, range(KEYS)), key(3 * KEYS - 1)])
+        member.kill("stored")
+        until("stored is back", member.healthy)
+        expect("after a crash", client.range(large.PREFIX, prefix=True).count, 0)
