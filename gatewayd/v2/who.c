@@ -103,6 +103,8 @@ void v2_identify(struct v2_call *call, void (*next)(struct v2_call *call))
     buf_wipe(&basic);
     if (stamp != NULL)
         take_stamp(call, stamp);
+    else /* A hash is slow, and stored has its own queue for them. */
+        server_request_step_aside(server_request_of(call->req));
 }
 
 /* ---- root ---- */

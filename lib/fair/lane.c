@@ -5,9 +5,9 @@
 
 enum {
     /* A connection's responses then leave in batches, which saves system calls. */
-    QUANTUM_MAX = 128 * LANE_REQUEST_COST,
+    QUANTUM_MAX = 160 * LANE_REQUEST_COST,
     SLOWNESS_MAX = 32, /* A stall must not put its victims deep in debt. */
-    RESERVE_COST_MAX = 32 * LANE_REQUEST_COST,
+    RESERVE_COST_MAX = 64 * LANE_REQUEST_COST,
 };
 #define OVERDUE_NS UINT64_C(1000000000)
 /* Longer than an election. The backend then gets all requests, so that they time out as usual. */

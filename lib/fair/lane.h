@@ -12,7 +12,7 @@
 #include "lib/fair/window.h"
 
 /* Costs are in bytes. A request without any takes the cluster about as long as this many do. */
-enum { LANE_REQUEST_COST = 2048 };
+enum { LANE_REQUEST_COST = 1024 };
 
 struct lane_rules {
     uint64_t window;  /* at first */

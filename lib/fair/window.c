@@ -8,6 +8,9 @@
 enum {
     GROWTH_MAX = 4,   /* per round trip */
     FEW_REQUESTS = 8, /* are no load; also the samples of a probe */
+    /* The first size stays the floor up to this latency. On a host that is short of processors, a
+     * smaller window costs batching and gains little. */
+    FLOOR_TARGETS = 2,
     SQUEEZED_NS_MAX = 130000000,
     TARGETS_PER_PERIOD = 64, /* at least, because a probe costs about one */
     FORGET_NS = 1000000000,
@@ -80,16 +83,23 @@ static void update_base(struct window *w)
 static void end_probe(struct window *w)
 {
     struct window_probe *p = &w->probe;
+    uint64_t fitting; /* the size at which the latency would be the target */
 
     p->number = 0;
     w->late_since_ns = 0;
     w->is_blameless = p->timed == 0 || 3 * p->sum_ns >= p->timed * p->latency_before_ns;
     if (p->timed > 0)
         update_base(w);
-    if (w->is_blameless || p->latency_before_ns <= window_target_ns(w))
+    if (w->is_blameless)
         return;
-    w->size = MIN(w->size, p->used_before * window_target_ns(w) / p->latency_before_ns + 1);
-    w->floor = MIN(w->floor, w->size / 4 + 1);
+    fitting = p->used_before * window_target_ns(w) / p->latency_before_ns + 1;
+    if (fitting >= w->initial / FLOOR_TARGETS) {
+        w->floor = w->initial;
+        w->size = MAX(w->size, w->floor);
+    } else if (p->latency_before_ns > window_target_ns(w)) {
+        w->size = MIN(w->size, fitting);
+        w->floor = MIN(w->floor, w->size / 4 + 1);
+    }
 }
 
 static void continue_probe(struct window *w, const struct window_result *r)
@@ -126,7 +136,7 @@ static void consider_probe(struct window *w, const struct window_result *r, uint
     uint64_t entered_ns = now_ns - r->latency_ns, moment_ns;
     uint64_t used = MAX(w->used + r->cost, r->others_wait ? w->size : 0);
 
-    if (w->latency_ns <= window_target_ns(w))
+    if (w->latency_ns <= (w->floor == w->initial ? FLOOR_TARGETS : 1) * window_target_ns(w))
         w->late_since_ns = 0;
     else if (w->late_since_ns == 0)
         w->late_since_ns = now_ns;
@@ -217,6 +227,8 @@ void window_leave(struct window *w, const struct window_result *r, uint64_t now_
         note_latency(w, r->latency_ns);
     if (w->probe.number != 0) {
         continue_probe(w, r);
+    } else if (!r->others_wait && MAX(r->latency_ns, w->latency_ns) <= WINDOW_SLACK_NS) {
+        w->late_since_ns = 0; /* the usual case */
     } else if (r->latency_ns != 0) {
         resize(w, r);
         consider_probe(w, r, now_ns);

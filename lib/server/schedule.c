@@ -14,29 +14,30 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-enum lane_kind { LANE_WRITES, LANE_GETS, LANE_SCANS, LANE_LOGINS, LANE_COUNT };
+enum lane_kind { LANE_WRITES, LANE_GETS, LANE_SCANS, LANE_LOGINS, LANE_V2_USERS, LANE_COUNT };
 
 enum {
     TICK_MS = 5,
-    TXN_STEP_COST = LANE_REQUEST_COST / 4,
+    TXN_STEP_COST = LANE_REQUEST_COST / 8,
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
 };
 #define SECOND UINT64_C(1000000000)
 #define REQUESTS(n) ((n)*LANE_REQUEST_COST)
 
-/* A first window is some milliseconds of work. After a rush of logins the oldest have given up. */
+/* A first window is about a target latency of work on a small host. After a rush of logins the oldest have given up. */
 static const struct {
     const char *label;
     struct lane_rules rules;
 } kinds[LANE_COUNT] = {
-    [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(640), .reserve = REQUESTS(2)}},
+    [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
     [LANE_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
     [LANE_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
     [LANE_LOGINS] = {"kind=\"login\"",
                      {.window = REQUESTS(4),
                       .reserve = REQUESTS(1) / 2,
                       .overtake_ns = SECOND / 2}},
+    [LANE_V2_USERS] = {"kind=\"v2-user\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
 };
 
 struct schedule {
@@ -87,13 +88,16 @@ static uint64_t cost_of_steps(const struct server_call *call)
 static enum lane_kind kind_of_http(const struct server_request *r)
 {
     struct bytes path = http_req_path(r->http);
+    bool reads = server_request_verb_reads(r);
 
     if (r->protocol != SERVER_V2 || strcmp(r->route, "/v2/keys") != 0)
         return LANE_COUNT;
-    if (!server_request_verb_reads(r))
-        return LANE_WRITES;
-    if (http_query_has(path, "wait", NULL) && !http_query_has(path, "wait", "false"))
+    if (reads && http_query_has(path, "wait", NULL) && !http_query_has(path, "wait", "false"))
         return LANE_COUNT;
+    if (http_req_header(r->http, "authorization").len != 0)
+        return LANE_V2_USERS; /* A proxy cannot tell which of them wait for a password hash. */
+    if (!reads)
+        return LANE_WRITES;
     return http_query_has(path, "recursive", "true") ? LANE_SCANS : LANE_GETS;
 }
 
@@ -327,7 +331,7 @@ void server_put_schedule_metrics(const struct server *server, struct buf *out)
     for (size_t i = 0; i < LANE_COUNT; i++)
         metrics_sample(out, delayed, kinds[i].label, s->delayed[i]);
     metrics_family(out, window, "gauge",
-                   "How much may be in flight; each request counts 2048 bytes more than it has.");
+                   "How much may be in flight; each request counts 1024 bytes more than it has.");
     for (size_t i = 0; i < LANE_COUNT; i++)
         metrics_sample(out, window, kinds[i].label, s->lanes[i].window.size);
 }

@@ -28,7 +28,7 @@
 
 enum { COST = LANE_REQUEST_COST };
 
-static const struct lane_rules rules = {.window = 640 * COST, .reserve = 2 * COST};
+static const struct lane_rules rules = {.window = 1536 * COST, .reserve = 2 * COST};
 
 static uint64_t setting(const char *name, uint64_t otherwise)
 {
