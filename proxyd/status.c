@@ -52,7 +52,8 @@ static struct method_figures *figures_of(struct proxyd *p, const struct server_r
 {
     size_t i = 0;
 
-    while (i + 1 < ARRAY_LEN(http_methods) && strcmp(r->verb, http_methods[i]) != 0)
+    while (i + 1 < ARRAY_LEN(http_methods) &&
+           memcmp(r->verb, http_methods[i], 2) != 0) /* they differ there */
         i++;
     return &p->metrics->by_method[i];
 }

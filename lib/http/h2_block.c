@@ -7,7 +7,11 @@
 #include "lib/http/http_internal.h"
 #include "lib/util/xmalloc.h"
 
-enum { KEEP_BYTES = 2048 }; /* of a known block, and of the buffer for text */
+enum {
+    KEEP_BYTES = 2048, /* of the buffer for text */
+    TABLE_BYTES = 4096,
+    EXPANSION_MAX = 4, /* Huffman codes reach 1.6 */
+};
 
 /* ---- the rules ---- */
 
@@ -92,6 +96,7 @@ static bool take_field(struct h2_block *b, bool is_request, struct bytes name, s
 struct collection {
     struct h2_decoder *d;
     size_t count, bytes;
+    size_t text_max; /* more comes only of a large field that is repeated to fill our memory */
 };
 
 /* In the text, the two lengths come before each field. */
@@ -101,6 +106,8 @@ static void collect(void *user, struct bytes name, struct bytes value)
     const uint32_t lens[] = {(uint32_t)name.len, (uint32_t)value.len};
 
     c->bytes += name.len + value.len + HTTP_HEADER_OVERHEAD;
+    if (c->d->text.len + name.len + value.len > c->text_max + c->count * sizeof(lens))
+        c->bytes = MAX(c->bytes, c->d->bytes_max + 1);
     if (c->bytes > c->d->bytes_max)
         return;
     buf_append(&c->d->text, lens, sizeof(lens));
@@ -164,7 +171,7 @@ static void remember(struct h2_decoder *d, struct bytes encoded, struct h2_block
 
 static struct h2_block *decode_new(struct h2_decoder *d, struct bytes encoded)
 {
-    struct collection c = {.d = d};
+    struct collection c = {.d = d, .text_max = TABLE_BYTES + EXPANSION_MAX * (encoded.len + 256)};
     struct h2_block *block;
 
     if (h2_fields_read(d->fields, encoded, collect, &c) != 0)
@@ -174,7 +181,7 @@ static struct h2_block *decode_new(struct h2_decoder *d, struct bytes encoded)
     buf_trim(&d->text, KEEP_BYTES);
     if (!is_references(encoded))
         forget_known(d);
-    else if (encoded.len != 0 && encoded.len <= H2_KNOWN_BYTES_MAX && c.bytes <= KEEP_BYTES)
+    else if (encoded.len != 0 && encoded.len <= H2_KNOWN_BYTES_MAX && c.bytes <= TABLE_BYTES)
         remember(d, encoded, block);
     return block;
 }

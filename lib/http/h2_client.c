@@ -86,8 +86,8 @@ static void h2c_call(struct http_call *call, const struct http_call_args *args)
     size_t len = http_pieces_len(args->body, args->body_count);
     const struct http_header pseudo[PSEUDO_FIELDS] = {
         {BYTES_LIT(":method"), args->method},
-        {BYTES_LIT(":scheme"), bytes_str(client->transport.ops->scheme)},
-        {BYTES_LIT(":authority"), bytes_str(client->authority)},
+        {BYTES_LIT(":scheme"), h2->scheme},
+        {BYTES_LIT(":authority"), h2->authority},
         {BYTES_LIT(":path"), args->path},
     };
 
@@ -217,6 +217,8 @@ static void h2c_start(struct http_client *client)
 
     client->proto_state = h2;
     h2->client = client;
+    h2->scheme = bytes_str(client->transport.ops->scheme);
+    h2->authority = bytes_str(client->authority);
     list_init(&h2->waiting);
     list_init(&h2->sending);
     h2->bucket_count = BUCKETS_MIN;

@@ -9,6 +9,7 @@
 
 struct h2c {
     struct http_client *client;
+    struct bytes scheme, authority;
     struct buf out;             /* frames that are made, in order */
     struct list waiting;        /* calls without a stream: held, or beyond streams_max */
     struct list sending;        /* streams with data and a window for it */
@@ -30,9 +31,14 @@ struct h2c {
 void h2c_put_frame(struct h2c *h2, uint8_t type, uint8_t flags, uint32_t id, struct bytes payload);
 void h2c_put_number(struct h2c *h2, uint8_t type, uint32_t id, uint32_t number);
 
+static inline struct http_call **h2c_bucket(const struct h2c *h2, uint32_t id)
+{
+    return &h2->buckets[id >> 1 & (h2->bucket_count - 1)];
+}
+
 static inline struct http_call **h2c_slot(const struct h2c *h2, uint32_t id)
 {
-    struct http_call **slot = &h2->buckets[id >> 1 & (h2->bucket_count - 1)];
+    struct http_call **slot = h2c_bucket(h2, id);
 
     while (*slot != NULL && (*slot)->stream_id != id)
         slot = &(*slot)->bucket_next;

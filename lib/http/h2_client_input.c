@@ -49,6 +49,17 @@ static bool suits_call(const struct http_call *call, const struct h2_block *b, b
     return b->status >= (ends ? 200 : 100);
 }
 
+/* Responses mostly come in the order of their requests. A wrong guess does no harm. */
+static void prefetch_next(const struct h2c *h2, uint32_t id)
+{
+    const struct http_call *next = *h2c_bucket(h2, id + 2), *later = *h2c_bucket(h2, id + 4);
+
+    if (later != NULL)
+        http_prefetch(later, offsetof(struct http_call, inline_fields[2]));
+    for (size_t i = 0; next != NULL && i < HTTP_CALL_STATES; i++)
+        http_prefetch(next->state[i].data, next->state[i].len);
+}
+
 static uint32_t on_headers(struct h2c *h2, const struct h2_frame *f)
 {
     struct http_call *call = *h2c_slot(h2, f->id);
@@ -70,6 +81,7 @@ static uint32_t on_headers(struct h2c *h2, const struct h2_frame *f)
     if (call->headers_told) {
         http_call_on_trailers(call);
     } else {
+        prefetch_next(h2, f->id);
         call->length_left = call->head || b->status == 204 || b->status == 304 ? 0 : b->length;
         call->trailer_start = call->field_count;
         http_call_on_headers(call, b->status);

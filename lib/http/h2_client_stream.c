@@ -20,7 +20,7 @@ void h2c_put_number(struct h2c *h2, uint8_t type, uint32_t id, uint32_t number)
 
 static void insert(struct h2c *h2, struct http_call *call)
 {
-    struct http_call **bucket = &h2->buckets[call->stream_id >> 1 & (h2->bucket_count - 1)];
+    struct http_call **bucket = h2c_bucket(h2, call->stream_id);
 
     call->bucket_next = *bucket;
     *bucket = call;

@@ -64,13 +64,32 @@ void h2_encoder_begin(struct h2_encoder *e, bool is_trailers, struct buf *out)
     e->must_reset = false;
 }
 
+/* Fields are short, so a call of memcmp would cost more than the comparison. */
+static inline bool is_same(const uint8_t *a, const uint8_t *b, size_t len)
+{
+    uint64_t x, y, differs = 0;
+
+    if (len < sizeof(x)) {
+        for (size_t i = 0; i < len; i++)
+            differs |= a[i] ^ b[i];
+        return differs == 0;
+    }
+    for (size_t at = 0; at < len && differs == 0; at += sizeof(x)) {
+        memcpy(&x, a + MIN(at, len - sizeof(x)), sizeof(x));
+        memcpy(&y, b + MIN(at, len - sizeof(x)), sizeof(x));
+        differs = x ^ y;
+    }
+    return differs == 0;
+}
+
 static inline bool is_entry(const struct h2_encoder *e, size_t i, const struct http_header *field)
 {
     const struct h2_encoder_entry *entry = &e->entries[i];
     const uint8_t *name = e->text + entry->at;
 
-    return bytes_eq(bytes_of(name + entry->name_len, entry->value_len), field->value) &&
-           bytes_eq(bytes_of(name, entry->name_len), field->name);
+    return entry->name_len == field->name.len && entry->value_len == field->value.len &&
+           is_same(name + entry->name_len, field->value.data, field->value.len) &&
+           is_same(name, field->name.data, field->name.len);
 }
 
 static bool has_password(const struct http_header *field)

@@ -35,6 +35,7 @@ static struct http_call *call_new(struct http_client *client, const struct http_
     if (node != NULL) {
         client->pool_count--;
         call = LIST_ENTRY(node, struct http_call, link);
+        http_prefetch(client->pool.next, offsetof(struct http_call, inline_fields));
     } else {
         call = xmalloc(sizeof(*call));
         call->text = BUF_INIT;
@@ -44,6 +45,7 @@ static struct http_call *call_new(struct http_client *client, const struct http_
     call->client = client;
     call->handler = args->handler;
     call->user = args->user;
+    memcpy(call->state, args->state, sizeof(call->state));
     call->deadline_ms = 0;
     call->stream_id = 0;
     call->status = 0;

@@ -97,6 +97,8 @@ struct http_call_handler {
     void (*on_closed)(void *user, struct http_call *call, int error);
 };
 
+enum { HTTP_CALL_STATES = 3 };
+
 struct http_call_args {
     struct bytes method;
     struct bytes path;
@@ -116,6 +118,8 @@ struct http_call_args {
     uint64_t deadline_ms; /* 0: none */
     const struct http_call_handler *handler; /* borrowed until on_closed */
     void *user;
+    /* Optional: memory that the handler will use. It is prefetched when the response seems near. */
+    struct bytes state[HTTP_CALL_STATES];
 };
 
 /* NULL with errno: the connection is over (ENOTCONN), or ENOBUFS: stream ids used up. */

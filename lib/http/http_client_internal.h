@@ -40,6 +40,7 @@ struct http_call {
     int64_t send_window;
     uint64_t length_left;       /* of the response's content-length; UINT64_MAX: it has none */
     struct h2_block *blocks[2]; /* of the headers and the trailers; one reference each */
+    struct bytes state[HTTP_CALL_STATES];
     struct http_call *bucket_next;
     struct list queue_link; /* while it waits for a stream, or has data to send */
 

@@ -459,6 +459,8 @@ bool http_conn_can_send_now(const struct http_conn *conn)
 
 void http_conn_send_now(struct http_conn *conn)
 {
+    if (conn->server->handler->on_flush != NULL)
+        conn->server->handler->on_flush(conn->server->user);
     if (conn_send(conn) < 0)
         http_conn_doom(conn);
 }
@@ -513,6 +515,8 @@ void http_conn_drain(struct http_conn *conn)
         return;
     conn->draining = true;
     http_steer_release(conn);
+    while (!list_empty(&conn->intake.waiting)) /* Their clients can go elsewhere at once. */
+        http_req_refuse_body(LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link));
     if (conn->proto != NULL && conn->proto->drain != NULL && !conn->lingering)
         conn->proto->drain(conn);
 }

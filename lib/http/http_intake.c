@@ -8,7 +8,8 @@
  *
  * What a client may send before it is asked to wait is the window of a new stream. That is tight on a
  * connection whose bodies wait. It is wide on a few connections with large bodies, which saves them a
- * round trip. If too much arrives all the same, the connections that hold a lot are refused.
+ * round trip. If too much arrives all the same, the connections that hold a lot are not read while
+ * complete requests can still make room, and are refused after that.
  */
 #include "lib/http/http_internal.h"
 
@@ -38,14 +39,24 @@ bool http_intake_refuses_request(const struct http_conn *conn)
     return exceeds(conn->server->counters.requests + 1, max, conn->req_count < max / 2048);
 }
 
+bool http_intake_is_heavy(const struct http_conn *conn)
+{
+    return conn->intake.buffered > conn->server->limits.buffered_bytes_max / 1024;
+}
+
+bool http_intake_is_full(const struct http_server *server)
+{
+    return server->counters.buffered_bytes > server->limits.buffered_bytes_max / 8 * 7 &&
+           server->intake.complete != 0;
+}
+
 bool http_intake_refuses_data(const struct http_req *req, size_t len)
 {
     const struct http_conn *conn = req->conn;
     size_t max = conn->server->limits.buffered_bytes_max;
 
     return exceeds(conn->server->counters.buffered_bytes + len, max,
-                   req->intake == HTTP_INTAKE_ADMITTED ||
-                       conn->intake.buffered + len <= max / 1024);
+                   req->intake == HTTP_INTAKE_ADMITTED || !http_intake_is_heavy(conn));
 }
 
 /* ---- windows ---- */
@@ -99,6 +110,8 @@ static void count(struct http_req *req, size_t sign)
         own->small += bytes;
     if (req->intake == HTTP_INTAKE_ADMITTED)
         own->arriving += bytes;
+    else
+        req->conn->server->intake.complete += bytes;
 }
 
 /* The only function that changes a request's state and charge. */
@@ -124,7 +137,7 @@ static void move(struct http_req *req, enum http_intake state, size_t charged)
     } else if (state != HTTP_INTAKE_NONE) {
         count(req, 1);
     }
-    if (!list_empty(&server->intake.waiting)) {
+    if (!list_empty(&server->intake.waiting) || !list_empty(&server->paused)) {
         server->intake.has_changed = true;
         loop_hook_arm(server->flush);
     }
@@ -250,13 +263,14 @@ static void check_body(struct http_req *req, uint64_t now_ms)
 
     if (req->intake == HTTP_INTAKE_COMPLETE && now_ms >= since_ms + STALE_MS)
         http_intake_release(req);
+    since_ms = MAX(since_ms, conn->intake.paused_ms);
     if (req->body_complete || req->intake == HTTP_INTAKE_WAITING)
         return;
     if (req->intake == HTTP_INTAKE_ADMITTED && !req->answered && !has_room(conn->server, false) &&
         now_ms >= MAX(since_ms, conn->read_ms) + STALE_MS) {
         conn->server->counters.timeouts++;
         http_conn_report(conn, HTTP_LIMIT_BODY_TIME, STALE_MS);
-        http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
+        http_req_refuse_body(req);
     } else if (ms_max == 0 || now_ms < since_ms + ms_max) {
         return;
     } else if (req->seen && req->mode == HTTP_BODY_BUFFER && !req->discard) {
@@ -270,6 +284,11 @@ static void check_body(struct http_req *req, uint64_t now_ms)
 
 void http_intake_tick(struct http_conn *conn, uint64_t now_ms)
 {
+    if (conn->intake.is_paused) { /* Its silence is ours. */
+        conn->intake.paused_ms = conn->read_ms = now_ms;
+        if (conn->awaits_headers && conn->deadline_ms != 0)
+            conn->deadline_ms = now_ms + conn->server->limits.header_ms_max;
+    }
     LIST_FOREACH(it, &conn->reqs)
         check_body(LIST_ENTRY(it, struct http_req, link), now_ms);
     if (!list_empty(&conn->intake.waiting))

@@ -132,6 +132,15 @@ struct http_chunk *http_chunk_new_shared(struct http_blocks *b, struct shared_by
 size_t http_pieces_len(const struct bytes *pieces, size_t count);
 void http_pieces_copy(uint8_t *to, const struct bytes *pieces, size_t count);
 
+/* With thousands of requests in flight, the state of the next one is rarely in the CPU cache. */
+static inline void http_prefetch(const void *data, size_t len)
+{
+    for (size_t at = 0; at < len + 63; at += 64) {
+        __builtin_prefetch((const char *)data + at, 1);
+        __asm__ volatile(""); /* or gcc drops the loop as one without effect */
+    }
+}
+
 /* Appends all nodes of `from` to `to`. */
 static inline void http_list_move(struct list *to, struct list *from)
 {
@@ -277,12 +286,14 @@ struct http_conn_intake {
     size_t admitted, small, arriving; /* the last two are parts of the first */
     uint32_t window_bytes;            /* of a new HTTP/2 stream */
     uint64_t window_ms;               /* when that was last needed */
+    uint64_t paused_ms;               /* when the connection was last seen paused */
+    bool is_paused;
 };
 
 struct http_conn {
     struct list link;        /* server->conns */
     struct list dirty_link;  /* server->dirty */
-    struct list unread_link; /* server->unread */
+    struct list unread_link; /* server->unread or paused */
     struct http_server *server;
     struct transport transport;
     struct loop_io *io;
@@ -343,11 +354,12 @@ struct http_server {
     struct list conns;
     struct list dirty;
     struct list unread; /* connections with input that waits for its turn */
+    struct list paused; /* likewise, for room */
     struct loop_hook *flush, *read_on;
     uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
     struct {
-        size_t admitted;     /* bytes */
-        struct list waiting; /* connections */
+        size_t admitted, complete; /* bytes */
+        struct list waiting;       /* connections */
         bool has_changed;
         struct http_conn *wide[HTTP_WIDE_CONNS];
     } intake;
@@ -390,6 +402,8 @@ void http_intake_conn_init(struct http_conn *conn);
 void http_intake_conn_fini(struct http_conn *conn);
 bool http_intake_refuses_request(const struct http_conn *conn);
 bool http_intake_refuses_data(const struct http_req *req, size_t len);
+bool http_intake_is_full(const struct http_server *server); /* and will have room again */
+bool http_intake_is_heavy(const struct http_conn *conn);
 /* After each piece of a body but the last. `left` is UINT64_MAX if it is not known. */
 void http_intake_ask(struct http_req *req, uint64_t left);
 void http_intake_complete(struct http_req *req);
@@ -446,6 +460,8 @@ void http_req_drop_queue(struct http_req *req);
 void http_req_pool_free(struct http_server *server);
 /* An answer of this library's own, instead of the handler's. why: for the client; may be NULL. */
 void http_req_refuse(struct http_req *req, int status, const char *why);
+/* Drops an incomplete body, and tells the client that nothing was processed. */
+void http_req_refuse_body(struct http_req *req);
 /* "content-length" and the like: fields the library writes. */
 bool http_header_is_ours(struct bytes name);
 struct http_header *http_req_copy_headers(struct http_req *req, const struct http_header *headers,

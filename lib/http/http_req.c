@@ -23,6 +23,8 @@ struct http_req *http_req_new(struct http_conn *conn, enum http_version version)
     if (node != NULL) {
         server->req_pool_count--;
         req = LIST_ENTRY(node, struct http_req, link);
+        http_prefetch(server->req_pool.next, sizeof(*req));
+        http_prefetch(req->body.data, 1);
     } else {
         req = xmalloc(sizeof(*req));
         req->text = req->body = BUF_INIT;
@@ -30,6 +32,7 @@ struct http_req *http_req_new(struct http_conn *conn, enum http_version version)
     }
     if (req->room == NULL)
         req->room = xmalloc(sizeof(*req->room));
+    http_prefetch(req->room->arena, HTTP_REQ_ARENA_BYTES / 2);
     req->conn = conn;
     req->user = NULL;
     req->method = req->path = req->authority = BYTES_EMPTY;
@@ -270,6 +273,15 @@ static void body_append(struct http_req *req, const uint8_t *data, size_t len)
     req->conn->intake.buffered += len;
 }
 
+void http_req_refuse_body(struct http_req *req)
+{
+    body_drop(req);
+    if (req->version == HTTP_VERSION_2)
+        http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
+    else
+        http_req_refuse(req, 503, NULL);
+}
+
 void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len)
 {
     struct http_server *server = req->conn->server;
@@ -290,13 +302,8 @@ void http_req_on_data(struct http_req *req, const uint8_t *data, size_t len)
         return;
     }
     if (http_intake_refuses_data(req, len)) {
-        body_drop(req);
-        req->discard = true;
         http_conn_report(req->conn, HTTP_LIMIT_BUFFERED_BYTES, server->limits.buffered_bytes_max);
-        if (req->version == HTTP_VERSION_2)
-            http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
-        else
-            http_req_refuse(req, 503, NULL);
+        http_req_refuse_body(req);
         return;
     }
     body_append(req, data, len);
@@ -340,6 +347,11 @@ void *http_req_user(const struct http_req *req)
 void *http_req_memory(struct http_req *req, size_t len)
 {
     return memset(http_req_alloc(req, len), 0, len);
+}
+
+struct bytes http_req_extent(const struct http_req *req)
+{
+    return bytes_of(req, sizeof(*req));
 }
 
 int http_req_status(const struct http_req *req)

@@ -185,6 +185,7 @@ void http_req_set_user(struct http_req *req, void *user); /* NULL at first */
 void *http_req_user(const struct http_req *req);
 /* Zeroed memory that lives as long as the request, until on_closed has returned. */
 void *http_req_memory(struct http_req *req, size_t len);
+struct bytes http_req_extent(const struct http_req *req); /* for http_call_args.state */
 /* An answer that has begun goes on only much later: what came with the request, and
  * http_req_memory, is let go as far as that can be done. Method, path and headers are empty then. */
 void http_req_park(struct http_req *req);

@@ -8,7 +8,7 @@
 enum {
     TURN_NS = 2000000,
     LIGHT_READ_BYTES = 1024,
-    LIGHT_WRITE_BYTES = 16 * 1024,
+    LIGHT_WRITE_BYTES = 64 * 1024,
     FULL_READ_BYTES = HTTP_READ_BYTES / 2, /* TLS does not fill the buffer */
 };
 
@@ -32,8 +32,14 @@ static void queue(struct http_conn *conn)
 static void read_once(struct http_conn *conn)
 {
     uint64_t start_ns = conn->is_busy ? loop_clock_ns() : 0;
-    size_t n = http_conn_read(conn);
+    size_t n;
 
+    conn->intake.is_paused = http_intake_is_heavy(conn) && http_intake_is_full(conn->server);
+    if (conn->intake.is_paused) {
+        list_push_back(&conn->server->paused, &conn->unread_link);
+        return;
+    }
+    n = http_conn_read(conn);
     if (start_ns != 0)
         *read_ns(conn->server) += loop_clock_ns() - start_ns;
     conn->is_busy = n > LIGHT_READ_BYTES;
@@ -61,6 +67,7 @@ void http_turns_read_on(void *user)
         struct http_conn *conn =
             LIST_ENTRY(list_pop_front(&server->unread), struct http_conn, unread_link);
 
+        conn->intake.is_paused = false;
         if (http_conn_wants_input(conn))
             read_once(conn);
         if (list_empty(&conn->unread_link))
@@ -99,15 +106,24 @@ static void write_dirty(struct http_server *server)
     http_list_move(&server->dirty, &later);
 }
 
+static void use_room(struct http_server *server)
+{
+    http_intake_admit_waiting(server);
+    if (list_empty(&server->paused) || http_intake_is_full(server))
+        return;
+    http_list_move(&server->unread, &server->paused);
+    loop_hook_arm(server->read_on);
+}
+
 void http_turns_flush(void *user)
 {
     struct http_server *server = user;
 
-    http_intake_admit_waiting(server);
+    use_room(server);
     if (list_empty(&server->dirty))
         return;
     if (server->handler->on_flush != NULL)
         server->handler->on_flush(server->user);
     write_dirty(server);
-    http_intake_admit_waiting(server); /* before new requests take what has been freed */
+    use_room(server); /* before new requests take what has been freed */
 }

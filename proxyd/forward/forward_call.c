@@ -17,6 +17,9 @@
 #include "proxyd/upstream/peek.h"
 #include "proxyd/upstream/registration.h"
 
+/* A small call, its forwarding and its response lie one after another in the request's memory. */
+enum { HOT_BYTES = 768 };
+
 struct forward_call {
     struct attempts attempts;
     struct server_call *call;
@@ -361,21 +364,23 @@ static bool send_to_member(struct attempts *a)
     grpc_put_prefix(prefix, f->request.len);
     prefix[0] = f->call->is_compressed && !lists_proxies(f);
     fields = forward_fields_of_call(a->p, f->call);
-    f->upstream =
-        http_call_start(endpoint_client_for(a->at, traffic_of_call(f->method, f->request)),
-                        &(struct http_call_args){
-                            .method = BYTES_LIT("POST"),
-                            .path = bytes_str(f->method->path),
-                            .headers = fields.list,
-                            .header_count = fields.count,
-                            .body = body,
-                            .body_count = f->request.len != 0 ? 2 : 1,
-                            .paced = true,
-                            .secret = (f->method->flags & METHOD_SECRET) != 0,
-                            .repeatable = reads(f),
-                            .handler = &handler,
-                            .user = f,
-                        });
+    f->upstream = http_call_start(
+        endpoint_client_for(a->at, traffic_of_call(f->method, f->request)),
+        &(struct http_call_args){
+            .method = BYTES_LIT("POST"),
+            .path = bytes_str(f->method->path),
+            .headers = fields.list,
+            .header_count = fields.count,
+            .body = body,
+            .body_count = f->request.len != 0 ? 2 : 1,
+            .paced = true,
+            .secret = (f->method->flags & METHOD_SECRET) != 0,
+            .repeatable = reads(f),
+            .handler = &handler,
+            .user = f,
+            .state = {bytes_of(f->call, HOT_BYTES), bytes_of(a->request, sizeof(*a->request)),
+                      http_req_extent(a->request->http)},
+        });
     return f->upstream != NULL;
 }
 

@@ -23,8 +23,9 @@
 
 /* ---- which fields pass ---- */
 
-static bool is_in(struct bytes name, const struct bytes *names, size_t count)
+static inline bool is_in(struct bytes name, const struct bytes *names, size_t count)
 {
+#pragma GCC unroll 16 /* the names then become constants */
     for (size_t i = 0; i < count; i++)
         if (name.len == names[i].len && memcmp(name.data, names[i].data, name.len) == 0)
             return true;
@@ -69,6 +70,8 @@ static bool list_has(struct bytes list, struct bytes name)
 /* Appends the values of all fields of this name, each followed by ", ". */
 static void join_values(struct buf *out, const struct http_req *req, struct bytes name)
 {
+    if (http_req_header_named(req, name).data == NULL)
+        return;
     for (size_t i = 0; i < http_req_header_count(req); i++) {
         struct http_header h = http_req_header_at(req, i);
 
@@ -81,11 +84,11 @@ static void join_values(struct buf *out, const struct http_req *req, struct byte
 
 /* ---- the list ---- */
 
-static void add(struct proxyd *p, struct bytes name, struct bytes value)
+static inline void add(struct proxyd *p, struct bytes name, struct bytes value)
 {
-    const struct http_header field = {name, value};
-
-    buf_append(&p->fields, &field, sizeof(field));
+    *(struct http_header *)(void *)buf_reserve(&p->fields, sizeof(struct http_header)) =
+        (struct http_header){name, value};
+    p->fields.len += sizeof(struct http_header);
 }
 
 static struct forward_fields fields_of(const struct proxyd *p)

@@ -262,6 +262,13 @@ static const struct bad_row bad_rows[] = {
     {"reset of an idle stream", F_RST, 0, 7, "\0\0\0\x08", 4, 1},
     {"reset of 3 bytes", F_RST, 0, 1, "\0\0\x08", 3, 6},
     {"padding longer than the frame", F_HEADERS, END_HEADERS | 8, 1, "\xff\x82", 2, 1},
+    {"push enabled with 2", F_SETTINGS, 0, 0, "\0\x02\0\0\0\2", 6, 1},
+    {"a frame size of 0", F_SETTINGS, 0, 0, "\0\x05\0\0\0\0", 6, 1},
+    {"33 settings", F_SETTINGS, 0, 0, (const char[198]){0}, 198, 11},
+    {"window update of an idle stream", F_WINDOW, 0, 9, "\0\0\0\1", 4, 1},
+    {"ping on a stream", F_PING, 0, 1, "12345678", 8, 1},
+    {"goaway of 4 bytes", F_GOAWAY, 0, 0, "1234", 4, 6},
+    {"priority of 4 bytes", 2, 0, 1, "1234", 4, 6},
     {"push from a client", 5, END_HEADERS, 1, "\0\0\0\2\x82", 5, 1},
 };
 
@@ -860,7 +867,7 @@ Test(http2, a_full_socket_delays_neither_input_nor_eviction)
 }
 
 /* One large field into the dynamic table, then referred to again and again. */
-Test(http2, hpack_bomb)
+static void check_bomb(int references)
 {
     struct fixture f;
     struct frame fr;
@@ -874,7 +881,7 @@ Test(http2, hpack_bomb)
     put_start(&b);
     put_block(&block, "/ok");
     put_literal(&block, 0x40, "bomb", value);
-    for (int i = 0; i < 10000; i++)
+    for (int i = 0; i < references; i++)
         buf_append_u8(&block, 0x80 | 62);
     put_frame(&b, F_HEADERS, END_HEADERS | END_STREAM, 1, block.data, block.len);
     put_request(&b, 3, "/ok", END_STREAM);
@@ -883,6 +890,12 @@ Test(http2, hpack_bomb)
     cr_expect_str_eq(fx_events(&f), "H/ok R/ok C/ok ", "only the second reached the handler");
     cr_expect_eq(data_len(&f, 3), 3);
     fx_fini(&f);
+}
+
+Test(http2, hpack_bomb)
+{
+    check_bomb(10000);
+    check_bomb(10); /* below header_bytes_max */
 }
 
 /* A block as long as it likes. */
@@ -944,6 +957,48 @@ Test(http2, continuation_flood)
     cr_expect(f.closed);
     cr_expect_eq(f.open_count, 0);
     fx_fini(&f);
+}
+
+Test(http2, floods_of_acknowledged_frames)
+{
+    struct http_limits limits = http_limits_default;
+
+    limits.ping_ms_min = 0;
+    for (unsigned int type = F_SETTINGS; type <= F_PING; type += F_PING - F_SETTINGS) {
+        struct fixture f;
+        struct frame fr;
+        CLEANUP(buf_fini) struct buf b = BUF_INIT;
+
+        fx_init_with(&f, &limits);
+        put_start(&b);
+        for (int i = 0; i < 3000; i++)
+            put_frame(&b, type, 0, 0, "12345678", type == F_PING ? 8 : 0);
+        send_buf(&f, &b);
+        cr_assert(find_frame(&f, F_GOAWAY, 0, &fr));
+        cr_expect_eq(u32_at(fr.payload, 4), HTTP_RESET_ENHANCE_YOUR_CALM);
+        fx_fini(&f);
+    }
+}
+
+Test(http2, a_body_must_have_its_content_length)
+{
+    for (size_t len = 0; len <= 6; len++) {
+        struct fixture f;
+        struct frame fr;
+        CLEANUP(buf_fini) struct buf b = BUF_INIT, block = BUF_INIT;
+
+        fx_init(&f);
+        put_start(&b);
+        put_block(&block, "/echo");
+        put_literal(&block, 0, "content-length", "5");
+        put_frame(&b, F_HEADERS, END_HEADERS | (len == 0), 1, block.data, block.len);
+        if (len != 0)
+            put_frame(&b, F_DATA, END_STREAM, 1, "123456", len);
+        send_buf(&f, &b);
+        cr_expect_eq(find_frame(&f, F_RST, 1, &fr), len != 5, "%zu", len);
+        cr_expect_eq(fx_count(fx_events(&f), "R/echo"), len == 5, "%zu", len);
+        fx_fini(&f);
+    }
 }
 
 Test(http2, ping_is_answered)

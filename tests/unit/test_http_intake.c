@@ -135,7 +135,7 @@ static void turn(struct world *w, uint64_t wait_ms)
 
         while ((n = recv(c->fd, data, sizeof(data), 0)) > 0)
             cr_assert_eq(nghttp2_session_mem_recv(c->session, data, (size_t)n), n);
-        if (n == 0 || nghttp2_session_send(c->session) != 0)
+        if ((n == 0 && c->open != 0) || nghttp2_session_send(c->session) != 0)
             cr_assert_fail("a connection has ended");
     }
     loop_run_once(w->f.loop, wait_ms);
@@ -295,6 +295,10 @@ Test(http_intake, others_get_in_while_a_flood_waits)
     cr_expect_eq(small.echoed, small.size);
     cr_expect_eq(large.echoed, large.size);
     cr_expect_eq(w.f.held_count, held);
+    http_server_drain(w.f.server, 60000, NULL, NULL);
+    settle(&w);
+    cr_expect_eq(flooder->open, held);
+    cr_expect_eq(uploads[ARRAY_LEN(uploads) - 1].error, HTTP_RESET_REFUSED_STREAM);
     world_fini(&w);
 }
 
@@ -389,6 +393,27 @@ Test(http_intake, only_a_heavy_connection_is_refused)
         cr_expect_eq(u.echoed, u.size);
         world_fini(&w);
     }
+}
+
+Test(http_intake, bodies_that_fit_their_windows_wait_unread)
+{
+    enum { COUNT = 400, ROOM = 2 * MB };
+    static struct upload uploads[COUNT];
+    struct http_limits limits = with_room(ROOM);
+    struct world w;
+
+    world_init(&w, &limits);
+    for (size_t i = 0; i < CLIENTS_MAX; i++)
+        connect_client(&w);
+    for (size_t i = 0; i < COUNT; i++)
+        start(&w.clients[i % CLIENTS_MAX], &uploads[i], "/hold", 15000, BY_PREFIX);
+    for (size_t answered = 0; answered < COUNT; answered += answer_held(&w.f, 30)) {
+        settle(&w);
+        cr_assert(w.f.held_count != 0, "stuck after %zu", answered);
+    }
+    cr_expect_gt(w.buffered_max, ROOM / 8 * 7);
+    cr_expect_eq(w.f.limit_hits[HTTP_LIMIT_BUFFERED_BYTES], 0);
+    world_fini(&w);
 }
 
 Test(http_intake, http1_bodies_wait_unread)
