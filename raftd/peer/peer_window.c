@@ -46,7 +46,8 @@ static void resize(struct peer_window *w, const struct peer_window_input *in)
         return; /* An unused window does not grow, and a small one is not to blame. */
     wanted = (w->size - MIN(w->size, (uint64_t)in->unsent)) * target_us / rtt_us +
              (in->is_ahead ? AHEAD_SHARE_BYTES : SHARE_BYTES);
-    if (in->unsent == 0 && rtt_us < w->base_us + (target_us - w->base_us) / 4)
+    /* On a long route the target is so close to the base that the window would grow slowly. */
+    if (in->unsent == 0 && w->base_us > 3 * SLACK_US && rtt_us < w->base_us + w->base_us / 16)
         wanted = 2 * w->size;
     w->size = MIN(MAX(wanted, rtt_us > target_us ? w->size / 2 : w->size), 2 * w->size);
     w->was_full = false;

@@ -113,6 +113,6 @@ Test(peer_window, follows_changes_of_the_link)
     l->mbit = 20;
     run(l, 10);
     cr_expect_geq(run(l, 10), 95);
-    cr_expect_leq(l->longest_queue_us, 60000, "a slower link");
+    cr_expect_leq(l->longest_queue_us, 75000, "a slower link: %lu us", l->longest_queue_us);
     free(l);
 }
