@@ -145,7 +145,8 @@ def test_flooder_hides_nobody():
     """The requests end together, and the light client's is the last."""
     body = b'{"key":"YQ=="}'
     request = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
-    with Cluster(1, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster, contextlib.ExitStack() as stack:
+    flags = [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=14"]
+    with Cluster(1, flags, disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member = cluster.members[0]
         host, _, port = member.address.rpartition(":")
         member.disk.hang()
@@ -164,3 +165,9 @@ def test_flooder_hides_nobody():
         flooder = [line for line in lines(member) if line["client"] == "127.0.0.2"]
         expect(f"{len(flooder)} lines of the flooder in {seconds} s", 1 <= len(flooder) <= 3 * seconds)
         expect("the others are counted", any(line["others"] for line in lines(member)))
+
+        def add_user():
+            with member.client() as client:
+                error_of(client.call, "Auth/UserAdd", pb.AuthUserAddRequest(name="u", password="hidden"), timeout=HOLD_S)
+        explained(member, "execute", add_user, stuck=True)  # It waits for the hash.
+        expect("the password is logged", "hidden" in member.log(), False)
