@@ -6,8 +6,8 @@
 set -uo pipefail
 here=$(dirname "${BASH_SOURCE[0]}")
 
-# Each section with its minutes on two cores.
-main=(one-member:10 three-members:6 large-values:6 maintenance:2 kubernetes:5 proxy:2 one-client:6 builds:8)
+# Each section with its approximate minutes on two cores.
+main=(one-member:11 three-members:6 large-values:6 maintenance:2 kubernetes:5 proxy:2 one-client:6 builds:7)
 rest=(large-store:5 more-rows:9 more-one-client:15 redis:4 idle:2 failover:3 degradation:8 jobs:12 starts:5 console:2)
 
 usage() {

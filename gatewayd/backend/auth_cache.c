@@ -263,6 +263,19 @@ static void make_key(struct auth_cache *c, const struct proto_auth_claim *claim)
                                      });
 }
 
+const struct auth_stamp *auth_cache_peek(struct auth_cache *c, const struct proto_auth_claim *claim)
+{
+    const struct auth_entry *e;
+
+    make_key(c, claim);
+    buf_append_u8(&c->key, MEMBER_SERVES_NOTHING); /* as for a call with full service */
+    e = hmap_get(&c->by_hash, hash_of(buf_bytes(&c->key)));
+    if (e != NULL && !bytes_eq(buf_bytes(&e->key), buf_bytes(&c->key)))
+        e = NULL;
+    buf_wipe(&c->key);
+    return e != NULL ? e->stamp : NULL;
+}
+
 struct auth_stamp *auth_cache_find(struct auth_cache *c, const struct proto_auth_claim *claim,
                                    const struct server_request *r, struct auth_waiter *w)
 {

@@ -44,6 +44,9 @@ void auth_cache_free(struct auth_cache *c); /* nobody waits; NULL is fine */
  * stored has to check is recorded as a login of `r`. */
 struct auth_stamp *auth_cache_find(struct auth_cache *c, const struct proto_auth_claim *claim,
                                    const struct server_request *r, struct auth_waiter *w);
+/* The last answer, however old, or NULL. Borrowed, and good only for naming the user in a log. */
+const struct auth_stamp *auth_cache_peek(struct auth_cache *c,
+                                         const struct proto_auth_claim *claim);
 void auth_cache_cancel(struct auth_waiter *w); /* done does not come; harmless when it came */
 void auth_cache_clear(struct auth_cache *c);   /* auth changed */
 

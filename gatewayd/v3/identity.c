@@ -119,6 +119,16 @@ static void resolve(struct grpc_call *call, void (*done)(struct grpc_call *call,
     }
 }
 
+void grpc_auth_recall_user(struct grpc_call *call)
+{
+    const struct auth_stamp *stamp;
+    struct proto_auth_claim claim;
+
+    if (claim_of(call, &claim) && (stamp = auth_cache_peek(call->gw->auth_cache, &claim)) != NULL)
+        server_request_set_user(call->base.request,
+                                proto_stamp_user(bytes_of(stamp->data, stamp->len)));
+}
+
 void grpc_auth_resolve_v2(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome))
 {
     CLEANUP(buf_fini) struct buf basic = BUF_INIT;

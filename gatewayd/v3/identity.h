@@ -26,6 +26,8 @@ void grpc_auth_half_close(struct grpc_call *call);
 /* Looks the caller of such a stream up again, and then calls on_refreshed. If a message waits for a
  * lookup already, that message follows instead. */
 void grpc_auth_refresh(struct grpc_call *call);
+/* Names the user of a call that has ended before it ran, if its credentials were verified before. */
+void grpc_auth_recall_user(struct grpc_call *call);
 void grpc_auth_end(struct grpc_call *call); /* the call dies */
 
 /* Looks up a user of the v2 API, named by "Basic ..." in place of a token or by a certificate, and

@@ -9,7 +9,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Failure, error_of, expect, pb, until
+from lib import Cluster, Failure, error_of, expect, pb, until, wire
 
 HOLD_S = 0.3  # for which a fault holds a request
 FLAGS = ["--warning-unary-request-duration=100ms", "--enable-v2"]
@@ -117,6 +117,22 @@ def test_one_member():
                                                        success=[{"request_put": {"key": b"j", "value": b"hidden"}}]))
             line = explained(member, "wal", held(*disks(member), put))
             expect("the user and the written key", (line["user"], line["key"]), ('"root"', '"j"'))
+
+            with wire.Http2(member.endpoint()) as flooder:
+                def put_large(key):
+                    return flooder.start(wire.PUT, wire.msg((1, key), (2, b"hidden" * 12_000)), {"token": client.token}, end=True)
+
+                def give_up():
+                    call = put_large("k")
+                    time.sleep(HOLD_S)
+                    flooder.cancel(call)
+                member.disk.hang()
+                flood = [put_large("flood") for _ in range(100)]
+                until("writes wait", lambda: member.metric('conclave_requests_waiting{kind="write"}'))
+                line = explained(member, "queued", give_up, stuck=True)
+                member.disk.heal()
+                flooder.finish(flood[-1])
+            expect("a request that never had its turn", (line["user"], line["key"]), ('"root"', '"k"'))
             expect("secrets in the log", re.findall(f"hidden|secret|{re.escape(client.token)}", member.log()), [])
 
 
