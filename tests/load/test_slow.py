@@ -87,7 +87,7 @@ def json_put(member, key, **settings):
 
 
 def test_one_member():
-    with Cluster(1, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster:
+    with Cluster(1, [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=4"], disks=True).start() as cluster:
         member = cluster.members[0]
         line = explained(member, "wal", held(*disks(member), json_put(member, b'a "b"\n\xff\\' + b"c" * 300)))
         expect("the stages", list(line["stages"]), WRITE)
