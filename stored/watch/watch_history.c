@@ -25,7 +25,7 @@ enum {
     COHORT_BYTES_MAX = 4 << 20, /* above it, fewer watchers at a time */
     SLICE_RECORDS = 2000,       /* looked at in one slice */
     KEY_PLACES = 256,
-    RANGE_KEYS_MAX = 512, /* looked up in the index instead of reading the log, */
+    RANGE_KEYS_MAX = 16384, /* looked up in the index, in the time of one slice of the log, */
     RANGE_PLACES_MAX = 4096,
     RANGE_REVISIONS_MIN = 512, /* when the log is longer than this */
 };

@@ -937,6 +937,29 @@ Test(watch, many_revisions_at_once)
     end_world(w);
 }
 
+/* If each of many such watchers read all of the log, they would fall further behind. */
+Test(watch, a_watcher_of_a_thousand_keys_catches_up_from_the_index)
+{
+    enum { OWN = 1000, OTHERS = 5000 };
+    struct world *w = small_world();
+    char key[16];
+
+    w->counting = true;
+    for (unsigned int i = 0; i < OWN + OTHERS; i++) {
+        snprintf(key, sizeof(key), "%c%05u", i < OWN ? 'n' : 'p', i);
+        cr_assert_eq(harness_put(&w->h, key, "v"), OUT_OK);
+    }
+    w->revision = OWN + OTHERS + 1;
+    cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0);
+    watch_log_attach(w->log, w->h.kv); /* memory is empty */
+    create_as(w, 0, &(struct client){.key = "n", .range_end = "o", .start = OWN + 1});
+    cr_assert(w->clients[0].behind);
+    cr_assert_geq(watch_hub_work(w->hub, 0, 0), 0);
+    cr_assert(!w->clients[0].behind, "one slice is enough");
+    cr_assert_eq(w->clients[0].got, 1);
+    end_world(w);
+}
+
 /* One revision that no message can hold goes in parts, and arrives whole. */
 Test(watch, one_very_large_revision)
 {
