@@ -129,7 +129,7 @@ value-cache-bytes: 33554432
 checkpoint-interval: 5m0s
 
 # Write a checkpoint early after this many entries or key versions, or after a tenth of the number
-# of keys if that is more.
+# of keys if that is more. Each 512 bytes of values count as a version.
 # A reload applies changes.
 checkpoint-entries: 500000
 

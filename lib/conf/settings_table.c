@@ -471,8 +471,8 @@ const struct setting_def setting_defs[] = {
      .help = "A change of leader does not reset the TTL of leases."},
     {.name = "compaction-batch-limit", .type = SETTING_INT, .def = "1000", .daemons = FOR_STORED,
      .reloadable = true, .series = "3.6-", .group = "Features",
-     .help = "Maximum number of revisions that a compaction deletes in one batch. 0 selects the "
-             "default.", .zero_is_default = true},
+     .help = "Maximum number of revisions that a compaction deletes in one batch, for each million "
+             "keys. 0 selects the default.", .zero_is_default = true},
     {.name = "compaction-sleep-interval", .type = SETTING_DURATION, .def = "10ms",
      .daemons = FOR_STORED, .reloadable = true, .series = "3.6-", .group = "Features",
      .help = "Pause between the batches of a compaction. 0 selects the default.",
@@ -664,7 +664,7 @@ const struct setting_def setting_defs[] = {
     {.name = "checkpoint-entries", .type = SETTING_UINT, .def = "500000", .daemons = FOR_STORED,
      .reloadable = true, .series = "", .group = "Conclave",
      .help = "Write a checkpoint early after this many entries or key versions, or after a tenth "
-             "of the number of keys if that is more.", .in_sample = true},
+             "of the number of keys if that is more. Each 512 bytes of values count as a version.", .in_sample = true},
     {.name = "scrub-interval", .type = SETTING_DURATION, .def = "24h0m0s",
      .daemons = FOR_RAFTD | FOR_STORED, .series = "", .group = "Conclave",
      .help = "Interval at which all data on disk is read and verified in the background. 0 "

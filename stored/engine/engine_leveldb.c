@@ -20,6 +20,7 @@
 #include <leveldb/c.h>
 #include <limits.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
 
@@ -40,7 +41,11 @@ enum {
     SYNC_BUCKETS = 14,
     LEVEL0_POLL_BYTES = 1 << 20, /* written between two looks at the number of level-0 files */
     GATHER_ENOUGH_BYTES = 256 << 10,
-    TABLE_BYTES = 1 << 20,         /* LevelDB's minimum; a merge may rewrite ten beyond its range */
+    TABLE_BYTES = 1 << 20, /* LevelDB's minimum; a merge may rewrite ten beyond its range */
+    BLOCK_BYTES = 4 << 10,
+    LARGE_TABLE_BYTES = 8 << 20,
+    LARGE_BLOCK_BYTES = 8 << 10,
+    LARGE_QUEUED_BYTES_MAX = 32 << 20,
     MERGE_STEP_BYTES = 64 << 20,   /* exists twice while it is merged, and closing waits for it */
     THROTTLED_BYTES_MAX = 4 << 20, /* of one write; a longer pause would look like a stall */
     MERGE_KEY_BYTES = 32,          /* of the keys at which a large range is split */
@@ -135,6 +140,17 @@ uint32_t engine_leveldb_crc(uint32_t crc, const char *data,
 uint32_t engine_leveldb_crc(uint32_t crc, const char *data, size_t len)
 {
     return crc32c(crc, data, len);
+}
+
+static size_t table_bytes(const struct engine_leveldb *e)
+{
+    return e->kv.is_large ? LARGE_TABLE_BYTES : TABLE_BYTES;
+}
+
+/* A store has to halve before it is small again, so that it is not reopened back and forth. */
+static bool should_be_large(const struct engine_leveldb *e)
+{
+    return e->disk_bytes >= e->args.large_bytes / (e->kv.is_large ? 2 : 1);
 }
 
 /* Recognises LevelDB's errors that no restart fixes. "Invalid argument" means a truncated table. */
@@ -437,7 +453,8 @@ static void sync_done(void *arg)
     }
     e->disk_bytes = s->sizes.disk_bytes;
     e->is_reopen_due =
-        s->sizes.manifest_bytes > 2 * e->opened_manifest_bytes + e->args.manifest_bytes;
+        s->sizes.manifest_bytes > 2 * e->opened_manifest_bytes + e->args.manifest_bytes ||
+        should_be_large(e) != e->kv.is_large;
     e->measured_bytes = s->written_bytes;
     e->used_bytes = s->used_bytes;
     e->memory_bytes = s->memory_bytes;
@@ -563,7 +580,7 @@ static void merge_ranges(struct engine_leveldb *e, struct bytes ranges)
 
         if (min_bytes > 0 && range_bytes(e->db, next_from, next_to) < min_bytes)
             continue;
-        if (to.len > 0 && range_bytes(e->db, to, next_from) > 2 * TABLE_BYTES) {
+        if (to.len > 0 && range_bytes(e->db, to, next_from) > 2 * table_bytes(e)) {
             merge_range(e, from, to);
             to = BYTES_EMPTY;
         }
@@ -870,6 +887,39 @@ static bool is_recovered_from(const char *name)
            engine_file_number(name, "MANIFEST-", "") != 0 || strcmp(name, "CURRENT") == 0;
 }
 
+/* leveldb::EnvPosixTestHelper::SetReadOnlyMMapLimit, which only the static library shows. */
+extern void
+limit_mapped_tables(int count) __asm__("_ZN7leveldb18EnvPosixTestHelper20SetReadOnlyMMapLimitEi")
+    __attribute__((weak));
+
+/* The kernel reads hundreds of kilobytes around each missing page of a mapped table. LevelDB takes the
+ * limit only before its first use in the process. */
+static void choose_mapping(const struct engine_leveldb *e)
+{
+    static atomic_flag is_chosen = ATOMIC_FLAG_INIT;
+
+    if (!atomic_flag_test_and_set(&is_chosen) && e->kv.is_large && limit_mapped_tables != NULL)
+        limit_mapped_tables(0);
+}
+
+static void choose_size(struct engine_leveldb *e)
+{
+    CLEANUP(freep) char *error = NULL;
+    struct engine_dir_sizes sizes;
+
+    if (engine_sync_dir(&(struct engine_sync_args){.dir = e->path}, &sizes, &error) == 0)
+        e->disk_bytes = sizes.disk_bytes; /* Otherwise the directory is new. */
+    e->kv.is_large = should_be_large(e);
+}
+
+static void set_sizes(struct engine_leveldb *e)
+{
+    leveldb_options_set_max_file_size(e->options, table_bytes(e));
+    leveldb_options_set_block_size(e->options, e->kv.is_large ? LARGE_BLOCK_BYTES : BLOCK_BYTES);
+    leveldb_options_set_write_buffer_size(
+        e->options, MAX(e->args.write_buffer_bytes, e->kv.is_large ? table_bytes(e) : 0));
+}
+
 /* `sequence`: what was written before, by this process. */
 static int open_db(struct engine_leveldb *e, uint64_t sequence, char **ret_error)
 {
@@ -885,6 +935,7 @@ static int open_db(struct engine_leveldb *e, uint64_t sequence, char **ret_error
         return r;
     if (sequence == 0)
         e->kv.is_foreign = origin == ENGINE_ORIGIN_FOREIGN;
+    set_sizes(e);
     leveldb_options_set_create_if_missing(e->options, origin == ENGINE_ORIGIN_NEW);
     e->db = leveldb_open(e->options, e->path, &error);
     if (error != NULL) {
@@ -917,6 +968,7 @@ static void reopen_if_due(struct engine_leveldb *e)
     e->is_reopen_due = false;
     pthread_mutex_lock(&e->db_lock);
     leveldb_close(TAKE(e->db));
+    choose_size(e);
     r = open_db(e, e->written_sequence, &error);
     e->measured_bytes = e->written_bytes;
     pthread_mutex_unlock(&e->db_lock);
@@ -949,6 +1001,8 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
         e->args.write_buffer_bytes = ENGINE_WRITE_BUFFER_BYTES;
     if (e->args.manifest_bytes == 0)
         e->args.manifest_bytes = ENGINE_MANIFEST_BYTES;
+    if (e->args.large_bytes == 0)
+        e->args.large_bytes = ENGINE_LARGE_BYTES;
     e->queue_tail = &e->queue_head;
     pthread_mutex_init(&e->db_lock, NULL);
     pthread_mutex_init(&e->lock, NULL);
@@ -958,11 +1012,11 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     pthread_cond_init(&e->sync_ended, &attr);
     pthread_condattr_destroy(&attr);
 
+    choose_size(e);
+    choose_mapping(e);
     e->cache = leveldb_cache_create_lru(ENGINE_BLOCK_CACHE_BYTES);
     e->options = leveldb_options_create();
     leveldb_options_set_paranoid_checks(e->options, 1);
-    leveldb_options_set_max_file_size(e->options, TABLE_BYTES);
-    leveldb_options_set_write_buffer_size(e->options, e->args.write_buffer_bytes);
     leveldb_options_set_max_open_files(e->options, ENGINE_OPEN_FILES_MAX);
     leveldb_options_set_cache(e->options, e->cache);
     leveldb_options_set_compression(e->options, leveldb_snappy_compression);
@@ -1074,7 +1128,8 @@ bool engine_leveldb_is_full(const struct engine_leveldb *e)
     bool full;
 
     pthread_mutex_lock(lock);
-    full = e->queued_bytes - e->large_bytes > ENGINE_QUEUED_BYTES_MAX;
+    full = e->queued_bytes - e->large_bytes >
+           (e->kv.is_large ? LARGE_QUEUED_BYTES_MAX : ENGINE_QUEUED_BYTES_MAX);
     pthread_mutex_unlock(lock);
     return full;
 }

@@ -42,6 +42,8 @@ enum {
     ENGINE_SYNC_INTERVAL_MS = 10000,
     ENGINE_MANIFEST_BYTES = 4 << 20,   /* grows by so much with about 20 GB of writes */
     ENGINE_QUEUED_BYTES_MAX = 4 << 20, /* above it the caller should stop applying */
+    /* From this size of the files on, the buffers, the queue and the tables are larger (README.md). */
+    ENGINE_LARGE_BYTES = 1 << 30,
 };
 
 struct engine_leveldb_args {
@@ -53,6 +55,7 @@ struct engine_leveldb_args {
     uint64_t gather_us;        /* UINT64_MAX: do not wait; 0: ENGINE_GATHER_US */
     size_t write_buffer_bytes; /* makes a table when it is full; 0: ENGINE_WRITE_BUFFER_BYTES */
     uint64_t manifest_bytes;   /* growth at which it is rewritten; 0: ENGINE_MANIFEST_BYTES */
+    uint64_t large_bytes;      /* 0: ENGINE_LARGE_BYTES */
     /* Both with growing sequences; `durable` never tells of one that `written` has not told of. */
     void (*written)(void *user, uint64_t sequence);
     void (*durable)(void *user, uint64_t sequence);

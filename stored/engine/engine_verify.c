@@ -27,6 +27,7 @@
 enum {
     NAME_BYTES = 40,
     PAGE_BYTES = 4096,
+    READ_BYTES = 1 << 20, /* An fsync of the WAL may have to wait for so much. */
     /* A start reads the newest tables up to this size, about 30 ms. The scrub reads the others. */
     START_TABLE_BYTES = 32 << 20,
 };
@@ -124,7 +125,7 @@ static int read_file(const struct check *c, const char *name, int flags, struct 
     if (ret->memory == NULL)
         return -ENOMEM;
     while (len < (size_t)st.st_size) {
-        ssize_t n = read(fd, (char *)ret->memory + len, room - len);
+        ssize_t n = read(fd, (char *)ret->memory + len, MIN(room - len, (size_t)READ_BYTES));
 
         if (n < 0 && errno == EINTR)
             continue;

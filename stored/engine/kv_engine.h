@@ -73,6 +73,7 @@ struct kv_engine {
     /* An earlier release or another program may have written last. It stays so for later opens until
      * a batch has become durable. */
     bool is_foreign;
+    bool is_large; /* Many reads will have to wait for the disk. */
 };
 
 static inline void kv_engine_submit(struct kv_engine *e, struct kv_engine_job job)

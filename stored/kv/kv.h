@@ -134,6 +134,8 @@ void kv_begin_turn(struct kv *kv);
  * nobody waits. -EAGAIN: the entry needs more time. End the turn, run kv_ending_step, and pass the
  * same entry again. */
 int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *answer);
+/* Makes the first of these encoded entries faster to apply to a large index. Returns their end. */
+const uint8_t *kv_prefetch_entries(const struct kv *kv, struct bytes entries);
 /* The chain hash after an entry that was carried over from etcd's log (proto_carried). */
 uint64_t kv_carried_hash(uint64_t index, uint64_t term);
 /* Hands the batch to the engine. Its sequence, 0 when the turn executed nothing. */
@@ -188,7 +190,8 @@ int kv_range_step_lending(struct kv_range *range, size_t max_bytes, struct buf *
 void kv_loan_end(struct kv *kv, struct kv_loan *loan);
 /* Size of the whole message; 0: not known yet, and nothing was appended. */
 uint64_t kv_range_total(const struct kv_range *range);
-/* Whether a step would exceed the memory for sorting, which other ranges hold. */
+/* Whether a step would exceed the memory for sorting, which other ranges hold, or would find the
+ * engine's job still running. */
 bool kv_range_waits(const struct kv_range *range);
 /* Gives that memory up. The next steps then sort the remaining keys again. */
 void kv_range_yield(struct kv_range *range);

@@ -22,6 +22,7 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_packed.h"
+#include "stored/kv/kv_scan.h"
 
 enum {
     CHECKPOINT_MAGIC = 0x4b435643, /* "CVCK" */
@@ -454,6 +455,8 @@ static int load_blocks(struct kv *kv, struct bytes file, size_t *ret_offset)
         switch (kind) {
         case BLOCK_HEAD:
             result = load_head(kv, &r);
+            if (result == 0 && kv->engine->is_large) /* for the replay */
+                kv_scan_warm(kv->engine, kv_position_now(kv));
             break;
         case BLOCK_ENTRIES:
             result = load_entries(kv, bytes_of(r.pos, (size_t)(r.end - r.pos)), &last_key);

@@ -115,7 +115,7 @@ static void walk(struct kv *kv, size_t max_keys)
         if (kv_index_compact_entry(&kv->index, e, to, on_dropped, &(struct drop){kv, e}))
             gone[gone_count++] = e;
         if (to == c->target)
-            kv_index_iter_next(&it);
+            kv_index_iter_next_with_history(&it);
     }
     buf_clear(&c->cursor);
     if (e != NULL)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/util/huge_pages.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -16,8 +17,9 @@ static void *history_block(struct kv_history *h)
 
 struct kv_entry *kv_entry_new(struct bytes key)
 {
-    struct kv_entry *e = xmalloc(sizeof(*e) + key.len);
+    struct kv_entry *e = xmalloc(MAX(offsetof(struct kv_entry, key) + key.len, sizeof(*e)));
 
+    huge_pages_follow();
     *e = (struct kv_entry){.key_len = (uint32_t)key.len};
     if (key.len != 0)
         memcpy(e->key, key.data, key.len);
@@ -66,23 +68,29 @@ static struct kv_history *history_drop(struct kv_history *h, uint32_t drop)
     return h;
 }
 
-static void history_push(struct kv_entry *e, struct kv_cell cell)
+void kv_entry_reserve(struct kv_entry *e, uint32_t more)
 {
     struct kv_history *h = e->history;
+    uint32_t cap = (h != NULL ? h->count : 0) + more;
 
-    if (h == NULL || h->count == h->cap) {
-        uint32_t cap = h == NULL ? 2 : h->cap + h->cap / 2 + 1;
-
-        if (h == NULL) {
-            h = xmalloc(sizeof(*h) + cap * sizeof(h->cells[0]));
-            h->count = h->generations_end = h->last_found = h->dropped = 0;
-        } else {
-            h = xrealloc(history_slide(h), sizeof(*h) + cap * sizeof(h->cells[0]));
-        }
-        h->cap = cap;
-        e->history = h;
+    huge_pages_follow();
+    if (h == NULL) {
+        h = xmalloc(sizeof(*h) + cap * sizeof(h->cells[0]));
+        h->count = h->generations_end = h->last_found = h->dropped = 0;
+    } else {
+        h = xrealloc(history_slide(h), sizeof(*h) + cap * sizeof(h->cells[0]));
     }
-    h->cells[h->count++] = cell;
+    h->cap = cap;
+    e->history = h;
+}
+
+static void history_push(struct kv_entry *e, struct kv_cell cell)
+{
+    const struct kv_history *h = e->history;
+
+    if (h == NULL || h->count == h->cap)
+        kv_entry_reserve(e, h == NULL ? 2 : h->cap / 2 + 1);
+    e->history->cells[e->history->count++] = cell;
 }
 
 void kv_entry_push_newest(struct kv_entry *e)

@@ -96,6 +96,8 @@ struct kv_entry *kv_entry_new(struct bytes key);
 void kv_entry_free(struct kv_entry *e);
 /* Loading. cells: struct kv_cell, aligned or not. */
 void kv_entry_set_history(struct kv_entry *e, const void *cells, uint32_t count);
+/* Gives the history room for exactly so many more cells. */
+void kv_entry_reserve(struct kv_entry *e, uint32_t more);
 /* The newest version becomes history; what is newer is the caller's to set. */
 void kv_entry_push_newest(struct kv_entry *e);
 /* Corrects the sub-revision of a deletion. */

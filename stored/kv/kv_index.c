@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/util/huge_pages.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_packed.h"
@@ -23,14 +24,28 @@ enum {
     LEAF_LOW = 16,
     AHEAD = 8,       /* entries whose memory a walk asks for before it comes to them */
     HEIGHT_MAX = 16, /* 32^16 keys do not exist */
+    HUGE_PAGES_FROM_BYTES = 64 << 20,
 };
+
+/* The next version of a live entry, which waits until its leaf is unpacked. */
+struct deferred_put {
+    int64_t main, lease;
+    uint32_t sub, size, slot;
+};
+enum { DEFERRED_MAX = FANOUT * sizeof(uint64_t) / sizeof(struct deferred_put) };
 
 struct kv_index_node {
     uint16_t count;
     bool is_leaf;
     bool is_packed; /* a leaf that has `run` in place of its heads and entries */
-    uint32_t skip;  /* bytes that all keys (inner: all separators but the first) share */
-    uint64_t heads[FANOUT];
+    union {
+        uint32_t skip; /* bytes that all keys (inner: all separators but the first) share */
+        uint32_t deferred_count;
+    };
+    union {
+        uint64_t heads[FANOUT];
+        struct deferred_put deferred[DEFERRED_MAX]; /* while is_packed */
+    };
 };
 
 struct kv_index_leaf {
@@ -184,6 +199,8 @@ static struct kv_index_leaf *leaf_new(struct kv_index *ix)
 
     leaf->node.is_leaf = true;
     ix->memory_bytes += sizeof(*leaf);
+    if (ix->memory_bytes >= HUGE_PAGES_FROM_BYTES)
+        huge_pages_enable();
     return leaf;
 }
 
@@ -199,6 +216,17 @@ static void free_node(struct kv_index *ix, struct kv_index_node *n)
     free(n);
 }
 
+static void apply_deferred(struct kv_entry *e, const struct deferred_put *put)
+{
+    kv_entry_reserve(e, 1); /* as it was counted */
+    kv_entry_push_newest(e);
+    e->version++;
+    e->mod_revision = put->main;
+    e->mod_sub = put->sub;
+    e->lease = put->lease;
+    e->size = put->size;
+}
+
 /* Every way to a leaf's entries leads through here. NULL stays NULL. */
 static struct kv_index_leaf *unpacked(struct kv_index_leaf *leaf)
 {
@@ -206,6 +234,8 @@ static struct kv_index_leaf *unpacked(struct kv_index_leaf *leaf)
         struct kv_packed_run run = leaf->run;
 
         kv_packed_unpack(&run, leaf->entries);
+        for (unsigned int i = 0; i < leaf->node.deferred_count; i++)
+            apply_deferred(leaf->entries[leaf->node.deferred[i].slot], &leaf->node.deferred[i]);
         leaf->node.is_packed = false;
         rebuild_heads(&leaf->node);
     }
@@ -214,7 +244,7 @@ static struct kv_index_leaf *unpacked(struct kv_index_leaf *leaf)
 
 /* ---- descent and sums ---- */
 
-static void locate(const struct kv_index *ix, struct bytes key, struct path *p)
+static void descend(const struct kv_index *ix, struct bytes key, struct path *p)
 {
     struct kv_index_node *n = ix->root;
 
@@ -228,7 +258,13 @@ static void locate(const struct kv_index *ix, struct bytes key, struct path *p)
         p->slots[p->depth++] = i;
         n = in->children[i];
     }
-    p->leaf = unpacked((struct kv_index_leaf *)n);
+    p->leaf = (struct kv_index_leaf *)n;
+}
+
+static void locate(const struct kv_index *ix, struct bytes key, struct path *p)
+{
+    descend(ix, key, p);
+    unpacked(p->leaf);
 }
 
 static void add_sums(struct kv_index *ix, const struct path *p, int64_t count, int64_t bytes)
@@ -568,6 +604,46 @@ struct kv_entry *kv_index_put(struct kv_index *ix, const struct kv_put_args *arg
     return e;
 }
 
+/* False: the put is not the next version of a live entry in a packed leaf with room for it. */
+static bool defer_put(struct kv_index *ix, const struct kv_put_args *args)
+{
+    struct kv_packed_place was;
+    struct kv_index_node *n;
+    struct path p;
+    int64_t growth;
+
+    descend(ix, args->key, &p);
+    n = &p.leaf->node;
+    if (!n->is_packed || n->deferred_count == DEFERRED_MAX ||
+        !kv_packed_find(&p.leaf->run, args->key, &was) || was.size == KV_CELL_DELETED)
+        return false;
+    for (unsigned int i = 0; i < n->deferred_count; i++) {
+        if (n->deferred[i].slot != was.slot)
+            continue;
+        was.version++;
+        was.cell_count++;
+        was.size = n->deferred[i].size;
+    }
+    if (args->create_revision != was.create_revision || args->version != was.version + 1)
+        return false;
+    n->deferred[n->deferred_count++] =
+        (struct deferred_put){args->main, args->lease, args->sub, args->size, was.slot};
+    growth = (int64_t)kv_framed_size(args->size) - (int64_t)kv_framed_size(was.size);
+    add_sums(ix, &p, 0, growth);
+    p.leaf->run.live_bytes += (uint64_t)growth;
+    p.leaf->run.has_leases = p.leaf->run.has_leases || args->lease != 0;
+    ix->record_bytes += args->size;
+    ix->memory_bytes +=
+        kv_entry_bytes_for(0, was.cell_count + 1) - kv_entry_bytes_for(0, was.cell_count);
+    return true;
+}
+
+void kv_index_replay_put(struct kv_index *ix, const struct kv_put_args *args)
+{
+    if (ix->root == NULL || !defer_put(ix, args))
+        kv_index_put(ix, args);
+}
+
 void kv_index_delete(struct kv_index *ix, struct kv_entry *e, int64_t main, uint32_t sub)
 {
     struct path p;
@@ -748,6 +824,60 @@ struct kv_entry *kv_index_find(const struct kv_index *ix, struct bytes key)
         n = ((struct inner *)n)->children[child_slot((struct inner *)n, key)];
     i = lower_bound(&unpacked((struct kv_index_leaf *)n)->node, key, &equal);
     return equal ? ((struct kv_index_leaf *)n)->entries[i] : NULL;
+}
+
+static void prefetch_bytes(const void *p, size_t len)
+{
+    for (size_t at = 0; at < len; at += LINE_HEADS * sizeof(uint64_t))
+        __builtin_prefetch((const char *)p + at);
+}
+
+/* Where a search will probably go on: the prefix of the node's keys is not compared. */
+static unsigned int guess_slot(const struct kv_index_node *n, struct bytes key)
+{
+    uint64_t head = head_of(key, n->skip);
+
+    if (n->is_leaf)
+        return MIN(find_head(n, 0, head), n->count - 1u);
+    return n->count > 1 ? find_head(n, 1, head + 1) - 1 : 0;
+}
+
+void kv_index_prefetch(const struct kv_index *ix, const struct bytes *keys, size_t count)
+{
+    const struct kv_index_node *nodes[KV_INDEX_PREFETCH_MAX];
+    unsigned int slots[KV_INDEX_PREFETCH_MAX];
+
+    assert(count <= KV_INDEX_PREFETCH_MAX);
+    if (ix->height < 2)
+        return;
+    for (size_t i = 0; i < count; i++)
+        nodes[i] = ix->root;
+    for (unsigned int height = ix->height; height > 0; height--) {
+        for (size_t i = 0; i < count; i++) {
+            const struct inner *in = (const struct inner *)nodes[i];
+
+            slots[i] = guess_slot(nodes[i], keys[i]);
+            __builtin_prefetch(&in->children[slots[i]]);
+            __builtin_prefetch(&in->separators[1]);
+        }
+        for (size_t i = 0; i < count; i++) {
+            const struct inner *in = (const struct inner *)nodes[i];
+
+            nodes[i] = in->children[slots[i]];
+            __builtin_prefetch(in->separators[1]);
+            prefetch_bytes(nodes[i], sizeof(*nodes[i]) + 4 * sizeof(void *));
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        slots[i] = nodes[i]->is_packed ? 0 : guess_slot(nodes[i], keys[i]);
+        __builtin_prefetch(&((const struct kv_index_leaf *)nodes[i])->entries[slots[i]]);
+    }
+    for (size_t i = 0; i < count; i++) {
+        const struct kv_index_leaf *leaf = (const struct kv_index_leaf *)nodes[i];
+
+        __builtin_prefetch(leaf->entries[0]->key);
+        prefetch_bytes(leaf->entries[slots[i]], 2 * sizeof(struct kv_entry));
+    }
 }
 
 void kv_index_seek(const struct kv_index *ix, struct bytes key, struct kv_index_iter *ret)
@@ -953,6 +1083,7 @@ void kv_index_check(struct kv_index *ix)
 {
     const struct kv_index_leaf *prev = NULL;
     uint64_t count, bytes;
+    unsigned int height;
 
     if (ix->root == NULL) {
         assert(ix->entry_count == 0 && ix->live_count == 0 && ix->live_bytes == 0);
@@ -960,7 +1091,8 @@ void kv_index_check(struct kv_index *ix)
         return;
     }
     kv_index_unpack_all(ix);
-    assert(check_node(ix->root, &prev, 0) == ix->height);
+    height = check_node(ix->root, &prev, 0);
+    assert(height == ix->height);
     assert(prev == ix->last);
     node_sums(ix->root, &count, &bytes);
     assert(count == ix->live_count);

@@ -49,6 +49,11 @@ void kv_index_fini(struct kv_index *ix);
 /* NULL when the key was never put or everything of it is compacted away. */
 struct kv_entry *kv_index_find(const struct kv_index *ix, struct bytes key);
 
+/* Fetches into the processor's cache what finding these keys will read. In a large index each search
+ * waits for memory several times, and here those waits overlap. */
+enum { KV_INDEX_PREFETCH_MAX = 16 };
+void kv_index_prefetch(const struct kv_index *ix, const struct bytes *keys, size_t count);
+
 /* A new version. revision: above every one of this key. Returns the entry. */
 struct kv_put_args {
     struct bytes key;
@@ -59,6 +64,8 @@ struct kv_entry *kv_index_put(struct kv_index *ix, const struct kv_put_args *arg
 /* The key is live. Its entry stays, with the deletion as its newest version. */
 void kv_index_delete(struct kv_index *ix, struct kv_entry *e, int64_t main, uint32_t sub);
 
+/* A put as found in the log. It leaves a packed leaf packed if it can. */
+void kv_index_replay_put(struct kv_index *ix, const struct kv_put_args *args);
 /* A deletion as found in the log: the key may be unknown or deleted before, because compaction has
  * removed what was in between. */
 void kv_index_replay_delete(struct kv_index *ix, struct bytes key, int64_t main, uint32_t sub);

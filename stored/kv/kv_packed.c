@@ -95,12 +95,10 @@ static inline bool get_key(struct wire_reader *r, struct buf *key)
     return true;
 }
 
-static bool get_entry(struct bytes *in, struct buf *key, struct fields *ret)
+/* Moves *in from `r` on past the entry. */
+__attribute__((always_inline)) static inline bool get_fields(struct wire_reader r, struct bytes *in,
+                                                             struct fields *ret)
 {
-    struct wire_reader r = wire_reader(*in);
-
-    if (!get_key(&r, key))
-        return false;
     ret->create_revision = get_varint(&r);
     ret->version = get_varint(&r);
     ret->mod_revision = get_varint(&r);
@@ -114,6 +112,42 @@ static bool get_entry(struct bytes *in, struct buf *key, struct fields *ret)
     r.pos += ret->cell_count * sizeof(struct kv_cell);
     *in = bytes_of(r.pos, (size_t)(r.end - r.pos));
     return ret->size <= KV_RECORD_BYTES_MAX || ret->size == KV_CELL_DELETED;
+}
+
+static bool get_entry(struct bytes *in, struct buf *key, struct fields *ret)
+{
+    struct wire_reader r = wire_reader(*in);
+
+    return get_key(&r, key) && get_fields(r, in, ret);
+}
+
+/* No key is rebuilt: only one that shares as much with its predecessor as that does with the wanted
+ * key can come closer to it. */
+bool kv_packed_find(const struct kv_packed_run *run, struct bytes key, struct kv_packed_place *ret)
+{
+    size_t matched = kv_common_prefix(kv_entry_key(run->first), key);
+    struct bytes in = run->rest;
+    struct fields f;
+
+    for (unsigned int slot = 1; slot < run->count; slot++) {
+        struct wire_reader r = wire_reader(in);
+        uint64_t shared = get_varint(&r);
+        uint64_t len = get_varint(&r);
+        struct bytes rest = bytes_of(r.pos, len);
+
+        r.pos += len;
+        if (shared < matched || !get_fields(r, &in, &f))
+            return false;
+        if (shared > matched)
+            continue;
+        matched += kv_common_prefix(rest, bytes_of(key.data + shared, key.len - shared));
+        if (matched == key.len && matched == shared + len) {
+            *ret = (struct kv_packed_place){slot, (int64_t)f.create_revision, (int64_t)f.version,
+                                            (uint32_t)f.size, (uint32_t)f.cell_count};
+            return true;
+        }
+    }
+    return false;
 }
 
 static struct kv_entry *make_entry(struct bytes key, const struct fields *f)

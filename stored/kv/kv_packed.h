@@ -37,6 +37,13 @@ struct bytes kv_packed_cells(const struct kv_entry *e, uint32_t from, uint32_t c
  * must ascend and no version may lie above `revision`; otherwise the result is -EBADMSG. */
 int kv_packed_scan(struct bytes *in, struct buf *last_key, int64_t revision,
                    struct kv_packed_run *ret);
+struct kv_packed_place {
+    unsigned int slot;
+    int64_t create_revision, version;
+    uint32_t size, cell_count;
+};
+/* Finds a key among the entries after the first. */
+bool kv_packed_find(const struct kv_packed_run *run, struct bytes key, struct kv_packed_place *ret);
 /* Makes all entries of a run. The first one is the run's own. */
 void kv_packed_unpack(const struct kv_packed_run *run, struct kv_entry **entries);
 

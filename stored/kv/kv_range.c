@@ -12,7 +12,8 @@
  * range sees.
  *
  * A slice of EMIT copies cached records and leaves holes for the others, which are then fetched
- * from the engine in revision order: the order they are stored in.
+ * from the engine in revision order: the order they are stored in. In a large store a job fetches them,
+ * and the next step returns the slice.
  */
 #include "stored/kv/kv_internal.h"
 
@@ -26,14 +27,14 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/kv_engine.h"
+#include "stored/kv/kv_fetch.h"
 
 enum {
-    WALK_SLICE = 4096,  /* keys looked at per slice: well under a millisecond */
-    SORT_COST = 4,      /* of a key that goes into or out of a window, in such keys */
-    COLD_SLICE = 256,   /* records read from the engine per slice */
-    MANY_COLD = 8,      /* from so many on an iterator is worth its making */
-    NEAR_REVISIONS = 4, /* it steps over so many, each with a batch record, rather than to seek */
-    AHEAD = 16,         /* records whose memory is fetched while those before are copied */
+    WALK_SLICE = 4096,      /* keys looked at per slice: well under a millisecond */
+    SORT_COST = 4,          /* of a key that goes into or out of a window, in such keys */
+    COLD_SLICE = 256,       /* records read from the engine per slice */
+    MANY_COLD = 8,          /* from so many on an iterator is worth its making */
+    AHEAD = 16,             /* records whose memory is fetched while those before are copied */
     NOW_BYTES_PER_KEY = 64, /* kv_range_now looks at one key for so many bytes that it may append */
     EARLY_LIMIT_MAX = 128,  /* The walk of COUNT fills a window of up to so many keys too. */
 };
@@ -43,12 +44,6 @@ enum phase { COUNT, MEASURE, EMIT, DONE };
 struct item {
     const struct kv_entry *entry;
     struct kv_version v;
-};
-
-struct cold {
-    int64_t main;
-    uint32_t sub, size;
-    size_t offset;
 };
 
 struct kv_range {
@@ -80,10 +75,13 @@ struct kv_range {
     size_t next;               /* in the window */
     struct kv_sort_item last;  /* entry and place of the key that was taken last */
 
-    struct cold *cold;
+    struct kv_hole *cold;
     size_t cold_count, cold_cap;
     size_t lend_bytes; /* from this size on a record is lent; 0: never */
-    struct cold lent;
+    struct kv_hole lent;
+    bool may_fetch_later;
+    size_t slice_at;        /* where the last slice began in its message */
+    struct kv_fetch *fetch; /* has that slice */
 };
 
 /* ---- sizes ---- */
@@ -412,99 +410,61 @@ static void remember_cold(struct kv_range *g, const struct kv_version *v, size_t
         g->cold_cap = g->cold_cap * 2 + 32;
         g->cold = xreallocarray(g->cold, g->cold_cap, sizeof(g->cold[0]));
     }
-    g->cold[g->cold_count++] = (struct cold){v->main, v->sub, v->size, offset};
+    g->cold[g->cold_count++] = (struct kv_hole){v->main, v->sub, v->size, offset};
 }
 
 static int cold_cmp(const void *pa, const void *pb)
 {
-    const struct cold *a = pa, *b = pb;
+    const struct kv_hole *a = pa, *b = pb;
 
     if (a->main != b->main)
         return a->main < b->main ? -1 : 1;
     return a->sub < b->sub ? -1 : a->sub > b->sub;
 }
 
-/* Fills the hole with the record and, when it is wanted again, the cache. */
-static int fill_hole(struct kv_range *g, const struct cold *c, struct bytes record, struct buf *out)
+/* The records are in their holes, whose offsets count from `base`. */
+static void keep_cold(struct kv_range *g, const uint8_t *base)
 {
     struct kv_cache *cache = &g->kv->cache;
-    /* what a long range reads is not what the next request wants */
-    bool keep = g->size.answered * (c->size + 16u) <= cache->budget_bytes / 4;
 
-    if (record.len != c->size)
-        return kv_check_stored(g->kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
-    memcpy(out->data + c->offset, record.data, c->size);
-    if (keep && c->size <= cache->segment_bytes)
-        memcpy(kv_cache_add(cache, c->main, c->sub, c->size, 0), record.data, c->size);
-    return 0;
+    for (const struct kv_hole *c = g->cold; c < g->cold + g->cold_count; c++)
+        /* what a long range reads is not what the next request wants */
+        if (g->size.answered * (c->size + 16u) <= cache->budget_bytes / 4 &&
+            c->size <= cache->segment_bytes &&
+            (g->fetch == NULL || !kv_cache_get(cache, c->main, c->sub, &(struct bytes){0})))
+            memcpy(kv_cache_add(cache, c->main, c->sub, c->size, 0), base + c->offset, c->size);
+    g->cold_count = 0;
 }
 
-/* Puts the iterator on the key. `is_near`: it lies a few steps ahead. */
-static bool find_cold(const struct kv_engine_ops *ops, struct kv_engine_iter *it, struct bytes key,
-                      bool is_near)
-{
-    int r = -1;
-
-    for (int i = 0; is_near && i < 2 * NEAR_REVISIONS && ops->iter_valid(it); i++) {
-        r = bytes_cmp(ops->iter_key(it), key);
-        if (r >= 0)
-            break;
-        ops->iter_next(it);
-    }
-    if (r != 0)
-        ops->iter_seek(it, key);
-    return ops->iter_valid(it) && bytes_eq(ops->iter_key(it), key);
-}
-
-/* Many: neighbours in the range were often written together, and then a step of an iterator leads
- * from one to the next for a fraction of what it costs to look one up. */
 static int fill_many(struct kv_range *g, struct buf *out)
 {
     struct kv_engine *engine = g->kv->engine;
     struct kv_engine_iter *it = engine->ops->iter_new(engine, true);
-    int64_t last = INT64_MIN / 2;
-    int r = 0;
+    int r = kv_fetch_now(engine, it, g->cold, g->cold_count, out->data);
 
-    for (size_t i = 0; i < g->cold_count && r == 0; i++) {
-        const struct cold *c = &g->cold[i];
-        uint8_t key[KV_RECORD_KEY_BYTES];
-
-        kv_record_key(key, c->main, c->sub);
-        if (find_cold(engine->ops, it, bytes_of(key, sizeof(key)),
-                      c->main - last <= NEAR_REVISIONS))
-            r = fill_hole(g, c, engine->ops->iter_value(it), out);
-        else if (engine->ops->iter_result(it) < 0)
-            r = -EIO;
-        else
-            r = kv_check_stored(engine, -ENOENT, c->main, c->sub, BYTES_EMPTY);
-        last = c->main;
-    }
-    if (engine->ops->iter_result(it) < 0)
-        r = -EIO;
     engine->ops->iter_free(it);
     return r;
 }
 
 /* An iterator points into the engine's block, where `get` would copy the record three times. */
-static int lend(struct kv *kv, const struct cold *c, struct kv_loan *ret)
+static int lend(struct kv *kv, const struct kv_hole *c, struct kv_loan *ret)
 {
     const struct kv_engine_ops *ops = kv->engine->ops;
-    uint8_t key[KV_RECORD_KEY_BYTES];
-    bool is_found;
+    int r;
 
     ret->offset = c->offset;
     if (kv_cache_get(&kv->cache, c->main, c->sub, &ret->record)) {
         assert(ret->record.len == c->size);
         return 0;
     }
-    kv_record_key(key, c->main, c->sub);
     ret->it = ops->iter_new(kv->engine, true);
-    is_found = find_cold(ops, ret->it, bytes_of(key, sizeof(key)), false);
-    if (ops->iter_result(ret->it) < 0)
-        return -EIO;
-    if (is_found && ops->iter_value(ret->it).len == c->size)
-        ret->record = ops->iter_value(ret->it);
-    return kv_check_stored(kv->engine, is_found ? 0 : -ENOENT, c->main, c->sub, ret->record);
+    r = kv_fetch_seek(kv->engine, ret->it, c, false);
+    if (r == 0)
+        r = ops->iter_result(ret->it);
+    if (r < 0)
+        return r;
+    ret->record = ops->iter_value(ret->it);
+    return kv_check_stored(kv->engine, 0, c->main, c->sub, ret->record);
 }
 
 static int fill_few(struct kv_range *g, struct buf *out)
@@ -513,15 +473,17 @@ static int fill_few(struct kv_range *g, struct buf *out)
     int r = 0;
 
     for (size_t i = 0; i < g->cold_count && r == 0; i++) {
-        const struct cold *c = &g->cold[i];
+        const struct kv_hole *c = &g->cold[i];
         uint8_t key[KV_RECORD_KEY_BYTES];
 
         buf_clear(&kv->scratch);
         kv_record_key(key, c->main, c->sub);
         r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), &kv->scratch);
         r = kv_check_stored(kv->engine, r, c->main, c->sub, buf_bytes(&kv->scratch));
+        if (r == 0 && kv->scratch.len != c->size)
+            r = kv_check_stored(kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
         if (r == 0)
-            r = fill_hole(g, c, buf_bytes(&kv->scratch), out);
+            memcpy(out->data + c->offset, kv->scratch.data, c->size);
     }
     return r;
 }
@@ -532,8 +494,11 @@ static int fill_cold(struct kv_range *g, struct buf *out)
 
     if (g->cold_count > 1)
         qsort(g->cold, g->cold_count, sizeof(g->cold[0]), cold_cmp);
+    if (g->cold_count >= MANY_COLD && g->may_fetch_later && g->lent.size == 0)
+        return 0;
     r = g->cold_count >= MANY_COLD ? fill_many(g, out) : fill_few(g, out);
-    g->cold_count = 0;
+    if (r == 0)
+        keep_cold(g, out->data);
     return r;
 }
 
@@ -544,7 +509,7 @@ static void emit_record(struct kv_range *g, const struct kv_version *v, struct b
     pb_put_tag(out, kvs_field(g), PB_LENGTH);
     pb_put_varint(out, v->size);
     if (g->lend_bytes != 0 && v->size >= g->lend_bytes && g->lent.size == 0) {
-        g->lent = (struct cold){v->main, v->sub, v->size, out->len};
+        g->lent = (struct kv_hole){v->main, v->sub, v->size, out->len};
     } else if (kv_cache_get(&g->kv->cache, v->main, v->sub, &record)) {
         assert(record.len == v->size);
         buf_append_bytes(out, record);
@@ -610,6 +575,7 @@ static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct b
     struct item items[AHEAD];
     int r = 0;
 
+    g->slice_at = at;
     if (!g->sorts)
         seek(g, &it);
     while (r == 0 && g->taken < end && out->len - at < max_bytes && g->cold_count < COLD_SLICE &&
@@ -725,6 +691,7 @@ static void end(struct kv_range *g)
     kv_sort_end(&g->sort);
     buf_fini(&g->cursor);
     buf_fini(&g->keys);
+    kv_fetch_free(g->fetch);
     free(g->cold);
 }
 
@@ -836,6 +803,7 @@ int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct k
     g->keys = keys;
     g->header_copy = *header;
     g->header = &g->header_copy;
+    g->may_fetch_later = kv->engine->is_large;
     g->pin.revision = g->at.main - 1;
     list_push_back(&kv->pins, &g->pin.node);
     kv->range_total++;
@@ -852,11 +820,31 @@ void kv_range_free(struct kv_range *g)
     free(g);
 }
 
+static int take_fetched(struct kv_range *g, struct buf *message)
+{
+    size_t at = message->len;
+    int r = kv_fetch_take(g->fetch, message);
+
+    for (size_t i = 0; i < g->cold_count; i++)
+        g->cold[i].offset -= g->slice_at;
+    if (r == 0)
+        keep_cold(g, message->data + at);
+    kv_fetch_free(TAKE(g->fetch));
+    return r;
+}
+
 int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
 {
-    int r = step(g, WALK_SLICE, max_bytes, message);
+    int r;
 
-    return r < 0 && r != -EAGAIN ? r : g->phase != DONE;
+    if (g->fetch != NULL && kv_fetch_waits(g->fetch))
+        return 1;
+    r = g->fetch != NULL ? take_fetched(g, message) : step(g, WALK_SLICE, max_bytes, message);
+    if (r < 0 && r != -EAGAIN)
+        return r;
+    if (g->cold_count > 0)
+        g->fetch = kv_fetch_new(g->kv->engine, g->cold, g->cold_count, message, g->slice_at);
+    return g->fetch != NULL || g->phase != DONE;
 }
 
 int kv_range_step_lending(struct kv_range *g, size_t max_bytes, struct buf *message,
@@ -892,6 +880,8 @@ struct kv_range_size kv_range_size(const struct kv_range *g)
 
 bool kv_range_waits(const struct kv_range *g)
 {
+    if (g->fetch != NULL)
+        return kv_fetch_waits(g->fetch);
     return needs_window(g) && g->sort.items == NULL &&
            kv_sort_should_wait(&g->sort, window_bytes(g));
 }

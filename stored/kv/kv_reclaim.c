@@ -275,11 +275,18 @@ static void settle_run(struct kv *kv)
 
 static int scan_some(struct kv *kv, size_t max_records)
 {
+    struct kv_scan *scan = kv->reclaim.run->scan;
+    struct bytes keys[KV_INDEX_PREFETCH_MAX];
     struct kv_scanned v;
     int r = 1;
 
-    while (max_records-- > 0 && (r = kv_scan_next(kv->reclaim.run->scan, &v)) == 1)
-        take_record(kv, &v);
+    for (size_t i = 0; i < max_records && r == 1; i++) {
+        if (i % ARRAY_LEN(keys) == 0)
+            kv_index_prefetch(&kv->index, keys, kv_scan_peek(scan, keys, ARRAY_LEN(keys)));
+        r = kv_scan_next(scan, &v);
+        if (r == 1)
+            take_record(kv, &v);
+    }
     if (r == 0)
         erase_run(kv);
     return r < 0 && r != -EAGAIN ? r : 0;

@@ -123,7 +123,9 @@ bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t 
     uint64_t cheap_min = kv->reclaim.slack_bytes / CHEAP_SLACK_PART + kv->reclaim.checkpoint_bytes +
                          kv_tables_bytes(kv);
     bool is_over = s.garbage_bytes > budget_bytes(kv, &s);
-    bool is_cheap = goal == KV_RECLAIM_CHEAP && s.cheap_bytes > cheap_min;
+    /* Waiting for more of such garbage would only raise the peak of the files. */
+    uint64_t cheap_enough = MAX(kv->reclaim.slack_bytes / 2, budget_bytes(kv, &s) / 8);
+    bool is_cheap = s.cheap_bytes > cheap_min + (goal == KV_RECLAIM_CHEAP ? 0 : cheap_enough);
 
     *ret_needs_index = 0;
     if (goal == KV_RECLAIM_ALL ? s.unplaced_bytes > 0

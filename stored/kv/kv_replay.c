@@ -69,13 +69,14 @@ static void put_region(struct kv *kv, struct bytes region)
         if (v.size == KV_CELL_DELETED)
             kv_index_replay_delete(&kv->index, key, v.main, v.sub);
         else
-            kv_index_put(&kv->index, &(struct kv_put_args){.key = key,
-                                                           .main = v.main,
-                                                           .sub = v.sub,
-                                                           .create_revision = v.create_revision,
-                                                           .version = v.version,
-                                                           .lease = v.lease,
-                                                           .size = v.size});
+            kv_index_replay_put(&kv->index,
+                                &(struct kv_put_args){.key = key,
+                                                      .main = v.main,
+                                                      .sub = v.sub,
+                                                      .create_revision = v.create_revision,
+                                                      .version = v.version,
+                                                      .lease = v.lease,
+                                                      .size = v.size});
     }
 }
 

@@ -13,7 +13,7 @@
 
 enum {
     CHUNK_BYTES = 256 << 10, /* A worker needs about half a millisecond for it. */
-    READ_BYTES = 8 << 20,    /* per job, if most of what it reads is not copied */
+    READ_BYTES = 2 << 20,    /* per job, if most of what it reads is not copied */
 };
 
 struct kv_scan {
@@ -155,6 +155,26 @@ static void swap_chunks(struct kv_scan *s)
         submit(s);
 }
 
+static void take_scanned(struct wire_reader *r, struct kv_scanned *ret)
+{
+    wire_take(r, ret, sizeof(*ret));
+    ret->data.data = r->pos;
+    r->pos += ret->data.len;
+}
+
+size_t kv_scan_peek(const struct kv_scan *scan, struct bytes *ret, size_t max)
+{
+    struct wire_reader r = scan->unread;
+    struct kv_scanned v;
+    size_t count = 0;
+
+    while (count < max && r.pos < r.end) {
+        take_scanned(&r, &v);
+        ret[count++] = v.data;
+    }
+    return count;
+}
+
 int kv_scan_next(struct kv_scan *scan, struct kv_scanned *ret)
 {
     while (scan->unread.pos == scan->unread.end) {
@@ -164,8 +184,41 @@ int kv_scan_next(struct kv_scan *scan, struct kv_scanned *ret)
             return scan->result;
         swap_chunks(scan);
     }
-    wire_take(&scan->unread, ret, sizeof(*ret));
-    ret->data.data = scan->unread.pos;
-    scan->unread.pos += ret->data.len;
+    take_scanned(&scan->unread, ret);
     return 1;
+}
+
+struct warming {
+    const struct kv_engine_ops *ops;
+    struct kv_engine_iter *it;
+    uint8_t first[KV_BATCH_KEY_BYTES];
+};
+
+static void warm(void *arg)
+{
+    struct warming *w = arg;
+
+    w->ops->iter_seek(w->it, bytes_of(w->first, sizeof(w->first)));
+    while (w->ops->iter_valid(w->it))
+        w->ops->iter_next(w->it);
+}
+
+static void warm_done(void *arg)
+{
+    struct warming *w = arg;
+
+    w->ops->iter_free(w->it);
+    free(w);
+}
+
+void kv_scan_warm(struct kv_engine *engine, struct kv_position after)
+{
+    static const bool never = false;
+    struct warming *w = xmalloc(sizeof(*w));
+
+    w->ops = engine->ops;
+    w->it = engine->ops->iter_new(engine, false);
+    kv_batch_key(w->first, after.revision, after.index + 1);
+    kv_engine_submit(engine, (struct kv_engine_job){
+                                 .run = warm, .done = warm_done, .arg = w, .cancelled = &never});
 }

@@ -46,7 +46,12 @@ void kv_scan_free(struct kv_scan *scan);
  * digest is reported as corruption and ends the scan with an error, so nothing may rely on the
  * records before the end. */
 int kv_scan_next(struct kv_scan *scan, struct kv_scanned *ret);
+/* The `data` of up to `max` of the next records, as far as they have been read. Returns how many. */
+size_t kv_scan_peek(const struct kv_scan *scan, struct bytes *ret, size_t max);
 /* Whether nothing can be read until the engine's job has ended. */
 bool kv_scan_waits(const struct kv_scan *scan);
+
+/* Has a job pass over the log after this position, so that the next reader finds it in memory. */
+void kv_scan_warm(struct kv_engine *engine, struct kv_position after);
 
 #endif

@@ -199,10 +199,10 @@ static int read_checkpoint(const struct stored_state *state, struct bytes *ret)
         return -errno;
     if (st.st_size == 0)
         return 0;
-    p = mmap(NULL, (size_t)st.st_size, PROT_READ | PROT_WRITE,
-             MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
+    p = mmap(NULL, (size_t)st.st_size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (p == MAP_FAILED)
         return -errno;
+    (void)madvise(p, (size_t)st.st_size, MADV_HUGEPAGE);
     for (off_t done = 0; done < st.st_size;) {
         ssize_t n = read(fd, (char *)p + done, (size_t)(st.st_size - done));
         int r = n < 0 ? -errno : -EIO;

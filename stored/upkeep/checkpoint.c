@@ -48,6 +48,7 @@ enum {
     RETRY_NS = 2000000000,      /* after a failed write */
     POLL_MS = 1000,             /* between checks whether a checkpoint is due */
     KEYS_PER_CHANGE = 10,       /* a checkpoint is due after one change for every ten keys */
+    BYTES_PER_CHANGE = 512,     /* larger values count as several changes */
     KEYS_PER_CHANGE_STOP = 32,  /* replaying a change costs as much as writing this many keys */
     CHANGES_AT_STOP_MAX = 5000, /* a start replays so many in a tenth of a second */
     IDLE_MS = 3000,
@@ -62,7 +63,7 @@ struct checkpoint_file {
     struct stored_checkpoint *cp; /* NULL: abandoned; job_done frees this struct */
     enum checkpoint_state state;
     struct kv_checkpoint *source;
-    uint64_t index, changes;
+    uint64_t index, changes, put_bytes;
     uint64_t next_part_ns;
     int fd;
     char *tmp_path, *path;
@@ -79,6 +80,7 @@ struct stored_checkpoint {
     struct checkpoint_file *file; /* being written; NULL: idle */
     uint64_t index;               /* of the checkpoint in place */
     uint64_t changes;             /* kv_stats.change_count as of that index */
+    uint64_t put_bytes;           /* likewise */
     uint64_t begun_ns;
     uint64_t seen_changes, seen_ms; /* kv_stats.change_count, and since when it has been that */
     uint64_t failed_ns;             /* 0: the last one did not fail */
@@ -201,6 +203,7 @@ static void job_done(void *arg)
     case RENAMING:
         cp->index = c->index;
         cp->changes = c->changes;
+        cp->put_bytes = c->put_bytes;
         cp->is_wanted = false;
         cp->failed_ns = 0;
         log_debug("checkpoint at index %" PRIu64 ": %" PRIu64 " bytes", c->index, c->bytes);
@@ -314,10 +317,13 @@ static uint64_t count_keys(const struct stored_checkpoint *cp, const struct kv_s
     return stats->key_count + kv_v2(kv_of(cp))->root->children.count;
 }
 
-/* Counts the entries that a start would replay, or the versions if there are more of those. */
+/* Counts the entries that a start would replay, or their versions or bytes if those take longer. */
 static uint64_t changes_since(const struct stored_checkpoint *cp, const struct kv_stats *stats)
 {
-    return MAX(kv_applied_index(kv_of(cp)) - cp->index, stats->change_count - cp->changes);
+    uint64_t count =
+        MAX(kv_applied_index(kv_of(cp)) - cp->index, stats->change_count - cp->changes);
+
+    return MAX(count, (stats->put_bytes - cp->put_bytes) / BYTES_PER_CHANGE);
 }
 
 static void begin(struct stored_checkpoint *cp)
@@ -331,6 +337,7 @@ static void begin(struct stored_checkpoint *cp)
     c->index = kv_checkpoint_index(c->source);
     kv_get_stats(kv_of(cp), &stats);
     c->changes = stats.change_count;
+    c->put_bytes = stats.put_bytes;
     cp->file = c;
     cp->begun_ns = loop_now_ns(cp->args.loop);
     advance(cp);
@@ -468,7 +475,7 @@ void stored_checkpoint_state_open(struct stored_checkpoint *cp)
 
     kv_get_stats(kv_of(cp), &stats);
     cp->index = stats.loaded_index;
-    cp->changes = 0;
+    cp->changes = cp->put_bytes = 0;
     /* The checkpoint stores the digests, without which the next start verifies less. */
     cp->is_wanted = cp->index == 0 && kv_applied_index(kv_of(cp)) > 0;
 }

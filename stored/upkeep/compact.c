@@ -24,6 +24,8 @@
 #include "stored/upkeep/space.h"
 
 enum { BATCH_LIMIT_DEFAULT = 1000, SLEEP_MS_DEFAULT = 10, GENTLE_STEP_KEYS = 32 };
+/* A removal visits every key. Batches grow with each so many keys, or history would stay for minutes. */
+enum { BATCH_SCALE_KEYS = 1000000 };
 
 /* The answer of a compaction that waits for the physical removal. */
 struct held_answer {
@@ -103,8 +105,12 @@ static void on_compact_timer(void *user)
 {
     struct stored_compact *compact = user;
     int64_t limit = compact->args.conf->compaction_batch_limit;
+    struct kv_stats stats = {0};
 
-    compact->keys_left = limit > 0 ? (size_t)limit : BATCH_LIMIT_DEFAULT;
+    if (kv_of(compact) != NULL)
+        kv_get_stats(kv_of(compact), &stats);
+    compact->keys_left = (limit > 0 ? (size_t)limit : BATCH_LIMIT_DEFAULT) *
+                         MAX(stats.key_count / BATCH_SCALE_KEYS, (uint64_t)1);
     stored_turn_request(compact->args.turn);
 }
 

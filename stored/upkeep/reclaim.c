@@ -20,6 +20,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_reclaim.h"
 #include "stored/state/state.h"
@@ -27,8 +28,9 @@
 #include "stored/upkeep/checkpoint.h"
 
 enum {
-    STEP_RECORDS = 100,
-    CHECK_MS = 20, /* between checks of the budget, while there is work */
+    STEP_RECORDS = 96,
+    CHECK_MS = 20,        /* between checks of the budget, while there is work */
+    LARGE_CHECK_MS = 500, /* A check looks at every extent. */
     IDLE_CHECK_MS = 1000,
     CHEAP_ROUND_MS = 20000, /* after any other round */
     SEARCH_MS = 20000,      /* between searches for oversized tables */
@@ -141,6 +143,7 @@ static bool begin_round(struct stored_reclaim *reclaim, uint64_t now)
 static void check(struct stored_reclaim *reclaim)
 {
     uint64_t now = loop_now_ms(reclaim->args.loop);
+    const struct kv_engine *engine = engine_leveldb_kv(stored_state_engine(reclaim->args.state));
     struct kv *kv = kv_of(reclaim);
 
     if (reclaim->is_merging || !kv_reclaim_is_written(kv))
@@ -155,7 +158,7 @@ static void check(struct stored_reclaim *reclaim)
         merge(reclaim, &BUF_INIT);
         return;
     }
-    if (now - reclaim->checked_ms < CHECK_MS)
+    if (now - reclaim->checked_ms < (engine->is_large ? LARGE_CHECK_MS : CHECK_MS))
         return;
     reclaim->checked_ms = now;
     if (begin_round(reclaim, now))

@@ -631,6 +631,44 @@ Test(engine, a_long_manifest_is_replaced_once_no_iterator_is_open)
     cr_assert_eq(fatal_count, 0);
 }
 
+static size_t table_count(void)
+{
+    CLEANUP(freep) char *pattern = xasprintf("%s/*.ldb", dir);
+    glob_t found = {0};
+    size_t count = glob(pattern, 0, NULL, &found) == 0 ? found.gl_pathc : 0;
+
+    globfree(&found);
+    return count;
+}
+
+Test(engine, a_store_that_becomes_large_gets_large_tables)
+{
+    struct engine_leveldb_args args = args_for(dir);
+    char *error = NULL;
+    uint64_t s = 0;
+    size_t before;
+
+    engine_leveldb_close(engine);
+    args.large_bytes = 4 << 20;
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
+    while (!kve()->is_large) {
+        write_random(++s, 1 << 20);
+        engine_leveldb_sync(engine);
+        while (durable < s)
+            loop_run_once(loop, 1000);
+        cr_assert_lt(s, 20);
+    }
+    cr_assert_geq(s, 4);
+    before = table_count();
+    for (int i = 0; i < 20; i++)
+        write_random(++s, 1 << 20);
+    cr_assert_leq(table_count(), before + 3);
+    cr_assert_eq(count_all(), s);
+    engine_leveldb_close(engine);
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
+    cr_assert(kve()->is_large);
+}
+
 /* ---- corruption of a closed directory ---- */
 
 static struct buf read_whole(const char *path)

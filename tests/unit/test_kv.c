@@ -927,6 +927,68 @@ Test(kv, a_range_steps_from_neighbour_to_neighbour)
     etcdserverpb__range_response__free_unpacked(m, NULL);
 }
 
+static struct kv_engine_job held_job;
+
+static void hold_job(struct kv_engine *e, const struct kv_engine_job *job)
+{
+    cr_assert_null(held_job.run);
+    held_job = *job;
+}
+
+static void run_held_job(void)
+{
+    held_job.run(held_job.arg);
+    held_job.run = NULL;
+    held_job.done(held_job.arg);
+}
+
+Test(kv, a_range_in_a_large_store_reads_the_engine_only_in_jobs)
+{
+    enum { KEYS = 2 * 256 + 100 };
+    struct kv_range_request all = {.key = KEY("k"), .range_end = BYTES_LIT("l")};
+    struct kv_engine *engine = engine_mem_kv(h.engine);
+    CLEANUP(buf_fini) struct buf got = BUF_INIT;
+    struct kv_range *range;
+    char key[16];
+
+    for (int i = 0; i < KEYS; i++) {
+        snprintf(key, sizeof(key), "k%05d", i * 7 % KEYS);
+        harness_put(&h, key, key);
+    }
+    cr_assert_eq(harness_range(&h, &all, 1 << 30), OUT_OK);
+    harness_close(&h);
+    cr_assert_eq(harness_open(&h), 0); /* no value is in memory */
+    counted.inner = engine->ops;
+    counted.ops = *engine->ops;
+    counted.ops.get = counted_get;
+    counted.ops.iter_seek = counted_seek;
+    counted.ops.submit = hold_job;
+    engine->ops = &counted.ops;
+    engine->is_large = true;
+
+    cr_assert_eq(kv_range_new(h.kv, &all, &harness_header, &range), OUT_OK);
+    while (!kv_range_waits(range))
+        cr_assert_eq(kv_range_step(range, 1 << 30, &got), 1);
+    kv_range_free(range);
+    run_held_job();
+
+    for (int pass = 0; pass < 2; pass++) {
+        buf_clear(&got);
+        cr_assert_eq(kv_range_new(h.kv, &all, &harness_header, &range), OUT_OK);
+        for (int r = 1; r != 0;) {
+            counted.lookups = 0;
+            r = kv_range_step(range, 1 << 30, &got);
+            cr_assert(r >= 0 && counted.lookups == 0);
+            cr_assert(pass == 0 || !kv_range_waits(range), "the first pass has filled the cache");
+            if (kv_range_waits(range))
+                run_held_job();
+        }
+        kv_range_free(range);
+        cr_expect(bytes_eq(buf_bytes(&got), buf_bytes(&h.answer)));
+    }
+    engine->ops = counted.inner;
+}
+
 /* The count of a range is arithmetic on the index only while nothing was written since: what a
  * later write would make of it is a walk over every key. */
 Test(kv, a_range_is_counted_when_it_begins)

@@ -452,6 +452,115 @@ Test(kv_index, every_operation_can_be_the_first_on_a_packed_leaf)
     kv_index_fini(&ix);
 }
 
+static void expect_same_entries(struct kv_index *a, struct kv_index *b)
+{
+    struct kv_index_iter x, y;
+
+    cr_assert_eq(a->live_bytes, b->live_bytes);
+    cr_assert_eq(a->record_bytes, b->record_bytes);
+    kv_index_first(b, &y);
+    for (kv_index_first(a, &x); kv_index_iter_get(&x) != NULL; kv_index_iter_next(&x)) {
+        const struct kv_entry *e = kv_index_iter_get(&x), *f = kv_index_iter_get(&y);
+        uint32_t cells = e->history != NULL ? e->history->count : 0;
+
+        cr_assert(bytes_eq(kv_entry_key(e), kv_entry_key(f)));
+        cr_assert_arr_eq(e, f, offsetof(struct kv_entry, history));
+        cr_assert_eq(cells, f->history != NULL ? f->history->count : 0);
+        cr_assert(bytes_eq(kv_packed_cells(e, 0, cells), kv_packed_cells(f, 0, cells)));
+        kv_index_iter_next(&y);
+    }
+    cr_assert_null(kv_index_iter_get(&y));
+}
+
+static void ignore_dropped(void *user, struct kv_cell version)
+{
+}
+
+/* The keys have different lengths, and some are prefixes of others. */
+Test(kv_index, replayed_puts_equal_plain_ones_and_leave_leaves_packed)
+{
+    enum { NAMES = 3000 };
+    static struct kv_put_args newest[NAMES];
+    static char names[NAMES][8];
+
+    for (uint64_t seed = 1; seed <= 8; seed++) {
+        CLEANUP(buf_fini) struct buf file = BUF_INIT;
+        CLEANUP(buf_fini) struct buf last = BUF_INIT;
+        struct kv_index plain, replayed;
+        struct kv_index_iter it;
+        struct kv_entry *e;
+        struct prng prng;
+        int64_t main = 1;
+
+        prng_init(&prng, seed);
+        kv_index_init(&plain);
+        for (unsigned int i = 0; i < NAMES; i++) {
+            snprintf(names[i], sizeof(names[i]), "%o", i);
+            newest[i] = (struct kv_put_args){
+                .key = bytes_str(names[i]), .main = 1, .create_revision = 1, .size = 5};
+            newest[i].version = seed == 1 || prng_below(&prng, 50) > 0;
+            if (newest[i].version > 0)
+                kv_index_put(&plain, &newest[i]);
+        }
+        for (kv_index_first(&plain, &it); (e = kv_index_iter_get(&it)); kv_index_iter_next(&it))
+            kv_packed_put(&file, &last, kv_entry_key(e), e, 0);
+        cr_assert_eq(load_packed(&replayed, buf_bytes(&file)), 0);
+        for (uint64_t n = 0; n < 100 * seed; n++) {
+            struct kv_put_args *put = &newest[seed == 1 ? 100 : prng_below(&prng, NAMES / seed)];
+
+            if (seed == 1 && n == 10)
+                break;
+            put->main = ++main;
+            put->create_revision = put->version++ == 0 ? main : put->create_revision;
+            put->size = (uint32_t)prng_below(&prng, 1000);
+            put->lease = (int64_t)prng_below(&prng, 2);
+            kv_index_put(&plain, put);
+            kv_index_replay_put(&replayed, put);
+        }
+        if (seed == 1) /* Only deferred puts make a history without spare room. */
+            cr_assert_eq(kv_index_find(&replayed, newest[100].key)->history->cap, 10);
+        expect_same_entries(&plain, &replayed);
+        kv_index_check(&replayed);
+        for (unsigned int i = 0; i < NAMES; i++) {
+            if ((e = kv_index_find(&replayed, newest[i].key)) == NULL)
+                continue;
+            kv_index_delete(&replayed, e, main + 1, i);
+            kv_index_compact_entry(&replayed, e, main + 2, ignore_dropped, NULL);
+            kv_index_remove(&replayed, e);
+        }
+        kv_index_check(&replayed); /* The counts of memory have returned to zero. */
+        kv_index_fini(&plain);
+    }
+}
+
+/* Under the sanitizers, this finds a guess that leaves its node. */
+Test(kv_index, any_keys_can_be_prefetched)
+{
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
+    struct bytes keys[] = {BYTES_EMPTY, BYTES_LIT("\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff"),
+                           BYTES_LIT("key/"), BYTES_EMPTY};
+    struct kv_index ix;
+    char name[16];
+
+    pack_keys(&file);
+    cr_assert_eq(load_packed(&ix, buf_bytes(&file)), 0);
+    cr_assert_geq(ix.height, 2);
+    for (unsigned int i = 0; i < PACKED_KEYS; i++) {
+        struct kv_entry *e;
+
+        keys[3] = numbered(name, i);
+        kv_index_prefetch(&ix, keys, ARRAY_LEN(keys));
+        e = kv_index_find(&ix, keys[3]);
+        cr_assert_eq(kv_entry_is_live(e), i % 3 == 0);
+        if (kv_entry_is_live(e))
+            kv_index_delete(&ix, e, 2, i);
+        kv_index_compact_entry(&ix, e, 3, ignore_dropped, NULL);
+        kv_index_remove(&ix, e);
+    }
+    kv_index_prefetch(&ix, keys, ARRAY_LEN(keys));
+    kv_index_check(&ix);
+}
+
 Test(kv_index, loading_refuses_disorder)
 {
     static const char *const late[] = {"key/19999", "key/1", "key/00000x", "a"};

@@ -98,6 +98,21 @@ Test(kv_reclaim, uniform_updates_stay_within_the_budget)
     cr_expect_lt(read_count, 2 * 2 * PUTS);
 }
 
+Test(kv_reclaim, extents_of_mere_garbage_do_not_wait_for_the_budget)
+{
+    enum { COLD = 3000, PUTS = 3000 };
+
+    for (int i = 0; i < COLD; i++)
+        put("cold", i);
+    for (int i = 1; i <= PUTS; i++) {
+        put("hot", i % 10);
+        if (i % 100 != 0)
+            continue;
+        compact_and_reclaim();
+        cr_assert_lt(kv_reclaim_stats(h.kv).garbage_bytes, COLD * VALUE_BYTES / 5);
+    }
+}
+
 Test(kv_reclaim, hot_keys_do_not_make_the_cold_ones_be_read)
 {
     enum { COLD = 3000, PUTS = 12000 };

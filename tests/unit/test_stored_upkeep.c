@@ -216,6 +216,17 @@ Test(stored_upkeep, a_checkpoint_is_due_by_versions_too)
     until(stored_checkpoint_index(one.s.checkpoint) == 1);
 }
 
+Test(stored_upkeep, a_checkpoint_is_due_by_bytes_too)
+{
+    static const char value[100 << 10];
+    CLEANUP(buf_fini) struct buf put = BUF_INIT;
+
+    one.conf.checkpoint_entries = 100;
+    side_put_request(&put, "k", bytes_of(value, sizeof(value)));
+    side_commit(&one, PROTO_KIND_PUT, 0, 0, buf_bytes(&put));
+    until(stored_checkpoint_index(one.s.checkpoint) == 1);
+}
+
 Test(stored_upkeep, durable_follows)
 {
     side_put_many(&one, 100, 100);
