@@ -15,6 +15,7 @@
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "bench/apiserver.h"
 #include "bench/keepalive.h"
 #include "bench/load.h"
 #include "bench/watch_fanout.h"
@@ -45,8 +46,8 @@ static const char usage_text[] =
     "                        system's\n"
     "  --cert FILE, --key FILE   a client certificate\n"
     "  --workload NAME       put, put-one, get, get-serializable, range, count, txn, update,\n"
-    "                        mixed, lease-grant, lease-keepalive, watch-fanout, watch-idle\n"
-    "                        (default put)\n"
+    "                        mixed, lease-grant, lease-keepalive, watch-fanout, watch-idle,\n"
+    "                        apiserver (default put)\n"
     "  --connections N       of all processes together (default 1)\n"
     "  --streams N           concurrent requests, or streams, per connection (default 1)\n"
     "  --total N             requests (default 10000), or\n"
@@ -64,6 +65,10 @@ static const char usage_text[] =
     "puts\n"
     "                        of it, by --rate or each when the last one has reached everybody;\n"
     "                        watch-idle: says \"ready\" and holds them until its input ends\n"
+    "                        apiserver: of equal parts of the key space\n"
+    "  --prev-kv             apiserver: the watchers get previous values\n"
+    "  --page-rate N         apiserver: pages of --range-limit keys per second (default 0)\n"
+    "  --interval SECONDS    apiserver: between its lines of progress (default 10)\n"
     "  --fill                first puts every key of the key space once\n"
     "  --shuffle             --fill does so in another order than that of the keys\n"
     "  --warmup N            requests before the measured ones (default 0)\n"
@@ -142,6 +147,9 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
         {"read-percent", required_argument, NULL, 'p'},
         {"lease-ttl", required_argument, NULL, 't'},
         {"watchers", required_argument, NULL, 'W'},
+        {"prev-kv", no_argument, NULL, 'V'},
+        {"page-rate", required_argument, NULL, 'G'},
+        {"interval", required_argument, NULL, 'I'},
         {"fill", no_argument, NULL, 'f'},
         {"shuffle", no_argument, NULL, 'S'},
         {"random-values", no_argument, NULL, 'R'},
@@ -159,6 +167,7 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
     o->connections = o->streams = 1;
     o->total = 10000;
     o->watchers = 1000;
+    o->interval_ns = 10000000000;
     o->workload = (struct workload_options){.kind = WORKLOAD_PUT,
                                             .key_space = 100000,
                                             .range_limit = 1000,
@@ -223,7 +232,16 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
             o->workload.lease_ttl_s = (uint64_t)parse_number(name, optarg, 1, 9e9);
             break;
         case 'W':
-            o->watchers = (uint64_t)parse_number(name, optarg, 1, 1e7);
+            o->watchers = (uint64_t)parse_number(name, optarg, 0, 1e7);
+            break;
+        case 'V':
+            o->prev_kv = true;
+            break;
+        case 'G':
+            o->page_rate = parse_number(name, optarg, 0, 1e6);
+            break;
+        case 'I':
+            o->interval_ns = (uint64_t)(parse_number(name, optarg, 0.01, 1e6) * 1e9);
             break;
         case 'f':
             b->fill = true;
@@ -259,6 +277,13 @@ static void parse_options(struct bench_options *b, int argc, char **argv)
     b->processes = MIN(b->processes, o->connections);
     if (o->workload.kind == WORKLOAD_WATCH_FANOUT && b->processes != 1)
         fail_usage("--processes", "watch-fanout has one, which must see every delivery");
+    if (o->workload.kind != WORKLOAD_APISERVER && o->watchers == 0)
+        fail_usage("--watchers", "only apiserver can do without");
+    if (o->workload.kind == WORKLOAD_APISERVER &&
+        (b->processes != 1 || o->rate == 0 || o->total != 0 || b->warmup != 0 ||
+         o->watchers > o->workload.key_space))
+        fail_usage("--workload apiserver",
+                   "needs --rate, --duration, one process, no warm-up, and a key for each watcher");
 }
 
 /* The i-th of n shares of total. */
@@ -322,6 +347,8 @@ static int run_workload(const struct load_options *options, struct child *c,
     case WORKLOAD_WATCH_FANOUT:
     case WORKLOAD_WATCH_IDLE:
         return watch_fanout_run(options, child_go, c, ret);
+    case WORKLOAD_APISERVER:
+        return apiserver_run(options, child_go, c, ret);
     default:
         return load_run(options, child_go, c, ret);
     }

@@ -32,8 +32,11 @@ struct load_options {
     uint64_t watchers; /* of all streams together */
     uint64_t total;    /* requests; 0: duration_ns */
     uint64_t duration_ns;
-    bool until_eof; /* the end of standard input ends duration_ns early */
-    double rate;    /* per second; 0: closed loop */
+    bool until_eof;       /* the end of standard input ends duration_ns early */
+    double rate;          /* per second; 0: closed loop */
+    double page_rate;     /* apiserver: pages of lists per second */
+    uint64_t interval_ns; /* apiserver: between lines of progress */
+    bool prev_kv;         /* apiserver: of its watchers */
     bool tls;
     const char *ca_file;              /* with tls: NULL: the system's authorities */
     const char *cert_file, *key_file; /* of a client certificate; or NULL */

@@ -104,8 +104,9 @@ class Cluster:
         self.peers: list[str] = []
         self.http_endpoints: list[str] = []  # where /health is
 
-    def start(self) -> None:
-        ports = free_ports(3 * self.members)
+    def start(self, ports: list[int] | None = None) -> None:
+        """A directory that was used before needs the same ports, three for each member."""
+        ports = ports or free_ports(3 * self.members)
         clients, peers, http = (ports[i * self.members:(i + 1) * self.members] for i in range(3))
         initial = ",".join(f"m{i}={self.scheme}://127.0.0.1:{p}" for i, p in enumerate(peers))
         os.makedirs(self.directory, exist_ok=True)
@@ -174,7 +175,7 @@ class Cluster:
         with open(f"{self.directory}/m{i}.log", "rb") as f:
             return f.read()[-2000:].decode(errors="replace")
 
-    def stop(self) -> None:
+    def stop(self, keep: bool = False) -> None:
         for p in self.processes:
             if p.poll() is None:
                 p.send_signal(signal.SIGTERM)
@@ -184,7 +185,8 @@ class Cluster:
             except subprocess.TimeoutExpired:
                 signal_all(tree([p.pid]), signal.SIGKILL)
                 p.wait()
-        shutil.rmtree(self.directory, ignore_errors=True)
+        if not keep:
+            shutil.rmtree(self.directory, ignore_errors=True)
 
     def pids(self, member: int | None = None) -> list[int]:
         return tree([p.pid for i, p in enumerate(self.processes) if member in (None, i)])

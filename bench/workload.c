@@ -22,11 +22,13 @@ enum {
     FILL_PUTS_MAX = 100,
     FILL_BYTES = 1 << 20, /* of values in a transaction; servers take 1.5 MiB */
     NOISE_BYTES = 4 << 20,
+    REVISION_BYTES = 6, /* a varint of fixed length */
 };
 
 static const char *const names[WORKLOAD_KINDS] = {
-    "put",    "put-one", "get",         "get-serializable", "range",        "count",      "txn",
-    "update", "mixed",   "lease-grant", "lease-keepalive",  "watch-fanout", "watch-idle", "fill",
+    "put",        "put-one",   "get",   "get-serializable", "range",           "count",
+    "txn",        "update",    "mixed", "lease-grant",      "lease-keepalive", "watch-fanout",
+    "watch-idle", "apiserver", "fill",
 };
 
 const char *workload_name(enum workload_kind kind)
@@ -107,24 +109,30 @@ static void put_range(struct buf *b, const struct workload_options *o, enum work
     pb_put_bool(b, PB_RANGE_REQUEST__COUNT_ONLY, kind == WORKLOAD_COUNT);
 }
 
-/* Kubernetes compares mod_revision with the one it has read. Responses are not decoded here, so the
- * comparison is "greater than 0", which costs the same and holds for every key after --fill. */
-static void put_update(struct buf *b, const struct workload_options *o)
+/* Kubernetes compares mod_revision with the one it has read. WORKLOAD_UPDATE decodes no responses, so its
+ * comparison is "greater than 0", which costs the same and holds for every key after --fill. Returns
+ * where the comparison ends. */
+static size_t put_update(struct buf *b, const struct workload_options *o)
 {
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
     CLEANUP(buf_fini) struct buf get = BUF_INIT;
     CLEANUP(buf_fini) struct buf op = BUF_INIT;
+    size_t compare_end;
 
-    pb_put_u64(&compare, PB_COMPARE__RESULT, 1); /* GREATER */
-    pb_put_u64(&compare, PB_COMPARE__TARGET, 2); /* MOD */
+    pb_put_u64(&compare, PB_COMPARE__RESULT, o->kind == WORKLOAD_UPDATE); /* GREATER or EQUAL */
+    pb_put_u64(&compare, PB_COMPARE__TARGET, 2);                          /* MOD */
     pb_put_bytes(&compare, PB_COMPARE__KEY, zero_key());
     pb_put_tag(&compare, PB_COMPARE__MOD_REVISION, PB_VARINT);
+    for (int i = 1; o->kind == WORKLOAD_APISERVER && i < REVISION_BYTES; i++)
+        buf_append_u8(&compare, 0x80);
     pb_put_varint(&compare, 0);
     pb_put_message(b, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
+    compare_end = b->len;
     put_put_op(b, PB_TXN_REQUEST__SUCCESS, o->value_bytes);
     put_range(&get, o, WORKLOAD_GET);
     pb_put_message(&op, PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&get));
     pb_put_message(b, PB_TXN_REQUEST__FAILURE, buf_bytes(&op));
+    return compare_end;
 }
 
 static void find_keys(struct workload_message *m)
@@ -174,8 +182,9 @@ static void message_init(struct workload_message *m, const struct workload_optio
         put_txn(b, o->value_bytes);
         break;
     case WORKLOAD_UPDATE:
+    case WORKLOAD_APISERVER:
         m->path = PATH_TXN;
-        put_update(b, o);
+        m->revision_at = put_update(b, o) - REVISION_BYTES;
         break;
     case WORKLOAD_FILL:
         m->path = PATH_TXN;
@@ -302,6 +311,34 @@ struct bytes workload_next(struct workload *w, const char **ret_path)
     set_values(w, m);
     *ret_path = m->path;
     return buf_bytes(&m->bytes);
+}
+
+struct bytes workload_update(struct workload *w, uint64_t key, int64_t mod_revision)
+{
+    struct workload_message *m = &w->messages[0];
+
+    for (size_t i = 0; i < m->key_count; i++)
+        set_digits(m->bytes.data + m->key_at[i], key);
+    for (int i = 0; i < REVISION_BYTES; i++, mod_revision >>= 7)
+        m->bytes.data[m->revision_at + (size_t)i] =
+            (uint8_t)((mod_revision & 0x7f) | (i + 1 < REVISION_BYTES ? 0x80 : 0));
+    set_values(w, m);
+    return buf_bytes(&m->bytes);
+}
+
+void workload_put_key(struct buf *b, uint32_t field, uint64_t number)
+{
+    pb_put_bytes(b, field, zero_key());
+    set_digits(b->data + b->len - KEY_DIGITS, number);
+}
+
+uint64_t workload_key_number(struct bytes key)
+{
+    uint64_t number = 0;
+
+    for (size_t i = sizeof(KEY_PREFIX) - 1; i < key.len; i++)
+        number = number * 10 + (uint64_t)(key.data[i] - '0');
+    return number;
 }
 
 uint64_t workload_fill_requests(const struct workload_options *options)

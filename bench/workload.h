@@ -24,6 +24,7 @@ enum workload_kind {
     WORKLOAD_LEASE_KEEPALIVE, /* on streams: keepalive.h; no message here */
     WORKLOAD_WATCH_FANOUT,    /* puts of a watched key: watch_fanout.h */
     WORKLOAD_WATCH_IDLE,      /* only the watchers */
+    WORKLOAD_APISERVER,       /* updates, lists and watches: apiserver.h */
     WORKLOAD_FILL,            /* all keys once, 100 puts per transaction */
     WORKLOAD_KINDS,
 };
@@ -50,6 +51,7 @@ struct workload_message {
     size_t key_count;
     size_t value_at[WORKLOAD_KEY_OFFSETS_MAX]; /* for random_values */
     size_t value_count;
+    size_t revision_at; /* WORKLOAD_APISERVER: of the compared one */
     const char *path;
 };
 
@@ -65,6 +67,10 @@ void workload_init(struct workload *w, const struct workload_options *options);
 void workload_fini(struct workload *w);
 /* The next request: valid until the next call. *ret_path is a literal. */
 struct bytes workload_next(struct workload *w, const char **ret_path);
+/* WORKLOAD_APISERVER's transaction, valid until the next call. */
+struct bytes workload_update(struct workload *w, uint64_t key, int64_t mod_revision);
+void workload_put_key(struct buf *b, uint32_t field, uint64_t number);
+uint64_t workload_key_number(struct bytes key);
 /* Requests that WORKLOAD_FILL takes. */
 uint64_t workload_fill_requests(const struct workload_options *options);
 const char *workload_name(enum workload_kind kind);

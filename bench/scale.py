@@ -1,0 +1,322 @@
+#!/usr/bin/python3
+"""Runs Kubernetes' load on ten million objects, and judges the results.
+
+    bench/scale.py --conclave PREFIX large      # 16 to 32 GB, 13,000 updates a second for an hour
+    bench/scale.py --conclave PREFIX fast       # 3 GB, 100,000 updates a second for ten minutes
+    bench/scale.py --conclave PREFIX cluster    # three members of 4 GB; the leader is killed and a member repaired
+
+Run it from the build directory. The exit status is 1 if a target is missed. bench/README.md has the details.
+"""
+
+import argparse
+import concurrent.futures
+import contextlib
+import dataclasses
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+
+from comparison import Figures, load, print_head, print_row, program
+from servers import Cluster, Server, cpu_ns, disk_mb, free_ports, numbers, signal_all
+from size import COUNT_ALL, wait_for_worst_moment
+
+
+@dataclasses.dataclass
+class Plan:
+    members: int
+    value_size: int  # 0: as large as the disk allows
+    rate: int
+    seconds: float
+    compact_every: float
+    watchers: int = 10_000
+    page_rate: float = 4
+    keys: int = 10_000_000
+
+
+PLANS = {"large": Plan(1, 0, 13_000, 3600, 300),
+         "fast": Plan(1, 300, 100_000, 600, 30, watchers=0, page_rate=0),
+         "cluster": Plan(3, 400, 13_000, 900, 300)}
+RECORD_BYTES = 60  # of key, revisions and framing
+BACKUP_AT, KILL_AT, REPAIR_AT = 1 / 60, 0.1, 0.2  # parts of the run
+FLAT = 1.1  # The peak of the last third may exceed that of the middle third by this factor.
+
+
+def disk_bytes(plan: Plan, scenario: str, value_size: int) -> float:
+    """An estimate of the most that a run needs."""
+    live, per_s = (n * (value_size + RECORD_BYTES) for n in (plan.keys, plan.rate))
+    history = per_s * min(2 * plan.compact_every, plan.seconds)
+    files = live + min(history + (live + history / 2) / 2, per_s * plan.seconds)
+    if scenario == "large":  # Nothing is freed while a backup is sent, at about 25 MB/s including its checks.
+        backup = 1.25 * (live + per_s * plan.seconds * BACKUP_AT)
+        files = max(files, backup + live + per_s * min(plan.seconds * BACKUP_AT + backup / 25e6, plan.seconds))
+    return (files + 1e9) * (plan.members + (scenario == "cluster"))
+
+
+def choose_size(plan: Plan, scenario: str, free: float) -> int:
+    sizes = [plan.value_size] if plan.value_size else range(3200, 1599, -100)
+    for size in sizes:
+        if disk_bytes(plan, scenario, size) * (1 if size == sizes[-1] else 1.15) < free:
+            return size
+    sys.exit(f"this needs {disk_bytes(plan, scenario, sizes[-1]) / 1e9:.0f} GB of disk, and {free / 1e9:.0f} GB are "
+             "free: choose another --dir, or a lower --keys or --value-size")
+
+
+def data_flags(plan: Plan) -> str:
+    return f"--key-space {plan.keys} --value-size {plan.value_size} --random-values"
+
+
+def revision_of(cluster: Cluster, member: int = 0) -> int:
+    return int(cluster.call(member, "kv/range", {"key": "AA=="}, 30)["header"]["revision"])
+
+
+@contextlib.contextmanager
+def filled(args: argparse.Namespace, plan: Plan) -> Iterator[Cluster]:
+    """A running cluster with all objects. Sets the plan's value size."""
+    directory = args.dir or tempfile.mkdtemp(prefix="conclave-bench-", dir="/var/tmp")
+    os.makedirs(directory, exist_ok=True)
+    note = f"{directory}/filled.json"
+    cluster = Cluster(Server("Conclave", f"{args.conclave}/bin/conclave"), plan.members, directory,
+                      ["--quota-backend-bytes", str(1 << 40), *args.flags.split()])
+    try:
+        is_filled = os.path.exists(note)
+        if is_filled:
+            with open(note) as f:
+                keys, size, ports = json.load(f)
+            if (keys, size, len(ports)) != (plan.keys, plan.value_size or size, 3 * plan.members):
+                sys.exit(f"{directory} has {len(ports) // 3} members with {keys} values of {size} bytes")
+        elif os.listdir(directory):
+            sys.exit(f"{directory} is neither empty nor completely filled")
+        else:
+            size, ports = choose_size(plan, args.scenario, shutil.disk_usage(directory).free), free_ports(3 * plan.members)
+        plan.value_size = size
+        print(f"{plan.members} x {plan.keys:,} objects of {size} bytes ({plan.keys * size / 1e9:.1f} GB) in {directory}",
+              flush=True)
+        cluster.start(ports)
+        if not is_filled:
+            began = time.monotonic()
+            load(cluster, f"{data_flags(plan)} --fill --shuffle --total 1", cluster.leader())
+            print(f"filled in {time.monotonic() - began:.0f} s", flush=True)
+            with open(note, "w") as f:
+                json.dump([plan.keys, size, ports], f)
+            cluster.stop(keep=True)  # The load then meets the same state as in a directory that is reused.
+            cluster = Cluster(cluster.server, plan.members, directory, cluster.extra)
+            cluster.start(ports)
+        yield cluster
+    finally:
+        cluster.stop(keep=args.dir is not None)
+
+
+class Run:
+    """The load generator, the compactions, and a line of figures for each interval."""
+
+    def __init__(self, args: argparse.Namespace, plan: Plan, cluster: Cluster) -> None:
+        self.args, self.plan, self.cluster = args, plan, cluster
+        self.lines: list[Figures] = []
+        self.pool = concurrent.futures.ThreadPoolExecutor()
+        self.compactions: list[concurrent.futures.Future[None]] = []
+        self.compact_to = revision_of(cluster)
+        self.cpu_ns: dict[int, int] = {}
+        self.verdicts: list[tuple[str, str, bool]] = []
+        flags = (f"{data_flags(plan)} --workload apiserver --rate {plan.rate} --watchers {plan.watchers} "
+                 f"--page-rate {plan.page_rate} --range-limit 500 --connections 6 --streams 250 --json "
+                 f"--interval {args.interval} --duration 1e6 --until-eof --seed {self.compact_to}")
+        self.generator = subprocess.Popen(
+            [program("conclave-bench"), "--endpoints", ",".join(cluster.endpoints), *flags.split(),
+             *(["--prev-kv"] if args.prev_kv else [])], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+            start_new_session=True)
+
+    def close(self) -> None:
+        if self.generator.poll() is None:
+            os.killpg(self.generator.pid, signal.SIGKILL)
+        self.pool.shutdown(wait=False)
+
+    def compact(self, revision: int) -> None:
+        for attempt in range(30):
+            with contextlib.suppress(OSError):
+                self.cluster.call(attempt % self.plan.members, "kv/compaction", {"revision": revision}, 30)
+                return
+            time.sleep(1)
+        raise RuntimeError(f"no member has compacted to revision {revision}")
+
+    def sample(self, line: Figures) -> None:
+        """Reads nothing that would take a lock or much CPU from the members."""
+        members = [self.cluster.pids(i) for i in range(self.plan.members)]
+        line["anon_mb"] = max(sum(dict(numbers(f"/proc/{pid}/status")).get("RssAnon", 0) for pid in pids)
+                              for pids in members) * 1024 / 1e6
+        before, self.cpu_ns = self.cpu_ns, {pid: cpu_ns([pid]) for pids in members for pid in pids}
+        line["cpu"] = sum(ns - before.get(pid, ns) for pid, ns in self.cpu_ns.items()) / 1e9 / self.args.interval
+        line["files_mb"] = line["in_use_mb"] = 0.0
+        with contextlib.suppress(OSError, KeyError):  # The member is down or starting.
+            status = self.cluster.call(0, "maintenance/status", {}, 2)
+            line["files_mb"] = int(status["dbSize"]) / 1e6 + disk_mb(f"{self.cluster.directory}/m0/member/wal")
+            line["in_use_mb"] = int(status["dbSizeInUse"]) / 1e6
+
+    def until(self, seconds: float = 0, done: Callable[[], bool] = lambda: True) -> Figures:
+        """Follows the load for at least one interval, and returns its last line."""
+        assert self.generator.stdout
+        for text in self.generator.stdout:
+            line: Figures = json.loads(text)
+            self.sample(line)
+            self.lines.append(line)
+            now = line["interval"]
+            print(f"{line['elapsed_s']:5.0f} s {now['count'] / self.args.interval:7.0f}/s  p50 {now['p50_ms']:5.1f}  "
+                  f"p99 {now['p99_ms']:6.1f}  p99.9 {now['p999_ms']:6.1f}  max {now['max_ms']:6.1f} ms  "
+                  f"errors {line['errors']}  CPU {line['cpu']:.2f}  anonymous {line['anon_mb']:.0f}  "
+                  f"in use {line['in_use_mb']:.0f}  files {line['files_mb']:.0f} MB", flush=True)
+            if line["elapsed_s"] >= (len(self.compactions) + 1) * self.plan.compact_every:
+                self.compactions.append(self.pool.submit(self.compact, self.compact_to))
+                self.compact_to = line["revision"]
+            if line["elapsed_s"] >= seconds and done():
+                return line
+        raise RuntimeError("the load generator has failed")
+
+    def judge(self, target: str, result: str, is_met: bool) -> None:
+        self.verdicts.append((target, result, is_met))
+
+    def judge_below(self, name: str, value: float, bound: float, unit: str) -> None:
+        self.judge(f"{name} below {bound:,g} {unit}", f"{value:,.1f}", value < bound)
+
+    def judge_load(self, line: Figures) -> None:
+        rate = line["all"]["count"] / line["elapsed_s"]
+        self.judge(f"{self.plan.rate:,} updates a second", f"{rate:,.0f} for {line['elapsed_s']:,.0f} s",
+                   rate > 0.995 * self.plan.rate)
+        if self.plan.page_rate:
+            pages = line["pages"]["count"] / line["elapsed_s"]
+            self.judge(f"{self.plan.page_rate:g} pages a second", f"{pages:.1f}, p99 {line['pages']['p99_ms']:,.0f} ms",
+                       pages > 0.98 * self.plan.page_rate)
+        if self.plan.members == 1:
+            self.judge("no errors", f"{line['errors']:,}", line["errors"] == 0)
+
+    def finish(self) -> bool:
+        """Has the generator compare all keys with what was acknowledged, and prints the verdicts."""
+        output, _ = self.generator.communicate()
+        is_right = self.generator.returncode == 0
+        total = json.loads(output.splitlines()[-1]) if is_right else {}
+        self.judge("every acknowledged write is there" + (", and was watched" if self.plan.watchers else ""),
+                   f"{total['ok']:,} writes" if is_right else "no", is_right)
+        for compaction in self.compactions:
+            compaction.result()
+        print_head(["target", "result", "verdict"], [])
+        for target, result, is_met in self.verdicts:
+            print_row(target, result, "met" if is_met else "MISSED")
+        return all(is_met for _, _, is_met in self.verdicts)
+
+
+def kill(cluster: Cluster, member: int) -> None:
+    signal_all(cluster.pids(member), signal.SIGKILL)
+    cluster.processes[member].wait()
+
+
+def start(cluster: Cluster, member: int) -> float:
+    """Returns the seconds until the member responds to a linearizable count."""
+    began = time.monotonic()
+    cluster.processes[member] = cluster.launch(member, cluster.command_of(member))
+    while cluster.processes[member].poll() is None and time.monotonic() < began + 3600:
+        with contextlib.suppress(OSError):
+            cluster.call(member, "kv/range", COUNT_ALL, 10)
+            return time.monotonic() - began
+        time.sleep(0.02 + (time.monotonic() - began) / 100)
+    raise RuntimeError(f"m{member} does not start: {cluster.log_tail(member)}")
+
+
+@contextlib.contextmanager
+def backup(run: Run) -> Iterator[subprocess.Popen[bytes]]:
+    """As conclave-backup.service runs it. A file is needed, because its verification seeks."""
+    with tempfile.TemporaryDirectory(dir=run.cluster.directory) as directory, subprocess.Popen(
+            ["nice", "-n", "10", f"{run.args.conclave}/bin/conclavectl", "--endpoints", run.cluster.endpoints[0],
+             "snapshot", "backup", directory]) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def run_large(run: Run) -> None:
+    if not run.args.no_backup:
+        began = run.until(run.plan.seconds * BACKUP_AT)["elapsed_s"]
+        with backup(run) as process:
+            took = run.until(done=lambda: process.poll() is not None)["elapsed_s"] - began
+        run.judge("a verified backup", f"status {process.returncode} after {took:,.0f} s", process.returncode == 0)
+    line = run.until(run.plan.seconds)
+    run.judge_load(line)
+    run.judge_below("p99", line["all"]["p99_ms"], 20, "ms")
+    run.judge_below("p99.9", line["all"]["p999_ms"], 100, "ms")
+    run.judge_below("anonymous memory", max(x["anon_mb"] for x in run.lines), 2000, "MB")
+
+    def crash() -> float:
+        if not run.args.kill_at_once:
+            wait_for_worst_moment(run.cluster)
+        kill(run.cluster, 0)
+        return start(run.cluster, 0)
+
+    restart = run.pool.submit(crash)
+    run.until(done=restart.done)
+    run.judge_below("the start after a kill", restart.result(), 3, "s")
+
+
+def run_fast(run: Run) -> None:
+    line = run.until(run.plan.seconds)
+    run.judge_load(line)
+    run.judge_below("p99", line["all"]["p99_ms"], 50, "ms")
+    third = max(len(run.lines) // 3, 1)
+    for name, key in (("disk", "files_mb"), ("memory", "anon_mb")):
+        middle, last = (max(x[key] for x in part or run.lines) for part in (run.lines[third:-third], run.lines[-third:]))
+        run.judge(f"flat {name}", f"peaks of {middle:,.0f} and {last:,.0f} MB in the last two thirds", last <= FLAT * middle)
+
+
+def run_cluster(run: Run) -> None:
+    cluster = run.cluster
+    run.until(run.plan.seconds * KILL_AT)
+    member = cluster.leader()
+    print(f"killing the leader, m{member}", flush=True)
+    kill(cluster, member)
+    run.until()
+    back = run.pool.submit(start, cluster, member)
+    run.until(run.plan.seconds * REPAIR_AT, back.done)
+    run.judge("the killed leader returns", f"after {back.result():.1f} s", True)
+
+    member = (cluster.leader() + 1) % run.plan.members
+    print(f"corrupting the keyspace of a follower, m{member}", flush=True)
+    kill(cluster, member)
+    files = f"{cluster.directory}/m{member}/member"
+    shutil.rmtree(f"{files}/db.corrupt", ignore_errors=True)
+    os.remove(f"{files}/db/CURRENT")
+    repair = run.pool.submit(start, cluster, member)
+    line = run.until(run.plan.seconds, repair.done)
+    run.judge("the member is repaired", f"after {repair.result():.0f} s", os.path.isdir(f"{files}/db.corrupt"))
+    run.judge_load(line)
+    run.judge("latencies (no target)", f"p99 {line['all']['p99_ms']:,.0f} ms, p99.9 {line['all']['p999_ms']:,.0f} ms, "
+              f"{line['errors']:,} repeated requests", True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("scenario", choices=PLANS)
+    parser.add_argument("--conclave", metavar="PREFIX", required=True, help="where Conclave is installed")
+    parser.add_argument("--dir", help="keep the data and logs here, and reuse them; default: a temporary directory")
+    overrides = (("keys", int), ("value_size", int), ("rate", int), ("seconds", float), ("compact_every", float),
+                 ("watchers", int), ("page_rate", float))
+    for name, kind in overrides:
+        parser.add_argument("--" + name.replace("_", "-"), type=kind, help="default: the scenario's")
+    parser.add_argument("--interval", type=float, default=10, help="seconds between lines; default: %(default)s")
+    parser.add_argument("--prev-kv", action="store_true", help="the watchers get previous values")
+    parser.add_argument("--no-backup", action="store_true", help="for a short run of large")
+    parser.add_argument("--kill-at-once", action="store_true", help="large: do not wait for the worst moment")
+    parser.add_argument("--flags", default="", help="more flags for the members")
+    args = parser.parse_args()
+    plan = dataclasses.replace(PLANS[args.scenario],
+                               **{name: value for name, _ in overrides if (value := getattr(args, name)) is not None})
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with filled(args, plan) as cluster, contextlib.closing(Run(args, plan, cluster)) as run:
+        {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
+        sys.exit(0 if run.finish() else 1)
+
+
+if __name__ == "__main__":
+    main()
