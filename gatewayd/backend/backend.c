@@ -445,6 +445,8 @@ static void claim_for_write(struct backend *b, struct backend_call *call, uint64
     if (budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
                      call->peer, on_room_for_write))
         acknowledge(b, call);
+    else if (call->request != NULL)
+        b->args.on_waits_for_room(call->request);
 }
 
 /* These can be large, and are cheap to begin again. */
@@ -524,7 +526,7 @@ static void on_propose_failed(struct backend *b, const struct ipc_frame *frame)
     struct backend_call *call = hmap_get(&b->calls_by_id, frame->id);
     struct proto_outcome failed;
 
-    if (call == NULL || call->type != BACKEND_PROPOSE)
+    if (call == NULL || call->type != BACKEND_PROPOSE || is_in_stored(call))
         return;
     if (proto_outcome_decode(frame->body, &failed) != 0 || failed.outcome == OUT_OK)
         failed.outcome = OUT_INTERNAL;

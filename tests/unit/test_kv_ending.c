@@ -226,6 +226,22 @@ static void compare_lease(struct pair *p, int lease)
     cr_assert_eq(p->attached, l->keys.count);
 }
 
+static void expire_two_leases(struct pair *p, int first)
+{
+    enum { KEEPER = 7 };
+    struct buf keeper = BUF_INIT, body = BUF_INIT;
+
+    wire_put_u64(&keeper, KEEPER);
+    apply(p, PROTO_KIND_LEASE_KEEPER, keeper);
+    wire_put_u64(&body, KEEPER);
+    wire_put_u64(&body, p->plain.kv->leases.granted);
+    wire_put_i64(&body, first);
+    wire_put_i64(&body, first % LEASES + 1);
+    apply(p, PROTO_KIND_LEASE_EXPIRE, body);
+    cr_assert_null(lease_table_find(&p->stepped.kv->leases, first));
+    apply(p, PROTO_KIND_LEASE_GRANT, grant_body(first % LEASES + 1));
+}
+
 static void step(struct pair *p)
 {
     CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
@@ -241,7 +257,10 @@ static void step(struct pair *p)
     step_late(p, &p->late[below(p, ARRAY_LEN(p->late))]);
     compare_lease(p, lease);
     if (choice < 3) {
-        apply(p, PROTO_KIND_LEASE_REVOKE, revoke_body(lease));
+        if (choice == 0)
+            expire_two_leases(p, lease);
+        else
+            apply(p, PROTO_KIND_LEASE_REVOKE, revoke_body(lease));
         apply(p, PROTO_KIND_LEASE_GRANT, grant_body(lease));
     } else if (choice < 4) {
         apply(p, PROTO_KIND_COMPACT, compact_body(state.revision - below(p, 50), false));
