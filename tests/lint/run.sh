@@ -77,8 +77,9 @@ lint_python() {
 }
 
 check_types() { # what is imported is not checked for its own sake
+    # As a namespace package, the C folder lib would hide tests/lib.
     mypy --no-error-summary --cache-dir="$top/build/mypy" --strict --ignore-missing-imports \
-        --follow-imports=silent --scripts-are-modules "$@"
+        --follow-imports=silent --scripts-are-modules --no-namespace-packages "$@"
 }
 
 lint_javascript() {
