@@ -138,18 +138,6 @@ def trickle(call, stop):
         call.next_frame()
 
 
-@contextlib.contextmanager
-def trickling(call, stop=None):
-    stop = stop or threading.Event()
-    thread = threading.Thread(target=trickle, args=(call, stop))
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
-
-
 def values_of(records):
     return [base64.b64decode(record["value"]) for record in records]
 
@@ -281,27 +269,31 @@ def budget_of_member(target):
         idle_write = Call(member, TXN, write).begun()
         hurry = threading.Event()
 
-        def write_and_read_slowly():
-            call = Call(member, TXN, write)
+        def read_slowly(call):
             trickle(call, hurry)
-            return [record.value for record in pb.TxnResponse.FromString(call.read()).responses[1].response_range.kvs]
+            return call.read()
 
-        with ThreadPoolExecutor(10) as pool, trickling(slow_at_proxy, hurry):
-            slow = [pool.submit(write_and_read_slowly) for _ in range(10)]  # Their windows exceed the budget.
-            until("all writes are applied", lambda: metric(member, "etcd_mvcc_put_total") == len(values) + 11)
-            waits = until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
-            costs_a_window_each(member, "reads and writes", 7)
-            waiting = Call(member, RANGE, read)
-            until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
-            serves_small_requests(member)
-            expect("idle read", idle_read.end(), REFUSED_STREAM)
-            expect("idle write", idle_write.end(), ENHANCE_YOUR_CALM)
-            until("the idle JSON client is evicted", lambda: hits(member, "response-budget") >= 3)
-        for result in slow:
-            expect("slow reader", result.result(), values)
-        expect("dropped responses", hits(member, "write-response"), 0)
-        for what, call in (("slow reader at a proxy", slow_at_proxy), ("delayed read", waiting)):
-            expect(what, [record.value for record in pb.RangeResponse.FromString(call.read()).kvs], values)
+        with ThreadPoolExecutor(12) as pool:
+            try:
+                reads = {"slow reader at a proxy": pool.submit(read_slowly, slow_at_proxy)}
+                writes = [pool.submit(read_slowly, Call(member, TXN, write)) for _ in range(10)]  # more than the budget
+                until("all writes are applied", lambda: metric(member, "etcd_mvcc_put_total") == len(values) + 11)
+                waits = until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
+                costs_a_window_each(member, "reads and writes", 7)
+                reads["delayed read"] = pool.submit(read_slowly, Call(member, RANGE, read))
+                until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
+                serves_small_requests(member)
+                expect("idle read", idle_read.end(), REFUSED_STREAM)
+                expect("idle write", idle_write.end(), ENHANCE_YOUR_CALM)
+                until("the idle JSON client is evicted", lambda: hits(member, "response-budget") >= 3)
+            finally:
+                hurry.set()
+        for response in writes:
+            records = pb.TxnResponse.FromString(response.result()).responses[1].response_range.kvs
+            expect("slow reader", [record.value for record in records], values)
+        for what, response in reads.items():
+            expect(what, [record.value for record in pb.RangeResponse.FromString(response.result()).kvs], values)
+        expect("evicted and dropped responses", (hits(member, "response-budget"), hits(member, "write-response")), (3, 0))
         with contextlib.suppress(http.client.IncompleteRead, ConnectionError):
             idle_json.read()
             raise Failure("an evicted JSON response looks complete")
