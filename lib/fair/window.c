@@ -80,6 +80,12 @@ static void update_base(struct window *w)
     w->probed_ns = p->least_ns;
 }
 
+static void restore_floor(struct window *w)
+{
+    w->floor = w->initial;
+    w->size = MAX(w->size, w->floor);
+}
+
 static void end_probe(struct window *w)
 {
     struct window_probe *p = &w->probe;
@@ -90,12 +96,14 @@ static void end_probe(struct window *w)
     w->is_blameless = p->timed == 0 || 3 * p->sum_ns >= p->timed * p->latency_before_ns;
     if (p->timed > 0)
         update_base(w);
-    if (w->is_blameless)
-        return;
-    fitting = p->used_before * window_target_ns(w) / p->latency_before_ns + 1;
-    if (fitting >= w->initial / FLOOR_TARGETS) {
-        w->floor = w->initial;
-        w->size = MAX(w->size, w->floor);
+    fitting = p->used_before * window_target_ns(w) / (p->latency_before_ns + 1) + 1;
+    if (w->is_blameless) {
+        /* Many requests took no longer than a few, so they are light: a stall has misled a probe. */
+        if (p->is_common && p->timed == FEW_REQUESTS &&
+            4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns)
+            restore_floor(w);
+    } else if (fitting >= w->initial / FLOOR_TARGETS) {
+        restore_floor(w);
     } else if (p->latency_before_ns > window_target_ns(w)) {
         w->size = MIN(w->size, fitting);
         w->floor = MIN(w->floor, w->size / 4 + 1);
@@ -206,7 +214,7 @@ static void resize(struct window *w, const struct window_result *r)
         w->size -= MIN(r->cost - earned, w->size - w->floor);
     } else if (r->others_wait) {
         w->size += earned - r->cost;
-        w->floor = MAX(w->floor, MIN(w->size / 4, w->initial));
+        w->floor = w->size >= w->initial ? w->initial : MAX(w->floor, w->size / 4);
     }
 }
 

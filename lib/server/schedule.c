@@ -42,6 +42,7 @@ static const struct {
 
 struct schedule {
     struct loop *loop;
+    const struct schedule_ops *ops;
     struct loop_hook *hook;
     struct loop_timer *tick; /* runs while requests wait */
     uint64_t clock_due_ns;
@@ -206,7 +207,7 @@ static void start_waiting(void *user)
             r->is_queued = would_be_late(r, now_ns);
             if (r->is_queued) {
                 lane_end(TAKE(r->lane), t, TICKET_UNSERVED, 0, now_ns);
-                server_call_arm_deadline(r->state);
+                s->ops->arm_deadline(r->state);
             } else {
                 run(r);
             }
@@ -219,8 +220,6 @@ static void start_waiting(void *user)
 
 static void refuse_excess(struct schedule *s)
 {
-    static const char text[] = "etcdserver: too many requests";
-
     for (;;) {
         struct fair_queue *longest = &s->lanes[0].queue;
         struct server_request *r;
@@ -235,10 +234,7 @@ static void refuse_excess(struct schedule *s)
             return;
         r = request_of(fair_queue_last_of_longest(longest));
         limit_hit(LIMIT_WAITING_BYTES, WAITING_BYTES_MAX, http_req_peer(r->http));
-        if (r->method != NULL)
-            server_call_end(r->state, GRPC_RESOURCE_EXHAUSTED, text);
-        else
-            server_respond_text(r->http, 429, bytes_str(text));
+        s->ops->refuse(r);
         assert(r->lane == NULL);
     }
 }
@@ -273,7 +269,7 @@ static bool may_start(struct server_request *r, enum lane_kind kind, size_t byte
     r->is_queued = true;
     s->delayed[kind]++;
     if (r->method != NULL && r->protocol != SERVER_GRPC) /* A gRPC client cancels it in time. */
-        server_call_arm_deadline(r->state);
+        s->ops->arm_deadline(r->state);
     if (!loop_timer_active(s->tick))
         loop_timer_start(s->tick, TICK_MS, TICK_MS);
     refuse_excess(s);
@@ -296,11 +292,12 @@ void schedule_http(struct server_request *r)
 
 /* ---- the schedule ---- */
 
-struct schedule *schedule_new(struct loop *loop)
+struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops)
 {
     struct schedule *s = xcalloc(1, sizeof(*s));
 
     s->loop = loop;
+    s->ops = ops;
     s->hook = loop_hook_new(loop, "waiting requests", LOOP_PHASE_WORK, start_waiting, s);
     s->tick = loop_timer_new(loop, "waiting requests", start_waiting, s);
     for (size_t i = 0; i < LANE_COUNT; i++)

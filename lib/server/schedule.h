@@ -14,7 +14,12 @@ struct loop;
 struct schedule;
 struct server_call;
 
-struct schedule *schedule_new(struct loop *loop);
+struct schedule_ops {
+    void (*arm_deadline)(struct server_call *call);
+    void (*refuse)(struct server_request *r); /* finishes it as not applied */
+};
+
+struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops);
 void schedule_free(struct schedule *s); /* after all requests have finished */
 
 /* Both pass the request on, at once or from the loop, unless it finishes first. */

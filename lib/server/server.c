@@ -41,6 +41,19 @@ static struct http_limits limits_of(const struct server_conf *conf)
     return limits;
 }
 
+/* The table of errors has etcd's code for this text, Unknown, which promises nothing. */
+static void refuse_waiting(struct server_request *r)
+{
+    const char *text = grpc_status_of_outcome(OUT_TOO_MANY_REQUESTS).text;
+
+    if (r->method != NULL)
+        server_call_end(r->state, GRPC_RESOURCE_EXHAUSTED, text);
+    else
+        server_respond_text(r->http, 429, bytes_str(text));
+}
+
+static const struct schedule_ops schedule_ops = {server_call_arm_deadline, refuse_waiting};
+
 struct server *server_new(struct loop *loop, const struct server_conf *conf,
                           const struct server_backend *ops, void *backend)
 {
@@ -54,7 +67,7 @@ struct server *server_new(struct loop *loop, const struct server_conf *conf,
     s->ops = ops;
     s->backend = backend;
     s->audit = audit_new(loop);
-    s->schedule = schedule_new(loop);
+    s->schedule = schedule_new(loop, &schedule_ops);
     s->trusted_proxies = trusted_proxies_new(conf->trusted_proxies);
     list_init(&s->waiting_calls);
     server_call_stats_init(&s->stats);
