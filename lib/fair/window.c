@@ -86,12 +86,14 @@ static void restore_floor(struct window *w)
     w->size = MAX(w->size, w->floor);
 }
 
-static void end_probe(struct window *w)
+static void end_probe(struct window *w, uint64_t now_ns)
 {
     struct window_probe *p = &w->probe;
     uint64_t fitting; /* the size at which the latency would be the target */
 
     p->number = 0;
+    /* The next requests find empty queues, which says nothing about the size. */
+    w->grows_from_ns = now_ns + w->base_ns / 2 + 1;
     w->late_since_ns = 0;
     w->is_blameless = p->timed == 0 || 3 * p->sum_ns >= p->timed * p->latency_before_ns;
     if (p->timed > 0)
@@ -110,7 +112,7 @@ static void end_probe(struct window *w)
     }
 }
 
-static void continue_probe(struct window *w, const struct window_result *r)
+static void continue_probe(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
     struct window_probe *p = &w->probe;
 
@@ -124,7 +126,7 @@ static void continue_probe(struct window *w, const struct window_result *r)
         p->least_ns = MIN(p->least_ns, r->latency_ns);
     }
     if (--p->pending == 0)
-        end_probe(w);
+        end_probe(w, now_ns);
 }
 
 /* Periods are powers of two, and follow the latency, which hosts have in common, so that they agree
@@ -170,7 +172,7 @@ bool window_has_room(struct window *w, uint64_t now_ns)
         forget(w, now_ns);
     if (w->probe.number != 0 &&
         now_ns - w->probe.began_ns > 4 * w->probe.latency_before_ns + WINDOW_SLACK_NS)
-        end_probe(w); /* A few slow requests must not keep the window narrow. */
+        end_probe(w, now_ns); /* A few slow requests must not keep the window narrow. */
     if (now_ns >= w->lingers_until_ns)
         w->lingering = 0;
     if (w->used + w->lingering < window_limit(w) &&
@@ -206,13 +208,13 @@ static void note_latency(struct window *w, uint64_t latency_ns)
 }
 
 /* Over one round trip this multiplies the size by the ratio of the target to the latency. */
-static void resize(struct window *w, const struct window_result *r)
+static void resize(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
     uint64_t earned = MIN(r->cost * window_target_ns(w) / r->latency_ns, GROWTH_MAX * r->cost);
 
     if (earned < r->cost) {
         w->size -= MIN(r->cost - earned, w->size - w->floor);
-    } else if (r->others_wait) {
+    } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns) {
         w->size += earned - r->cost;
         w->floor = w->size >= w->initial ? w->initial : MAX(w->floor, w->size / 4);
     }
@@ -234,11 +236,11 @@ void window_leave(struct window *w, const struct window_result *r, uint64_t now_
     if (r->latency_ns != 0)
         note_latency(w, r->latency_ns);
     if (w->probe.number != 0) {
-        continue_probe(w, r);
+        continue_probe(w, r, now_ns);
     } else if (!r->others_wait && MAX(r->latency_ns, w->latency_ns) <= WINDOW_SLACK_NS) {
         w->late_since_ns = 0; /* the usual case */
     } else if (r->latency_ns != 0) {
-        resize(w, r);
+        resize(w, r, now_ns);
         consider_probe(w, r, now_ns);
     }
     assert(0 < w->floor && w->floor <= w->size);

@@ -33,7 +33,7 @@ struct window {
     uint64_t initial, floor, count;
     uint64_t lingering, lingers_until_ns;
     uint64_t base_ns, probed_ns; /* 0: not known; the latter is the result of the last probe */
-    uint64_t late_since_ns, common_probe_at_ns, forget_at_ns;
+    uint64_t late_since_ns, grows_from_ns, common_probe_at_ns, forget_at_ns;
     bool is_blameless; /* the last probe did not lower the latency */
     uint32_t probe_count;
     struct window_probe probe;
