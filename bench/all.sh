@@ -7,12 +7,12 @@ set -uo pipefail
 here=$(dirname "${BASH_SOURCE[0]}")
 
 # Each section with its approximate minutes on two cores.
-main=(one-member:11 three-members:6 large-values:6 maintenance:2 kubernetes:5 proxy:2 one-client:6 builds:7)
-rest=(large-store:5 more-rows:9 more-one-client:15 redis:4 idle:2 failover:3 degradation:8 jobs:12 starts:5 console:2)
+main=(one-member:11 three-members:6 large-values:6 maintenance:2 kubernetes:5 proxy:2 one-client:6 fairness:10 builds:7)
+rest=(more-fairness:11 lone:9 large-store:5 more-rows:9 more-one-client:15 redis:4 idle:2 failover:3 degradation:8 jobs:12 starts:5 console:2)
 
 usage() {
     echo "usage: [ROUNDS=3] [ROUND_SECONDS=10] $0 PREFIX ETCD OLD_PREFIX [SECTION | main | rest ...]"
-    echo "OLD_PREFIX is the previous release for 'builds', and a build without the console for 'console'."
+    echo "OLD_PREFIX is the previous release for 'builds' and 'lone', and a build without the console for 'console'."
     echo "main, with minutes: ${main[*]}"
     echo "rest: ${rest[*]}"
     exit 2
@@ -24,6 +24,7 @@ shift 3
 both=(--conclave "$new" --etcd "$etcd")
 rounds=(--rounds "${ROUNDS:-3}")
 timed=("${rounds[@]}" --seconds "${ROUND_SECONDS:-10}")
+floods=(--flood puts large-puts lists txns watch-fan-out logins grants)
 plain=(--count-keys 0 --no-h2load --settle 1)
 
 measure() {
@@ -65,6 +66,11 @@ section() {
     more-one-client)
         measure single.py "${both[@]}" "${timed[@]}" --only one_client --tls no --request txn --request 'serializable get' --request keep-alive
         measure single.py "${both[@]}" "${timed[@]}" --only one_client --tls yes --request put --request get
+        ;;
+    fairness) measure fairness.py "${both[@]}" "${timed[@]}" "${floods[@]}" --place single ;;
+    more-fairness) measure fairness.py --conclave "$new" "${timed[@]}" "${floods[@]}" --place follower-leader proxy ;;
+    lone)
+        measure fairness.py --conclave "$new" --conclave "$old" "${timed[@]}" --lone put-1x1000 put-1x4000 large-put-1x32 --place leader
         ;;
     redis | idle) measure single.py "${both[@]}" "${timed[@]}" --only "$1" ;;
     failover) measure failover.py "${both[@]}" --rounds 5 ;;

@@ -2,21 +2,21 @@
 """Measures a light client next to a flooding one, and the rate of a lone client.
 
     bench/fairness.py --conclave PREFIX --etcd "$(bench/fetch_etcd35.sh)"
-    bench/fairness.py --conclave PREFIX --conclave OLD_PREFIX --flood puts --place single --seconds 2
+    bench/fairness.py --conclave PREFIX --conclave OLD_PREFIX --flood puts --place single --rounds 1 --seconds 2
     bench/fairness.py --conclave PREFIX --conclave OLD_PREFIX --lone
 
-The clients are those of tests/load. A place names the flooder's member and then the light client's. Each row has a
-fresh cluster. Latencies are in ms, as p50 / p99 / maximum.
+The clients are those of tests/load. A place names the flooder's member and then the light client's. Each round has a
+fresh cluster. Latencies are in ms, as p50 / p99 / maximum of the requests of all rounds.
 """
 
 import argparse
 import collections
 import contextlib
+import functools
 import json
 import os
 import shlex
 import signal
-import statistics
 import subprocess
 import sys
 import time
@@ -26,6 +26,7 @@ TESTS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path[:0] = [os.path.join(TESTS, "load"), TESTS]
 
 import neighbors  # noqa: E402
+import rounds  # noqa: E402
 from flooder import FLOODS  # noqa: E402
 from lib import Cluster, Target, links  # noqa: E402
 from servers import find_program  # noqa: E402
@@ -60,7 +61,7 @@ def errors(counts: collections.Counter[str]) -> str:
     return "; ".join(f"{count} x {error}" for error, count in counts.most_common(3)) or "0"
 
 
-def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any) -> list[str]:
+def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any) -> tuple[Any, Any]:
     with running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit) as cluster:
         if flood == "logins" or args.auth:
             neighbors.enable_auth(cluster)
@@ -68,21 +69,30 @@ def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any)
         with neighbors.LightClient(used) as light, \
                 neighbors.Flood(flood, flooded, connections=args.connections, share=args.share) as load:
             pids = ",".join(str(process["pid"]) for process in flooded.processes())
-            with subprocess.Popen(shlex.split(args.during.replace("PIDS", pids))) if args.during else contextlib.nullcontext():
+            with subprocess.Popen(shlex.split(args.during.replace("PIDS", pids))):
                 time.sleep(args.seconds)
-    return [*(latencies(light.seconds[kind]) for kind in KINDS), errors(light.errors), "kept" if light.has_lease else "LOST",
-            f"{load.result['rate']:,.0f}", f"{load.result['received_mb_per_s']:.0f}",
-            errors(collections.Counter(load.result["failed"].values()))]
+    return light, load.result
+
+
+def cells(results: list[tuple[Any, Any]]) -> list[str]:
+    lights, loads = zip(*results)
+    return [*(latencies([s for light in lights for s in light.seconds[kind]]) for kind in KINDS),
+            errors(collections.Counter(error for light in lights for error in light.errors.elements())),
+            str(sum(not light.has_lease for light in lights)),
+            *(rounds.figure([load[name] for load in loads]) for name in ("rate", "received_mb_per_s")),
+            errors(collections.Counter(error for load in loads for error in load["failed"].values()))]
 
 
 def floods(args: argparse.Namespace, targets: dict[str, Any]) -> None:
-    columns = ["flood", "place", "server", *KINDS, "errors", "lease", "flood /s", "flood's MB/s in", "flood's errors"]
+    columns = ["flood", "place", "server", *KINDS, "errors", "leases lost", "flood /s", "flood's MB/s in", "flood's errors"]
+    print(rounds.caption(args.rounds, args.seconds), end="\n\n")
     print("|", " | ".join(columns), "|\n|" + " --- |" * len(columns))
     for flood in args.flood or FLOODS:
         for place in args.place or neighbors.PLACES:
-            for name, target in targets.items():
-                if not (target.is_etcd and "proxy" in place):
-                    print("|", " | ".join([flood, place, name, *measure_flood(args, flood, place, target)]), "|", flush=True)
+            able = {name: target for name, target in targets.items() if not (target.is_etcd and "proxy" in place)}
+            results = rounds.alternate(list(able.values()), args.rounds, functools.partial(measure_flood, args, flood, place))
+            for name, each in zip(able, results):
+                print("|", " | ".join([flood, place, name, *cells(each)]), "|", flush=True)
 
 
 def lone_rate(args: argparse.Namespace, load: str, way_in: Any) -> float:
@@ -95,7 +105,8 @@ def lone_rate(args: argparse.Namespace, load: str, way_in: Any) -> float:
 
 def lone(args: argparse.Namespace, targets: dict[str, Any]) -> None:
     """All servers run at once and get their bursts alternately, because the machine's speed drifts."""
-    print("| load | delay | place |", " | ".join(f"{name}, /s (range)" for name in targets), "| first / second |")
+    print(rounds.caption(args.rounds, args.seconds), end="\n\n")
+    print("| load | delay | place |", " | ".join(f"{name}, /s" for name in targets), "| first / second |")
     print("|" + " --- |" * (4 + len(targets)))
     for delay in args.delay or DELAYS:
         for place in args.place or ("single", "leader", "follower", "proxy"):
@@ -106,10 +117,9 @@ def lone(args: argparse.Namespace, targets: dict[str, Any]) -> None:
                                           "leader" if target.is_etcd and "proxy" in place else place)[0]
                         for target in targets.values()]
                 for load in args.lone or LONE:
-                    rates = list(zip(*([lone_rate(args, load, way) for way in ways] for _ in range(args.rounds))))
-                    ratio = f"{statistics.median(a / b for a, b in zip(*rates[:2])):.2f}" if len(rates) > 1 else ""
-                    cells = [f"{statistics.median(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in rates]
-                    print("|", " | ".join([load, delay, place, *cells, ratio]), "|", flush=True)
+                    rates = rounds.alternate(ways, args.rounds, functools.partial(lone_rate, args, load))
+                    ratio = rounds.ratio(rates[0], rates[1]) if len(rates) > 1 else ""
+                    print("|", " | ".join([load, delay, place, *map(rounds.figure, rates), ratio]), "|", flush=True)
 
 
 def main() -> None:
@@ -118,17 +128,17 @@ def main() -> None:
     parser.add_argument("--etcd", metavar="PROGRAM")
     parser.add_argument("--flood", nargs="+", choices=FLOODS, help="default: all")
     parser.add_argument("--place", nargs="+", choices=neighbors.PLACES, help="default: all")
-    parser.add_argument("--seconds", type=float, default=10, help="of each flood or burst (default: 10)")
+    rounds.add_options(parser)
     parser.add_argument("--connections", type=int, default=1, help="of the flooder (default: 1)")
     parser.add_argument("--share", type=float, default=1, help="scales the flood's requests in flight")
     parser.add_argument("--auth", action="store_true", help="the clients are different users")
     parser.add_argument("--fsync-ms", type=float, default=0, help="added to each fsync during floods")
     parser.add_argument("--round-trip-ms", type=float, default=0, help="between hosts during floods")
     parser.add_argument("--mbit", type=float, default=0, help="the rate of each member's link during floods")
-    parser.add_argument("--during", metavar="COMMAND", help="runs during each flood; PIDS stands for the flooded processes")
+    parser.add_argument("--during", default="true", metavar="COMMAND",
+                        help="runs during each flood; PIDS stands for the flooded processes")
     parser.add_argument("--lone", nargs="*", choices=LONE, help="measure a lone client instead, with these loads or all")
     parser.add_argument("--delay", nargs="+", choices=DELAYS, help="of --lone: 20 ms of what (default: all)")
-    parser.add_argument("--rounds", type=int, default=3, help="of --lone (default: 3)")
     parser.add_argument("--bench", default=find_program("conclave-bench"), metavar="PROGRAM", help="conclave-bench, for --lone")
     args = parser.parse_args()
     targets = {prefix if len(args.conclave) > 1 else "Conclave": Target("conclave", os.path.abspath(prefix))
