@@ -26,6 +26,7 @@
 #include "lib/server/limits.h"
 #include "lib/util/buf.h"
 #include "lib/util/clock.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -67,6 +68,7 @@ struct stored_auth_queue {
     struct list waiting; /* struct stored_auth_job.node */
     size_t waiting_count;
     unsigned int running;
+    uint32_t last_claim; /* of the job that started last */
 };
 
 struct stored_auth_job {
@@ -76,6 +78,8 @@ struct stored_auth_job {
     enum job_type type;
     unsigned int cost;
     uint32_t gateway;
+    uint32_t
+        claim; /* a hash of the name that came with a password, whether that user exists or not */
     uint64_t generation, request_id;
     struct buf secret;  /* password or token */
     struct buf hash;    /* of the password; the result of JOB_HASH */
@@ -179,14 +183,19 @@ static struct stored_auth_queue *queue_of(struct stored_auth *auth,
 static void job_done(void *arg);
 
 /* Under overload the oldest callers are about to give up, so a hash that starts for one of them ends
- * too late, and then no login ever succeeds. A queue with a backlog therefore serves the newest. */
+ * too late, and then no login ever succeeds. A queue with a backlog therefore serves the newest.
+ * No user gets two turns in a row while another waits. */
 static struct stored_auth_job *next_job(const struct stored_auth *auth, struct stored_auth_queue *q)
 {
     struct stored_auth_job *oldest = LIST_ENTRY(q->waiting.next, struct stored_auth_job, node);
+    bool has_backlog = loop_now_ms(auth->args.loop) - oldest->queued_ms >= AUTH_BACKLOG_MS;
+    struct list *first = has_backlog ? q->waiting.prev : q->waiting.next;
 
-    if (loop_now_ms(auth->args.loop) - oldest->queued_ms < AUTH_BACKLOG_MS)
-        return oldest;
-    return LIST_ENTRY(q->waiting.prev, struct stored_auth_job, node);
+    for (struct list *it = first; it != &q->waiting && q == &auth->passwords;
+         it = has_backlog ? it->prev : it->next)
+        if (LIST_ENTRY(it, struct stored_auth_job, node)->claim != q->last_claim)
+            return LIST_ENTRY(it, struct stored_auth_job, node);
+    return LIST_ENTRY(first, struct stored_auth_job, node);
 }
 
 static void start_jobs(struct stored_auth *auth, struct stored_auth_queue *q)
@@ -197,6 +206,7 @@ static void start_jobs(struct stored_auth *auth, struct stored_auth_queue *q)
         list_remove(&job->node);
         q->waiting_count--;
         q->running++;
+        q->last_claim = job->claim;
         loop_submit(auth->args.loop,
                     &(struct loop_job){.run = job_run, .done = job_done, .arg = job});
     }
@@ -480,6 +490,7 @@ static int read_password(struct stored_auth *auth, struct stored_gateway *gw, ui
         return OUT_AUTH_FAILED;
     hash = find_hash(auth, type, name);
     job = job_new(auth, gw, id, type, password);
+    job->claim = crc32c(0, name.data, name.len);
     if (hash != NULL) {
         buf_append_bytes(&job->name, name);
         buf_append_bytes(&job->hash, buf_bytes(hash));
@@ -564,6 +575,7 @@ static int read_login(struct stored_auth *auth, struct stored_gateway *gw, uint6
     if (password.len > PASSWORD_BYTES_KEPT)
         return OUT_AUTH_FAILED;
     job = job_new(auth, gw, id, JOB_LOGIN, password);
+    job->claim = crc32c(0, name.data, name.len);
     job->revision = a->revision;
     if (user != NULL) {
         buf_append_bytes(&job->name, name);
