@@ -100,3 +100,15 @@ def test_search(seed):
             number = play(cluster, flood, place, connections, number)
         expect("the term", cluster.wait_leader().status().raftTerm, term)
     return f"{len(floods)} floods"
+
+
+def test_watches_through_a_proxy():
+    """A proxy serves watches itself, so each of these floods has to meet it, whatever the seed."""
+    with Cluster(1, FLAGS) as cluster:
+        cluster.start()
+        fill(cluster)
+        for flood in flooder.FLOODS:
+            if flood.startswith("watch"):
+                print(flood)
+                play(cluster, flood, "single-proxy", 1, 0)
+    return "4 floods"
