@@ -41,12 +41,12 @@ DELAYS = {"none": (0, 0), "fsync": (20, 0), "network": (0, 20)}  # ms of each fs
 @contextlib.contextmanager
 def running(target: Any, size: int, fsync_ms: float, round_trip_ms: float, mbit: float) -> Iterator[Any]:
     with Cluster(size, neighbors.FLAGS, disks=fsync_ms > 0, target=target) as cluster:
+        if round_trip_ms:
+            cluster.links.delay(round_trip_ms / 1000)
         cluster.start()
         neighbors.fill(cluster)
         for member in cluster.members if fsync_ms else ():
             member.disk.slow(fsync_ms / 1000)
-        if round_trip_ms:
-            cluster.links.delay(round_trip_ms / 1000)
         if mbit:
             cluster.links.limit(mbit)
         yield cluster

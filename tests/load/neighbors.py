@@ -1,6 +1,7 @@
 """A flood and a light client next to each other, for the tests here and for bench/fairness.py."""
 
 import collections
+import concurrent.futures
 import json
 import mmap
 import os
@@ -31,10 +32,12 @@ def ways_in(cluster, place):
 
 def fill(cluster):
     """Writes the keys that floods list and watch."""
-    with cluster.client() as client:
-        for first in range(0, flooder.FILLED_KEYS, 100):
-            client.call("KV/Txn", wire.msg((2, [wire.msg((2, flooder.put(256, flooder.FILLED + b"%08d" % number)))
-                                                for number in range(first, first + 100)])))
+    def write(first):
+        client.call("KV/Txn", wire.msg((2, [wire.msg((2, flooder.put(256, flooder.FILLED + b"%08d" % number)))
+                                            for number in range(first, first + 100)])))
+
+    with cluster.client() as client, concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(write, range(0, flooder.FILLED_KEYS, 100)))
 
 
 def enable_auth(cluster):
