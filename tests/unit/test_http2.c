@@ -596,6 +596,54 @@ Test(http2, big_answers_take_turns)
     fx_fini(&f);
 }
 
+/* Windows and the socket cut the pieces anywhere, and their memory is overwritten at once. */
+Test(http2, large_pieces_are_written_through)
+{
+    enum { PIECE_MAX = 400000 };
+    CLEANUP(freep) uint8_t *memory = xmalloc(PIECE_MAX);
+
+    for (uint64_t seed = 1; seed <= 12; seed++) {
+        CLEANUP(buf_fini) struct buf b = BUF_INIT, wanted = BUF_INIT, got = BUF_INIT;
+        size_t pos = 0;
+        struct fixture f;
+        struct frame fr;
+        struct prng p;
+
+        prng_init(&p, seed);
+        fx_init(&f);
+        put_start(&b);
+        put_request(&b, 1, "/hold", END_STREAM);
+        send_buf(&f, &b);
+        http_respond_begin(f.held[0], 200, NULL, 0);
+        for (int i = 0; i < 12; i++) {
+            size_t len = i == 0 ? 40000 : 1 + prng_below(&p, i % 2 == 0 ? PIECE_MAX : 20000);
+            struct bytes piece = bytes_of(memory, len);
+
+            for (size_t at = 0; at < len; at++)
+                memory[at] = (uint8_t)(at / 251 + at + (size_t)i);
+            buf_append_bytes(&wanted, piece);
+            http_respond_data(f.held[0], &piece, 1);
+            memset(memory, 0, len);
+            cr_assert(i > 0 || http_req_queued(f.held[0]) == 0);
+            put_word_frame(&b, F_WINDOW, 0, 1 + (uint32_t)prng_below(&p, 2 * PIECE_MAX));
+            put_word_frame(&b, F_WINDOW, 1, 1 + (uint32_t)prng_below(&p, PIECE_MAX));
+            if (prng_below(&p, 4) != 0)
+                send_buf(&f, &b);
+        }
+        http_respond_end(f.held[0], NULL, 0);
+        put_word_frame(&b, F_WINDOW, 0, 1 << 24);
+        put_word_frame(&b, F_WINDOW, 1, 1 << 24);
+        send_buf(&f, &b);
+        while (next_frame(&f, &pos, &fr))
+            if (fr.type == F_DATA)
+                buf_append_bytes(&got, fr.payload);
+        cr_assert(bytes_eq(buf_bytes(&got), buf_bytes(&wanted)), "seed %d", (int)seed);
+        cr_assert_eq(f.open_count, 0);
+        cr_assert_eq(http_server_counters(f.server)->unread_bytes, 0);
+        fx_fini(&f);
+    }
+}
+
 Test(http2, refills_when_drained)
 {
     struct fixture f;
