@@ -619,6 +619,12 @@ static void keep_rest(struct ipc_link *l, size_t start, size_t cap)
     l->in = (struct buf){data, rest.len, cap};
 }
 
+/* What is read beyond a batch has to be moved, so a long one is followed only by the next header. */
+static size_t read_end(const struct ipc_link *l)
+{
+    return l->in_len > IN_BYTES / 2 ? l->in_len + sizeof(struct ipc_batch_header) : IN_BYTES;
+}
+
 /* All whole batches. */
 static void take_input(struct ipc_link *l)
 {
@@ -641,21 +647,19 @@ static void take_input(struct ipc_link *l)
         pos += (size_t)len;
     }
     l->in_len = (size_t)len;
-    l->in_was_needed = l->in_was_needed || len > IN_BYTES;
-    keep_rest(l, pos, MAX((size_t)len, l->in.cap <= KEEP_BYTES ? l->in.cap : IN_BYTES));
+    l->in_was_needed = l->in_was_needed || read_end(l) > IN_BYTES;
+    keep_rest(l, pos, MAX(read_end(l), l->in.cap <= KEEP_BYTES ? l->in.cap : IN_BYTES));
 }
 
 /* One read at a time, so that others get their turn. false: nothing was there. */
 static bool receive(struct ipc_link *l)
 {
-    /* What is read beyond the end of a batch may have to be moved, so that is kept short. */
-    size_t end = l->in_len > IN_BYTES ? l->in_len : IN_BYTES;
     ssize_t n;
 
     if (l->state == GREETING && !l->listening && l->in.len == 0 && l->ring == NULL &&
         !accept_ring(l))
         return false;
-    n = ipc_wall_recv(l->wall, l->in.data + l->in.len, end - l->in.len);
+    n = ipc_wall_recv(l->wall, l->in.data + l->in.len, read_end(l) - l->in.len);
     if (n == -EAGAIN)
         return false;
     if (n < 0) {
