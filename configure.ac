@@ -48,7 +48,7 @@ AC_MSG_CHECKING([for a static LevelDB whose checksum can be replaced])
 AC_LINK_IFELSE([AC_LANG_PROGRAM([[char $conclave_leveldb_crc(void), leveldb_open(void);]],
         [[return $conclave_leveldb_crc() + leveldb_open();]])],
     [AC_MSG_RESULT([yes])
-     LEVELDB_LIBS="-Wl,--wrap=$conclave_leveldb_crc $conclave_leveldb_static"],
+     LEVELDB_LIBS="-Wl,--wrap=$conclave_leveldb_crc,--wrap=_ZN6snappy11RawCompressEPKcmPcPm $conclave_leveldb_static"],
     [AC_MSG_RESULT([no])
      AC_MSG_WARN([using the shared LevelDB, which may read and write large values more slowly])])
 LIBS=$conclave_save_LIBS

@@ -20,6 +20,7 @@
 #include <leveldb/c.h>
 #include <limits.h>
 #include <pthread.h>
+#include <snappy-c.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
@@ -140,6 +141,25 @@ uint32_t engine_leveldb_crc(uint32_t crc, const char *data,
 uint32_t engine_leveldb_crc(uint32_t crc, const char *data, size_t len)
 {
     return crc32c(crc, data, len);
+}
+
+/* The same for snappy::RawCompress. LevelDB stores a block as it is unless it shrinks by an eighth.
+ * After a run of such blocks, as with encrypted values, only samples are tried. */
+void engine_leveldb_compress(const char *data, size_t len, char *to,
+                             size_t *ret_len) __asm__("__wrap__ZN6snappy11RawCompressEPKcmPcPm");
+
+void engine_leveldb_compress(const char *data, size_t len, char *to, size_t *ret_len)
+{
+    enum { RUN_BLOCKS = 32, SAMPLE_EVERY = 8 };
+    static _Thread_local uint64_t run;
+
+    *ret_len = snappy_max_compressed_length(len);
+    if (run++ >= RUN_BLOCKS && run % SAMPLE_EVERY != 0)
+        return;
+    if (snappy_compress(data, len, to, ret_len) != SNAPPY_OK)
+        PANIC("cannot compress %zu bytes", len);
+    if (*ret_len < len - len / 8)
+        run = 0;
 }
 
 static size_t table_bytes(const struct engine_leveldb *e)

@@ -960,3 +960,44 @@ Test(engine, leveldb_uses_our_crc_which_equals_its_own)
     cr_assert_geq(equal_crc_bytes, bytes);
     cr_assert_eq(unequal_crcs, 0);
 }
+
+Test(engine, compression_resumes_after_values_that_do_not_compress)
+{
+    enum { VALUES = 150, VALUE_BYTES = 6000 };
+    struct buf batch = BUF_INIT;
+    static uint64_t values[2 * VALUES][VALUE_BYTES / 8];
+    uint64_t disk_bytes = 0;
+    CLEANUP(freep) char *pattern = xasprintf("%s/*.ldb", dir);
+    size_t wrong = 0;
+    uint8_t key[8];
+    struct prng p;
+    glob_t tables;
+
+    prng_init(&p, 1);
+    for (size_t i = 0; i < 2 * VALUES; i++) {
+        for (size_t at = 0; i < VALUES && at < ARRAY_LEN(values[i]); at++)
+            values[i][at] = prng_next(&p);
+        kv_batch_put(&batch, key_of(key, i), bytes_of(values[i], VALUE_BYTES));
+    }
+    kve()->ops->write(kve(), 1, &batch);
+    wait_written(1);
+    engine_leveldb_close(engine);
+    open_engine(); /* which turns the log into a table */
+    for (size_t i = 0; i < 2 * VALUES; i++) {
+        CLEANUP(buf_fini) struct buf got = BUF_INIT;
+
+        wrong += kve()->ops->get(kve(), key_of(key, i), &got) != 0 ||
+                 !bytes_eq(buf_bytes(&got), bytes_of(values[i], VALUE_BYTES));
+    }
+    cr_assert_eq(wrong, 0);
+    cr_assert_eq(glob(pattern, 0, NULL, &tables), 0);
+    for (size_t i = 0; i < tables.gl_pathc; i++) {
+        struct stat st;
+
+        cr_assert_eq(stat(tables.gl_pathv[i], &st), 0);
+        disk_bytes += (uint64_t)st.st_size;
+    }
+    globfree(&tables);
+    cr_assert_gt(disk_bytes, VALUES * VALUE_BYTES);
+    cr_assert_lt(disk_bytes, VALUES * VALUE_BYTES * 6 / 5);
+}
