@@ -29,6 +29,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"
+#include "stored/kv/kv_xxh3.h"
 
 enum { BATCH_BYTES_HINT_MAX = 512 << 10 };
 
@@ -408,6 +409,8 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
             return r;
         record.value = old_record.value;
     }
+    if (was_live) /* for kv_cache_superseded */
+        kv_cache_prefetch_slot(&kv->cache, old->mod_revision, old->mod_sub);
     size = kv_record_size(&record);
     assert(size <= KV_RECORD_BYTES_MAX);
     kv->put_total++;
@@ -829,7 +832,7 @@ static uint64_t chain(uint64_t prev, const struct proto_entry *entry, int outcom
                              (uint64_t)outcome,
                              (uint64_t)revision};
 
-    return XXH3_64bits_withSeed(entry->data.data, entry->data.len, XXH3_64bits(head, sizeof(head)));
+    return kv_xxh3(entry->data, XXH3_64bits(head, sizeof(head)));
 }
 
 uint64_t kv_carried_hash(uint64_t index, uint64_t term)

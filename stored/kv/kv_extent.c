@@ -11,6 +11,7 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_xxh3.h"
 
 #define EXTENT_PREFIX KV_META_KEY("extent")
 #define GARBAGE_KEY KV_META_KEY("garbage")
@@ -51,7 +52,7 @@ size_t kv_extents_find(const struct kv_extents *x, struct kv_position at)
 
 uint64_t kv_version_hash(int64_t main, uint32_t sub, struct bytes record)
 {
-    const uint64_t parts[] = {(uint64_t)main, sub, XXH3_64bits(record.data, record.len)};
+    const uint64_t parts[] = {(uint64_t)main, sub, kv_xxh3(record, 0)};
 
     return XXH3_64bits(parts, sizeof(parts));
 }

@@ -4,12 +4,15 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <xxhash.h>
 
+#include "lib/util/prng.h"
 #include "lib/util/sha256.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_export.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_view.h"
+#include "stored/kv/kv_xxh3.h"
 #include "tests/unit/kv_harness.h"
 
 enum { PUTS = 40, COMPACTED = 20 };
@@ -376,4 +379,24 @@ Test(kv_corruption, lent_records)
     record.len++;
     store(COMPACTED + 2, &record);
     cr_assert_eq(read_with_loans(), 0);
+}
+
+/* Digests on disk and chain hashes of other members were made with it. */
+Test(kv_corruption, hash_of_records_equals_the_librarys)
+{
+    static uint8_t data[7000];
+    size_t wrong = 0;
+    struct prng p;
+
+    prng_init(&p, 1);
+    for (size_t i = 0; i < sizeof(data); i++)
+        data[i] = (uint8_t)prng_next(&p);
+    for (size_t len = 0; len < sizeof(data) - 64; len++) {
+        struct bytes v = bytes_of(data + prng_below(&p, 64), len);
+        uint64_t seed = prng_next(&p);
+
+        wrong += kv_xxh3(v, 0) != XXH3_64bits(v.data, len) ||
+                 kv_xxh3(v, seed) != XXH3_64bits_withSeed(v.data, len, seed);
+    }
+    cr_assert_eq(wrong, 0);
 }
