@@ -118,6 +118,7 @@ def dead_functions(top: pathlib.Path, files: dict[str, str]) -> Iterator[str]:
             defined.update(dict.fromkeys(re.findall(r"\b([a-z]\w*)\((?:[^(){};]|\([^(){};]*\))*\)\n\{", code), path))
         for line in re.findall(r"^(?:[ \t#].*|.*(?:=|\(constructor\)).*|[A-Z_]+\(.*\)[;,]?)$", code, re.M):
             used.update(re.findall(r"\w+", line))
+        used.update(re.findall(r"(\w+)\([^(){};]*\)\s+__asm__\(", code))  # The linker calls these by another name.
     for name in sorted(defined.keys() - used - {"main"}):
         yield f"{defined[name]}: nothing calls {name}"
 
