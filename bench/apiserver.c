@@ -308,7 +308,7 @@ static void on_tick(void *user)
             loop_stop(a->loop);
         break;
     case WATCHING:
-        if (a->watchers.created == a->options->watchers)
+        if (a->watchers.created >= a->options->watchers)
             loop_stop(a->loop);
         break;
     case UPDATING:
@@ -386,8 +386,7 @@ int apiserver_run(const struct load_options *options, void (*go)(void *user), vo
     free(a.updates);
     free(a.connections);
     free(a.model.revisions);
-    free(a.watchers.revisions);
-    buf_fini(&a.watchers.rest);
+    watchers_fini(&a.watchers);
     buf_fini(&a.lister.response);
     workload_fini(&a.workload);
     loop_free(a.loop);

@@ -162,15 +162,14 @@ static void on_watch_response(void *user, struct bytes response)
 
 static void on_watch_data(void *user, struct bytes data)
 {
-    grpc_frames_feed(&((struct watchers *)user)->rest, data, on_watch_response, user);
+    struct watch_stream *s = user;
+
+    grpc_frames_feed(&s->rest, data, on_watch_response, s->owner);
 }
 
 static void on_watch_closed(void *user, size_t outcome)
 {
-    struct watchers *w = user;
-
-    buf_clear(&w->rest);
-    w->created = 0;
+    buf_clear(&((struct watch_stream *)user)->rest);
 }
 
 void watchers_init(struct watchers *w, const struct load_options *options, int64_t revision)
@@ -181,15 +180,21 @@ void watchers_init(struct watchers *w, const struct load_options *options, int64
         w->revisions[i] = revision;
 }
 
-void watchers_send(struct watchers *w, struct grpc_client *client)
+void watchers_fini(struct watchers *w)
+{
+    for (size_t i = 0; i < WATCH_STREAMS; i++)
+        buf_fini(&w->streams[i].rest);
+    free(w->revisions);
+}
+
+static void open_stream(struct watchers *w, size_t number, struct grpc_client *client)
 {
     static const struct grpc_call_handler handler = {on_watch_data, on_watch_closed};
     CLEANUP(buf_fini) struct buf requests = BUF_INIT;
     CLEANUP(buf_fini) struct buf create = BUF_INIT;
+    struct watch_stream *s = &w->streams[number];
 
-    if (grpc_call_is_open(&w->call) || w->options->watchers == 0)
-        return;
-    for (uint64_t i = 0; i < w->options->watchers; i++) {
+    for (uint64_t i = number; i < w->options->watchers; i += WATCH_STREAMS) {
         size_t begin = grpc_frame_begin(&requests);
 
         buf_clear(&create);
@@ -201,6 +206,14 @@ void watchers_send(struct watchers *w, struct grpc_client *client)
         pb_put_message(&requests, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
         grpc_frame_end(&requests, begin);
     }
-    grpc_call_start(client, &w->call, "/etcdserverpb.Watch/Watch", buf_bytes(&requests), true,
-                    &handler, w);
+    s->owner = w;
+    grpc_call_start(client, &s->call, "/etcdserverpb.Watch/Watch", buf_bytes(&requests), true,
+                    &handler, s);
+}
+
+void watchers_send(struct watchers *w, struct grpc_client *client)
+{
+    for (size_t i = 0; i < WATCH_STREAMS && i < w->options->watchers; i++)
+        if (!grpc_call_is_open(&w->streams[i].call))
+            open_stream(w, i, client);
 }

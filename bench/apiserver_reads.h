@@ -32,16 +32,25 @@ void lister_begin(struct lister *l, enum lister_mode mode, uint64_t first, uint6
 /* Asks for the next page, unless one is in flight. A page that failed is asked for again. */
 void lister_send(struct lister *l, struct grpc_client *client, uint64_t due_ns);
 
-struct watchers {
-    const struct load_options *options;
-    int64_t *revisions; /* up to which each has its events */
-    uint64_t created, event_count;
+/* An API server has a stream for each kind of resource. */
+enum { WATCH_STREAMS = 100 };
+
+struct watch_stream {
+    struct watchers *owner;
     struct grpc_call call;
     struct buf rest;
 };
 
+struct watchers {
+    const struct load_options *options;
+    int64_t *revisions; /* up to which each has its events */
+    uint64_t created, event_count;
+    struct watch_stream streams[WATCH_STREAMS];
+};
+
 void watchers_init(struct watchers *w, const struct load_options *options, int64_t revision);
-/* Creates them after their last events, unless their stream is open. */
+void watchers_fini(struct watchers *w);
+/* Creates those whose stream is not open, after their last events. */
 void watchers_send(struct watchers *w, struct grpc_client *client);
 
 NORETURN void apiserver_fail(const char *fmt, ...) PRINTF_LIKE(1, 2);
