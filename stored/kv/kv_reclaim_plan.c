@@ -180,6 +180,7 @@ struct kv_reclaim_stats kv_reclaim_stats(const struct kv *kv)
         .stored_bytes =
             s.needed_bytes + s.garbage_bytes + kv->reclaim.checkpoint_bytes + kv_tables_bytes(kv),
         .garbage_bytes = s.garbage_bytes,
+        .cheap_bytes = s.cheap_bytes,
         .reclaimed_bytes = kv->reclaim.reclaimed_bytes,
     };
 }

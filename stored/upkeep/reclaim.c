@@ -35,14 +35,18 @@ enum {
     CHEAP_ROUND_MS = 20000, /* after any other round */
     SEARCH_MS = 20000,      /* between searches for oversized tables */
     UNMERGED_BYTES_MIN = 4 << 20,
-    UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
-    UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
+    LARGE_UNMERGED_BYTES_MIN = 256 << 20, /* during a round */
+    UNEXPECTED_BYTES = 32 << 20,          /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
-    /* Above twice the bytes in use. From the first to the second, writes slow down to 25 MB/s. */
-    THROTTLE_FROM_BYTES = 64 << 20,
-    THROTTLE_TO_BYTES = 112 << 20,
+    THROTTLE_FROM_BYTES = 64 << 20, /* above twice the bytes in use */
+    EARLY_THROTTLE_BYTES_MIN = 128 << 20,
+    THROTTLE_RAMP_BYTES = 32 << 20, /* over which writes slow down to 25 MB/s */
     THROTTLE_US_PER_MIB_MAX = 40000,
     PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
+};
+
+struct peak {
+    uint64_t bytes, ms;
 };
 
 struct stored_reclaim {
@@ -54,13 +58,18 @@ struct stored_reclaim {
     void *all_user;
     bool is_all_flushed, is_all_begun;
     uint64_t round_count;
-    uint64_t peak_used_bytes, peak_ms;
+    struct peak used, kept;
     uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
 };
 
 static struct kv *kv_of(const struct stored_reclaim *reclaim)
 {
     return stored_state_kv(reclaim->args.state);
+}
+
+static bool is_large(const struct stored_reclaim *reclaim)
+{
+    return engine_leveldb_kv(stored_state_engine(reclaim->args.state))->is_large;
 }
 
 /* ---- merging ---- */
@@ -139,16 +148,16 @@ static bool begin_round(struct stored_reclaim *reclaim, uint64_t now)
     return true;
 }
 
-/* Between rounds. A merge takes only what the engine has written. */
+/* Between rounds; the next may begin during a merge. A merge takes only what the engine has written. */
 static void check(struct stored_reclaim *reclaim)
 {
     uint64_t now = loop_now_ms(reclaim->args.loop);
-    const struct kv_engine *engine = engine_leveldb_kv(stored_state_engine(reclaim->args.state));
     struct kv *kv = kv_of(reclaim);
 
-    if (reclaim->is_merging || !kv_reclaim_is_written(kv))
+    if ((reclaim->is_merging && reclaim->all_done != NULL) || !kv_reclaim_is_written(kv))
         return;
-    if (reclaim->is_all_begun || kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MIN) {
+    if (!reclaim->is_merging &&
+        (reclaim->is_all_begun || kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MIN)) {
         merge_erased(reclaim, reclaim->is_all_begun);
         return;
     }
@@ -158,12 +167,13 @@ static void check(struct stored_reclaim *reclaim)
         merge(reclaim, &BUF_INIT);
         return;
     }
-    if (now - reclaim->checked_ms < (engine->is_large ? LARGE_CHECK_MS : CHECK_MS))
+    if (now - reclaim->checked_ms < (is_large(reclaim) ? LARGE_CHECK_MS : CHECK_MS))
         return;
     reclaim->checked_ms = now;
     if (begin_round(reclaim, now))
         stored_turn_request(reclaim->args.turn);
-    else if (reclaim->searched_ms == 0 || now - reclaim->searched_ms >= SEARCH_MS)
+    else if (!reclaim->is_merging &&
+             (reclaim->searched_ms == 0 || now - reclaim->searched_ms >= SEARCH_MS))
         merge_oversized(reclaim, now);
 }
 
@@ -182,28 +192,44 @@ static void erase_slice(struct stored_reclaim *reclaim)
     }
 }
 
+static uint64_t update_peak(struct peak *peak, uint64_t bytes, uint64_t now)
+{
+    if (bytes >= peak->bytes || now - peak->ms >= PEAK_MS)
+        *peak = (struct peak){bytes, now};
+    return peak->bytes;
+}
+
+/* A small store merges all that is due within seconds, so it need not let that pile up. */
+static uint64_t throttle_from_bytes(struct stored_reclaim *reclaim, uint64_t now)
+{
+    struct kv_reclaim_stats records;
+    struct kv_stats stats;
+    uint64_t from, kept;
+
+    kv_get_stats(kv_of(reclaim), &stats);
+    from = 2 * update_peak(&reclaim->used, stats.record_bytes, now) + THROTTLE_FROM_BYTES;
+    if (is_large(reclaim))
+        return from;
+    records = kv_reclaim_stats(kv_of(reclaim));
+    kept = update_peak(&reclaim->kept, records.stored_bytes - records.cheap_bytes, now);
+    return MIN(from, MAX(kept + kept / 32, (uint64_t)EARLY_THROTTLE_BYTES_MIN));
+}
+
 static void set_throttle(struct stored_reclaim *reclaim)
 {
     struct engine_leveldb *engine = stored_state_engine(reclaim->args.state);
     uint64_t now = loop_now_ms(reclaim->args.loop), from, over = 0;
     struct engine_leveldb_stats files;
-    struct kv_stats stats;
 
     if (now - reclaim->throttled_ms < CHECK_MS)
         return;
     reclaim->throttled_ms = now;
-    kv_get_stats(kv_of(reclaim), &stats);
-    if (stats.record_bytes >= reclaim->peak_used_bytes || now - reclaim->peak_ms >= PEAK_MS) {
-        reclaim->peak_used_bytes = stats.record_bytes;
-        reclaim->peak_ms = now;
-    }
     engine_leveldb_get_stats(engine, &files);
-    from = 2 * reclaim->peak_used_bytes + THROTTLE_FROM_BYTES;
+    from = throttle_from_bytes(reclaim, now);
     if (files.disk_bytes > from &&
         (reclaim->is_merging || kv_reclaim_need(kv_of(reclaim)) != KV_RECLAIM_DONE))
-        over = MIN(files.disk_bytes - from, (uint64_t)THROTTLE_TO_BYTES - THROTTLE_FROM_BYTES);
-    reclaim->throttle_us_per_mib =
-        over * THROTTLE_US_PER_MIB_MAX / (THROTTLE_TO_BYTES - THROTTLE_FROM_BYTES);
+        over = MIN(files.disk_bytes - from, (uint64_t)THROTTLE_RAMP_BYTES);
+    reclaim->throttle_us_per_mib = over * THROTTLE_US_PER_MIB_MAX / THROTTLE_RAMP_BYTES;
     engine_leveldb_throttle(engine, reclaim->throttle_us_per_mib);
 }
 
@@ -219,8 +245,9 @@ void stored_reclaim_work(struct stored_reclaim *reclaim)
         check(reclaim);
         break;
     case KV_RECLAIM_STEP:
-        if (!reclaim->is_merging && kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MAX &&
-            !reclaim->is_all_begun)
+        if (!reclaim->is_merging && !reclaim->is_all_begun &&
+            kv_reclaim_unmerged_bytes(kv) >=
+                (is_large(reclaim) ? LARGE_UNMERGED_BYTES_MIN : UNMERGED_BYTES_MIN))
             merge_erased(reclaim, false);
         erase_slice(reclaim);
         break;
