@@ -143,6 +143,33 @@ static void check_event(struct watchers *w, uint64_t watcher, struct bytes event
     w->event_count++;
 }
 
+static void put_create(const struct watchers *w, uint64_t watcher, struct buf *out)
+{
+    CLEANUP(buf_fini) struct buf create = BUF_INIT;
+    size_t begin = grpc_frame_begin(out);
+
+    workload_put_key(&create, PB_WATCH_CREATE_REQUEST__KEY, first_key_of(w, watcher));
+    workload_put_key(&create, PB_WATCH_CREATE_REQUEST__RANGE_END, first_key_of(w, watcher + 1));
+    pb_put_i64(&create, PB_WATCH_CREATE_REQUEST__START_REVISION, w->revisions[watcher] + 1);
+    pb_put_bool(&create, PB_WATCH_CREATE_REQUEST__PREV_KV, w->options->prev_kv);
+    pb_put_u64(&create, PB_WATCH_CREATE_REQUEST__WATCH_ID, watcher + 1);
+    pb_put_message(out, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
+    grpc_frame_end(out, begin);
+}
+
+/* After a lost connection, the last event of a quiet watcher may be compacted. If it has missed one,
+ * the count of events shows that at the end. */
+static void resume(struct watchers *w, uint64_t watcher, int64_t compact_revision)
+{
+    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+
+    if (watcher >= w->options->watchers || compact_revision <= w->revisions[watcher])
+        apiserver_fail("watcher %" PRIu64 " was canceled", watcher);
+    w->revisions[watcher] = compact_revision - 1;
+    put_create(w, watcher, &request);
+    grpc_call_send(&w->streams[watcher % WATCH_STREAMS].call, buf_bytes(&request));
+}
+
 static void on_watch_response(void *user, struct bytes response)
 {
     struct watchers *w = user;
@@ -156,7 +183,7 @@ static void on_watch_response(void *user, struct bytes response)
         else if (f.number == PB_WATCH_RESPONSE__CREATED)
             w->created++;
         else if (f.number == PB_WATCH_RESPONSE__CANCELED)
-            apiserver_fail("watcher %" PRIu64 " was canceled", watcher);
+            resume(w, watcher, (int64_t)pb_find_u64(response, PB_WATCH_RESPONSE__COMPACT_REVISION));
     }
 }
 
@@ -191,21 +218,10 @@ static void open_stream(struct watchers *w, size_t number, struct grpc_client *c
 {
     static const struct grpc_call_handler handler = {on_watch_data, on_watch_closed};
     CLEANUP(buf_fini) struct buf requests = BUF_INIT;
-    CLEANUP(buf_fini) struct buf create = BUF_INIT;
     struct watch_stream *s = &w->streams[number];
 
-    for (uint64_t i = number; i < w->options->watchers; i += WATCH_STREAMS) {
-        size_t begin = grpc_frame_begin(&requests);
-
-        buf_clear(&create);
-        workload_put_key(&create, PB_WATCH_CREATE_REQUEST__KEY, first_key_of(w, i));
-        workload_put_key(&create, PB_WATCH_CREATE_REQUEST__RANGE_END, first_key_of(w, i + 1));
-        pb_put_i64(&create, PB_WATCH_CREATE_REQUEST__START_REVISION, w->revisions[i] + 1);
-        pb_put_bool(&create, PB_WATCH_CREATE_REQUEST__PREV_KV, w->options->prev_kv);
-        pb_put_u64(&create, PB_WATCH_CREATE_REQUEST__WATCH_ID, i + 1);
-        pb_put_message(&requests, PB_WATCH_REQUEST__CREATE_REQUEST, buf_bytes(&create));
-        grpc_frame_end(&requests, begin);
-    }
+    for (uint64_t i = number; i < w->options->watchers; i += WATCH_STREAMS)
+        put_create(w, i, &requests);
     s->owner = w;
     grpc_call_start(client, &s->call, "/etcdserverpb.Watch/Watch", buf_bytes(&requests), true,
                     &handler, s);
