@@ -6,6 +6,9 @@
  * A merge that a stop interrupted, or that an earlier release never made, leaves tables that are
  * larger than their records, and an iterator keeps merged tables on disk. Both are looked for whenever the files are much larger than expected.
  *
+ * Nothing is erased during a merge. Each table with new deletes would overlap its range, so LevelDB
+ * would repeat the first level forever, with ever more data, until writes stop.
+ *
  * LevelDB's one background thread prefers flushes to merges, so writes at full speed would starve
  * them. The engine is therefore throttled as the files near their bound.
  */
@@ -35,12 +38,12 @@ enum {
     CHEAP_ROUND_MS = 20000, /* after any other round */
     SEARCH_MS = 20000,      /* between searches for oversized tables */
     UNMERGED_BYTES_MIN = 4 << 20,
-    LARGE_UNMERGED_BYTES_MIN = 256 << 20, /* during a round */
-    UNEXPECTED_BYTES = 32 << 20,          /* more than write buffers, MANIFEST and info logs take */
+    UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
+    UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
     THROTTLE_FROM_BYTES = 64 << 20, /* above twice the bytes in use */
     EARLY_THROTTLE_BYTES_MIN = 128 << 20,
-    THROTTLE_RAMP_BYTES = 32 << 20, /* over which writes slow down to 25 MB/s */
+    THROTTLE_RAMP_BYTES = 20 << 20, /* over which writes slow down to 25 MB/s */
     THROTTLE_US_PER_MIB_MAX = 40000,
     PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
 };
@@ -148,7 +151,7 @@ static bool begin_round(struct stored_reclaim *reclaim, uint64_t now)
     return true;
 }
 
-/* Between rounds; the next may begin during a merge. A merge takes only what the engine has written. */
+/* Between rounds; the next may get its checkpoint during a merge. A merge takes only what the engine has written. */
 static void check(struct stored_reclaim *reclaim)
 {
     uint64_t now = loop_now_ms(reclaim->args.loop);
@@ -245,11 +248,12 @@ void stored_reclaim_work(struct stored_reclaim *reclaim)
         check(reclaim);
         break;
     case KV_RECLAIM_STEP:
-        if (!reclaim->is_merging && !reclaim->is_all_begun &&
-            kv_reclaim_unmerged_bytes(kv) >=
-                (is_large(reclaim) ? LARGE_UNMERGED_BYTES_MIN : UNMERGED_BYTES_MIN))
+        if (reclaim->is_merging)
+            break;
+        if (kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MAX && !reclaim->is_all_begun)
             merge_erased(reclaim, false);
-        erase_slice(reclaim);
+        else
+            erase_slice(reclaim);
         break;
     case KV_RECLAIM_SYNC:
         engine_leveldb_sync_written(stored_state_engine(reclaim->args.state));
