@@ -401,10 +401,9 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
             return r;
     }
     if (was_live && m->ignore_value) {
-        r = kv_version_record(
-            kv,
-            &(struct kv_version){.main = old->mod_revision, .sub = old->mod_sub, .size = old->size},
-            false, &old_record);
+        struct kv_version v = kv_entry_newest(old);
+
+        r = kv_version_record(kv, &v, false, &old_record);
         if (r < 0)
             return r;
         record.value = old_record.value;

@@ -217,11 +217,7 @@ bool kv_entry_at_sub(const struct kv_entry *e, int64_t main, uint32_t sub, struc
     if (e->mod_revision < main || (e->mod_revision == main && e->mod_sub < sub)) {
         if (!kv_entry_is_live(e))
             return false;
-        *ret = (struct kv_version){.main = e->mod_revision,
-                                   .sub = e->mod_sub,
-                                   .create_revision = e->create_revision,
-                                   .version = e->version,
-                                   .size = e->size};
+        *ret = kv_entry_newest(e);
         return true;
     }
     if (e->history == NULL)

@@ -75,6 +75,15 @@ struct kv_version {
     uint32_t sub, size;
 };
 
+static inline struct kv_version kv_entry_newest(const struct kv_entry *e)
+{
+    return (struct kv_version){.main = e->mod_revision,
+                               .sub = e->mod_sub,
+                               .create_revision = e->create_revision,
+                               .version = e->version,
+                               .size = e->size};
+}
+
 /* The memory of an entry whose history has room for so many cells. */
 static inline size_t kv_entry_bytes_for(size_t key_len, size_t cells)
 {

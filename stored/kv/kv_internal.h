@@ -453,8 +453,11 @@ bool kv_ending_hides(const struct kv *kv, const struct kv_entry *e, struct kv_re
 static inline bool kv_version_at(const struct kv *kv, const struct kv_entry *e,
                                  struct kv_revision at, struct kv_version *ret)
 {
-    return kv_entry_at_sub(e, at.main, at.sub, ret) &&
-           (LIKELY(kv->endings.keys_left == 0) || !kv_ending_hides(kv, e, at));
+    if (LIKELY(e->mod_revision < at.main && kv->endings.keys_left == 0)) {
+        *ret = kv_entry_newest(e);
+        return kv_entry_is_live(e);
+    }
+    return kv_entry_at_sub(e, at.main, at.sub, ret) && !kv_ending_hides(kv, e, at);
 }
 /* Completes all endings, because a batch stands for everything that was applied before it. */
 void kv_ending_before_batch(struct kv *kv);

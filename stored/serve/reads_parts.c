@@ -236,7 +236,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
             /* The read moves to the next round first, because a step may free it. */
             list_remove(&read->node);
             list_push_back(&round, &read->node);
-            if (!stored_read_may_send(read) || stored_read_waits_to_sort(read) ||
+            if (!stored_read_may_send(read) || stored_read_is_held_up(read) ||
                 (read->hash != NULL && kv_hash_waits(read->hash)))
                 continue;
             if (read->export != NULL) {

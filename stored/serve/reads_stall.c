@@ -44,7 +44,7 @@ bool stored_read_may_send(const struct stored_read *read)
            read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
 }
 
-bool stored_read_waits_to_sort(const struct stored_read *read)
+bool stored_read_is_held_up(const struct stored_read *read)
 {
     return ((read->range != NULL && kv_range_waits(read->range)) ||
             (read->response != NULL && kv_response_waits(read->response))) &&
@@ -124,7 +124,7 @@ void stored_reads_on_stall_timer(void *user)
     struct stored_reads *reads = user;
     struct quota_usage usage;
     struct kv_state state;
-    bool sort_waits = false;
+    bool some_held_up = false;
 
     if (list_empty(&reads->active)) {
         loop_timer_stop(reads->stall_timer);
@@ -133,17 +133,17 @@ void stored_reads_on_stall_timer(void *user)
     kv_get_state(kv_of(reads), &state);
     usage = stored_space_usage(reads->args.space);
     LIST_FOREACH(it, &reads->active)
-        sort_waits =
-            sort_waits || stored_read_waits_to_sort(LIST_ENTRY(it, struct stored_read, node));
+        some_held_up =
+            some_held_up || stored_read_is_held_up(LIST_ENTRY(it, struct stored_read, node));
     LIST_FOREACH_SAFE(it, tmp, &reads->active) {
         struct stored_read *read = LIST_ENTRY(it, struct stored_read, node);
         const char *why = charge(reads, read, state.compact_revision, &usage);
 
         if (why != NULL)
             end_read(reads, read, why);
-        else if (sort_waits)
+        else if (some_held_up)
             yield_if_idle(read);
     }
-    if (sort_waits)
+    if (some_held_up)
         stored_turn_request(reads->args.turn);
 }
