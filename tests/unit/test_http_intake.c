@@ -271,6 +271,41 @@ Test(http_intake, floods_wait_and_complete)
         flood(seed);
 }
 
+/* nghttp2 ends the connection if a frame breaks its limits, its windows or its HPACK table. */
+Test(http_intake, responses_follow_changing_settings)
+{
+    static const uint32_t tables[] = {0, 60, 4096, 65536}, frames[] = {16384, 20000, 1 << 20},
+                          windows[] = {0, 1000, 65535, MB};
+    static struct upload uploads[300];
+    struct prng prng;
+    struct client *c;
+    struct world w;
+
+    prng_init(&prng, 1);
+    world_init(&w, NULL);
+    c = connect_client(&w);
+    for (size_t i = 0; i < ARRAY_LEN(uploads); i++) {
+        const nghttp2_settings_entry settings[] = {
+            {NGHTTP2_SETTINGS_HEADER_TABLE_SIZE, tables[prng_below(&prng, ARRAY_LEN(tables))]},
+            {NGHTTP2_SETTINGS_MAX_FRAME_SIZE, frames[prng_below(&prng, ARRAY_LEN(frames))]},
+            {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE,
+             i + 1 < ARRAY_LEN(uploads) ? windows[prng_below(&prng, ARRAY_LEN(windows))] : MB},
+        };
+
+        nghttp2_submit_settings(c->session, 0, settings, ARRAY_LEN(settings));
+        start(c, &uploads[i], i % 2 == 0 ? "/echo" : "/stream", 6 + prng_below(&prng, 200 * KB),
+              BY_FIELD);
+        for (uint64_t turns = prng_below(&prng, 8); turns != 0; turns--)
+            turn(&w, 0);
+    }
+    settle(&w);
+    for (size_t i = 0; i < ARRAY_LEN(uploads); i++) {
+        cr_assert(uploads[i].is_over && uploads[i].error == 0, "%zu: %u", i, uploads[i].error);
+        cr_assert_eq(uploads[i].echoed, uploads[i].size);
+    }
+    world_fini(&w);
+}
+
 Test(http_intake, others_get_in_while_a_flood_waits)
 {
     struct http_limits limits = with_room(16 * MB);
