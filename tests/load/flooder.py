@@ -62,7 +62,7 @@ FLOODS = {
                               Calls(100, wire.PUT, framed(put(256)))],
     "watch-history": lambda: [watches(100, 100, 0, *ALL_FILLED, (3, 1))],
     # Each watcher gets `created`, and one event from the end of the history.
-    "watch-scans": lambda: [watches(100, 100, 200, (1, FILLED + b"%08d" % (FILLED_KEYS - 1)), (3, 1))],
+    "watch-scans": lambda: [watches(100, 500, 1000, (1, FILLED + b"%08d" % (FILLED_KEYS - 1)), (3, 1))],
     "logins": lambda: [Calls(10_000, wire.AUTHENTICATE, framed(msg((1, LOGIN[0]), (2, LOGIN[1]))))],
     "grants": lambda: [Calls(10_000, wire.GRANT, framed(msg((1, 2))))],  # They soon expire as fast as they are granted.
 }
