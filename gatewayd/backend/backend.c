@@ -498,8 +498,11 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         call->answered_ns = frame->sent_ns;
     call->is_answered = call->received_bytes + result.part.len == result.total_bytes;
     if (result.outcome != OUT_OK) {
-        if (result.outcome == OUT_READ_TOO_SLOW)
+        if (result.outcome == OUT_READ_TOO_SLOW) {
             limit_hit(LIMIT_READ_STALL, 0, call->peer);
+            if (call->type == BACKEND_PROPOSE) /* That error would ask the client to repeat it. */
+                result.outcome = OUT_TIMEOUT_CONN_LOST;
+        }
         finish(b, call, result.outcome);
         return;
     }

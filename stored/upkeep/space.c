@@ -80,6 +80,16 @@ struct quota_usage stored_space_usage(const struct stored_space *space)
                                 .live = kv_live_bytes(kv_of(space))};
 }
 
+/* Keys that are being deleted in steps still count as live, which is no reason to refuse a write. */
+static struct quota_usage best_usage(const struct stored_space *space)
+{
+    struct quota_usage usage = stored_space_usage(space);
+
+    if (kv_is_ending(kv_of(space)))
+        usage.live = 0;
+    return usage;
+}
+
 static uint64_t left_bytes(const struct stored_space *space, uint64_t used)
 {
     return used < space->quota_bytes ? space->quota_bytes - used : 0;
@@ -206,7 +216,7 @@ static bool admit_waiting(struct stored_space *space, uint64_t used)
 
 static void settle_waiting(struct stored_space *space)
 {
-    struct quota_usage usage = stored_space_usage(space);
+    struct quota_usage usage = best_usage(space);
     uint64_t awaited;
 
     while (is_active(space) && !list_empty(&space->waiting))
@@ -274,7 +284,7 @@ int stored_space_admit(struct stored_space *space, struct stored_gateway *gw, ui
     if (is_active(space))
         return OUT_NO_SPACE;
     if (space->args.conf->quota_auto_compaction) {
-        struct quota_usage usage = stored_space_usage(space);
+        struct quota_usage usage = best_usage(space);
 
         /* A write that is too large for any compaction must not hold up the others. */
         if (quota_has_room(&usage) && cost.value >= left_bytes(space, usage.live))

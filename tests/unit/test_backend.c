@@ -126,6 +126,18 @@ Test(backend, a_long_answer_has_no_time_limit)
     cr_expect_eq(stored.frames[2].type, PROTO_CANCEL);
 }
 
+Test(backend, a_write_whose_response_is_canceled_is_not_called_a_read)
+{
+    struct probe p;
+
+    propose_begin(&p);
+    WAIT(loop, raftd.frame_count == 1);
+    send_part(p.call.id, OUT_OK, "", 1 << 20);
+    send_part(p.call.id, OUT_READ_TOO_SLOW, "", 0);
+    WAIT(loop, p.ends == 1);
+    cr_expect_eq(p.outcome, OUT_TIMEOUT_CONN_LOST);
+}
+
 Test(backend, only_reads_of_the_partial_service_are_sent)
 {
     struct probe plain;

@@ -346,6 +346,8 @@ static bool crash_after(bool of_lease, int steps, unsigned int lost)
     pair_init(&p, 1);
     put_all_keys(&p);
     harness_finish_compaction(&p.stepped);
+    if (steps % 2 == 0) /* A start from a checkpoint reads the pieces before it drops them. */
+        harness_place_checkpoint(&p.stepped);
     if (of_lease)
         apply(&p, PROTO_KIND_LEASE_REVOKE, revoke_body(1));
     else

@@ -103,6 +103,27 @@ Test(stored_upkeep, the_quota_raises_the_alarm_and_refuses_what_grows)
     side_expect_outcome(&one, admit(&one, 100), OUT_OK);
 }
 
+Test(stored_upkeep, a_write_waits_for_the_room_of_an_unfinished_deletion)
+{
+    enum { KEYS = 20000, QUOTA = 3000000 };
+    CLEANUP(buf_fini) struct buf all = BUF_INIT;
+
+    side_stored_down(&one);
+    one.conf.quota_backend_bytes = QUOTA;
+    one.raftd_up = one.gateway_up = false;
+    side_stored_up(&one);
+    until(one.raftd_up && one.gateway_up);
+    side_put_many(&one, KEYS, 100);
+    buf_clear(&one.own);
+    pb_put_bytes(&all, 1, BYTES_LIT("many/"));
+    pb_put_bytes(&all, 2, BYTES_LIT("many0"));
+    side_commit(&one, PROTO_KIND_DELETE_RANGE, 0, 0, buf_bytes(&all));
+    side_compact(&one, KEYS + 2, false);
+    until(kv_applied_index(stored_state_kv(one.s.state)) == KEYS + 2);
+    side_expect_outcome(&one, admit(&one, QUOTA - 1000), OUT_OK);
+    cr_assert_eq(one.own.len, 0, "the alarm was proposed");
+}
+
 Test(stored_upkeep, what_overran_the_quota_raises_the_alarm_too)
 {
     side_stored_down(&one);
