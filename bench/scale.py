@@ -20,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
 from collections.abc import Callable, Iterator
 
 from comparison import Figures, load, print_head, print_row, program
@@ -119,7 +120,7 @@ class Run:
         self.args, self.plan, self.cluster = args, plan, cluster
         self.lines: list[Figures] = []
         self.pool = concurrent.futures.ThreadPoolExecutor()
-        self.compactions: list[concurrent.futures.Future[None]] = []
+        self.compactions: list[concurrent.futures.Future[bool]] = []
         self.compact_to = revision_of(cluster)
         self.cpu_ns: dict[int, int] = {}
         self.verdicts: list[tuple[str, str, bool]] = []
@@ -136,13 +137,16 @@ class Run:
             os.killpg(self.generator.pid, signal.SIGKILL)
         self.pool.shutdown(wait=False)
 
-    def compact(self, revision: int) -> None:
+    def compact(self, revision: int) -> bool:
         for attempt in range(30):
-            with contextlib.suppress(OSError):
+            try:
                 self.cluster.call(attempt % self.plan.members, "kv/compaction", {"revision": revision}, 30)
-                return
+                return True
+            except OSError as error:
+                if isinstance(error, urllib.error.HTTPError) and b"has been compacted" in error.read():
+                    return True  # by an earlier attempt
             time.sleep(1)
-        raise RuntimeError(f"no member has compacted to revision {revision}")
+        return False
 
     def sample(self, line: Figures) -> None:
         """Reads nothing that would take a lock or much CPU from the members."""
@@ -200,8 +204,9 @@ class Run:
         total = json.loads(output.splitlines()[-1]) if is_right else {}
         self.judge("every acknowledged write is there" + (", and was watched" if self.plan.watchers else ""),
                    f"{total['ok']:,} writes" if is_right else "no", is_right)
-        for compaction in self.compactions:
-            compaction.result()
+        done = sum(compaction.result() for compaction in self.compactions)
+        self.judge(f"a compaction every {self.plan.compact_every:g} s", f"{done} of {len(self.compactions)}",
+                   done == len(self.compactions))
         print_head(["target", "result", "verdict"], [])
         for target, result, is_met in self.verdicts:
             print_row(target, result, "met" if is_met else "MISSED")
@@ -225,24 +230,32 @@ def start(cluster: Cluster, member: int) -> float:
     raise RuntimeError(f"m{member} does not start: {cluster.log_tail(member)}")
 
 
-@contextlib.contextmanager
-def backup(run: Run) -> Iterator[subprocess.Popen[bytes]]:
+def shrink_files(directory: str) -> None:
+    """The disk may discard the blocks of a deleted file at once, and the WAL would wait for that."""
+    for entry in os.scandir(directory):
+        for size in range(entry.stat().st_size, 0, -(4 << 20)):
+            os.truncate(entry.path, size)
+            time.sleep(0.01)
+
+
+def take_backup(run: Run) -> None:
     """As conclave-backup.service runs it. A file is needed, because its verification seeks."""
+    began = run.until(run.plan.seconds * BACKUP_AT)["elapsed_s"]
     with tempfile.TemporaryDirectory(dir=run.cluster.directory) as directory, subprocess.Popen(
             ["nice", "-n", "10", f"{run.args.conclave}/bin/conclavectl", "--endpoints", run.cluster.endpoints[0],
              "snapshot", "backup", directory]) as process:
         try:
-            yield process
+            took = run.until(done=lambda: process.poll() is not None)["elapsed_s"] - began
         finally:
             process.kill()
+        run.judge("a verified backup", f"{disk_mb(directory):,.0f} MB, status {process.returncode} after {took:,.0f} s",
+                  process.returncode == 0)
+        run.until(done=run.pool.submit(shrink_files, directory).done)
 
 
 def run_large(run: Run) -> None:
     if not run.args.no_backup:
-        began = run.until(run.plan.seconds * BACKUP_AT)["elapsed_s"]
-        with backup(run) as process:
-            took = run.until(done=lambda: process.poll() is not None)["elapsed_s"] - began
-        run.judge("a verified backup", f"status {process.returncode} after {took:,.0f} s", process.returncode == 0)
+        take_backup(run)
     line = run.until(run.plan.seconds)
     run.judge_load(line)
     run.judge_below("p99", line["all"]["p99_ms"], 20, "ms")
