@@ -20,6 +20,8 @@ enum {
     BACKLOG_CONTROL_BYTES_MAX = 64 * 1024,
     CHUNK_BYTES_MAX = 64 * 1024, /* so that a large response is freed as it leaves */
     THROUGH_BYTES = 32 * 1024,   /* from here on a copy costs more than a write of its own */
+    /* Per turn, because handlers produce for as long as nothing is queued. */
+    THROUGH_BYTES_MAX = 4 * 1024 * 1024,
     CONTROL_KEEP_BYTES = 512,
     STREAM_SLOTS_KEEP = 64,
 };
@@ -153,6 +155,7 @@ static int h2_flushed(struct http_conn *conn)
         http_req_on_drained(LIST_ENTRY(list_pop_front(&h2->drained), struct http_req, send_link));
     while (!list_empty(&h2->reset))
         http_req_close(LIST_ENTRY(h2->reset.next, struct http_req, send_link));
+    h2->through_bytes = 0;
     if (h2->is_ending && conn->req_count == 0 && h2->control.len == 0)
         http_conn_finish(conn);
     return 0;
@@ -198,7 +201,8 @@ static bool can_write_through(const struct http_req *req)
     const struct h2 *h2 = req->conn->proto_state;
     const struct list *fresh = &h2->fresh;
 
-    return !req->ended && req->queued < THROUGH_BYTES && list_empty(&h2->bulk) &&
+    return !req->ended && req->queued < THROUGH_BYTES && h2->through_bytes < THROUGH_BYTES_MAX &&
+           list_empty(&h2->bulk) &&
            (list_empty(fresh) || (fresh->next == &req->send_link && fresh->prev == fresh->next)) &&
            MIN(h2->send_window, h2_send_window(h2, req)) > (int64_t)req->queued &&
            http_conn_can_send_now(req->conn);
@@ -208,10 +212,12 @@ static bool can_write_through(const struct http_req *req)
 static void write_through(struct http_req *req, struct bytes data)
 {
     struct http_chunk lent = {.data = (uint8_t *)(uintptr_t)data.data, .len = data.len}, *c;
+    struct h2 *h2 = req->conn->proto_state;
     struct http_chunk_queue left;
 
     push_chunk(req, &lent);
     http_conn_send_now(req->conn);
+    h2->through_bytes += lent.off;
     left = req->chunks;
     req->chunks = (struct http_chunk_queue){0};
     while ((c = http_chunk_pop(&left)) != NULL && c != &lent)

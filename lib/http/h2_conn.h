@@ -17,14 +17,15 @@ struct h2 {
     bool has_preface;
 
     /* A request is in at most one of these, by its send_link. */
-    struct list fresh;   /* has something to send, and has not had a turn for it */
-    struct list bulk;    /* has more data than one frame, or waits for the connection's window */
-    struct list shut;    /* waits for its own window */
-    struct list drained; /* its on_drained is due */
-    struct list reset;   /* its on_closed is due */
-    struct buf control;  /* frames other than HEADERS and DATA; they go first */
-    size_t acks;         /* among those */
-    size_t heads_due;    /* responses whose HEADERS wait */
+    struct list fresh;    /* has something to send, and has not had a turn for it */
+    struct list bulk;     /* has more data than one frame, or waits for the connection's window */
+    struct list shut;     /* waits for its own window */
+    struct list drained;  /* its on_drained is due */
+    struct list reset;    /* its on_closed is due */
+    struct buf control;   /* frames other than HEADERS and DATA; they go first */
+    size_t acks;          /* among those */
+    size_t heads_due;     /* responses whose HEADERS wait */
+    size_t through_bytes; /* written ahead of the flush in this turn */
     int64_t send_window, stream_send_window; /* of the connection; of a new stream */
     uint32_t frame_bytes;                    /* of the DATA that we send */
     uint32_t stream_recv_window;             /* as last announced */

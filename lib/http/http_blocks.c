@@ -1,7 +1,7 @@
 /*
- * Small blocks of memory, kept for the next one who wants that size. These are pieces of bodies, most of
- * which malloc would have to split and merge: thousands are in use at once. The last one given is taken first: the
- * processor still has it in its cache.
+ * Small blocks of memory, kept for the next one who wants that size. These are pieces of bodies,
+ * most of which malloc would have to split and merge: thousands are in use at once. The last one
+ * given is taken first: the processor still has it in its cache.
  */
 #include "lib/http/http_internal.h"
 

@@ -515,8 +515,7 @@ void http_conn_drain(struct http_conn *conn)
         return;
     conn->draining = true;
     http_steer_release(conn);
-    while (!list_empty(&conn->intake.waiting)) /* Their clients can go elsewhere at once. */
-        http_req_refuse_body(LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link));
+    http_intake_refuse_waiting(conn); /* Their clients can go elsewhere at once. */
     if (conn->proto != NULL && conn->proto->drain != NULL && !conn->lingering)
         conn->proto->drain(conn);
 }

@@ -22,6 +22,7 @@ enum {
     WIDE_BYTES = 2 * 1024 * 1024, /* also the guess for a body of unknown length */
     KEEP_WINDOW_MS = 1000,
     STALE_MS = 5000,
+    PROGRESS_PARTS = 64, /* of its admitted bodies, a connection must deliver one in that time */
 };
 
 /* ---- refusals ---- */
@@ -150,12 +151,16 @@ static size_t admitted_max(const struct http_server *server, bool with_reserve)
     return server->limits.buffered_bytes_max / 8 * (with_reserve ? 3 : 2);
 }
 
+static bool is_crowded(const struct http_server *server)
+{
+    return server->counters.buffered_bytes >= server->limits.buffered_bytes_max / 4 * 3;
+}
+
 /* What is buffered and not admitted cannot leave by itself, so something is admitted in any case. */
 static bool has_room(const struct http_server *server, bool with_reserve)
 {
     return server->intake.admitted == 0 ||
-           (server->intake.admitted < admitted_max(server, with_reserve) &&
-            server->counters.buffered_bytes < server->limits.buffered_bytes_max / 4 * 3);
+           (server->intake.admitted < admitted_max(server, with_reserve) && !is_crowded(server));
 }
 
 /* More than the connection's window at once would only make each body slower. */
@@ -227,8 +232,14 @@ void http_intake_complete(struct http_req *req)
 
 void http_intake_release(struct http_req *req)
 {
-    if (req->intake != HTTP_INTAKE_NONE)
+    if (req->intake != HTTP_INTAKE_NONE || is_crowded(req->conn->server))
         move(req, HTTP_INTAKE_NONE, 0);
+}
+
+void http_intake_refuse_waiting(struct http_conn *conn)
+{
+    while (!list_empty(&conn->intake.waiting))
+        http_req_refuse_body(LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link));
 }
 
 void http_intake_admit_waiting(struct http_server *server)
@@ -254,7 +265,7 @@ void http_intake_admit_waiting(struct http_server *server)
 
 /* ---- time ---- */
 
-/* Others must not wait for a client that has stopped sending, nor for a request that stays open. */
+/* Others must not wait for a client that hardly sends, nor for a request that stays open. */
 static void check_body(struct http_req *req, uint64_t now_ms)
 {
     struct http_conn *conn = req->conn;
@@ -267,10 +278,11 @@ static void check_body(struct http_req *req, uint64_t now_ms)
     if (req->body_complete || req->intake == HTTP_INTAKE_WAITING)
         return;
     if (req->intake == HTTP_INTAKE_ADMITTED && !req->answered && !has_room(conn->server, false) &&
-        now_ms >= MAX(since_ms, conn->read_ms) + STALE_MS) {
+        now_ms >= MAX(since_ms, conn->intake.progress_ms) + STALE_MS) {
         conn->server->counters.timeouts++;
         http_conn_report(conn, HTTP_LIMIT_BODY_TIME, STALE_MS);
         http_req_refuse_body(req);
+        http_intake_refuse_waiting(conn); /* or they would take the room next */
     } else if (ms_max == 0 || now_ms < since_ms + ms_max) {
         return;
     } else if (req->seen && req->mode == HTTP_BODY_BUFFER && !req->discard) {
@@ -288,6 +300,10 @@ void http_intake_tick(struct http_conn *conn, uint64_t now_ms)
         conn->intake.paused_ms = conn->read_ms = now_ms;
         if (conn->awaits_headers && conn->deadline_ms != 0)
             conn->deadline_ms = now_ms + conn->server->limits.header_ms_max;
+    }
+    if (conn->intake.received >= conn->intake.arriving / PROGRESS_PARTS) {
+        conn->intake.received = 0;
+        conn->intake.progress_ms = now_ms;
     }
     LIST_FOREACH(it, &conn->reqs)
         check_body(LIST_ENTRY(it, struct http_req, link), now_ms);

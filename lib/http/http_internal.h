@@ -284,6 +284,8 @@ struct http_conn_intake {
     struct list waiting; /* requests */
     size_t buffered;
     size_t admitted, small, arriving; /* the last two are parts of the first */
+    size_t received;                  /* since progress_ms */
+    uint64_t progress_ms;             /* when enough of `arriving` had last come */
     uint32_t window_bytes;            /* of a new HTTP/2 stream */
     uint64_t window_ms;               /* when that was last needed */
     uint64_t paused_ms;               /* when the connection was last seen paused */
@@ -407,7 +409,8 @@ bool http_intake_is_heavy(const struct http_conn *conn);
 /* After each piece of a body but the last. `left` is UINT64_MAX if it is not known. */
 void http_intake_ask(struct http_req *req, uint64_t left);
 void http_intake_complete(struct http_req *req);
-void http_intake_release(struct http_req *req);
+void http_intake_release(struct http_req *req); /* before its body is dropped */
+void http_intake_refuse_waiting(struct http_conn *conn);
 void http_intake_admit_waiting(struct http_server *server);
 void http_intake_tick(struct http_conn *conn, uint64_t now_ms);
 

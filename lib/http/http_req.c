@@ -271,6 +271,7 @@ static void body_append(struct http_req *req, const uint8_t *data, size_t len)
         buf_append(&req->body, data, len);
     req->conn->server->counters.buffered_bytes += len;
     req->conn->intake.buffered += len;
+    req->conn->intake.received += len;
 }
 
 void http_req_refuse_body(struct http_req *req)

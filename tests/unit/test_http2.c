@@ -644,6 +644,30 @@ Test(http2, large_pieces_are_written_through)
     }
 }
 
+Test(http2, a_fast_reader_does_not_keep_its_handler_producing)
+{
+    enum { WINDOW = 32 << 20 };
+    static const uint8_t zeros[40000];
+    const struct bytes piece = bytes_of(zeros, sizeof(zeros));
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    struct fixture f;
+
+    fx_init(&f);
+    put_start(&b);
+    put_setting(&b, 4, WINDOW);
+    put_word_frame(&b, F_WINDOW, 0, WINDOW);
+    put_request(&b, 1, "/hold", END_STREAM);
+    send_buf(&f, &b);
+    http_respond_begin(f.held[0], 200, NULL, 0);
+    for (int turn = 0; turn < 2; turn++) {
+        for (f.got.len = 0; http_req_queued(f.held[0]) == 0; fx_read(&f))
+            http_respond_data(f.held[0], &piece, 1);
+        cr_expect(f.got.len > 1 << 20 && f.got.len < 5 << 20, "%zu", f.got.len);
+        fx_settle(&f);
+    }
+    fx_fini(&f);
+}
+
 Test(http2, refills_when_drained)
 {
     struct fixture f;

@@ -379,27 +379,60 @@ Test(http_intake, the_body_timeout_starts_after_the_wait)
     world_fini(&w);
 }
 
-Test(http_intake, neither_a_silent_client_nor_a_long_request_holds_the_room)
+Test(http_intake, neither_a_trickling_client_nor_a_long_request_holds_the_room)
 {
     struct http_limits limits = with_room(8 * MB);
-    struct upload silent[2], waiting, late;
+    struct upload slow[2], behind[2], waiting, late;
     struct world w;
 
     world_init(&w, &limits);
     start(connect_client(&w), &waiting, "/hold", MB, BY_PREFIX);
-    for (size_t i = 0; i < ARRAY_LEN(silent); i++) {
-        start(connect_client(&w), &silent[i], "/ok", MB + MB / 2, BY_PREFIX);
-        silent[i].stop_at = 10;
+    for (size_t i = 0; i < ARRAY_LEN(slow); i++) {
+        start(connect_client(&w), &slow[i], "/ok", MB + MB / 2, BY_PREFIX);
+        start(slow[i].client, &behind[i], "/ok", MB, BY_PREFIX);
+        slow[i].stop_at = behind[i].stop_at = 10;
     }
     start(connect_client(&w), &late, "/ok", MB, BY_PREFIX);
     settle(&w);
     cr_expect_not(late.is_over);
-    while (!late.is_over)
-        turn(&w, 5);
+    for (uint64_t began_ms = loop_now_ms(w.f.loop); !late.is_over; turn(&w, 5)) {
+        for (size_t i = 0; i < ARRAY_LEN(slow); i++) {
+            slow[i].stop_at = 10 + (loop_now_ms(w.f.loop) - began_ms) / 100;
+            nghttp2_session_resume_data(slow[i].client->session, 1);
+        }
+    }
     cr_expect_eq(late.error, 0);
     cr_expect_not(waiting.is_over);
-    cr_expect(silent[0].error == HTTP_RESET_REFUSED_STREAM ||
-              silent[1].error == HTTP_RESET_REFUSED_STREAM);
+    cr_expect_eq(slow[0].error, HTTP_RESET_REFUSED_STREAM);
+    cr_expect_eq(behind[0].error, HTTP_RESET_REFUSED_STREAM);
+    world_fini(&w);
+}
+
+Test(http_intake, small_bodies_make_room_when_they_close)
+{
+    enum { COUNT = 310 };
+    static struct upload uploads[COUNT];
+    struct http_limits limits = with_room(400 * KB);
+    struct upload admitted, large;
+    struct client *c;
+    struct world w;
+
+    world_init(&w, &limits);
+    c = connect_client(&w);
+    for (size_t i = 0; i < COUNT; i++)
+        start(c, &uploads[i], "/hold", 1000, BY_PREFIX);
+    settle(&w);
+    start(c, &admitted, "/hold", 2000, BY_PREFIX);
+    settle(&w);
+    start(c, &large, "/ok", 100 * KB, BY_PREFIX);
+    large.stop_at = 10;
+    settle(&w);
+    cr_expect_eq(w.f.limit_hits[HTTP_LIMIT_BODY_WAIT], 1);
+    large.stop_at = 0;
+    nghttp2_session_resume_data(c->session, 2 * COUNT + 3);
+    answer_held(&w.f, COUNT);
+    settle(&w);
+    cr_expect(large.is_over && large.error == 0);
     world_fini(&w);
 }
 
