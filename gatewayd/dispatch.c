@@ -186,6 +186,10 @@ static void on_finished(void *backend, const struct server_request *r)
 {
     struct gatewayd *gw = backend;
 
+    if (UNLIKELY(r->is_queued) && r->method != NULL) {
+        call_of(r->state)->gw = gw;
+        grpc_auth_recall_user(call_of(r->state));
+    }
     activity_on_finished(backend, r);
     call_metrics_count(gw->call_metrics, r);
     slow_requests_on_finished(gw, r);

@@ -32,6 +32,7 @@ enum {
     CREATING_MAX = 256,      /* of one client */
     MESSAGE_COST = 256,      /* of a message without events */
     RUN_COST_MAX = 64 << 10, /* of deliveries that are done or queued as one */
+    PROGRESS_MAX = 4096,     /* waiting requests or responses; no credit bounds them */
     NUMBERS_MIN = 64,
     KEEP_BYTES = 1 << 20,   /* of buffers, between messages */
     SHARE_BYTES = 64 << 10, /* events of one response that are not copied for each watcher */
@@ -71,6 +72,7 @@ struct table_entry {
 /* A message from stored that waits for its client's turn. */
 struct deferred {
     struct watch_work work;
+    struct watch_client *client;
     uint16_t type;
     uint64_t id;
     struct shared_bytes *body;
@@ -298,7 +300,7 @@ void watches_cancel(struct watcher *w)
     if (w->cancel_wanted || w->state == WATCHER_OVER)
         return;
     w->cancel_wanted = true;
-    if (w->unsent || !ws->linked)
+    if (w->unsent)
         return; /* The request follows the creation. */
     if (w->state == WATCHER_OPEN)
         w->state = WATCHER_CANCELING;
@@ -311,7 +313,7 @@ void watches_progress(struct watches_stream *s, const struct watcher *w)
     struct buf *b;
 
     if (w == NULL && s->unsent != NULL) { /* stored would answer for only a part of the stream. */
-        s->progress_count++;
+        s->progress_count += s->progress_count < PROGRESS_MAX;
         return;
     }
     b = backend_stored_begin(*s->ws->backend, PROTO_WATCH_PROGRESS, number);
@@ -677,6 +679,8 @@ static void defer(struct watches *ws, struct watch_client *c, const struct defer
 {
     struct deferred *copy = xmemdup(d, sizeof(*d));
 
+    copy->client = c;
+    c->progress_count += d->type == PROTO_WATCH_PROGRESSED;
     watch_turns_queue(&ws->turns, c, &copy->work);
     loop_hook_arm(ws->flush_hook);
 }
@@ -685,6 +689,7 @@ static void drop_deferred(void *user, struct watch_work *work)
 {
     struct deferred *d = CONTAINER_OF(work, struct deferred, work);
 
+    d->client->progress_count -= d->type == PROTO_WATCH_PROGRESSED;
     shared_bytes_unref(d->body);
     shared_bytes_unref(d->table);
     free(d);
@@ -826,6 +831,8 @@ static void on_message(void *user, uint16_t type, uint64_t id, struct bytes body
         take_message(ws, type, id, body);
         return;
     }
+    if (type == PROTO_WATCH_PROGRESSED && c->progress_count >= c->watcher_count + PROGRESS_MAX)
+        return; /* as for a stream that is behind */
     d.body = shared_bytes_new(body);
     defer(ws, c, &d);
 }

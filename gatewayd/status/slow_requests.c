@@ -6,7 +6,6 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
-#include "gatewayd/v3/identity.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/stages.h"
 #include "lib/server/slow_line.h"
@@ -112,13 +111,7 @@ void slow_requests_on_finished(struct gatewayd *gw, const struct server_request 
     struct slow_line *line;
 
     if (r->method != NULL && r->state != NULL) {
-        struct grpc_call *v3 = CONTAINER_OF((struct server_call *)r->state, struct grpc_call, base);
-
-        call = &v3->backend;
-        if (UNLIKELY(r->is_queued)) {
-            v3->gw = gw;
-            grpc_auth_recall_user(v3);
-        }
+        call = &CONTAINER_OF((struct server_call *)r->state, struct grpc_call, base)->backend;
     } else if (r->front == &v2_front && r->state != NULL) {
         call = v2_backend_call_of(r->state);
     }

@@ -145,6 +145,7 @@ static void on_closed(void *backend, struct server_request *r)
 {
     struct v2_task *task = r->state;
 
+    server_request_finish(r); /* Its hook reads the task, and a wait frees itself. */
     task->ops->closed(task);
 }
 

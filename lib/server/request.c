@@ -139,6 +139,8 @@ void server_respond_with(struct http_req *req, int status, const char *type,
     struct server_request *r = server_request_of(req);
     struct fields fields;
 
+    if (r->method == NULL && status >= 500)
+        server_request_step_aside(r); /* A timeout must not count as the cluster's latency. */
     if (r->method == NULL)
         server_request_count_sent(r, body.len);
     make_fields(r, status, type, extra, extra_count, &fields);

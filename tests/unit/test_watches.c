@@ -624,3 +624,44 @@ Test(watches, a_client_with_few_watchers_passes_the_limit)
     cr_assert_not_null(create_in(light));
     watches_stream_close(light);
 }
+
+Test(watches, a_flood_of_progress_responses_is_not_kept)
+{
+    enum { FLOOD = 100000 };
+    uint32_t id = create(0)->number;
+    struct buf b = BUF_INIT;
+
+    say_created(id, OUT_OK, true, 0, 1);
+    for (size_t i = 0; i < FLOOD; i++) {
+        proto_watch_progress_encode(&b, &(struct proto_watch_progress){.whole_stream = true});
+        say(PROTO_WATCH_PROGRESSED, 0, &b);
+    }
+    say_event(id, 1);
+    while (told.events == 0)
+        loop_run_once(gw.loop, 0);
+    cr_assert(0 < told.progress && told.progress < FLOOD / 10, "%zu", told.progress);
+}
+
+static void cancel_at_once(void *user, struct watcher *w, int outcome, int64_t revision)
+{
+    watches_cancel(w);
+}
+
+/* That is how a watcher with a duplicate ID is refused. */
+Test(watches, a_canceled_watcher_gets_no_waiting_events_when_stored_dies)
+{
+    enum { FLOOD = 10 };
+    static const struct watches_ops refusing = {
+        .created = cancel_at_once, .events = on_events, .canceled = on_canceled, .flush = on_flush};
+    struct watches_stream *other = watches_stream_new(gw.watches, 0, &refusing, NULL);
+    uint32_t busy = create(0)->number, refused = create_in(other)->number;
+
+    say_created(busy, OUT_OK, true, 0, 1);
+    for (int64_t revision = 1; revision <= FLOOD; revision++)
+        say_large_event(busy, revision);
+    say_created(refused, OUT_OK, true, FLOOD, FLOOD + 1);
+    say_event(refused, FLOOD + 1);
+    restart_stored();
+    cr_assert_eq(told.events, FLOOD);
+    watches_stream_close(other);
+}
