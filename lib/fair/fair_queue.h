@@ -22,13 +22,14 @@ struct flow {
     uint64_t bytes;      /* of the items that wait in it */
     uint64_t reserved;   /* the queue's user counts here */
     uint64_t debt;       /* cost that its user found out later; it delays the flow's next turn */
-    struct list items;   /* of a connection, oldest first */
+    size_t refs;
+    struct list items; /* of a connection, oldest first */
 
     /* The rest is private. */
     uint64_t id, start, finish;
     uint64_t clock;     /* the virtual time of its children */
     struct flow **heap; /* the children with items, by their finish times */
-    size_t heap_count, heap_cap, heap_index, refs;
+    size_t heap_count, heap_cap, heap_index;
 };
 
 struct fair_item {

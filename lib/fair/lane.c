@@ -6,7 +6,8 @@
 enum {
     /* A connection's responses then leave in batches, which saves system calls. */
     QUANTUM_MAX = 160 * LANE_REQUEST_COST,
-    SLOWNESS_MAX = 32, /* A stall must not put its victims deep in debt. */
+    SLOWNESS_MAX = 32,   /* A stall must not put its victims deep in debt. */
+    FLOOD_BACKLOG = 256, /* requests; more than one turn takes */
     RESERVE_COST_MAX = 64 * LANE_REQUEST_COST,
 };
 #define OVERDUE_NS UINT64_C(1000000000)
@@ -139,6 +140,13 @@ struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_n
     return t;
 }
 
+/* Shorter backlogs run empty now and then, and a lone client would pass for its own competitor. */
+static bool is_light_next_to_a_flood(const struct lane *l, const struct ticket *t)
+{
+    return t->state == TICKET_IN_RESERVE && t->item.flow->refs == 1 &&
+           l->queue.count > MAX(2 * l->window.count, FLOOD_BACKLOG * l->queue.flows.count);
+}
+
 void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
               uint64_t now_ns)
 {
@@ -154,6 +162,8 @@ void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t re
 
         if (latency_ns != 0)
             l->progress_ns = now_ns;
+        if (latency_ns != 0 && is_light_next_to_a_flood(l, t))
+            window_note_light_client(&l->window, now_ns);
         leave(l, t, latency_ns, end == TICKET_UNOBSERVED, now_ns);
         for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
             f->debt += f->bytes != 0 ? debt : 0;

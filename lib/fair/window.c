@@ -25,8 +25,20 @@ void window_init(struct window *w, uint64_t initial)
 /* With group commit a write waits for the previous fsync and for its own, before any work counts. */
 uint64_t window_target_ns(const struct window *w)
 {
-    return MAX(w->base_ns + WINDOW_SLACK_NS,
-               2 * w->base_ns + MIN(w->base_ns, (uint64_t)WINDOW_SLACK_NS));
+    uint64_t slack_ns = (uint64_t)WINDOW_SLACK_NS >> (w->shared_until_ns != 0);
+
+    return MAX(w->base_ns + slack_ns, 2 * w->base_ns + MIN(w->base_ns, slack_ns));
+}
+
+static uint64_t full_floor(const struct window *w)
+{
+    return w->shared_until_ns != 0 ? w->initial / 2 + 1 : w->initial;
+}
+
+void window_note_light_client(struct window *w, uint64_t now_ns)
+{
+    w->shared_until_ns = now_ns + FORGET_NS;
+    w->floor = MIN(w->floor, full_floor(w));
 }
 
 uint64_t window_limit(const struct window *w)
@@ -42,7 +54,7 @@ static void remember(struct window *w, uint64_t now_ns)
 /* The next load may be of another kind, and the disk or the leader may have changed. */
 static void forget(struct window *w, uint64_t now_ns)
 {
-    w->size = w->floor = w->initial;
+    w->size = w->floor = full_floor(w);
     w->base_ns = w->probed_ns = w->late_since_ns = 0;
     w->is_blameless = false;
     w->probe.number = 0;
@@ -51,12 +63,11 @@ static void forget(struct window *w, uint64_t now_ns)
 
 /* ---- probes ---- */
 
-static void start_probe(struct window *w, uint64_t used, bool is_common, uint64_t now_ns)
+static void start_probe(struct window *w, uint64_t used, uint64_t now_ns)
 {
     w->probe_count = w->probe_count % UINT32_MAX + 1;
     w->probe = (struct window_probe){
         .number = w->probe_count,
-        .is_common = is_common,
         .began_ns = now_ns,
         .limit = used / 8 + 1,
         .least_ns = UINT64_MAX,
@@ -82,7 +93,7 @@ static void update_base(struct window *w)
 
 static void restore_floor(struct window *w)
 {
-    w->floor = w->initial;
+    w->floor = full_floor(w);
     w->size = MAX(w->size, w->floor);
 }
 
@@ -104,7 +115,7 @@ static void end_probe(struct window *w, uint64_t now_ns)
         if (p->is_common && p->timed == FEW_REQUESTS &&
             4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns)
             restore_floor(w);
-    } else if (fitting >= w->initial / FLOOR_TARGETS) {
+    } else if (fitting >= full_floor(w) / FLOOR_TARGETS) {
         restore_floor(w);
     } else if (p->latency_before_ns > window_target_ns(w)) {
         w->size = MIN(w->size, fitting);
@@ -129,45 +140,62 @@ static void continue_probe(struct window *w, const struct window_result *r, uint
         end_probe(w, now_ns);
 }
 
-/* Periods are powers of two, and follow the latency, which hosts have in common, so that they agree
- * on most moments. But a window that a slower disk has squeezed must not wait long. */
-static uint64_t last_common_moment(const struct window *w, uint64_t now_ns)
+/* Starts a probe if the wall clock has passed a multiple of the period since the request entered.
+ * Periods are powers of two, so hosts with different ones still agree on many moments. */
+static bool probe_in_step(struct window *w, uint64_t period_ns, uint64_t period_ns_min,
+                          uint64_t used, uint64_t entered_ns, uint64_t now_ns)
 {
-    uint64_t cost_ns = MAX(window_target_ns(w), MIN(w->latency_ns, (uint64_t)SQUEEZED_NS_MAX));
-    uint64_t period_ns = PERIOD_NS_MIN;
+    uint64_t moment_ns;
 
-    while (period_ns < TARGETS_PER_PERIOD * cost_ns)
+    while (period_ns < period_ns_min)
         period_ns *= 2;
-    return now_ns - MIN((now_ns + w->wall_offset_ns) & (period_ns - 1), now_ns);
+    moment_ns = now_ns - MIN((now_ns + w->wall_offset_ns) & (period_ns - 1), now_ns);
+    if (entered_ns > moment_ns || moment_ns <= w->probe.began_ns)
+        return false;
+    start_probe(w, used, now_ns);
+    /* A host with little in flight would otherwise time the queues of the others. */
+    w->probe.opens_ns = moment_ns + w->latency_ns * 7 / 8;
+    return true;
 }
 
 static void consider_probe(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
-    uint64_t entered_ns = now_ns - r->latency_ns, moment_ns;
+    uint64_t entered_ns = now_ns - r->latency_ns;
     uint64_t used = MAX(w->used + r->cost, r->others_wait ? w->size : 0);
+    /* Hosts share the latency, but a window that a slower disk has squeezed must not wait long. */
+    uint64_t cost_ns = MAX(window_target_ns(w), MIN(w->latency_ns, (uint64_t)SQUEEZED_NS_MAX));
 
-    if (w->latency_ns <= (w->floor == w->initial ? FLOOR_TARGETS : 1) * window_target_ns(w))
+    if (w->latency_ns <= (w->floor == full_floor(w) ? FLOOR_TARGETS : 1) * window_target_ns(w))
         w->late_since_ns = 0;
     else if (w->late_since_ns == 0)
         w->late_since_ns = now_ns;
     if (!r->others_wait && (w->count <= FEW_REQUESTS || w->latency_ns <= WINDOW_SLACK_NS))
         return;
-    moment_ns = last_common_moment(w, now_ns);
-    if (entered_ns <= moment_ns && moment_ns > w->common_probe_at_ns) {
-        w->common_probe_at_ns = now_ns;
-        start_probe(w, used, true, now_ns);
-        /* A host with little in flight would otherwise time the queues of the others. */
-        w->probe.opens_ns = moment_ns + w->latency_ns * 7 / 8;
-    } else if (w->size == w->floor && !w->is_blameless && w->late_since_ns != 0 &&
-               entered_ns >= w->late_since_ns) { /* One stall delays only what is in flight. */
-        start_probe(w, used, false, now_ns);
+    if (probe_in_step(w, PERIOD_NS_MIN, TARGETS_PER_PERIOD * cost_ns, used, entered_ns, now_ns)) {
+        w->probe.is_common = true;
+        return;
     }
+    /* One stall delays only what is in flight. */
+    if (w->size > w->floor || w->late_since_ns == 0 || entered_ns < w->late_since_ns)
+        return;
+    if (!w->is_blameless)
+        start_probe(w, used, now_ns);
+    else if (w->floor ==
+             full_floor(w)) /* A flood at all members shows only if all probe at once. */
+        probe_in_step(w, PERIOD_NS_MIN / 2, 8 * w->latency_ns, used, entered_ns, now_ns);
 }
 
 /* ---- requests ---- */
 
 bool window_has_room(struct window *w, uint64_t now_ns)
 {
+    if (w->shared_until_ns != 0 && now_ns >= w->shared_until_ns) {
+        bool was_full = w->floor == full_floor(w);
+
+        w->shared_until_ns = 0;
+        if (was_full)
+            restore_floor(w);
+    }
     if (now_ns >= w->forget_at_ns)
         forget(w, now_ns);
     if (w->probe.number != 0 &&
@@ -216,7 +244,7 @@ static void resize(struct window *w, const struct window_result *r, uint64_t now
         w->size -= MIN(r->cost - earned, w->size - w->floor);
     } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns) {
         w->size += earned - r->cost;
-        w->floor = w->size >= w->initial ? w->initial : MAX(w->floor, w->size / 4);
+        w->floor = w->size >= full_floor(w) ? full_floor(w) : MAX(w->floor, w->size / 4);
     }
 }
 

@@ -18,7 +18,7 @@ enum { WINDOW_SLACK_NS = 20000000 };
 
 struct window_probe {
     uint32_t number; /* 0: none is in progress */
-    bool is_common;  /* all hosts make it */
+    bool is_common;  /* all busy hosts make it */
     unsigned int started, pending, timed;
     uint64_t began_ns, opens_ns, limit, sum_ns, least_ns;
     uint64_t used_before, latency_before_ns;
@@ -26,15 +26,17 @@ struct window_probe {
 
 struct window {
     uint64_t wall_offset_ns; /* the wall clock minus the caller's; the caller keeps it current */
+    uint64_t count;          /* of requests in flight */
     uint64_t size, used;     /* in the unit of costs */
     uint64_t latency_ns;     /* the recent mean */
 
     /* The rest is private. */
-    uint64_t initial, floor, count;
+    uint64_t initial, floor;
     uint64_t lingering, lingers_until_ns;
     uint64_t base_ns, probed_ns; /* 0: not known; the latter is the result of the last probe */
-    uint64_t late_since_ns, grows_from_ns, common_probe_at_ns, forget_at_ns;
-    bool is_blameless; /* the last probe did not lower the latency */
+    uint64_t late_since_ns, grows_from_ns, forget_at_ns;
+    uint64_t shared_until_ns; /* 0: no light client has been seen lately */
+    bool is_blameless;        /* the last probe did not lower the latency */
     uint32_t probe_count;
     struct window_probe probe;
 };
@@ -51,6 +53,8 @@ struct window_result {
 void window_init(struct window *w, uint64_t initial);
 uint64_t window_target_ns(const struct window *w);
 uint64_t window_limit(const struct window *w); /* the size, or less during a probe */
+/* Halves the slack and the floor for a second, which costs the flood some of its batching. */
+void window_note_light_client(struct window *w, uint64_t now_ns);
 /* A request of any cost may enter if there is room at all. */
 bool window_has_room(struct window *w, uint64_t now_ns);
 uint32_t window_enter(struct window *w, uint64_t cost);

@@ -230,6 +230,26 @@ Test(fair, a_new_login_overtakes_an_old_backlog)
     end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
+Test(fair, only_a_light_client_next_to_a_flood_lowers_the_target)
+{
+    static struct request all[5001] = {[5000].connection = 1};
+    struct lane l;
+    uint64_t target_ns;
+
+    lane_init(&l, &rules);
+    for (size_t i = 0; i < ARRAY_LEN(all); i++)
+        submit(&l, &all[i], 0, SECOND);
+    target_ns = window_target_ns(&l.window);
+    cr_assert_eq(all[rules.window / COST].ticket.state, TICKET_IN_RESERVE);
+    lane_end(&l, &all[rules.window / COST].ticket, TICKET_SERVED, 0, SECOND + MS);
+    cr_assert_eq(window_target_ns(&l.window), target_ns, "that was the flooder");
+    lane_end(&l, &all[5000].ticket, TICKET_SERVED, 0, SECOND + MS);
+    cr_assert_eq(window_target_ns(&l.window), target_ns / 2);
+    next(&l, 3 * SECOND);
+    cr_assert_eq(window_target_ns(&l.window), target_ns, "the light client has left");
+    end_all(&l, all, ARRAY_LEN(all), 3 * SECOND);
+}
+
 Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
 {
     struct request all[5] = {0};
