@@ -221,7 +221,8 @@ int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes 
 
     proto_payload_encode(&b, &payload);
     out = proposer_hand_over(p, 0, buf_bytes(&b), false);
-    consensus_arm(p->args.consensus);
+    if (out == 0) /* Otherwise each turn's retry of V2_BEGIN would request the next turn. */
+        consensus_arm(p->args.consensus);
     return out == -EAGAIN ? OUT_NO_LEADER : out;
 }
 

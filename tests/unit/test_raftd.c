@@ -167,7 +167,6 @@ Test(raftd, three_members)
     cluster_free(c);
 }
 
-/* Who never writes by it can go back to a release that does not know it. */
 /* For a WAIT: the stored of `slow` makes just enough progress. */
 static bool crawl(struct node *slow, uint64_t *next_ns)
 {
@@ -230,6 +229,7 @@ Test(raftd, a_backlog_delays_only_the_member_that_floods)
     cluster_free(c);
 }
 
+/* Who never writes by it can go back to a release that does not know it. */
 Test(raftd, api_2_begins_with_its_first_write)
 {
     struct cluster *c = cluster_new(3, NULL);
