@@ -5,6 +5,7 @@ network. A host's neighbor table decides where its frames for another host go: t
 The test's own clients reach every host without cuts or delay, but share its rate limit.
 """
 
+import atexit
 import ctypes
 import itertools
 import os
@@ -63,6 +64,7 @@ class _Lan(network.Network):
             # Linux shares the CPU between sessions, and each member has its own.
             self.line = subprocess.Popen([sys.executable, "-I", pathlib.Path(__file__).with_name("delay_line.py"),
                                           "line-end"], stdout=subprocess.PIPE, start_new_session=True)
+            atexit.register(self.line.kill)  # for benchmarks, which have no runner to end it
             assert self.line.stdout.readline() == b"ready\n"
         address = f"06:00:00:00:{milliseconds >> 8:02x}:{milliseconds & 255:02x}"
         if address not in self.delays:
