@@ -13,6 +13,7 @@
 #include "lib/http/h2_conn.h"
 
 #include <errno.h>
+#include "lib/http/http_internal.h"
 
 enum {
     CREDIT_BYTES = 1024 * 1024, /* of a stream's window, for a body that may flow */
