@@ -190,9 +190,10 @@ int kv_range_step_lending(struct kv_range *range, size_t max_bytes, struct buf *
 void kv_loan_end(struct kv *kv, struct kv_loan *loan);
 /* Size of the whole message; 0: not known yet, and nothing was appended. */
 uint64_t kv_range_total(const struct kv_range *range);
-/* Whether a step would exceed the memory for sorting, which other ranges hold, or would find the
- * engine's job still running. */
+/* Whether it waits to sort, or a step would find the engine's job still running. */
 bool kv_range_waits(const struct kv_range *range);
+/* Whether a step would exceed the memory for sorting, which other ranges hold. */
+bool kv_range_waits_to_sort(const struct kv_range *range);
 /* Gives that memory up. The next steps then sort the remaining keys again. */
 void kv_range_yield(struct kv_range *range);
 

@@ -878,12 +878,15 @@ struct kv_range_size kv_range_size(const struct kv_range *g)
     return g->size;
 }
 
+bool kv_range_waits_to_sort(const struct kv_range *g)
+{
+    return g->fetch == NULL && needs_window(g) && g->sort.items == NULL &&
+           kv_sort_should_wait(&g->sort, window_bytes(g));
+}
+
 bool kv_range_waits(const struct kv_range *g)
 {
-    if (g->fetch != NULL)
-        return kv_fetch_waits(g->fetch);
-    return needs_window(g) && g->sort.items == NULL &&
-           kv_sort_should_wait(&g->sort, window_bytes(g));
+    return g->fetch != NULL ? kv_fetch_waits(g->fetch) : kv_range_waits_to_sort(g);
 }
 
 void kv_range_yield(struct kv_range *g)

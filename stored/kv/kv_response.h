@@ -14,7 +14,7 @@ struct kv_response;
 void kv_response_free(struct kv_response *r); /* before the kv; NULL is fine */
 int kv_response_step(struct kv_response *r, size_t max_bytes, struct buf *message);
 uint64_t kv_response_total(const struct kv_response *r);
-bool kv_response_waits(const struct kv_response *r);
+bool kv_response_waits(const struct kv_response *r); /* only ever to sort */
 void kv_response_yield(struct kv_response *r);
 /* After the last step. A read-only txn with long compares may be refused without a message. */
 int kv_response_outcome(const struct kv_response *r);

@@ -90,8 +90,6 @@ void stored_reads_send_parts(struct stored_reads *reads);
 
 /* Whether the link and the client's window have room for another part. */
 bool stored_read_may_send(const struct stored_read *read);
-/* Whether it could send, but waits for memory to sort in, or for records from a worker. */
-bool stored_read_is_held_up(const struct stored_read *read);
 /* From now on the active read is ended if its client is too slow. */
 void stored_read_watch_pace(struct stored_read *read);
 void stored_reads_on_stall_timer(void *user);

@@ -215,6 +215,13 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
     return true;
 }
 
+static bool source_waits(const struct stored_read *read)
+{
+    return (read->range != NULL && kv_range_waits(read->range)) ||
+           (read->response != NULL && kv_response_waits(read->response)) ||
+           (read->hash != NULL && kv_hash_waits(read->hash));
+}
+
 /* One part per answer in turn, until the slice is used up. */
 void stored_reads_send_parts(struct stored_reads *reads)
 {
@@ -236,8 +243,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
             /* The read moves to the next round first, because a step may free it. */
             list_remove(&read->node);
             list_push_back(&round, &read->node);
-            if (!stored_read_may_send(read) || stored_read_is_held_up(read) ||
-                (read->hash != NULL && kv_hash_waits(read->hash)))
+            if (!stored_read_may_send(read) || source_waits(read))
                 continue;
             if (read->export != NULL) {
                 progress = step_export(reads, read) || progress;

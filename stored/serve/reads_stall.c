@@ -44,9 +44,9 @@ bool stored_read_may_send(const struct stored_read *read)
            read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
 }
 
-bool stored_read_is_held_up(const struct stored_read *read)
+static bool waits_to_sort(const struct stored_read *read)
 {
-    return ((read->range != NULL && kv_range_waits(read->range)) ||
+    return ((read->range != NULL && kv_range_waits_to_sort(read->range)) ||
             (read->response != NULL && kv_response_waits(read->response))) &&
            stored_read_may_send(read);
 }
@@ -133,8 +133,7 @@ void stored_reads_on_stall_timer(void *user)
     kv_get_state(kv_of(reads), &state);
     usage = stored_space_usage(reads->args.space);
     LIST_FOREACH(it, &reads->active)
-        some_held_up =
-            some_held_up || stored_read_is_held_up(LIST_ENTRY(it, struct stored_read, node));
+        some_held_up = some_held_up || waits_to_sort(LIST_ENTRY(it, struct stored_read, node));
     LIST_FOREACH_SAFE(it, tmp, &reads->active) {
         struct stored_read *read = LIST_ENTRY(it, struct stored_read, node);
         const char *why = charge(reads, read, state.compact_revision, &usage);

@@ -969,6 +969,8 @@ Test(kv, a_range_in_a_large_store_reads_the_engine_only_in_jobs)
     cr_assert_eq(kv_range_new(h.kv, &all, &harness_header, &range), OUT_OK);
     while (!kv_range_waits(range))
         cr_assert_eq(kv_range_step(range, 1 << 30, &got), 1);
+    cr_assert_not(kv_range_waits_to_sort(range),
+                  "other ranges would have to give up their windows");
     kv_range_free(range);
     run_held_job();
 

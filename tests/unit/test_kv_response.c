@@ -159,7 +159,7 @@ Test(kv_response, sorted_ranges_share_one_budget)
     }
     for (size_t i = 0; i < READS; i++) {
         ranges[i] = begin_sorted(&h, 0, &out);
-        waiting += kv_range_waits(ranges[i]);
+        waiting += kv_range_waits_to_sort(ranges[i]);
         cr_assert_leq(h.kv->sort_budget.bytes, BUDGET);
     }
     cr_assert(waiting > 0 && waiting < READS);
