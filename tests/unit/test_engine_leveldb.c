@@ -3,6 +3,7 @@
 #include <criterion/criterion.h>
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
 #include <glob.h>
@@ -667,6 +668,41 @@ Test(engine, a_store_that_becomes_large_gets_large_tables)
     engine_leveldb_close(engine);
     cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
     cr_assert(kve()->is_large);
+}
+
+__typeof__(sync_file_range) __real_sync_file_range, __wrap_sync_file_range;
+
+static atomic_size_t table_pieces;
+static atomic_int table_errno;
+
+int __wrap_sync_file_range(int fd, off64_t offset, off64_t len, unsigned int flags)
+{
+    char link[32], path[PATH_MAX] = "";
+
+    snprintf(link, sizeof(link), "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof(path) - 1) > 0 && strstr(path, ".ldb") != NULL) {
+        table_pieces++;
+        errno = table_errno;
+        if (errno != 0)
+            return -1;
+    }
+    return __real_sync_file_range(fd, offset, len, flags);
+}
+
+/* The kernel reports a failed writeback only once, so the fdatasync after it would succeed. */
+Test(engine, a_large_table_is_written_back_in_pieces_whose_failure_is_fatal)
+{
+    write_random(1, 1 << 20);
+    merge(0, 0, UINT64_MAX);
+    cr_assert_eq(table_pieces, 0);
+    write_random(2, 5 << 20);
+    merge(0, 0, UINT64_MAX);
+    cr_assert_geq(table_pieces, 5);
+    table_errno = EIO;
+    write_random(3, 5 << 20);
+    engine_leveldb_merge(engine, &BUF_INIT, on_merged, &(bool){false});
+    while (fatal_count == 0)
+        loop_run_once(loop, 10);
 }
 
 /* ---- corruption of a closed directory ---- */

@@ -1,11 +1,16 @@
 /* stored: compaction, quota, defragmenting, checkpoints. */
 #include "tests/unit/stored_side.h"
 
+#include <leveldb/c.h>
+#include <stdatomic.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
+#include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_reclaim.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/upkeep/checkpoint.h"
 #include "stored/upkeep/contents.h"
@@ -246,6 +251,46 @@ Test(stored_upkeep, a_checkpoint_is_due_by_bytes_too)
     side_put_request(&put, "k", bytes_of(value, sizeof(value)));
     side_commit(&one, PROTO_KIND_PUT, 0, 0, buf_bytes(&put));
     until(stored_checkpoint_index(one.s.checkpoint) == 1);
+}
+
+__typeof__(leveldb_compact_range) __real_leveldb_compact_range, __wrap_leveldb_compact_range;
+
+static atomic_bool holds_merges, is_merge_held;
+
+void __wrap_leveldb_compact_range(leveldb_t *db, const char *from, size_t from_len, const char *to,
+                                  size_t to_len)
+{
+    while (holds_merges) {
+        is_merge_held = true;
+        usleep(1000);
+    }
+    __real_leveldb_compact_range(db, from, from_len, to, to_len);
+}
+
+static void make_garbage(struct kv *kv)
+{
+    for (int i = 0; i < 100; i++)
+        side_put_many(&one, 1, 100 << 10);
+    side_expect_outcome(&one, side_compact(&one, kv->revision, true), OUT_OK);
+}
+
+/* LevelDB repeats a merge for as long as new tables overlap its range, as those with deletes do. */
+Test(stored_upkeep, erasing_pauses_during_a_merge_and_resumes_after_it)
+{
+    struct kv *kv = stored_state_kv(one.s.state);
+
+    kv->reclaim.slack_bytes = 1 << 20;
+    holds_merges = true;
+    make_garbage(kv);
+    until(is_merge_held);
+    make_garbage(kv);
+    until(kv_reclaim_need(kv) == KV_RECLAIM_STEP || kv->reclaim.erased.len > 0);
+    for (int i = 0; i < 20; i++)
+        side_expect_outcome(&one, side_put(&one, "k", "v"), OUT_OK);
+    cr_expect(kv_reclaim_need(kv) == KV_RECLAIM_STEP && kv->reclaim.run == NULL);
+    cr_expect_eq(kv->reclaim.erased.len, 0);
+    holds_merges = false;
+    until(kv_reclaim_stats(kv).garbage_bytes < 2 << 20 && kv_reclaim_unmerged_bytes(kv) < 4 << 20);
 }
 
 Test(stored_upkeep, durable_follows)
