@@ -239,8 +239,9 @@ static void report(struct apiserver *a, uint64_t now)
     print_latency("pages", &a->lister.latency);
     printf("\"elapsed_s\": %.3f, \"errors\": %" PRIu64 ", \"events\": %" PRIu64
            ", \"revision\": %" PRId64 "}\n",
-           (double)(now - a->begin_ns) / 1e9, a->error_count, a->watchers.event_count,
-           a->model.revision);
+           (double)(now - a->begin_ns) / 1e9,
+           a->error_count + a->lister.error_count + a->watchers.error_count,
+           a->watchers.event_count, a->model.revision);
     fflush(stdout);
     memset(&a->latency, 0, sizeof(a->latency));
     a->report_count++;

@@ -89,6 +89,8 @@ static void on_page_closed(void *user, size_t outcome)
     buf_clear(&l->response);
     if (outcome == GRPC_OUT_OF_RANGE) /* compacted; Kubernetes would begin again too */
         l->next = l->end;
+    else if (outcome != 0)
+        l->error_count++;
 }
 
 void lister_begin(struct lister *l, enum lister_mode mode, uint64_t first, uint64_t count)
@@ -196,7 +198,10 @@ static void on_watch_data(void *user, struct bytes data)
 
 static void on_watch_closed(void *user, size_t outcome)
 {
-    buf_clear(&((struct watch_stream *)user)->rest);
+    struct watch_stream *s = user;
+
+    buf_clear(&s->rest);
+    s->owner->error_count++;
 }
 
 void watchers_init(struct watchers *w, const struct load_options *options, int64_t revision)

@@ -24,7 +24,7 @@ struct lister {
     int64_t revision;   /* of the list; 0 until its first page */
     struct grpc_call call;
     struct buf response;
-    uint64_t due_ns, page_count;
+    uint64_t due_ns, page_count, error_count;
     struct histogram latency;
 };
 
@@ -44,7 +44,7 @@ struct watch_stream {
 struct watchers {
     const struct load_options *options;
     int64_t *revisions; /* up to which each has its events */
-    uint64_t created, event_count;
+    uint64_t created, event_count, error_count;
     struct watch_stream streams[WATCH_STREAMS];
 };
 

@@ -43,6 +43,7 @@ class Plan:
 PLANS = {"large": Plan(1, 0, 13_000, 3600, 300),
          "fast": Plan(1, 300, 100_000, 600, 30, watchers=0, page_rate=0),
          "cluster": Plan(3, 400, 13_000, 900, 300)}
+VALUE_SIZES = range(3200, 1599, -100)  # from 32 GB down to 16
 RECORD_BYTES = 60  # of key, revisions and framing
 BACKUP_AT, KILL_AT, REPAIR_AT = 1 / 60, 0.1, 0.2  # parts of the run
 FLAT = 1.1  # The peak of the last third may exceed that of the middle third by this factor.
@@ -60,7 +61,7 @@ def disk_bytes(plan: Plan, scenario: str, value_size: int) -> float:
 
 
 def choose_size(plan: Plan, scenario: str, free: float) -> int:
-    sizes = [plan.value_size] if plan.value_size else range(3200, 1599, -100)
+    sizes = [plan.value_size] if plan.value_size else VALUE_SIZES
     for size in sizes:
         if disk_bytes(plan, scenario, size) * (1 if size == sizes[-1] else 1.15) < free:
             return size
@@ -123,7 +124,7 @@ class Run:
         self.compactions: list[concurrent.futures.Future[bool]] = []
         self.compact_to = revision_of(cluster)
         self.cpu_ns: dict[int, int] = {}
-        self.verdicts: list[tuple[str, str, bool]] = []
+        self.verdicts: list[tuple[str, str, bool | None]] = []  # None: There is no target.
         flags = (f"{data_flags(plan)} --workload apiserver --rate {plan.rate} --watchers {plan.watchers} "
                  f"--page-rate {plan.page_rate} --range-limit 500 --connections 6 --streams 250 --json "
                  f"--interval {args.interval} --duration 1e6 --until-eof --seed {self.compact_to}")
@@ -180,11 +181,20 @@ class Run:
                 return line
         raise RuntimeError("the load generator has failed")
 
-    def judge(self, target: str, result: str, is_met: bool) -> None:
+    def judge(self, target: str, result: str, is_met: bool | None) -> None:
         self.verdicts.append((target, result, is_met))
 
     def judge_below(self, name: str, value: float, bound: float, unit: str) -> None:
         self.judge(f"{name} below {bound:,g} {unit}", f"{value:,.1f}", value < bound)
+
+    def judge_plan(self) -> None:
+        """A run that was scaled down must not pass for the scenario."""
+        full = dataclasses.asdict(PLANS[self.args.scenario])
+        full["value_size"] = full["value_size"] or max(self.plan.value_size, VALUE_SIZES[-1])
+        changes = [f"{name} {getattr(self.plan, name):,}" for name in full if getattr(self.plan, name) != full[name]]
+        changes += [name for name in ("no_backup", "kill_at_once", "flags") if getattr(self.args, name)]
+        self.judge("the whole scenario, with default settings",
+                   "; ".join([f"{self.plan.keys * self.plan.value_size / 1e9:.1f} GB", *changes]), not changes)
 
     def judge_load(self, line: Figures) -> None:
         rate = line["all"]["count"] / line["elapsed_s"]
@@ -194,11 +204,14 @@ class Run:
             pages = line["pages"]["count"] / line["elapsed_s"]
             self.judge(f"{self.plan.page_rate:g} pages a second", f"{pages:.1f}, p99 {line['pages']['p99_ms']:,.0f} ms",
                        pages > 0.98 * self.plan.page_rate)
+        if self.plan.watchers:
+            lag = max(0, *(x["all"]["count"] - x["events"] for x in self.lines)) / self.plan.rate
+            self.judge(f"{self.plan.watchers:,} watchers", f"at most {lag:.1f} s behind", None)
         if self.plan.members == 1:
             self.judge("no errors", f"{line['errors']:,}", line["errors"] == 0)
 
-    def finish(self) -> bool:
-        """Has the generator compare all keys with what was acknowledged, and prints the verdicts."""
+    def finish(self) -> None:
+        """Has the generator compare all keys with what was acknowledged. It reads only one member."""
         output, _ = self.generator.communicate()
         is_right = self.generator.returncode == 0
         total = json.loads(output.splitlines()[-1]) if is_right else {}
@@ -207,10 +220,18 @@ class Run:
         done = sum(compaction.result() for compaction in self.compactions)
         self.judge(f"a compaction every {self.plan.compact_every:g} s", f"{done} of {len(self.compactions)}",
                    done == len(self.compactions))
+        if self.plan.members > 1:
+            hashes = set(self.pool.map(self.hash_of, range(self.plan.members)))
+            self.judge("the members have equal contents", ", ".join(map(str, hashes)), len(hashes) == 1)
+
+    def hash_of(self, member: int) -> int:
+        request = {"revision": revision_of(self.cluster, member)}
+        return int(self.cluster.call(member, "maintenance/hashkv", request)["hash"])
+
+    def print_verdicts(self) -> None:
         print_head(["target", "result", "verdict"], [])
         for target, result, is_met in self.verdicts:
-            print_row(target, result, "met" if is_met else "MISSED")
-        return all(is_met for _, _, is_met in self.verdicts)
+            print_row(target, result, {True: "met", False: "MISSED", None: "no target"}[is_met])
 
 
 def kill(cluster: Cluster, member: int) -> None:
@@ -243,13 +264,14 @@ def take_backup(run: Run) -> None:
     began = run.until(run.plan.seconds * BACKUP_AT)["elapsed_s"]
     with tempfile.TemporaryDirectory(dir=run.cluster.directory) as directory, subprocess.Popen(
             ["nice", "-n", "10", f"{run.args.conclave}/bin/conclavectl", "--endpoints", run.cluster.endpoints[0],
-             "snapshot", "backup", directory]) as process:
+             "snapshot", "backup", directory], stderr=subprocess.PIPE, text=True) as process:
         try:
             took = run.until(done=lambda: process.poll() is not None)["elapsed_s"] - began
         finally:
             process.kill()
-        run.judge("a verified backup", f"{disk_mb(directory):,.0f} MB, status {process.returncode} after {took:,.0f} s",
-                  process.returncode == 0)
+        result = f"{disk_mb(directory):,.0f} MB, status {process.returncode} after {took:,.0f} s"
+        warnings = process.communicate()[1].splitlines()  # A check that was left out is only a warning.
+        run.judge("a verified backup", "; ".join([result, *warnings]), process.returncode == 0)
         run.until(done=run.pool.submit(shrink_files, directory).done)
 
 
@@ -304,8 +326,8 @@ def run_cluster(run: Run) -> None:
     line = run.until(run.plan.seconds, repair.done)
     run.judge("the member is repaired", f"after {repair.result():.0f} s", os.path.isdir(f"{files}/db.corrupt"))
     run.judge_load(line)
-    run.judge("latencies (no target)", f"p99 {line['all']['p99_ms']:,.0f} ms, p99.9 {line['all']['p999_ms']:,.0f} ms, "
-              f"{line['errors']:,} repeated requests", True)
+    run.judge("latencies", f"p99 {line['all']['p99_ms']:,.0f} ms, p99.9 {line['all']['p999_ms']:,.0f} ms, "
+              f"{line['errors']:,} repeated requests", None)
 
 
 def main() -> None:
@@ -327,8 +349,16 @@ def main() -> None:
                                **{name: value for name, _ in overrides if (value := getattr(args, name)) is not None})
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with filled(args, plan) as cluster, contextlib.closing(Run(args, plan, cluster)) as run:
-        {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
-        sys.exit(0 if run.finish() else 1)
+        run.judge_plan()
+        try:
+            {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
+            run.finish()
+        except BaseException as error:
+            run.judge("the run reaches its end", type(error).__name__, False)
+            raise
+        finally:
+            run.print_verdicts()
+        sys.exit(any(is_met is False for _, _, is_met in run.verdicts))
 
 
 if __name__ == "__main__":
