@@ -104,7 +104,7 @@ static bool admit_request(void *backend, struct server_request *r)
     return true;
 }
 
-static int admit_call(struct grpc_call *call)
+static int refusal_of(struct grpc_call *call)
 {
     const struct etcd_method *method = call->base.method;
     struct bytes version = server_call_metadata(&call->base, "client-api-version");
@@ -117,7 +117,8 @@ static int admit_call(struct grpc_call *call)
         return OUT_NOT_SUPPORTED_FOR_LEARNER;
     if (!utf8_valid(version))
         return OUT_INVALID_CLIENT_API_VERSION;
-    client_versions_add(&call->gw->client_versions, version, method->type != GRPC_UNARY);
+    if (call->base.request->has_started) /* A call that waits gets here twice. */
+        client_versions_add(&call->gw->client_versions, version, method->type != GRPC_UNARY);
     return call->base.requires_leader && misses_leader(call) ? OUT_NO_LEADER : OUT_OK;
 }
 
@@ -128,7 +129,7 @@ static struct grpc_call *call_of(struct server_call *base)
     return CONTAINER_OF(base, struct grpc_call, base);
 }
 
-static void run_call(void *backend, struct server_call *base)
+static bool admit_call(void *backend, struct server_call *base)
 {
     struct grpc_call *call = call_of(base);
     int outcome;
@@ -140,13 +141,20 @@ static void run_call(void *backend, struct server_call *base)
     call->handler = handlers[base->method->index];
     call->backend.partial_service = call->auth_waiter.partial_service =
         call->handler->partial_service;
-    outcome = admit_call(call);
+    outcome = refusal_of(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
-    else if (base->method == &etcd_method_status)
-        grpc_status_begin(call);
+    return outcome == OUT_OK;
+}
+
+static void run_call(void *backend, struct server_call *base)
+{
+    if (!admit_call(backend, base))
+        return;
+    if (base->method == &etcd_method_status)
+        grpc_status_begin(call_of(base));
     else
-        grpc_auth_run(call);
+        grpc_auth_run(call_of(base));
 }
 
 static void on_message(struct server_call *base, struct bytes message)
@@ -189,6 +197,8 @@ static void on_finished(void *backend, const struct server_request *r)
     if (UNLIKELY(r->is_queued) && r->method != NULL) {
         call_of(r->state)->gw = gw;
         grpc_auth_recall_user(call_of(r->state));
+    } else if (UNLIKELY(r->is_queued)) {
+        v2_recall_user(gw, server_request_of(r->http));
     }
     activity_on_finished(backend, r);
     call_metrics_count(gw->call_metrics, r);
@@ -221,6 +231,7 @@ const struct server_backend gatewayd_backend = {
     .calls =
         {
             .size = sizeof(struct grpc_call),
+            .admit = admit_call,
             .run = run_call,
             .on_message = on_message,
             .on_half_closed = on_half_closed,

@@ -120,18 +120,8 @@ int form_read(struct form *f, struct bytes encoded, char **ret_error)
 
 int form_bool(const struct form *f, enum form_name name, bool *ret)
 {
-    static const char *const words[2][6] = {{"0", "f", "F", "FALSE", "false", "False"},
-                                            {"1", "t", "T", "TRUE", "true", "True"}};
-
     *ret = false;
-    if (!form_has(f, name))
-        return 0;
-    for (size_t i = 0; i < 2 * ARRAY_LEN(words[0]); i++) {
-        *ret = i % 2 != 0;
-        if (bytes_eq(form_get(f, name), bytes_str(words[i % 2][i / 2])))
-            return 0;
-    }
-    return -EINVAL;
+    return form_has(f, name) ? http_parse_bool(form_get(f, name), ret) : 0;
 }
 
 int form_u64(const struct form *f, enum form_name name, uint64_t *ret)

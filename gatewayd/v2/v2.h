@@ -91,6 +91,8 @@ void v2_gate_auth_changed(struct gatewayd *gw);
 
 /* Takes the reference. */
 void v2_set_stamp(struct v2_call *call, struct auth_stamp *stamp);
+/* Names the user of a request that never had its turn, if its credentials are known already. */
+void v2_recall_user(struct gatewayd *gw, struct server_request *r);
 /* Goes on with `next` when call->backend.identity is known: at once or later, or the client is refused. */
 void v2_identify(struct v2_call *call, void (*next)(struct v2_call *call));
 /* Likewise, if whoever asks has the role root. */

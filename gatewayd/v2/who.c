@@ -67,12 +67,38 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
         v2_refuse_outcome(call->gw, call->req, outcome);
 }
 
+/* Its value has no data for a guest, and may be in `basic`. Returns false if the header is malformed. */
+static bool read_claim(const struct server_request *r, struct buf *basic,
+                       struct proto_auth_claim *ret)
+{
+    struct bytes header = http_req_header(r->http, "authorization");
+    const char *name = server_request_connection_user(r);
+
+    *ret = (struct proto_auth_claim){PROTO_AUTH_CLAIM_V2_COMMON_NAME,
+                                     name != NULL ? bytes_str(name) : BYTES_EMPTY};
+    if (header.len == 0)
+        return true;
+    if (!auth_read_basic(header, basic))
+        return false;
+    *ret = (struct proto_auth_claim){PROTO_AUTH_CLAIM_V2_PASSWORD, buf_bytes(basic)};
+    return true;
+}
+
+void v2_recall_user(struct gatewayd *gw, struct server_request *r)
+{
+    CLEANUP(buf_fini) struct buf basic = BUF_INIT;
+    struct proto_auth_claim claim;
+    const struct auth_stamp *stamp;
+
+    if (read_claim(r, &basic, &claim) && (stamp = auth_cache_peek(gw->auth_cache, &claim)) != NULL)
+        server_request_set_user(r, proto_stamp_user(bytes_of(stamp->data, stamp->len)));
+    buf_wipe(&basic);
+}
+
 void v2_identify(struct v2_call *call, void (*next)(struct v2_call *call))
 {
     CLEANUP(buf_fini) struct buf basic = BUF_INIT;
-    struct bytes header;
-    const char *name;
-    struct proto_auth_claim claim = {0};
+    struct proto_auth_claim claim;
     struct auth_stamp *stamp;
 
     call->identified = next;
@@ -81,19 +107,11 @@ void v2_identify(struct v2_call *call, void (*next)(struct v2_call *call))
         next(call);
         return;
     }
-    header = http_req_header(call->req, "authorization");
-    name = server_request_connection_user(server_request_of(call->req));
-    if (header.len > 0) {
-        if (!auth_read_basic(header, &basic)) {
-            refuse(call);
-            return;
-        }
-        claim.type = PROTO_AUTH_CLAIM_V2_PASSWORD;
-        claim.value = buf_bytes(&basic);
-    } else if (name != NULL) {
-        claim.type = PROTO_AUTH_CLAIM_V2_COMMON_NAME;
-        claim.value = bytes_str(name);
-    } else {
+    if (!read_claim(server_request_of(call->req), &basic, &claim)) {
+        refuse(call);
+        return;
+    }
+    if (claim.value.data == NULL) {
         next(call);
         return;
     }

@@ -85,6 +85,7 @@ static void end_response(struct h2 *h2, struct http_req *req)
     req->has_sent_all = true;
     if (!req->body_complete && req->body_left <= SKIP_BYTES_MAX) {
         req->discard = true;
+        http_req_drop_body(req);
         h2_open_window(req);
         return;
     }

@@ -460,6 +460,7 @@ void http_req_on_drained(struct http_req *req);
 void http_req_close(struct http_req *req);
 /* Drops what is queued of the response. */
 void http_req_drop_queue(struct http_req *req);
+void http_req_drop_body(struct http_req *req); /* and its admission */
 void http_req_pool_free(struct http_server *server);
 /* An answer of this library's own, instead of the handler's. why: for the client; may be NULL. */
 void http_req_refuse(struct http_req *req, int status, const char *why);

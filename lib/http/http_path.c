@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include "lib/util/macros.h"
 #include "lib/util/text.h"
 
 /* ---- escapes ---- */
@@ -112,7 +113,8 @@ struct bytes http_path_only(struct bytes path)
     return q != NULL ? bytes_of(path.data, (size_t)(q - path.data)) : path;
 }
 
-bool http_query_has(struct bytes path, const char *name, const char *want)
+/* The first value of the parameter, or the first that equals `want` unless that is NULL. */
+static bool find_value(struct bytes path, const char *name, const char *want, struct bytes *ret)
 {
     struct bytes only = http_path_only(path);
     const uint8_t *pos = path.data + only.len, *end = path.data + path.len;
@@ -120,7 +122,7 @@ bool http_query_has(struct bytes path, const char *name, const char *want)
 
     while (pos < end) {
         const uint8_t *start = pos + 1, *stop = memchr(start, '&', (size_t)(end - start));
-        struct bytes pair, value;
+        struct bytes pair;
 
         if (stop == NULL)
             stop = end;
@@ -129,10 +131,38 @@ bool http_query_has(struct bytes path, const char *name, const char *want)
         if (pair.len < name_len || memcmp(pair.data, name, name_len) != 0 ||
             (pair.len > name_len && pair.data[name_len] != '='))
             continue;
-        value = pair.len > name_len ? bytes_of(pair.data + name_len + 1, pair.len - name_len - 1)
-                                    : BYTES_EMPTY;
-        if (want == NULL || bytes_eq(value, bytes_str(want)))
+        *ret = pair.len > name_len ? bytes_of(pair.data + name_len + 1, pair.len - name_len - 1)
+                                   : BYTES_EMPTY;
+        if (want == NULL || bytes_eq(*ret, bytes_str(want)))
             return true;
     }
     return false;
+}
+
+bool http_query_has(struct bytes path, const char *name, const char *want)
+{
+    struct bytes value;
+
+    return find_value(path, name, want, &value);
+}
+
+int http_parse_bool(struct bytes text, bool *ret)
+{
+    static const char *const words[2][6] = {{"0", "f", "F", "FALSE", "false", "False"},
+                                            {"1", "t", "T", "TRUE", "true", "True"}};
+
+    for (size_t i = 0; i < 2 * ARRAY_LEN(words[0]); i++) {
+        *ret = i % 2 != 0;
+        if (bytes_eq(text, bytes_str(words[i % 2][i / 2])))
+            return 0;
+    }
+    return -EINVAL;
+}
+
+bool http_query_is_true(struct bytes path, const char *name)
+{
+    struct bytes value;
+    bool truth;
+
+    return find_value(path, name, NULL, &value) && http_parse_bool(value, &truth) == 0 && truth;
 }

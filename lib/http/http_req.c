@@ -106,7 +106,7 @@ static void req_free(struct http_req *req)
     free(req);
 }
 
-static void body_drop(struct http_req *req)
+void http_req_drop_body(struct http_req *req)
 {
     http_intake_release(req);
     req->conn->server->counters.buffered_bytes -= req->body.len;
@@ -138,7 +138,7 @@ void http_req_park(struct http_req *req)
     assert(req->answered);
     if (req->version == HTTP_VERSION_2 || !req->body_complete || req->room == NULL)
         return; /* HTTP/2 may still refer to it */
-    body_drop(req);
+    http_req_drop_body(req);
     buf_fini(&req->body);
     buf_fini(&req->text);
     free_pieces(req);
@@ -182,7 +182,7 @@ static void req_release(struct http_req *req)
     struct http_server *server = conn->server;
 
     conn->proto->release(req);
-    body_drop(req);
+    http_req_drop_body(req);
     buf_clear(&req->text);
     buf_trim(&req->text, HTTP_REQ_BODY_KEEP_BYTES);
     conn->held -= req->held;
@@ -276,7 +276,7 @@ static void body_append(struct http_req *req, const uint8_t *data, size_t len)
 
 void http_req_refuse_body(struct http_req *req)
 {
-    body_drop(req);
+    http_req_drop_body(req);
     if (req->version == HTTP_VERSION_2)
         http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
     else

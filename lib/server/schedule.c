@@ -14,7 +14,18 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-enum lane_kind { LANE_WRITES, LANE_GETS, LANE_SCANS, LANE_LOGINS, LANE_V2_USERS, LANE_COUNT };
+/* Local reads need no quorum, so they must not wait behind requests that do. */
+enum lane_kind {
+    LANE_WRITES,
+    LANE_GETS,
+    LANE_SCANS,
+    LANE_LOGINS,
+    LANE_V2_USERS,
+    LANE_LOCAL_GETS,
+    LANE_LOCAL_SCANS,
+    LANE_LOCAL_V2_USERS,
+    LANE_COUNT,
+};
 
 enum {
     TICK_MS = 5,
@@ -38,6 +49,10 @@ static const struct {
                       .reserve = REQUESTS(1) / 2,
                       .overtake_ns = SECOND / 2}},
     [LANE_V2_USERS] = {"kind=\"v2-user\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [LANE_LOCAL_GETS] = {"kind=\"local-get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
+    [LANE_LOCAL_SCANS] = {"kind=\"local-scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
+    [LANE_LOCAL_V2_USERS] = {"kind=\"local-v2-user\"",
+                             {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
 };
 
 struct schedule {
@@ -46,6 +61,7 @@ struct schedule {
     struct loop_hook *hook;
     struct loop_timer *tick; /* runs while requests wait */
     uint64_t clock_due_ns;
+    uint64_t close_ns; /* at a stop, when the queues close; else 0 */
     struct lane lanes[LANE_COUNT];
     uint64_t delayed[LANE_COUNT];
 };
@@ -56,6 +72,30 @@ static struct server_request *request_of(struct fair_item *item)
 }
 
 /* ---- what a request is ---- */
+
+static enum lane_kind kind_of_read(bool is_scan, bool is_local)
+{
+    if (is_local)
+        return is_scan ? LANE_LOCAL_SCANS : LANE_LOCAL_GETS;
+    return is_scan ? LANE_SCANS : LANE_GETS;
+}
+
+static bool is_serializable(struct bytes range)
+{
+    return pb_find_u64(range, PB_RANGE_REQUEST__SERIALIZABLE) != 0;
+}
+
+static bool has_only_serializable_reads(struct bytes txn)
+{
+    struct pb_reader r = pb_reader(txn);
+    struct pb_field step;
+
+    while (pb_next(&r, &step))
+        if (step.number != PB_TXN_REQUEST__COMPARE &&
+            !is_serializable(pb_find_bytes(step.bytes, PB_REQUEST_OP__REQUEST_RANGE)))
+            return false;
+    return true;
+}
 
 static enum lane_kind kind_of_call(const struct server_call *call)
 {
@@ -68,11 +108,13 @@ static enum lane_kind kind_of_call(const struct server_call *call)
     if (call->is_compressed || !etcd_request_reads(m, call->message))
         return LANE_WRITES;
     if (m == &etcd_method_range)
-        return pb_find_bytes(call->message, PB_RANGE_REQUEST__RANGE_END).len != 0 ? LANE_SCANS
-                                                                                  : LANE_GETS;
-    return m == &etcd_method_txn || m == &etcd_method_range_stream || m == &etcd_method_lease_list
-               ? LANE_SCANS
-               : LANE_GETS;
+        return kind_of_read(pb_find_bytes(call->message, PB_RANGE_REQUEST__RANGE_END).len != 0,
+                            is_serializable(call->message));
+    if (m == &etcd_method_range_stream)
+        return kind_of_read(true, is_serializable(call->message));
+    if (m == &etcd_method_txn)
+        return kind_of_read(true, has_only_serializable_reads(call->message));
+    return kind_of_read(m == &etcd_method_lease_list, false);
 }
 
 static uint64_t cost_of_steps(const struct server_call *call)
@@ -89,17 +131,17 @@ static uint64_t cost_of_steps(const struct server_call *call)
 static enum lane_kind kind_of_http(const struct server_request *r)
 {
     struct bytes path = http_req_path(r->http);
-    bool reads = server_request_verb_reads(r);
+    bool reads = server_request_verb_reads(r), is_local;
 
     if (r->protocol != SERVER_V2 || strcmp(r->route, "/v2/keys") != 0)
         return LANE_COUNT;
-    if (reads && http_query_has(path, "wait", NULL) && !http_query_has(path, "wait", "false"))
+    if (reads && http_query_is_true(path, "wait"))
         return LANE_COUNT;
+    is_local = reads && !http_query_is_true(path, "quorum");
+    /* A proxy cannot tell which of these wait for a password hash. */
     if (http_req_header(r->http, "authorization").len != 0)
-        return LANE_V2_USERS; /* A proxy cannot tell which of them wait for a password hash. */
-    if (!reads)
-        return LANE_WRITES;
-    return http_query_has(path, "recursive", "true") ? LANE_SCANS : LANE_GETS;
+        return is_local ? LANE_LOCAL_V2_USERS : LANE_V2_USERS;
+    return reads ? kind_of_read(http_query_is_true(path, "recursive"), is_local) : LANE_WRITES;
 }
 
 static uint64_t hash(struct bytes text, uint64_t seed)
@@ -170,6 +212,11 @@ static void run(struct server_request *r)
 {
     struct server *server = r->server;
 
+    if (UNLIKELY(server->schedule->close_ns != 0) && r->method != NULL &&
+        (r->method->flags & METHOD_BLOCKS) != 0) {
+        server->schedule->ops->send_elsewhere(r);
+        return;
+    }
     r->has_started = true;
     if (r->method == NULL) {
         r->front->on_request(server->backend, r);
@@ -200,6 +247,8 @@ static void start_waiting(void *user)
     size_t waiting = 0;
 
     for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
+        while (s->close_ns != 0 && now_ns >= s->close_ns && lane->queue.count > 0)
+            s->ops->send_elsewhere(request_of(fair_queue_first(&lane->queue.root)));
         for (struct ticket *t; (t = lane_next(lane, now_ns, &waited_ns)) != NULL;) {
             struct server_request *r = request_of(&t->item);
 
@@ -252,16 +301,21 @@ static bool may_start(struct server_request *r, enum lane_kind kind, size_t byte
 {
     struct schedule *s = r->server->schedule;
     uint64_t now_ns = loop_now_ns(s->loop), ids[FAIR_LEVELS];
+    bool has_room;
 
     /* The console's check of a login is finished from the start, so nothing would end its ticket. */
     if (kind == LANE_COUNT || server_request_is_admin(r) || r->is_finished)
         return true;
     if (UNLIKELY(now_ns >= s->clock_due_ns))
         follow_wall_clock(s, now_ns);
-    r->lane = &s->lanes[kind];
     r->ticket.item.bytes = bytes + 1;
     r->ticket.item.cost = LANE_REQUEST_COST + bytes + cost;
-    if (LIKELY(lane_try_start(r->lane, &r->ticket, now_ns)))
+    has_room = lane_try_start(&s->lanes[kind], &r->ticket, now_ns);
+    if (UNLIKELY(!has_room) && r->method != NULL && r->server->ops->calls.admit != NULL &&
+        !r->server->ops->calls.admit(r->server->backend, r->state))
+        return false;
+    r->lane = &s->lanes[kind];
+    if (LIKELY(has_room))
         return true;
     identify(r, ids);
     if (lane_start_or_wait(r->lane, &r->ticket, ids, now_ns))
@@ -303,6 +357,11 @@ struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops)
     for (size_t i = 0; i < LANE_COUNT; i++)
         lane_init(&s->lanes[i], &kinds[i].rules);
     return s;
+}
+
+void schedule_stop(struct schedule *s, uint64_t after_ms)
+{
+    s->close_ns = loop_now_ns(s->loop) + after_ms * (SECOND / 1000);
 }
 
 void schedule_free(struct schedule *s)

@@ -16,10 +16,14 @@ struct server_call;
 
 struct schedule_ops {
     void (*arm_deadline)(struct server_call *call);
-    void (*refuse)(struct server_request *r); /* finishes it as not applied */
+    /* Both finish it as not applied: in an overload, and at a stop. */
+    void (*refuse)(struct server_request *r);
+    void (*send_elsewhere)(struct server_request *r);
 };
 
 struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops);
+/* Sends locks and campaigns elsewhere from now on, and after that time all that has to wait. */
+void schedule_stop(struct schedule *s, uint64_t after_ms);
 void schedule_free(struct schedule *s); /* after all requests have finished */
 
 /* Both pass the request on, at once or from the loop, unless it finishes first. */

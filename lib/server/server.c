@@ -1,6 +1,7 @@
 /* See server.h: the life of a server, its listeners and their TLS. */
 #include "lib/server/server.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -52,7 +53,20 @@ static void refuse_waiting(struct server_request *r)
         server_respond_text(r->http, 429, bytes_str(text));
 }
 
-static const struct schedule_ops schedule_ops = {server_call_arm_deadline, refuse_waiting};
+/* After REFUSED_STREAM, proxies and Go's gRPC repeat even a write. */
+static void send_elsewhere(struct server_request *r)
+{
+    if (http_req_version(r->http) == HTTP_VERSION_2)
+        http_req_reset(r->http, HTTP_RESET_REFUSED_STREAM);
+    if (r->method != NULL)
+        server_call_fail(r->state, OUT_STOPPED);
+    else
+        server_respond_text(r->http, 503, bytes_str(grpc_status_of_outcome(OUT_STOPPED).text));
+    assert(r->lane == NULL);
+}
+
+static const struct schedule_ops schedule_ops = {server_call_arm_deadline, refuse_waiting,
+                                                 send_elsewhere};
 
 struct server *server_new(struct loop *loop, const struct server_conf *conf,
                           const struct server_backend *ops, void *backend)
@@ -271,6 +285,7 @@ static void on_drained(void *user)
 void server_stop(struct server *s, void (*done)(void *backend))
 {
     server_fail_waiting_calls(s, OUT_STOPPED, NULL);
+    schedule_stop(s->schedule, DRAIN_MS / 2); /* What has started by then can still finish. */
     s->on_stopped = done;
     s->draining = s->metrics != NULL ? 2 : 1;
     http_server_drain(s->clients, DRAIN_MS, on_drained, s);

@@ -94,6 +94,9 @@ static inline bool server_conf_is_managed(const struct server_conf *c)
 /* How a backend serves v3 calls (call.h). Only on_closed is called after a call has ended. */
 struct server_call_ops {
     size_t size; /* of the backend's call object, whose first member is the server_call */
+    /* Sees a call that may have to wait for its turn. Returns false after it has ended the call. May
+     * be NULL. */
+    bool (*admit)(void *backend, struct server_call *call);
     /* Runs a call: with its request, or, for a bidirectional stream, before the first one. */
     void (*run)(void *backend, struct server_call *call);
     void (*on_message)(struct server_call *call, struct bytes message); /* borrowed */

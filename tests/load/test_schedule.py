@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import select
 import subprocess
 import zlib
 
@@ -122,3 +123,75 @@ def test_only_the_longest_queue_is_refused():
             expect("the light client's put", light.finish(other).code, 0)
         expect("refused puts that were applied", refused & set(revisions(member, "k/")), set())
         expect("the log names the limit", "waiting-bytes" in member.log())
+
+
+def total(member, prefix):
+    return sum(float(line.rpartition(" ")[2]) for line in member.http("/metrics")[1].splitlines() if line.startswith(prefix))
+
+
+@options(timeout_s=60)
+def test_what_needs_no_quorum_does_not_wait_for_one():
+    with Cluster(2, ["--enable-v2"]).start() as cluster, contextlib.ExitStack() as stack:
+        member, other = cluster.members
+        endpoint, delayed = member.endpoint(), "conclave_requests_delayed_total"
+        get = {"key": wire.b64(VALUE)}
+        scan = {**get, "range_end": wire.b64("w")}
+        other.crash()
+        until("it has no leader", lambda: member.metric("etcd_server_has_leader") == 0)
+
+        def flood(count, *request):
+            for _ in range(count):
+                stack.enter_context(endpoint.send(wire.http_request(*request)))
+
+        flood(10, "GET", "/v2/keys/a?quorum=1&wait=0&wait=1", VALUE)
+        flood(10, "GET", "/v2/keys/a?quorum=1&wait=False&recursive=True", VALUE)
+        for kind in ("get", "scan"):
+            until(f"a v2 {kind} that is no wait takes turns", lambda name=f'{delayed}{{kind="{kind}"}}': member.metric(name))
+
+        received = 'grpc_server_msg_received_total{grpc_method="Range"'
+        before = total(member, received)
+        for body in (get, scan):
+            flood(10, "POST", "/v3/kv/range", body)
+        until("all have arrived", lambda: total(member, received) == before + 20)
+        before = total(member, delayed)
+        for body in (get, scan):
+            local = {**body, "serializable": True}
+            expect("a serializable read", wire.http_call(endpoint, "POST", "/v3/kv/range", local)[0], 200)
+            expect("such a txn", wire.http_call(endpoint, "POST", "/v3/kv/txn", {"success": [{"request_range": local}]})[0], 200)
+            expect("hasleader", wire.http_call(endpoint, "POST", "/v3/kv/range", body, {"grpc-metadata-hasleader": "true"})[0], 503)
+        expect("a v2 read", wire.http_call(endpoint, "GET", "/v2/keys/", VALUE)[0], 200)
+        expect("requests that waited", total(member, delayed), before)
+
+
+@options(timeout_s=60)
+def test_a_stop_sends_the_queue_elsewhere():
+    with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member, proxy = cluster.members[0], cluster.add_proxy()
+        flooder = stack.enter_context(wire.Http2(proxy.endpoint()))
+        member.disk.hang()
+        flood = [put(flooder, f"k/{number}") for number in range(FLOOD)]
+        post = wire.http_request("POST", "/v3/kv/put", {"key": wire.b64("json"), "value": wire.b64(VALUE)})
+        posts = [stack.enter_context(proxy.endpoint().send(post)) for _ in range(80)]
+        until("all have arrived", lambda: proxy.unread_bytes() == 0)
+        proxy.terminate()
+        expect("the last put", flooder.finish(flood[-1]).reset, wire.REFUSED_STREAM)
+        expect("JSON", wire.http_response(select.select(posts, [], [])[0][0]).status, 503)
+        member.disk.heal()
+        proxy.stop()
+        refused = {f"k/{number}" for number, each in enumerate(flood) if each.reset == wire.REFUSED_STREAM}
+        expect("refused puts that were applied", refused & set(revisions(member, "k/")), set())
+
+        with member.client() as client:
+            holder, waiter = (wire.msg((1, "lock"), (2, client.grant(600))) for _ in range(2))
+        flooder = stack.enter_context(wire.Http2(member.endpoint()))
+        expect("the first lock", flooder.call("/v3lockpb.Lock/Lock", holder).code, 0)
+        member.disk.hang()
+        for _ in range(100):
+            put(flooder, "k")
+        lock = flooder.start("/v3lockpb.Lock/Lock", waiter, end=True)
+        flooder.ping()
+        member.terminate()
+        flooder.wait(lambda: flooder.goaway)
+        member.disk.heal()
+        expect("a lock whose turn comes during the stop", flooder.finish(lock).reset, wire.REFUSED_STREAM)
+        member.stop()

@@ -136,6 +136,26 @@ def test_one_member():
             expect("secrets in the log", re.findall(f"hidden|secret|{re.escape(client.token)}", member.log()), [])
 
 
+def test_a_v2_request_that_never_had_its_turn():
+    with Cluster(1, FLAGS, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member = cluster.members[0]
+        endpoint, login = member.endpoint(), {"Authorization": "Basic " + wire.b64("root:secret")}
+        for path, body in (("auth/users/root", {"user": "root", "password": "secret"}), ("auth/enable", b""), ("keys/a", b"")):
+            expect(path, wire.http_call(endpoint, "PUT", "/v2/" + path, body, login)[0] // 100, 2)
+        put = wire.http_request("PUT", "/v2/keys/a", b"value=" + b"v" * 100_000, login)
+
+        def give_up():
+            sock = endpoint.send(put)
+            time.sleep(HOLD_S)
+            wire.reset(sock)
+        member.disk.hang()
+        for _ in range(100):
+            stack.enter_context(endpoint.send(put))
+        until("writes wait", lambda: member.metric('conclave_requests_waiting{kind="v2-user"}'))
+        expect("the user", explained(member, "queued", give_up, stuck=True).get("user"), '"root"')
+        member.disk.heal()
+
+
 def test_three_members_and_a_proxy():
     with Cluster(3, FLAGS, disks=True).start() as cluster:
         proxy = cluster.add_proxy()

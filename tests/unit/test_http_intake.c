@@ -99,8 +99,11 @@ static int on_close(nghttp2_session *session, int32_t id, uint32_t error, void *
     return 0;
 }
 
+static struct http_req *newest;
+
 static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *max)
 {
+    newest = req;
     if (http_req_header(req, "x-prefixed").data != NULL)
         http_req_set_prefixed(req);
     return fx_on_headers(user, req, max);
@@ -405,6 +408,32 @@ Test(http_intake, neither_a_trickling_client_nor_a_long_request_holds_the_room)
     cr_expect_not(waiting.is_over);
     cr_expect_eq(slow[0].error, HTTP_RESET_REFUSED_STREAM);
     cr_expect_eq(behind[0].error, HTTP_RESET_REFUSED_STREAM);
+    world_fini(&w);
+}
+
+Test(http_intake, a_request_that_is_answered_in_its_body_makes_room)
+{
+    struct http_limits limits = with_room(2 * MB);
+    struct upload answered, next;
+    struct http_req *req;
+    struct world w;
+
+    world_init(&w, &limits);
+    start(connect_client(&w), &answered, "/ok", MB, BY_FIELD);
+    answered.stop_at = 10;
+    settle(&w);
+    req = newest;
+    start(answered.client, &next, "/ok", MB, BY_FIELD);
+    settle(&w);
+    cr_expect_not(next.is_over);
+    http_respond_text(req, 504, NULL, BYTES_LIT("late"));
+    settle(&w);
+    cr_expect(next.is_over && next.error == 0);
+    cr_expect_eq(http_server_counters(w.f.server)->buffered_bytes, 0);
+    answered.stop_at = 0;
+    nghttp2_session_resume_data(answered.client->session, 1);
+    settle(&w);
+    cr_expect(answered.is_over && answered.error == 0);
     world_fini(&w);
 }
 
