@@ -52,6 +52,13 @@ static void on_auth_changed(void *user)
     v2_gate_auth_changed(gw);
 }
 
+static void on_others_write(void *user)
+{
+    const struct gatewayd *gw = user;
+
+    server_note_writer_elsewhere(gw->server);
+}
+
 static void on_lease_ended(void *user, struct bytes message)
 {
     const struct gatewayd *gw = user;
@@ -92,6 +99,7 @@ int gatewayd_init(void *state, struct daemon *d)
         .report_ops = &gather_backend_ops,
         .on_auth_changed = on_auth_changed,
         .on_waits_for_room = server_request_step_aside,
+        .on_others_write = on_others_write,
         .on_lease_ended = on_lease_ended,
         .on_stages = slow_requests_on_stages,
         .user = gw,

@@ -707,6 +707,10 @@ static void on_frame(void *user, const struct ipc_frame *frame)
         if (b->args.on_lease_ended != NULL)
             b->args.on_lease_ended(b->args.user, frame->body);
         break;
+    case PROTO_OTHERS_WRITE:
+        if (b->args.on_others_write != NULL)
+            b->args.on_others_write(b->args.user);
+        break;
     case PROTO_AUTH_CHANGED:
         on_auth_changed(b, frame);
         break;

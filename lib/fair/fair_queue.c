@@ -75,6 +75,12 @@ void fair_queue_fini(struct fair_queue *q)
     free(q->root.heap);
 }
 
+/* A collision cannot mix the levels. */
+static uint64_t id_of(const uint64_t ids[FAIR_LEVELS], int level)
+{
+    return ids[level] << 2 | (uint64_t)level;
+}
+
 static struct flow *ref_level(struct fair_queue *q, const uint64_t ids[FAIR_LEVELS], int level)
 {
     uint64_t id;
@@ -82,7 +88,7 @@ static struct flow *ref_level(struct fair_queue *q, const uint64_t ids[FAIR_LEVE
 
     if (level < 0)
         return &q->root;
-    id = ids[level] << 2 | (uint64_t)level; /* a collision cannot mix the levels */
+    id = id_of(ids, level);
     f = hmap_get(&q->flows, id);
     if (f == NULL) {
         f = xmalloc(sizeof(*f));
@@ -98,6 +104,11 @@ static struct flow *ref_level(struct fair_queue *q, const uint64_t ids[FAIR_LEVE
 struct flow *fair_queue_ref(struct fair_queue *q, const uint64_t ids[FAIR_LEVELS])
 {
     return ref_level(q, ids, FAIR_LEVELS - 1);
+}
+
+bool fair_queue_has(const struct fair_queue *q, const uint64_t ids[FAIR_LEVELS])
+{
+    return hmap_get(&q->flows, id_of(ids, FAIR_LEVELS - 1)) != NULL;
 }
 
 void fair_queue_unref(struct fair_queue *q, struct flow *f)

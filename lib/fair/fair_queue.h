@@ -51,6 +51,7 @@ void fair_queue_fini(struct fair_queue *q); /* no flow may be referenced */
 /* References a connection. Each of `ids` must be a hash that also covers those before it. */
 struct flow *fair_queue_ref(struct fair_queue *q, const uint64_t ids[FAIR_LEVELS]);
 void fair_queue_unref(struct fair_queue *q, struct flow *connection);
+bool fair_queue_has(const struct fair_queue *q, const uint64_t ids[FAIR_LEVELS]);
 
 /* If it `overtakes`, a connection without items goes before all others of its user. */
 void fair_queue_push(struct fair_queue *q, struct fair_item *item, bool overtakes);

@@ -6,8 +6,10 @@
 enum {
     /* A connection's responses then leave in batches, which saves system calls. */
     QUANTUM_MAX = 160 * LANE_REQUEST_COST,
-    SLOWNESS_MAX = 32,   /* A stall must not put its victims deep in debt. */
-    FLOOD_BACKLOG = 256, /* requests; more than one turn takes */
+    SLOWNESS_MAX = 32, /* A stall must not put its victims deep in debt. */
+    /* What a flood has waiting per flow: more than one turn takes. */
+    FLOOD_REQUESTS = 4,
+    FLOOD_COST = 256 * LANE_REQUEST_COST,
     RESERVE_COST_MAX = 64 * LANE_REQUEST_COST,
 };
 #define OVERDUE_NS UINT64_C(1000000000)
@@ -141,10 +143,19 @@ struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_n
 }
 
 /* Shorter backlogs run empty now and then, and a lone client would pass for its own competitor. */
-static bool is_light_next_to_a_flood(const struct lane *l, const struct ticket *t)
+static bool is_flooded(const struct lane *l)
 {
-    return t->state == TICKET_IN_RESERVE && t->item.flow->refs == 1 &&
-           l->queue.count > MAX(2 * l->window.count, FLOOD_BACKLOG * l->queue.flows.count);
+    const struct fair_queue *q = &l->queue;
+
+    return q->count > FLOOD_REQUESTS * q->flows.count &&
+           q->root.bytes + q->count * LANE_REQUEST_COST >
+               MAX(2 * l->window.used, FLOOD_COST * q->flows.count);
+}
+
+void lane_note_client(struct lane *l, const uint64_t ids[FAIR_LEVELS], uint64_t now_ns)
+{
+    if (is_flooded(l) && (ids == NULL || !fair_queue_has(&l->queue, ids)))
+        window_note_light_client(&l->window, now_ns);
 }
 
 void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
@@ -162,8 +173,6 @@ void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t re
 
         if (latency_ns != 0)
             l->progress_ns = now_ns;
-        if (latency_ns != 0 && is_light_next_to_a_flood(l, t))
-            window_note_light_client(&l->window, now_ns);
         leave(l, t, latency_ns, end == TICKET_UNOBSERVED, now_ns);
         for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
             f->debt += f->bytes != 0 ? debt : 0;

@@ -64,6 +64,9 @@ bool lane_start_or_wait(struct lane *l, struct ticket *t, const uint64_t ids[FAI
 /* Returns a waiting request that may start now, or NULL. Call it after lane_end, and every few
  * milliseconds while any wait. */
 struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_ns);
+/* A client has sent a request of any kind; `ids` is NULL if it did so to another member. Unless it
+ * is the flooder, a flood gets a shorter target for a while. */
+void lane_note_client(struct lane *l, const uint64_t ids[FAIR_LEVELS], uint64_t now_ns);
 /* For a ticket in any state but TICKET_NONE. The response is charged to its flow's next turn. */
 void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
               uint64_t now_ns);

@@ -297,6 +297,19 @@ static void follow_wall_clock(struct schedule *s, uint64_t now_ns)
     s->clock_due_ns = now_ns + SECOND;
 }
 
+/* All lanes share the processors, and reads wait for writes. */
+static void note_client(struct schedule *s, const uint64_t *ids)
+{
+    for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++)
+        if (lane->queue.count > 0)
+            lane_note_client(lane, ids, loop_now_ns(s->loop));
+}
+
+void server_note_writer_elsewhere(struct server *server)
+{
+    note_client(server->schedule, NULL);
+}
+
 static bool may_start(struct server_request *r, enum lane_kind kind, size_t bytes, uint64_t cost)
 {
     struct schedule *s = r->server->schedule;
@@ -315,10 +328,11 @@ static bool may_start(struct server_request *r, enum lane_kind kind, size_t byte
         !r->server->ops->calls.admit(r->server->backend, r->state))
         return false;
     r->lane = &s->lanes[kind];
-    if (LIKELY(has_room))
+    if (LIKELY(has_room && !loop_timer_active(s->tick)))
         return true;
     identify(r, ids);
-    if (lane_start_or_wait(r->lane, &r->ticket, ids, now_ns))
+    note_client(s, ids);
+    if (has_room || lane_start_or_wait(r->lane, &r->ticket, ids, now_ns))
         return true;
     r->is_queued = true;
     s->delayed[kind]++;

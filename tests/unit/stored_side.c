@@ -202,7 +202,8 @@ static void gateway_on_frame(void *user, const struct ipc_frame *f)
     struct proto_result m;
 
     d->auth_changed_count += f->type == PROTO_AUTH_CHANGED;
-    if (f->type == PROTO_AUTH_CHANGED || f->type == PROTO_WATCH_CREATED || f->type == PROTO_SERVICE)
+    if (f->type == PROTO_AUTH_CHANGED || f->type == PROTO_WATCH_CREATED ||
+        f->type == PROTO_SERVICE || f->type == PROTO_OTHERS_WRITE)
         return;
     if (f->type == PROTO_SPACE) {
         cr_assert_eq(proto_space_decode(f->body, &d->space), 0);
