@@ -62,10 +62,14 @@ def errors(counts: collections.Counter[str]) -> str:
 
 
 def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any) -> tuple[Any, Any]:
-    with running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit) as cluster:
-        if flood == "logins" or args.auth:
-            neighbors.enable_auth(cluster)
-        flooded, used = neighbors.ways_in(cluster, place)
+    with contextlib.ExitStack() as stack:
+        ways = []
+        for _ in range(2 if args.apart else 1):
+            cluster = stack.enter_context(running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit))
+            if flood == "logins" or args.auth:
+                neighbors.enable_auth(cluster)
+            ways.append(neighbors.ways_in(cluster, place))
+        flooded, used = ways[0][0], ways[-1][1]
         with neighbors.LightClient(used) as light, \
                 neighbors.Flood(flood, flooded, connections=args.connections, share=args.share) as load:
             pids = ",".join(str(process["pid"]) for process in flooded.processes())
@@ -131,6 +135,8 @@ def main() -> None:
     rounds.add_options(parser)
     parser.add_argument("--connections", type=int, default=1, help="of the flooder (default: 1)")
     parser.add_argument("--share", type=float, default=1, help="scales the flood's requests in flight")
+    parser.add_argument("--apart", action="store_true",
+                        help="the light client has a cluster of its own, which shows the delays of the shared machine")
     parser.add_argument("--auth", action="store_true", help="the clients are different users")
     parser.add_argument("--fsync-ms", type=float, default=0, help="added to each fsync during floods")
     parser.add_argument("--round-trip-ms", type=float, default=0, help="between hosts during floods")
