@@ -11,6 +11,7 @@ enum {
     /* The first size stays the floor up to this latency. On a host that is short of processors, a
      * smaller window costs batching and gains little. */
     FLOOR_TARGETS = 2,
+    SHARED_PARTS = 4,
     SQUEEZED_NS_MAX = 130000000,
     TARGETS_PER_PERIOD = 64, /* at least, because a probe costs about one */
     FORGET_NS = 1000000000,
@@ -25,14 +26,14 @@ void window_init(struct window *w, uint64_t initial)
 /* With group commit a write waits for the previous fsync and for its own, before any work counts. */
 uint64_t window_target_ns(const struct window *w)
 {
-    uint64_t slack_ns = (uint64_t)WINDOW_SLACK_NS >> (w->shared_until_ns != 0);
+    uint64_t slack_ns = (uint64_t)WINDOW_SLACK_NS / (w->shared_until_ns != 0 ? SHARED_PARTS : 1);
 
     return MAX(w->base_ns + slack_ns, 2 * w->base_ns + MIN(w->base_ns, slack_ns));
 }
 
 static uint64_t full_floor(const struct window *w)
 {
-    return w->shared_until_ns != 0 ? w->initial / 2 + 1 : w->initial;
+    return w->shared_until_ns != 0 ? w->initial / SHARED_PARTS + 1 : w->initial;
 }
 
 void window_note_light_client(struct window *w, uint64_t now_ns)
@@ -113,8 +114,10 @@ static void end_probe(struct window *w, uint64_t now_ns)
     if (w->is_blameless) {
         /* Many requests took no longer than a few, so they are light: a stall has misled a probe. */
         if (p->is_common && p->timed == FEW_REQUESTS &&
-            4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns)
+            4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns) {
+            w->is_blameless = w->size >= full_floor(w); /* The larger size has not been probed. */
             restore_floor(w);
+        }
     } else if (fitting >= full_floor(w) / FLOOR_TARGETS) {
         restore_floor(w);
     } else if (p->latency_before_ns > window_target_ns(w)) {
@@ -235,12 +238,21 @@ static void note_latency(struct window *w, uint64_t latency_ns)
         w->base_ns = w->latency_ns;
 }
 
+/* Its own time is mostly work, for which a light client would wait again with each one in flight.
+ * A longer base is mostly the disk's or the link's delay. */
+static bool must_go_alone(const struct window *w, uint64_t cost)
+{
+    return w->shared_until_ns != 0 && cost > full_floor(w) && w->base_ns < 2 * WINDOW_SLACK_NS;
+}
+
 /* Over one round trip this multiplies the size by the ratio of the target to the latency. */
 static void resize(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
     uint64_t earned = MIN(r->cost * window_target_ns(w) / r->latency_ns, GROWTH_MAX * r->cost);
 
-    if (earned < r->cost) {
+    if (must_go_alone(w, r->cost)) {
+        w->size = w->floor;
+    } else if (earned < r->cost) {
         w->size -= MIN(r->cost - earned, w->size - w->floor);
     } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns) {
         w->size += earned - r->cost;

@@ -53,7 +53,8 @@ struct window_result {
 void window_init(struct window *w, uint64_t initial);
 uint64_t window_target_ns(const struct window *w);
 uint64_t window_limit(const struct window *w); /* the size, or less during a probe */
-/* Halves the slack and the floor for a second, which costs the flood some of its batching. */
+/* Cuts the slack and the floor to a quarter for a second, and large requests go one at a time. That
+ * costs the flood some of its batching. */
 void window_note_light_client(struct window *w, uint64_t now_ns);
 /* A request of any cost may enter if there is room at all. */
 bool window_has_room(struct window *w, uint64_t now_ns);

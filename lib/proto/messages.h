@@ -86,7 +86,7 @@ enum proto_type {
                                  Without a body: a logout, which concerns only those of tokens */
     PROTO_SERVICE = 113,      /* id: 0; body: proto_u64: enum member_service, on up and on change */
     PROTO_LEASE_ENDED = 114,  /* id: 0; body: proto_lease_end: for the audit log */
-    PROTO_OTHERS_WRITE = 182, /* id: 0; body empty: clients of other members write */
+    PROTO_OTHERS_WRITE = 182, /* id: 0; body empty: light clients of other members write */
     PROTO_V2_WAITING = 152,   /* id: wait; body: proto_v2_head */
     PROTO_V2_EVENT = 153,     /* id: wait; body: proto_v2_event */
     PROTO_V2_TOLD = 154,      /* id: 0; body: proto_u64: an index of API 2 */

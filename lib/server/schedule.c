@@ -29,6 +29,8 @@ enum lane_kind {
 
 enum {
     TICK_MS = 5,
+    /* Per lane. Otherwise a whole window would move as one batch, in turns as long as its latency. */
+    STARTS_PER_TURN = 192,
     TXN_STEP_COST = LANE_REQUEST_COST / 8,
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
@@ -247,9 +249,12 @@ static void start_waiting(void *user)
     size_t waiting = 0;
 
     for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
+        size_t left = STARTS_PER_TURN;
+
         while (s->close_ns != 0 && now_ns >= s->close_ns && lane->queue.count > 0)
             s->ops->send_elsewhere(request_of(fair_queue_first(&lane->queue.root)));
-        for (struct ticket *t; (t = lane_next(lane, now_ns, &waited_ns)) != NULL;) {
+        for (struct ticket *t; left > 0 && (t = lane_next(lane, now_ns, &waited_ns)) != NULL;
+             left--) {
             struct server_request *r = request_of(&t->item);
 
             r->queued_ns = waited_ns;
@@ -261,6 +266,8 @@ static void start_waiting(void *user)
                 run(r);
             }
         }
+        if (left == 0)
+            loop_hook_arm(s->hook);
         waiting += lane->queue.count;
     }
     if (waiting == 0)

@@ -22,7 +22,7 @@ struct stored_apply {
     bool out_of_order;      /* raftd left a gap; its entries are ignored until it connects again */
     uint64_t unfinished_ns; /* spent on the next entry so far */
     uint64_t slow_applies;  /* counts turns */
-    uint64_t others_due_ns; /* when gatewayd may next hear that other members' clients write */
+    uint64_t own_writes, other_writes, writes_due_ns; /* by origin, in the current period */
     struct log_pace slow_entries;
     struct metrics_histogram applied[PROTO_KIND_MAX + 1][2]; /* by kind and success */
 };

@@ -51,11 +51,11 @@ static struct request *request_of(struct ticket *t)
 static bool submit(struct lane *l, struct request *r, uint64_t bytes, uint64_t now_ns)
 {
     uint64_t user = r->address << 8 | r->user;
+    const uint64_t ids[] = {r->address, user, user << 16 | r->connection};
 
     r->ticket = (struct ticket){.item = {.cost = COST + bytes, .bytes = bytes + 1}};
-    return lane_try_start(l, &r->ticket, now_ns) ||
-           lane_start_or_wait(l, &r->ticket,
-                              (uint64_t[]){r->address, user, user << 16 | r->connection}, now_ns);
+    lane_note_client(l, ids, now_ns);
+    return lane_try_start(l, &r->ticket, now_ns) || lane_start_or_wait(l, &r->ticket, ids, now_ns);
 }
 
 static struct request *next(struct lane *l, uint64_t now_ns)
@@ -237,17 +237,37 @@ Test(fair, only_a_light_client_next_to_a_flood_lowers_the_target)
     uint64_t target_ns;
 
     lane_init(&l, &rules);
-    for (size_t i = 0; i < ARRAY_LEN(all); i++)
-        submit(&l, &all[i], 0, SECOND);
     target_ns = window_target_ns(&l.window);
-    cr_assert_eq(all[rules.window / COST].ticket.state, TICKET_IN_RESERVE);
-    lane_end(&l, &all[rules.window / COST].ticket, TICKET_SERVED, 0, SECOND + MS);
+    lane_note_client(&l, NULL, SECOND);
+    for (size_t i = 0; i < 5000; i++)
+        submit(&l, &all[i], 0, SECOND);
     cr_assert_eq(window_target_ns(&l.window), target_ns, "that was the flooder");
-    lane_end(&l, &all[5000].ticket, TICKET_SERVED, 0, SECOND + MS);
-    cr_assert_eq(window_target_ns(&l.window), target_ns / 2);
+    submit(&l, &all[5000], 0, SECOND + MS);
+    cr_assert_eq(window_target_ns(&l.window), target_ns / 4);
     next(&l, 3 * SECOND);
     cr_assert_eq(window_target_ns(&l.window), target_ns, "the light client has left");
+    lane_note_client(&l, NULL, 3 * SECOND);
+    cr_assert_eq(window_target_ns(&l.window), target_ns / 4, "one is at another member");
     end_all(&l, all, ARRAY_LEN(all), 3 * SECOND);
+}
+
+Test(fair, large_requests_go_one_at_a_time_next_to_a_light_client)
+{
+    struct request all[50] = {0};
+    struct lane l;
+
+    lane_init(&l, &rules);
+    for (size_t i = 0; i < ARRAY_LEN(all); i++)
+        submit(&l, &all[i], 1 << 20, SECOND);
+    cr_assert_eq(l.window.count, 2);
+    lane_note_client(&l, NULL, SECOND);
+    for (size_t i = 0; i < 10; i++) {
+        lane_end(&l, &all[i].ticket, TICKET_SERVED, 0, SECOND + (i + 1) * MS);
+        while (next(&l, SECOND + (i + 1) * MS) != NULL)
+            continue;
+        cr_assert_eq(l.window.count, 1);
+    }
+    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
 Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
@@ -296,6 +316,9 @@ static void send_request(struct run *s, struct request *r)
     uint64_t bytes = r->address == LIGHT_ADDRESS ? 100 : s->world->bytes;
 
     r->sent_ns = s->now_ns;
+    for (size_t m = 0; m < MEMBERS && r->address == LIGHT_ADDRESS; m++)
+        if (m != r->member)
+            lane_note_client(&s->lanes[m], NULL, s->now_ns);
     if (!s->is_scheduled || submit(&s->lanes[r->member], r, bytes, s->now_ns))
         list_push_back(&s->unsynced, &r->stage);
 }
@@ -322,14 +345,15 @@ static void run_disk(struct run *s, uint64_t elapsed_ns)
         list_push_back(&s->syncing, list_pop_front(&s->unsynced));
 }
 
-/* Counts from `from_ns` on. The light client pauses for 20 ms between its requests. */
+/* Counts from `from_ns` on. The light client pauses for 20 ms between its requests, and is absent if
+ * `light_ns_max` is 0. */
 static struct run simulate(const struct world *w, bool is_scheduled, uint64_t from_ns,
                            uint64_t until_ns, uint64_t light_ns_max)
 {
     struct run s = {.world = w, .now_ns = SECOND, .is_scheduled = is_scheduled};
     CLEANUP(freep) struct request *all = xcalloc(w->in_flight + 1, sizeof(*all));
     struct request *light = &all[w->in_flight], *r;
-    uint64_t light_at_ns = s.now_ns;
+    uint64_t light_at_ns = light_ns_max != 0 ? s.now_ns : 0;
 
     list_init(&s.unsynced);
     list_init(&s.syncing);
@@ -400,14 +424,14 @@ static struct world random_world(struct prng *p)
     return w;
 }
 
-Test(fair, a_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout = 3600)
+Test(fair, a_lone_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout = 3600)
 {
     FOR_SEEDS(seed, 12)
     {
         struct prng p;
         struct world w;
-        struct run with, without;
-        uint64_t light_ns_max, from_ns;
+        struct run with, alone, without;
+        uint64_t light_ns_max, from_ns, served_min;
 
         prng_init(&p, seed);
         w = random_world(&p);
@@ -420,15 +444,19 @@ Test(fair, a_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout = 360
                       ? 10 * SECOND
                       : 3 * SECOND;
         with = simulate(&w, true, from_ns, from_ns + 5 * SECOND, light_ns_max);
-        without = simulate(&w, false, from_ns, from_ns + 5 * SECOND, light_ns_max);
-        cr_expect(with.served >= without.served * 95 / 100 && with.light_count > 0 &&
-                      with.light_late <= with.light_count / 50,
-                  "seed %" PRIu64 ": %" PRIu64 " of %" PRIu64 " served, %" PRIu64 " of %" PRIu64
-                  " light requests late; members %" PRIu64 ", connections %" PRIu64
-                  ", work %" PRIu64 " us, fsync %" PRIu64 " then %" PRIu64 " us, delay %" PRIu64
-                  " us, stall at %" PRIu64 " ms",
-                  seed, with.served, without.served, with.light_late, with.light_count, w.members,
-                  w.connections, w.work_ns / US, w.first_fsync_ns / US, w.fsync_ns / US,
-                  w.delay_ns / US, w.stall_at_ns / MS);
+        alone = simulate(&w, true, from_ns, from_ns + 5 * SECOND, 0);
+        without = simulate(&w, false, from_ns, from_ns + 5 * SECOND, 0);
+        /* Next to the light client, large requests go one at a time. */
+        served_min = w.bytes < 1 << 20 ? without.served * 95 / 100
+                                       : 5 * SECOND / (2 * w.fsync_ns + w.delay_ns + 2 * w.work_ns);
+        cr_expect(alone.served >= without.served * 95 / 100 && with.served >= served_min &&
+                      with.light_count > 0 && with.light_late <= with.light_count / 50,
+                  "seed %" PRIu64 ": %" PRIu64 ", or alone %" PRIu64 ", of %" PRIu64
+                  " served, %" PRIu64 " of %" PRIu64 " light requests late; members %" PRIu64
+                  ", connections %" PRIu64 ", work %" PRIu64 " us, fsync %" PRIu64 " then %" PRIu64
+                  " us, delay %" PRIu64 " us, stall at %" PRIu64 " ms",
+                  seed, with.served, alone.served, without.served, with.light_late,
+                  with.light_count, w.members, w.connections, w.work_ns / US, w.first_fsync_ns / US,
+                  w.fsync_ns / US, w.delay_ns / US, w.stall_at_ns / MS);
     }
 }
