@@ -109,6 +109,8 @@ static void count(struct http_req *req, size_t sign)
     own->admitted += bytes;
     if (req->charged <= SMALL_BYTES)
         own->small += bytes;
+    else
+        req->conn->server->intake.large += bytes;
     if (req->intake == HTTP_INTAKE_ADMITTED)
         own->arriving += bytes;
     else
@@ -156,11 +158,16 @@ static bool is_crowded(const struct http_server *server)
     return server->counters.buffered_bytes >= server->limits.buffered_bytes_max / 4 * 3;
 }
 
-/* What is buffered and not admitted cannot leave by itself, so something is admitted in any case. */
 static bool has_room(const struct http_server *server, bool with_reserve)
 {
-    return server->intake.admitted == 0 ||
-           (server->intake.admitted < admitted_max(server, with_reserve) && !is_crowded(server));
+    return server->intake.admitted < admitted_max(server, with_reserve) && !is_crowded(server);
+}
+
+/* Room may never come: bodies that wait cannot leave it, and small ones can keep it full. */
+static bool needs_no_room(const struct http_conn *conn, size_t bytes)
+{
+    return bytes <= SMALL_BYTES ? conn->intake.small < SMALL_BYTES_MAX
+                                : conn->server->intake.large == 0;
 }
 
 /* More than the connection's window at once would only make each body slower. */
@@ -204,8 +211,7 @@ void http_intake_ask(struct http_req *req, uint64_t left)
     bytes = expected_bytes(req, left);
     if (bytes <= HTTP_FREE_BODY_BYTES)
         return;
-    if ((bytes <= SMALL_BYTES && conn->intake.small < SMALL_BYTES_MAX) ||
-        (list_empty(&conn->intake.waiting) && may_admit(conn))) {
+    if (needs_no_room(conn, bytes) || (list_empty(&conn->intake.waiting) && may_admit(conn))) {
         admit(req, bytes);
         if (bytes > SMALL_BYTES)
             widen(conn);
@@ -249,16 +255,15 @@ void http_intake_admit_waiting(struct http_server *server)
     if (!server->intake.has_changed)
         return;
     list_init(&passed);
-    while (!list_empty(waiting) && has_room(server, true)) {
+    while (!list_empty(waiting)) {
         struct http_conn *conn = LIST_ENTRY(list_pop_front(waiting), struct http_conn, intake.link);
         struct http_req *req = LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link);
-        bool fits = may_admit(conn);
+        bool fits = needs_no_room(conn, req->charged) || may_admit(conn);
 
         list_push_back(fits ? waiting : &passed, &conn->intake.link);
         if (fits)
             admit(req, req->charged);
     }
-    http_list_move(&passed, waiting);
     http_list_move(waiting, &passed);
     server->intake.has_changed = false;
 }

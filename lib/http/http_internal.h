@@ -360,8 +360,8 @@ struct http_server {
     struct loop_hook *flush, *read_on;
     uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
     struct {
-        size_t admitted, complete; /* bytes */
-        struct list waiting;       /* connections */
+        size_t admitted, complete, large; /* bytes; the last two are parts of the first */
+        struct list waiting;              /* connections */
         bool has_changed;
         struct http_conn *wide[HTTP_WIDE_CONNS];
     } intake;

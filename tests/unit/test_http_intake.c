@@ -340,6 +340,34 @@ Test(http_intake, others_get_in_while_a_flood_waits)
     world_fini(&w);
 }
 
+/* Its small bodies alone exceed the room, and each one that ends is replaced. */
+Test(http_intake, no_body_starves_next_to_small_ones_on_many_connections)
+{
+    enum { FLOODERS = 8, DEPTH = 12, ROUNDS = 8, FIRST = FLOODERS * DEPTH };
+    static struct upload uploads[FIRST * (ROUNDS + 1)];
+    struct http_limits limits = with_room(8 * MB);
+    struct upload large, *next = uploads;
+    struct world w;
+
+    world_init(&w, &limits);
+    for (size_t i = 0; i < FLOODERS; i++)
+        connect_client(&w);
+    for (size_t round = 0; round <= ROUNDS * FLOODERS; round++) {
+        for (struct client *c = w.clients; c < w.clients + FLOODERS; c++)
+            while (c->open < DEPTH)
+                start(c, next++, "/hold", 60 * KB, BY_PREFIX);
+        settle(&w);
+        if (round == 0)
+            start(connect_client(&w), &large, "/ok", 100 * KB, BY_PREFIX);
+        answer_held(&w.f, FLOODERS);
+        settle(&w);
+    }
+    cr_expect(large.is_over && large.error == 0);
+    for (size_t i = 0; i < FIRST; i++)
+        cr_assert(uploads[i].is_over && uploads[i].error == 0, "%zu", i);
+    world_fini(&w);
+}
+
 Test(http_intake, a_lone_client_gets_a_wide_window_after_its_first_large_body)
 {
     struct upload u;
@@ -439,9 +467,9 @@ Test(http_intake, a_request_that_is_answered_in_its_body_makes_room)
 
 Test(http_intake, small_bodies_make_room_when_they_close)
 {
-    enum { COUNT = 310 };
+    enum { COUNT = 620 };
     static struct upload uploads[COUNT];
-    struct http_limits limits = with_room(400 * KB);
+    struct http_limits limits = with_room(800 * KB);
     struct upload admitted, large;
     struct client *c;
     struct world w;
@@ -451,7 +479,7 @@ Test(http_intake, small_bodies_make_room_when_they_close)
     for (size_t i = 0; i < COUNT; i++)
         start(c, &uploads[i], "/hold", 1000, BY_PREFIX);
     settle(&w);
-    start(c, &admitted, "/hold", 2000, BY_PREFIX);
+    start(c, &admitted, "/hold", 65 * KB, BY_PREFIX);
     settle(&w);
     start(c, &large, "/ok", 100 * KB, BY_PREFIX);
     large.stop_at = 10;
