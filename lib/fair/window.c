@@ -15,6 +15,8 @@ enum {
     SQUEEZED_NS_MAX = 130000000,
     TARGETS_PER_PERIOD = 64, /* at least, because a probe costs about one */
     FORGET_NS = 1000000000,
+    SAMPLE_NS = 128000000, /* of the throughput */
+    FADE_SAMPLES = 64,     /* The best one halves in six seconds. */
 };
 #define PERIOD_NS_MIN (UINT64_C(1) << 31) /* between common probes */
 
@@ -59,6 +61,8 @@ static void forget(struct window *w, uint64_t now_ns)
     w->base_ns = w->probed_ns = w->late_since_ns = 0;
     w->is_blameless = false;
     w->probe.number = 0;
+    w->served = w->best_served = 0;
+    w->served_since_ns = now_ns;
     remember(w, now_ns);
 }
 
@@ -111,6 +115,9 @@ static void end_probe(struct window *w, uint64_t now_ns)
     if (p->timed > 0)
         update_base(w);
     fitting = p->used_before * window_target_ns(w) / (p->latency_before_ns + 1) + 1;
+    /* A pause of the host also lengthens the latency, but does not make the requests heavier. */
+    if (w->shared_until_ns == 0)
+        fitting = MAX(fitting, w->best_served * window_target_ns(w) / SAMPLE_NS);
     if (w->is_blameless) {
         /* Many requests took no longer than a few, so they are light: a stall has misled a probe. */
         if (p->is_common && p->timed == FEW_REQUESTS &&
@@ -238,6 +245,19 @@ static void note_latency(struct window *w, uint64_t latency_ns)
         w->base_ns = w->latency_ns;
 }
 
+static void note_served(struct window *w, uint64_t cost, uint64_t now_ns)
+{
+    uint64_t elapsed_ns = now_ns - w->served_since_ns;
+
+    w->served += cost;
+    if (elapsed_ns < SAMPLE_NS)
+        return;
+    w->best_served -= w->best_served / FADE_SAMPLES;
+    w->best_served = MAX(w->best_served, w->served * SAMPLE_NS / elapsed_ns);
+    w->served = 0;
+    w->served_since_ns = now_ns;
+}
+
 /* Its own time is mostly work, for which a light client would wait again with each one in flight.
  * A longer base is mostly the disk's or the link's delay. */
 static bool must_go_alone(const struct window *w, uint64_t cost)
@@ -273,8 +293,10 @@ void window_leave(struct window *w, const struct window_result *r, uint64_t now_
         w->lingering += r->cost;
     if (w->count > FEW_REQUESTS)
         remember(w, now_ns);
-    if (r->latency_ns != 0)
+    if (r->latency_ns != 0) {
         note_latency(w, r->latency_ns);
+        note_served(w, r->cost, now_ns);
+    }
     if (w->probe.number != 0) {
         continue_probe(w, r, now_ns);
     } else if (!r->others_wait && MAX(r->latency_ns, w->latency_ns) <= WINDOW_SLACK_NS) {

@@ -35,6 +35,8 @@ struct window {
     uint64_t lingering, lingers_until_ns;
     uint64_t base_ns, probed_ns; /* 0: not known; the latter is the result of the last probe */
     uint64_t late_since_ns, grows_from_ns, forget_at_ns;
+    uint64_t served, served_since_ns;
+    uint64_t best_served;     /* in SAMPLE_NS; it fades */
     uint64_t shared_until_ns; /* 0: no light client has been seen lately */
     bool is_blameless;        /* the last probe did not lower the latency */
     uint32_t probe_count;

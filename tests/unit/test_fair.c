@@ -300,6 +300,7 @@ struct world {
     uint64_t first_fsync_ns; /* until the first second is over */
     uint64_t stall_at_ns;    /* an election of half a second; 0: none */
     uint64_t light_member, wall_ns;
+    struct prng *noise; /* if not NULL, it prolongs the fsyncs after the first second */
 };
 
 struct run {
@@ -341,6 +342,8 @@ static void run_disk(struct run *s, uint64_t elapsed_ns)
     }
     if (!list_empty(&s->unsynced))
         s->synced_at_ns = s->now_ns + (elapsed_ns < SECOND ? w->first_fsync_ns : w->fsync_ns);
+    if (!list_empty(&s->unsynced) && w->noise != NULL && elapsed_ns >= SECOND)
+        s->synced_at_ns += PICK(w->noise, 0, 0, 2, 5, 10, 20, 30, 70) * MS;
     while (!list_empty(&s->unsynced))
         list_push_back(&s->syncing, list_pop_front(&s->unsynced));
 }
@@ -459,4 +462,23 @@ Test(fair, a_lone_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout 
                   with.light_count, w.members, w.connections, w.work_ns / US, w.first_fsync_ns / US,
                   w.fsync_ns / US, w.delay_ns / US, w.stall_at_ns / MS);
     }
+}
+
+Test(fair, a_noisy_host_does_not_squeeze_a_lone_client)
+{
+    struct world w = {.members = 1, .connections = 6, .in_flight = 500, .bytes = 1900};
+    uint64_t served[2] = {0};
+
+    w.work_ns = 20 * US;
+    w.first_fsync_ns = w.fsync_ns = MS;
+    FOR_SEEDS(seed, 8)
+    {
+        for (int is_scheduled = 0; is_scheduled < 2; is_scheduled++) {
+            struct prng p;
+
+            prng_init(w.noise = &p, seed);
+            served[is_scheduled] += simulate(&w, is_scheduled, SECOND, 9 * SECOND, 0).served;
+        }
+    }
+    cr_assert_geq(served[1], served[0] * 9 / 10, "%" PRIu64 " of %" PRIu64, served[1], served[0]);
 }
