@@ -32,6 +32,7 @@ ROWS = {
     "txn-compares": (1_000_000, 1, "KV/Txn", large.txn_of_compares(10)),
     "delete": (3_000_000, 1, "KV/DeleteRange", large.DELETE),
     "delete-prev-kv": (1_000_000, 1, "KV/DeleteRange", pb.DeleteRangeRequest(**large.ALL, prev_kv=True)),
+    "lease-keys": (1_000_000, 5, "Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=LEASE, keys=True)),
     "revoke": (1_000_000, 1, "Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=LEASE)),
 }
 
@@ -42,7 +43,7 @@ def measure(target: Any, row: str, share: float) -> list[str]:
         member = cluster.start().members[0]
         client = Client([member.address], receive_bytes_max=-1)
         client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=LEASE, TTL=3600))
-        large.fill(client, int(keys * share), LEASE if row == "revoke" else 0)
+        large.fill(client, int(keys * share), LEASE if method.startswith("Lease/") else 0)
         # The light client's last watch event comes only when a deletion is complete.
         with large.Growth(member) as growth, neighbors.LightClient(member) as light:
             start = time.monotonic()

@@ -59,6 +59,14 @@ static void on_displaced(void *user, const char *path)
         s->args.displaced(s->args.user, path);
 }
 
+static void respond_with_keys(void *user, struct stored_gateway *gw, uint64_t id,
+                              struct kv_range *keys)
+{
+    struct stored *s = user;
+
+    stored_reads_respond_with_keys(s->reads, gw, id, keys);
+}
+
 static void make_base(struct stored *s)
 {
     s->work_hook = loop_hook_new(s->args.loop, "stored work", LOOP_PHASE_WORK, work, s);
@@ -105,6 +113,8 @@ static void make_services(struct stored *s)
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
+        .respond = respond_with_keys,
+        .user = s,
     });
     s->watch = stored_watch_new(&(struct stored_watch_args){
         .loop = s->args.loop,

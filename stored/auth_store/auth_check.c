@@ -70,9 +70,15 @@ int auth_check_lease_keys(const struct auth_store *a, const struct auth_identity
                           const struct auth_lease_keys *leases)
 {
     struct lease_visit v = {.a = a, .who = who, .type = type, .outcome = OUT_OK};
+    struct auth_op all = {.type = type};
 
-    if (a->enabled)
-        leases->each(leases->user, lease, visit_lease_key, &v);
+    if (!a->enabled)
+        return OUT_OK;
+    /* Members may have different spans, so a span only ever spares a walk that would succeed. */
+    if (leases->span != NULL && leases->span(leases->user, lease, &all.key, &all.range_end) &&
+        auth_check(a, who, &all) == OUT_OK)
+        return OUT_OK;
+    leases->each(leases->user, lease, visit_lease_key, &v);
     return v.outcome;
 }
 

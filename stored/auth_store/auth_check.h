@@ -48,6 +48,8 @@ int auth_check(const struct auth_store *a, const struct auth_identity *who,
 struct auth_lease_keys {
     void (*each)(const void *user, int64_t lease, bool (*visit)(void *visitor, struct bytes key),
                  void *visitor);
+    /* Optional: sets a range that contains them all, or returns false. */
+    bool (*span)(const void *user, int64_t lease, struct bytes *ret_key, struct bytes *ret_end);
     const void *user;
 };
 

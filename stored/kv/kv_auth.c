@@ -133,9 +133,22 @@ static void each_lease_key(const void *user, int64_t lease,
         lease_keys_each(&l->keys, visit_attached, &(struct lease_visit){kv, visit, visitor});
 }
 
+static bool span_of_lease(const void *user, int64_t lease, struct bytes *ret_key,
+                          struct bytes *ret_end)
+{
+    const struct kv *kv = user;
+    const struct lease *l = lease_table_find_client(&kv->leases, lease);
+
+    if (l == NULL || l->keys.span == NULL)
+        return false;
+    *ret_key = bytes_of(l->keys.span->key, l->keys.span->key_len);
+    *ret_end = bytes_of(l->keys.span->range_end, l->keys.span->range_end_len);
+    return true;
+}
+
 static struct auth_lease_keys lease_keys(const struct kv *kv)
 {
-    return (struct auth_lease_keys){.each = each_lease_key, .user = kv};
+    return (struct auth_lease_keys){.each = each_lease_key, .span = span_of_lease, .user = kv};
 }
 
 static int who_is(struct kv *kv, struct bytes stamp, struct auth_identity *ret_who)

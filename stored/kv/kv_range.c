@@ -14,6 +14,8 @@
  * A slice of EMIT copies cached records and leaves holes for the others, which are then fetched
  * from the engine in revision order: the order they are stored in. In a large store a job fetches them,
  * and the next step returns the slice.
+ *
+ * The keys of a large lease are listed as a range with a filter, because its own set has no order.
  */
 #include "stored/kv/kv_internal.h"
 
@@ -37,6 +39,7 @@ enum {
     AHEAD = 16,             /* records whose memory is fetched while those before are copied */
     NOW_BYTES_PER_KEY = 64, /* kv_range_now looks at one key for so many bytes that it may append */
     EARLY_LIMIT_MAX = 128,  /* The walk of COUNT fills a window of up to so many keys too. */
+    LEASE_SHARE_MIN = 512,  /* A lease with a smaller share of all keys is not worth their walk. */
 };
 
 enum phase { COUNT, MEASURE, EMIT, DONE };
@@ -49,7 +52,9 @@ struct item {
 struct kv_range {
     struct kv *kv;
     struct kv_range_request m; /* key and range_end point to `keys` after kv_range_new */
-    enum kv_op_type type;
+    enum kv_op_type type;      /* KV_OP_NONE: the keys of a lease */
+    int64_t lease;
+    struct bytes head; /* of a lease's response; in `keys` */
     struct buf keys;
     struct kv_bounds bounds;
     const struct kv_header *header;
@@ -116,8 +121,13 @@ static int keys_only_record(const struct kv_range *g, const struct item *item,
 static int add_size(struct kv_range *g, const struct item *item)
 {
     struct kv_record record;
-    int r = emits_records(g) ? 0 : keys_only_record(g, item, &record);
+    int r;
 
+    if (g->lease != 0) {
+        g->size.kvs_bytes += kv_framed_size((uint32_t)kv_entry_key(item->entry).len);
+        return 0;
+    }
+    r = emits_records(g) ? 0 : keys_only_record(g, item, &record);
     g->size.kvs_bytes +=
         kv_framed_size(emits_records(g) ? item->v.size : (uint32_t)kv_record_size(&record));
     return r;
@@ -137,7 +147,7 @@ static size_t header_size(const struct kv_range *g)
 
 static void begin_emit(struct kv_range *g)
 {
-    g->size.total = g->size.kvs_bytes;
+    g->size.total = g->head.len + g->size.kvs_bytes;
     if (g->type == KV_OP_RANGE)
         g->size.total += header_size(g) + pb_size_u64(PB_RANGE_RESPONSE__MORE, g->size.more) +
                          pb_size_u64(PB_RANGE_RESPONSE__COUNT, g->size.count);
@@ -161,6 +171,22 @@ static bool passes(const struct kv_range_request *m, const struct kv_version *v)
            (m->max_mod_revision == 0 || v->main <= m->max_mod_revision) &&
            (m->min_create_revision == 0 || v->create_revision >= m->min_create_revision) &&
            (m->max_create_revision == 0 || v->create_revision <= m->max_create_revision);
+}
+
+/* Whether the response can contain the key: 1 with its version, 0, or a negative errno. */
+static int is_seen(struct kv_range *g, struct item *item, size_t *work)
+{
+    int64_t lease;
+    int r;
+
+    if (!kv_version_at(g->kv, item->entry, g->at, &item->v))
+        return 0;
+    if (LIKELY(g->lease == 0))
+        return 1;
+    if (item->v.main != item->entry->mod_revision) /* Only its record has the lease. */
+        *work += (size_t)kv_record_cost(item->v.size);
+    r = kv_version_lease(g->kv, item->entry, &item->v, &lease);
+    return r < 0 ? r : lease == g->lease;
 }
 
 /* ---- walking ---- */
@@ -247,7 +273,7 @@ static int walk(struct kv_range *g, size_t max)
     size_t work = 0;
 
     for (seek(g, &it); (item.entry = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
-        int r = 0;
+        int r;
 
         if (kv_bounds_past(&g->bounds, kv_entry_key(item.entry)) || has_seen_enough(g))
             break;
@@ -255,7 +281,8 @@ static int walk(struct kv_range *g, size_t max)
             keep_cursor(g, kv_entry_key(item.entry));
             return -EAGAIN;
         }
-        if (kv_version_at(g->kv, item.entry, g->at, &item.v))
+        r = is_seen(g, &item, &work);
+        if (r > 0)
             r = visit(g, &item);
         if (r < 0)
             return r;
@@ -531,6 +558,10 @@ static int emit_item(struct kv_range *g, const struct item *item, struct buf *ou
         emit_record(g, &item->v, out);
         return 0;
     }
+    if (g->lease != 0) {
+        pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, kv_entry_key(item->entry));
+        return 0;
+    }
     r = keys_only_record(g, item, &record);
     size = kv_record_size(&record);
     pb_put_tag(out, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
@@ -554,17 +585,20 @@ static void prefetch(const struct kv_range *g, const struct item *items, size_t 
         kv_cache_prefetch_record(c, items[i].v.main, items[i].v.sub, items[i].v.size);
 }
 
-/* Looks at the next key, and returns whether it belongs to the response. */
-static bool next_item(struct kv_range *g, struct kv_index_iter *it, struct item *ret)
+/* Looks at the next key, and returns whether it belongs to the response, or a negative errno. */
+static int next_item(struct kv_range *g, struct kv_index_iter *it, struct item *ret, size_t *work)
 {
+    int r;
+
     if (g->sorts) {
         *ret = take_from_window(g);
-        return true;
+        return 1;
     }
     ret->entry = kv_index_iter_get(it);
     assert(ret->entry != NULL);
     kv_index_iter_next(it);
-    return kv_version_at(g->kv, ret->entry, g->at, &ret->v) && passes(&g->m, &ret->v);
+    r = is_seen(g, ret, work);
+    return r > 0 ? passes(&g->m, &ret->v) : r;
 }
 
 static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
@@ -583,7 +617,11 @@ static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct b
         size_t n = 0, bytes = out->len - at;
 
         while (n < AHEAD && g->taken + n < end && bytes < max_bytes && skipped < max) {
-            if (next_item(g, &it, &items[n]))
+            int belongs = next_item(g, &it, &items[n], &skipped);
+
+            if (belongs < 0)
+                return belongs;
+            if (belongs)
                 bytes += items[n++].v.size;
             else
                 skipped++;
@@ -599,7 +637,7 @@ static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct b
         keep_cursor(g, kv_entry_key(kv_index_iter_get(&it)));
     if (r == 0)
         r = fill_cold(g, out);
-    return r == 0 && skipped == max && g->taken < end ? -EAGAIN : r;
+    return r == 0 && skipped >= max && g->taken < end ? -EAGAIN : r;
 }
 
 static int emit(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
@@ -619,8 +657,11 @@ static int emit(struct kv_range *g, size_t max, size_t max_bytes, struct buf *ou
 /* One slice of one phase. -EAGAIN: it has done all the work that it may. */
 static int step(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
 {
-    if (g->phase == EMIT && g->type == KV_OP_RANGE && !g->header_done) {
-        kv_put_header(out, g->header, g->current);
+    if (g->phase == EMIT && !g->header_done) {
+        if (g->type == KV_OP_RANGE)
+            kv_put_header(out, g->header, g->current);
+        else if (g->lease != 0)
+            buf_append_bytes(out, g->head);
         g->header_done = true;
     }
     if (needs_window(g))
@@ -809,6 +850,32 @@ int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct k
     kv->range_total++;
     *ret_range = g;
     return OUT_OK;
+}
+
+struct kv_range *kv_range_of_lease(struct kv *kv, const struct lease *l, struct bytes head)
+{
+    const struct lease_span *span = l->keys.span;
+    struct kv_query q = {.m.keys_only = true, .type = KV_OP_NONE, .at = {kv->revision + 1, 0}};
+    struct buf keys = BUF_INIT;
+    struct kv_range *g;
+
+    assert(!kv->in_turn);
+    if (span == NULL || l->keys.count <= kv->endings.keys_at_once ||
+        l->keys.count < kv->index.live_count / LEASE_SHARE_MIN)
+        return NULL;
+    g = xmalloc(sizeof(*g));
+    buf_append_bytes(&keys, head);
+    buf_append(&keys, span->key, span->key_len);
+    buf_append(&keys, span->range_end, span->range_end_len);
+    q.m.key = bytes_of(keys.data + head.len, span->key_len);
+    q.m.range_end = bytes_of(q.m.key.data + span->key_len, span->range_end_len);
+    begin(g, kv, &q, NULL);
+    g->keys = keys;
+    g->head = bytes_of(keys.data, head.len);
+    g->lease = l->id;
+    g->pin.revision = kv->revision;
+    list_push_back(&kv->pins, &g->pin.node);
+    return g;
 }
 
 void kv_range_free(struct kv_range *g)

@@ -131,10 +131,12 @@ static void put_keep_alive(struct stored_leases *leases, struct buf *out,
     memcpy(out->data + at, &len, sizeof(len));
 }
 
-static void put_ttl(struct stored_leases *leases, struct buf *out, const struct lease_call *call,
-                    const struct item *item)
+/* Returns the source of the whole response if it is too large for `out`, or NULL. */
+static struct kv_range *put_ttl(struct stored_leases *leases, struct buf *out,
+                                const struct lease_call *call, const struct item *item)
 {
     struct lease *l = lease_table_find_client(table_of(leases), item->id);
+    struct kv_range *range;
     struct bytes *keys;
     struct kv_state state;
 
@@ -144,16 +146,22 @@ static void put_ttl(struct stored_leases *leases, struct buf *out, const struct 
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__TTL, item->ttl);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, item->granted);
     if (!call->with_keys || l == NULL || item->ttl < 0)
-        return;
+        return NULL;
+    range = kv_range_of_lease(kv_of(leases), l, buf_bytes(out));
+    if (range != NULL)
+        return range;
     keys = lease_keys_sorted(&l->keys);
     for (size_t i = 0; i < l->keys.count; i++)
         if (!kv_ending_has_detached(kv_of(leases), keys[i]))
             pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, keys[i]);
     free(keys);
+    return NULL;
 }
 
 static void send_result(struct stored_leases *leases, const struct lease_call *call, int outcome)
 {
+    struct kv_range *keys = NULL;
+
     if (call->gw->generation != call->gateway_generation)
         return; /* The gatewayd died, and its successor uses the same ids. */
     buf_clear(&leases->message);
@@ -161,7 +169,12 @@ static void send_result(struct stored_leases *leases, const struct lease_call *c
         if (call->items[i].op == OP_KEEP_ALIVE)
             put_keep_alive(leases, &leases->message, call, &call->items[i]);
         else
-            put_ttl(leases, &leases->message, call, &call->items[i]);
+            keys = put_ttl(leases, &leases->message, call, &call->items[i]);
+    }
+    if (keys != NULL) {
+        assert(call->count == 1);
+        leases->args.respond(leases->args.user, call->gw, call->read_id, keys);
+        return;
     }
     lease_host_respond(leases, call->gw, call->read_id, outcome,
                        outcome == OUT_OK ? buf_bytes(&leases->message) : BYTES_EMPTY);

@@ -12,6 +12,7 @@
 #include "lib/util/bytes.h"
 
 struct buf;
+struct kv_range;
 struct kv_stats;
 struct loop;
 struct proto_barrier_index;
@@ -28,6 +29,9 @@ struct stored_leases_args {
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
+    /* Takes a response that has to be sent in parts. */
+    void (*respond)(void *user, struct stored_gateway *gw, uint64_t id, struct kv_range *keys);
+    void *user;
 };
 
 struct stored_leases *stored_leases_new(const struct stored_leases_args *args);

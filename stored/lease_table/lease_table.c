@@ -7,11 +7,13 @@
 #include <xxhash.h>
 
 #include "lib/proto/outcome.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/lease_table/lease_view.h"
 
 enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER = 5 };
+enum { SPAN_KEYS_MIN = 64 };
 enum { KEY_SLOTS_MIN = 4, MIGRATED_KEEPER = 1 /* with term 0, which no entry has */ };
 
 struct lease_key {
@@ -20,6 +22,34 @@ struct lease_key {
     uint32_t len : 31;
     uint32_t is_copy : 1;
 };
+
+/* ---- the span of a set: the prefix that all keys share which it has had ---- */
+
+static void span_set(struct lease_span *span, struct bytes prefix)
+{
+    size_t len = prefix.len;
+
+    *span = (struct lease_span){.key_len = (uint8_t)MAX(len, (size_t)1)};
+    memcpy(span->key, prefix.data, len);
+    while (len > 0 && prefix.data[len - 1] == 0xff)
+        len--;
+    memcpy(span->range_end, prefix.data, len);
+    if (len > 0)
+        span->range_end[len - 1]++;
+    span->range_end_len = (uint8_t)MAX(len, (size_t)1);
+}
+
+static bool span_include(void *user, struct bytes key)
+{
+    struct lease_span *span = user;
+    size_t len = 0;
+
+    while (len < span->key_len && len < key.len && span->key[len] == key.data[len])
+        len++;
+    if (len < span->key_len)
+        span_set(span, bytes_of(key.data, len));
+    return true;
+}
 
 /* ---- sets of keys: open addressing, at most three quarters full ---- */
 
@@ -54,6 +84,7 @@ static void keys_grow(struct lease_keys *k)
             grown.slots[key_slot(&grown, key.hash, bytes_of(key.data, key.len))] = key;
     }
     grown.count = k->count;
+    grown.span = k->span;
     free(k->slots);
     *k = grown;
 }
@@ -80,6 +111,13 @@ static void keys_add(struct lease_keys *k, struct bytes key, bool copy)
                                      .len = (uint32_t)key.len,
                                      .is_copy = copy};
     k->count++;
+    if (k->span != NULL) {
+        span_include(k->span, key);
+    } else if (k->count == SPAN_KEYS_MIN) {
+        k->span = xmalloc(sizeof(*k->span));
+        span_set(k->span, bytes_of(key.data, MIN(key.len, (size_t)LEASE_SPAN_BYTES_MAX)));
+        lease_keys_each(k, span_include, k->span);
+    }
 }
 
 static void keys_remove(struct lease_keys *k, struct bytes key)
@@ -111,6 +149,7 @@ void lease_keys_fini(struct lease_keys *k)
         if (k->slots[i].is_copy)
             key_clear(&k->slots[i]);
     free(k->slots);
+    free(k->span);
     *k = (struct lease_keys){0};
 }
 

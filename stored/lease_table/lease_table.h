@@ -31,10 +31,17 @@
 #define LEASE_MIGRATED_GRANTED (UINT64_C(1) << 40)
 
 struct lease_key;
+/* A range as in a request, which contains all keys of a set, and usually few others. */
+enum { LEASE_SPAN_BYTES_MAX = 128 };
+struct lease_span {
+    uint8_t key[LEASE_SPAN_BYTES_MAX], range_end[LEASE_SPAN_BYTES_MAX];
+    uint8_t key_len, range_end_len;
+};
 /* A set of keys; no order. */
 struct lease_keys {
     struct lease_key *slots; /* NULL while empty */
     size_t mask, count;
+    struct lease_span *span; /* NULL until the set has had 64 keys */
 };
 
 /* What the primary lessor knows of a lease; only lease_keeper.c reads it. */

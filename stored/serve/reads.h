@@ -7,6 +7,7 @@
 #include "lib/util/bytes.h"
 
 struct buf;
+struct kv_range;
 struct kv_response;
 struct loop;
 struct proto_barrier_index;
@@ -63,6 +64,9 @@ void stored_reads_gateway_down(struct stored_reads *reads, struct stored_gateway
 /* Takes the large response of a write, and sends it like that of a read. */
 void stored_reads_respond_to_write(struct stored_reads *reads, struct stored_gateway *gw,
                                    uint64_t id, struct kv_response *response);
+/* The same for the keys of a large lease. */
+void stored_reads_respond_with_keys(struct stored_reads *reads, struct stored_gateway *gw,
+                                    uint64_t id, struct kv_range *keys);
 
 /* BARRIER_INDEX from raftd, and the end of its connection. */
 void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,

@@ -80,6 +80,20 @@ void stored_reads_respond_to_write(struct stored_reads *reads, struct stored_gat
     }
 }
 
+void stored_reads_respond_with_keys(struct stored_reads *reads, struct stored_gateway *gw,
+                                    uint64_t id, struct kv_range *keys)
+{
+    struct reads_lane *lane = &reads->lanes[gw->index];
+    struct kv_state state;
+
+    if (hmap_get(&lane->by_id, id) != NULL) {
+        kv_range_free(keys);
+        return;
+    }
+    kv_get_state(kv_of(reads), &state);
+    stored_read_start_parts(lane, id, keys, NULL, NULL)->held_revision = state.revision;
+}
+
 static void end_active(struct stored_read *read, int outcome)
 {
     if (outcome != OUT_OK)

@@ -35,7 +35,7 @@ enum {
 
 struct stored_snap_out {
     uint64_t id, begun_ns;
-    struct kv_snapshot *snapshot;
+    struct kv_snapshot *snapshot; /* NULL until it is pinned */
     struct kv_snapshot_meta meta;
     struct buf members; /* as of meta.index */
     bool meta_sent;
@@ -69,6 +69,22 @@ void stored_transfer_end_sending(struct stored_transfer *transfer)
         out_free(out); /* Otherwise send_chunk does it. */
 }
 
+/* Returns false during a large deletion, which a snapshot would complete in one go. */
+static bool pin(struct stored_snap_out *out)
+{
+    struct kv *kv = kv_of(out->transfer);
+
+    if (out->snapshot != NULL)
+        return true;
+    if (kv_is_ending(kv))
+        return false;
+    out->snapshot = kv_snapshot_new(kv, &out->meta);
+    store_members_encode(kv_members(kv), &out->members);
+    log_info("sending the state at index %" PRIu64 ", revision %" PRId64, out->meta.index,
+             out->meta.revision);
+    return true;
+}
+
 void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
 {
     struct stored_snap_out *out;
@@ -78,11 +94,8 @@ void snap_out_begin(struct stored_transfer *transfer, uint64_t id)
     out->id = id;
     out->transfer = transfer;
     out->begun_ns = loop_clock_ns();
-    out->snapshot = kv_snapshot_new(kv_of(transfer), &out->meta);
-    store_members_encode(kv_members(kv_of(transfer)), &out->members);
     transfer->snap_out = out;
-    log_info("sending the state at index %" PRIu64 ", revision %" PRId64, out->meta.index,
-             out->meta.revision);
+    pin(out);
     stored_turn_request(transfer->args.turn);
 }
 
@@ -148,7 +161,7 @@ void snap_out_work(struct stored_transfer *transfer)
 {
     struct stored_snap_out *out = transfer->snap_out;
 
-    if (out == NULL || out->job_running || !stored_raftd_is_up(transfer->args.raftd) ||
+    if (out == NULL || out->job_running || !pin(out) || !stored_raftd_is_up(transfer->args.raftd) ||
         !transfer_prepare_view(transfer, kv_snapshot_view(out->snapshot)) ||
         !kv_snapshot_ready(out->snapshot))
         return; /* A turn follows when the engine has written. */

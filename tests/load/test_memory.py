@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import large
 from large import MIB, Growth, at_once, key
-from lib import Cluster, expect, pb, until, wire
+from lib import Cluster, error_of, expect, pb, until, wire
 
 KEYS = 100_000
 MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE
@@ -51,6 +51,38 @@ def test_sorted_reads_and_ranges_of_writes():
             compared = pool.submit(client.call, "KV/Txn", large.txn_of_compares(500), pb.TxnResponse)
             until("the txn is committed and not applied", lambda: has_unapplied_entries(client), 20, 0)
             expect("a read during its compares", client.get(key(0), serializable=True)[1] < compared.result().header.revision)
+
+
+def test_keys_of_a_large_lease():
+    with Cluster(1, large.FLAGS) as cluster:
+        member = cluster.start().members[0]
+        client = member.client()
+        lease, listing = 7, pb.LeaseTimeToLiveRequest(ID=7, keys=True)
+        client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=3600))
+        large.fill(client, KEYS // 2, lease)
+        client.put(key(5))
+        listed = client.call("Lease/LeaseTimeToLive", listing, pb.LeaseTimeToLiveResponse)
+        expect("the keys", listed.grantedTTL == 3600 and listed.keys == [key(n) for n in range(KEYS // 2) if n != 5])
+        with wire.Http2(wire.Endpoint("member", member.address), window=1024) as stalled:
+            long_keys = [pb.PutRequest(key=key(n) + bytes(50_000), lease=lease) for n in range(200)]
+            for first in range(0, 200, 20):
+                client.call("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in long_keys[first:first + 20]]))
+            with Growth(member) as growth:
+                streams = [stalled.start("/etcdserverpb.Lease/LeaseTimeToLive", listing.SerializeToString(), end=True) for _ in range(8)]
+                stalled.wait(lambda: all(stream.data for stream in streams))
+            within("unread listings", growth, 40)
+
+        # The rights to the keys' common prefix suffice only while all keys have it.
+        for method, *fields in [("UserAdd", "u", "p"), ("RoleAdd", "r"), ("UserGrantRole", "u", "r"),
+                                ("RoleGrantPermission", "r", wire.msg((1, 2), (2, large.PREFIX), (3, large.END)))]:
+            client.call(f"Auth/{method}", wire.msg(*enumerate(fields, 1)))
+        cluster.enable_auth()
+        root, user = member.client(), member.client(user=("u", "p"))
+        user.put(key(5), lease=lease)
+        root.put("k0", lease=lease)
+        expect("with a foreign key", error_of(user.put, key(5), lease=lease), "etcdserver: permission denied")
+        root.put("k0")
+        user.put(key(5), lease=lease)
 
 
 def test_writes_pass_a_large_deletion():

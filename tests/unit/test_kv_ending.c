@@ -7,8 +7,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/arena.h"
 #include "lib/util/prng.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
@@ -328,6 +331,51 @@ static void put_all_keys(struct pair *p)
     for (int i = 0; i < KEYS; i++)
         apply(p, PROTO_KIND_PUT,
               put_body(&(struct kv_put_request){.key = KEY(p->names[i]), .lease = 1}));
+}
+
+static void put_sorted_keys(const struct lease *l, struct buf *out)
+{
+    CLEANUP(freep) struct bytes *keys = lease_keys_sorted(&l->keys);
+
+    for (size_t i = 0; i < l->keys.count; i++)
+        pb_put_message(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__KEYS, keys[i]);
+}
+
+Test(kv_ending, a_lease_is_listed_as_it_was)
+{
+    size_t listed = 0;
+
+    for (uint64_t seed = 1; seed <= 24; seed++) {
+        CLEANUP(buf_fini) struct buf want = BUF_INIT;
+        CLEANUP(buf_fini) struct buf got = BUF_INIT;
+        const char *stray = (const char *[]){"k0", "k1", "a", "\xff"}[seed % 4];
+        struct kv_range *range;
+        struct pair p;
+        int r = 1;
+
+        pair_init(&p, seed);
+        put_all_keys(&p);
+        apply(&p, PROTO_KIND_PUT,
+              put_body(&(struct kv_put_request){.key = KEY(stray), .lease = 1}));
+        for (int i = below(&p, 40); i > 0; i--)
+            step(&p);
+        buf_append_bytes(&want, KEY("head"));
+        range = kv_range_of_lease(p.stepped.kv, lease_table_find(&p.stepped.kv->leases, 1),
+                                  buf_bytes(&want));
+        put_sorted_keys(lease_table_find(&p.plain.kv->leases, 1), &want);
+        for (; range != NULL && r == 1; r = kv_range_step(range, 30, &got))
+            for (int i = 0; i < 5; i++)
+                step(&p);
+        if (range != NULL) {
+            same(&want, &got);
+            cr_assert_eq(kv_range_total(range), got.len);
+            listed++;
+        }
+        kv_range_free(range);
+        compare_states(&p);
+        pair_fini(&p);
+    }
+    cr_assert_gt(listed, 8);
 }
 
 static void end_a_lease_with_all_keys(struct pair *p)

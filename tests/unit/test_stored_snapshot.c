@@ -9,6 +9,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "stored/apply/apply.h"
 #include "stored/transfer/transfer_internal.h"
 
 TestSuite(stored_snapshot, .init = side_setup, .fini = side_teardown, .timeout = 60);
@@ -67,6 +68,28 @@ Test(stored_snapshot, members_and_auth_of_each_received_state_are_announced)
         cr_assert_gt(two.auth_changed_count, auth, "round %d", round);
         until(two.members_count > members);
     }
+}
+
+Test(stored_snapshot, a_snapshot_waits_for_a_large_deletion)
+{
+    CLEANUP(buf_fini) struct buf payload = BUF_INIT;
+    CLEANUP(buf_fini) struct buf entry = BUF_INIT;
+    struct proto_snap_meta meta;
+    uint64_t index;
+
+    side_put_many(&one, 2500, 1);
+    index = one.next_index++;
+    proto_payload_encode(&payload, &(struct proto_payload){.kind = PROTO_KIND_DELETE_RANGE,
+                                                           .body = BYTES_LIT("\n\1m\22\1n")});
+    proto_entry_encode(
+        &entry, &(struct proto_entry){.index = index, .term = TERM, .data = buf_bytes(&payload)});
+    stored_apply_committed(one.s.apply, buf_bytes(&entry));
+    cr_assert(stored_apply_work(one.s.apply));
+    snap_out_begin(one.s.transfer, 77);
+    cr_assert(kv_is_ending(stored_state_kv(one.s.state)));
+    until(one.snap_last);
+    cr_assert_eq(proto_snap_meta_decode(buf_bytes(&one.snap_meta), &meta), 0);
+    cr_assert_eq(meta.index, index);
 }
 
 Test(stored_snapshot, a_snapshot_makes_an_equal_member)
