@@ -229,9 +229,19 @@ static void reply_with_proxies(struct forward_call *f, struct bytes range_respon
         attempts_fail(&f->attempts, 502, "httpproxy: the member's response is malformed");
 }
 
-static void reply(struct forward_call *f)
+static void reply_translated(struct forward_call *f, struct bytes message)
 {
     CLEANUP(buf_fini) struct buf translated = BUF_INIT;
+
+    buf_reserve(&translated, message.len);
+    if (!translate_response(f, message, &translated))
+        return;
+    drop_response(f); /* The reply makes another copy. */
+    server_call_reply(f->call, buf_bytes(&translated));
+}
+
+static void reply(struct forward_call *f)
+{
     struct bytes message = collected(f);
 
     if (f->response.len < GRPC_PREFIX_BYTES || grpc_frame_is_compressed(f->response.data) ||
@@ -241,8 +251,8 @@ static void reply(struct forward_call *f)
         reply_with_proxies(f, message);
     else if (f->response_shape == NULL)
         server_call_reply(f->call, message);
-    else if (translate_response(f, message, &translated))
-        server_call_reply(f->call, buf_bytes(&translated));
+    else
+        reply_translated(f, message);
 }
 
 /* ---- the end of an attempt; these functions return true if another one is to follow ---- */
