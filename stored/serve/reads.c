@@ -241,6 +241,7 @@ void stored_reads_cancel(struct stored_reads *reads, struct stored_gateway *gw, 
     if (read != NULL)
         stored_read_free(read);
     stored_times_cancel(reads->args.times, gw, &id);
+    stored_turn_request(reads->args.turn); /* A sort or a compaction may have waited for it. */
 }
 
 void stored_reads_ack(struct stored_reads *reads, struct stored_gateway *gw, uint64_t id,
@@ -268,6 +269,7 @@ void stored_reads_gateway_down(struct stored_reads *reads, struct stored_gateway
         pos--; /* Another read may have moved into this slot. */
     }
     stored_times_cancel(reads->args.times, gw, NULL);
+    stored_turn_request(reads->args.turn);
     assert(list_empty(&lane->blocked));
     assert(lane->waiting_bytes == 0);
 }

@@ -8,12 +8,15 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "lib/util/prng.h"
 #include "stored/auth_store/auth_tokens.h"
 #include "stored/auth/token_internal.h"
+#include "stored/kv/kv_internal.h"
 #include "stored/links/raftd_link.h"
 #include "stored/serve/reads_internal.h"
 #include "stored/times/times_internal.h"
@@ -306,6 +309,35 @@ Test(stored, a_large_answer_comes_in_parts_and_waits_for_acks)
     }
     cr_assert_eq(side_first_value(&one, id, &count).len, 1000); /* as of when it was asked */
     cr_assert_eq(count, 3000);
+}
+
+static const struct stored_read *read_of(uint64_t id)
+{
+    return hmap_get(&one.s.reads->lanes[0].by_id, id);
+}
+
+Test(stored, a_sort_goes_on_when_the_holder_of_its_memory_is_canceled)
+{
+    enum { KEYS = 1000, HOLDERS = 2 };
+    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+    uint64_t first = one.next_id, waiting = first + HOLDERS;
+
+    stored_state_kv(one.s.state)->sort_budget.bytes_max = 2 * KEYS * sizeof(struct kv_sort_item);
+    side_put_many(&one, KEYS, 4000);
+    pb_put_bytes(&request, PB_RANGE_REQUEST__KEY, BYTES_LIT("many/"));
+    pb_put_bytes(&request, PB_RANGE_REQUEST__RANGE_END, BYTES_LIT("many0"));
+    pb_put_u64(&request, PB_RANGE_REQUEST__SORT_ORDER, KV_SORT_DESCEND);
+    for (uint64_t id = first; id < waiting; id++) {
+        side_read(&one, id, PROTO_READ_RANGE, false, buf_bytes(&request));
+        until(read_of(id) != NULL && !stored_read_may_send(read_of(id)));
+    }
+    side_read(&one, waiting, PROTO_READ_RANGE, false, buf_bytes(&request));
+    until(read_of(waiting) != NULL);
+    side_settle();
+    ipc_link_send(one.gateway, PROTO_CANCEL, first, BYTES_EMPTY);
+    until(read_of(first) == NULL);
+    side_settle();
+    cr_assert_gt(read_of(waiting)->sent_bytes, 0);
 }
 
 Test(stored, status_says_what_there_is)
