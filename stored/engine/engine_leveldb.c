@@ -473,8 +473,7 @@ static void sync_done(void *arg)
     }
     e->disk_bytes = s->sizes.disk_bytes;
     e->is_reopen_due =
-        s->sizes.manifest_bytes > 2 * e->opened_manifest_bytes + e->args.manifest_bytes ||
-        should_be_large(e) != e->kv.is_large;
+        s->sizes.manifest_bytes > 2 * e->opened_manifest_bytes + e->args.manifest_bytes;
     e->measured_bytes = s->written_bytes;
     e->used_bytes = s->used_bytes;
     e->memory_bytes = s->memory_bytes;
@@ -982,13 +981,13 @@ static void reopen_if_due(struct engine_leveldb *e)
     CLEANUP(freep) char *error = NULL;
     int r;
 
-    if (!e->is_reopen_due || e->iter_count > 0 || e->sync != NULL || e->merge != NULL ||
-        e->jobs.running_count > 0 || has_failed(e))
+    if ((!e->is_reopen_due && should_be_large(e) == e->kv.is_large) || e->iter_count > 0 ||
+        e->sync != NULL || e->merge != NULL || e->jobs.running_count > 0 || has_failed(e))
         return;
     e->is_reopen_due = false;
     pthread_mutex_lock(&e->db_lock);
     leveldb_close(TAKE(e->db));
-    choose_size(e);
+    e->kv.is_large = should_be_large(e);
     r = open_db(e, e->written_sequence, &error);
     e->measured_bytes = e->written_bytes;
     pthread_mutex_unlock(&e->db_lock);

@@ -670,6 +670,27 @@ Test(engine, a_store_that_becomes_large_gets_large_tables)
     cr_assert(kve()->is_large);
 }
 
+/* Otherwise a store would be reopened at each peak of its files. */
+Test(engine, reopening_for_a_peak_of_the_files_is_not_in_vain)
+{
+    CLEANUP(freep) char *ballast = xasprintf("%s/ballast", dir);
+    CLEANUP(closep) int fd = open(ballast, O_WRONLY | O_CREAT, 0600);
+    struct engine_leveldb_args args = args_for(dir);
+    char *error = NULL;
+
+    engine_leveldb_close(engine);
+    args.large_bytes = 1500 << 10;
+    cr_assert_eq(engine_leveldb_open(&args, &engine, &error), 0, "%s", error);
+    write_random(1, 1 << 20);
+    cr_assert_eq(posix_fallocate(fd, 0, 1 << 20), 0);
+    engine_leveldb_sync(engine);
+    while (durable < 1)
+        loop_run_once(loop, 1000);
+    cr_assert_eq(unlink(ballast), 0);
+    write_random(2, 100);
+    cr_assert(kve()->is_large);
+}
+
 __typeof__(sync_file_range) __real_sync_file_range, __wrap_sync_file_range;
 
 static atomic_size_t table_pieces;
