@@ -224,10 +224,10 @@ static void send_lists(struct apiserver *a, uint64_t now)
 static void print_latency(const char *name, const struct histogram *h)
 {
     printf("\"%s\": {\"count\": %" PRIu64 ", \"p50_ms\": %.2f, \"p99_ms\": %.2f, "
-           "\"p999_ms\": %.2f, \"max_ms\": %.2f}, ",
+           "\"p999_ms\": %.2f, \"max_ms\": %.2f, \"over_50_ms\": %" PRIu64 "}, ",
            name, h->count, (double)histogram_quantile(h, 0.5) / 1e6,
            (double)histogram_quantile(h, 0.99) / 1e6, (double)histogram_quantile(h, 0.999) / 1e6,
-           (double)h->max_ns / 1e6);
+           (double)h->max_ns / 1e6, histogram_count_above(h, 50000000));
 }
 
 static void report(struct apiserver *a, uint64_t now)
@@ -295,8 +295,7 @@ static void on_tick(void *user)
     struct apiserver *a = user;
     uint64_t now = loop_clock_ns();
 
-    if (a->stage == UPDATING &&
-        now >= a->begin_ns + (a->report_count + 1) * a->options->interval_ns)
+    if (a->stage == UPDATING && now >= a->begin_ns + a->report_count * a->options->interval_ns)
         report(a, now);
     if (now - a->retried_ns >= RETRY_NS)
         retry(a, now);

@@ -57,3 +57,12 @@ uint64_t histogram_quantile(const struct histogram *h, double share)
     }
     return h->max_ns;
 }
+
+uint64_t histogram_count_above(const struct histogram *h, uint64_t ns)
+{
+    uint64_t count = 0;
+
+    for (size_t i = slot_of(ns) + 1; i < HISTOGRAM_SLOTS; i++)
+        count += h->slots[i];
+    return count;
+}

@@ -24,5 +24,6 @@ void histogram_add(struct histogram *h, uint64_t ns);
 void histogram_merge(struct histogram *h, const struct histogram *from);
 /* The latency that `share` (0..1) of all stay at or below; 0 when empty. */
 uint64_t histogram_quantile(const struct histogram *h, double share);
+uint64_t histogram_count_above(const struct histogram *h, uint64_t ns);
 
 #endif

@@ -24,8 +24,11 @@ import urllib.error
 from collections.abc import Callable, Iterator
 
 from comparison import Figures, load, print_head, print_row, program
-from servers import Cluster, Server, cpu_ns, disk_mb, free_ports, numbers, signal_all
+from control import Control, busy_s, quantile
+from servers import Cluster, Server, cpu_ns, disk_mb, free_ports, numbers, signal_all, tree
 from size import COUNT_ALL, wait_for_worst_moment
+
+Verdict = tuple[str, str, bool | None]  # target, result, and whether it is met; None: There is no target.
 
 
 @dataclasses.dataclass
@@ -44,9 +47,11 @@ PLANS = {"large": Plan(1, 0, 13_000, 3600, 300),
          "fast": Plan(1, 300, 100_000, 600, 30, watchers=0, page_rate=0),
          "cluster": Plan(3, 400, 13_000, 900, 300)}
 VALUE_SIZES = range(3200, 1599, -100)  # from 32 GB down to 16
+FILL_FLAGS = ["--checkpoint-entries", str(1 << 40)]  # The stop after the filling writes one.
 RECORD_BYTES = 60  # of key, revisions and framing
 BACKUP_AT, KILL_AT, REPAIR_AT = 1 / 60, 0.1, 0.2  # parts of the run
 FLAT = 1.1  # The peak of the last third may exceed that of the middle third by this factor.
+STEP, TRIALS_MAX = 0.8, 6  # fast: The next trial takes this part of the rate that was reached.
 
 
 def disk_bytes(plan: Plan, scenario: str, value_size: int) -> float:
@@ -83,10 +88,11 @@ def filled(args: argparse.Namespace, plan: Plan) -> Iterator[Cluster]:
     directory = args.dir or tempfile.mkdtemp(prefix="conclave-bench-", dir="/var/tmp")
     os.makedirs(directory, exist_ok=True)
     note = f"{directory}/filled.json"
+    is_filled = os.path.exists(note)
+    flags = ["--quota-backend-bytes", str(1 << 40), *args.flags.split()]
     cluster = Cluster(Server("Conclave", f"{args.conclave}/bin/conclave"), plan.members, directory,
-                      ["--quota-backend-bytes", str(1 << 40), *args.flags.split()])
+                      flags if is_filled else flags + FILL_FLAGS)
     try:
-        is_filled = os.path.exists(note)
         if is_filled:
             with open(note) as f:
                 keys, size, ports = json.load(f)
@@ -107,11 +113,15 @@ def filled(args: argparse.Namespace, plan: Plan) -> Iterator[Cluster]:
             with open(note, "w") as f:
                 json.dump([plan.keys, size, ports], f)
             cluster.stop(keep=True)  # The load then meets the same state as in a directory that is reused.
-            cluster = Cluster(cluster.server, plan.members, directory, cluster.extra)
+            cluster = Cluster(cluster.server, plan.members, directory, flags)
             cluster.start(ports)
         yield cluster
     finally:
         cluster.stop(keep=args.dir is not None)
+
+
+def has_missed(verdicts: list[Verdict]) -> bool:
+    return any(is_met is False for _, _, is_met in verdicts)
 
 
 class Run:
@@ -124,7 +134,9 @@ class Run:
         self.compactions: list[concurrent.futures.Future[bool]] = []
         self.compact_to = revision_of(cluster)
         self.cpu_ns: dict[int, int] = {}
-        self.verdicts: list[tuple[str, str, bool | None]] = []  # None: There is no target.
+        self.busy_s = 0.0
+        self.control = Control(cluster.directory)
+        self.verdicts: list[Verdict] = []
         flags = (f"{data_flags(plan)} --workload apiserver --rate {plan.rate} --watchers {plan.watchers} "
                  f"--page-rate {plan.page_rate} --range-limit 500 --connections 6 --streams 250 --json "
                  f"--interval {args.interval} --duration 1e6 --until-eof --seed {self.compact_to}")
@@ -137,6 +149,7 @@ class Run:
         if self.generator.poll() is None:
             os.killpg(self.generator.pid, signal.SIGKILL)
         self.pool.shutdown(wait=False)
+        self.control.close()
 
     def compact(self, revision: int) -> bool:
         for attempt in range(30):
@@ -154,8 +167,12 @@ class Run:
         members = [self.cluster.pids(i) for i in range(self.plan.members)]
         line["anon_mb"] = max(sum(dict(numbers(f"/proc/{pid}/status")).get("RssAnon", 0) for pid in pids)
                               for pids in members) * 1024 / 1e6
-        before, self.cpu_ns = self.cpu_ns, {pid: cpu_ns([pid]) for pids in members for pid in pids}
-        line["cpu"] = sum(ns - before.get(pid, ns) for pid, ns in self.cpu_ns.items()) / 1e9 / self.args.interval
+        before, self.cpu_ns = self.cpu_ns, {pid: cpu_ns([pid]) for pid in tree([os.getpid()])[1:]}
+        spent = {pid: max(ns - before.get(pid, 0), 0) / 1e9 for pid, ns in self.cpu_ns.items()}
+        busy_before, self.busy_s = self.busy_s, busy_s()
+        line["cpu"] = sum(spent.get(pid, 0) for pids in members for pid in pids) / self.args.interval
+        line["other_cpu"] = max(self.busy_s - busy_before - sum(spent.values()), 0) / self.args.interval
+        line["timer_ms"], line["disk_ms"] = self.control.timer.take(), self.control.disk.take()
         line["files_mb"] = line["in_use_mb"] = 0.0
         with contextlib.suppress(OSError, KeyError):  # The member is down or starting.
             status = self.cluster.call(0, "maintenance/status", {}, 2)
@@ -168,12 +185,16 @@ class Run:
         for text in self.generator.stdout:
             line: Figures = json.loads(text)
             self.sample(line)
+            if line["elapsed_s"] < self.args.interval / 2:  # The load begins.
+                continue
             self.lines.append(line)
             now = line["interval"]
             print(f"{line['elapsed_s']:5.0f} s {now['count'] / self.args.interval:7.0f}/s  p50 {now['p50_ms']:5.1f}  "
                   f"p99 {now['p99_ms']:6.1f}  p99.9 {now['p999_ms']:6.1f}  max {now['max_ms']:6.1f} ms  "
                   f"errors {line['errors']}  CPU {line['cpu']:.2f}  anonymous {line['anon_mb']:.0f}  "
-                  f"in use {line['in_use_mb']:.0f}  files {line['files_mb']:.0f} MB", flush=True)
+                  f"in use {line['in_use_mb']:.0f}  files {line['files_mb']:.0f} MB  |  "
+                  f"machine: other CPU {line['other_cpu']:.2f}  max of timer {quantile(line['timer_ms'], 1):.0f}, "
+                  f"of fsync {quantile(line['disk_ms'], 1):.0f} ms", flush=True)
             if line["elapsed_s"] >= (len(self.compactions) + 1) * self.plan.compact_every:
                 self.compactions.append(self.pool.submit(self.compact, self.compact_to))
                 self.compact_to = line["revision"]
@@ -186,6 +207,15 @@ class Run:
 
     def judge_below(self, name: str, value: float, bound: float, unit: str) -> None:
         self.judge(f"{name} below {bound:,g} {unit}", f"{value:,.1f}", value < bound)
+
+    def control_at(self, share: float) -> str:
+        timer, disk = (quantile([ms for x in self.lines for ms in x[key]], share) for key in ("timer_ms", "disk_ms"))
+        return f"timer {timer:,.1f}, fsync {disk:,.1f}"
+
+    def judge_latency(self, line: Figures, name: str, bound: float | None) -> None:
+        value = line["all"][name.replace(".", "") + "_ms"]
+        self.judge(name + (f" below {bound:g} ms" if bound else ", ms"),
+                   f"{value:,.1f} (control: {self.control_at(float(name[1:]) / 100)})", value < bound if bound else None)
 
     def judge_plan(self) -> None:
         """A run that was scaled down must not pass for the scenario."""
@@ -207,6 +237,9 @@ class Run:
         if self.plan.watchers:
             lag = max(0, *(x["all"]["count"] - x["events"] for x in self.lines)) / self.plan.rate
             self.judge(f"{self.plan.watchers:,} watchers", f"at most {lag:.1f} s behind", None)
+        others = [x["other_cpu"] for x in self.lines]
+        self.judge("cores used by the kernel's threads, other programs and the hypervisor",
+                   f"{sum(others) / len(others):.2f} on average, at most {max(others):.2f}", None)
         if self.plan.members == 1:
             self.judge("no errors", f"{line['errors']:,}", line["errors"] == 0)
 
@@ -254,9 +287,9 @@ def start(cluster: Cluster, member: int) -> float:
 def shrink_files(directory: str) -> None:
     """The disk may discard the blocks of a deleted file at once, and the WAL would wait for that."""
     for entry in os.scandir(directory):
-        for size in range(entry.stat().st_size, 0, -(4 << 20)):
+        for size in range(entry.stat().st_size, 0, -(512 << 10)):
             os.truncate(entry.path, size)
-            time.sleep(0.01)
+            time.sleep(0.002)
 
 
 def take_backup(run: Run) -> None:
@@ -280,8 +313,8 @@ def run_large(run: Run) -> None:
         take_backup(run)
     line = run.until(run.plan.seconds)
     run.judge_load(line)
-    run.judge_below("p99", line["all"]["p99_ms"], 20, "ms")
-    run.judge_below("p99.9", line["all"]["p999_ms"], 100, "ms")
+    run.judge_latency(line, "p99", 20)
+    run.judge_latency(line, "p99.9", 100)
     run.judge_below("anonymous memory", max(x["anon_mb"] for x in run.lines), 2000, "MB")
 
     def crash() -> float:
@@ -296,9 +329,17 @@ def run_large(run: Run) -> None:
 
 
 def run_fast(run: Run) -> None:
-    line = run.until(run.plan.seconds)
+    def is_over() -> bool:
+        """Also once so many updates were slow that the rest of the run cannot save the p99."""
+        line = run.lines[-1]
+        return bool(line["elapsed_s"] >= run.plan.seconds or
+                    line["all"]["over_50_ms"] > run.plan.rate * run.plan.seconds / 100 and not run.args.to_the_end)
+
+    line = run.until(done=is_over)
     run.judge_load(line)
-    run.judge_below("p99", line["all"]["p99_ms"], 50, "ms")
+    run.judge_latency(line, "p99", 50)
+    if line["elapsed_s"] < run.plan.seconds:
+        return
     third = max(len(run.lines) // 3, 1)
     for name, key in (("disk", "files_mb"), ("memory", "anon_mb")):
         middle, last = (max(x[key] for x in part or run.lines) for part in (run.lines[third:-third], run.lines[-third:]))
@@ -326,8 +367,37 @@ def run_cluster(run: Run) -> None:
     line = run.until(run.plan.seconds, repair.done)
     run.judge("the member is repaired", f"after {repair.result():.0f} s", os.path.isdir(f"{files}/db.corrupt"))
     run.judge_load(line)
-    run.judge("latencies", f"p99 {line['all']['p99_ms']:,.0f} ms, p99.9 {line['all']['p999_ms']:,.0f} ms, "
-              f"{line['errors']:,} repeated requests", None)
+    run.judge_latency(line, "p99", None)
+    run.judge_latency(line, "p99.9", None)
+    run.judge("repeated requests", f"{line['errors']:,}", None)
+
+
+def run_scenario(args: argparse.Namespace, plan: Plan, cluster: Cluster, is_first: bool = True) -> Run:
+    with contextlib.closing(Run(args, plan, cluster)) as run:
+        if is_first:
+            run.judge_plan()
+        try:
+            {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
+            run.finish()
+        except BaseException as error:
+            run.judge("the run reaches its end", type(error).__name__, False)
+            raise
+        finally:
+            run.print_verdicts()
+        return run
+
+
+def find_rate(run: Run) -> None:
+    """Repeats a run that has missed a target, at ever lower rates."""
+    for _ in range(TRIALS_MAX):
+        reached = min(run.lines[-1]["all"]["count"] / run.lines[-1]["elapsed_s"], run.plan.rate)
+        plan = dataclasses.replace(run.plan, rate=int(float(f"{STEP * reached:.2g}")))
+        print(f"\ntrying {plan.rate:,} updates a second", flush=True)
+        run = run_scenario(run.args, plan, run.cluster, is_first=False)
+        if not has_missed(run.verdicts):
+            print(f"\nThe highest rate that held is {plan.rate:,} updates a second.")
+            return
+    print("\nNo rate has held.")
 
 
 def main() -> None:
@@ -343,22 +413,17 @@ def main() -> None:
     parser.add_argument("--prev-kv", action="store_true", help="the watchers get previous values")
     parser.add_argument("--no-backup", action="store_true", help="for a short run of large")
     parser.add_argument("--kill-at-once", action="store_true", help="large: do not wait for the worst moment")
+    parser.add_argument("--to-the-end", action="store_true", help="fast: keep the rate, also if it does not hold")
     parser.add_argument("--flags", default="", help="more flags for the members")
     args = parser.parse_args()
     plan = dataclasses.replace(PLANS[args.scenario],
                                **{name: value for name, _ in overrides if (value := getattr(args, name)) is not None})
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    with filled(args, plan) as cluster, contextlib.closing(Run(args, plan, cluster)) as run:
-        run.judge_plan()
-        try:
-            {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
-            run.finish()
-        except BaseException as error:
-            run.judge("the run reaches its end", type(error).__name__, False)
-            raise
-        finally:
-            run.print_verdicts()
-        sys.exit(any(is_met is False for _, _, is_met in run.verdicts))
+    with filled(args, plan) as cluster:
+        run = run_scenario(args, plan, cluster)
+        if args.scenario == "fast" and has_missed(run.verdicts[1:]) and not args.to_the_end:
+            find_rate(run)
+        sys.exit(has_missed(run.verdicts))
 
 
 if __name__ == "__main__":
