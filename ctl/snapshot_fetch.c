@@ -12,6 +12,7 @@
 #include "lib/client/v2_http.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
+#include "lib/util/gentle_io.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
 
@@ -19,12 +20,14 @@ enum {
     /* Synced as it comes: a gigabyte synced at the end would keep the log of a member on the same
      * disk waiting for as long as a quarter of a second. */
     SYNC_BYTES = 4 << 20,
+    /* A busy member sends slowly, and its log would notice even that much. */
+    WRITE_BACK_NS = 15000000,
 };
 
 struct saving {
     const struct snapshot_target *target;
     bool lacks_room;
-    uint64_t bytes, synced_bytes;
+    uint64_t bytes, synced_bytes, written_back_ns;
     int error; /* of writing */
     char *version;
     bool done;
@@ -40,11 +43,19 @@ static bool is_sync_failure(int r)
 
 static void sync_some(struct saving *s)
 {
-    if (s->error != 0 || s->bytes - s->synced_bytes < SYNC_BYTES)
+    bool is_due = s->bytes - s->synced_bytes >= SYNC_BYTES;
+
+    if (s->error != 0 || (!is_due && loop_clock_ns() - s->written_back_ns < WRITE_BACK_NS))
         return;
-    if (is_sync_failure(fdatasync(s->target->fd)))
-        s->error = errno;
-    s->synced_bytes = s->bytes;
+    if (is_due) {
+        s->error = is_sync_failure(fdatasync(s->target->fd)) ? errno : 0;
+        s->synced_bytes = s->bytes;
+    } else {
+        int r = gentle_write_back_piece(s->target->fd, 0, 0);
+
+        s->error = r == -ESPIPE ? 0 : -r;
+    }
+    s->written_back_ns = loop_clock_ns();
 }
 
 static void check_room(struct saving *s, size_t bytes)

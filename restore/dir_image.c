@@ -74,7 +74,7 @@ static int open_file(struct dir_image *image, size_t position, int dir_fd, const
     f->fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (f->fd < 0 || fstat(f->fd, &f->st) != 0)
         return errno == ENOENT ? -EAGAIN : -errno;
-    /* The daemons shrink a checkpoint or a segment that they remove, unless it is locked. */
+    /* The daemons shrink a file that they remove, unless it is locked. */
     if (!matches("LOCK", name))
         (void)flock(f->fd, LOCK_SH | LOCK_NB);
     if (!matches(DATA_SYNCED, name) || !S_ISREG(f->st.st_mode))

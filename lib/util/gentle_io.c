@@ -9,27 +9,22 @@
 
 enum { WRITE_BYTES = 128 << 10, SHRINK_BYTES = 512 << 10, SHRINK_PAUSE_US = 500 };
 enum { HURRIED_SHRINK_BYTES = 4 << 20 }; /* about two milliseconds of discarding */
-enum { HURRIED_WRITE_BYTES = 1 << 20 };  /* and of writing */
 
-static int write_back(int fd, uint64_t offset, uint64_t len, unsigned int piece_bytes)
+int gentle_write_back_piece(int fd, uint64_t offset, uint64_t len)
 {
-    for (uint64_t done = 0; done < len; done += piece_bytes) {
-        if (sync_file_range(fd, (off_t)(offset + done), piece_bytes,
-                            SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER) != 0)
-            /* Some sandboxes lack the call or forbid it. */
-            return errno == ENOSYS || errno == EPERM ? 0 : -errno;
-    }
-    return 0;
+    if (sync_file_range(fd, (off_t)offset, (off_t)len,
+                        SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER) == 0)
+        return 0;
+    return errno == ENOSYS || errno == EPERM ? 0 : -errno; /* Some sandboxes lack or forbid it. */
 }
 
 int gentle_write_back(int fd, uint64_t offset, uint64_t len)
 {
-    return write_back(fd, offset, len, WRITE_BYTES);
-}
+    int r = 0;
 
-int gentle_write_back_hurried(int fd, uint64_t len)
-{
-    return write_back(fd, 0, len, HURRIED_WRITE_BYTES);
+    for (uint64_t done = 0; done < len && r == 0; done += WRITE_BYTES)
+        r = gentle_write_back_piece(fd, offset + done, WRITE_BYTES);
+    return r;
 }
 
 static bool has_reader(int fd)

@@ -13,8 +13,8 @@
 /* Writes the dirty pages of a range to the device, which leaves little to the next fdatasync.
  * Returns 0 or a negative errno, which that fdatasync would not report again. */
 int gentle_write_back(int fd, uint64_t offset, uint64_t len);
-/* The same for the start of a file, in larger pieces. */
-int gentle_write_back_hurried(int fd, uint64_t len);
+/* The same in one piece; a length of 0 reaches to the end. */
+int gentle_write_back_piece(int fd, uint64_t offset, uint64_t len);
 /* Closes a file that is open for writing; -1 is fine. If the file has no name any more, it first
  * shrinks in steps, because a file system may discard all its blocks at once. A hurried call takes
  * larger steps. A file on which a reader holds a flock stays whole. */

@@ -24,6 +24,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
+#include <unistd.h>
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
@@ -47,9 +48,13 @@ enum {
     LARGE_TABLE_BYTES = 8 << 20,
     LARGE_BLOCK_BYTES = 8 << 10,
     LARGE_QUEUED_BYTES_MAX = 32 << 20,
+    HURRIED_BYTES = ENGINE_QUEUED_BYTES_MAX / 2,
     MERGE_STEP_BYTES = 64 << 20,   /* exists twice while it is merged, and closing waits for it */
     THROTTLED_BYTES_MAX = 4 << 20, /* of one write; a longer pause would look like a stall */
     MERGE_KEY_BYTES = 32,          /* of the keys at which a large range is split */
+    LEVEL1_MIB = 10,               /* LevelDB's own goal */
+    DRAIN_MS_MAX = 3000,
+    DRAIN_POLL_MS = 10,
 };
 
 struct engine_batch {
@@ -131,7 +136,10 @@ struct engine_leveldb {
     uint64_t written_sequence, written_bytes;
     struct metrics_histogram writes;
     unsigned int level0_files;
+    bool is_hurried;
 };
+
+static atomic_int hurried_count; /* of engines; global, because engine_hooks.c has no context */
 
 /* The linker calls this in place of leveldb::crc32c::Extend (configure.ac). Debian builds that one
  * without the CPU's instruction, and then it is the largest cost of a large value. */
@@ -212,6 +220,21 @@ static void fail_with(struct engine_leveldb *e, const char *doing, char *leveldb
 
     leveldb_free(leveldb_text);
     fail(e, is_corrupt, text);
+}
+
+/* Under the lock. */
+static void update_hurried(struct engine_leveldb *e)
+{
+    bool is_hurried = e->queued_bytes > HURRIED_BYTES || e->throttle_us_per_mib > 0 || e->stopping;
+
+    if (is_hurried != e->is_hurried)
+        hurried_count += is_hurried ? 1 : -1;
+    e->is_hurried = is_hurried;
+}
+
+bool engine_leveldb_is_hurried(void)
+{
+    return hurried_count > 0;
 }
 
 /* ---- the writer thread ---- */
@@ -344,6 +367,7 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
     e->written_sequence = sequence;
     e->written_bytes += bytes;
     e->queued_bytes -= bytes;
+    update_hurried(e);
     if (sequence >= e->large_sequence)
         e->large_bytes = 0;
     metrics_histogram_add(&e->writes, took);
@@ -370,6 +394,7 @@ void engine_leveldb_throttle(struct engine_leveldb *e, uint64_t us_per_mib)
 {
     pthread_mutex_lock(&e->lock);
     e->throttle_us_per_mib = us_per_mib;
+    update_hurried(e);
     pthread_mutex_unlock(&e->lock);
 }
 
@@ -566,6 +591,28 @@ static void find_step_end(leveldb_t *db, struct bytes from, struct bytes to,
     }
 }
 
+static unsigned int level1_mib(leveldb_t *db)
+{
+    char *text = leveldb_property_value(db, "leveldb.stats");
+    const char *row = text != NULL ? strstr(text, "\n  1 ") : NULL;
+    char *after_files = NULL;
+    unsigned long mib = 0;
+
+    if (row != NULL && strtoul(row + strlen("\n  1 "), &after_files, 10) > 0)
+        mib = strtoul(after_files, NULL, 10);
+    leveldb_free(text);
+    return (unsigned int)mib;
+}
+
+/* A new table that has a delete or metadata spans all keys, so a merge rewrites all of level 1 with it.
+ * LevelDB moves most of that level down for free, but not while merges follow each other. */
+static void let_level1_drain(struct engine_leveldb *e)
+{
+    for (int ms = 0; ms < DRAIN_MS_MAX && level1_mib(e->db) > LEVEL1_MIB && !is_stopping(e);
+         ms += DRAIN_POLL_MS)
+        usleep(DRAIN_POLL_MS * 1000);
+}
+
 static void merge_range(struct engine_leveldb *e, struct bytes from, struct bytes to)
 {
     uint8_t ends[2][MERGE_KEY_BYTES];
@@ -573,6 +620,8 @@ static void merge_range(struct engine_leveldb *e, struct bytes from, struct byte
     for (size_t step = 0; !is_stopping(e); step++) {
         struct bytes end = to;
 
+        if (e->kv.is_large)
+            let_level1_drain(e);
         if (range_bytes(e->db, from, to) > MERGE_STEP_BYTES) {
             find_step_end(e->db, from, to, ends[step % 2]);
             if (bytes_cmp(bytes_of(ends[step % 2], MERGE_KEY_BYTES), from) > 0)
@@ -735,6 +784,7 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
                               e->queued_bytes + b->ops.len >= GATHER_ENOUGH_BYTES);
     e->writer_idle = false;
     e->queued_bytes += b->ops.len;
+    update_hurried(e);
     if (e->large_bytes == 0 && b->ops.len > ENGINE_QUEUED_BYTES_MAX / 2) {
         e->large_sequence = sequence;
         e->large_bytes = b->ops.len;
@@ -1091,6 +1141,7 @@ void engine_leveldb_close(struct engine_leveldb *e)
     engine_jobs_finish(&e->jobs);
     pthread_mutex_lock(&e->lock);
     e->stopping = true;
+    update_hurried(e);
     pthread_cond_signal(&e->queue_grew);
     while (e->sync_in_worker || e->merge_in_worker)
         pthread_cond_wait(&e->sync_ended, &e->lock);
@@ -1107,6 +1158,7 @@ void engine_leveldb_close(struct engine_leveldb *e)
     free_queue(e->queue_head);
     if (e->db != NULL)
         leveldb_close(e->db);
+    hurried_count--;
     loop_timer_free(e->sync_timer);
     loop_wake_free(e->written_wake);
     leveldb_writebatch_destroy(e->write_batch);

@@ -112,6 +112,8 @@ void engine_leveldb_get_stats(const struct engine_leveldb *e, struct engine_leve
 bool engine_leveldb_is_full(const struct engine_leveldb *e);
 /* The same for writes that can wait, at an eighth of the limit. */
 bool engine_leveldb_is_behind(const struct engine_leveldb *e);
+/* Whether writes wait for LevelDB's background work, in any engine of the process. Any thread. */
+bool engine_leveldb_is_hurried(void);
 
 /* The engine as the keyspace sees it (kv_engine.h); lives as long as the engine. */
 struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e);

@@ -438,8 +438,13 @@ int engine_verify_open(const char *dir, struct engine_tables *ret, char **ret_er
 int engine_verify_table(const char *dir, struct engine_file_size table, char **ret_error)
 {
     CLEANUP(check_fini) struct check c = {.dir = dir, .is_open = true};
+    struct name name = name_of("", table.number, ".ldb");
+    struct stat st;
+    int r = check_table(&c, table, true);
 
-    return finish(&c, check_table(&c, table, true), ret_error);
+    if (r == -EBADMSG && stat_file(&c, name.text, &st) == -ENOENT) /* A deleted table shrinks. */
+        r = check_missing(&c, name, table.number, false);
+    return finish(&c, r, ret_error);
 }
 
 int engine_read_current(const char *dir, uint64_t *ret_number, char **ret_error)

@@ -726,6 +726,38 @@ Test(engine, a_large_table_is_written_back_in_pieces_whose_failure_is_fatal)
         loop_run_once(loop, 10);
 }
 
+static int open_large_table(void)
+{
+    CLEANUP(freep) char *pattern = xasprintf("%s/*.ldb", dir);
+    glob_t files;
+    int fd;
+
+    cr_assert_eq(glob(pattern, 0, NULL, &files), 0);
+    cr_assert_eq(files.gl_pathc, 1);
+    fd = open(files.gl_pathv[0], O_RDONLY);
+    globfree(&files);
+    return fd;
+}
+
+Test(engine, a_large_table_shrinks_after_it_is_deleted, .timeout = 30)
+{
+    CLEANUP(closep) int fd = -1;
+    struct buf batch = BUF_INIT;
+    struct stat st;
+
+    write_random(1, 5 << 20);
+    merge(0, 0, UINT64_MAX);
+    fd = open_large_table();
+    cr_assert(fstat(fd, &st) == 0 && st.st_size > 5 << 20);
+    kv_batch_delete(&batch, key_of((uint8_t[8]){0}, 1));
+    kve()->ops->write(kve(), 2, &batch);
+    wait_written(2);
+    merge(0, 2, 0);
+    while (fstat(fd, &st) == 0 && st.st_size > 4 << 20)
+        usleep(1000);
+    cr_assert_eq(st.st_nlink, 0);
+}
+
 /* ---- corruption of a closed directory ---- */
 
 static struct buf read_whole(const char *path)
