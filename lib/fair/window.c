@@ -89,7 +89,7 @@ static void update_base(struct window *w)
 
     if (p->least_ns < w->base_ns)
         w->base_ns = p->least_ns;
-    else if (p->is_common && w->is_blameless && w->size == w->floor)
+    else if (p->is_common && w->is_blameless && (w->size == w->floor || w->count < FEW_REQUESTS))
         w->base_ns = MAX(w->base_ns, MIN(p->least_ns, w->probed_ns));
     else if (p->is_common)
         w->base_ns += MIN(p->least_ns - w->base_ns, w->base_ns) / 8;
@@ -121,6 +121,7 @@ static void end_probe(struct window *w, uint64_t now_ns)
     if (w->is_blameless) {
         /* Many requests took no longer than a few, so they are light: a stall has misled a probe. */
         if (p->is_common && p->timed == FEW_REQUESTS &&
+            (w->shared_until_ns == 0 || w->size == w->floor) &&
             4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns) {
             w->is_blameless = w->size >= full_floor(w); /* The larger size has not been probed. */
             restore_floor(w);

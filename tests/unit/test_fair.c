@@ -427,41 +427,47 @@ static struct world random_world(struct prng *p)
     return w;
 }
 
+static void check_world(uint64_t seed)
+{
+    struct prng p;
+    struct world w;
+    struct run with, alone, without;
+    uint64_t light_ns_max, from_ns, served_min;
+
+    prng_init(&p, seed);
+    w = random_world(&p);
+    light_ns_max = MAX(50 * MS, 5 * (w.fsync_ns + w.delay_ns + w.work_ns));
+    /* Each window rounds up to whole requests, and its reserve takes them for light. */
+    if (w.members > 1 || w.bytes <= 100)
+        light_ns_max += light_ns_max / 2;
+    /* A change of the base takes two common probes, and a stall can mislead one. */
+    from_ns = w.first_fsync_ns != w.fsync_ns || (w.stall_at_ns != 0 && w.bytes <= 100) ? 10 * SECOND
+                                                                                       : 3 * SECOND;
+    with = simulate(&w, true, from_ns, from_ns + 5 * SECOND, light_ns_max);
+    alone = simulate(&w, true, from_ns, from_ns + 5 * SECOND, 0);
+    without = simulate(&w, false, from_ns, from_ns + 5 * SECOND, 0);
+    /* Next to the light client, large requests go one at a time. */
+    served_min = w.bytes < 1 << 20 ? without.served * 95 / 100
+                                   : 5 * SECOND / (2 * w.fsync_ns + w.delay_ns + 2 * w.work_ns);
+    cr_expect(alone.served >= without.served * 95 / 100 && with.served >= served_min &&
+                  with.light_count > 0 && with.light_late <= with.light_count / 50,
+              "seed %" PRIu64 ": %" PRIu64 ", or alone %" PRIu64 ", of %" PRIu64 " served, %" PRIu64
+              " of %" PRIu64 " light requests late; members %" PRIu64 ", connections %" PRIu64
+              ", work %" PRIu64 " us, fsync %" PRIu64 " then %" PRIu64 " us, delay %" PRIu64
+              " us, stall at %" PRIu64 " ms",
+              seed, with.served, alone.served, without.served, with.light_late, with.light_count,
+              w.members, w.connections, w.work_ns / US, w.first_fsync_ns / US, w.fsync_ns / US,
+              w.delay_ns / US, w.stall_at_ns / MS);
+}
+
 Test(fair, a_lone_flood_keeps_its_rate_and_a_light_client_its_latency, .timeout = 3600)
 {
     FOR_SEEDS(seed, 12)
     {
-        struct prng p;
-        struct world w;
-        struct run with, alone, without;
-        uint64_t light_ns_max, from_ns, served_min;
-
-        prng_init(&p, seed);
-        w = random_world(&p);
-        light_ns_max = MAX(50 * MS, 5 * (w.fsync_ns + w.delay_ns + w.work_ns));
-        /* Each window rounds up to whole requests, and its reserve takes them for light. */
-        if (w.members > 1 || w.bytes <= 100)
-            light_ns_max += light_ns_max / 2;
-        /* A change of the base takes two common probes, and a stall can mislead one. */
-        from_ns = w.first_fsync_ns != w.fsync_ns || (w.stall_at_ns != 0 && w.bytes <= 100)
-                      ? 10 * SECOND
-                      : 3 * SECOND;
-        with = simulate(&w, true, from_ns, from_ns + 5 * SECOND, light_ns_max);
-        alone = simulate(&w, true, from_ns, from_ns + 5 * SECOND, 0);
-        without = simulate(&w, false, from_ns, from_ns + 5 * SECOND, 0);
-        /* Next to the light client, large requests go one at a time. */
-        served_min = w.bytes < 1 << 20 ? without.served * 95 / 100
-                                       : 5 * SECOND / (2 * w.fsync_ns + w.delay_ns + 2 * w.work_ns);
-        cr_expect(alone.served >= without.served * 95 / 100 && with.served >= served_min &&
-                      with.light_count > 0 && with.light_late <= with.light_count / 50,
-                  "seed %" PRIu64 ": %" PRIu64 ", or alone %" PRIu64 ", of %" PRIu64
-                  " served, %" PRIu64 " of %" PRIu64 " light requests late; members %" PRIu64
-                  ", connections %" PRIu64 ", work %" PRIu64 " us, fsync %" PRIu64 " then %" PRIu64
-                  " us, delay %" PRIu64 " us, stall at %" PRIu64 " ms",
-                  seed, with.served, alone.served, without.served, with.light_late,
-                  with.light_count, w.members, w.connections, w.work_ns / US, w.first_fsync_ns / US,
-                  w.fsync_ns / US, w.delay_ns / US, w.stall_at_ns / MS);
+        check_world(seed);
     }
+    check_world(103); /* With a slow disk, heavy requests can pass for light ones in a probe. */
+    check_world(234); /* The disk slows down to just below the target. */
 }
 
 Test(fair, a_noisy_host_does_not_squeeze_a_lone_client)
