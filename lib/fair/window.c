@@ -38,12 +38,6 @@ static uint64_t full_floor(const struct window *w)
     return w->shared_until_ns != 0 ? w->initial / SHARED_PARTS + 1 : w->initial;
 }
 
-void window_note_light_client(struct window *w, uint64_t now_ns)
-{
-    w->shared_until_ns = now_ns + FORGET_NS;
-    w->floor = MIN(w->floor, full_floor(w));
-}
-
 uint64_t window_limit(const struct window *w)
 {
     return w->probe.number != 0 ? w->probe.limit : w->size;
@@ -198,6 +192,16 @@ static void consider_probe(struct window *w, const struct window_result *r, uint
 
 /* ---- requests ---- */
 
+void window_note_light_client(struct window *w, uint64_t now_ns)
+{
+    /* A base that no probe has checked may include the flood's own queue. */
+    if (w->shared_until_ns == 0 && w->probed_ns == 0 && w->probe.number == 0 &&
+        w->base_ns > WINDOW_SLACK_NS)
+        start_probe(w, w->used, now_ns);
+    w->shared_until_ns = now_ns + FORGET_NS;
+    w->floor = MIN(w->floor, full_floor(w));
+}
+
 bool window_has_room(struct window *w, uint64_t now_ns)
 {
     if (w->shared_until_ns != 0 && now_ns >= w->shared_until_ns) {
@@ -263,7 +267,7 @@ static void note_served(struct window *w, uint64_t cost, uint64_t now_ns)
  * A longer base is mostly the disk's or the link's delay. */
 static bool must_go_alone(const struct window *w, uint64_t cost)
 {
-    return w->shared_until_ns != 0 && cost > full_floor(w) && w->base_ns < 2 * WINDOW_SLACK_NS;
+    return w->shared_until_ns != 0 && cost > full_floor(w) && w->base_ns < 3 * WINDOW_SLACK_NS;
 }
 
 /* Over one round trip this multiplies the size by the ratio of the target to the latency. */

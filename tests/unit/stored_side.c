@@ -202,6 +202,7 @@ static void gateway_on_frame(void *user, const struct ipc_frame *f)
     struct proto_result m;
 
     d->auth_changed_count += f->type == PROTO_AUTH_CHANGED;
+    d->others_write_count += f->type == PROTO_OTHERS_WRITE;
     if (f->type == PROTO_AUTH_CHANGED || f->type == PROTO_WATCH_CREATED ||
         f->type == PROTO_SERVICE || f->type == PROTO_OTHERS_WRITE)
         return;

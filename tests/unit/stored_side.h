@@ -67,7 +67,7 @@ struct side {
     /* as gatewayd */
     struct ipc_link *gateway;
     bool gateway_up;
-    unsigned int auth_changed_count;
+    unsigned int auth_changed_count, others_write_count;
     struct answer answers[ANSWERS_MAX];
     size_t answer_count;
     uint64_t next_id;

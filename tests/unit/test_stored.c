@@ -600,6 +600,25 @@ Test(stored, the_leader_survives_garbled_marks)
     cr_assert(accepted > 500 && accepted < 4500, "%d", accepted);
 }
 
+/* `own` puts of this member's clients for each of another member's. */
+static void write_mixed(struct side *d, unsigned int own)
+{
+    for (unsigned int i = 0; i < own; i++)
+        side_put(d, "own", "value");
+    side_put_many(d, 1, 5);
+    side_expect_value(d, side_get(d, "many/00000000", false), "vvvvv");
+    side_forget_answers(d);
+}
+
+Test(stored, gatewayd_hears_of_the_light_writers_of_other_members_only)
+{
+    for (uint64_t end_ns = loop_clock_ns() + 300000000; loop_clock_ns() < end_ns;)
+        write_mixed(&one, 1);
+    cr_assert_eq(one.others_write_count, 0);
+    while (one.others_write_count == 0)
+        write_mixed(&one, 20);
+}
+
 /* ---- tokens ---- */
 
 static void send_token_page(struct token_service *s, uint64_t member_id, bool is_last)
