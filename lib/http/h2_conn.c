@@ -460,8 +460,7 @@ static void put_settings(struct h2 *h2)
     h2_store_setting(settings[3], NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, limits->streams_max);
     h2_put_frame(h2_control(h2), NGHTTP2_SETTINGS, 0, 0,
                  bytes_of(settings, count * H2_SETTING_BYTES));
-    h2_put_number(&h2->control, NGHTTP2_WINDOW_UPDATE, 0,
-                  HTTP_CONN_WINDOW_BYTES - NGHTTP2_INITIAL_WINDOW_SIZE);
+    h2_start_conn_window(h2);
 }
 
 static int h2_start(struct http_conn *conn)

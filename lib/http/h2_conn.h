@@ -29,7 +29,14 @@ struct h2 {
     int64_t send_window, stream_send_window; /* of the connection; of a new stream */
     uint32_t frame_bytes;                    /* of the DATA that we send */
     uint32_t stream_recv_window;             /* as last announced */
-    uint32_t received;                       /* and not yet returned to the connection's window */
+
+    struct {
+        uint32_t size;
+        uint32_t received;        /* and not yet returned */
+        uint32_t burst;           /* received since burst_ms */
+        uint64_t burst_ms, total; /* the latter at this size */
+        uint64_t settings_ms;     /* when our first SETTINGS were made; 0: acknowledged */
+    } window;                     /* the connection's, for receiving */
 
     uint64_t data_ms;   /* when DATA was last sent, or began to wait */
     uint64_t resets_ms; /* when the period of `resets` began */
@@ -59,6 +66,7 @@ void h2_schedule(struct h2 *h2, struct http_req *req); /* it has something to se
 
 /* h2_conn_input.c */
 int h2_input(struct http_conn *conn, const uint8_t *data, size_t len);
+void h2_start_conn_window(struct h2 *h2);
 void h2_open_window(struct http_req *req); /* as far as its body may arrive */
 void h2_announce_window(struct http_conn *conn);
 

@@ -5,6 +5,10 @@
  * The connection's window is returned at once, so bodies that wait (http_intake.c) hold back nothing
  * else. Windows are not enforced: a client that ignores them meets buffered_bytes_max.
  *
+ * A sender's TCP overshoots a slow link, and keep-alives and heartbeats then wait in its queue too. So
+ * the window of a nearby client starts small, and doubles whenever all of it arrives quickly. A distant
+ * client would pay for that in round trips, and gets the whole window once its distance is known.
+ *
  * Keepalive enforcement follows what grpc servers do, so that the settings mean what etcd's mean:
  * a ping sooner than ping_ms_min after the last one (two hours while no stream is open) is a
  * strike, too many strikes are GOAWAY ENHANCE_YOUR_CALM "too_many_pings". Sending headers or data
@@ -22,6 +26,9 @@ enum {
     RESET_PERIOD_S = 10,
     BLOCKED_MS = 1000, /* without a DATA frame; then the connection counts as blocked */
     ACKS_MAX = 1000,   /* for a client that sends pings or settings and does not read */
+    BURST_MS = 20,
+    DISTANT_MS = BURST_MS / 2, /* of a round trip */
+    SLOW_WINDOWS_MAX = 64, /* then it doubles anyway, because the route may have become longer */
 };
 
 static struct http_req *find_stream(const struct h2 *h2, uint32_t id)
@@ -32,6 +39,52 @@ static struct http_req *find_stream(const struct h2 *h2, uint32_t id)
 }
 
 /* ---- windows ---- */
+
+static void return_conn_window(struct h2 *h2, uint32_t size)
+{
+    h2_put_number(h2_control(h2), NGHTTP2_WINDOW_UPDATE, 0,
+                  h2->window.received + size - h2->window.size);
+    if (size != h2->window.size)
+        h2->window.total = h2->window.burst = 0;
+    h2->window.size = size;
+    h2->window.received = 0;
+}
+
+void h2_start_conn_window(struct h2 *h2)
+{
+    h2->window.size = NGHTTP2_INITIAL_WINDOW_SIZE;
+    h2->window.settings_ms = h2->conn->read_ms;
+    if (h2->conn->is_local)
+        return_conn_window(h2, HTTP_CONN_WINDOW_BYTES);
+}
+
+static void on_settings_acknowledged(struct h2 *h2)
+{
+    if (h2->window.settings_ms != 0 && h2->conn->read_ms >= h2->window.settings_ms + DISTANT_MS &&
+        h2->window.size < HTTP_CONN_WINDOW_BYTES)
+        return_conn_window(h2, HTTP_CONN_WINDOW_BYTES);
+    h2->window.settings_ms = 0;
+    if (h2->last_id == 0)
+        h2->conn->awaited_settings = true;
+}
+
+static void use_conn_window(struct h2 *h2, uint32_t bytes)
+{
+    uint32_t size = h2->window.size;
+
+    if (h2->conn->read_ms >= h2->window.burst_ms + BURST_MS) {
+        h2->window.burst_ms = h2->conn->read_ms;
+        h2->window.burst = 0;
+    }
+    h2->window.received += bytes;
+    h2->window.burst += bytes;
+    h2->window.total += bytes;
+    if (size < HTTP_CONN_WINDOW_BYTES &&
+        (h2->window.burst >= size || h2->window.total / SLOW_WINDOWS_MAX >= size))
+        return_conn_window(h2, MIN(2 * size, (uint32_t)HTTP_CONN_WINDOW_BYTES));
+    else if (h2->window.received >= size / 4)
+        return_conn_window(h2, size);
+}
 
 void h2_open_window(struct http_req *req)
 {
@@ -220,11 +273,7 @@ static uint32_t on_data(struct h2 *h2, const struct h2_frame *f)
     struct http_req *req = find_stream(h2, f->id);
     bool ends = (f->flags & NGHTTP2_FLAG_END_STREAM) != 0;
 
-    h2->received += f->window_bytes;
-    if (h2->received >= HTTP_CONN_WINDOW_BYTES / 4) {
-        h2_put_number(h2_control(h2), NGHTTP2_WINDOW_UPDATE, 0, h2->received);
-        h2->received = 0;
-    }
+    use_conn_window(h2, f->window_bytes);
     if (req == NULL)
         return 0;
     if (req->body_complete)
@@ -332,8 +381,7 @@ static uint32_t on_settings(struct h2 *h2, const struct h2_frame *f)
     uint32_t error = 0;
 
     if ((f->flags & NGHTTP2_FLAG_ACK) != 0) {
-        if (h2->last_id == 0)
-            h2->conn->awaited_settings = true;
+        on_settings_acknowledged(h2);
         return 0;
     }
     for (size_t at = 0; at < f->payload.len && error == 0; at += H2_SETTING_BYTES) {

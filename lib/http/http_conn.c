@@ -57,6 +57,12 @@ void http_format_peer(char *to, size_t size, const struct sockaddr *addr)
     }
 }
 
+static bool is_local(const char *peer)
+{
+    return strncmp(peer, "127.", 4) == 0 || strncmp(peer, "[::1]", 5) == 0 ||
+           strcmp(peer, "unix") == 0;
+}
+
 int http_conn_new(struct http_server *server, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional)
 {
@@ -81,6 +87,7 @@ int http_conn_new(struct http_server *server, int fd, const struct sockaddr *add
     if (addr->sa_family == AF_INET || addr->sa_family == AF_INET6)
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     http_format_peer(conn->peer, sizeof(conn->peer), addr);
+    conn->is_local = is_local(conn->peer);
     list_init(&conn->reqs);
     list_init(&conn->dirty_link);
     list_init(&conn->unread_link);

@@ -328,6 +328,7 @@ struct http_conn {
     bool draining : 1;
     bool in_callback : 1;
     bool awaits_headers : 1; /* the deadline is header_ms_max, and some input has come */
+    bool is_local : 1;       /* the client is on this host */
     bool socket_full : 1;
     bool awaited_settings : 1; /* HTTP/2: the client acknowledged ours before its first request */
     bool is_busy : 1;          /* its last read brought more than a few requests */

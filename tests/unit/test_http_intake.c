@@ -5,6 +5,7 @@
 #include "tests/unit/http_fixture.h"
 
 #include <nghttp2/nghttp2.h>
+#include "lib/http/h2_conn.h"
 #include "lib/util/prng.h"
 #include "lib/wire/wire.h"
 
@@ -159,7 +160,7 @@ static void settle(struct world *w)
     }
 }
 
-static struct client *connect_client(struct world *w)
+static struct client *add_client(struct world *w)
 {
     struct client *c = &w->clients[w->count++];
     nghttp2_session_callbacks *callbacks;
@@ -173,6 +174,13 @@ static struct client *connect_client(struct world *w)
     nghttp2_session_client_new(&c->session, callbacks, c);
     nghttp2_session_callbacks_del(callbacks);
     nghttp2_submit_settings(c->session, 0, NULL, 0);
+    return c;
+}
+
+static struct client *connect_client(struct world *w)
+{
+    struct client *c = add_client(w);
+
     settle(w);
     return c;
 }
@@ -381,6 +389,61 @@ Test(http_intake, a_lone_client_gets_a_wide_window_after_its_first_large_body)
     cr_expect_geq(
         nghttp2_session_get_remote_settings(c->session, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE),
         2 * MB);
+    world_fini(&w);
+}
+
+static int32_t conn_window_after(struct world *w, struct client *c, uint64_t ms)
+{
+    for (uint64_t end_ns = loop_clock_ns() + ms * 1000000; loop_clock_ns() < end_ns;)
+        loop_run_once(w->f.loop, 1);
+    settle(w);
+    return nghttp2_session_get_remote_window_size(c->session);
+}
+
+/* Returns the server's side, whose SETTINGS the client has not read yet. */
+static struct h2 *connect_from_another_host(struct world *w)
+{
+    struct http_conn *conn;
+
+    add_client(w);
+    conn = LIST_ENTRY(w->f.server->conns.next, struct http_conn, link);
+    conn->is_local = false;
+    while (conn->proto_state == NULL)
+        turn(w, 0);
+    return conn->proto_state;
+}
+
+Test(http_intake, a_distant_client_gets_the_whole_connection_window)
+{
+    struct world w;
+
+    world_init(&w, NULL);
+    connect_from_another_host(&w);
+    cr_expect_eq(conn_window_after(&w, w.clients, 15), HTTP_CONN_WINDOW_BYTES);
+    world_fini(&w);
+}
+
+Test(http_intake, the_connection_window_of_a_nearby_client_grows_with_its_bursts)
+{
+    struct client *c;
+    struct upload u;
+    struct world w;
+
+    world_init(&w, NULL);
+    connect_from_another_host(&w)->window.settings_ms += 60000;
+    c = w.clients;
+    for (int i = 0; i < 6; i++) {
+        start(c, &u, "/ok", 30 * KB, BY_PREFIX);
+        settle(&w);
+        cr_assert(u.is_over && u.error == 0);
+        cr_assert_lt(conn_window_after(&w, c, 25), 64 * KB);
+    }
+    for (int i = 0; i < 5; i++) {
+        start(c, &u, "/ok", MB, BY_PREFIX);
+        settle(&w);
+        cr_assert(u.is_over && u.error == 0);
+    }
+    cr_expect_gt(conn_window_after(&w, c, 0), 64 * KB);
     world_fini(&w);
 }
 
