@@ -157,6 +157,8 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
     size_t share = is_over ? MIN(share_for_half(&s), (size_t)CHEAP_SHARE) : CHEAP_SHARE;
     int64_t below = kv->compact.removed;
 
+    if (goal == KV_RECLAIM_ALL)
+        share = 1; /* Every extent has a few batch records, which are not worth rewriting it. */
     for (struct kv_extent *e = kv->extents.list; is_placed(kv, e); e++) {
         struct garbage g = garbage_of(kv, e, below);
         bool is_joinable = is_small(kv, e) &&
@@ -164,7 +166,7 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
 
         if (takes_all)
             e->is_chosen = e->dead_put_bytes + e->dead_deletion_bytes > 0 ||
-                           (g.erasable_bytes > 0 && (goal == KV_RECLAIM_ALL || g.share >= share));
+                           (g.erasable_bytes > 0 && g.share >= share);
         else
             e->is_chosen = g.erasable_bytes > 0 && g.share >= share;
         e->is_chosen = e->is_chosen || is_joinable;

@@ -1,6 +1,6 @@
 /*
  * A round of defragmentation waits for the removal of history that is under way, and then has
- * all garbage erased and all tables merged. Writes and reads go on meanwhile. Callers that arrive
+ * all garbage erased and its tables merged. Writes and reads go on meanwhile. Callers that arrive
  * during a round share the next one.
  */
 #include "stored/upkeep/defragment.h"

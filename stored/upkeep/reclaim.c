@@ -59,7 +59,7 @@ struct stored_reclaim {
     bool is_merging;
     void (*all_done)(void *user); /* NULL: nobody asks for everything */
     void *all_user;
-    bool is_all_flushed, is_all_begun;
+    bool is_all_flushed, is_all_begun, is_all_merged;
     uint64_t round_count;
     struct peak used, kept;
     uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
@@ -77,18 +77,7 @@ static bool is_large(const struct stored_reclaim *reclaim)
 
 /* ---- merging ---- */
 
-static void on_merged(void *user)
-{
-    struct stored_reclaim *reclaim = user;
-
-    reclaim->is_merging = false;
-    reclaim->checked_ms = 0;
-    stored_turn_request(reclaim->args.turn);
-    if (reclaim->is_all_begun && kv_reclaim_need(kv_of(reclaim)) == KV_RECLAIM_DONE) {
-        reclaim->is_all_begun = false;
-        TAKE(reclaim->all_done)(reclaim->all_user);
-    }
-}
+static void on_merged(void *user);
 
 static void add_range(void *user, struct bytes from, struct bytes to, uint64_t stored_bytes)
 {
@@ -107,30 +96,46 @@ static void merge(struct stored_reclaim *reclaim, struct buf *ranges)
     engine_leveldb_merge(stored_state_engine(reclaim->args.state), ranges, on_merged, reclaim);
 }
 
-static void merge_erased(struct stored_reclaim *reclaim, bool and_the_rest)
+static void merge_erased(struct stored_reclaim *reclaim)
 {
     struct buf ranges = BUF_INIT;
 
     kv_reclaim_take_erased(kv_of(reclaim), add_range, &ranges);
-    if (and_the_rest) {
-        buf_clear(&ranges);
-        kv_reclaim_visit_all(kv_of(reclaim), add_range, &ranges);
-    }
     merge(reclaim, &ranges);
 }
 
-static void merge_oversized(struct stored_reclaim *reclaim, uint64_t now)
+static void merge_oversized(struct stored_reclaim *reclaim)
+{
+    struct buf ranges = BUF_INIT;
+
+    reclaim->searched_ms = loop_now_ms(reclaim->args.loop);
+    kv_reclaim_visit_all(kv_of(reclaim), add_range_if_oversized, &ranges);
+    merge(reclaim, &ranges);
+}
+
+static bool has_unexpected_files(const struct stored_reclaim *reclaim)
 {
     uint64_t expected = kv_reclaim_stats(kv_of(reclaim)).stored_bytes;
     struct engine_leveldb_stats engine;
-    struct buf ranges = BUF_INIT;
 
     engine_leveldb_get_stats(stored_state_engine(reclaim->args.state), &engine);
-    if (engine.disk_bytes < expected + expected / 8 + UNEXPECTED_BYTES)
-        return;
-    reclaim->searched_ms = now;
-    kv_reclaim_visit_all(kv_of(reclaim), add_range_if_oversized, &ranges);
-    merge(reclaim, &ranges);
+    return engine.disk_bytes >= expected + expected / 8 + UNEXPECTED_BYTES;
+}
+
+static void on_merged(void *user)
+{
+    struct stored_reclaim *reclaim = user;
+
+    reclaim->is_merging = false;
+    reclaim->checked_ms = 0;
+    stored_turn_request(reclaim->args.turn);
+    if (reclaim->is_all_merged) {
+        reclaim->is_all_begun = reclaim->is_all_merged = false;
+        TAKE(reclaim->all_done)(reclaim->all_user);
+    } else if (reclaim->is_all_begun && kv_reclaim_need(kv_of(reclaim)) == KV_RECLAIM_DONE) {
+        reclaim->is_all_merged = true;
+        merge_oversized(reclaim);
+    }
 }
 
 /* ---- rounds ---- */
@@ -161,7 +166,7 @@ static void check(struct stored_reclaim *reclaim)
         return;
     if (!reclaim->is_merging &&
         (reclaim->is_all_begun || kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MIN)) {
-        merge_erased(reclaim, reclaim->is_all_begun);
+        merge_erased(reclaim);
         return;
     }
     if (reclaim->all_done != NULL && !reclaim->is_all_flushed) {
@@ -176,8 +181,9 @@ static void check(struct stored_reclaim *reclaim)
     if (begin_round(reclaim, now))
         stored_turn_request(reclaim->args.turn);
     else if (!reclaim->is_merging &&
-             (reclaim->searched_ms == 0 || now - reclaim->searched_ms >= SEARCH_MS))
-        merge_oversized(reclaim, now);
+             (reclaim->searched_ms == 0 || now - reclaim->searched_ms >= SEARCH_MS) &&
+             has_unexpected_files(reclaim))
+        merge_oversized(reclaim);
 }
 
 static void erase_slice(struct stored_reclaim *reclaim)
@@ -251,7 +257,7 @@ void stored_reclaim_work(struct stored_reclaim *reclaim)
         if (reclaim->is_merging)
             break;
         if (kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MAX && !reclaim->is_all_begun)
-            merge_erased(reclaim, false);
+            merge_erased(reclaim);
         else
             erase_slice(reclaim);
         break;
@@ -287,7 +293,7 @@ void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user)
 void stored_reclaim_abandon(struct stored_reclaim *reclaim)
 {
     kv_reclaim_cancel(kv_of(reclaim));
-    reclaim->is_merging = reclaim->is_all_begun = false;
+    reclaim->is_merging = reclaim->is_all_begun = reclaim->is_all_merged = false;
     reclaim->all_done = NULL;
     reclaim->searched_ms = 0;
 }

@@ -23,8 +23,8 @@ struct stored_reclaim *stored_reclaim_new(const struct stored_reclaim_args *args
 void stored_reclaim_free(struct stored_reclaim *reclaim);
 
 void stored_reclaim_work(struct stored_reclaim *reclaim);
-/* Erases all garbage and merges all tables, after the round that may be running. `done` comes on the
- * loop, unless the state closes first. One request at a time. */
+/* Runs a round of KV_RECLAIM_ALL after the one that may be running, and merges the erased and the
+ * oversized tables. `done` comes on the loop, unless the state closes first. One request at a time. */
 void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user), void *user);
 /* Call this before the state closes. */
 void stored_reclaim_abandon(struct stored_reclaim *reclaim);

@@ -8,6 +8,7 @@
 
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
+#include "lib/util/prng.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_reclaim.h"
@@ -256,6 +257,7 @@ Test(stored_upkeep, a_checkpoint_is_due_by_bytes_too)
 __typeof__(leveldb_compact_range) __real_leveldb_compact_range, __wrap_leveldb_compact_range;
 
 static atomic_bool holds_merges, is_merge_held;
+static atomic_bool was_merged[64]; /* by revision */
 
 void __wrap_leveldb_compact_range(leveldb_t *db, const char *from, size_t from_len, const char *to,
                                   size_t to_len)
@@ -263,6 +265,14 @@ void __wrap_leveldb_compact_range(leveldb_t *db, const char *from, size_t from_l
     while (holds_merges) {
         is_merge_held = true;
         usleep(1000);
+    }
+    for (size_t revision = 1; revision < ARRAY_LEN(was_merged); revision++) {
+        uint8_t key[KV_RECORD_KEY_BYTES];
+
+        kv_record_key(key, (int64_t)revision, 0);
+        if (bytes_cmp(bytes_of(from, from_len), bytes_of(key, sizeof(key))) <= 0 &&
+            bytes_cmp(bytes_of(key, sizeof(key)), bytes_of(to, to_len)) <= 0)
+            was_merged[revision] = true;
     }
     __real_leveldb_compact_range(db, from, from_len, to, to_len);
 }
@@ -291,6 +301,29 @@ Test(stored_upkeep, erasing_pauses_during_a_merge_and_resumes_after_it)
     cr_expect_eq(kv->reclaim.erased.len, 0);
     holds_merges = false;
     until(kv_reclaim_stats(kv).garbage_bytes < 2 << 20 && kv_reclaim_unmerged_bytes(kv) < 4 << 20);
+}
+
+Test(stored_upkeep, a_defragmentation_rewrites_only_where_history_was_compacted)
+{
+    static char value[256 << 10];
+    uint64_t id;
+    struct prng prng;
+    char key[16];
+
+    prng_init(&prng, 1);
+    for (size_t i = 0; i + 1 < sizeof(value); i++)
+        value[i] = (char)(1 + prng_below(&prng, 255));
+    for (int revision = 2; revision <= 50; revision++) {
+        snprintf(key, sizeof(key), "k%d", MIN(revision, 49));
+        side_expect_outcome(&one, side_put(&one, key, value), OUT_OK);
+    }
+    side_expect_outcome(&one, side_compact(&one, 50, true), OUT_OK);
+    id = one.next_id++;
+    side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
+    side_expect_outcome(&one, id, OUT_OK);
+    cr_expect_geq(kv_reclaim_stats(stored_state_kv(one.s.state)).reclaimed_bytes, sizeof(value));
+    cr_expect(was_merged[49]);
+    cr_expect(!was_merged[20]);
 }
 
 Test(stored_upkeep, durable_follows)
