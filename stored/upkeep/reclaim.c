@@ -43,6 +43,7 @@ enum {
     OVERSIZE_BYTES = 256 << 10,
     THROTTLE_FROM_BYTES = 64 << 20, /* above twice the bytes in use */
     EARLY_THROTTLE_BYTES_MIN = 128 << 20,
+    EARLY_THROTTLE_PUTS = 1000,     /* that may arrive during a round, however large they are */
     THROTTLE_RAMP_BYTES = 20 << 20, /* over which writes slow down to 25 MB/s */
     THROTTLE_US_PER_MIB_MAX = 40000,
     PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
@@ -61,7 +62,8 @@ struct stored_reclaim {
     void *all_user;
     bool is_all_flushed, is_all_begun, is_all_merged;
     uint64_t round_count;
-    struct peak used, kept;
+    struct peak used, kept, put_size;
+    uint64_t put_total, put_bytes;              /* of kv_stats, when the throttle was last set */
     uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
 };
 
@@ -208,12 +210,24 @@ static uint64_t update_peak(struct peak *peak, uint64_t bytes, uint64_t now)
     return peak->bytes;
 }
 
+static uint64_t recent_put_bytes(struct stored_reclaim *reclaim, const struct kv_stats *stats,
+                                 uint64_t now)
+{
+    uint64_t mean = 0;
+
+    if (stats->put_total > reclaim->put_total && stats->put_bytes > reclaim->put_bytes)
+        mean = (stats->put_bytes - reclaim->put_bytes) / (stats->put_total - reclaim->put_total);
+    reclaim->put_total = stats->put_total;
+    reclaim->put_bytes = stats->put_bytes;
+    return update_peak(&reclaim->put_size, mean, now);
+}
+
 /* A small store merges all that is due within seconds, so it need not let that pile up. */
 static uint64_t throttle_from_bytes(struct stored_reclaim *reclaim, uint64_t now)
 {
     struct kv_reclaim_stats records;
     struct kv_stats stats;
-    uint64_t from, kept;
+    uint64_t from, kept, room;
 
     kv_get_stats(kv_of(reclaim), &stats);
     from = 2 * update_peak(&reclaim->used, stats.record_bytes, now) + THROTTLE_FROM_BYTES;
@@ -221,7 +235,8 @@ static uint64_t throttle_from_bytes(struct stored_reclaim *reclaim, uint64_t now
         return from;
     records = kv_reclaim_stats(kv_of(reclaim));
     kept = update_peak(&reclaim->kept, records.stored_bytes - records.cheap_bytes, now);
-    return MIN(from, MAX(kept + kept / 32, (uint64_t)EARLY_THROTTLE_BYTES_MIN));
+    room = MAX(kept / 32, EARLY_THROTTLE_PUTS * recent_put_bytes(reclaim, &stats, now));
+    return MIN(from, MAX(kept + room, (uint64_t)EARLY_THROTTLE_BYTES_MIN));
 }
 
 static void set_throttle(struct stored_reclaim *reclaim)
