@@ -5,16 +5,30 @@
 
 #include <assert.h>
 #include <malloc.h>
+#include <stdlib.h>
+#include <string.h>
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/server/limits.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/hmap.h"
+#include "lib/util/xmalloc.h"
 
 enum {
     CHECK_MS = 1000,
-    WAITING_CHECK_MS = 5,               /* while claims wait: readers make room all the time */
-    EVICT_MS = 250,                     /* between two searches through all requests */
+    WAITING_CHECK_MS = 5, /* while claims wait: readers make room all the time */
+    PASSED_MAX = 16,      /* at a time, so that they cannot keep all room from those that wait */
+    EVICT_MS = 250,       /* between two searches through all requests */
     WRITE_RESPONSE_BYTES_MIN = 2 << 20, /* a put with prev_kv is smaller, by default */
+};
+
+/* A connection that has claims. */
+struct budget_client {
+    struct list node; /* in budget.waiting, while one of its claims waits */
+    struct list waiting;
+    uint64_t id;
+    size_t claim_count;
 };
 
 static struct {
@@ -22,7 +36,9 @@ static struct {
     struct http_server *server; /* NULL: not started */
     uint64_t bytes_max;
     uint64_t outside_bytes; /* budget_add and granted claims */
-    struct list waiting;    /* oldest first */
+    struct list waiting;    /* clients, oldest first */
+    struct hmap clients;
+    unsigned int passed_count;
     bool newest_is_next;
     uint64_t evict_ms; /* when the next search is due */
     struct loop_timer *check, *waiting_check;
@@ -34,9 +50,15 @@ uint64_t budget_used_bytes(void)
            (budget.server != NULL ? http_server_counters(budget.server)->unread_bytes : 0);
 }
 
+static bool has_room(bool may_use_reserve)
+{
+    return budget.server == NULL ||
+           budget_used_bytes() < budget.bytes_max - (may_use_reserve ? 0 : budget.bytes_max / 8);
+}
+
 static bool is_exhausted(void)
 {
-    return budget.server != NULL && budget_used_bytes() >= budget.bytes_max;
+    return !has_room(list_empty(&budget.waiting));
 }
 
 static bool wants_eviction(void *user, const char *peer)
@@ -63,13 +85,16 @@ static void evict_if_due(void)
 }
 
 /* The oldest and the newest alternate: none starves, and a burst from one client that does not
- * read cannot make the next client wait for all of it. */
+ * read cannot make the next client wait for all of its connections. */
 static void grant_waiting(void)
 {
     while (!list_empty(&budget.waiting) && !is_exhausted()) {
         struct list *node = budget.newest_is_next ? budget.waiting.prev : budget.waiting.next;
-        struct budget_claim *claim = LIST_ENTRY(node, struct budget_claim, node);
+        struct budget_client *client = LIST_ENTRY(node, struct budget_client, node);
+        struct budget_claim *claim = LIST_ENTRY(client->waiting.next, struct budget_claim, node);
 
+        list_remove(node);
+        list_push_back(&budget.waiting, node);
         budget.newest_is_next = !budget.newest_is_next;
         budget_resize(claim, claim->bytes);
         claim->on_granted(claim);
@@ -114,27 +139,66 @@ void budget_remove(size_t bytes)
     budget.outside_bytes -= bytes;
 }
 
+static struct budget_client *add_to_client(const struct budget_claim *claim, const char *peer)
+{
+    uint64_t id = peer != NULL ? crc32c(0, peer, strlen(peer)) : (uintptr_t)claim;
+    struct budget_client *client = hmap_get(&budget.clients, id);
+
+    if (client == NULL) {
+        client = xcalloc(1, sizeof(*client));
+        client->id = id;
+        list_init(&client->waiting);
+        hmap_put(&budget.clients, id, client);
+    }
+    client->claim_count++;
+    return client;
+}
+
+static bool passes(struct budget_claim *claim)
+{
+    claim->has_passed =
+        claim->client->claim_count == 1 && has_room(true) && budget.passed_count < PASSED_MAX;
+    budget.passed_count += claim->has_passed;
+    return claim->has_passed;
+}
+
 bool budget_claim(struct budget_claim *claim, size_t bytes, const char *peer,
                   void (*on_granted)(struct budget_claim *claim))
 {
     assert(!claim->is_waiting);
-    if (claim->is_granted || budget.server == NULL ||
-        (!is_exhausted() && list_empty(&budget.waiting))) {
+    if (claim->client == NULL)
+        claim->client = add_to_client(claim, peer);
+    if (claim->is_granted || (has_room(false) && list_empty(&budget.waiting)) || passes(claim)) {
         budget_resize(claim, bytes);
         return true;
     }
     limit_hit(LIMIT_RESPONSE_BUDGET_WAIT, budget.bytes_max, peer);
-    *claim = (struct budget_claim){.bytes = bytes, .is_waiting = true, .on_granted = on_granted};
-    list_init(&claim->node);
-    list_push_back(&budget.waiting, &claim->node);
+    claim->bytes = bytes;
+    claim->is_waiting = true;
+    claim->on_granted = on_granted;
+    if (list_empty(&claim->client->waiting))
+        list_push_back(&budget.waiting, &claim->client->node);
+    list_push_back(&claim->client->waiting, &claim->node);
     if (!loop_timer_active(budget.waiting_check))
         loop_timer_start(budget.waiting_check, 0, WAITING_CHECK_MS);
     return false;
 }
 
+static void end_wait_or_grant(struct budget_claim *claim)
+{
+    if (claim->is_waiting) {
+        list_remove(&claim->node);
+        if (list_empty(&claim->client->waiting))
+            list_remove(&claim->client->node);
+    }
+    if (claim->is_granted)
+        budget_remove(claim->bytes);
+    claim->is_waiting = claim->is_granted = false;
+}
+
 void budget_resize(struct budget_claim *claim, size_t bytes)
 {
-    budget_release(claim);
+    end_wait_or_grant(claim);
     claim->is_granted = true;
     claim->bytes = bytes;
     budget_add(bytes);
@@ -142,11 +206,12 @@ void budget_resize(struct budget_claim *claim, size_t bytes)
 
 void budget_release(struct budget_claim *claim)
 {
-    if (claim->is_waiting)
-        list_remove(&claim->node);
-    if (claim->is_granted)
-        budget_remove(claim->bytes);
-    claim->is_waiting = claim->is_granted = false;
+    end_wait_or_grant(claim);
+    if (claim->client != NULL && --claim->client->claim_count == 0)
+        free(hmap_remove(&budget.clients, claim->client->id));
+    budget.passed_count -= claim->has_passed;
+    claim->client = NULL;
+    claim->has_passed = false;
 }
 
 bool budget_admits_write_response(uint64_t bytes, const char *peer)

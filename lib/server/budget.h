@@ -5,7 +5,8 @@
  * several responses share (budget_add), and claims for large responses that are still arriving.
  * While their sum is at or above the budget,
  * - responses whose clients have accepted nothing for BUDGET_STALL_MS are ended, largest first;
- * - claims wait.
+ * - claims wait, and their connections take turns.
+ * The last eighth of the budget is for connections without another claim, which pass the others.
  * Small responses need no claim, and a response that is being read is never ended.
  *
  * There is one budget per process; it is unlimited until budget_start. Loop thread only.
@@ -18,6 +19,7 @@
 #include <stdint.h>
 #include "lib/util/list.h"
 
+struct budget_client;
 struct buf;
 struct http_server;
 struct loop;
@@ -38,14 +40,16 @@ void budget_remove(size_t bytes);
 /* Room for one large response. All zero at first; the fields are budget.c's. */
 struct budget_claim {
     struct list node;
+    struct budget_client *client;
     size_t bytes;
-    bool is_granted, is_waiting;
+    bool is_granted, is_waiting, has_passed;
     void (*on_granted)(struct budget_claim *claim);
 };
 
 /*
  * Returns true if the claim is granted now, or was before. Otherwise on_granted is called later,
- * from a timer. A claim may exceed what is left of the budget, or the whole of it.
+ * from a timer. A claim may exceed what is left of the budget, or the whole of it. `peer` tells the
+ * connections apart; with NULL the claim counts as one of its own.
  */
 bool budget_claim(struct budget_claim *claim, size_t bytes, const char *peer,
                   void (*on_granted)(struct budget_claim *claim));

@@ -101,6 +101,41 @@ static void on_granted(struct budget_claim *claim)
     grants[strlen(grants)] = (char)('0' + (claim - claims));
 }
 
+static void ignore_grant(struct budget_claim *claim)
+{
+}
+
+Test(limits, a_backlog_of_claims_does_not_hold_up_another_connection, .timeout = 60)
+{
+    struct budget_claim held = {0}, backlog[50] = {0};
+    struct fixture f;
+
+    fx_init(&f);
+    budget_start(f.loop, f.server, 1000);
+    cr_assert(budget_claim(&held, 900, "a:1", on_granted));
+    for (size_t i = 0; i < 2; i++)
+        cr_assert(!budget_claim(&claims[i], 900, "a:1", on_granted));
+    cr_assert(budget_claim(&claims[2], 200, "a:2", on_granted), "the reserve");
+    cr_assert(!budget_claim(&claims[3], 200, "a:3", on_granted));
+    for (size_t i = 0; i < ARRAY_LEN(backlog); i++)
+        cr_assert(!budget_claim(&backlog[i], 900, "a:1", ignore_grant));
+    budget_release(&claims[2]);
+    budget_release(&held);
+    for (size_t i = 0; i < 3; i++) {
+        while (grants[i] == '\0')
+            loop_run_once(f.loop, 10);
+        budget_release(&claims[grants[i] - '0']);
+    }
+    cr_expect(strchr(grants, '3') != NULL, "the other connection has had no turn: %s", grants);
+    for (size_t i = 0; i < ARRAY_LEN(backlog); i++)
+        budget_release(&backlog[i]);
+    for (size_t i = 0; i < ARRAY_LEN(claims); i++)
+        budget_release(&claims[i]);
+    cr_expect_eq(budget_used_bytes(), 0);
+    budget_stop();
+    fx_fini(&f);
+}
+
 Test(limits, claims_wait_for_room_and_the_newest_is_not_last, .timeout = 60)
 {
     struct budget_claim huge = {0};
