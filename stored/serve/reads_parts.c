@@ -239,13 +239,15 @@ static bool source_waits(const struct stored_read *read)
 /* One part per answer in turn, until the slice is used up. */
 void stored_reads_send_parts(struct stored_reads *reads)
 {
-    uint64_t deadline;
+    uint64_t now, slice, deadline;
     bool progress = true;
 
     if (list_empty(&reads->active))
         return;
-    deadline =
-        loop_clock_ns() + (stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS);
+    now = loop_clock_ns();
+    slice = stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS;
+    /* A few expensive writes count as a gentle load, although they fill the turn. */
+    deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
     while (progress) {
         struct list round;
 
