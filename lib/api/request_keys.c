@@ -8,7 +8,7 @@
 /* Where a message has its key. Field number 0 stands for a field that it does not have. */
 struct layout {
     enum request_key_use use;
-    uint32_t key, range_end, lease, ignore_lease;
+    uint32_t key, range_end, lease, ignore_lease, ignore_value;
     uint32_t within; /* the field of the request that holds this message */
 };
 
@@ -19,7 +19,8 @@ static const struct layout layouts[ETCD_METHOD_COUNT] = {
                                   .range_end = PB_RANGE_REQUEST__RANGE_END},
     [ETCD_METHOD_put] = {REQUEST_KEY_PUT, .key = PB_PUT_REQUEST__KEY,
                          .lease = PB_PUT_REQUEST__LEASE,
-                         .ignore_lease = PB_PUT_REQUEST__IGNORE_LEASE},
+                         .ignore_lease = PB_PUT_REQUEST__IGNORE_LEASE,
+                         .ignore_value = PB_PUT_REQUEST__IGNORE_VALUE},
     [ETCD_METHOD_delete] = {REQUEST_KEY_DELETE, .key = PB_DELETE_RANGE_REQUEST__KEY,
                             .range_end = PB_DELETE_RANGE_REQUEST__RANGE_END},
     [ETCD_METHOD_watch] = {REQUEST_KEY_READ, .key = PB_WATCH_CREATE_REQUEST__KEY,
@@ -58,6 +59,8 @@ static bool walk_message(const struct layout *layout, struct bytes message,
             key.lease = (int64_t)f.value;
         else if (f.number == layout->ignore_lease && f.type == PB_VARINT)
             key.keeps_lease = f.value != 0;
+        else if (f.number == layout->ignore_value && f.type == PB_VARINT)
+            key.keeps_value = f.value != 0;
     }
     return v->visit(v->user, &key);
 }

@@ -218,6 +218,7 @@ void server_call_waits(struct server_call *call)
 {
     if (call->ended)
         return;
+    schedule_let_go(call->request);
     list_remove(&call->waiting);
     list_push_back(&server_of(call)->waiting_calls, &call->waiting);
     server_call_arm_deadline(call);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
+#include "lib/api/request_keys.h"
 #include "lib/etcd/fields.h"
 #include "lib/http/http_path.h"
 #include "lib/loop/loop.h"
@@ -32,6 +33,7 @@ enum {
     /* Per lane. Otherwise a whole window would move as one batch, in turns as long as its latency. */
     STARTS_PER_TURN = 192,
     TXN_STEP_COST = LANE_REQUEST_COST / 8,
+    UNBOUNDED_COST = 47 * LANE_REQUEST_COST, /* A first window then holds as many as of scans. */
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
 };
@@ -116,15 +118,32 @@ static enum lane_kind kind_of_call(const struct server_call *call)
         return kind_of_read(true, is_serializable(call->message));
     if (m == &etcd_method_txn)
         return kind_of_read(true, has_only_serializable_reads(call->message));
+    if (m == &etcd_method_lease_ttl)
+        return kind_of_read(pb_find_u64(call->message, PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS) != 0,
+                            false);
     return kind_of_read(m == &etcd_method_lease_list, false);
 }
 
-static uint64_t cost_of_steps(const struct server_call *call)
+static bool note_unbounded(void *user, const struct request_key *key)
+{
+    uint64_t *cost = user;
+
+    if (key->range_end.len != 0 || key->keeps_value)
+        *cost = UNBOUNDED_COST;
+    return *cost == 0;
+}
+
+/* The size of a write says nothing about its work if it passes over a range or copies a value. A
+ * window of those would take seconds before its first responses could narrow it. */
+static uint64_t extra_cost(const struct server_call *call, enum lane_kind kind)
 {
     struct pb_reader r = pb_reader(call->message);
     struct pb_field step;
     uint64_t cost = 0;
 
+    if (kind == LANE_WRITES && !call->is_compressed)
+        request_keys_walk(call->method, call->message,
+                          &(struct request_key_visitor){.visit = note_unbounded, .user = &cost});
     while (call->method == &etcd_method_txn && pb_next(&r, &step))
         cost += TXN_STEP_COST;
     return cost;
@@ -202,6 +221,12 @@ void schedule_leave(struct server_request *r, size_t len)
     leave(r, end_of(r), len);
 }
 
+void schedule_let_go(struct server_request *r)
+{
+    if (r->lane != NULL)
+        leave(r, TICKET_UNOBSERVED, 0);
+}
+
 void server_request_step_aside(struct server_request *r)
 {
     if (r->lane != NULL)
@@ -224,9 +249,8 @@ static void run(struct server_request *r)
         r->front->on_request(server->backend, r);
         return;
     }
-    if (r->lane != NULL && /* These may take any time. */
-        ((r->method->flags & METHOD_BLOCKS) != 0 || r->method == &etcd_method_compact))
-        leave(r, TICKET_UNOBSERVED, 0);
+    if (r->method == &etcd_method_compact)
+        schedule_let_go(r);
     server->ops->calls.run(server->backend, r->state);
 }
 
@@ -353,7 +377,9 @@ static bool may_start(struct server_request *r, enum lane_kind kind, size_t byte
 
 void schedule_call(struct server_call *call)
 {
-    if (may_start(call->request, kind_of_call(call), call->message.len, cost_of_steps(call)))
+    enum lane_kind kind = kind_of_call(call);
+
+    if (may_start(call->request, kind, call->message.len, extra_cost(call, kind)))
         run(call->request);
 }
 

@@ -32,5 +32,7 @@ void schedule_http(struct server_request *r); /* to its front's on_request */
 
 /* The response begins with `len` bytes, or the request has finished. */
 void schedule_leave(struct server_request *r, size_t len);
+/* From now on the request may take any time. Harmless if it has no place. */
+void schedule_let_go(struct server_request *r);
 
 #endif

@@ -6,7 +6,7 @@ import select
 import subprocess
 import zlib
 
-from lib import Cluster, expect, options, until, wire
+from lib import Cluster, expect, options, throughout, until, wire
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
@@ -75,6 +75,40 @@ def check_v2_and_locks_wait(member):
             stack.enter_context(endpoint.send(wire.http_request("PUT", "/v2/keys/a", b"value=" + VALUE * 5)))
         until("v2 writes wait", lambda: waiting(member) > 0)
         member.disk.heal()
+
+
+def check_expensive_writes_wait(member):
+    """They are small, but a window takes far fewer of them than of puts."""
+    scan = wire.msg((1, "a"), (2, "b"))
+    for what, path, message in [
+            ("puts that keep a value", wire.PUT, wire.msg((1, "a"), (5, 1))),
+            ("deletions of a range", "/etcdserverpb.KV/DeleteRange", scan),
+            ("txns with a scan", wire.TXN, wire.msg((2, [wire.msg((1, scan)), wire.msg((2, wire.msg((1, "c"))))])))]:
+        with wire.Http2(member.endpoint()) as flooder:
+            member.disk.hang()
+            calls = [flooder.start(path, message, end=True) for _ in range(FLOOD)]
+            flooder.ping()
+            expect(f"most {what} wait", waiting(member) > FLOOD // 2)
+            for each in reversed(calls):
+                flooder.cancel(each)
+            flooder.ping()
+
+
+def check_locks_count_until_they_wait(member):
+    with wire.Http2(member.endpoint()) as flooder:
+        member.disk.hang()
+        for _ in range(60):
+            flooder.start("/v3lockpb.Lock/Lock", wire.msg((1, "lock"), (15, VALUE)), end=True)
+        flooder.ping()
+        throughout("locks wait for the window", lambda: waiting(member) > 0, 0.2)
+
+
+@options(timeout_s=60)
+def test_a_window_holds_few_expensive_writes():
+    with Cluster(1, disks=True).start() as cluster:
+        check_expensive_writes_wait(cluster.members[0])
+        check_locks_count_until_they_wait(cluster.members[0])
+        cluster.heal()
 
 
 @options(timeout_s=60)
