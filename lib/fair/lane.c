@@ -47,10 +47,21 @@ static void start(struct lane *l, struct ticket *t, enum ticket_state state, uin
             f->reserved += t->item.cost;
 }
 
+/* A client that gives up on all its requests must not fill the cluster's queues. So they count until a
+ * later one is served. To find out, one at a time may go. */
+static bool has_room(struct lane *l, uint64_t now_ns)
+{
+    struct window *w = &l->window;
+
+    return window_has_room(w, now_ns) &&
+           (w->used + l->abandoned < window_limit(w) ||
+            (w->used == 0 && now_ns >= l->abandoned_since_ns + window_target_ns(w)));
+}
+
 bool lane_try_start(struct lane *l, struct ticket *t, uint64_t now_ns)
 {
     assert(t->state == TICKET_NONE);
-    if (l->queue.count > 0 || !window_has_room(&l->window, now_ns))
+    if (l->queue.count > 0 || !has_room(l, now_ns))
         return false;
     start(l, t, TICKET_IN_WINDOW, now_ns);
     return true;
@@ -133,8 +144,7 @@ struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_n
     if (l->queue.count == 0)
         return NULL;
     release_overdue(l, now_ns);
-    if (!window_has_room(&l->window, now_ns) &&
-        now_ns - l->progress_ns < STALLED_NS + 4 * l->window.latency_ns)
+    if (!has_room(l, now_ns) && now_ns - l->progress_ns < STALLED_NS + 4 * l->window.latency_ns)
         return NULL;
     t = ticket_of(fair_queue_pop(&l->queue, MIN(l->window.size / 4, (uint64_t)QUANTUM_MAX)));
     *ret_waited_ns = now_ns - t->since_ns;
@@ -173,7 +183,13 @@ void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t re
 
         if (latency_ns != 0)
             l->progress_ns = now_ns;
-        leave(l, t, latency_ns, end == TICKET_UNOBSERVED, now_ns);
+        if (end == TICKET_SERVED && t->since_ns > l->abandoned_since_ns)
+            l->abandoned = 0;
+        if (end == TICKET_ABANDONED && t->state == TICKET_IN_WINDOW) {
+            l->abandoned += t->item.cost;
+            l->abandoned_since_ns = MAX(l->abandoned_since_ns, t->since_ns);
+        }
+        leave(l, t, latency_ns, end == TICKET_UNOBSERVED || end == TICKET_ABANDONED, now_ns);
         for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
             f->debt += f->bytes != 0 ? debt : 0;
     }

@@ -42,14 +42,16 @@ enum ticket_end {
     TICKET_SERVED,     /* the cluster has responded */
     TICKET_UNSERVED,   /* it causes no more work, and its time means nothing */
     TICKET_UNOBSERVED, /* its work may go on, but nobody will report the end */
+    TICKET_ABANDONED,  /* the same, and that work is probably still ahead of later requests */
 };
 
 struct lane {
     struct lane_rules rules;
     struct window window;
     struct fair_queue queue;
-    struct list in_flight; /* oldest first */
-    uint64_t progress_ns;  /* when a request was last served, or the queue began */
+    struct list in_flight;                  /* oldest first */
+    uint64_t progress_ns;                   /* when a request was last served, or the queue began */
+    uint64_t abandoned, abandoned_since_ns; /* their cost, and when the newest of them started */
 };
 
 void lane_init(struct lane *l, const struct lane_rules *rules);

@@ -210,7 +210,7 @@ static enum ticket_end end_of(const struct server_request *r)
 
     if (r->code == GRPC_CANCELED || r->code == GRPC_DEADLINE_EXCEEDED ||
         (r->is_finished && r->code == SERVER_NO_CODE && status == 0))
-        return TICKET_UNOBSERVED;
+        return TICKET_ABANDONED;
     if (r->code == GRPC_UNAVAILABLE || (r->code == SERVER_NO_CODE && status >= 500))
         return TICKET_UNSERVED;
     return TICKET_SERVED;

@@ -289,6 +289,27 @@ Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
     end_all(&l, all, ARRAY_LEN(all), 4 * SECOND);
 }
 
+Test(fair, a_client_that_gives_up_early_does_not_get_window_after_window)
+{
+    static struct request all[100];
+    struct lane l;
+    struct request *r;
+    uint64_t now_ns = SECOND;
+
+    lane_init(&l, &(struct lane_rules){.window = 10 * COST});
+    flood(&l, all, ARRAY_LEN(all), 0);
+    for (size_t i = 0; i < 10; i++)
+        lane_end(&l, &all[i].ticket, TICKET_ABANDONED, 0, now_ns + MS);
+    for (int round = 0; round < 3; round++) {
+        now_ns += 100 * MS;
+        cr_assert_not_null(r = next(&l, now_ns));
+        cr_assert_null(next(&l, now_ns), "one at a time");
+        lane_end(&l, &r->ticket, round < 2 ? TICKET_ABANDONED : TICKET_SERVED, 0, now_ns + MS);
+    }
+    cr_assert(next(&l, now_ns + MS) != NULL && next(&l, now_ns + MS) != NULL);
+    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+}
+
 /* ---- a simulated cluster: group commit, then a delay, then one processor ---- */
 
 enum { MEMBERS = 3, LIGHT_ADDRESS = 1 };
