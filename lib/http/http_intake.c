@@ -170,11 +170,21 @@ static bool needs_no_room(const struct http_conn *conn, size_t bytes)
                                 : conn->server->intake.large == 0;
 }
 
+/* Larger bodies stop earlier, so that a flood on many connections leaves some to smaller ones. */
+static bool may_use_reserve(const struct http_conn *conn, size_t bytes)
+{
+    size_t max = admitted_max(conn->server, true),
+           reserve = max - admitted_max(conn->server, false);
+
+    return conn->intake.admitted <= SMALL_BYTES_MAX &&
+           conn->server->intake.admitted + MIN(8 * bytes, reserve / 2) < max;
+}
+
 /* More than the connection's window at once would only make each body slower. */
-static bool may_admit(const struct http_conn *conn)
+static bool may_admit(const struct http_conn *conn, size_t bytes)
 {
     return conn->intake.arriving < HTTP_CONN_WINDOW_BYTES &&
-           has_room(conn->server, conn->intake.admitted <= SMALL_BYTES_MAX);
+           has_room(conn->server, may_use_reserve(conn, bytes));
 }
 
 static void admit(struct http_req *req, size_t bytes)
@@ -211,7 +221,8 @@ void http_intake_ask(struct http_req *req, uint64_t left)
     bytes = expected_bytes(req, left);
     if (bytes <= HTTP_FREE_BODY_BYTES)
         return;
-    if (needs_no_room(conn, bytes) || (list_empty(&conn->intake.waiting) && may_admit(conn))) {
+    if (needs_no_room(conn, bytes) ||
+        (list_empty(&conn->intake.waiting) && may_admit(conn, bytes))) {
         admit(req, bytes);
         if (bytes > SMALL_BYTES)
             widen(conn);
@@ -258,7 +269,7 @@ void http_intake_admit_waiting(struct http_server *server)
     while (!list_empty(waiting)) {
         struct http_conn *conn = LIST_ENTRY(list_pop_front(waiting), struct http_conn, intake.link);
         struct http_req *req = LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link);
-        bool fits = needs_no_room(conn, req->charged) || may_admit(conn);
+        bool fits = needs_no_room(conn, req->charged) || may_admit(conn, req->charged);
 
         list_push_back(fits ? waiting : &passed, &conn->intake.link);
         if (fits)

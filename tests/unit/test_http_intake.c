@@ -376,6 +376,23 @@ Test(http_intake, no_body_starves_next_to_small_ones_on_many_connections)
     world_fini(&w);
 }
 
+Test(http_intake, a_smaller_body_passes_a_flood_on_many_connections)
+{
+    struct http_limits limits = with_room(32 * MB);
+    struct upload uploads[CLIENTS_MAX - 1], smaller;
+    struct world w;
+
+    world_init(&w, &limits);
+    for (size_t i = 0; i < ARRAY_LEN(uploads); i++)
+        start(connect_client(&w), &uploads[i], "/hold", MB, BY_PREFIX);
+    settle(&w);
+    cr_assert_lt(w.f.held_count, ARRAY_LEN(uploads));
+    start(connect_client(&w), &smaller, "/echo", 200 * KB, BY_PREFIX);
+    settle(&w);
+    cr_expect_eq(smaller.echoed, smaller.size);
+    world_fini(&w);
+}
+
 Test(http_intake, a_lone_client_gets_a_wide_window_after_its_first_large_body)
 {
     struct upload u;
