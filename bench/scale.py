@@ -135,6 +135,7 @@ class Run:
         self.compact_to = revision_of(cluster)
         self.cpu_ns: dict[int, int] = {}
         self.busy_s = 0.0
+        self.sampled = 0  # the member whose files are reported
         self.control = Control(cluster.directory)
         self.verdicts: list[Verdict] = []
         flags = (f"{data_flags(plan)} --workload apiserver --rate {plan.rate} --watchers {plan.watchers} "
@@ -154,7 +155,7 @@ class Run:
     def compact(self, revision: int) -> bool:
         for attempt in range(30):
             try:
-                self.cluster.call(attempt % self.plan.members, "kv/compaction", {"revision": revision}, 30)
+                self.cluster.call((self.sampled + attempt) % self.plan.members, "kv/compaction", {"revision": revision}, 30)
                 return True
             except OSError as error:
                 if isinstance(error, urllib.error.HTTPError) and b"has been compacted" in error.read():
@@ -175,8 +176,9 @@ class Run:
         line["timer_ms"], line["disk_ms"] = self.control.timer.take(), self.control.disk.take()
         line["files_mb"] = line["in_use_mb"] = 0.0
         with contextlib.suppress(OSError, KeyError):  # The member is down or starting.
-            status = self.cluster.call(0, "maintenance/status", {}, 2)
-            line["files_mb"] = int(status["dbSize"]) / 1e6 + disk_mb(f"{self.cluster.directory}/m0/member/wal")
+            status = self.cluster.call(self.sampled, "maintenance/status", {}, 2)
+            wal = f"{self.cluster.directory}/m{self.sampled}/member/wal"
+            line["files_mb"] = int(status["dbSize"]) / 1e6 + disk_mb(wal)
             line["in_use_mb"] = int(status["dbSizeInUse"]) / 1e6
 
     def until(self, seconds: float = 0, done: Callable[[], bool] = lambda: True) -> Figures:
@@ -351,6 +353,7 @@ def run_cluster(run: Run) -> None:
     run.until(run.plan.seconds * KILL_AT)
     member = cluster.leader()
     print(f"killing the leader, m{member}", flush=True)
+    run.sampled = (member + 1) % run.plan.members
     kill(cluster, member)
     run.until()
     back = run.pool.submit(start, cluster, member)
@@ -359,6 +362,7 @@ def run_cluster(run: Run) -> None:
 
     member = (cluster.leader() + 1) % run.plan.members
     print(f"corrupting the keyspace of a follower, m{member}", flush=True)
+    run.sampled = (member + 1) % run.plan.members
     kill(cluster, member)
     files = f"{cluster.directory}/m{member}/member"
     shutil.rmtree(f"{files}/db.corrupt", ignore_errors=True)
