@@ -31,6 +31,8 @@
 enum {
     CHUNK_BYTES = 128 << 10,
     GENTLE_CHUNK_BYTES = 64 << 10,
+    /* Each chunk waits for a busy loop, and raftd holds the log only for so long. */
+    LARGE_CHUNK_BYTES = 1 << 20,
 };
 
 struct stored_snap_out {
@@ -157,6 +159,15 @@ bool transfer_prepare_view(const struct stored_transfer *transfer, struct kv_vie
     return false;
 }
 
+static size_t choose_chunk_bytes(const struct stored_snap_out *out)
+{
+    if (stored_turn_is_gentle(out->transfer->args.turn))
+        return GENTLE_CHUNK_BYTES;
+    return engine_of(out->transfer)->is_large && !kv_snapshot_in_tables(out->snapshot)
+               ? LARGE_CHUNK_BYTES
+               : CHUNK_BYTES;
+}
+
 void snap_out_work(struct stored_transfer *transfer)
 {
     struct stored_snap_out *out = transfer->snap_out;
@@ -180,13 +191,12 @@ void snap_out_work(struct stored_transfer *transfer)
         ipc_link_end(stored_raftd_link(transfer->args.raftd));
         out->meta_sent = true;
     }
+    out->chunk_bytes = choose_chunk_bytes(out);
     if (!ipc_link_writable(stored_raftd_link(transfer->args.raftd)) ||
-        out->sent_bytes - out->acked_bytes + CHUNK_BYTES > STORED_SNAP_WINDOW_BYTES)
+        out->sent_bytes - out->acked_bytes + out->chunk_bytes > STORED_SNAP_WINDOW_BYTES)
         return; /* A turn follows when the link has room or SNAP_ACK arrives. */
     if (stored_turn_take_slice(transfer->args.turn) == 0)
         return;
-    out->chunk_bytes =
-        stored_turn_is_gentle(transfer->args.turn) ? GENTLE_CHUNK_BYTES : CHUNK_BYTES;
     if (kv_snapshot_in_tables(out->snapshot)) {
         read_chunk(out);
         send_chunk(out);
