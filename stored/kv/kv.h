@@ -173,8 +173,8 @@ int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct k
 struct kv_range;
 int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct kv_header *header,
                  struct kv_range **ret_range);
-/* The same for a LeaseTimeToLiveResponse: `head`, and the keys of the lease. Returns NULL if they
- * are so few that the caller should sort them instead. */
+/* The same for a LeaseTimeToLiveResponse: `head`, and the keys of the lease. Returns NULL if the
+ * caller has to sort them instead, usually because they are few. */
 struct lease;
 struct kv_range *kv_range_of_lease(struct kv *kv, const struct lease *l, struct bytes head);
 void kv_range_free(struct kv_range *range);

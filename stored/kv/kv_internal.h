@@ -25,6 +25,7 @@
 #include "lib/util/arena.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
+#include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/omap.h"
 #include "lib/wire/wire.h"
@@ -203,6 +204,8 @@ struct kv {
     kv_lease_observer lease_observer;
     void *lease_observer_user;
     bool lease_seen; /* some put ever carried one: a checkpoint must look it up */
+    /* Ids that keys named at the start, and no lease had. A snapshot of etcd can have such keys. */
+    struct hmap missing_leases;
 
     struct arena arena; /* of the request at hand */
     struct buf scratch, scratch2, reply_nodes;

@@ -30,15 +30,20 @@ bool kv_lease_exists(const struct kv *kv, int64_t lease)
     return lease_table_find_client(&kv->leases, lease) != NULL;
 }
 
-static void attach(void *leases, const struct kv_entry *e)
+static void attach(void *user, const struct kv_entry *e)
 {
-    lease_table_attach_borrowed(leases, e->lease, kv_entry_key(e));
+    struct kv *kv = user;
+
+    if (lease_table_find(&kv->leases, e->lease) != NULL)
+        lease_table_attach_borrowed(&kv->leases, e->lease, kv_entry_key(e));
+    else
+        hmap_put(&kv->missing_leases, (uint64_t)e->lease, kv);
 }
 
 void kv_lease_attach_all(struct kv *kv)
 {
-    if (lease_table_count(&kv->leases) > 0 && kv->lease_seen)
-        kv_index_each_leased(&kv->index, attach, &kv->leases);
+    if (kv->lease_seen)
+        kv_index_each_leased(&kv->index, attach, kv);
 }
 
 int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_header *header,

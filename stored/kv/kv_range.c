@@ -863,6 +863,8 @@ struct kv_range *kv_range_of_lease(struct kv *kv, const struct lease *l, struct 
     if (span == NULL || l->keys.count <= kv->endings.keys_at_once ||
         l->keys.count < kv->index.live_count / LEASE_SHARE_MIN)
         return NULL;
+    if (hmap_get(&kv->missing_leases, (uint64_t)l->id) != NULL)
+        return NULL; /* The walk would also find keys that name it and are not attached. */
     g = xmalloc(sizeof(*g));
     buf_append_bytes(&keys, head);
     buf_append(&keys, span->key, span->key_len);

@@ -378,6 +378,38 @@ Test(kv_ending, a_lease_is_listed_as_it_was)
     cr_assert_gt(listed, 8);
 }
 
+/* As after the import of a snapshot in which etcd has left keys of a lease that is gone. */
+Test(kv_ending, a_key_that_only_names_a_lease_is_not_listed)
+{
+    CLEANUP(buf_fini) struct buf put =
+        put_body(&(struct kv_put_request){.key = KEY("k-"), .lease = 1});
+    struct lease_keys keys;
+    struct pair p;
+    struct kv *kv;
+
+    pair_init(&p, 1);
+    kv = p.stepped.kv;
+    lease_table_grant_own(&kv->leases, 1, 10);
+    cr_assert_eq(harness_apply(&p.stepped, PROTO_KIND_PUT, buf_bytes(&put)), 0);
+    lease_table_remove(&kv->leases, lease_table_find(&kv->leases, 1), &keys);
+    lease_keys_fini(&keys);
+    cr_assert_eq(harness_put(&p.stepped, "other", ""), 0);
+    engine_mem_write(p.stepped.engine, SIZE_MAX);
+    harness_close(&p.stepped);
+    engine_mem_kill(p.stepped.engine);
+    cr_assert_eq(harness_open(&p.stepped), 0);
+    kv = p.stepped.kv;
+    lease_table_grant_own(&kv->leases, 1, 10);
+    for (int i = 0; i < KEYS; i++) {
+        buf_fini(&put);
+        put = put_body(&(struct kv_put_request){.key = KEY(p.names[i]), .lease = 1});
+        cr_assert_eq(harness_apply(&p.stepped, PROTO_KIND_PUT, buf_bytes(&put)), 0);
+    }
+    cr_assert_eq(lease_table_find(&kv->leases, 1)->keys.count, KEYS);
+    cr_assert_null(kv_range_of_lease(kv, lease_table_find(&kv->leases, 1), BYTES_EMPTY));
+    pair_fini(&p);
+}
+
 static void end_a_lease_with_all_keys(struct pair *p)
 {
     put_all_keys(p);
