@@ -19,19 +19,22 @@
 
 /* A small call, its forwarding and its response lie one after another in the request's memory. */
 enum { HOT_BYTES = 768 };
+enum { PIECE_BYTES = 256 << 10 };
 
 struct forward_call {
     struct attempts attempts;
     struct server_call *call;
     const struct etcd_method *method; /* that the member is asked */
     struct bytes request;
-    struct buf rewritten;               /* holds the request if it is not the client's */
-    const struct shape *response_shape; /* NULL: no keys to translate */
-    struct http_call *upstream;         /* NULL between attempts */
-    struct buf response;                /* framed; what has not been passed on */
-    size_t unconsumed;                  /* bytes from the member that the client has not taken */
-    uint64_t revision_min;              /* for serializable ordering */
-    uint64_t verify_only;               /* a bit for each endpoint that cannot sign a token */
+    struct buf rewritten;                /* holds the request if it is not the client's */
+    const struct shape *response_shape;  /* NULL: no keys to translate */
+    struct http_call *upstream;          /* NULL between attempts */
+    struct buf response;                 /* framed; what has not been passed on */
+    size_t unconsumed;                   /* bytes from the member that the client has not taken */
+    uint64_t revision_min;               /* for serializable ordering */
+    uint64_t verify_only;                /* a bit for each endpoint that cannot sign a token */
+    struct namespace_stream translation; /* of a unary response, into `response` */
+    size_t passed_on;                    /* of a large one that is complete; otherwise 0 */
 };
 
 static struct proxyd *proxy_of(const struct forward_call *f)
@@ -88,8 +91,23 @@ static bool keep_order(struct forward_call *f)
 
 /* ---- the response ---- */
 
+/* Goes on while the client takes everything at once. */
+static void pass_on(struct forward_call *f)
+{
+    do {
+        size_t at = f->passed_on, len = MIN(f->response.len - at, (size_t)PIECE_BYTES);
+
+        f->passed_on += len;
+        server_call_write(f->call, bytes_of(f->response.data + at, len), at == 0);
+        if (f->passed_on == f->response.len)
+            server_call_end(f->call, GRPC_OK, "");
+    } while (!f->call->ended && server_call_queued(f->call) == 0);
+}
+
 void forward_call_drained(struct forward_call *f)
 {
+    if (f->passed_on != 0)
+        pass_on(f);
     if (f->upstream != NULL && f->unconsumed != 0)
         http_call_consumed(f->upstream, f->unconsumed);
     f->unconsumed = 0;
@@ -102,15 +120,15 @@ static void on_headers(void *user, struct http_call *upstream, int status)
     call_note_user(f->call->request, upstream);
 }
 
-/* Returns false if the call has ended instead. */
-static bool translate_response(struct forward_call *f, struct bytes message, struct buf *out)
+static struct bytes namespace_of(const struct forward_call *f)
 {
-    if (namespace_translate(f->response_shape, bytes_str(proxy_of(f)->conf->namespace), message,
-                            out))
-        return true;
+    return bytes_str(proxy_of(f)->conf->namespace);
+}
+
+static void fail_translation(struct forward_call *f)
+{
     attempts_fail(&f->attempts, 502,
                   "httpproxy: the member's answer has keys outside of the namespace");
-    return false;
 }
 
 static bool is_ordered_stream(const struct forward_call *f)
@@ -132,8 +150,10 @@ static void send_message(void *user, struct bytes message)
     }
     if (f->response_shape == NULL)
         server_call_send(f->call, message);
-    else if (!f->call->ended && translate_response(f, message, &translated))
+    else if (namespace_translate(f->response_shape, namespace_of(f), message, &translated))
         server_call_send(f->call, buf_bytes(&translated));
+    else if (!f->call->ended)
+        fail_translation(f);
 }
 
 static bool is_rewritten(const struct forward_call *f)
@@ -145,6 +165,7 @@ static void drop_response(struct forward_call *f)
 {
     buf_clear(&f->response);
     buf_trim(&f->response, 0);
+    namespace_stream_fini(&f->translation);
 }
 
 /* Charges a large response to the budget as soon as its length is known. Without room, it cancels
@@ -174,15 +195,20 @@ static bool admit_response(struct forward_call *f)
 
 static void take_unary(struct forward_call *f, struct bytes data)
 {
-    bool had_length = f->response.len >= GRPC_PREFIX_BYTES;
+    size_t missing = GRPC_PREFIX_BYTES - MIN(f->response.len, (size_t)GRPC_PREFIX_BYTES);
+    size_t plain = f->response_shape != NULL ? MIN(data.len, missing) : data.len;
 
     if (f->call->streaming) {
         server_call_write(f->call, data, 0);
         return;
     }
-    buf_append_bytes(&f->response, data);
-    if (!had_length && f->response.len >= GRPC_PREFIX_BYTES && !admit_response(f))
+    buf_append(&f->response, data.data, plain);
+    if (missing != 0 && f->response.len >= GRPC_PREFIX_BYTES && !admit_response(f))
         return;
+    if (plain < data.len &&
+        !namespace_feed(&f->translation, f->response_shape, namespace_of(f),
+                        bytes_of(data.data + plain, data.len - plain), &f->response))
+        fail_translation(f);
     if (f->response.len <= FORWARD_COLLECTED_BYTES_MAX || is_rewritten(f) || !keep_order(f))
         return;
     server_call_write(f->call, buf_bytes(&f->response), 1);
@@ -229,30 +255,31 @@ static void reply_with_proxies(struct forward_call *f, struct bytes range_respon
         attempts_fail(&f->attempts, 502, "httpproxy: the member's response is malformed");
 }
 
-static void reply_translated(struct forward_call *f, struct bytes message)
+static bool is_whole(const struct forward_call *f)
 {
-    CLEANUP(buf_fini) struct buf translated = BUF_INIT;
+    size_t len;
 
-    buf_reserve(&translated, message.len);
-    if (!translate_response(f, message, &translated))
-        return;
-    drop_response(f); /* The reply makes another copy. */
-    server_call_reply(f->call, buf_bytes(&translated));
+    if (f->response.len < GRPC_PREFIX_BYTES || grpc_frame_is_compressed(f->response.data))
+        return false;
+    len = grpc_frame_len(f->response.data);
+    return f->response_shape != NULL ? namespace_stream_is_whole(&f->translation, len)
+                                     : len == collected(f).len;
 }
 
 static void reply(struct forward_call *f)
 {
     struct bytes message = collected(f);
 
-    if (f->response.len < GRPC_PREFIX_BYTES || grpc_frame_is_compressed(f->response.data) ||
-        grpc_frame_len(f->response.data) != message.len)
+    if (!is_whole(f)) {
         attempts_fail(&f->attempts, 502, "httpproxy: the member's response is malformed");
-    else if (lists_proxies(f))
+    } else if (lists_proxies(f)) {
         reply_with_proxies(f, message);
-    else if (f->response_shape == NULL)
+    } else if (message.len <= FORWARD_COLLECTED_BYTES_MAX) {
         server_call_reply(f->call, message);
-    else
-        reply_translated(f, message);
+    } else { /* A reply would copy it. */
+        grpc_put_prefix(f->response.data, message.len);
+        pass_on(f);
+    }
 }
 
 /* ---- the end of an attempt; these functions return true if another one is to follow ---- */
@@ -348,6 +375,8 @@ static void on_closed(void *user, struct http_call *upstream, int error)
     again = !f->call->ended && (error == 0 ? take_response(f) : take_loss(f));
     f->upstream = NULL;
     f->unconsumed = 0;
+    if (f->passed_on != 0)
+        return; /* The response and its claim last as long as the call. */
     drop_response(f);
     budget_release(&f->attempts.claim);
     if (!again)
@@ -479,5 +508,5 @@ void forward_call_free(struct forward_call *f)
     if (f->upstream != NULL)
         http_call_cancel(f->upstream);
     buf_fini(&f->rewritten);
-    buf_fini(&f->response);
+    drop_response(f);
 }

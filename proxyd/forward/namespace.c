@@ -153,26 +153,41 @@ static bool put_known(struct buf *out, uint32_t number, struct bytes prefix, str
 static bool put_fields(const struct shape *shape, struct bytes prefix, struct bytes message,
                        unsigned int depth, struct buf *out);
 
-/* In place behind its length, whose size is that of the original's most often. */
+/* An inner message is written behind room for the original's length, which most often fits. */
+struct inner {
+    size_t start, guess;
+};
+
+static struct inner begin_inner(struct buf *out, uint32_t number, size_t original_len)
+{
+    struct inner m = {.guess = pb_varint_size(original_len)};
+
+    pb_put_tag(out, number, PB_LENGTH);
+    m.start = out->len;
+    (void)buf_reserve(out, m.guess);
+    out->len += m.guess;
+    return m;
+}
+
+static void end_inner(struct buf *out, struct inner m)
+{
+    size_t len = out->len - m.start - m.guess, size = pb_varint_size(len);
+
+    (void)buf_reserve(out, 10);
+    if (size != m.guess)
+        memmove(out->data + m.start + size, out->data + m.start + m.guess, len);
+    pb_store_varint(out->data + m.start, len);
+    out->len = m.start + size + len;
+}
+
 static bool put_inner(const struct shape *shape, uint32_t number, struct bytes prefix,
                       struct bytes message, unsigned int depth, struct buf *out)
 {
-    size_t guess = pb_varint_size(message.len), start, len, size;
+    struct inner m = begin_inner(out, number, message.len);
 
-    pb_put_tag(out, number, PB_LENGTH);
-    start = out->len;
-    (void)buf_reserve(out, guess);
-    out->len += guess;
     if (!put_fields(shape, prefix, message, depth, out))
         return false;
-    len = out->len - start - guess;
-    size = pb_varint_size(len);
-    (void)buf_reserve(out, 10);
-    if (size != guess)
-        memmove(out->data + start + size, out->data + start + guess, len);
-    out->len = start;
-    pb_put_varint(out, len);
-    out->len = start + size + len;
+    end_inner(out, m);
     return true;
 }
 
@@ -236,4 +251,96 @@ bool namespace_translate(const struct shape *shape, struct bytes prefix, struct 
                          struct buf *out)
 {
     return put_fields(shape, prefix, message, 0, out);
+}
+
+/* ---- a response in pieces ---- */
+
+struct level { /* an inner message that has arrived in part */
+    const struct shape *shape;
+    size_t end; /* in the original */
+    struct inner inner;
+};
+
+static size_t depth_of(const struct namespace_stream *s)
+{
+    return s->levels.len / sizeof(struct level);
+}
+
+/* Returns the size of a varint that is complete, or 0. */
+static size_t peek_varint(struct bytes data, size_t at, uint64_t *ret)
+{
+    *ret = 0;
+    for (size_t i = 0; i < 5 && at + i < data.len; i++) {
+        *ret |= (uint64_t)(data.data[at + i] & 0x7f) << (7 * i);
+        if (data.data[at + i] < 0x80)
+            return i + 1;
+    }
+    return 0;
+}
+
+/* Enters the incomplete field that `data` begins with, if it has keys. Returns the bytes taken. */
+static size_t descend(struct namespace_stream *s, const struct level *in, struct bytes data,
+                      struct buf *out)
+{
+    uint64_t tag, len;
+    size_t tag_size = peek_varint(data, 0, &tag), len_size = peek_varint(data, tag_size, &len);
+    struct level next = {.end = s->taken + tag_size + len_size + len};
+
+    if (tag_size == 0 || len_size == 0 || next.end > in->end || depth_of(s) == DEPTH_MAX)
+        return 0;
+    for (size_t i = 0; i < FIELDS_MAX; i++)
+        if (tag == (in->shape->fields[i].number << 3 | PB_LENGTH))
+            next.shape = in->shape->fields[i].shape;
+    if (next.shape == NULL)
+        return 0;
+    next.inner = begin_inner(out, (uint32_t)(tag >> 3), len);
+    buf_append(&s->levels, &next, sizeof(next));
+    return tag_size + len_size;
+}
+
+bool namespace_feed(struct namespace_stream *s, const struct shape *shape, struct bytes prefix,
+                    struct bytes data, struct buf *out)
+{
+    size_t at = 0;
+
+    buf_append_bytes(&s->pending, data);
+    while (s->pending.len > 0) {
+        struct level in = {.shape = shape, .end = SIZE_MAX};
+        struct bytes rest;
+        struct pb_reader r;
+        struct pb_field f;
+        size_t len = 0;
+
+        if (s->levels.len > 0)
+            memcpy(&in, s->levels.data + s->levels.len - sizeof(in), sizeof(in));
+        if (s->taken == in.end) {
+            end_inner(out, in.inner);
+            s->levels.len -= sizeof(in);
+            continue;
+        }
+        rest = bytes_of(s->pending.data + at, MIN(s->pending.len - at, in.end - s->taken));
+        for (r = pb_reader(rest); pb_next(&r, &f);)
+            len = (size_t)(r.pos - rest.data);
+        if (len > 0 &&
+            !put_fields(in.shape, prefix, bytes_of(rest.data, len), (unsigned int)depth_of(s), out))
+            return false;
+        if (len == 0 && (len = descend(s, &in, rest, out)) == 0)
+            break;
+        at += len;
+        s->taken += len;
+    }
+    buf_consume(&s->pending, at);
+    return true;
+}
+
+bool namespace_stream_is_whole(const struct namespace_stream *s, size_t len)
+{
+    return s->taken == len && s->pending.len == 0 && s->levels.len == 0;
+}
+
+void namespace_stream_fini(struct namespace_stream *s)
+{
+    buf_fini(&s->pending);
+    buf_fini(&s->levels);
+    s->taken = 0;
 }

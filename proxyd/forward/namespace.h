@@ -23,4 +23,15 @@ const struct shape *namespace_shape_of(const ProtobufCMessageDescriptor *type);
 bool namespace_translate(const struct shape *shape, struct bytes prefix, struct bytes message,
                          struct buf *out);
 
+/* The same for a response that arrives in pieces, of which it keeps one key or value. All zero at first. */
+struct namespace_stream {
+    struct buf pending, levels;
+    size_t taken;
+};
+/* *out is valid only when the stream is whole, and a malformed one may just never become that. */
+bool namespace_feed(struct namespace_stream *s, const struct shape *shape, struct bytes prefix,
+                    struct bytes data, struct buf *out);
+bool namespace_stream_is_whole(const struct namespace_stream *s, size_t len);
+void namespace_stream_fini(struct namespace_stream *s); /* makes it new */
+
 #endif

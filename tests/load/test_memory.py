@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import large
 from large import MIB, Growth, at_once, key
-from lib import Cluster, error_of, expect, pb, until, wire
+from lib import Client, Cluster, error_of, expect, pb, until, wire
 
 KEYS = 100_000
 MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE
@@ -83,6 +83,21 @@ def test_keys_of_a_large_lease():
         expect("with a foreign key", error_of(user.put, key(5), lease=lease), "etcdserver: permission denied")
         root.put("k0")
         user.put(key(5), lease=lease)
+
+
+def test_a_namespace_holds_a_response_once():
+    with Cluster(1, large.FLAGS) as cluster:
+        direct = cluster.start().members[0].client()
+        proxy = cluster.add_proxy(["--proxy-namespace", "k"])
+        client, value = Client([proxy.address], receive_bytes_max=-1), bytes(range(256)) * 4096
+        for n in range(6):
+            direct.put(key(n), value)
+        ranges = [pb.RequestOp(request_range=pb.RangeRequest(key=b"/", range_end=b"0"))] * 10
+        with Growth(proxy) as growth:
+            responses = client.call("KV/Txn", pb.TxnRequest(success=ranges), pb.TxnResponse).responses
+        records = [(record.key, record.value) for response in responses for record in response.response_range.kvs]
+        expect("the records", records == [(key(n)[1:], value) for n in range(6)] * 10)
+        within("a response of 60 MiB", growth, 90)
 
 
 def test_writes_pass_a_large_deletion():

@@ -237,6 +237,67 @@ Test(namespace, drawn_transactions_are_as_if_written_with_the_prefix)
     }
 }
 
+static void put_txn_response(struct drawn *d, unsigned int depth)
+{
+    for (size_t i = draw(d, 4); i > 0; i--) {
+        uint32_t which = (uint32_t)draw(d, depth < 4 ? 4 : 3) + 1;
+        struct drawn op = begin(d), inner = begin(d);
+
+        if (which == 4)
+            put_txn_response(&inner, depth + 1);
+        for (size_t k = which == 4 ? 0 : draw(&inner, 4); k > 0; k--) {
+            struct drawn kv = begin(&inner);
+
+            put_key(&kv, 1, "some/prefix/");
+            put_number(&kv, 2);
+            put_key(&kv, 5, "");
+            put_inner(&inner, which == 3 ? 3 : 2, &kv);
+        }
+        put_inner(&op, which, &inner);
+        put_inner(d, 3, &op);
+    }
+}
+
+/* Returns whether the pieces made a whole response. */
+static bool feed_in_pieces(struct drawn *d, const struct shape *shape, struct buf *out)
+{
+    CLEANUP(namespace_stream_fini) struct namespace_stream s = {0};
+    size_t max = 1 + draw(d, 300);
+
+    buf_clear(out);
+    for (size_t at = 0, len; at < d->there.len; at += len) {
+        len = 1 + draw(d, MIN(max, d->there.len - at));
+        if (!namespace_feed(&s, shape, BYTES_LIT("some/prefix/"), bytes_of(d->there.data + at, len),
+                            out))
+            return false;
+    }
+    return namespace_stream_is_whole(&s, d->there.len);
+}
+
+Test(namespace, a_response_may_be_cut_anywhere)
+{
+    const struct shape *txn = shapes_of("/etcdserverpb.KV/Txn").response;
+    struct drawn d = {0};
+
+    prng_init(&d.prng, 20261230);
+    for (unsigned int i = 0; i < 3000; i++) {
+        CLEANUP(buf_fini) struct buf out = BUF_INIT;
+        CLEANUP(buf_fini) struct buf want = BUF_INIT;
+        bool is_valid;
+
+        put_txn_response(&d, 0);
+        cr_assert(feed_in_pieces(&d, txn, &out), "message %u", i);
+        cr_assert(bytes_eq(buf_bytes(&out), buf_bytes(&d.here)), "message %u", i);
+        if (d.there.len > 0)
+            d.there.data[draw(&d, d.there.len)] ^= (uint8_t)(1 << draw(&d, 8));
+        is_valid = namespace_translate(txn, BYTES_LIT("some/prefix/"), buf_bytes(&d.there), &want);
+        cr_assert_eq(feed_in_pieces(&d, txn, &out), is_valid, "message %u", i);
+        cr_assert(!is_valid || bytes_eq(buf_bytes(&out), buf_bytes(&want)), "message %u", i);
+        buf_fini(&d.here);
+        buf_fini(&d.there);
+    }
+}
+
 Test(namespace, nesting_has_an_end)
 {
     CLEANUP(buf_fini) struct buf message = BUF_INIT;
