@@ -47,6 +47,13 @@ static void on_status(void *user, const char *text)
     daemon_status(p->daemon, "%s", text);
 }
 
+static void on_busy(void *user)
+{
+    struct stored_process *p = user;
+
+    daemon_busy(p->daemon);
+}
+
 static void on_stopped(void *user)
 {
     struct stored_process *p = user;
@@ -107,6 +114,7 @@ static int process_init(void *state, struct daemon *d)
                                        .generation = daemon_common(d)->generation,
                                        .ready = on_ready,
                                        .status = on_status,
+                                       .busy = on_busy,
                                        .stopped = on_stopped,
                                        .fatal = on_fatal,
                                        .displaced = on_displaced,

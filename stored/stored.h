@@ -52,6 +52,7 @@ struct stored_args {
     uint64_t generation;
     void (*ready)(void *user);                    /* stored has caught up with raftd's first ROLE */
     void (*status)(void *user, const char *text); /* for the status line; may be NULL */
+    void (*busy)(void *user);                     /* as daemon_busy; may be NULL */
     void (*stopped)(void *user);
     void (*fatal)(void *user, const char *text); /* any thread; does not return, except in tests */
     void (*displaced)(void *user, const char *path); /* stored/state/anchor.h */

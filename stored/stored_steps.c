@@ -122,6 +122,8 @@ void stored_steps_activate(struct stored *s, uint64_t id)
 
     if (stored_turn_has_failed(s->turn) || !stored_transfer_take_staged(s->transfer, id))
         return;
+    if (s->args.busy != NULL) /* The new index is built from all records. */
+        s->args.busy(s->args.user);
     stored_steps_close_state(s);
     r = stored_dir_activate(stored_state_dir(s->state));
     if (r < 0) {

@@ -768,6 +768,11 @@ void daemon_change_role(struct daemon *d, const char *role, const char *cluster)
     control_send(d, text);
 }
 
+void daemon_busy(struct daemon *d)
+{
+    control_send(d, "BUSY");
+}
+
 void daemon_handed_over(struct daemon *d)
 {
     control_send(d, "HANDED-OVER");

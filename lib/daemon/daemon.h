@@ -6,7 +6,7 @@
  * Control channel to the supervisor: a SOCK_SEQPACKET socketpair inherited as a descriptor, text
  * messages, one per packet.
  *   child -> supervisor: "READY", "STATUS <text>", "PONG <n>", "HANDED-OVER", "FATAL <text>",
- *                        "LISTENING", "ROLE <role> <members>", "SLOT <place>/<count>"
+ *                        "LISTENING", "ROLE <role> <members>", "SLOT <place>/<count>", "BUSY"
  *   supervisor -> child: "PING <n>", "HANDOVER", "STOP", "RELOAD <fd passed: new conf>",
  *                        "REOPEN-LOG" (log files were renamed)
  * Its end of file means the supervisor gave us up: the daemon calls stop and exits within a second.
@@ -81,6 +81,8 @@ void daemon_status(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
 /* Until the next daemon_status, the cluster can spare this member, which is number `place` of
  * `count` in a rolling restart (systemd/restart-in-turn). */
 void daemon_restart_slot(struct daemon *d, size_t place, size_t count);
+/* The loop is about to block for as long as a start may, which the watchdog must not punish. */
+void daemon_busy(struct daemon *d);
 void daemon_handed_over(struct daemon *d);
 /* Tells the supervisor that the cluster has given this host another role (supervisor/standby.h).
  * `cluster` names the members as initial-cluster does; a learner's id and a blank come first. */

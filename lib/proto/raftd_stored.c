@@ -106,6 +106,7 @@ void proto_applied_encode(struct buf *b, const struct proto_applied *m)
     wire_put_u64(b, m->applied_index);
     wire_put_u64(b, m->durable_index);
     wire_put_u64(b, m->chain_hash);
+    wire_put_u64(b, m->keyspace_bytes);
 }
 
 int proto_applied_decode(struct bytes body, struct proto_applied *ret)
@@ -115,6 +116,7 @@ int proto_applied_decode(struct bytes body, struct proto_applied *ret)
     ret->applied_index = wire_get_u64(&r);
     ret->durable_index = wire_get_u64(&r);
     ret->chain_hash = wire_get_u64(&r);
+    ret->keyspace_bytes = wire_get_u64(&r);
     return wire_reader_done(&r);
 }
 

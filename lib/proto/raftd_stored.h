@@ -70,6 +70,7 @@ int proto_barrier_index_decode(struct bytes body, struct proto_barrier_index *re
 
 struct proto_applied {
     uint64_t applied_index, durable_index, chain_hash;
+    uint64_t keyspace_bytes; /* about the size of a snapshot */
 };
 void proto_applied_encode(struct buf *b, const struct proto_applied *m);
 int proto_applied_decode(struct bytes body, struct proto_applied *ret);

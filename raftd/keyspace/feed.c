@@ -37,8 +37,8 @@ struct pending_conf {
 
 struct feed {
     struct feed_args args;
-    uint64_t applied_index, durable_index; /* as stored last reported them */
-    uint64_t sent_index;                   /* of the last entry sent over this link */
+    uint64_t applied_index, durable_index, keyspace_bytes; /* as stored last reported them */
+    uint64_t sent_index; /* of the last entry sent over this link */
     struct list conf_pending;
     struct commit_time commit_time;
     bool cluster_version_seen;
@@ -241,6 +241,7 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a)
         return -EBADMSG;
     }
     f->durable_index = a->durable_index;
+    f->keyspace_bytes = a->keyspace_bytes;
     if (a->applied_index == f->applied_index)
         return 0;
     f->applied_index = a->applied_index;
@@ -266,6 +267,11 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a)
 uint64_t feed_applied_index(const struct feed *f)
 {
     return f->applied_index;
+}
+
+uint64_t feed_keyspace_bytes(const struct feed *f)
+{
+    return f->keyspace_bytes;
 }
 
 uint64_t feed_durable_index(const struct feed *f)

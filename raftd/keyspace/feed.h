@@ -58,6 +58,7 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a);
 
 uint64_t feed_applied_index(const struct feed *f);
 uint64_t feed_durable_index(const struct feed *f);
+uint64_t feed_keyspace_bytes(const struct feed *f);
 /* Whether stored is so far behind the commit index that proposals have to wait. */
 bool feed_is_congested(const struct feed *f);
 /* Whether this process has delivered a CLUSTER_VERSION entry. */

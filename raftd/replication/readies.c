@@ -36,6 +36,8 @@ enum { SNAPSHOT_COUNT_DEFAULT = 10000, CATCHUP_DEFAULT = 5000 };
  * and stays clear of the 128 MiB at which proxies avoid a member. */
 static const uint64_t HELD_BYTES_MAX = 2ULL << 30, FREE_BYTES_MIN = 256 << 20;
 enum { HELD_STEP_BYTES = 64 << 20 };
+/* With a keyspace of at least this size, a log of up to this part of it is cheaper than a snapshot. */
+enum { LARGE_KEYSPACE_BYTES = 256 << 20, KEYSPACE_PARTS = 4 };
 /* The settings count entries, and 15,000 entries of 1 MB would fill 15 GB. The log is therefore
  * also compacted when it exceeds this much per entry that the settings allow, or the minimum. */
 enum { LOG_BYTES_PER_ENTRY = 16 << 10, LOG_BYTES_MIN = 256 << 20 };
@@ -275,12 +277,38 @@ static bool can_hold(const struct readies *q, uint64_t index, uint64_t bytes)
             index + 1 >= wal_index_of_tail(wal, bytes + spare_bytes(q)));
 }
 
+/* Lowers `index` to what the other members have, also absent ones, as far as that spares them a large
+ * snapshot. A new leader does not know what an absent member has. */
+static uint64_t limit_for_large_keyspace(const struct readies *q, uint64_t index, uint64_t bytes)
+{
+    const struct raft *raft = consensus_raft(q->args.consensus);
+    const struct raft_conf *conf = raft_get_conf(raft);
+    uint64_t keyspace_bytes = feed_keyspace_bytes(q->args.feed), first;
+
+    if (keyspace_bytes < LARGE_KEYSPACE_BYTES)
+        return index;
+    first = wal_index_of_tail(disk_wal(q->args.disk),
+                              MIN(keyspace_bytes / KEYSPACE_PARTS, bytes + spare_bytes(q)));
+    for (uint32_t i = 0; i < conf->voter_count + conf->learner_count; i++) {
+        struct raft_progress p;
+
+        if (raft_get_progress(raft,
+                              i < conf->voter_count ? conf->voters[i]
+                                                    : conf->learners[i - conf->voter_count],
+                              &p) &&
+            (p.match_index == 0 || p.match_index + 1 >= MAX(first, q->dropped_index)))
+            index = MIN(index, MAX(p.match_index, first));
+    }
+    return MAX(index, MIN(q->wanted_index, q->drop_index));
+}
+
 static void drop_entries(struct readies *q, uint64_t bytes)
 {
     uint64_t index = snap_sender_limit_trim(q->args.snap_sender, q->drop_index);
 
     if (!can_hold(q, index, bytes))
         index = q->drop_index;
+    index = MIN(index, limit_for_large_keyspace(q, index, bytes));
     if (index <= q->dropped_index)
         return;
     q->dropped_index = index;

@@ -61,6 +61,7 @@ void stored_report_entry(struct stored_report *report, uint64_t index, enum prot
 
 static void send_applied(struct stored_report *report)
 {
+    struct kv_stats stats;
     struct kv_state state;
     uint64_t durable;
     struct buf *b;
@@ -76,9 +77,11 @@ static void send_applied(struct stored_report *report)
     b = ipc_link_begin(stored_raftd_link(report->args.raftd), PROTO_APPLIED, 0);
     if (b == NULL)
         return;
+    kv_get_stats(kv_of(report), &stats);
     proto_applied_encode(b, &(struct proto_applied){.applied_index = state.applied_index,
                                                     .durable_index = durable,
-                                                    .chain_hash = state.chain_hash});
+                                                    .chain_hash = state.chain_hash,
+                                                    .keyspace_bytes = stats.record_bytes});
     ipc_link_end(stored_raftd_link(report->args.raftd));
     if (state.applied_index != report->reported_index)
         loop_timer_start(report->idle_timer, FINGERPRINT_IDLE_MS, 0);

@@ -71,6 +71,7 @@ struct child {
 
     uint64_t ping;         /* number of the last PING */
     uint64_t ping_seconds; /* turns of the watch since it was sent; 0: answered */
+    bool is_busy;          /* it has announced that its next answer may take any time */
     unsigned int nonsense;
     char *status;
     char *slot; /* of the last SLOT, unless a STATUS followed */
@@ -156,6 +157,9 @@ static void on_message(struct child *c, char *text, size_t len)
             nonsense(c, text);
         else if (n == c->ping)
             c->ping_seconds = 0;
+        c->is_busy = false;
+    } else if (strcmp(text, "BUSY") == 0) {
+        c->is_busy = true;
     } else if (strcmp(text, "HANDED-OVER") == 0) {
         c->args.ops->on_handed_over(c->args.user, c);
     } else if (strncmp(text, "ROLE ", 5) == 0 && (end = strchr(text + 5, ' ')) != NULL) {
@@ -321,6 +325,7 @@ static int spawn(struct child *c)
     loop_io_set(c->control_io, LOOP_READ);
     c->was_ready = c->listens = false;
     c->ping_seconds = 0;
+    c->is_busy = false;
     c->nonsense = 0;
     set_text(&c->status, NULL);
     set_text(&c->slot, NULL);
@@ -606,7 +611,7 @@ void child_watch(struct child *c)
         forgive(c, now_ms);
     if (c->ping_seconds > 0) {
         /* counted in turns, not in time: a supervisor that was itself stopped blames nobody */
-        if (c->ping_seconds++ * 1000 >= c->args.watchdog_ms) {
+        if (!c->is_busy && c->ping_seconds++ * 1000 >= c->args.watchdog_ms) {
             log_error("%s (pid %ld) has not responded for %" PRIu64 " s; killing it", c->name,
                       (long)c->pid, c->ping_seconds - 1);
             c->ping_seconds = 1;

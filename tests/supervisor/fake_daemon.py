@@ -125,7 +125,13 @@ while True:
         sys.exit(0)
     text = data.decode()
     if text.startswith("PING "):
-        if "mute" not in mode:
+        if "busy" in mode:
+            say(b"BUSY")
+            while "busy" in modes():
+                time.sleep(0.01)
+            say(b"PONG " + text[5:].encode())
+            mode = modes()
+        elif "mute" not in mode:
             say(b"PONG " + text[5:].encode())
         continue
     event(text)

@@ -405,6 +405,17 @@ def test_mute_child_is_killed(m):
     m.wait_event("^stored start", 2)
 
 
+def test_busy_child_is_spared_until_it_responds(m):
+    m.mode("stored", "busy")
+    m.mode("gatewayd0", "mute")
+    m.start("--child-watchdog-timeout=1s")
+    m.wait_event("^gatewayd0 start", 3)
+    check(len(m.starts("stored")) == 1, "stored has outlasted two timeouts")
+    m.mode("gatewayd0", "")
+    m.mode("stored", "mute")
+    m.wait_event("^stored start", 2)
+
+
 def test_stopped_child_has_no_twin(m):
     m.start("--child-watchdog-timeout=2s")
     pid = m.starts("raftd")[0][0]

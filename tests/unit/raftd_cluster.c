@@ -53,7 +53,10 @@ static void send_members(struct node *n)
 
 static void report(struct node *n, uint64_t index, uint64_t hash)
 {
-    struct proto_applied a = {.applied_index = index, .durable_index = index, .chain_hash = hash};
+    struct proto_applied a = {.applied_index = index,
+                              .durable_index = index,
+                              .chain_hash = hash,
+                              .keyspace_bytes = n->c->keyspace_bytes};
     struct buf *b = ipc_link_begin(n->stored, PROTO_APPLIED, 0);
 
     if (b == NULL)

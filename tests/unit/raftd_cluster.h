@@ -82,6 +82,7 @@ struct cluster {
     uint64_t done_index[REQUESTS_MAX];
     uint8_t failed[REQUESTS_MAX]; /* outcome */
     uint64_t last_request;
+    uint64_t keyspace_bytes;  /* what each stored claims */
     unsigned int alarm_count; /* ALARM entries; the body of the newest */
     uint8_t alarm_body[64];
     size_t alarm_len;

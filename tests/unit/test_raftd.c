@@ -410,6 +410,21 @@ Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
     cluster_free(c);
 }
 
+Test(raftd, the_log_spares_an_absent_member_a_large_snapshot)
+{
+    struct cluster *c = cluster_new(3, SHORT_LOG);
+    struct node *behind;
+
+    c->keyspace_bytes = 1 << 30;
+    fall_behind(c, &behind);
+    while (newest_marker(cluster_leader(c)) < behind->state.applied + 2000)
+        put_many(cluster_leader(c), 1);
+    node_start(behind);
+    WAIT(c, behind->stored_up && cluster_converged(c));
+    cr_expect_eq(behind->snapshots_activated, 0);
+    cluster_free(c);
+}
+
 /* The log is shortened while writes are always under way: nobody has to pause for it. The rate is
  * limited so that the request ids last for many ticks on any machine. */
 Test(raftd, log_trimmed_under_load)
