@@ -137,8 +137,9 @@ class Cluster:
     def call(self, i: int, method: str, request: dict[str, Any], timeout: float = 3600) -> Any:
         """Calls a method of member i's JSON gateway."""
         context = ssl.create_default_context(cafile=self.certificates.ca) if self.certificates else None
-        with urllib.request.urlopen(f"{self.scheme}://{self.http_endpoints[i]}/v3/{method}",
-                                    json.dumps(request).encode(), timeout, context=context) as answer:
+        post = urllib.request.Request(f"{self.scheme}://{self.http_endpoints[i]}/v3/{method}", json.dumps(request).encode(),
+                                      {"Grpc-Timeout": f"{round(timeout * 1000)}m"})
+        with urllib.request.urlopen(post, None, timeout, context=context) as answer:
             return json.load(answer)
 
     def wal_syncs(self, i: int) -> dict[str, float]:
