@@ -17,6 +17,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/client.h"
 #include "lib/server/limits.h"
 #include "lib/util/hmap.h"
 #include "lib/util/xmalloc.h"
@@ -105,12 +106,15 @@ static void send_read(struct backend *b, struct backend_call *call)
 
     if (is_secret(call))
         ipc_link_set_secret(b->stored);
-    proto_read_encode(body, &(struct proto_read){
-                                .kind = (enum proto_read_kind)call->kind,
-                                .linearizable = call->linearizable,
-                                .identity = call->identity,
-                                .body = call->body,
-                            });
+    proto_read_encode(
+        body,
+        &(struct proto_read){
+            .kind = (enum proto_read_kind)call->kind,
+            .linearizable = call->linearizable,
+            .client = call->request != NULL ? server_request_connection_hash(call->request) : 0,
+            .identity = call->identity,
+            .body = call->body,
+        });
     ipc_link_end(b->stored);
 }
 
@@ -246,7 +250,7 @@ static void begin(struct backend *b, struct backend_call *call, enum backend_cal
     call->claim = (struct budget_claim){0};
     call->type = type;
     call->kind = kind;
-    call->sent = false;
+    call->sent = call->is_applied = false;
     call->received_bytes = 0;
     call->acked_bytes = 0;
     call->began_ns = loop_now_ns(b->args.loop);
@@ -353,8 +357,7 @@ bool backend_call_active(const struct backend_call *call)
 
 static bool is_in_stored(const struct backend_call *call)
 {
-    return call->type == BACKEND_READ ? call->sent
-                                      : call->claim.is_granted || call->claim.is_waiting;
+    return call->type == BACKEND_READ ? call->sent : call->is_applied;
 }
 
 void backend_cancel(struct backend *b, struct backend_call *call)
@@ -441,6 +444,7 @@ static void on_room_for_write(struct budget_claim *claim)
 /* stored has announced a write's response, and sends it after an acknowledgment. */
 static void claim_for_write(struct backend *b, struct backend_call *call, uint64_t total_bytes)
 {
+    call->is_applied = true;
     expires_in(b, call, (uint64_t)ANSWER_STALL_MS * 1000000);
     if (budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
                      call->peer, on_room_for_write))
@@ -494,6 +498,10 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         finish(b, call, OUT_INTERNAL);
         return;
     }
+    if (call->type == BACKEND_PROPOSE && result.total_bytes == UINT64_MAX) {
+        call->is_applied = true;
+        return;
+    }
     if (call->received_bytes == 0)
         call->answered_ns = frame->sent_ns;
     call->is_answered = call->received_bytes + result.part.len == result.total_bytes;
@@ -507,7 +515,8 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         return;
     }
     if (call->type == BACKEND_PROPOSE && result.part.len == 0 &&
-        result.total_bytes > BUDGET_SMALL_BYTES && !is_in_stored(call)) {
+        result.total_bytes > BUDGET_SMALL_BYTES && !call->claim.is_granted &&
+        !call->claim.is_waiting) {
         claim_for_write(b, call, result.total_bytes);
         return;
     }

@@ -75,6 +75,7 @@ struct backend_call {
     uint8_t kind; /* proto_kind or proto_read_kind */
     bool linearizable;
     bool sent;
+    bool is_applied; /* a proposal whose answer stored is working on */
     uint64_t member; /* of a raft call */
     uint64_t id;
     uint64_t expires_ns;

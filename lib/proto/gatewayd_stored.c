@@ -7,6 +7,7 @@ void proto_read_encode(struct buf *b, const struct proto_read *m)
 {
     wire_put_u8(b, (uint8_t)m->kind);
     wire_put_u8(b, m->linearizable);
+    wire_put_u32(b, m->client);
     wire_put_bytes(b, m->identity);
     buf_append_bytes(b, m->body);
 }
@@ -17,6 +18,7 @@ int proto_read_decode(struct bytes body, struct proto_read *ret)
 
     ret->kind = (enum proto_read_kind)get_enum(&r, PROTO_READ_RANGE, PROTO_READ_MAX);
     ret->linearizable = get_bool(&r);
+    ret->client = wire_get_u32(&r);
     ret->identity = wire_get_bytes(&r);
     ret->body = wire_rest(&r);
     return wire_reader_done(&r);

@@ -56,6 +56,7 @@ enum proto_read_kind {
 struct proto_read {
     enum proto_read_kind kind;
     bool linearizable; /* wait for a read barrier first */
+    uint32_t client;   /* a hash of its connection; those with large answers take turns */
     struct bytes identity;
     struct bytes body; /* the rest */
 };
@@ -65,7 +66,8 @@ int proto_read_decode(struct bytes body, struct proto_read *ret);
 /* What stored may send of one answer beyond what READ_ACK has acknowledged, so that a client that
  * reads slowly holds neither daemon's memory. Answers of at most one window need no ack. A write's
  * answer cannot be asked for again when there is room. A large one therefore begins with an empty
- * part, and continues after an ack. */
+ * part, and continues after an ack. Before that, an empty part with the total UINT64_MAX says that
+ * stored works on the answer, so that gatewayd can cancel it. */
 enum { PROTO_RESULT_WINDOW_BYTES = 1 << 20 };
 
 /* A TimesRequest has at most so many revisions and so many times, each of at most 11 bytes. */

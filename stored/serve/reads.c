@@ -107,6 +107,7 @@ static void serve_waiting(struct stored_read *read)
     is_over = stored_read_serve(
         lane, read->id,
         &(struct proto_read){.kind = read->kind,
+                             .client = read->client_id,
                              .identity = bytes_of(read->bytes, read->stamp_len),
                              .body = bytes_of(read->bytes + read->stamp_len, read->body_len)});
     note_times(lane, read->id, read->taken_ns, read->ready_ns, is_over);
@@ -211,6 +212,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
     read->lane = lane;
     read->id = id;
     read->kind = m.kind;
+    read->client_id = m.client;
     read->taken_ns = now_ns;
     read->ready_ns = served_now ? now_ns : 0;
     read->stamp_len = m.identity.len;
@@ -431,6 +433,7 @@ struct stored_reads *stored_reads_new(const struct stored_reads_args *args)
     }
     list_init(&reads->barriers);
     list_init(&reads->active);
+    list_init(&reads->clients);
     list_init(&reads->keyless);
     list_init(&reads->postponed);
     reads->barrier_timer =
@@ -447,6 +450,7 @@ void stored_reads_free(struct stored_reads *reads)
     for (uint64_t i = 0; i < reads->args.gateways->count; i++) {
         stored_reads_gateway_down(reads, reads->lanes[i].gw);
         hmap_fini(&reads->lanes[i].by_id);
+        hmap_fini(&reads->lanes[i].clients);
     }
     free(reads->lanes);
     while (!list_empty(&reads->barriers))

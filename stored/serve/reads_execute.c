@@ -71,17 +71,17 @@ static int decode_hash_kv(struct bytes message, int64_t *ret_revision)
 }
 
 /* Returns as execute() does. */
-static int read_txn(struct reads_lane *lane, uint64_t id, struct bytes body,
+static int read_txn(struct reads_lane *lane, uint64_t id, const struct proto_read *m,
                     const struct kv_header *header)
 {
     struct kv_answer answer = {.header = header,
                                .message = lane->reads->args.scratch,
                                .max_bytes = now_bytes(lane->reads)};
-    int r = kv_txn_read(kv_of(lane->reads), body, &answer);
+    int r = kv_txn_read(kv_of(lane->reads), m->body, &answer);
 
     if (answer.rest == NULL)
         return r;
-    stored_read_start_response(lane, id, answer.rest);
+    stored_read_start_response(lane, id, m->client, answer.rest);
     return -EINPROGRESS;
 }
 
@@ -127,12 +127,12 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         r = kv_range_new(kv_of(reads), &range_request, &header, &range);
         if (r != 0)
             return r;
-        read = stored_read_start_parts(lane, id, range, NULL, NULL);
+        read = stored_read_start_parts(lane, id, m->client, range, NULL, NULL);
         kv_get_state(kv_of(reads), &state);
         read->held_revision = range_request.revision > 0 ? range_request.revision : state.revision;
         return -EINPROGRESS;
     case PROTO_READ_TXN:
-        return read_txn(lane, id, body, &header);
+        return read_txn(lane, id, m, &header);
     case PROTO_READ_MEMBERS:
         kv_member_list(kv_of(reads), &header, out);
         return 0;
@@ -152,7 +152,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
             r = kv_hash_new_cached(kv_of(reads), revision, &header, &hash);
         if (r != 0)
             return r;
-        stored_read_start_parts(lane, id, NULL, hash, NULL);
+        stored_read_start_parts(lane, id, m->client, NULL, hash, NULL);
         return -EINPROGRESS;
     case PROTO_READ_SNAPSHOT:
         /* It has v2 keys and password hashes. With v3 auth, the caller is root by now. */
@@ -162,7 +162,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         export = stored_export_new(reads->args.transfer);
         if (export == NULL)
             return OUT_TOO_MANY_REQUESTS;
-        stored_read_start_parts(lane, id, NULL, NULL, export);
+        stored_read_start_parts(lane, id, m->client, NULL, NULL, export);
         return -EINPROGRESS;
     case PROTO_READ_STATUS:
         stored_status_encode(reads->args.status, out);
@@ -199,7 +199,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     case PROTO_READ_V2_GET:
         r = stored_v2_get(reads->args.v2, m->identity, body, out, &list);
         if (r == -EINPROGRESS) {
-            read = stored_read_start_parts(lane, id, NULL, NULL, NULL);
+            read = stored_read_start_parts(lane, id, m->client, NULL, NULL, NULL);
             read->list = list;
             read->sent_bytes = out->len;
             stored_gateway_send_part(lane->gw, id, UINT64_MAX, buf_bytes(out));

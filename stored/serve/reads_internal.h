@@ -32,12 +32,23 @@ struct reads_lane {
     struct list blocked; /* reads that wait only for room on the link, or for our ids */
     uint64_t waiting_bytes;
     uint64_t write_bytes; /* that the responses of writes hold */
+    struct hmap clients;  /* struct reads_client */
+};
+
+/* A connection that has active reads. The responses of writes count as those of one. */
+struct reads_client {
+    struct list node;  /* in stored_reads.clients */
+    struct list reads; /* stored_read.turn, the next first */
+    uint32_t id;
 };
 
 struct stored_read {
     struct list node; /* in a barrier, in lane->blocked, or in one of the lists of `reads` */
     struct reads_lane *lane;
     uint64_t id;
+    uint32_t client_id;
+    struct reads_client *client; /* of an active read */
+    struct list turn;
     /* An active read has one of these sources. */
     struct kv_range *range;
     struct kv_response *response;
@@ -46,7 +57,7 @@ struct stored_read {
     struct stored_export *export;
     struct v2_list *list;
     uint64_t sent_bytes, acked_bytes;
-    bool is_of_write, is_announced, is_acked;
+    bool is_of_write, is_announced, is_acked, is_hashing;
     int64_t held_revision; /* a compaction above it has to wait for this read */
     uint64_t debt_ms, paid_bytes, blocking_ms, idle_ms; /* reads_stall.c */
     /* A waiting read keeps its request. */
@@ -63,8 +74,10 @@ struct stored_reads {
     struct loop_timer *barrier_timer; /* runs while the next barrier waits for a leader */
     struct list keyless;              /* reads that wait for the key for stamps */
     struct list postponed;            /* snapshots that wait until keys have been deleted */
-    struct list active;               /* answers in parts, served round robin */
-    struct loop_timer *stall_timer;   /* runs while there are active reads */
+    struct list active;               /* answers in parts */
+    struct list clients;              /* of those, the next first */
+    unsigned int hashing_count;
+    struct loop_timer *stall_timer; /* runs while there are active reads */
     struct log_pace stall_log_pace;
     uint64_t stalled_total;
     /* The times of reads that wait no longer. Those whose answers take a while are kept apart, so
@@ -80,11 +93,11 @@ static inline struct kv *kv_of(const struct stored_reads *reads)
 /* Answers a read now, or begins its answer and returns false. */
 bool stored_read_serve(struct reads_lane *lane, uint64_t id, const struct proto_read *m);
 /* Makes an active read, which owns the source that is not NULL. */
-struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
+struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id, uint32_t client,
                                             struct kv_range *range, struct kv_hash *hash,
                                             struct stored_export *export);
 struct stored_read *stored_read_start_response(struct reads_lane *lane, uint64_t id,
-                                               struct kv_response *response);
+                                               uint32_t client, struct kv_response *response);
 
 void stored_reads_send_parts(struct stored_reads *reads);
 

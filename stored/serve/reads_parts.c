@@ -1,7 +1,7 @@
 /*
- * Sends large answers in parts. The answers take turns, one part each, for SLICE_NS per turn of the
- * loop, while their link is writable and their window is open. A large range thus delays neither
- * writes nor other reads, and a slow client holds only one window.
+ * Sends large answers in parts. Clients take turns, one part each, and so do the answers of a client:
+ * for SLICE_NS per turn of the loop, while their link is writable and their window is open. Large
+ * ranges thus delay neither writes nor other reads, and a slow client holds only one window.
  */
 #include "stored/serve/reads_internal.h"
 
@@ -31,10 +31,26 @@ enum {
     SLICE_NS = 1000000, /* per turn */
     GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 100,
+    HASHING_MAX = 8,         /* at a time, because each has buffers of its own */
     PIECE_BYTES = 250 << 10, /* of a large value: gatewayd sends one while the next is copied */
 };
 
-struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id,
+static void join_client(struct stored_read *read, uint32_t id)
+{
+    struct reads_client *client = hmap_get(&read->lane->clients, id);
+
+    if (client == NULL) {
+        client = xmalloc(sizeof(*client));
+        client->id = id;
+        list_init(&client->reads);
+        hmap_put(&read->lane->clients, id, client);
+        list_push_back(&read->lane->reads->clients, &client->node);
+    }
+    read->client = client;
+    list_push_back(&client->reads, &read->turn);
+}
+
+struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id, uint32_t client,
                                             struct kv_range *range, struct kv_hash *hash,
                                             struct stored_export *export)
 {
@@ -48,15 +64,16 @@ struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id
     assert(hmap_get(&lane->by_id, id) == NULL);
     hmap_put(&lane->by_id, id, read);
     list_push_back(&lane->reads->active, &read->node);
+    join_client(read, client);
     stored_read_watch_pace(read);
     stored_turn_request(lane->reads->args.turn);
     return read;
 }
 
 struct stored_read *stored_read_start_response(struct reads_lane *lane, uint64_t id,
-                                               struct kv_response *response)
+                                               uint32_t client, struct kv_response *response)
 {
-    struct stored_read *read = stored_read_start_parts(lane, id, NULL, NULL, NULL);
+    struct stored_read *read = stored_read_start_parts(lane, id, client, NULL, NULL, NULL);
 
     read->response = response;
     read->held_revision = kv_response_revision(response);
@@ -75,7 +92,8 @@ void stored_reads_respond_to_write(struct stored_reads *reads, struct stored_gat
         stored_gateway_send_result(gw, id, OUT_TIMEOUT_CONN_LOST, BYTES_EMPTY);
         kv_response_free(response);
     } else {
-        stored_read_start_response(lane, id, response)->is_of_write = true;
+        stored_read_start_response(lane, id, 0, response)->is_of_write = true;
+        stored_gateway_send_part(gw, id, UINT64_MAX, BYTES_EMPTY); /* Its client may have left. */
         lane->write_bytes += kv_response_bytes(response);
     }
 }
@@ -91,7 +109,7 @@ void stored_reads_respond_with_keys(struct stored_reads *reads, struct stored_ga
         return;
     }
     kv_get_state(kv_of(reads), &state);
-    stored_read_start_parts(lane, id, keys, NULL, NULL)->held_revision = state.revision;
+    stored_read_start_parts(lane, id, 0, keys, NULL, NULL)->held_revision = state.revision;
 }
 
 static void end_active(struct stored_read *read, int outcome)
@@ -175,6 +193,8 @@ static void step_hash(struct stored_reads *reads, struct stored_read *read)
 {
     int r = kv_hash_step(read->hash, HASH_RECORDS_PER_STEP, &read->hash_message);
 
+    reads->hashing_count += !read->is_hashing;
+    read->is_hashing = true;
     if (r == 1)
         return;
     if (r < 0) {
@@ -202,7 +222,7 @@ static void step_list(struct stored_reads *reads, struct stored_read *read)
         end_active(read, OUT_OK);
 }
 
-/* Returns whether a part was sent. */
+/* Returns whether a part was sent, or the read has ended. */
 static bool step_export(struct stored_reads *reads, struct stored_read *read)
 {
     struct bytes part;
@@ -215,7 +235,7 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
         log_error("snapshot: %s", strerror(-r));
         end_active(read, OUT_INTERNAL);
         stored_turn_fatal(reads->args.turn, "the engine cannot be read");
-        return false;
+        return true;
     }
     out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
     if (out == NULL)
@@ -231,16 +251,74 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
 
 static bool source_waits(const struct stored_read *read)
 {
+    if (read->hash != NULL)
+        return kv_hash_waits(read->hash) ||
+               (!read->is_hashing && read->lane->reads->hashing_count == HASHING_MAX);
     return (read->range != NULL && kv_range_waits(read->range)) ||
-           (read->response != NULL && kv_response_waits(read->response)) ||
-           (read->hash != NULL && kv_hash_waits(read->hash));
+           (read->response != NULL && kv_response_waits(read->response));
 }
 
-/* One part per answer in turn, until the slice is used up. */
+/* Returns false if the read cannot go on. Otherwise it may have been freed. */
+static bool step(struct stored_reads *reads, struct stored_read *read)
+{
+    if (!stored_read_may_send(read) || source_waits(read))
+        return false;
+    if (read->export != NULL)
+        return step_export(reads, read);
+    if (read->list != NULL)
+        step_list(reads, read);
+    else if (read->hash != NULL)
+        step_hash(reads, read);
+    else
+        step_range(reads, read);
+    return true;
+}
+
+/* Steps the client's next read that can go on, and returns whether there was one. */
+static bool step_client(struct stored_reads *reads, struct reads_client *client)
+{
+    const struct list *last = client->reads.prev;
+
+    for (bool is_last = false; !is_last;) {
+        struct list *node = list_pop_front(&client->reads);
+
+        is_last = node == last;
+        list_push_back(&client->reads, node);
+        if (step(reads, LIST_ENTRY(node, struct stored_read, turn)))
+            return true;
+    }
+    return false;
+}
+
+/* One step per client in turn, until the slice is used up or none can go on. Returns whether there
+ * was a step. */
+static bool take_turns(struct stored_reads *reads, uint64_t deadline)
+{
+    struct list idle; /* Their reads, which may be many, are not searched again after each step. */
+    bool progress = false;
+
+    list_init(&idle);
+    while (!list_empty(&reads->clients)) {
+        struct list *node = list_pop_front(&reads->clients);
+
+        list_push_back(&reads->clients, node); /* first, because a step may free it */
+        if (!step_client(reads, LIST_ENTRY(node, struct reads_client, node))) {
+            list_remove(node);
+            list_push_front(&idle, node);
+            continue;
+        }
+        progress = true;
+        if (loop_clock_ns() >= deadline)
+            break;
+    }
+    while (!list_empty(&idle))
+        list_push_front(&reads->clients, list_pop_front(&idle));
+    return progress;
+}
+
 void stored_reads_send_parts(struct stored_reads *reads)
 {
     uint64_t now, slice, deadline;
-    bool progress = true;
 
     if (list_empty(&reads->active))
         return;
@@ -248,36 +326,8 @@ void stored_reads_send_parts(struct stored_reads *reads)
     slice = stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS;
     /* A few expensive writes count as a gentle load, although they fill the turn. */
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
-    while (progress) {
-        struct list round;
-
-        progress = false;
-        list_init(&round);
-        while (!list_empty(&reads->active)) {
-            struct stored_read *read = LIST_ENTRY(reads->active.next, struct stored_read, node);
-
-            /* The read moves to the next round first, because a step may free it. */
-            list_remove(&read->node);
-            list_push_back(&round, &read->node);
-            if (!stored_read_may_send(read) || source_waits(read))
-                continue;
-            if (read->export != NULL) {
-                progress = step_export(reads, read) || progress;
-            } else {
-                progress = true;
-                if (read->range != NULL || read->response != NULL)
-                    step_range(reads, read);
-                else if (read->list != NULL)
-                    step_list(reads, read);
-                else
-                    step_hash(reads, read);
-            }
-            if (progress && loop_clock_ns() >= deadline)
-                break;
-        }
-        while (!list_empty(&round)) /* Served reads go behind those that the slice did not reach. */
-            list_push_back(&reads->active, list_pop_front(&round));
-        if (progress && loop_clock_ns() >= deadline) {
+    while (take_turns(reads, deadline)) {
+        if (loop_clock_ns() >= deadline) {
             stored_turn_request(reads->args.turn);
             return;
         }

@@ -26,11 +26,23 @@ void stored_read_forget_secret(const struct proto_read *m)
         explicit_bzero((void *)(uintptr_t)m->body.data, m->body.len);
 }
 
+static void leave_client(struct stored_read *read)
+{
+    list_remove(&read->turn);
+    if (!list_empty(&read->client->reads))
+        return;
+    list_remove(&read->client->node);
+    free(hmap_remove(&read->lane->clients, read->client->id));
+}
+
 void stored_read_free(struct stored_read *read)
 {
     struct reads_lane *lane = read->lane;
 
     list_remove(&read->node);
+    if (read->client != NULL)
+        leave_client(read);
+    lane->reads->hashing_count -= read->is_hashing;
     if (hmap_get(&lane->by_id, read->id) == read)
         hmap_remove(&lane->by_id, read->id);
     lane->waiting_bytes -= read->stamp_len + read->body_len;

@@ -138,6 +138,23 @@ Test(backend, a_write_whose_response_is_canceled_is_not_called_a_read)
     cr_expect_eq(p.outcome, OUT_TIMEOUT_CONN_LOST);
 }
 
+Test(backend, stored_stops_working_on_the_response_of_an_abandoned_write)
+{
+    struct probe early, late;
+
+    propose_begin(&early);
+    propose_begin(&late);
+    backend_cancel(backend, &early.call);
+    send_part(late.call.id, OUT_OK, "", UINT64_MAX);
+    send_part(early.call.id, OUT_OK, "", UINT64_MAX);
+    WAIT(loop, stored.frame_count == 1);
+    cr_expect_eq(late.ends, 0);
+    backend_cancel(backend, &late.call);
+    WAIT(loop, stored.frame_count == 2);
+    cr_expect_eq(stored.frames[0].type, PROTO_CANCEL);
+    cr_expect_eq(stored.frames[1].type, PROTO_CANCEL);
+}
+
 Test(backend, only_reads_of_the_partial_service_are_sent)
 {
     struct probe plain;

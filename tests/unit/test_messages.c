@@ -51,8 +51,8 @@ ROUND_TRIP(raft_status, false, .cluster_id = 1, .member_id = 2, .leader_id = 3, 
            .commit_index = 5, .applied_index = 6, .last_index = 7, .state = PROTO_RAFT_LEADER,
            .is_learner = true, .is_removed = true, .local_reads = true, .leader_changes = 8,
            .proposals_pending = 9, .election_timeout_ms = 1000)
-ROUND_TRIP(read, true, .kind = PROTO_READ_TXN, .linearizable = true, .identity = BYTES_LIT("u"),
-           .body = BYTES_LIT("range"))
+ROUND_TRIP(read, true, .kind = PROTO_READ_TXN, .linearizable = true, .client = 7,
+           .identity = BYTES_LIT("u"), .body = BYTES_LIT("range"))
 ROUND_TRIP(result, true, .outcome = OUT_COMPACTED, .total_bytes = 12, .part = BYTES_LIT("part"))
 ROUND_TRIP(store_status, false, .revision = -1, .db_bytes = 5,
            .cluster_version = BYTES_LIT("3.7.0"), .downgrade = BYTES_LIT("3.6.0"),

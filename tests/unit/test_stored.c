@@ -311,6 +311,44 @@ Test(stored, a_large_answer_comes_in_parts_and_waits_for_acks)
     cr_assert_eq(count, 3000);
 }
 
+Test(stored, clients_with_large_answers_take_turns)
+{
+    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+    uint64_t last = 0, light;
+
+    side_put_many(&one, 500, 1000);
+    for (int i = 0; i < 60; i++) /* far more than the link holds */
+        last = side_get_all(&one);
+    light = one.next_id++;
+    pb_put_bytes(&request, PB_RANGE_REQUEST__KEY, BYTES_LIT("many/"));
+    pb_put_bytes(&request, PB_RANGE_REQUEST__RANGE_END, BYTES_LIT("many0"));
+    proto_read_encode(
+        ipc_link_begin(one.gateway, PROTO_READ, light),
+        &(struct proto_read){.kind = PROTO_READ_RANGE, .client = 1, .body = buf_bytes(&request)});
+    ipc_link_end(one.gateway);
+    until(side_answered(&one, light));
+    cr_assert_not(side_answered(&one, last));
+    until(list_empty(&one.s.reads->active));
+    cr_assert(list_empty(&one.s.reads->clients));
+}
+
+Test(stored, few_hashes_are_computed_at_a_time)
+{
+    uint64_t first;
+
+    side_put_many(&one, 3000, 1000);
+    first = one.next_id;
+    for (int i = 0; i < 40; i++)
+        side_read(&one, one.next_id++, PROTO_READ_HASH_KV, false, BYTES_EMPTY);
+    while (one.answer_count < 40) {
+        loop_run_once(loop, 1000);
+        cr_assert_leq(one.s.reads->hashing_count, 8);
+    }
+    for (uint64_t id = first; id < one.next_id; id++)
+        side_expect_outcome(&one, id, OUT_OK);
+    cr_assert_eq(one.s.reads->hashing_count, 0);
+}
+
 static const struct stored_read *read_of(uint64_t id)
 {
     return hmap_get(&one.s.reads->lanes[0].by_id, id);
