@@ -278,8 +278,9 @@ static bool can_hold(const struct readies *q, uint64_t index, uint64_t bytes)
 }
 
 /* Lowers `index` to what the other members have, also absent ones, as far as that spares them a large
- * snapshot. A new leader does not know what an absent member has. */
-static uint64_t limit_for_large_keyspace(const struct readies *q, uint64_t index, uint64_t bytes)
+ * snapshot. A new leader does not know what an absent member has. All of it must fit into the spare
+ * space, because a log of small entries otherwise stays far below its limit in bytes. */
+static uint64_t limit_for_large_keyspace(const struct readies *q, uint64_t index)
 {
     const struct raft *raft = consensus_raft(q->args.consensus);
     const struct raft_conf *conf = raft_get_conf(raft);
@@ -288,7 +289,7 @@ static uint64_t limit_for_large_keyspace(const struct readies *q, uint64_t index
     if (keyspace_bytes < LARGE_KEYSPACE_BYTES)
         return index;
     first = wal_index_of_tail(disk_wal(q->args.disk),
-                              MIN(keyspace_bytes / KEYSPACE_PARTS, bytes + spare_bytes(q)));
+                              MIN(keyspace_bytes / KEYSPACE_PARTS, spare_bytes(q)));
     for (uint32_t i = 0; i < conf->voter_count + conf->learner_count; i++) {
         struct raft_progress p;
 
@@ -308,7 +309,7 @@ static void drop_entries(struct readies *q, uint64_t bytes)
 
     if (!can_hold(q, index, bytes))
         index = q->drop_index;
-    index = MIN(index, limit_for_large_keyspace(q, index, bytes));
+    index = MIN(index, limit_for_large_keyspace(q, index));
     if (index <= q->dropped_index)
         return;
     q->dropped_index = index;
