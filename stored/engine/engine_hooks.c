@@ -100,7 +100,9 @@ int engine_unlink(const char *path)
     fd = open(path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
     r = libc_unlink(path);
     error = errno;
-    if (fd >= 0 && write(deleted[1], &fd, sizeof(fd)) != sizeof(fd))
+    /* The end of a backup may release thousands of tables, and LevelDB needs descriptors too. */
+    if (fd >= 0 &&
+        (fd > sysconf(_SC_OPEN_MAX) / 2 || write(deleted[1], &fd, sizeof(fd)) != sizeof(fd)))
         close(fd);
     errno = error;
     return r;

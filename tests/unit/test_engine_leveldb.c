@@ -13,6 +13,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -756,6 +757,22 @@ Test(engine, a_large_table_shrinks_after_it_is_deleted, .timeout = 30)
     while (fstat(fd, &st) == 0 && st.st_size > 4 << 20)
         usleep(1000);
     cr_assert_eq(st.st_nlink, 0);
+}
+
+Test(engine, deleted_tables_do_not_use_up_the_descriptors)
+{
+    enum { FILES_MAX = 128 };
+    CLEANUP(freep) char *path = xasprintf("%s/999999.ldb", dir);
+
+    cr_assert_eq(setrlimit(RLIMIT_NOFILE, &(struct rlimit){FILES_MAX, FILES_MAX}), 0);
+    for (int i = 0; i < 2 * FILES_MAX; i++) {
+        CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT, 0600);
+        CLEANUP(closep) int another = -1;
+
+        cr_assert(fd >= 0 && ftruncate(fd, 1 << 30) == 0 && unlink(path) == 0);
+        another = dup(fd);
+        cr_assert_geq(another, 0);
+    }
 }
 
 /* ---- corruption of a closed directory ---- */
