@@ -53,7 +53,7 @@ static void sync_some(struct saving *s)
     } else {
         int r = gentle_write_back_piece(s->target->fd, 0, 0);
 
-        s->error = r == -ESPIPE ? 0 : -r;
+        s->error = r == -ESPIPE || r == -EINVAL ? 0 : -r;
     }
     s->written_back_ns = loop_clock_ns();
 }
