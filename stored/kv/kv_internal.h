@@ -112,6 +112,7 @@ struct kv_reclaim {
     struct buf tables_from, tables_to; /* keys; empty: none */
     uint64_t tables_sequence;
     uint64_t unmerged_bytes, reclaimed_bytes;
+    bool has_unknown_deletes; /* An earlier process may have stopped before its merge. */
 };
 
 /* Where the engine has the nodes of API 2: from this part on, of the tables as of this index. */

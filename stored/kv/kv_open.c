@@ -419,6 +419,7 @@ static int open_content(struct kv *kv, struct bytes checkpoint, char **ret_error
     kv_lease_attach_all(kv);
     v2_store_attach_leases(&kv->v2, &kv->leases);
     kv->written_revision = kv->revision;
+    kv->reclaim.has_unknown_deletes = kv->applied_index > 0;
     if (chain.has_extents)
         kv_checkpoint_placed(kv, kv->loaded_index);
     kv_compact_wake(kv);

@@ -332,11 +332,16 @@ void kv_reclaim_take_erased(struct kv *kv, kv_range_visitor visit, void *user)
     struct kv_reclaim *r = &kv->reclaim;
     struct erased range;
 
-    if (r->tables_from.len > 0)
-        visit(user, buf_bytes(&r->tables_from), buf_bytes(&r->tables_to), 0);
-    for (size_t at = 0; at < r->erased.len; at += sizeof(range)) {
-        memcpy(&range, r->erased.data + at, sizeof(range));
-        visit_log(range, 0, visit, user);
+    if (r->goal == KV_RECLAIM_ALL && r->has_unknown_deletes) {
+        r->has_unknown_deletes = false;
+        kv_reclaim_visit_all(kv, visit, user);
+    } else {
+        if (r->tables_from.len > 0)
+            visit(user, buf_bytes(&r->tables_from), buf_bytes(&r->tables_to), 0);
+        for (size_t at = 0; at < r->erased.len; at += sizeof(range)) {
+            memcpy(&range, r->erased.data + at, sizeof(range));
+            visit_log(range, 0, visit, user);
+        }
     }
     buf_clear(&r->tables_from);
     buf_clear(&r->tables_to);

@@ -44,7 +44,8 @@ typedef void (*kv_range_visitor)(void *user, struct bytes from, struct bytes to,
 uint64_t kv_reclaim_unmerged_bytes(const struct kv *kv);
 /* Whether the engine has written their deletes, without which a merge frees nothing. */
 bool kv_reclaim_is_written(const struct kv *kv);
-/* The ranges with deletes that the engine has not been told to merge; they are forgotten. */
+/* The ranges with deletes that the engine has not been told to merge; they are forgotten. After
+ * the first round of KV_RECLAIM_ALL in a reopened store, those are all ranges. */
 void kv_reclaim_take_erased(struct kv *kv, kv_range_visitor visit, void *user);
 /* Ranges that cover all keys, each with the bytes that its records take uncompressed. */
 void kv_reclaim_visit_all(const struct kv *kv, kv_range_visitor visit, void *user);

@@ -303,10 +303,17 @@ Test(stored_upkeep, erasing_pauses_during_a_merge_and_resumes_after_it)
     until(kv_reclaim_stats(kv).garbage_bytes < 2 << 20 && kv_reclaim_unmerged_bytes(kv) < 4 << 20);
 }
 
+static void defragment(void)
+{
+    uint64_t id = one.next_id++;
+
+    side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
+    side_expect_outcome(&one, id, OUT_OK);
+}
+
 Test(stored_upkeep, a_defragmentation_rewrites_only_where_history_was_compacted)
 {
     static char value[256 << 10];
-    uint64_t id;
     struct prng prng;
     char key[16];
 
@@ -318,11 +325,38 @@ Test(stored_upkeep, a_defragmentation_rewrites_only_where_history_was_compacted)
         side_expect_outcome(&one, side_put(&one, key, value), OUT_OK);
     }
     side_expect_outcome(&one, side_compact(&one, 50, true), OUT_OK);
-    id = one.next_id++;
-    side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
-    side_expect_outcome(&one, id, OUT_OK);
+    defragment();
     cr_expect_geq(kv_reclaim_stats(stored_state_kv(one.s.state)).reclaimed_bytes, sizeof(value));
     cr_expect(was_merged[49]);
+    cr_expect(!was_merged[20]);
+}
+
+Test(stored_upkeep, a_defragmentation_makes_up_for_merges_that_a_stop_has_prevented)
+{
+    struct kv *kv = stored_state_kv(one.s.state);
+    static char value[256 << 10];
+    char key[16];
+
+    memset(value, 'v', sizeof(value) - 1);
+    for (int revision = 2; revision <= 50; revision++) {
+        snprintf(key, sizeof(key), "k%d", revision == 21 ? 20 : revision);
+        side_expect_outcome(&one, side_put(&one, key, value), OUT_OK);
+    }
+    defragment();
+    side_expect_outcome(&one, side_compact(&one, 50, true), OUT_OK);
+    until(kv_reclaim_need(kv) == KV_RECLAIM_DONE);
+    cr_assert(kv_reclaim_begin(kv, KV_RECLAIM_ALL));
+    until(kv_reclaim_need(kv) == KV_RECLAIM_DONE);
+    cr_assert_geq(kv_reclaim_unmerged_bytes(kv), sizeof(value));
+    side_stored_down(&one);
+    one.raftd_up = one.gateway_up = false;
+    side_stored_up(&one);
+    until(one.raftd_up && one.gateway_up);
+    was_merged[20] = false;
+    defragment();
+    cr_expect(was_merged[20]);
+    was_merged[20] = false;
+    defragment();
     cr_expect(!was_merged[20]);
 }
 
