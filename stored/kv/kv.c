@@ -172,6 +172,7 @@ void kv_free(struct kv *kv)
     store_members_fini(&kv->members);
     store_alarms_fini(&kv->alarms);
     lease_table_fini(&kv->leases);
+    hmap_fini(&kv->missing_leases);
     free(kv->table_sets);
     buf_fini(&kv->cluster_version);
     buf_fini(&kv->auth_ops);
@@ -930,6 +931,8 @@ uint64_t kv_end_turn(struct kv *kv)
     if (record.has_members || record.has_alarms || record.has_version)
         kv->tables_generation++;
     kv->members_changed = kv->alarms_changed = kv->version_changed = false;
+    if (record.has_auth_ops || record.has_v2_ops)
+        kv->reclaim.secrets_index = kv->applied_index;
 
     buf_clear(&kv->scratch);
     kv_batch_record_encode(&kv->scratch, &record);

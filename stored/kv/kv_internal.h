@@ -106,6 +106,7 @@ struct kv_reclaim {
     struct kv_reclaim_run *run;
     uint64_t checkpoint_bytes;   /* of the latest file */
     uint64_t placed_batch_bytes; /* the checkpoint's own batch record, once a scan has met it */
+    uint64_t secrets_index; /* Batch records up to here may have v2 values or password hashes. */
 
     /* deletes that the engine has not been told to merge */
     struct buf erased;                 /* ranges of the log */

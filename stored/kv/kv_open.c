@@ -420,6 +420,7 @@ static int open_content(struct kv *kv, struct bytes checkpoint, char **ret_error
     v2_store_attach_leases(&kv->v2, &kv->leases);
     kv->written_revision = kv->revision;
     kv->reclaim.has_unknown_deletes = kv->applied_index > 0;
+    kv->reclaim.secrets_index = kv->applied_index;
     if (chain.has_extents)
         kv_checkpoint_placed(kv, kv->loaded_index);
     kv_compact_wake(kv);

@@ -18,7 +18,7 @@ struct kv;
 enum kv_reclaim_goal {
     KV_RECLAIM_BUDGET, /* only if there is more garbage than the size of the files allows */
     KV_RECLAIM_CHEAP,  /* also extents that are mostly garbage */
-    KV_RECLAIM_ALL,    /* all compacted versions, and batch records from 3 % of an extent on */
+    KV_RECLAIM_ALL,    /* all of it, except a few batch records without values or password hashes */
 };
 
 enum kv_reclaim_need {

@@ -148,6 +148,12 @@ static size_t share_for_half(const struct survey *s)
     return share;
 }
 
+static bool may_have_secrets(const struct kv *kv, const struct kv_extent *e)
+{
+    return kv_extents_start(&kv->extents, (size_t)(e - kv->extents.list)).index <
+           kv->reclaim.secrets_index;
+}
+
 void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
 {
     struct survey s = survey(kv);
@@ -157,13 +163,14 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
     size_t share = is_over ? MIN(share_for_half(&s), (size_t)CHEAP_SHARE) : CHEAP_SHARE;
     int64_t below = kv->compact.removed;
 
-    if (goal == KV_RECLAIM_ALL)
-        share = 1; /* Every extent has a few batch records, which are not worth rewriting it. */
     for (struct kv_extent *e = kv->extents.list; is_placed(kv, e); e++) {
         struct garbage g = garbage_of(kv, e, below);
         bool is_joinable = is_small(kv, e) &&
                            (is_small(kv, e + 1) || (e > kv->extents.list && is_small(kv, e - 1)));
 
+        /* Every extent has a few batch records. Only a secret makes them worth rewriting it. */
+        if (goal == KV_RECLAIM_ALL)
+            share = may_have_secrets(kv, e) ? 0 : 1;
         if (takes_all)
             e->is_chosen = e->dead_put_bytes + e->dead_deletion_bytes > 0 ||
                            (g.erasable_bytes > 0 && g.share >= share);

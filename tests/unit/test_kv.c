@@ -372,6 +372,43 @@ Test(kv, reclaiming_keeps_the_checkpoints_batch_and_later_ones)
     EXPECT_RANGE("a=z@2/37#35 1", .key = KEY("a"));
 }
 
+static void put_live_values(const char *prefix)
+{
+    char key[16], value[8000] = {0};
+
+    memset(value, 'v', sizeof(value) - 1);
+    for (int i = 0; i < 10; i++) {
+        snprintf(key, sizeof(key), "%s%d", prefix, i);
+        cr_assert_eq(harness_put(&h, key, value), OUT_OK);
+    }
+}
+
+Test(kv, reclaiming_all_erases_a_password_hash_among_live_values)
+{
+    CLEANUP(buf_fini) struct buf add = BUF_INIT;
+
+    put_live_values("a");
+    harness_reclaim(&h, KV_RECLAIM_ALL);
+    cr_expect_eq(batch_records(), 10, "these alone are not worth it");
+    pb_put_bytes(&add, 1, BYTES_LIT("user"));
+    pb_put_bytes(&add, 4, BYTES_LIT("hash"));
+    for (int reopens = 0; reopens < 2; reopens++) {
+        put_live_values(reopens ? "d" : "b");
+        cr_assert_eq(harness_apply(&h,
+                                   reopens ? PROTO_KIND_USER_CHANGE_PASSWORD : PROTO_KIND_USER_ADD,
+                                   buf_bytes(&add)),
+                     OUT_OK);
+        harness_put(&h, reopens ? "e" : "c", "v");
+        if (reopens) {
+            harness_close(&h);
+            engine_mem_kill(h.engine);
+            cr_assert_eq(harness_open(&h), 0);
+        }
+        harness_reclaim(&h, KV_RECLAIM_ALL);
+        cr_expect_eq(batch_records(), 1, "%zu after %d restarts", batch_records(), reopens);
+    }
+}
+
 Test(kv, entries_in_order_once)
 {
     CLEANUP(buf_fini) struct buf b = put_body(&(struct kv_put_request){.key = KEY("a")});
