@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <string.h>
 #include "lib/http/http_path.h"
+#include "lib/util/go_text.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -121,7 +122,7 @@ int form_read(struct form *f, struct bytes encoded, char **ret_error)
 int form_bool(const struct form *f, enum form_name name, bool *ret)
 {
     *ret = false;
-    return form_has(f, name) ? http_parse_bool(form_get(f, name), ret) : 0;
+    return form_has(f, name) ? go_text_read_bool(form_get(f, name), ret) : 0;
 }
 
 int form_u64(const struct form *f, enum form_name name, uint64_t *ret)

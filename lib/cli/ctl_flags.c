@@ -96,16 +96,7 @@ int ctl_parse_uint(const char *text, int base, uint64_t *ret, char **ret_error)
 
 int ctl_parse_bool(const char *text, bool *ret, char **ret_error)
 {
-    static const char *const yes[] = {"1", "t", "T", "true", "TRUE", "True"};
-    static const char *const no[] = {"0", "f", "F", "false", "FALSE", "False"};
-
-    for (size_t i = 0; i < ARRAY_LEN(yes); i++) {
-        if (strcmp(text, yes[i]) == 0 || strcmp(text, no[i]) == 0) {
-            *ret = strcmp(text, yes[i]) == 0;
-            return 0;
-        }
-    }
-    return parse_error(ret_error, "ParseBool", text, -EINVAL);
+    return conf_parse_bool(text, ret) == 0 ? 0 : parse_error(ret_error, "ParseBool", text, -EINVAL);
 }
 
 int ctl_parse_duration(const char *text, int64_t *ret_ns, char **ret_error)

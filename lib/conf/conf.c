@@ -11,26 +11,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/conf/settings_table.h"
+#include "lib/util/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
 int conf_parse_bool(const char *text, bool *ret)
 {
-    static const char *const yes[] = {"1", "t", "T", "true", "TRUE", "True"};
-    static const char *const no[] = {"0", "f", "F", "false", "FALSE", "False"};
-
     assert(text != NULL);
-    for (size_t i = 0; i < ARRAY_LEN(yes); i++) {
-        if (strcmp(text, yes[i]) == 0) {
-            *ret = true;
-            return 0;
-        }
-        if (strcmp(text, no[i]) == 0) {
-            *ret = false;
-            return 0;
-        }
-    }
-    return -EINVAL;
+    return go_text_read_bool(bytes_str(text), ret);
 }
 
 static int digit_value(char c)

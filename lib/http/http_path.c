@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include "lib/util/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/text.h"
 
@@ -146,23 +147,10 @@ bool http_query_has(struct bytes path, const char *name, const char *want)
     return find_value(path, name, want, &value);
 }
 
-int http_parse_bool(struct bytes text, bool *ret)
-{
-    static const char *const words[2][6] = {{"0", "f", "F", "FALSE", "false", "False"},
-                                            {"1", "t", "T", "TRUE", "true", "True"}};
-
-    for (size_t i = 0; i < 2 * ARRAY_LEN(words[0]); i++) {
-        *ret = i % 2 != 0;
-        if (bytes_eq(text, bytes_str(words[i % 2][i / 2])))
-            return 0;
-    }
-    return -EINVAL;
-}
-
 bool http_query_is_true(struct bytes path, const char *name)
 {
     struct bytes value;
     bool truth;
 
-    return find_value(path, name, NULL, &value) && http_parse_bool(value, &truth) == 0 && truth;
+    return find_value(path, name, NULL, &value) && go_text_read_bool(value, &truth) == 0 && truth;
 }

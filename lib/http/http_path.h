@@ -23,8 +23,6 @@ struct bytes http_path_only(struct bytes path);
 void http_clean_path(struct buf *out, struct bytes path);
 /* Whether the query has the parameter, with this value unless want is NULL. */
 bool http_query_has(struct bytes path, const char *name, const char *want);
-/* As Go's strconv.ParseBool; 0 or -EINVAL. */
-int http_parse_bool(struct bytes text, bool *ret);
 bool http_query_is_true(struct bytes path, const char *name); /* by its first value */
 
 #endif

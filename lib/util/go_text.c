@@ -1,5 +1,6 @@
 #include "lib/util/go_text.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -93,6 +94,20 @@ static void put_part(struct buf *b, uint64_t ns, uint64_t one, const char *unit)
     buf_appendf(b, "%" PRIu64, ns / one);
     put_fraction(b, ns % one, one);
     buf_append(b, unit, strlen(unit));
+}
+
+int go_text_read_bool(struct bytes text, bool *ret)
+{
+    static const char *const yes[] = {"1", "t", "T", "true", "TRUE", "True"};
+    static const char *const no[] = {"0", "f", "F", "false", "FALSE", "False"};
+
+    for (size_t i = 0; i < ARRAY_LEN(yes); i++) {
+        if (bytes_eq(text, bytes_str(yes[i])) || bytes_eq(text, bytes_str(no[i]))) {
+            *ret = bytes_eq(text, bytes_str(yes[i]));
+            return 0;
+        }
+    }
+    return -EINVAL;
 }
 
 void go_text_duration(struct buf *b, int64_t ns)

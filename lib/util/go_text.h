@@ -2,6 +2,7 @@
 #ifndef CONCLAVE_UTIL_GO_TEXT_H
 #define CONCLAVE_UTIL_GO_TEXT_H
 
+#include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
 
@@ -13,6 +14,8 @@ void go_text_time(struct buf *b, int64_t unix_ns);
 /* Reads "2026-12-23T09:40:00.123456789+01:00" as unix nanoseconds. Returns 0 for NULL, for other
  * text, and for Go's zero time, the year 1. */
 int64_t go_text_read_time(const char *text);
+/* strconv.ParseBool. Returns 0, or -EINVAL and leaves *ret as it is. */
+int go_text_read_bool(struct bytes text, bool *ret);
 /* "1.5ms", "2m0s" */
 void go_text_duration(struct buf *b, int64_t ns);
 /* strerror in lower case. free() */
