@@ -1,5 +1,5 @@
 /*
- * LevelDB behind a wall: the only file that sees leveldb_*.
+ * LevelDB behind a wall: only this file and engine_merge.c see leveldb_*.
  *
  * Three threads meet here. The loop thread hands batches over and reads; the writer thread turns
  * what has gathered into one leveldb_write; a worker (loop_submit) syncs files and measures sizes.
@@ -24,7 +24,6 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
@@ -34,6 +33,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_jobs.h"
+#include "stored/engine/engine_merge.h"
 #include "stored/engine/engine_sync.h"
 #include "stored/engine/engine_verify.h"
 #include "stored/engine/kv_engine.h"
@@ -49,12 +49,7 @@ enum {
     LARGE_BLOCK_BYTES = 8 << 10,
     LARGE_QUEUED_BYTES_MAX = 32 << 20,
     HURRIED_BYTES = ENGINE_QUEUED_BYTES_MAX / 2,
-    MERGE_STEP_BYTES = 64 << 20,   /* exists twice while it is merged, and closing waits for it */
     THROTTLED_BYTES_MAX = 4 << 20, /* of one write; a longer pause would look like a stall */
-    MERGE_KEY_BYTES = 32,          /* of the keys at which a large range is split */
-    LEVEL1_MIB = 10,               /* LevelDB's own goal */
-    DRAIN_MS_MAX = 3000,
-    DRAIN_POLL_MS = 10,
 };
 
 struct engine_batch {
@@ -430,18 +425,9 @@ static int sync_dir(struct engine_leveldb *e, enum engine_sync_mode mode, uint64
         ret_sizes, ret_error);
 }
 
-static uint64_t range_bytes(leveldb_t *db, struct bytes from, struct bytes to)
-{
-    const char *from_data = (const char *)from.data, *to_data = (const char *)to.data;
-    uint64_t size = 0;
-
-    leveldb_approximate_sizes(db, 1, &from_data, &from.len, &to_data, &to.len, &size);
-    return size;
-}
-
 static uint64_t used_bytes(leveldb_t *db)
 {
-    return range_bytes(db, BYTES_LIT(""), BYTES_LIT("\xff\xff\xff\xff\xff\xff\xff\xff\xff"));
+    return engine_range_bytes(db, BYTES_LIT(""), BYTES_LIT("\xff\xff\xff\xff\xff\xff\xff\xff\xff"));
 }
 
 static uint64_t memory_bytes(leveldb_t *db)
@@ -559,108 +545,15 @@ void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes)
 
 /* ---- merging ---- */
 
-static bool is_stopping(struct engine_leveldb *e)
+static bool is_stopping(void *user)
 {
+    struct engine_leveldb *e = user;
     bool stopping;
 
     pthread_mutex_lock(&e->lock);
     stopping = e->stopping || e->failed;
     pthread_mutex_unlock(&e->lock);
     return stopping;
-}
-
-void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
-                              uint64_t min_bytes)
-{
-    wire_put_bytes(ranges, from);
-    wire_put_bytes(ranges, to);
-    wire_put_u64(ranges, min_bytes);
-}
-
-/* The highest key below `to` such that [from, key] has at most MERGE_STEP_BYTES, found bit by bit. */
-static void find_step_end(leveldb_t *db, struct bytes from, struct bytes to,
-                          uint8_t ret[MERGE_KEY_BYTES])
-{
-    struct bytes key = bytes_of(ret, MERGE_KEY_BYTES);
-
-    memset(ret, 0, MERGE_KEY_BYTES);
-    for (size_t bit = 0; bit < 8 * MERGE_KEY_BYTES; bit++) {
-        ret[bit / 8] ^= 0x80 >> bit % 8;
-        if (bytes_cmp(key, to) >= 0 || range_bytes(db, from, key) > MERGE_STEP_BYTES)
-            ret[bit / 8] ^= 0x80 >> bit % 8;
-    }
-}
-
-static unsigned int level1_mib(leveldb_t *db)
-{
-    char *text = leveldb_property_value(db, "leveldb.stats");
-    const char *row = text != NULL ? strstr(text, "\n  1 ") : NULL;
-    char *after_files = NULL;
-    unsigned long mib = 0;
-
-    if (row != NULL && strtoul(row + strlen("\n  1 "), &after_files, 10) > 0)
-        mib = strtoul(after_files, NULL, 10);
-    leveldb_free(text);
-    return (unsigned int)mib;
-}
-
-/* A new table that has a delete or metadata spans all keys, so a merge rewrites all of level 1 with it.
- * LevelDB moves most of that level down for free, but not while merges follow each other. */
-static void let_level1_drain(struct engine_leveldb *e)
-{
-    for (int ms = 0; ms < DRAIN_MS_MAX && level1_mib(e->db) > LEVEL1_MIB && !is_stopping(e);
-         ms += DRAIN_POLL_MS)
-        usleep(DRAIN_POLL_MS * 1000);
-}
-
-static void merge_range(struct engine_leveldb *e, struct bytes from, struct bytes to)
-{
-    uint8_t ends[2][MERGE_KEY_BYTES];
-
-    for (size_t step = 0; !is_stopping(e); step++) {
-        struct bytes end = to;
-
-        if (e->kv.is_large)
-            let_level1_drain(e);
-        if (range_bytes(e->db, from, to) > MERGE_STEP_BYTES) {
-            find_step_end(e->db, from, to, ends[step % 2]);
-            if (bytes_cmp(bytes_of(ends[step % 2], MERGE_KEY_BYTES), from) > 0)
-                end = bytes_of(ends[step % 2], MERGE_KEY_BYTES);
-        }
-        leveldb_compact_range(e->db, (const char *)from.data, from.len, (const char *)end.data,
-                              end.len);
-        if (end.data == to.data)
-            return;
-        from = end;
-    }
-}
-
-/* Ranges with little between them are merged as one, because each merge flushes the write buffer
- * and rewrites the tables at both ends. */
-static void merge_ranges(struct engine_leveldb *e, struct bytes ranges)
-{
-    struct bytes from = BYTES_EMPTY, to = BYTES_EMPTY;
-    struct wire_reader r = wire_reader(ranges);
-
-    while (r.pos < r.end && !is_stopping(e)) {
-        struct bytes next_from = wire_get_bytes(&r), next_to = wire_get_bytes(&r);
-        uint64_t min_bytes = wire_get_u64(&r);
-
-        if (min_bytes > 0 && range_bytes(e->db, next_from, next_to) < min_bytes)
-            continue;
-        if (to.len > 0 && range_bytes(e->db, to, next_from) > 2 * table_bytes(e)) {
-            merge_range(e, from, to);
-            to = BYTES_EMPTY;
-        }
-        if (to.len == 0)
-            from = next_from;
-        to = next_to;
-    }
-    /* Even an empty range flushes the write buffer, and only then does LevelDB delete the tables that
-     * an iterator has kept. */
-    if (to.len == 0)
-        from = to = BYTES_LIT("\0");
-    merge_range(e, from, to);
 }
 
 /* A merge returns no result, but LevelDB fails every write after an error in the background. */
@@ -681,7 +574,12 @@ static void merge_run(void *arg)
     struct engine_leveldb *e = m->e;
     CLEANUP(freep) char *error = NULL;
 
-    merge_ranges(e, buf_bytes(&m->ranges));
+    engine_merge_ranges(&(struct engine_merge_args){.db = e->db,
+                                                    .table_bytes = table_bytes(e),
+                                                    .is_large = e->kv.is_large,
+                                                    .is_stopping = is_stopping,
+                                                    .user = e},
+                        buf_bytes(&m->ranges));
     if (!has_failed(e))
         check_merge(e);
     pthread_mutex_lock(&e->lock);

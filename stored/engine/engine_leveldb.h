@@ -85,13 +85,9 @@ void engine_leveldb_sync_written(struct engine_leveldb *e);
  * an entry such as a failed transaction can be large and write almost nothing. */
 void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes);
 
-/* Adds the keys from `from` to `to`, inclusive, to a list of ascending ranges. The range is skipped
- * if its tables take less than `min_bytes`. */
-void engine_leveldb_add_range(struct buf *ranges, struct bytes from, struct bytes to,
-                              uint64_t min_bytes);
-/* LevelDB merges the tables of these ranges on a worker, so that what was deleted there takes no
- * room any more; writes and reads continue. Takes the list, which may be empty. One merge runs at a time. `done` comes
- * on the loop thread, unless the engine is closed or has failed. */
+/* LevelDB merges the tables of these ranges (engine_merge.h) on a worker, so that what was deleted
+ * there takes no room any more; writes and reads continue. Takes the list, which may be empty. One merge
+ * runs at a time. `done` comes on the loop thread, unless the engine is closed or has failed. */
 void engine_leveldb_merge(struct engine_leveldb *e, struct buf *ranges, void (*done)(void *user),
                           void *user);
 

@@ -23,6 +23,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/engine_merge.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_reclaim.h"
@@ -83,13 +84,13 @@ static void on_merged(void *user);
 
 static void add_range(void *user, struct bytes from, struct bytes to, uint64_t stored_bytes)
 {
-    engine_leveldb_add_range(user, from, to, 0);
+    engine_merge_add_range(user, from, to, 0);
 }
 
 static void add_range_if_oversized(void *user, struct bytes from, struct bytes to,
                                    uint64_t stored_bytes)
 {
-    engine_leveldb_add_range(user, from, to, stored_bytes + stored_bytes / 4 + OVERSIZE_BYTES);
+    engine_merge_add_range(user, from, to, stored_bytes + stored_bytes / 4 + OVERSIZE_BYTES);
 }
 
 static void merge(struct stored_reclaim *reclaim, struct buf *ranges)

@@ -26,6 +26,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/engine_merge.h"
 #include "stored/engine/engine_verify.h"
 #include "stored/engine/kv_engine.h"
 
@@ -548,7 +549,7 @@ static uint64_t merge(uint64_t from, uint64_t to, uint64_t min_bytes)
     uint8_t first[8], last[8];
     bool is_done = false;
 
-    engine_leveldb_add_range(&ranges, key_of(first, from), key_of(last, to), min_bytes);
+    engine_merge_add_range(&ranges, key_of(first, from), key_of(last, to), min_bytes);
     engine_leveldb_merge(engine, &ranges, on_merged, &is_done);
     while (!is_done)
         loop_run_once(loop, 1000);
