@@ -101,7 +101,7 @@ struct stored_auth {
     struct token_service *simple;
     uint64_t told_generation, told_logouts;
     bool told_v2_in_use;
-    uint64_t dropped_total;
+    uint64_t started_total, dropped_total;
     struct loop_timer *key_timer; /* runs after a key was proposed */
 };
 
@@ -206,6 +206,7 @@ static void start_jobs(struct stored_auth *auth, struct stored_auth_queue *q)
         list_remove(&job->node);
         q->waiting_count--;
         q->running++;
+        auth->started_total++;
         q->last_claim = job->claim;
         loop_submit(auth->args.loop,
                     &(struct loop_job){.run = job_run, .done = job_done, .arg = job});
@@ -282,6 +283,8 @@ void stored_auth_metrics(const struct stored_auth *auth, struct buf *b)
     metrics_u64(b, "conclave_stored_auth_queue_length", "gauge",
                 "Passwords and JWTs that wait for a worker.",
                 auth->passwords.waiting_count + auth->tokens.waiting_count);
+    metrics_u64(b, "conclave_stored_auth_queue_started_total", "counter",
+                "Passwords and JWTs that were given to a worker.", auth->started_total);
     metrics_u64(b, "conclave_stored_auth_queue_dropped_total", "counter",
                 "Waiting passwords and JWTs that were dropped because their caller had left.",
                 auth->dropped_total);

@@ -89,13 +89,16 @@ def drains(target):
         }
         for node in m, proxies.members[0]:
             for name, callers in kinds.items():
-                before = metric(m, "conclave_stored_auth_queue_dropped_total")
+                before = metric(m, "conclave_stored_auth_queue_started_total")
                 with callers(node):
                     until(f"{name}: a queue", lambda: waiting(m, proxies.members[0]) > CALLERS * 3 // 4)
                 until(f"{name}: no queue", lambda: waiting(m, proxies.members[0]) == 0)
-                dropped = metric(m, "conclave_stored_auth_queue_dropped_total") - before
-                if dropped == 0:
-                    raise Failure(f"{name} at {node.client_url}: every password was hashed")
+                hashed = metric(m, "conclave_stored_auth_queue_started_total") - before
+                if hashed > CALLERS // 2:
+                    raise Failure(f"{name} at {node.client_url}: {hashed} of {CALLERS} passwords were hashed")
+        for what in "started", "dropped":
+            if metric(m, f"conclave_stored_auth_queue_{what}_total") == 0:
+                raise Failure(f"stored has {what} none of the passwords that waited for its workers")
         proxies.stop()
         cluster.stop()
     return ", ".join(kinds)
