@@ -11,6 +11,7 @@ enum {
     FLOOD_REQUESTS = 4,
     FLOOD_COST = 256 * LANE_REQUEST_COST,
     RESERVE_COST_MAX = 64 * LANE_REQUEST_COST,
+    SHARE_PARTS = 1 << 16, /* of a connection's share of the reserve */
 };
 #define OVERDUE_NS UINT64_C(1000000000)
 /* Longer than an election. The backend then gets all requests, so that they time out as usual. */
@@ -44,7 +45,7 @@ static void start(struct lane *l, struct ticket *t, enum ticket_state state, uin
         t->probe = window_enter(&l->window, t->item.cost);
     else
         for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
-            f->reserved += t->item.cost;
+            f->reserved += t->reserved;
 }
 
 /* A client that gives up on all its requests must not fill the cluster's queues. So they count until a
@@ -68,17 +69,26 @@ bool lane_try_start(struct lane *l, struct ticket *t, uint64_t now_ns)
 }
 
 /* No connection, user or address can take all of the reserve, which is an eighth of a large window. */
-static bool fits_reserve(const struct lane *l, const struct fair_item *item)
+static bool fits_reserve(const struct fair_item *item)
 {
-    uint64_t share = MAX(window_limit(&l->window) / 32, l->rules.reserve);
     const struct flow *f = item->flow;
 
     if (f->bytes != 0 || item->cost > RESERVE_COST_MAX)
         return false;
     for (uint64_t shares = 1; f != NULL; shares++, f = f->parent)
-        if (f->reserved >= shares * share)
+        if (f->reserved >= shares * SHARE_PARTS)
             return false;
     return true;
+}
+
+/* The reserve is counted in parts of a share, and a connection is not charged beyond its own. Otherwise
+ * an expensive request, or a window that narrows, would use up the shares of other connections. */
+static uint64_t parts_of_reserve(const struct lane *l, const struct fair_item *item)
+{
+    uint64_t share = MAX(window_limit(&l->window) / 32, l->rules.reserve);
+    uint64_t parts = item->cost * SHARE_PARTS / MAX(share, UINT64_C(1)) + 1;
+
+    return share < LANE_REQUEST_COST ? parts : MIN(parts, SHARE_PARTS - item->flow->reserved);
 }
 
 static bool overtakes(const struct lane *l, const struct flow *user, uint64_t now_ns)
@@ -91,7 +101,8 @@ bool lane_start_or_wait(struct lane *l, struct ticket *t, const uint64_t ids[FAI
                         uint64_t now_ns)
 {
     t->item.flow = fair_queue_ref(&l->queue, ids);
-    if (fits_reserve(l, &t->item)) {
+    if (fits_reserve(&t->item)) {
+        t->reserved = parts_of_reserve(l, &t->item);
         start(l, t, TICKET_IN_RESERVE, now_ns);
         return true;
     }
@@ -109,7 +120,7 @@ static void leave(struct lane *l, struct ticket *t, uint64_t latency_ns, bool li
     list_remove(&t->item.link);
     if (t->state == TICKET_IN_RESERVE) {
         for (struct flow *f = t->item.flow; f != NULL; f = f->parent)
-            f->reserved -= t->item.cost;
+            f->reserved -= t->reserved;
         return;
     }
     window_leave(&l->window,

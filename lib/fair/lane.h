@@ -16,7 +16,7 @@ enum { LANE_REQUEST_COST = 1024 };
 
 struct lane_rules {
     uint64_t window;  /* at first */
-    uint64_t reserve; /* of a connection, at least */
+    uint64_t reserve; /* of a connection, at least; below a request's cost, fewer connections fit */
     /* A new connection goes first among those of its user, once the next has waited so long.
      * 0: never. */
     uint64_t overtake_ns;
@@ -34,6 +34,7 @@ enum ticket_state {
 struct ticket {
     struct fair_item item;
     uint64_t since_ns; /* of its state */
+    uint64_t reserved; /* what it takes of the reserve */
     uint32_t probe;
     enum ticket_state state;
 };

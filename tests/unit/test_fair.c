@@ -217,6 +217,24 @@ Test(fair, a_flood_leaves_some_of_the_reserve_to_other_users_and_addresses)
     end_all(&l, all, ARRAY_LEN(all), SECOND);
 }
 
+Test(fair, one_connection_leaves_the_reserve_to_others_of_its_user)
+{
+    for (int is_narrowed = 0; is_narrowed < 2; is_narrowed++) {
+        static struct request all[2001];
+        struct lane l;
+
+        all[2000].connection = 1;
+        lane_init(&l, &(struct lane_rules){.window = is_narrowed ? rules.window : 32 * COST,
+                                           .reserve = rules.reserve});
+        for (size_t i = 0; i < 2000; i++)
+            submit(&l, &all[i], is_narrowed ? 0 : 47 * COST, SECOND);
+        l.window.size = l.window.floor = 32 * COST;
+        cr_assert(submit(&l, &all[2000], 0, SECOND), "%s",
+                  is_narrowed ? "after the window has narrowed" : "next to expensive requests");
+        end_all(&l, all, ARRAY_LEN(all), SECOND);
+    }
+}
+
 Test(fair, a_new_login_overtakes_an_old_backlog)
 {
     static struct request all[101] = {[100].connection = 100};
