@@ -100,21 +100,24 @@ static bool is_secret(const struct backend_call *call)
            call->kind == PROTO_READ_V2_HASH || call->kind == PROTO_READ_AUTH_IDENTITY;
 }
 
+static uint32_t connection_of(const struct backend_call *call)
+{
+    return call->request != NULL ? server_request_connection_hash(call->request) : 0;
+}
+
 static void send_read(struct backend *b, struct backend_call *call)
 {
     struct buf *body = ipc_link_begin(b->stored, PROTO_READ, call->id);
 
     if (is_secret(call))
         ipc_link_set_secret(b->stored);
-    proto_read_encode(
-        body,
-        &(struct proto_read){
-            .kind = (enum proto_read_kind)call->kind,
-            .linearizable = call->linearizable,
-            .client = call->request != NULL ? server_request_connection_hash(call->request) : 0,
-            .identity = call->identity,
-            .body = call->body,
-        });
+    proto_read_encode(body, &(struct proto_read){
+                                .kind = (enum proto_read_kind)call->kind,
+                                .linearizable = call->linearizable,
+                                .client = connection_of(call),
+                                .identity = call->identity,
+                                .body = call->body,
+                            });
     ipc_link_end(b->stored);
 }
 
@@ -441,13 +444,19 @@ static void on_room_for_write(struct budget_claim *claim)
     acknowledge(call->owner, call);
 }
 
-/* stored has announced a write's response, and sends it after an acknowledgment. */
-static void claim_for_write(struct backend *b, struct backend_call *call, uint64_t total_bytes)
+/* A timeout would leave the client in doubt about a write whose response is only slow. */
+static void note_applied(struct backend *b, struct backend_call *call)
 {
     call->is_applied = true;
     expires_in(b, call, (uint64_t)ANSWER_STALL_MS * 1000000);
+}
+
+/* stored has announced a write's response, and sends it after an acknowledgment. */
+static void claim_for_write(struct backend *b, struct backend_call *call, uint64_t total_bytes)
+{
+    note_applied(b, call);
     if (budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
-                     call->peer, on_room_for_write))
+                     connection_of(call), call->peer, on_room_for_write))
         acknowledge(b, call);
     else if (call->request != NULL)
         b->args.on_waits_for_room(call->request);
@@ -467,7 +476,7 @@ static bool admit_response(struct backend *b, struct backend_call *call, uint64_
 {
     if (!can_wait_for_room(call) ||
         budget_claim(&call->claim, MIN(total_bytes, (uint64_t)PROTO_RESULT_WINDOW_BYTES),
-                     call->peer, on_room))
+                     connection_of(call), call->peer, on_room))
         return true;
     if (call->request != NULL)
         b->args.on_waits_for_room(call->request);
@@ -499,7 +508,7 @@ static void on_result(struct backend *b, const struct ipc_frame *frame)
         return;
     }
     if (call->type == BACKEND_PROPOSE && result.total_bytes == UINT64_MAX) {
-        call->is_applied = true;
+        note_applied(b, call);
         return;
     }
     if (call->received_bytes == 0)

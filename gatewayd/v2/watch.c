@@ -15,6 +15,7 @@
 
 #include "gatewayd/activity/traffic.h"
 #include "gatewayd/gatewayd.h"
+#include "lib/server/client.h"
 #include "lib/server/request.h"
 #include "gatewayd/v2/v2.h"
 #include "lib/http/http_server.h"
@@ -322,7 +323,9 @@ static void on_room(struct budget_claim *claim)
 static bool has_room_for(struct v2_wait *w, const struct event_json *json)
 {
     if (w->state == WAIT_ASKED && json->len > BUDGET_SMALL_BYTES &&
-        !budget_claim(&w->claim, json->len, http_req_peer(w->req), on_room))
+        !budget_claim(&w->claim, json->len,
+                      server_request_connection_hash(server_request_of(w->req)),
+                      http_req_peer(w->req), on_room))
         return false;
     budget_release(&w->claim);
     return true;

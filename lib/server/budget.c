@@ -6,12 +6,10 @@
 #include <assert.h>
 #include <malloc.h>
 #include <stdlib.h>
-#include <string.h>
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/server/limits.h"
-#include "lib/util/crc32c.h"
 #include "lib/util/hmap.h"
 #include "lib/util/xmalloc.h"
 
@@ -25,7 +23,8 @@ enum {
 
 /* A connection that has claims. */
 struct budget_client {
-    struct list node; /* in budget.waiting, while one of its claims waits */
+    struct list node;     /* in budget.waiting, while one of its claims waits */
+    struct list new_node; /* in budget.newcomers, until its first turn */
     struct list waiting;
     uint64_t id;
     size_t claim_count;
@@ -35,8 +34,8 @@ static struct {
     struct loop *loop;
     struct http_server *server; /* NULL: not started */
     uint64_t bytes_max;
-    uint64_t outside_bytes; /* budget_add and granted claims */
-    struct list waiting;    /* clients, oldest first */
+    uint64_t outside_bytes;         /* budget_add and granted claims */
+    struct list waiting, newcomers; /* clients, oldest first */
     struct hmap clients;
     unsigned int passed_count;
     bool newest_is_next;
@@ -89,12 +88,15 @@ static void evict_if_due(void)
 static void grant_waiting(void)
 {
     while (!list_empty(&budget.waiting) && !is_exhausted()) {
-        struct list *node = budget.newest_is_next ? budget.waiting.prev : budget.waiting.next;
-        struct budget_client *client = LIST_ENTRY(node, struct budget_client, node);
+        struct budget_client *client =
+            budget.newest_is_next && !list_empty(&budget.newcomers)
+                ? LIST_ENTRY(budget.newcomers.prev, struct budget_client, new_node)
+                : LIST_ENTRY(budget.waiting.next, struct budget_client, node);
         struct budget_claim *claim = LIST_ENTRY(client->waiting.next, struct budget_claim, node);
 
-        list_remove(node);
-        list_push_back(&budget.waiting, node);
+        list_remove(&client->new_node);
+        list_remove(&client->node);
+        list_push_back(&budget.waiting, &client->node);
         budget.newest_is_next = !budget.newest_is_next;
         budget_resize(claim, claim->bytes);
         claim->on_granted(claim);
@@ -116,6 +118,7 @@ void budget_start(struct loop *loop, struct http_server *server, uint64_t bytes_
     budget.server = server;
     budget.bytes_max = bytes_max;
     list_init(&budget.waiting);
+    list_init(&budget.newcomers);
     budget.check = loop_timer_new(loop, "response budget", on_check, NULL);
     budget.waiting_check = loop_timer_new(loop, "response budget", on_check, NULL);
     loop_timer_start_chore(budget.check, CHECK_MS);
@@ -139,9 +142,9 @@ void budget_remove(size_t bytes)
     budget.outside_bytes -= bytes;
 }
 
-static struct budget_client *add_to_client(const struct budget_claim *claim, const char *peer)
+static struct budget_client *add_to_client(const struct budget_claim *claim, uint32_t connection)
 {
-    uint64_t id = peer != NULL ? crc32c(0, peer, strlen(peer)) : (uintptr_t)claim;
+    uint64_t id = connection != 0 ? connection : (uintptr_t)claim;
     struct budget_client *client = hmap_get(&budget.clients, id);
 
     if (client == NULL) {
@@ -162,13 +165,14 @@ static bool passes(struct budget_claim *claim)
     return claim->has_passed;
 }
 
-bool budget_claim(struct budget_claim *claim, size_t bytes, const char *peer,
+bool budget_claim(struct budget_claim *claim, size_t bytes, uint32_t connection, const char *peer,
                   void (*on_granted)(struct budget_claim *claim))
 {
     assert(!claim->is_waiting);
     if (claim->client == NULL)
-        claim->client = add_to_client(claim, peer);
-    if (claim->is_granted || (has_room(false) && list_empty(&budget.waiting)) || passes(claim)) {
+        claim->client = add_to_client(claim, connection);
+    if (claim->is_granted || budget.server == NULL ||
+        (has_room(false) && list_empty(&budget.waiting)) || passes(claim)) {
         budget_resize(claim, bytes);
         return true;
     }
@@ -176,8 +180,10 @@ bool budget_claim(struct budget_claim *claim, size_t bytes, const char *peer,
     claim->bytes = bytes;
     claim->is_waiting = true;
     claim->on_granted = on_granted;
-    if (list_empty(&claim->client->waiting))
+    if (list_empty(&claim->client->waiting)) {
         list_push_back(&budget.waiting, &claim->client->node);
+        list_push_back(&budget.newcomers, &claim->client->new_node);
+    }
     list_push_back(&claim->client->waiting, &claim->node);
     if (!loop_timer_active(budget.waiting_check))
         loop_timer_start(budget.waiting_check, 0, WAITING_CHECK_MS);
@@ -188,8 +194,10 @@ static void end_wait_or_grant(struct budget_claim *claim)
 {
     if (claim->is_waiting) {
         list_remove(&claim->node);
-        if (list_empty(&claim->client->waiting))
+        if (list_empty(&claim->client->waiting)) {
             list_remove(&claim->client->node);
+            list_remove(&claim->client->new_node);
+        }
     }
     if (claim->is_granted)
         budget_remove(claim->bytes);

@@ -48,10 +48,10 @@ struct budget_claim {
 
 /*
  * Returns true if the claim is granted now, or was before. Otherwise on_granted is called later,
- * from a timer. A claim may exceed what is left of the budget, or the whole of it. `peer` tells the
- * connections apart; with NULL the claim counts as one of its own.
+ * from a timer. A claim may exceed what is left of the budget, or the whole of it. `connection` is
+ * a server_request_connection_hash; with 0 the claim counts as one of its own. `peer` is for the log.
  */
-bool budget_claim(struct budget_claim *claim, size_t bytes, const char *peer,
+bool budget_claim(struct budget_claim *claim, size_t bytes, uint32_t connection, const char *peer,
                   void (*on_granted)(struct budget_claim *claim));
 /* Grants the claim without waiting, or changes the size of a granted one. */
 void budget_resize(struct budget_claim *claim, size_t bytes);

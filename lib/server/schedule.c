@@ -15,9 +15,11 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-/* Local reads need no quorum, so they must not wait behind requests that do. */
+/* Local reads need no quorum, so they must not wait behind requests that do. The scan of a txn that
+ * writes is done after its entry, so it holds a place for long without delaying other writes. */
 enum lane_kind {
     LANE_WRITES,
+    LANE_SCANNING_WRITES,
     LANE_GETS,
     LANE_SCANS,
     LANE_LOGINS,
@@ -46,6 +48,8 @@ static const struct {
     struct lane_rules rules;
 } kinds[LANE_COUNT] = {
     [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [LANE_SCANNING_WRITES] = {"kind=\"scanning-write\"",
+                              {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
     [LANE_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
     [LANE_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
     [LANE_LOGINS] = {"kind=\"login\"",
@@ -124,29 +128,36 @@ static enum lane_kind kind_of_call(const struct server_call *call)
     return kind_of_read(m == &etcd_method_lease_list, false);
 }
 
+struct demand {
+    enum lane_kind kind;
+    uint64_t cost; /* besides that of its bytes */
+};
+
 static bool note_unbounded(void *user, const struct request_key *key)
 {
-    uint64_t *cost = user;
+    struct demand *d = user;
 
     if (key->range_end.len != 0 || key->keeps_value)
-        *cost = UNBOUNDED_COST;
-    return *cost == 0;
+        d->cost = UNBOUNDED_COST;
+    if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ)
+        d->kind = LANE_SCANNING_WRITES;
+    return d->kind == LANE_WRITES;
 }
 
 /* The size of a write says nothing about its work if it passes over a range or copies a value. A
  * window of those would take seconds before its first responses could narrow it. */
-static uint64_t extra_cost(const struct server_call *call, enum lane_kind kind)
+static struct demand demand_of(const struct server_call *call)
 {
+    struct demand d = {.kind = kind_of_call(call)};
     struct pb_reader r = pb_reader(call->message);
     struct pb_field step;
-    uint64_t cost = 0;
 
-    if (kind == LANE_WRITES && !call->is_compressed)
+    if (d.kind == LANE_WRITES && !call->is_compressed)
         request_keys_walk(call->method, call->message,
-                          &(struct request_key_visitor){.visit = note_unbounded, .user = &cost});
+                          &(struct request_key_visitor){.visit = note_unbounded, .user = &d});
     while (call->method == &etcd_method_txn && pb_next(&r, &step))
-        cost += TXN_STEP_COST;
-    return cost;
+        d.cost += TXN_STEP_COST;
+    return d;
 }
 
 static enum lane_kind kind_of_http(const struct server_request *r)
@@ -188,6 +199,8 @@ static void identify(const struct server_request *r, uint64_t ret[FAIR_LEVELS])
     if (server_request_is_from_proxy(r))
         ret[1] = hash(http_req_header(r->http, SERVER_FORWARDED_FIELD), ret[1]);
     ret[2] = hash(bytes_of(&connection, sizeof(connection)), ret[1]);
+    if (server_request_is_from_proxy(r))
+        ret[2] = hash(http_req_header(r->http, SERVER_CONNECTION_FIELD), ret[2]);
 }
 
 /* ---- leaving ---- */
@@ -341,6 +354,11 @@ void server_note_writer_elsewhere(struct server *server)
     note_client(server->schedule, NULL);
 }
 
+bool server_is_busy(const struct server *server)
+{
+    return loop_timer_active(server->schedule->tick);
+}
+
 static bool may_start(struct server_request *r, enum lane_kind kind, size_t bytes, uint64_t cost)
 {
     struct schedule *s = r->server->schedule;
@@ -377,9 +395,9 @@ static bool may_start(struct server_request *r, enum lane_kind kind, size_t byte
 
 void schedule_call(struct server_call *call)
 {
-    enum lane_kind kind = kind_of_call(call);
+    struct demand d = demand_of(call);
 
-    if (may_start(call->request, kind, call->message.len, extra_cost(call, kind)))
+    if (may_start(call->request, d.kind, call->message.len, d.cost))
         run(call->request);
 }
 

@@ -156,6 +156,7 @@ void server_put_schedule_metrics(const struct server *s, struct buf *out);
 void server_put_securing_metrics(const struct server *s, struct buf *out);
 /* A client of another member has written, so a flood here has a competitor. */
 void server_note_writer_elsewhere(struct server *s);
+bool server_is_busy(const struct server *s); /* whether requests wait for their turn */
 /* Whether other hosts can reach a client port without a certificate. */
 bool server_has_open_port(const struct server *s);
 /* Unix time at which the certificate for clients, or its authority, expires; 0 without TLS. */

@@ -3,6 +3,7 @@
 
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
+#include "lib/server/client.h"
 #include "lib/server/request.h"
 #include "lib/server/slow_line.h"
 #include "proxyd/proxyd.h"
@@ -78,7 +79,8 @@ static void on_room(struct budget_claim *claim)
 
 bool attempts_claim(struct attempts *a, size_t bytes)
 {
-    if (budget_claim(&a->claim, bytes, http_req_peer(a->request->http), on_room))
+    if (budget_claim(&a->claim, bytes, server_request_connection_hash(a->request),
+                     http_req_peer(a->request->http), on_room))
         return true;
     server_request_step_aside(a->request);
     return false;

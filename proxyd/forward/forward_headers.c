@@ -8,7 +8,9 @@
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/call.h"
+#include "lib/server/client.h"
 #include "lib/server/passive.h"
+#include "lib/server/server.h"
 #include "lib/util/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
@@ -132,6 +134,7 @@ enum {
     TEXT_CONNECTION,
     TEXT_TIMEOUT,
     TEXT_WAITED,
+    TEXT_CLIENT,
     TEXT_COUNT
 };
 
@@ -141,7 +144,8 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
 {
     enum { MS_MAX = 99999999 };   /* grpc-timeout has eight digits */
     enum { WAITED_STEP_MS = 10 }; /* Equal header blocks are cheaper for both sides. */
-    uint64_t waited_ms = server_request_of(req)->queued_ns / 1000000;
+    const struct server_request *r = server_request_of(req);
+    uint64_t waited_ms = r->queued_ns / 1000000;
     const struct bytes names[] = {FORWARDED_FOR, PROXY_IDS, VIA};
     const struct bytes own[] = {client_of(req), bytes_str(p->id), via_of(req)};
     struct buf *text = &p->field_text;
@@ -167,18 +171,23 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
     at[TEXT_WAITED] = text->len;
     if (waited_ms >= WAITED_STEP_MS / 2)
         digits_append(text, (waited_ms + WAITED_STEP_MS / 2) / WAITED_STEP_MS * WAITED_STEP_MS, 10);
+    at[TEXT_CLIENT] = text->len;
+    if (server_is_busy(r->server))
+        digits_append(text, server_request_connection_hash(r), 16);
     at[TEXT_COUNT] = text->len;
     for (size_t i = 0; i < TEXT_COUNT; i++)
         values[i] = bytes_of(text->data + at[i], at[i + 1] - at[i]);
     for (size_t i = 0; i < ARRAY_LEN(names); i++)
         add(p, names[i], values[i]);
     add(p, FOR_OTHERS, BYTES_LIT("application/grpc"));
-    if (server_request_of(req)->is_console)
+    if (r->is_console)
         add(p, BYTES_LIT(SERVER_CONSOLE_FIELD), BYTES_LIT("1"));
     if (timeout_ms >= 0)
         add(p, BYTES_LIT("grpc-timeout"), values[TEXT_TIMEOUT]);
     if (values[TEXT_WAITED].len != 0)
         add(p, WAITED, values[TEXT_WAITED]);
+    if (values[TEXT_CLIENT].len != 0)
+        add(p, BYTES_LIT(SERVER_CONNECTION_FIELD), values[TEXT_CLIENT]);
     return values[TEXT_CONNECTION];
 }
 

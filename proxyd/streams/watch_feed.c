@@ -623,7 +623,7 @@ static bool make_room(struct watch_feed *f)
     /* A feed that cannot pause is shared, and waits for nobody. */
     is_large = size > LARGE_BYTES && f->args.is_paused != NULL;
     has_room = !is_paused(f) && !f->claim.is_waiting &&
-               (!is_large || budget_claim(&f->claim, size, NULL, on_granted));
+               (!is_large || budget_claim(&f->claim, size, 0, NULL, on_granted));
     if (is_large && has_room)
         budget_resize(&f->claim, size);
     /* The one window that a waiting feed holds is not charged: many would block each other for ever. */

@@ -37,9 +37,11 @@ struct reads_lane {
 
 /* A connection that has active reads. The responses of writes count as those of one. */
 struct reads_client {
-    struct list node;  /* in stored_reads.clients */
-    struct list reads; /* stored_read.turn, the next first */
+    struct list node;   /* in stored_reads.clients */
+    struct list reads;  /* stored_read.turn, the next first */
+    struct list by_age; /* stored_read.age, the oldest first */
     uint32_t id;
+    bool oldest_is_next;
 };
 
 struct stored_read {
@@ -48,7 +50,7 @@ struct stored_read {
     uint64_t id;
     uint32_t client_id;
     struct reads_client *client; /* of an active read */
-    struct list turn;
+    struct list turn, age;
     /* An active read has one of these sources. */
     struct kv_range *range;
     struct kv_response *response;

@@ -40,14 +40,16 @@ static void join_client(struct stored_read *read, uint32_t id)
     struct reads_client *client = hmap_get(&read->lane->clients, id);
 
     if (client == NULL) {
-        client = xmalloc(sizeof(*client));
+        client = xcalloc(1, sizeof(*client));
         client->id = id;
         list_init(&client->reads);
+        list_init(&client->by_age);
         hmap_put(&read->lane->clients, id, client);
         list_push_back(&read->lane->reads->clients, &client->node);
     }
     read->client = client;
     list_push_back(&client->reads, &read->turn);
+    list_push_back(&client->by_age, &read->age);
 }
 
 struct stored_read *stored_read_start_parts(struct reads_lane *lane, uint64_t id, uint32_t client,
@@ -274,11 +276,16 @@ static bool step(struct stored_reads *reads, struct stored_read *read)
     return true;
 }
 
-/* Steps the client's next read that can go on, and returns whether there was one. */
+/* Steps the client's next read that can go on, and returns whether there was one. The oldest gets
+ * every other step. With equal turns, many long reads would all end late, or all time out. */
 static bool step_client(struct stored_reads *reads, struct reads_client *client)
 {
     const struct list *last = client->reads.prev;
 
+    client->oldest_is_next = !client->oldest_is_next;
+    if (client->oldest_is_next &&
+        step(reads, LIST_ENTRY(client->by_age.next, struct stored_read, age)))
+        return true;
     for (bool is_last = false; !is_last;) {
         struct list *node = list_pop_front(&client->reads);
 

@@ -29,6 +29,7 @@ void stored_read_forget_secret(const struct proto_read *m)
 static void leave_client(struct stored_read *read)
 {
     list_remove(&read->turn);
+    list_remove(&read->age);
     if (!list_empty(&read->client->reads))
         return;
     list_remove(&read->client->node);

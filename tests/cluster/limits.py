@@ -273,14 +273,16 @@ def budget_of_member(target):
             trickle(call, hurry)
             return call.read()
 
-        with ThreadPoolExecutor(12) as pool:
+        with ThreadPoolExecutor(16) as pool:
             try:
                 reads = {"slow reader at a proxy": pool.submit(read_slowly, slow_at_proxy)}
                 writes = [pool.submit(read_slowly, Call(member, TXN, write)) for _ in range(10)]  # more than the budget
                 until("all writes are applied", lambda: metric(member, "etcd_mvcc_put_total") == len(values) + 11)
-                waits = until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
+                until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
                 costs_a_window_each(member, "reads and writes", 7)
-                reads["delayed read"] = pool.submit(read_slowly, Call(member, RANGE, read))
+                waits = hits(member, "response-budget-wait")
+                for i in range(4):  # If an idle client is evicted first, a new connection may take the last eighth.
+                    reads[f"delayed read {i}"] = pool.submit(read_slowly, Call(member, RANGE, read))
                 until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
                 serves_small_requests(member)
                 expect("idle read", idle_read.end(), REFUSED_STREAM)

@@ -25,6 +25,7 @@ from wire import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, framed, ms
 NUMBER = b"#" * 10  # in a message, it is replaced by the number of the call
 PREFIX = b"flood/"  # of the keys that floods write
 FILLED, FILLED_KEYS = b"filled/", 20_000  # what floods read
+LARGE = b"large"  # has a value of 1 MB
 LOGIN = ("flooder", "password")
 HEAD = struct.Struct(">BHBBI")  # of a frame
 OUT_BYTES = 256 << 10
@@ -57,6 +58,9 @@ FLOODS = {
     "txns": lambda: [Calls(10_000, wire.TXN, framed(msg(
         (1, msg((1, 0), (3, FILLED), (4, 0))), (2, msg((1, msg(*ALL_FILLED, (3, 10))))),
         (2, [msg((2, put(256, PREFIX + NUMBER + suffix))) for suffix in (b"", b"a", b"b", b"c")]))))],
+    "large-gets": lambda: [Calls(1000, wire.RANGE, framed(msg((1, LARGE))))],
+    "sorting-txns": lambda: [Calls(1000, wire.TXN, framed(msg(
+        (2, [msg((2, put(256))), msg((1, msg(*ALL_FILLED, (3, 1), (5, 1), (6, 4))))]))))],
     "watch-creations": lambda: [watches(10, 10_000, 10_000, *ALL_FILLED)],
     "watch-fan-out": lambda: [watches(100, 100, 0, (1, PREFIX), (2, PREFIX[:-1] + b"0")),
                               Calls(100, wire.PUT, framed(put(256)))],

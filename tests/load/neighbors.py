@@ -38,6 +38,7 @@ def fill(cluster):
 
     with cluster.client() as client, concurrent.futures.ThreadPoolExecutor(8) as pool:
         list(pool.map(write, range(0, flooder.FILLED_KEYS, 100)))
+        client.call("KV/Put", flooder.put(1_000_000, flooder.LARGE))
 
 
 def enable_auth(cluster):

@@ -42,7 +42,8 @@ def check_order(flood, load, way_in, light, limit):
             request()
             yield load.progress() - before
 
-    requests = {"lists": light.list, "large-lists": light.list, "logins": light.log_in, "grants": light.grant}
+    requests = {"lists": light.list, "large-lists": light.list, "large-gets": light.get, "sorting-txns": light.put,
+                "logins": light.log_in, "grants": light.grant}
     counts = revisions() if flood in WRITES[:3] else progress(requests.get(flood, light.watch))
     median = statistics.median(counts)
     expect(f"{median} of the flood went first, which is at most {limit}", median <= limit)
@@ -85,7 +86,7 @@ def test_search(seed):
     rng = random.Random(seed)
     floods = rng.sample(list(flooder.FLOODS), len(flooder.FLOODS))
     places = [place for place in PLACES if "single" not in place]
-    places = rng.sample(places * 2, len(floods))
+    places = rng.sample(places * 3, len(floods))
     auth_from, number = min(floods.index("logins"), rng.randrange(len(floods))), 0
     with Cluster(3, [*FLAGS, "--bcrypt-cost", "6"]) as cluster:
         cluster.start()

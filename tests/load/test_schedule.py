@@ -10,11 +10,13 @@ from lib import Cluster, expect, options, throughout, until, wire
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
+SCAN = wire.msg((1, "a"), (2, "b"))
+SCANNING_TXN = wire.msg((2, [wire.msg((1, SCAN)), wire.msg((2, wire.msg((1, "c"))))]))
 
 
-def waiting(way_in):
+def waiting(way_in, kind="write"):
     path = "/metrics" if way_in in way_in.cluster.members else "/proxy/metrics"
-    name = 'conclave_requests_waiting{kind="write"} '
+    name = f'conclave_requests_waiting{{kind="{kind}"}} '
     return next(int(line[len(name):]) for line in way_in.http(path)[1].splitlines() if line.startswith(name))
 
 
@@ -79,16 +81,15 @@ def check_v2_and_locks_wait(member):
 
 def check_expensive_writes_wait(member):
     """They are small, but a window takes far fewer of them than of puts."""
-    scan = wire.msg((1, "a"), (2, "b"))
-    for what, path, message in [
-            ("puts that keep a value", wire.PUT, wire.msg((1, "a"), (5, 1))),
-            ("deletions of a range", "/etcdserverpb.KV/DeleteRange", scan),
-            ("txns with a scan", wire.TXN, wire.msg((2, [wire.msg((1, scan)), wire.msg((2, wire.msg((1, "c"))))])))]:
+    for what, kind, path, message in [
+            ("puts that keep a value", "write", wire.PUT, wire.msg((1, "a"), (5, 1))),
+            ("deletions of a range", "write", "/etcdserverpb.KV/DeleteRange", SCAN),
+            ("txns with a scan", "scanning-write", wire.TXN, SCANNING_TXN)]:
         with wire.Http2(member.endpoint()) as flooder:
             member.disk.hang()
             calls = [flooder.start(path, message, end=True) for _ in range(FLOOD)]
             flooder.ping()
-            expect(f"most {what} wait", waiting(member) > FLOOD // 2)
+            expect(f"most {what} wait", waiting(member, kind) > FLOOD // 2)
             for each in reversed(calls):
                 flooder.cancel(each)
             flooder.ping()
@@ -123,6 +124,48 @@ def test_light_clients_go_before_a_backlog():
         expect("top's table", "HELD BACK" in top(member))
         check_turns(member, member)
         check_v2_and_locks_wait(member)
+
+
+@options(timeout_s=60)
+def test_a_large_put_passes_txns_that_scan():
+    with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member = cluster.members[0]
+        flooder, light = (stack.enter_context(wire.Http2(member.endpoint())) for _ in range(2))
+        member.disk.hang()
+        calls = [flooder.start(wire.TXN, SCANNING_TXN, end=True) for _ in range(FLOOD)]
+        flooder.ping()
+        delayed = total(member, "conclave_requests_delayed_total")
+        expect("the txns wait", delayed > FLOOD // 2)
+        call = put(light, "large")
+        light.ping()
+        member.disk.heal()
+        expect("the errors", {flooder.finish(each).code for each in calls} | {light.finish(call).code}, {0})
+        expect("requests that waited", total(member, "conclave_requests_delayed_total"), delayed)
+
+
+@options(timeout_s=60)
+def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
+    """Another flood fills the member's window, so the proxy's first window waits there."""
+    with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member, proxy = cluster.members[0], cluster.add_proxy()
+        direct, flooder, light = (stack.enter_context(wire.Http2(way_in.endpoint())) for way_in in (member, proxy, proxy))
+        expect("a first put", light.call(wire.PUT, wire.msg((1, "first"))).code, 0)
+        member.disk.hang()
+        for _ in range(FLOOD // 2):
+            put(direct, "direct")
+        direct.ping()
+        # Larger puts would go over another connection than the light one. A window takes about 300 of these.
+        flood = [flooder.start(wire.PUT, wire.msg((1, f"k/{number}"), (2, VALUE[:4000])), end=True) for number in range(500)]
+        flooder.ping()
+        call = light.start(wire.PUT, wire.msg((1, "k/light")), end=True)
+        received = 'grpc_server_msg_received_total{grpc_method="Put"'
+        until("the member has the light put", lambda: total(member, received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
+        member.disk.heal()
+        expect("the errors", {flooder.finish(each).code for each in flood} | {light.finish(call).code}, {0})
+        written = revisions(member, "k/")
+        ahead = sum(revision < written["k/light"] for revision in written.values())
+        expect(f"{ahead} puts of the flood went first, which is less than a window", ahead < 200)
+    return f"{ahead} went first"
 
 
 @options(timeout_s=60)

@@ -112,13 +112,13 @@ Test(limits, a_backlog_of_claims_does_not_hold_up_another_connection, .timeout =
 
     fx_init(&f);
     budget_start(f.loop, f.server, 1000);
-    cr_assert(budget_claim(&held, 900, "a:1", on_granted));
+    cr_assert(budget_claim(&held, 900, 1, NULL, on_granted));
     for (size_t i = 0; i < 2; i++)
-        cr_assert(!budget_claim(&claims[i], 900, "a:1", on_granted));
-    cr_assert(budget_claim(&claims[2], 200, "a:2", on_granted), "the reserve");
-    cr_assert(!budget_claim(&claims[3], 200, "a:3", on_granted));
+        cr_assert(!budget_claim(&claims[i], 900, 1, NULL, on_granted));
+    cr_assert(budget_claim(&claims[2], 200, 2, NULL, on_granted), "the reserve");
+    cr_assert(!budget_claim(&claims[3], 200, 3, NULL, on_granted));
     for (size_t i = 0; i < ARRAY_LEN(backlog); i++)
-        cr_assert(!budget_claim(&backlog[i], 900, "a:1", ignore_grant));
+        cr_assert(!budget_claim(&backlog[i], 900, 1, NULL, ignore_grant));
     budget_release(&claims[2]);
     budget_release(&held);
     for (size_t i = 0; i < 3; i++) {
@@ -136,6 +136,40 @@ Test(limits, a_backlog_of_claims_does_not_hold_up_another_connection, .timeout =
     fx_fini(&f);
 }
 
+static struct budget_claim *last_granted;
+static size_t grant_count;
+
+static void count_grant(struct budget_claim *claim)
+{
+    last_granted = claim;
+    grant_count++;
+}
+
+Test(limits, a_newcomer_does_not_wait_for_a_round_of_backlogs, .timeout = 60)
+{
+    struct budget_claim backlog[200] = {0}, newcomer = {0};
+    struct fixture f;
+
+    fx_init(&f);
+    budget_start(f.loop, f.server, 1000);
+    last_granted = &backlog[0];
+    for (uint32_t i = 0; i < ARRAY_LEN(backlog); i++)
+        cr_assert_eq(budget_claim(&backlog[i], 1000, 1 + i / 10, NULL, count_grant), i == 0);
+    for (size_t i = 0; i < 4; i++) {
+        if (i == 2)
+            cr_assert_not(budget_claim(&newcomer, 1000, 99, NULL, count_grant));
+        budget_release(last_granted);
+        while (grant_count == i)
+            loop_run_once(f.loop, 10);
+    }
+    cr_expect_eq(last_granted, &newcomer);
+    for (size_t i = 0; i < ARRAY_LEN(backlog); i++)
+        budget_release(&backlog[i]);
+    budget_release(&newcomer);
+    budget_stop();
+    fx_fini(&f);
+}
+
 Test(limits, claims_wait_for_room_and_the_newest_is_not_last, .timeout = 60)
 {
     struct budget_claim huge = {0};
@@ -143,9 +177,9 @@ Test(limits, claims_wait_for_room_and_the_newest_is_not_last, .timeout = 60)
 
     fx_init(&f);
     budget_start(f.loop, f.server, 1000);
-    cr_assert(budget_claim(&huge, 1000000, NULL, on_granted), "one may exceed the budget");
+    cr_assert(budget_claim(&huge, 1000000, 0, NULL, on_granted), "one may exceed the budget");
     for (size_t i = 0; i < ARRAY_LEN(claims); i++)
-        cr_assert(!budget_claim(&claims[i], 600, NULL, on_granted));
+        cr_assert(!budget_claim(&claims[i], 600, 0, NULL, on_granted));
     cr_expect(budget_admits_write_response(1 << 20, NULL));
     cr_expect(!budget_admits_write_response(2 << 20, NULL));
     budget_release(&claims[1]);
