@@ -15,8 +15,8 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-/* Local reads need no quorum, so they must not wait behind requests that do. The scan of a txn that
- * writes is done after its entry, so it holds a place for long without delaying other writes. */
+/* Local reads need no quorum, so they must not wait behind requests that do. A txn that writes
+ * and scans holds its place for long, but mostly after its entry, when it delays no other write. */
 enum lane_kind {
     LANE_WRITES,
     LANE_SCANNING_WRITES,

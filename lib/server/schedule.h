@@ -1,7 +1,7 @@
 /*
- * Fairness between clients: decides when the backend gets a request. Writes, gets, scans and logins
- * each have a lane (lib/fair/lane.h), because their latencies have nothing in common. Streams,
- * maintenance, health checks and the admin socket do not wait.
+ * Fairness between clients: decides when the backend gets a request. Each kind, such as writes, gets,
+ * scans and logins, has a lane (lib/fair/lane.h), because their latencies have nothing in common.
+ * Streams, maintenance, health checks and the admin socket do not wait.
  *
  * A request leaves its lane with the first byte of its response, so a slow reader holds no place.
  */

@@ -4,6 +4,7 @@ import contextlib
 import json
 import select
 import subprocess
+import time
 import zlib
 
 from lib import Cluster, expect, options, throughout, until, wire
@@ -143,14 +144,15 @@ def test_a_large_put_passes_txns_that_scan():
         expect("requests that waited", total(member, "conclave_requests_delayed_total"), delayed)
 
 
-@options(timeout_s=60)
-def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
-    """Another flood fills the member's window, so the proxy's first window waits there."""
+def write_through_a_busy_proxy():
+    """Another flood fills the member's window, so the proxy's first window waits there. Returns None after a pause of the
+    host, because a window admits more when its requests have been in flight for a second."""
     with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member, proxy = cluster.members[0], cluster.add_proxy()
         direct, flooder, light = (stack.enter_context(wire.Http2(way_in.endpoint())) for way_in in (member, proxy, proxy))
         expect("a first put", light.call(wire.PUT, wire.msg((1, "first"))).code, 0)
         member.disk.hang()
+        began = time.monotonic()
         for _ in range(FLOOD // 2):
             put(direct, "direct")
         direct.ping()
@@ -161,11 +163,17 @@ def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
         received = 'grpc_server_msg_received_total{grpc_method="Put"'
         until("the member has the light put", lambda: total(member, received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
         member.disk.heal()
+        if time.monotonic() - began > 1.5:
+            return None
         expect("the errors", {flooder.finish(each).code for each in flood} | {light.finish(call).code}, {0})
-        written = revisions(member, "k/")
-        ahead = sum(revision < written["k/light"] for revision in written.values())
-        expect(f"{ahead} puts of the flood went first, which is less than a window", ahead < 200)
-    return f"{ahead} went first"
+        return revisions(member, "k/")
+
+
+@options(timeout_s=120)
+def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
+    written = until("a round without a pause", write_through_a_busy_proxy, 90)
+    ahead = sum(revision < written["k/light"] for revision in written.values())
+    expect(f"{ahead} puts of the flood went first, which is less than a window", ahead < 200)
 
 
 @options(timeout_s=60)
