@@ -181,9 +181,9 @@ static void on_closed(struct server_call *base)
 {
     struct grpc_call *call = call_of(base);
 
+    if (call->free_state != NULL) /* A lock's waiter needs its step and identity to withdraw. */
+        call->free_state(call);
     backend_cancel(call->gw->backend, &call->backend);
-    if (call->free_state != NULL)
-        call->free_state(call); /* A lock's waiter needs its identity to withdraw its key. */
     loop_timer_free(call->status_timer);
     grpc_auth_end(call);
 }

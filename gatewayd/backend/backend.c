@@ -393,6 +393,25 @@ static void acknowledge(struct backend *b, struct backend_call *call)
     update_claim(call);
 }
 
+void backend_hand_over(struct backend *b, struct backend_call *from, struct backend_call *to)
+{
+    bool was_announced = from->claim.is_waiting || from->claim.is_granted;
+    struct backend_call moved;
+
+    assert(backend_call_active(from) && from->type == BACKEND_PROPOSE && from->sent);
+    forget(b, from);
+    moved = *from;
+    moved.done = to->done;
+    moved.body = moved.identity = BYTES_EMPTY;
+    moved.peer = NULL;
+    moved.request = NULL;
+    *to = moved;
+    hmap_put(&b->calls_by_id, to->id, to);
+    list_push_back(&b->calls, &to->node);
+    if (was_announced)
+        acknowledge(b, to);
+}
+
 void backend_consumed(struct backend *b, struct backend_call *call)
 {
     if (backend_call_active(call) && call->received_bytes - call->acked_bytes >= ACK_STEP_BYTES)

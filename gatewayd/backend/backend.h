@@ -137,6 +137,8 @@ void backend_raft_call(struct backend *b, struct backend_call *call, enum proto_
                        uint64_t member);
 /* The caller lost interest; done is not called any more. Harmless when the call is over. */
 void backend_cancel(struct backend *b, struct backend_call *call);
+/* The rest of the answer to a proposal that has been sent goes to to->done, and `from` is over. */
+void backend_hand_over(struct backend *b, struct backend_call *from, struct backend_call *to);
 /* The caller consumed the answer up to call->received_bytes: lets stored send more. */
 void backend_consumed(struct backend *b, struct backend_call *call);
 

@@ -24,8 +24,10 @@ enum { SESSION_TTL_S = 60 }; /* etcd concurrency/session.go */
 /* A key on its way out, after its call has ended. */
 struct withdrawal {
     struct list node; /* in gw->withdrawals */
+    struct gatewayd *gw;
     struct backend_call backend;
-    struct buf body, identity;
+    struct buf key, body, identity;
+    struct buf answer; /* to the entry, if the call ended before it */
     struct audit_deferred *audit;
 };
 
@@ -34,6 +36,8 @@ struct withdrawal {
 static void withdrawal_free(struct withdrawal *w)
 {
     list_remove(&w->node);
+    buf_fini(&w->key);
+    buf_fini(&w->answer);
     buf_fini(&w->body);
     buf_fini(&w->identity);
     audit_deferred_free(w->audit);
@@ -53,28 +57,75 @@ static void on_withdrawn(struct backend_call *backend, int outcome, struct bytes
 
 /* The deletion may commit late. By then the client may have repeated its call at another member,
  * and hold the lock with that very key. That call has put the key again, so this one fails. */
-static void withdraw(struct contest *c)
+static void propose_deletion(struct withdrawal *w, int64_t put_rev)
 {
-    struct withdrawal *w = xcalloc(1, sizeof(*w));
-    struct gatewayd *gw = c->call->gw;
     CLEANUP(buf_fini) struct buf delete = BUF_INIT;
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
 
-    pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&c->key));
+    pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&w->key));
     pb_put_u64(&compare, PB_COMPARE__TARGET, KV_TARGET_MOD);
-    pb_put_bytes(&compare, PB_COMPARE__KEY, buf_bytes(&c->key));
-    pb_put_i64(&compare, PB_COMPARE__MOD_REVISION, c->put_rev);
+    pb_put_bytes(&compare, PB_COMPARE__KEY, buf_bytes(&w->key));
+    pb_put_i64(&compare, PB_COMPARE__MOD_REVISION, put_rev);
     pb_put_message(&w->body, PB_TXN_REQUEST__COMPARE, buf_bytes(&compare));
     contest_put_op(&w->body,
                    &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
                                         PB_REQUEST_OP__REQUEST_DELETE_RANGE, buf_bytes(&delete)});
+    w->backend = (struct backend_call){
+        .done = on_withdrawn, .body = buf_bytes(&w->body), .identity = buf_bytes(&w->identity)};
+    backend_propose(w->gw->backend, &w->backend, PROTO_KIND_TXN);
+}
+
+/* The revision at which an entry created its key, or 0. A key that was there before may be held. */
+static int64_t created_by(struct bytes answer)
+{
+    struct contest_txn_answer txn;
+
+    return contest_decode_txn(answer, &txn) == 0 && txn.succeeded
+               ? contest_header_revision(txn.header)
+               : 0;
+}
+
+static void on_late_entry(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
+{
+    struct withdrawal *w = CONTAINER_OF(backend, struct withdrawal, backend);
+    int64_t put_rev;
+
+    buf_append_bytes(&w->answer, part);
+    if (backend_call_active(backend)) {
+        backend_consumed(w->gw->backend, backend);
+        return;
+    }
+    put_rev = outcome == OUT_OK ? created_by(buf_bytes(&w->answer)) : 0;
+    if (put_rev != 0)
+        propose_deletion(w, put_rev);
+    else
+        withdrawal_free(w);
+}
+
+static void on_entered(struct contest *c);
+
+static bool is_entering(const struct contest *c)
+{
+    return c->next == on_entered && backend_call_active(&c->call->backend) && c->call->backend.sent;
+}
+
+static void withdraw(struct contest *c)
+{
+    struct withdrawal *w = xcalloc(1, sizeof(*w));
+
+    w->gw = c->call->gw;
+    buf_append_bytes(&w->key, buf_bytes(&c->key));
     buf_append_bytes(&w->identity, c->call->backend.identity);
     w->audit = audit_deferred_new(&c->call->base);
-    list_push_back(&gw->withdrawals, &w->node);
-    w->backend.done = on_withdrawn;
-    w->backend.body = buf_bytes(&w->body);
-    w->backend.identity = buf_bytes(&w->identity);
-    backend_propose(gw->backend, &w->backend, PROTO_KIND_TXN);
+    list_push_back(&w->gw->withdrawals, &w->node);
+    if (c->rev != 0) {
+        propose_deletion(w, c->put_rev);
+        return;
+    }
+    buf_append_bytes(&w->answer, buf_bytes(&c->answer));
+    w->backend.done = on_late_entry;
+    backend_hand_over(w->gw->backend, &c->call->backend, &w->backend);
 }
 
 void contests_abandon(struct gatewayd *gw)
@@ -93,7 +144,7 @@ static void free_contest(struct grpc_call *call)
 {
     struct contest *c = call->state;
 
-    if (c->rev != 0)
+    if (c->rev != 0 || is_entering(c))
         withdraw(c);
     watches_stream_close(c->stream);
     buf_fini(&c->prefix);
@@ -204,7 +255,7 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     struct contest *c = call->state;
 
-    if (call->base.ended)
+    if (call->base.ended && c->next != on_entered)
         return; /* the deadline came first */
     if (outcome != OUT_OK) {
         contest_fail(c, outcome);
@@ -213,6 +264,10 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
     buf_append_bytes(&c->answer, part);
     if (c->answer.len < total_bytes) {
         backend_consumed(call->gw->backend, backend);
+        return;
+    }
+    if (call->base.ended) {
+        c->rev = c->put_rev = created_by(buf_bytes(&c->answer));
         return;
     }
     audit_step_done(&call->base, buf_bytes(&c->answer));
@@ -225,7 +280,8 @@ static void begin_step(struct contest *c, void (*next)(struct contest *c))
     c->next = next;
     c->call->backend.done = on_step;
     c->call->backend.body = buf_bytes(&c->body);
-    c->call->backend.deadline_ns = c->call->base.deadline_ns;
+    /* The answer to an entry is needed after the deadline too, to withdraw the key. */
+    c->call->backend.deadline_ns = next == on_entered ? 0 : c->call->base.deadline_ns;
 }
 
 void contest_propose(struct contest *c, enum proto_kind kind, void (*next)(struct contest *c))

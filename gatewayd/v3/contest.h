@@ -6,7 +6,7 @@
  * waits until those before it are gone.
  *
  * It ends with its call. If the own key was put and the call ends without the prize (the client
- * left, a step failed), the key is taken back in the background.
+ * left, a step failed), the key is taken back in the background, also if the put is still under way.
  *
  * Failures are told as etcd does: its services are clients themselves, so every error reaches the
  * caller as Unknown with the usual text.

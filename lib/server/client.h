@@ -14,8 +14,8 @@
 struct trusted_proxies;
 
 #define SERVER_FORWARDED_FIELD "x-forwarded-for"
-/* With this field, a proxy tells its clients apart: on watches, and on calls while some wait at the
- * proxy. It grants no more than another connection would. */
+/* With this field, a proxy tells its clients apart: on watches and locks, and on other calls while
+ * some wait at the proxy. It grants no more than another connection would. */
 #define SERVER_CONNECTION_FIELD "x-conclave-connection"
 
 /* The address without port and brackets: "10.0.0.7", "::1" or "unix". It is always printable, and

@@ -17,6 +17,7 @@ struct caller caller_copy(const struct caller *from)
     return (struct caller){
         .token = from->token != NULL ? xstrdup(from->token) : NULL,
         .forwarded_for = from->forwarded_for != NULL ? xstrdup(from->forwarded_for) : NULL,
+        .connection = from->connection,
         .requires_leader = from->requires_leader,
         .is_console = from->is_console,
         .is_passive = from->is_passive,

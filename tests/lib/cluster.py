@@ -108,6 +108,10 @@ class Member(harness.Member):
         found = re.search(rf"^{re.escape(name)} (\S+)$", self.http("/metrics")[1], re.MULTILINE)
         return float(found[1]) if found else None
 
+    def metric_sum(self, prefix):
+        """Of all samples whose line begins with the prefix."""
+        return sum(float(line.rpartition(" ")[2]) for line in self.http("/metrics")[1].splitlines() if line.startswith(prefix))
+
     def unread_bytes(self):
         """What clients have sent, and the member has not read yet."""
         port = f":{int(self.address.rpartition(':')[2]):04X}"

@@ -1,0 +1,62 @@
+"""Locks and campaigns whose entry into the queue takes long, because a disk hangs or others flood."""
+
+import contextlib
+import time
+
+from lib import Cluster, expect, options, until, wire
+
+PATHS = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")
+FLOOD = 300
+
+
+def contend(connection, path, name, lease, headers=()):
+    return connection.start(path, wire.msg((1, name), (2, lease)), headers, end=True)
+
+
+@options(timeout_s=60)
+def test_a_waiter_that_leaves_during_its_entry_is_withdrawn():
+    with Cluster(1, disks=True).start() as cluster, cluster.client() as client:
+        member = cluster.members[0]
+        for number, path in enumerate(PATHS):
+            name, (holder, canceled, late) = f"lock{number}", (client.grant(600) for _ in range(3))
+            with wire.Http2(member.endpoint()) as connection:
+                expect("the first call", connection.finish(contend(connection, path, name, holder)).code, 0)
+                before = client.status(10).header.revision
+                member.disk.hang()
+                calls = [contend(connection, path, name, lease) for lease in (holder, canceled)]
+                connection.finish(contend(connection, path, name, late, {"grpc-timeout": "300m"}))
+                for call in calls:
+                    connection.cancel(call)
+                connection.ping()
+                member.disk.heal()
+            until("three entries and two withdrawals", lambda before=before: client.status(10).header.revision >= before + 5)
+            client.put("barrier")
+            expect("the queue, in which a repeated call has left the holder",
+                   [kv.lease for kv in client.range(name + "/", prefix=True).kvs], [holder])
+
+
+def lock_through_a_flooded_proxy():
+    """Returns None after a pause of the host, because a window admits more when its requests have been in flight for long."""
+    with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+        member, proxy = cluster.members[0], cluster.add_proxy()
+        client = stack.enter_context(proxy.client())
+        flooder, light = (stack.enter_context(wire.Http2(proxy.endpoint())) for _ in range(2))
+        lease, received = client.grant(600), 'grpc_server_msg_received_total{grpc_method="Txn"'
+        member.disk.hang()
+        began = time.monotonic()
+        calls = [contend(flooder, PATHS[0], f"k/{number}", lease) for number in range(FLOOD)]
+        until("the member has the flood", lambda: member.metric_sum(received) >= FLOOD, pause_s=0.005)
+        call = contend(light, PATHS[0], "k/light", lease)
+        until("the member has the light lock", lambda: member.metric_sum(received) > FLOOD, pause_s=0.005)
+        member.disk.heal()
+        if time.monotonic() - began > 2:
+            return None
+        expect("the errors", {flooder.finish(each).code for each in calls} | {light.finish(call).code}, {0})
+        return client.range("k/", prefix=True, sort_target="CREATE").kvs
+
+
+@options(timeout_s=120)
+def test_a_lock_passes_a_flood_of_locks_at_its_proxy():
+    keys = until("a round without a pause", lock_through_a_flooded_proxy, 90)
+    ahead = next(i for i, kv in enumerate(keys) if kv.key.startswith(b"k/light/"))
+    expect(f"{ahead} locks of the flood went first, which is less than half", ahead < FLOOD // 2)
