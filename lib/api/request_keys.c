@@ -46,7 +46,7 @@ static const struct layout comparison = {REQUEST_KEY_READ, .key = PB_COMPARE__KE
 static bool walk_message(const struct layout *layout, struct bytes message,
                          const struct request_key_visitor *v)
 {
-    struct request_key key = {.use = layout->use};
+    struct request_key key = {.use = layout->use, .is_comparison = layout == &comparison};
     struct pb_reader r = pb_reader(message);
     struct pb_field f;
 

@@ -22,6 +22,7 @@ struct request_key {
     int64_t lease;               /* of a put or a lock; 0: none */
     bool keeps_lease;            /* a put with ignore_lease */
     bool keeps_value;            /* a put with ignore_value */
+    bool is_comparison;
 };
 
 enum request_branches { REQUEST_SUCCESS = 1, REQUEST_FAILURE = 2, REQUEST_BOTH = 3 };

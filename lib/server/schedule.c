@@ -36,6 +36,8 @@ enum {
     STARTS_PER_TURN = 192,
     TXN_STEP_COST = LANE_REQUEST_COST / 8,
     UNBOUNDED_COST = 47 * LANE_REQUEST_COST, /* A first window then holds as many as of scans. */
+    /* All writes wait while a range is compared, so a first window holds only four. */
+    COMPARISON_COST = 384 * LANE_REQUEST_COST,
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
 };
@@ -138,10 +140,12 @@ static bool note_unbounded(void *user, const struct request_key *key)
     struct demand *d = user;
 
     if (key->range_end.len != 0 || key->keeps_value)
-        d->cost = UNBOUNDED_COST;
+        d->cost = MAX(d->cost, (uint64_t)UNBOUNDED_COST);
+    if (key->range_end.len != 0 && key->is_comparison)
+        d->cost += COMPARISON_COST;
     if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ)
         d->kind = LANE_SCANNING_WRITES;
-    return d->kind == LANE_WRITES;
+    return true;
 }
 
 /* The size of a write says nothing about its work if it passes over a range or copies a value. A

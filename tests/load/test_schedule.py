@@ -82,15 +82,17 @@ def check_v2_and_locks_wait(member):
 
 def check_expensive_writes_wait(member):
     """They are small, but a window takes far fewer of them than of puts."""
-    for what, kind, path, message in [
-            ("puts that keep a value", "write", wire.PUT, wire.msg((1, "a"), (5, 1))),
-            ("deletions of a range", "write", "/etcdserverpb.KV/DeleteRange", SCAN),
-            ("txns with a scan", "scanning-write", wire.TXN, SCANNING_TXN)]:
+    comparing = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wire.msg((1, "c"))))))
+    for what, kind, admitted_max, path, message in [
+            ("puts that keep a value", "write", FLOOD // 2, wire.PUT, wire.msg((1, "a"), (5, 1))),
+            ("deletions of a range", "write", FLOOD // 2, "/etcdserverpb.KV/DeleteRange", SCAN),
+            ("txns that compare a range", "scanning-write", 24, wire.TXN, comparing),
+            ("txns with a scan", "scanning-write", FLOOD // 2, wire.TXN, SCANNING_TXN)]:
         with wire.Http2(member.endpoint()) as flooder:
             member.disk.hang()
             calls = [flooder.start(path, message, end=True) for _ in range(FLOOD)]
             flooder.ping()
-            expect(f"most {what} wait", waiting(member, kind) > FLOOD // 2)
+            expect(f"most {what} wait", waiting(member, kind) > FLOOD - admitted_max)
             for each in reversed(calls):
                 flooder.cancel(each)
             flooder.ping()
@@ -135,13 +137,13 @@ def test_a_large_put_passes_txns_that_scan():
         member.disk.hang()
         calls = [flooder.start(wire.TXN, SCANNING_TXN, end=True) for _ in range(FLOOD)]
         flooder.ping()
-        delayed = total(member, "conclave_requests_delayed_total")
+        delayed = member.metric_sum("conclave_requests_delayed_total")
         expect("the txns wait", delayed > FLOOD // 2)
         call = put(light, "large")
         light.ping()
         member.disk.heal()
         expect("the errors", {flooder.finish(each).code for each in calls} | {light.finish(call).code}, {0})
-        expect("requests that waited", total(member, "conclave_requests_delayed_total"), delayed)
+        expect("requests that waited", member.metric_sum("conclave_requests_delayed_total"), delayed)
 
 
 def write_through_a_busy_proxy():
@@ -161,7 +163,7 @@ def write_through_a_busy_proxy():
         flooder.ping()
         call = light.start(wire.PUT, wire.msg((1, "k/light")), end=True)
         received = 'grpc_server_msg_received_total{grpc_method="Put"'
-        until("the member has the light put", lambda: total(member, received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
+        until("the member has the light put", lambda: member.metric_sum(received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
         member.disk.heal()
         if time.monotonic() - began > 1.5:
             return None
@@ -210,10 +212,6 @@ def test_only_the_longest_queue_is_refused():
         expect("the log names the limit", "waiting-bytes" in member.log())
 
 
-def total(member, prefix):
-    return sum(float(line.rpartition(" ")[2]) for line in member.http("/metrics")[1].splitlines() if line.startswith(prefix))
-
-
 @options(timeout_s=60)
 def test_what_needs_no_quorum_does_not_wait_for_one():
     with Cluster(2, ["--enable-v2"]).start() as cluster, contextlib.ExitStack() as stack:
@@ -234,18 +232,18 @@ def test_what_needs_no_quorum_does_not_wait_for_one():
             until(f"a v2 {kind} that is no wait takes turns", lambda name=f'{delayed}{{kind="{kind}"}}': member.metric(name))
 
         received = 'grpc_server_msg_received_total{grpc_method="Range"'
-        before = total(member, received)
+        before = member.metric_sum(received)
         for body in (get, scan):
             flood(10, "POST", "/v3/kv/range", body)
-        until("all have arrived", lambda: total(member, received) == before + 20)
-        before = total(member, delayed)
+        until("all have arrived", lambda: member.metric_sum(received) == before + 20)
+        before = member.metric_sum(delayed)
         for body in (get, scan):
             local = {**body, "serializable": True}
             expect("a serializable read", wire.http_call(endpoint, "POST", "/v3/kv/range", local)[0], 200)
             expect("such a txn", wire.http_call(endpoint, "POST", "/v3/kv/txn", {"success": [{"request_range": local}]})[0], 200)
             expect("hasleader", wire.http_call(endpoint, "POST", "/v3/kv/range", body, {"grpc-metadata-hasleader": "true"})[0], 503)
         expect("a v2 read", wire.http_call(endpoint, "GET", "/v2/keys/", VALUE)[0], 200)
-        expect("requests that waited", total(member, delayed), before)
+        expect("requests that waited", member.metric_sum(delayed), before)
 
 
 @options(timeout_s=60)
