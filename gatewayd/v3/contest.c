@@ -75,14 +75,27 @@ static void propose_deletion(struct withdrawal *w, int64_t put_rev)
     backend_propose(w->gw->backend, &w->backend, PROTO_KIND_TXN);
 }
 
-/* The revision at which an entry created its key, or 0. A key that was there before may be held. */
-static int64_t created_by(struct bytes answer)
+static int decode_first_kv(struct bytes range, struct contest_kv *ret)
+{
+    struct bytes header, kv;
+    int r = contest_decode_range(range, &header, &kv);
+
+    return r != 0 ? r : contest_decode_kv(kv, ret);
+}
+
+/* The revision at which an entry created its key behind others, or 0. Any other key may be held: an
+ * earlier call has made it, or a client has adopted it without a put, as etcd's Mutex does. */
+static int64_t queued_by(struct bytes answer)
 {
     struct contest_txn_answer txn;
+    struct contest_kv first;
+    int64_t revision;
 
-    return contest_decode_txn(answer, &txn) == 0 && txn.succeeded
-               ? contest_header_revision(txn.header)
-               : 0;
+    if (contest_decode_txn(answer, &txn) != 0 || !txn.succeeded || txn.range_count != 2 ||
+        decode_first_kv(txn.ranges[1], &first) != 0)
+        return 0;
+    revision = contest_header_revision(txn.header);
+    return first.create_revision != revision ? revision : 0;
 }
 
 static void on_late_entry(struct backend_call *backend, int outcome, struct bytes part,
@@ -96,7 +109,7 @@ static void on_late_entry(struct backend_call *backend, int outcome, struct byte
         backend_consumed(w->gw->backend, backend);
         return;
     }
-    put_rev = outcome == OUT_OK ? created_by(buf_bytes(&w->answer)) : 0;
+    put_rev = outcome == OUT_OK ? queued_by(buf_bytes(&w->answer)) : 0;
     if (put_rev != 0)
         propose_deletion(w, put_rev);
     else
@@ -267,7 +280,7 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
         return;
     }
     if (call->base.ended) {
-        c->rev = c->put_rev = created_by(buf_bytes(&c->answer));
+        c->rev = c->put_rev = queued_by(buf_bytes(&c->answer));
         return;
     }
     audit_step_done(&call->base, buf_bytes(&c->answer));
@@ -366,14 +379,6 @@ void contest_lease(struct contest *c, void (*then)(struct contest *c))
 }
 
 /* ---- entering the queue ---- */
-
-static int decode_first_kv(struct bytes range, struct contest_kv *ret)
-{
-    struct bytes header, kv;
-    int r = contest_decode_range(range, &header, &kv);
-
-    return r != 0 ? r : contest_decode_kv(kv, ret);
-}
 
 static void on_entered(struct contest *c)
 {

@@ -6,7 +6,8 @@
  * waits until those before it are gone.
  *
  * It ends with its call. If the own key was put and the call ends without the prize (the client
- * left, a step failed), the key is taken back in the background, also if the put is still under way.
+ * left, a step failed), the key is taken back in the background, also if a put that is still under way
+ * turns out to be behind others.
  *
  * Failures are told as etcd does: its services are clients themselves, so every error reaches the
  * caller as Unknown with the usual text.

@@ -142,7 +142,7 @@ static bool note_unbounded(void *user, const struct request_key *key)
     if (key->range_end.len != 0 || key->keeps_value)
         d->cost = MAX(d->cost, (uint64_t)UNBOUNDED_COST);
     if (key->range_end.len != 0 && key->is_comparison)
-        d->cost += COMPARISON_COST;
+        d->cost = MIN(d->cost + COMPARISON_COST, UINT64_C(4) * COMPARISON_COST);
     if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ)
         d->kind = LANE_SCANNING_WRITES;
     return true;

@@ -23,16 +23,18 @@ def test_a_waiter_that_leaves_during_its_entry_is_withdrawn():
                 expect("the first call", connection.finish(contend(connection, path, name, holder)).code, 0)
                 before = client.status(10).header.revision
                 member.disk.hang()
-                calls = [contend(connection, path, name, lease) for lease in (holder, canceled)]
+                calls = [contend(connection, path, each, lease)
+                         for each, lease in ((name + "free", canceled), (name, holder), (name, canceled))]
                 connection.finish(contend(connection, path, name, late, {"grpc-timeout": "300m"}))
                 for call in calls:
                     connection.cancel(call)
                 connection.ping()
                 member.disk.heal()
-            until("three entries and two withdrawals", lambda before=before: client.status(10).header.revision >= before + 5)
+            until("four entries and two withdrawals", lambda before=before: client.status(10).header.revision >= before + 6)
             client.put("barrier")
             expect("the queue, in which a repeated call has left the holder",
                    [kv.lease for kv in client.range(name + "/", prefix=True).kvs], [holder])
+            expect("keys that have won, which their client may be using", client.range(name + "free/", prefix=True).count, 1)
 
 
 def lock_through_a_flooded_proxy():
