@@ -23,6 +23,9 @@ enum {
     KEEP_WINDOW_MS = 1000,
     STALE_MS = 5000,
     PROGRESS_PARTS = 64, /* of its admitted bodies, a connection must deliver one in that time */
+    /* Rust's h2 before 0.4.8 applies only the decreases to a stream that has sent its request, and
+     * closes the connection when that window underflows. */
+    LOWERED_BYTES_MAX = 1024 * 1024 * 1024,
 };
 
 /* ---- refusals ---- */
@@ -45,10 +48,14 @@ bool http_intake_is_heavy(const struct http_conn *conn)
     return conn->intake.buffered > conn->server->limits.buffered_bytes_max / 1024;
 }
 
+static bool is_nearly_full(const struct http_server *server)
+{
+    return server->counters.buffered_bytes > server->limits.buffered_bytes_max / 8 * 7;
+}
+
 bool http_intake_is_full(const struct http_server *server)
 {
-    return server->counters.buffered_bytes > server->limits.buffered_bytes_max / 8 * 7 &&
-           server->intake.complete != 0;
+    return is_nearly_full(server) && server->intake.leaving != 0;
 }
 
 bool http_intake_refuses_data(const struct http_req *req, size_t len)
@@ -67,6 +74,8 @@ static void set_window(struct http_conn *conn, uint32_t bytes)
     conn->intake.window_ms = loop_now_ms(conn->server->loop);
     if (conn->intake.window_bytes == bytes || conn->proto->announce_window == NULL)
         return;
+    if (bytes < conn->intake.window_bytes)
+        conn->intake.lowered += conn->intake.window_bytes - bytes;
     conn->intake.window_bytes = bytes;
     conn->proto->announce_window(conn);
 }
@@ -85,10 +94,11 @@ static void widen(struct http_conn *conn)
 {
     struct http_conn **wide = conn->server->intake.wide, **slot = NULL;
 
-    if (conn->proto->announce_window == NULL || is_tight(conn))
+    if (conn->proto->announce_window == NULL || is_tight(conn) ||
+        conn->intake.lowered >= LOWERED_BYTES_MAX)
         return;
-    for (size_t i = 0; i < HTTP_WIDE_CONNS; i++)
-        if (wide[i] == conn || (slot == NULL && (wide[i] == NULL || has_rested(wide[i]))))
+    for (size_t i = 0; i < HTTP_WIDE_CONNS && (slot == NULL || *slot != conn); i++)
+        if (wide[i] == conn || wide[i] == NULL || (slot == NULL && has_rested(wide[i])))
             slot = &wide[i];
     if (slot == NULL)
         return;
@@ -113,8 +123,8 @@ static void count(struct http_req *req, size_t sign)
         req->conn->server->intake.large += bytes;
     if (req->intake == HTTP_INTAKE_ADMITTED)
         own->arriving += bytes;
-    else
-        req->conn->server->intake.complete += bytes;
+    else if (req->makes_room)
+        req->conn->server->intake.leaving += bytes;
 }
 
 /* The only function that changes a request's state and charge. */
@@ -244,6 +254,8 @@ void http_intake_complete(struct http_req *req)
     if (req->intake == HTTP_INTAKE_NONE && conn->intake.small >= SMALL_BYTES_MAX &&
         !has_room(conn->server, false))
         set_window(conn, HTTP_FREE_BODY_BYTES);
+    /* Light connections are read throughout a pause, which would not end if it waited for them. */
+    req->makes_room = http_intake_is_heavy(conn) || !is_nearly_full(conn->server);
     move(req, HTTP_INTAKE_COMPLETE, req->body.len);
 }
 

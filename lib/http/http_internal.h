@@ -194,6 +194,7 @@ struct http_req {
         bool secret : 1;      /* http_req_set_secret */
         bool is_prefixed : 1; /* http_req_set_prefixed */
         bool has_length : 1;  /* `charged` is not a guess */
+        bool makes_room : 1;  /* it is complete, and paused connections wait for its end */
         bool answered : 1;
         bool answered_here : 1; /* by this library: what the handler answers later is ignored */
         bool ended : 1;         /* the answer is complete as far as the handler is concerned */
@@ -288,6 +289,7 @@ struct http_conn_intake {
     uint64_t progress_ms;             /* when enough of `arriving` had last come */
     uint32_t window_bytes;            /* of a new HTTP/2 stream */
     uint64_t window_ms;               /* when that was last needed */
+    uint64_t lowered;                 /* all decreases of window_bytes */
     uint64_t paused_ms;               /* when the connection was last seen paused */
     bool is_paused;
 };
@@ -361,8 +363,8 @@ struct http_server {
     struct loop_hook *flush, *read_on;
     uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
     struct {
-        size_t admitted, complete, large; /* bytes; the last two are parts of the first */
-        struct list waiting;              /* connections */
+        size_t admitted, leaving, large; /* bytes; the last two are parts of the first */
+        struct list waiting;             /* connections */
         bool has_changed;
         struct http_conn *wide[HTTP_WIDE_CONNS];
     } intake;

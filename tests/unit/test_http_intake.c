@@ -409,6 +409,46 @@ Test(http_intake, a_lone_client_gets_a_wide_window_after_its_first_large_body)
     world_fini(&w);
 }
 
+/* Returns the sum of the decreases of the first client's window. Each upload comes after a rest. */
+static uint64_t upload_in_turn(size_t clients, size_t rounds)
+{
+    uint64_t lowered = 0;
+    uint32_t window = 0;
+    struct world w;
+
+    world_init(&w, NULL);
+    while (w.count < clients)
+        connect_client(&w);
+    for (size_t i = 0; i < clients * rounds; i++) {
+        uint32_t before = window;
+        struct upload u;
+
+        LIST_FOREACH(it, &w.f.server->conns)
+            LIST_ENTRY(it, struct http_conn, link)->intake.window_ms = 0;
+        start(&w.clients[clients - 1 - i % clients], &u, "/ok", 70 * KB, BY_PREFIX);
+        settle(&w);
+        cr_assert(u.is_over && u.error == 0);
+        window = nghttp2_session_get_remote_settings(w.clients[0].session,
+                                                     NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE);
+        lowered += before - MIN(before, window);
+    }
+    world_fini(&w);
+    return lowered;
+}
+
+Test(http_intake, a_wide_window_is_not_taken_away_while_another_is_free)
+{
+    cr_expect_eq(upload_in_turn(HTTP_WIDE_CONNS, 3), 0);
+}
+
+Test(http_intake, the_decreases_of_a_window_cannot_add_up_to_an_underflow)
+{
+    uint64_t lowered = upload_in_turn(HTTP_WIDE_CONNS + 1, 1100);
+
+    cr_expect_gt(lowered, 0);
+    cr_expect_lt(lowered, INT32_MAX);
+}
+
 static int32_t conn_window_after(struct world *w, struct client *c, uint64_t ms)
 {
     for (uint64_t end_ns = loop_clock_ns() + ms * 1000000; loop_clock_ns() < end_ns;)
@@ -618,6 +658,37 @@ Test(http_intake, bodies_that_fit_their_windows_wait_unread)
     }
     cr_expect_gt(w.buffered_max, ROOM / 8 * 7);
     cr_expect_eq(w.f.limit_hits[HTTP_LIMIT_BUFFERED_BYTES], 0);
+    world_fini(&w);
+}
+
+/* The first windows of the large bodies alone fill the room, and a small request is always open. */
+Test(http_intake, small_requests_do_not_keep_heavy_connections_unread)
+{
+    enum { HEAVY = CLIENTS_MAX - 2, COUNT = 3 * HEAVY, ROUNDS = 200 };
+    static struct upload large[COUNT], small[ROUNDS];
+    struct http_limits limits = with_room(2 * MB);
+    size_t completed = 0;
+    struct world w;
+
+    world_init(&w, &limits);
+    for (size_t i = 0; i < CLIENTS_MAX; i++)
+        connect_client(&w);
+    for (size_t round = 0; round < ROUNDS; round++) {
+        start(&w.clients[HEAVY + round % 2], &small[round], "/hold", 1500, BY_PREFIX);
+        settle(&w);
+        for (size_t i = 0; i < COUNT && round == 0; i++)
+            start(&w.clients[i % HEAVY], &large[i], "/ok", 200 * KB, BY_PREFIX);
+        cr_assert_eq(w.f.held_count, round == 0 ? 1 : 2);
+        answer_held(&w.f, w.f.held_count - 1);
+        settle(&w);
+    }
+    cr_expect_gt(w.buffered_max, 2 * MB / 8 * 7);
+    for (size_t i = 0; i < COUNT; i++) {
+        cr_assert(large[i].is_over, "%zu", i);
+        cr_assert(large[i].error == 0 || large[i].error == HTTP_RESET_REFUSED_STREAM);
+        completed += large[i].error == 0;
+    }
+    cr_expect_gt(completed, COUNT / 2);
     world_fini(&w);
 }
 
