@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/loop/loop.h"
 #include "lib/util/gentle_io.h"
 #include "stored/engine/engine_leveldb.h"
 
@@ -23,6 +24,7 @@ enum {
     PAUSE_US =
         500, /* Otherwise a disk's cache takes many pieces, and the WAL's fsync flushes them. */
     HURRIED_PIECE_BYTES = 1 << 20,
+    CLEAN_PIECE_NS_MAX = 50000, /* No disk writes a piece so fast. */
 };
 
 static int deleted[2] = {-1, -1};
@@ -43,10 +45,11 @@ static int write_back(int fd, uint64_t bytes)
 
     for (uint64_t at = 0, len; at < bytes && r == 0; at += len) {
         bool is_hurried = engine_leveldb_is_hurried();
+        uint64_t began_ns = loop_clock_ns();
 
         len = is_hurried ? HURRIED_PIECE_BYTES : PIECE_BYTES;
         r = gentle_write_back_piece(fd, at, len);
-        if (!is_hurried)
+        if (!is_hurried && loop_clock_ns() - began_ns > CLEAN_PIECE_NS_MAX)
             usleep(PAUSE_US);
     }
     return r;

@@ -728,6 +728,21 @@ Test(engine, a_large_table_is_written_back_in_pieces_whose_failure_is_fatal)
         loop_run_once(loop, 10);
 }
 
+/* As LevelDB's MANIFEST, which is synced after each append. */
+Test(engine, the_sync_of_a_large_file_does_not_pause_for_its_clean_pieces)
+{
+    enum { PIECES = 1024 };
+    CLEANUP(freep) char *path = xasprintf("%s/ballast", dir);
+    CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT, 0600);
+    struct rusage before, after;
+
+    cr_assert_eq(ftruncate(fd, PIECES * (256 << 10)), 0);
+    getrusage(RUSAGE_THREAD, &before);
+    cr_assert_eq(fdatasync(fd), 0);
+    getrusage(RUSAGE_THREAD, &after);
+    cr_expect_lt(after.ru_nvcsw - before.ru_nvcsw, PIECES / 2);
+}
+
 static int open_large_table(void)
 {
     CLEANUP(freep) char *pattern = xasprintf("%s/*.ldb", dir);
