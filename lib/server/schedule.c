@@ -135,7 +135,7 @@ struct demand {
     uint64_t cost; /* besides that of its bytes */
 };
 
-static bool note_unbounded(void *user, const struct request_key *key)
+static bool add_key_demand(void *user, const struct request_key *key)
 {
     struct demand *d = user;
 
@@ -158,7 +158,7 @@ static struct demand demand_of(const struct server_call *call)
 
     if (d.kind == LANE_WRITES && !call->is_compressed)
         request_keys_walk(call->method, call->message,
-                          &(struct request_key_visitor){.visit = note_unbounded, .user = &d});
+                          &(struct request_key_visitor){.visit = add_key_demand, .user = &d});
     while (call->method == &etcd_method_txn && pb_next(&r, &step))
         d.cost += TXN_STEP_COST;
     return d;
