@@ -59,9 +59,9 @@ def disk_bytes(plan: Plan, scenario: str, value_size: int) -> float:
     live, per_s = (n * (value_size + RECORD_BYTES) for n in (plan.keys, plan.rate))
     history = per_s * min(2 * plan.compact_every, plan.seconds)
     files = live + min(history + (live + history / 2) / 2, per_s * plan.seconds)
-    if scenario == "large":  # Nothing is freed while a backup is sent, at about 25 MB/s including its checks.
+    if scenario == "large":  # Nothing is freed while a backup is sent, at about 16 MB/s including its checks.
         backup = 1.25 * (live + per_s * plan.seconds * BACKUP_AT)
-        files = max(files, backup + live + per_s * min(plan.seconds * BACKUP_AT + backup / 25e6, plan.seconds))
+        files = max(files, backup + live + per_s * min(plan.seconds * BACKUP_AT + backup / 16e6, plan.seconds))
     return (files + 1e9) * (plan.members + (scenario == "cluster"))
 
 
