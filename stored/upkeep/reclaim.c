@@ -8,9 +8,6 @@
  *
  * Nothing is erased during a merge. Each table with new deletes would overlap its range, so LevelDB
  * would repeat the first level forever, with ever more data, until writes stop.
- *
- * LevelDB's one background thread prefers flushes to merges, so writes at full speed would starve
- * them. The engine is therefore throttled as the files near their bound.
  */
 #include "stored/upkeep/reclaim.h"
 
@@ -30,6 +27,7 @@
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/checkpoint.h"
+#include "stored/upkeep/throttle.h"
 
 enum {
     STEP_RECORDS = 96,
@@ -42,16 +40,6 @@ enum {
     UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
     UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
-    THROTTLE_FROM_BYTES = 64 << 20, /* above twice the bytes in use */
-    EARLY_THROTTLE_BYTES_MIN = 128 << 20,
-    EARLY_THROTTLE_PUTS = 1000,     /* that may arrive during a round, however large they are */
-    THROTTLE_RAMP_BYTES = 20 << 20, /* over which writes slow down to 25 MB/s */
-    THROTTLE_US_PER_MIB_MAX = 40000,
-    PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
-};
-
-struct peak {
-    uint64_t bytes, ms;
 };
 
 struct stored_reclaim {
@@ -63,8 +51,9 @@ struct stored_reclaim {
     void *all_user;
     bool is_all_flushed, is_all_begun, is_all_merged;
     uint64_t round_count;
-    struct peak used, kept, put_size;
-    uint64_t put_total, put_bytes;              /* of kv_stats, when the throttle was last set */
+    struct throttle throttle;
+    struct kv_reclaim_stats records;
+    uint64_t surveyed_ms;                       /* when `records` was taken */
     uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
 };
 
@@ -204,57 +193,36 @@ static void erase_slice(struct stored_reclaim *reclaim)
     }
 }
 
-static uint64_t update_peak(struct peak *peak, uint64_t bytes, uint64_t now)
-{
-    if (bytes >= peak->bytes || now - peak->ms >= PEAK_MS)
-        *peak = (struct peak){bytes, now};
-    return peak->bytes;
-}
-
-static uint64_t recent_put_bytes(struct stored_reclaim *reclaim, const struct kv_stats *stats,
-                                 uint64_t now)
-{
-    uint64_t mean = 0;
-
-    if (stats->put_total > reclaim->put_total && stats->put_bytes > reclaim->put_bytes)
-        mean = (stats->put_bytes - reclaim->put_bytes) / (stats->put_total - reclaim->put_total);
-    reclaim->put_total = stats->put_total;
-    reclaim->put_bytes = stats->put_bytes;
-    return update_peak(&reclaim->put_size, mean, now);
-}
-
-/* A small store merges all that is due within seconds, so it need not let that pile up. */
-static uint64_t throttle_from_bytes(struct stored_reclaim *reclaim, uint64_t now)
-{
-    struct kv_reclaim_stats records;
-    struct kv_stats stats;
-    uint64_t from, kept, room;
-
-    kv_get_stats(kv_of(reclaim), &stats);
-    from = 2 * update_peak(&reclaim->used, stats.record_bytes, now) + THROTTLE_FROM_BYTES;
-    if (is_large(reclaim))
-        return from;
-    records = kv_reclaim_stats(kv_of(reclaim));
-    kept = update_peak(&reclaim->kept, records.stored_bytes - records.cheap_bytes, now);
-    room = MAX(kept / 32, EARLY_THROTTLE_PUTS * recent_put_bytes(reclaim, &stats, now));
-    return MIN(from, MAX(kept + room, (uint64_t)EARLY_THROTTLE_BYTES_MIN));
-}
-
 static void set_throttle(struct stored_reclaim *reclaim)
 {
     struct engine_leveldb *engine = stored_state_engine(reclaim->args.state);
-    uint64_t now = loop_now_ms(reclaim->args.loop), from, over = 0;
+    uint64_t now = loop_now_ms(reclaim->args.loop);
+    struct kv *kv = kv_of(reclaim);
     struct engine_leveldb_stats files;
+    struct throttle_sample sample;
+    struct kv_stats stats;
 
     if (now - reclaim->throttled_ms < CHECK_MS)
         return;
     reclaim->throttled_ms = now;
+    if (!is_large(reclaim) || now - reclaim->surveyed_ms >= LARGE_CHECK_MS) {
+        reclaim->surveyed_ms = now;
+        reclaim->records = kv_reclaim_stats(kv);
+    }
     engine_leveldb_get_stats(engine, &files);
-    from = throttle_from_bytes(reclaim, now);
-    if (files.disk_bytes > from &&
-        (reclaim->is_merging || kv_reclaim_need(kv_of(reclaim)) != KV_RECLAIM_DONE))
-        over = MIN(files.disk_bytes - from, (uint64_t)THROTTLE_RAMP_BYTES);
-    reclaim->throttle_us_per_mib = over * THROTTLE_US_PER_MIB_MAX / THROTTLE_RAMP_BYTES;
+    kv_get_stats(kv, &stats);
+    sample = (struct throttle_sample){
+        .now_ms = now,
+        .disk_bytes = files.disk_bytes,
+        .stored_bytes = reclaim->records.stored_bytes,
+        .cheap_bytes = reclaim->records.cheap_bytes,
+        .used_bytes = stats.record_bytes,
+        .put_total = stats.put_total,
+        .put_bytes = stats.put_bytes,
+        .is_large = is_large(reclaim),
+        .is_reclaiming = reclaim->is_merging || kv_reclaim_need(kv) != KV_RECLAIM_DONE,
+    };
+    reclaim->throttle_us_per_mib = throttle_update(&reclaim->throttle, &sample);
     engine_leveldb_throttle(engine, reclaim->throttle_us_per_mib);
 }
 
