@@ -55,7 +55,7 @@ static void forget(struct window *w, uint64_t now_ns)
     w->base_ns = w->probed_ns = w->late_since_ns = 0;
     w->is_blameless = false;
     w->probe.number = 0;
-    w->served = w->best_served = 0;
+    w->used_max = w->served = w->best_served = 0;
     w->served_since_ns = now_ns;
     remember(w, now_ns);
 }
@@ -231,6 +231,7 @@ uint32_t window_enter(struct window *w, uint64_t cost)
 
     assert(cost != 0);
     w->used += cost;
+    w->used_max = MAX(w->used_max, w->used);
     w->count++;
     if (p->number == 0 || p->timed > 0 || p->started == FEW_REQUESTS)
         return 0;
@@ -279,7 +280,8 @@ static void resize(struct window *w, const struct window_result *r, uint64_t now
         w->size = w->floor;
     } else if (earned < r->cost) {
         w->size -= MIN(r->cost - earned, w->size - w->floor);
-    } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns) {
+    } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns &&
+               w->size / GROWTH_MAX < w->used_max) { /* They may wait for the processor instead. */
         w->size += earned - r->cost;
         w->floor = w->size >= full_floor(w) ? full_floor(w) : MAX(w->floor, w->size / 4);
     }

@@ -32,6 +32,7 @@ struct window {
 
     /* The rest is private. */
     uint64_t initial, floor;
+    uint64_t used_max; /* of this load */
     uint64_t lingering, lingers_until_ns;
     uint64_t base_ns, probed_ns; /* 0: not known; the latter is the result of the last probe */
     uint64_t late_since_ns, grows_from_ns, forget_at_ns;

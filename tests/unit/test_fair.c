@@ -288,6 +288,27 @@ Test(fair, large_requests_go_one_at_a_time_next_to_a_light_client)
     end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
+/* Otherwise it would hold nothing back when the disk becomes slow. */
+Test(fair, a_window_does_not_grow_while_requests_wait_for_the_processor)
+{
+    enum { AT_ONCE = 16, LATENCY_NS = 1000000 };
+    uint64_t now_ns = 0;
+    struct window w;
+
+    window_init(&w, 4 * AT_ONCE * COST);
+    for (int turn = 0; turn < 1000; turn++) {
+        struct window_result r[AT_ONCE];
+
+        cr_assert(window_has_room(&w, now_ns));
+        for (size_t i = 0; i < AT_ONCE; i++)
+            r[i] = (struct window_result){COST, window_enter(&w, COST), LATENCY_NS, false, true};
+        now_ns += LATENCY_NS;
+        for (size_t i = 0; i < AT_ONCE; i++)
+            window_leave(&w, &r[i], now_ns);
+    }
+    cr_expect_leq(w.size, 8 * AT_ONCE * COST);
+}
+
 Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
 {
     struct request all[5] = {0};
