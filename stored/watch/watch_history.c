@@ -28,6 +28,7 @@ enum {
     RANGE_KEYS_MAX = 16384, /* looked up in the index, in the time of one slice of the log, */
     RANGE_PLACES_MAX = 4096,
     RANGE_REVISIONS_MIN = 512, /* when the log is longer than this */
+    NARROW_SLICES = 32,        /* share the cost of a walk that has failed */
 };
 
 enum more {
@@ -195,14 +196,21 @@ static bool read_range(struct slice *s, int *ret_result)
     CLEANUP(buf_fini) struct buf record = BUF_INIT;
     CLEANUP(freep) struct kv_key_place *places = NULL;
     const struct watch_range *range = s->c->group->range;
-    size_t count;
+    size_t count, keys_max = RANGE_KEYS_MAX;
 
     *ret_result = 0;
     if (s->hub->head - s->c->next < RANGE_REVISIONS_MIN)
         return false;
+    if (s->c->narrow_slices > 0) {
+        s->c->narrow_slices--;
+        keys_max /= NARROW_SLICES;
+    }
     places = xreallocarray(NULL, RANGE_PLACES_MAX, sizeof(*places));
     count = kv_range_events(watch_log_kv(s->hub->args.log), range->key, range->range_end,
-                            s->c->next, s->hub->head, RANGE_KEYS_MAX, places, RANGE_PLACES_MAX);
+                            s->c->next, s->hub->head, keys_max, places, RANGE_PLACES_MAX);
+    /* A slice of large values has only a few records, so a failed walk costs far more than it. */
+    if (count == SIZE_MAX && keys_max == RANGE_KEYS_MAX)
+        s->c->narrow_slices = NARROW_SLICES;
     if (count == SIZE_MAX)
         return false;
     qsort(places, count, sizeof(places[0]), cmp_places);

@@ -58,9 +58,10 @@ struct watch_cohort {
     struct watch_group *group;
     struct watch_stream *stream;
     bool at_head;
-    bool joined;    /* at the head and in hub.heads: its `next` is hub.head + 1 */
-    bool part_open; /* a revision was sent in part */
-    int64_t next;   /* at the head and not joined: nothing below it is wanted */
+    bool joined;           /* at the head and in hub.heads: its `next` is hub.head + 1 */
+    bool part_open;        /* a revision was sent in part */
+    uint8_t narrow_slices; /* until the next long walk of the index (watch_history.c) */
+    int64_t next;          /* at the head and not joined: nothing below it is wanted */
     uint32_t next_sub;
     uint32_t count, cap;
     uint32_t *ids; /* == &one when cap is 1 */

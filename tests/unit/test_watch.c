@@ -960,6 +960,44 @@ Test(watch, a_watcher_of_a_thousand_keys_catches_up_from_the_index)
     end_world(w);
 }
 
+static size_t walkable_keys; /* the sum of the limits of all walks of the index */
+
+__typeof__(kv_range_events) counted_range_events __asm__("__wrap_kv_range_events");
+__typeof__(kv_range_events) real_range_events __asm__("__real_kv_range_events");
+
+size_t counted_range_events(const struct kv *kv, struct bytes key, struct bytes range_end,
+                            int64_t from, int64_t to, size_t max_keys, struct kv_key_place *ret,
+                            size_t max)
+{
+    walkable_keys += max_keys;
+    return real_range_events(kv, key, range_end, from, to, max_keys, ret, max);
+}
+
+Test(watch, a_watcher_of_too_many_keys_does_not_walk_the_index_for_each_slice)
+{
+    enum { OWN = 20000, LARGE = 2000 };
+    static char value[6000];
+    struct world *w = xcalloc(1, sizeof(*w));
+    char key[16];
+
+    world_init(w, 1, 1 << 30);
+    w->counting = true;
+    for (unsigned int i = 0; i < OWN + LARGE; i++) {
+        if (i == OWN)
+            memset(value, 'v', sizeof(value) - 1);
+        snprintf(key, sizeof(key), "n%05u", i);
+        cr_assert_eq(harness_put(&w->h, key, value), OUT_OK);
+    }
+    w->revision = OWN + LARGE + 1;
+    cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, 0), 0);
+    watch_log_attach(w->log, w->h.kv); /* memory is empty */
+    create_as(w, 0, &(struct client){.key = "n", .range_end = "o", .start = OWN + 2});
+    settle(w);
+    cr_assert_eq(w->clients[0].got, LARGE);
+    cr_expect(walkable_keys > 0 && walkable_keys < (size_t)200 * LARGE, "%zu", walkable_keys);
+    end_world(w);
+}
+
 /* One revision that no message can hold goes in parts, and arrives whole. */
 Test(watch, one_very_large_revision)
 {
