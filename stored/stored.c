@@ -247,6 +247,7 @@ static void make_write_path(struct stored *s)
         .auth = s->auth,
         .compact = s->compact,
         .contents = s->contents,
+        .reclaim = s->reclaim,
         .report = s->report,
         .respond = respond_in_parts,
         .user = s,

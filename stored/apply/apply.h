@@ -18,6 +18,7 @@ struct stored_contents;
 struct stored_gateway;
 struct stored_gateways;
 struct stored_raftd;
+struct stored_reclaim;
 struct stored_report;
 struct stored_state;
 struct stored_turn;
@@ -34,6 +35,7 @@ struct stored_apply_args {
     struct stored_auth *auth;
     struct stored_compact *compact;
     struct stored_contents *contents;
+    struct stored_reclaim *reclaim;
     struct stored_report *report;
     /* Takes a response that has to be sent in parts. */
     void (*respond)(void *user, struct stored_gateway *gw, uint64_t id,

@@ -17,6 +17,8 @@ struct kv;
 
 struct stored_apply {
     struct stored_apply_args args;
+    struct loop_timer *pause_timer;
+    uint64_t paused_until_ns;
     struct buf committed;   /* bodies of COMMITTED messages */
     size_t committed_pos;   /* the first entry that is not executed yet */
     bool out_of_order;      /* raftd left a gap; its entries are ignored until it connects again */

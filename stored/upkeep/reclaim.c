@@ -53,8 +53,9 @@ struct stored_reclaim {
     uint64_t round_count;
     struct throttle throttle;
     struct kv_reclaim_stats records;
-    uint64_t surveyed_ms;                       /* when `records` was taken */
-    uint64_t throttled_ms, throttle_us_per_mib; /* when it was last set, and to what */
+    uint64_t surveyed_ms; /* when `records` was taken */
+    struct throttle_pauses pauses;
+    uint64_t throttled_ms; /* when they were last set */
 };
 
 static struct kv *kv_of(const struct stored_reclaim *reclaim)
@@ -215,6 +216,7 @@ static void set_throttle(struct stored_reclaim *reclaim)
         .now_ms = now,
         .disk_bytes = files.disk_bytes,
         .stored_bytes = reclaim->records.stored_bytes,
+        .garbage_bytes = reclaim->records.garbage_bytes,
         .cheap_bytes = reclaim->records.cheap_bytes,
         .used_bytes = stats.record_bytes,
         .put_total = stats.put_total,
@@ -222,8 +224,13 @@ static void set_throttle(struct stored_reclaim *reclaim)
         .is_large = is_large(reclaim),
         .is_reclaiming = reclaim->is_merging || kv_reclaim_need(kv) != KV_RECLAIM_DONE,
     };
-    reclaim->throttle_us_per_mib = throttle_update(&reclaim->throttle, &sample);
-    engine_leveldb_throttle(engine, reclaim->throttle_us_per_mib);
+    reclaim->pauses = throttle_update(&reclaim->throttle, &sample);
+    engine_leveldb_throttle(engine, reclaim->pauses.engine);
+}
+
+uint64_t stored_reclaim_pause_ns(const struct stored_reclaim *reclaim, uint64_t entry_bytes)
+{
+    return entry_bytes * reclaim->pauses.entries * 1000 >> 20;
 }
 
 void stored_reclaim_work(struct stored_reclaim *reclaim)
@@ -279,7 +286,9 @@ void stored_reclaim_abandon(struct stored_reclaim *reclaim)
     kv_reclaim_cancel(kv_of(reclaim));
     reclaim->is_merging = reclaim->is_all_begun = reclaim->is_all_merged = false;
     reclaim->all_done = NULL;
-    reclaim->searched_ms = 0;
+    reclaim->searched_ms = reclaim->surveyed_ms = 0;
+    reclaim->throttle = (struct throttle){0};
+    reclaim->pauses = (struct throttle_pauses){0};
 }
 
 void stored_reclaim_metrics(const struct stored_reclaim *reclaim, struct buf *b)
@@ -295,7 +304,7 @@ void stored_reclaim_metrics(const struct stored_reclaim *reclaim, struct buf *b)
                 "Rounds of erasing garbage begun.", reclaim->round_count);
     metrics_u64(b, "conclave_stored_reclaim_throttling", "gauge",
                 "1 while writes are slowed down so that reclaiming keeps up.",
-                reclaim->throttle_us_per_mib > 0);
+                reclaim->pauses.engine > 0);
 }
 
 struct stored_reclaim *stored_reclaim_new(const struct stored_reclaim_args *args)

@@ -7,10 +7,10 @@ enum {
     BOUND_SLACK_BYTES = 64 << 20, /* above twice the bytes in use */
     EARLY_BYTES_MIN = 128 << 20,
     EARLY_PUTS = 1000,     /* that may arrive during a round, however large they are */
-    RAMP_BYTES = 20 << 20, /* over which the pause grows to US_PER_MIB */
+    RAMP_BYTES = 20 << 20, /* over which the engine's pause grows to US_PER_MIB */
     US_PER_MIB = 40000,
     US_PER_MIB_MAX = 200000,
-    GROWTH_PART = 8, /* of the bound, over which the pause grows on to US_PER_MIB_MAX */
+    GROWTH_PART = 8, /* of the bound, over which that of entries grows to US_PER_MIB_MAX */
     GROWTH_BYTES_MIN = 256 << 20,
     PEAK_MS = 30000, /* What a compaction has just freed is no reason to throttle. */
 };
@@ -42,28 +42,33 @@ static uint64_t early_bytes(struct throttle *t, const struct throttle_sample *s)
     return MAX(kept + room, (uint64_t)EARLY_BYTES_MIN);
 }
 
-/* Reclaiming may be slower than even the throttled writes. Only growth shows that: a mass deletion
- * also exceeds the bound, and so do files that a backup keeps. */
-static uint64_t pause_for_growth(struct throttle *t, uint64_t stored, uint64_t bound)
+/* Reclaiming may be slower than even the throttled engine. Only growth shows that: a mass deletion
+ * also exceeds the bound, and so do tiny records without any garbage. */
+static uint64_t pause_for_growth(struct throttle *t, const struct throttle_sample *s,
+                                 uint64_t bound)
 {
-    uint64_t ramp = MAX(bound / GROWTH_PART, (uint64_t)GROWTH_BYTES_MIN);
+    uint64_t ramp = MAX(bound / GROWTH_PART, (uint64_t)GROWTH_BYTES_MIN), growth;
 
-    if (stored <= bound) {
+    if (s->stored_bytes <= bound || s->garbage_bytes < s->stored_bytes / 4) {
         t->stored_bytes_min = 0;
         return 0;
     }
-    if (t->stored_bytes_min == 0 || stored < t->stored_bytes_min)
-        t->stored_bytes_min = stored;
-    return MIN(stored - t->stored_bytes_min, ramp) * (US_PER_MIB_MAX - US_PER_MIB) / ramp;
+    if (t->stored_bytes_min == 0 || s->stored_bytes < t->stored_bytes_min)
+        t->stored_bytes_min = s->stored_bytes;
+    growth = MIN(s->stored_bytes - t->stored_bytes_min, ramp);
+    return growth * US_PER_MIB_MAX / ramp;
 }
 
-uint64_t throttle_update(struct throttle *t, const struct throttle_sample *s)
+struct throttle_pauses throttle_update(struct throttle *t, const struct throttle_sample *s)
 {
     uint64_t bound = 2 * update_peak(&t->used, s->used_bytes, s->now_ms) + BOUND_SLACK_BYTES;
     uint64_t early = s->is_large ? bound : early_bytes(t, s), from = MIN(bound, early);
-    uint64_t for_growth = pause_for_growth(t, s->stored_bytes, bound);
+    uint64_t for_growth = pause_for_growth(t, s, bound);
 
     if (s->disk_bytes <= from || !s->is_reclaiming)
-        return 0;
-    return MIN(s->disk_bytes - from, (uint64_t)RAMP_BYTES) * US_PER_MIB / RAMP_BYTES + for_growth;
+        return (struct throttle_pauses){0};
+    return (struct throttle_pauses){
+        .engine = MIN(s->disk_bytes - from, (uint64_t)RAMP_BYTES) * US_PER_MIB / RAMP_BYTES,
+        .entries = for_growth,
+    };
 }

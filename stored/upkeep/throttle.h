@@ -21,13 +21,19 @@ struct throttle {
 
 struct throttle_sample {
     uint64_t now_ms;
-    uint64_t disk_bytes;                /* includes the tables that an iterator keeps */
-    uint64_t stored_bytes, cheap_bytes; /* of kv_reclaim_stats */
+    uint64_t disk_bytes; /* includes the tables that an iterator keeps */
+    uint64_t stored_bytes, garbage_bytes, cheap_bytes; /* of kv_reclaim_stats */
     uint64_t used_bytes, put_total, put_bytes;
     bool is_large, is_reclaiming;
 };
 
-/* Returns the pause for each MiB that is written, in microseconds. */
-uint64_t throttle_update(struct throttle *t, const struct throttle_sample *s);
+/* Microseconds for each MiB. Both apply at the same time, so the longer one sets the rate. */
+struct throttle_pauses {
+    uint64_t engine; /* after it has written */
+    /* After entries are applied. That keeps the engine's queue short, in which erasing waits too. */
+    uint64_t entries;
+};
+
+struct throttle_pauses throttle_update(struct throttle *t, const struct throttle_sample *s);
 
 #endif

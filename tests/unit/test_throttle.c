@@ -28,10 +28,12 @@ static struct outcome run(struct store s, uint64_t seconds)
         struct throttle_sample sample = {.now_ms = step * 1000 / STEPS_PER_S,
                                          .disk_bytes = disk,
                                          .stored_bytes = s.stored,
+                                         .garbage_bytes = s.stored - s.used,
                                          .used_bytes = s.used,
                                          .is_large = true,
                                          .is_reclaiming = true};
-        uint64_t pause = throttle_update(&t, &sample);
+        struct throttle_pauses pauses = throttle_update(&t, &sample);
+        uint64_t pause = MAX(pauses.engine, pauses.entries);
         uint64_t writes = MIN(s.writes, (UINT64_C(1000000) << 20) / MAX(pause, 1));
 
         s.stored += writes / STEPS_PER_S;
@@ -77,4 +79,20 @@ Test(throttle, files_that_a_backup_keeps_leave_writes_25_mb_a_second)
 
     cr_expect_gt(o.disk_bytes_max, 10 * s.used);
     cr_expect_geq(o.writes_min, 25 * MB);
+}
+
+Test(throttle, tiny_records_without_garbage_do_not_pause_entries)
+{
+    struct throttle t = {0};
+
+    for (uint64_t used = GB; used < 4 * GB; used += 100 * MB) {
+        struct throttle_sample s = {.disk_bytes = 3 * used,
+                                    .stored_bytes = 3 * used,
+                                    .garbage_bytes = used / 3,
+                                    .used_bytes = used,
+                                    .is_large = true,
+                                    .is_reclaiming = true};
+
+        cr_assert_eq(throttle_update(&t, &s).entries, 0);
+    }
 }
