@@ -17,7 +17,7 @@ enum {
 
 struct stored_turn {
     struct stored_turn_args args;
-    bool failed, stopping;
+    bool failed, stopping, is_hurried;
     struct loop_timer *rest;
     uint64_t rested_turn;           /* the loop's turn in which the last rest ended */
     uint64_t window;                /* the time in units of WINDOW_MS */
@@ -77,7 +77,12 @@ bool stored_turn_is_gentle(struct stored_turn *turn)
 
     move_window(turn);
     writes = MAX(turn->writes, turn->writes_before);
-    return writes > 0 && writes <= GENTLE_WRITES_MAX;
+    return !turn->is_hurried && writes > 0 && writes <= GENTLE_WRITES_MAX;
+}
+
+void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried)
+{
+    turn->is_hurried = is_hurried;
 }
 
 uint64_t stored_turn_take_slice(struct stored_turn *turn)

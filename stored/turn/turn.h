@@ -30,6 +30,8 @@ void stored_turn_request(struct stored_turn *turn);
 uint64_t stored_turn_take_slice(struct stored_turn *turn);
 /* Whether long jobs rest between their slices (README.md). */
 bool stored_turn_is_gentle(struct stored_turn *turn);
+/* Writes are few only because they wait for the long jobs, so those must not rest. */
+void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried);
 /* Counts a client's entry, by its size in plain puts. */
 void stored_turn_count_writes(struct stored_turn *turn, uint64_t count);
 /* Ends the process, from any thread. The call returns only in tests. */

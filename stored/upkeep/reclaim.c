@@ -226,6 +226,7 @@ static void set_throttle(struct stored_reclaim *reclaim)
     };
     reclaim->pauses = throttle_update(&reclaim->throttle, &sample);
     engine_leveldb_throttle(engine, reclaim->pauses.engine);
+    stored_turn_set_hurried(reclaim->args.turn, reclaim->pauses.entries > 0);
 }
 
 uint64_t stored_reclaim_pause_ns(const struct stored_reclaim *reclaim, uint64_t entry_bytes)
