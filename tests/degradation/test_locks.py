@@ -55,7 +55,8 @@ def test_lock_taken_elsewhere_outlasts_the_first_call(case):
                 client.call("Lease/LeaseRevoke", msg((1, first)))
                 take(client, second, method)
             member.wait_state("serving")
-            stranded.put("key", "value")  # It follows whatever the member had held back.
+            # A put follows whatever the member had held back. One can be lost with a connection from before the cut.
+            until("a put succeeds", lambda: error_of(stranded.put, "key", "value") is None)
             expect("the holders", queue(client), [second])
 
 
