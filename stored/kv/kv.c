@@ -283,14 +283,13 @@ int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, stru
     return r == 0 ? kv_record_decode(buf_bytes(&kv->scratch2), ret) : r;
 }
 
-/* The index knows only the lease of the newest version. */
 int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_version *v,
                      int64_t *ret)
 {
     struct kv_record record = {.lease = e->lease};
     int r = 0;
 
-    if (kv->lease_seen && (e->mod_revision != v->main || e->mod_sub != v->sub))
+    if (!kv_index_knows_lease(kv, e, v))
         r = kv_version_record(kv, v, false, &record);
     if (r == 0)
         *ret = record.lease;

@@ -350,6 +350,12 @@ int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct b
 
 /* Decodes that record. Its bytes last until the next call. */
 int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, struct kv_record *ret);
+/* The index has only the lease of the newest version. */
+static inline bool kv_index_knows_lease(const struct kv *kv, const struct kv_entry *e,
+                                        const struct kv_version *v)
+{
+    return !kv->lease_seen || (e->mod_revision == v->main && e->mod_sub == v->sub);
+}
 int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_version *v,
                      int64_t *ret);
 /* What reading a record of this size may cost, in keys looked at. */
@@ -503,18 +509,18 @@ int kv_check_range_revision(const struct kv *kv, const struct kv_range_request *
 /* ---- the compares of a txn (kv_path.c) ---- */
 
 struct kv_path {
-    struct kv_txn_request txn; /* with `succeeded` set along the path */
+    struct kv_txn_request txn; /* with `succeeded` set at the end */
     struct arena arena;
     struct kv *kv;
     struct kv_revision at;
-    struct kv_txn_request *current; /* NULL: the path is chosen */
-    struct buf nested;              /* the txns that are left */
-    size_t compare;                 /* of the current txn, */
-    struct buf cursor;              /* and its next key */
-    bool has_key;
-    size_t work; /* of this slice */
+    /* The walk is inside [0, open_count), and has not reached [next, count). */
+    struct kv_condition *conditions;
+    size_t open_count, next, count;
+    struct kv_bounds first_end; /* No open condition ends before these bounds do. */
+    struct buf cursor;          /* the next key, while a condition is open */
+    size_t work;                /* of this slice */
 };
-/* Sets `succeeded` along the path. Returns an outcome or a negative errno; -EAGAIN: use slices. */
+/* Sets `succeeded` in every txn. Returns 0 or a negative errno; -EAGAIN: use slices. */
 int kv_path_choose(struct kv *kv, struct kv_txn_request *m);
 /* Copies the request, which is valid. The caller keeps the present revision from compaction. */
 struct kv_path *kv_path_new(struct kv *kv, struct bytes txn_request);

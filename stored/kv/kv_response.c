@@ -294,7 +294,7 @@ static int choose_path(struct kv_response *r, struct buf *scratch)
         return result == -EAGAIN ? 1 : result;
     kv_reply_begin(&reply, r->kv, &(struct kv_answer){.message = scratch}, KV_OP_TXN);
     reply.is_late = true;
-    r->outcome = result == OUT_OK ? kv_txn_execute(r->kv, &w, &r->path->txn, &reply) : result;
+    r->outcome = kv_txn_execute(r->kv, &w, &r->path->txn, &reply);
     if (r->outcome != OUT_OK)
         return 0;
     take_reply(r, &reply, add_header(&reply, &w, &r->header));
