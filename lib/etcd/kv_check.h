@@ -88,7 +88,8 @@ struct kv_txn_request {
     struct bytes *compares; /* kv_decode_compare takes them */
     struct kv_op *success, *failure;
     size_t compare_count, success_count, failure_count;
-    bool succeeded;          /* for the executor: the branch it takes */
+    size_t compares_left;    /* for the executor: until it knows */
+    bool succeeded;          /* the branch that it takes */
     bool failure_is_smaller; /* for kv_check_overlap */
 };
 

@@ -509,7 +509,7 @@ int kv_check_range_revision(const struct kv *kv, const struct kv_range_request *
 /* ---- the compares of a txn (kv_path.c) ---- */
 
 struct kv_path {
-    struct kv_txn_request txn; /* with `succeeded` set at the end */
+    struct kv_txn_request txn; /* with `succeeded` set along the path */
     struct arena arena;
     struct kv *kv;
     struct kv_revision at;
@@ -520,7 +520,7 @@ struct kv_path {
     struct buf cursor;          /* the next key, while a condition is open */
     size_t work;                /* of this slice */
 };
-/* Sets `succeeded` in every txn. Returns 0 or a negative errno; -EAGAIN: use slices. */
+/* Sets `succeeded` along the path. Returns 0 or a negative errno; -EAGAIN: use slices. */
 int kv_path_choose(struct kv *kv, struct kv_txn_request *m);
 /* Copies the request, which is valid. The caller keeps the present revision from compaction. */
 struct kv_path *kv_path_new(struct kv *kv, struct bytes txn_request);

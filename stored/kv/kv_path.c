@@ -17,8 +17,10 @@
 enum { TESTS_PER_KEY = 4 }; /* So many tests cost about as much as a step to the next key. */
 
 struct kv_condition {
-    struct kv_compare compare;
     struct kv_bounds bounds;
+    struct bytes value;
+    int64_t number;
+    int32_t target, result;
     struct kv_txn_request *txn;
     bool has_key;
 };
@@ -62,10 +64,8 @@ static int read_record(struct kv_path *p, struct subject *s, bool keep)
 }
 
 /* Returns whether the compare holds for one key, or a negative errno. */
-static int test(struct kv_path *p, const struct kv_compare *c, struct subject *s)
+static int test(struct kv_path *p, const struct kv_condition *c, struct subject *s)
 {
-    bool is_set = c->union_target == c->target; /* another member of the oneof: zero is meant */
-    struct bytes value = is_set ? c->value : BYTES_EMPTY;
     int64_t number = 0;
     int r = 0;
 
@@ -73,8 +73,8 @@ static int test(struct kv_path *p, const struct kv_compare *c, struct subject *s
     case KV_TARGET_VALUE:
         if (s->entry == NULL)
             return false; /* a missing value is neither equal nor unequal */
-        r = read_record(p, s, c->range_end.len == 0);
-        return r < 0 ? r : holds(bytes_cmp(s->record.value, value), c->result);
+        r = read_record(p, s, c->bounds.is_single);
+        return r < 0 ? r : holds(bytes_cmp(s->record.value, c->value), c->result);
     case KV_TARGET_VERSION:
         number = s->version.version;
         break;
@@ -94,7 +94,30 @@ static int test(struct kv_path *p, const struct kv_compare *c, struct subject *s
     default:
         return holds(0, c->result); /* etcd compares nothing then, and finds it equal */
     }
-    return r < 0 ? r : holds(order_of(number, is_set ? c->number : 0), c->result);
+    return r < 0 ? r : holds(order_of(number, c->number), c->result);
+}
+
+/* Nobody asks for the results in a branch that is not taken, so its txns count as failed. */
+static void drop_branch(const struct kv_op *ops, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].type != KV_OP_TXN)
+            continue;
+        ops[i].txn->succeeded = false;
+        drop_branch(ops[i].txn->success, ops[i].txn->success_count);
+        drop_branch(ops[i].txn->failure, ops[i].txn->failure_count);
+    }
+}
+
+static void note_result(struct kv_txn_request *m, bool has_held)
+{
+    if (!m->succeeded)
+        return;
+    m->succeeded = has_held;
+    if (!has_held)
+        drop_branch(m->success, m->success_count);
+    else if (--m->compares_left == 0)
+        drop_branch(m->failure, m->failure_count);
 }
 
 /* Tests the open conditions on a key, and closes those that are decided. e NULL: no key is left. */
@@ -117,14 +140,14 @@ static int visit(struct kv_path *p, const struct kv_entry *e, bool some_are_new)
 
         if (r && is_inside && exists) {
             c->has_key = true;
-            r = test(p, &c->compare, &s);
+            r = test(p, c, &s);
         } else if (r && is_last && !c->has_key) {
-            r = test(p, &c->compare, &(struct subject){0});
+            r = test(p, c, &(struct subject){0});
         }
         if (r < 0)
             return r;
-        c->txn->succeeded = r;
         if (!r || is_last) {
+            note_result(c->txn, r);
             *c = p->conditions[--p->open_count];
             continue;
         }
@@ -182,29 +205,40 @@ int kv_path_step(struct kv_path *p)
 
 /* ---- the conditions ---- */
 
+static struct kv_condition condition_of(struct kv_txn_request *m, struct bytes compare)
+{
+    struct kv_compare c;
+    int outcome = kv_decode_compare(compare, &c);
+    bool is_set = c.union_target == c.target; /* another member of the oneof: zero is meant */
+
+    assert(outcome == OUT_OK);
+    return (struct kv_condition){
+        .bounds = kv_bounds(c.key, c.range_end),
+        .value = is_set ? c.value : BYTES_EMPTY,
+        .number = is_set ? c.number : 0,
+        .target = c.target,
+        .result = c.result,
+        .txn = m,
+    };
+}
+
 /* Counts the compares of a txn and its nested ones, and lists them if there is a list. */
 static void collect(struct kv_path *p, struct kv_txn_request *m)
 {
     m->succeeded = true;
-    for (size_t i = 0; i < m->compare_count && p->conditions != NULL; i++) {
-        struct kv_condition *c = &p->conditions[p->count + i];
-        int outcome = kv_decode_compare(m->compares[i], &c->compare);
-
-        assert(outcome == OUT_OK);
-        c->bounds = kv_bounds(c->compare.key, c->compare.range_end);
-        c->txn = m;
-        c->has_key = false;
-    }
+    m->compares_left = m->compare_count;
+    for (size_t i = 0; i < m->compare_count && p->conditions != NULL; i++)
+        p->conditions[p->count + i] = condition_of(m, m->compares[i]);
     p->count += m->compare_count;
     for (size_t i = 0; i < m->success_count; i++)
         if (m->success[i].type == KV_OP_TXN)
             collect(p, m->success[i].txn);
-    for (size_t i = 0; i < m->failure_count; i++)
+    for (size_t i = 0; i < m->failure_count && m->compare_count > 0; i++)
         if (m->failure[i].type == KV_OP_TXN)
             collect(p, m->failure[i].txn);
 }
 
-/* Single keys come first: one that fails spares its txn's ranges. */
+/* Single keys come first: they may spare the ranges of their txn, or of a whole branch. */
 static int compare_conditions(const void *pa, const void *pb)
 {
     const struct kv_condition *a = pa, *b = pb;
@@ -214,11 +248,9 @@ static int compare_conditions(const void *pa, const void *pb)
     return bytes_cmp(a->bounds.from, b->bounds.from);
 }
 
-static void begin(struct kv_path *p, struct kv *kv, struct kv_txn_request *m, struct arena *arena)
+/* After collect() has counted them. */
+static void list_conditions(struct kv_path *p, struct kv_txn_request *m, struct arena *arena)
 {
-    p->kv = kv;
-    p->at = (struct kv_revision){kv->revision + 1, 0};
-    collect(p, m);
     if (p->count == 0)
         return;
     p->conditions = arena_alloc(arena, p->count * sizeof(p->conditions[0]));
@@ -230,10 +262,13 @@ static void begin(struct kv_path *p, struct kv *kv, struct kv_txn_request *m, st
 
 int kv_path_choose(struct kv *kv, struct kv_txn_request *m)
 {
-    struct kv_path p = {0};
+    struct kv_path p = {.kv = kv, .at = {kv->revision + 1, 0}};
     int r;
 
-    begin(&p, kv, m, &kv->arena);
+    collect(&p, m);
+    if (p.count > kv->endings.keys_at_once)
+        return -EAGAIN;
+    list_conditions(&p, m, &kv->arena);
     r = kv_path_step(&p);
     buf_fini(&p.cursor);
     return r;
@@ -241,13 +276,15 @@ int kv_path_choose(struct kv *kv, struct kv_txn_request *m)
 
 struct kv_path *kv_path_new(struct kv *kv, struct bytes txn_request)
 {
-    struct kv_path *p = xcalloc(1, sizeof(*p));
+    struct kv_path *p = xmalloc(sizeof(*p));
     int outcome;
 
+    *p = (struct kv_path){.kv = kv, .at = {kv->revision + 1, 0}};
     txn_request.data = arena_copy(&p->arena, txn_request.data, txn_request.len);
     outcome = kv_decode_txn(txn_request, SIZE_MAX, &p->arena, &p->txn);
     assert(outcome == OUT_OK);
-    begin(p, kv, &p->txn, &p->arena);
+    collect(p, &p->txn);
+    list_conditions(p, &p->txn, &p->arena);
     return p;
 }
 

@@ -27,12 +27,17 @@ struct search {
     size_t branches[2], late_count;
 };
 
-static const char letters[] = "abcdefghijklmnopqrstuvwxyz";
-
-/* Keys and values are single letters, which sort as their numbers do. */
-static struct bytes letter(int64_t number)
+/* Keys and values sort as their numbers do, and some are prefixes of the next: a, ab, abc, d, de... */
+static struct bytes word(int64_t number)
 {
-    return bytes_of(letters + number, 1);
+    static const char letters[] = "abcdefghijklmnopqrstuvwxyz";
+
+    return bytes_of(letters + number - number % 3, (size_t)(1 + number % 3));
+}
+
+static int number_of(struct bytes text)
+{
+    return text.data[text.len - 1] - 'a';
 }
 
 static int below(struct search *s, int limit)
@@ -54,13 +59,13 @@ static void change_a_key(struct search *s)
     s->revision++;
     if (numbers[KV_TARGET_VERSION] > 0 && below(s, 2) == 0) {
         apply(&s->h, PROTO_KIND_DELETE_RANGE,
-              delete_body(&(struct kv_delete_request){.key = letter(key)}));
+              delete_body(&(struct kv_delete_request){.key = word(key)}));
         memset(&s->model.keys[key], 0, sizeof(s->model.keys[key]));
         return;
     }
-    apply(&s->h, PROTO_KIND_PUT,
-          put_body(&(struct kv_put_request){
-              .key = letter(key), .value = letter(value), .lease = lease}));
+    apply(
+        &s->h, PROTO_KIND_PUT,
+        put_body(&(struct kv_put_request){.key = word(key), .value = word(value), .lease = lease}));
     if (numbers[KV_TARGET_VERSION]++ == 0)
         numbers[KV_TARGET_CREATE] = s->revision;
     numbers[KV_TARGET_MOD] = s->revision;
@@ -78,11 +83,11 @@ static bool relation_holds(int64_t number, const struct kv_compare *c)
 
 static bool compare_holds(const struct model *m, const struct kv_compare *c)
 {
-    int from = c->key.data[0] - 'a', to = from + 1;
+    int from = number_of(c->key), to = from + 1;
     bool has_key = false;
 
     if (c->range_end.len > 0)
-        to = c->range_end.data[0] == 0 ? KEYS : c->range_end.data[0] - 'a';
+        to = c->range_end.data[0] == 0 ? KEYS : number_of(c->range_end);
     for (int key = from; key < MIN(to, KEYS); key++) {
         if (m->keys[key].numbers[KV_TARGET_VERSION] == 0)
             continue;
@@ -95,15 +100,15 @@ static bool compare_holds(const struct model *m, const struct kv_compare *c)
 
 static struct kv_compare any_compare(struct search *s)
 {
-    struct kv_compare c = {.key = letter(below(s, KEYS + 1)), .result = below(s, 4)};
+    struct kv_compare c = {.key = word(below(s, KEYS + 1)), .result = below(s, 4)};
     int shape = below(s, 6);
 
     if (shape > 1)
-        c.range_end = shape == 2 ? BYTES_LIT("\0") : letter(below(s, KEYS + 2));
+        c.range_end = shape == 2 ? BYTES_LIT("\0") : word(below(s, KEYS + 2));
     c.target = c.union_target = below(s, KV_TARGET_LEASE + 1);
     c.number = s->model.keys[below(s, KEYS)].numbers[c.target] + below(s, 2);
     if (c.target == KV_TARGET_VALUE)
-        c.value = letter(c.number);
+        c.value = word(c.number);
     return c;
 }
 
@@ -236,8 +241,8 @@ Test(kv_path, many_compares_read_a_range_once)
 {
     enum { MANY = 30 };
     static char value[1000], names[1000][8];
-    struct kv_compare compares[MANY];
-    struct txn_parts chain[MANY];
+    struct kv_compare compares[MANY], missing = {.key = KEY("z")};
+    struct txn_parts chain[MANY], guard;
     struct op_parts links[MANY];
     struct harness h;
     size_t one;
@@ -268,6 +273,14 @@ Test(kv_path, many_compares_read_a_range_once)
         slices_of(&h, &(struct txn_parts){.compares = compares, .compare_count = MANY}, true),
         2 * one);
     cr_expect_lt(slices_of(&h, chain, true), 2 * one, "nested txns share the walk");
+
+    guard = (struct txn_parts){
+        .compares = &missing, .compare_count = 1, .failure = links, .failure_count = 1};
+    cr_expect_eq(slices_of(&h, &guard, true), 1, "a branch that is not taken is not read");
+    missing.result = KV_NOT_EQUAL;
+    guard = (struct txn_parts){
+        .compares = &missing, .compare_count = 1, .success = links, .success_count = 1};
+    cr_expect_eq(slices_of(&h, &guard, false), 1, "a branch that is not taken is not read");
 
     compares[1].result = KV_EQUAL;
     cr_expect_eq(
