@@ -90,16 +90,30 @@ static bool has_rested(const struct http_conn *conn)
     return loop_now_ms(conn->server->loop) >= conn->intake.window_ms + KEEP_WINDOW_MS;
 }
 
+/* The connection's own place among the wide ones, else a free one, else that of one at rest. */
+static struct http_conn **wide_slot_for(const struct http_conn *conn)
+{
+    struct http_conn **wide = conn->server->intake.wide, **unused = NULL, **rested = NULL;
+
+    for (size_t i = 0; i < HTTP_WIDE_CONNS; i++) {
+        if (wide[i] == conn)
+            return &wide[i];
+        if (wide[i] == NULL)
+            unused = &wide[i];
+        else if (rested == NULL && has_rested(wide[i]))
+            rested = &wide[i];
+    }
+    return unused != NULL ? unused : rested;
+}
+
 static void widen(struct http_conn *conn)
 {
-    struct http_conn **wide = conn->server->intake.wide, **slot = NULL;
+    struct http_conn **slot;
 
     if (conn->proto->announce_window == NULL || is_tight(conn) ||
         conn->intake.lowered >= LOWERED_BYTES_MAX)
         return;
-    for (size_t i = 0; i < HTTP_WIDE_CONNS && (slot == NULL || *slot != conn); i++)
-        if (wide[i] == conn || wide[i] == NULL || (slot == NULL && has_rested(wide[i])))
-            slot = &wide[i];
+    slot = wide_slot_for(conn);
     if (slot == NULL)
         return;
     if (*slot != NULL && *slot != conn && !is_tight(*slot))
