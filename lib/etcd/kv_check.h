@@ -88,8 +88,11 @@ struct kv_txn_request {
     struct bytes *compares; /* kv_decode_compare takes them */
     struct kv_op *success, *failure;
     size_t compare_count, success_count, failure_count;
-    size_t compares_left;    /* for the executor: until it knows */
-    bool succeeded;          /* the branch that it takes */
+    /* for the executor */
+    size_t compares_left;
+    bool succeeded;  /* the branch that it takes */
+    bool is_dropped; /* It is in a branch that is not taken. */
+
     bool failure_is_smaller; /* for kv_check_overlap */
 };
 

@@ -101,8 +101,9 @@ static int test(struct kv_path *p, const struct kv_condition *c, struct subject 
 static void drop_branch(const struct kv_op *ops, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
-        if (ops[i].type != KV_OP_TXN)
+        if (ops[i].type != KV_OP_TXN || ops[i].txn->is_dropped)
             continue;
+        ops[i].txn->is_dropped = true;
         ops[i].txn->succeeded = false;
         drop_branch(ops[i].txn->success, ops[i].txn->success_count);
         drop_branch(ops[i].txn->failure, ops[i].txn->failure_count);
