@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "gatewayd/backend/backend.h"
 #include "gatewayd/status/client_versions.h"
 #include "gatewayd/status/health.h"
 #include "lib/conf/conf.h"
@@ -17,7 +18,6 @@
 struct activity;
 struct auth_cache;
 struct availability;
-struct backend;
 struct call_metrics;
 struct cluster_status;
 struct daemon;
@@ -61,6 +61,7 @@ struct gatewayd {
     struct sampler *sampler;
     struct cluster_status *cluster_status;
     struct server *server;
+    struct backend_call barrier;         /* for the server's schedule */
     struct activity *activity;           /* NULL while nobody is looking */
     struct loop_timer *leaderless_timer; /* active: there has been no leader for a short time */
     bool leaderless;                     /* it has fired */

@@ -14,6 +14,7 @@ enum {
     SHARE_PARTS = 1 << 16, /* of a connection's share of the reserve */
 };
 #define OVERDUE_NS UINT64_C(1000000000)
+#define STRICT_OVERDUE_NS UINT64_C(15000000000) /* longer than the usual request timeout */
 /* Longer than an election. The backend then gets all requests, so that they time out as usual. */
 #define STALLED_NS UINT64_C(3000000000)
 
@@ -54,6 +55,8 @@ static bool has_room(struct lane *l, uint64_t now_ns)
 {
     struct window *w = &l->window;
 
+    if (l->is_paused || (l->rules.is_strict && w->count > 0 && w->latency_ns >= OVERDUE_NS))
+        return false;
     return window_has_room(w, now_ns) &&
            (w->used + l->abandoned < window_limit(w) ||
             (w->used == 0 && now_ns >= l->abandoned_since_ns + window_target_ns(w)));
@@ -138,14 +141,21 @@ static void leave(struct lane *l, struct ticket *t, uint64_t latency_ns, bool li
 /* They wait for something else than their turn, such as room under the quota or a lost member. */
 static void release_overdue(struct lane *l, uint64_t now_ns)
 {
+    uint64_t overdue_ns = l->rules.is_strict ? STRICT_OVERDUE_NS : OVERDUE_NS;
+
     while (!list_empty(&l->in_flight)) {
         struct ticket *t = LIST_ENTRY(l->in_flight.next, struct ticket, item.link);
 
-        if (now_ns - t->since_ns < OVERDUE_NS + 4 * l->window.latency_ns)
+        if (now_ns - t->since_ns < overdue_ns + 4 * l->window.latency_ns)
             return;
         leave(l, t, 0, false, now_ns);
         t->state = TICKET_OVERDUE;
     }
+}
+
+static bool is_stalled(const struct lane *l, uint64_t now_ns)
+{
+    return !l->rules.is_strict && now_ns - l->progress_ns >= STALLED_NS + 4 * l->window.latency_ns;
 }
 
 struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_ns)
@@ -155,7 +165,7 @@ struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_n
     if (l->queue.count == 0)
         return NULL;
     release_overdue(l, now_ns);
-    if (!has_room(l, now_ns) && now_ns - l->progress_ns < STALLED_NS + 4 * l->window.latency_ns)
+    if (!has_room(l, now_ns) && !is_stalled(l, now_ns))
         return NULL;
     t = ticket_of(fair_queue_pop(&l->queue, MIN(l->window.size / 4, (uint64_t)QUANTUM_MAX)));
     *ret_waited_ns = now_ns - t->since_ns;

@@ -20,6 +20,9 @@ struct lane_rules {
     /* A new connection goes first among those of its user, once the next has waited so long.
      * 0: never. */
     uint64_t overtake_ns;
+    /* Its requests may hold up the whole cluster. So a lack of responses does not open the lane, and
+     * slow ones go one at a time. */
+    bool is_strict;
 };
 
 enum ticket_state {
@@ -53,6 +56,7 @@ struct lane {
     struct list in_flight;                  /* oldest first */
     uint64_t progress_ns;                   /* when a request was last served, or the queue began */
     uint64_t abandoned, abandoned_since_ns; /* their cost, and when the newest of them started */
+    bool is_paused;                         /* by its owner: nothing enters the window */
 };
 
 void lane_init(struct lane *l, const struct lane_rules *rules);

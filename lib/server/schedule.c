@@ -16,10 +16,12 @@
 #include "lib/wire/pb.h"
 
 /* Local reads need no quorum, so they must not wait behind requests that do. A txn that writes
- * and scans holds its place for long, but mostly after its entry, when it delays no other write. */
+ * and scans holds its place for long, but mostly after its entry, when it delays no other write.
+ * One that compares a range delays them all. */
 enum lane_kind {
     LANE_WRITES,
     LANE_SCANNING_WRITES,
+    LANE_COMPARING_WRITES,
     LANE_GETS,
     LANE_SCANS,
     LANE_LOGINS,
@@ -35,9 +37,8 @@ enum {
     /* Per lane. Otherwise a whole window would move as one batch, in turns as long as its latency. */
     STARTS_PER_TURN = 192,
     TXN_STEP_COST = LANE_REQUEST_COST / 8,
-    UNBOUNDED_COST = 47 * LANE_REQUEST_COST, /* A first window then holds as many as of scans. */
-    /* All writes wait while a range is compared, so a first window holds only four. */
-    COMPARISON_COST = 384 * LANE_REQUEST_COST,
+    UNBOUNDED_COST = 47 * LANE_REQUEST_COST,   /* A first window then holds as many as of scans. */
+    COMPARISON_COST = 384 * LANE_REQUEST_COST, /* A first window holds only one. */
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
 };
@@ -52,6 +53,8 @@ static const struct {
     [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
     [LANE_SCANNING_WRITES] = {"kind=\"scanning-write\"",
                               {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [LANE_COMPARING_WRITES] = {"kind=\"comparing-write\"",
+                               {.window = COMPARISON_COST, .is_strict = true}},
     [LANE_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
     [LANE_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
     [LANE_LOGINS] = {"kind=\"login\"",
@@ -71,7 +74,8 @@ struct schedule {
     struct loop_hook *hook;
     struct loop_timer *tick; /* runs while requests wait */
     uint64_t clock_due_ns;
-    uint64_t close_ns; /* at a stop, when the queues close; else 0 */
+    uint64_t close_ns;          /* at a stop, when the queues close; else 0 */
+    struct server *barrier_due; /* the server whose backend is to be asked for one */
     struct lane lanes[LANE_COUNT];
     uint64_t delayed[LANE_COUNT];
 };
@@ -141,10 +145,12 @@ static bool add_key_demand(void *user, const struct request_key *key)
 
     if (key->range_end.len != 0 || key->keeps_value)
         d->cost = MAX(d->cost, (uint64_t)UNBOUNDED_COST);
-    if (key->range_end.len != 0 && key->is_comparison)
+    if (key->range_end.len != 0 && key->is_comparison) {
         d->cost = MIN(d->cost + COMPARISON_COST, UINT64_C(4) * COMPARISON_COST);
-    if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ)
+        d->kind = LANE_COMPARING_WRITES;
+    } else if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ && d->kind == LANE_WRITES) {
         d->kind = LANE_SCANNING_WRITES;
+    }
     return true;
 }
 
@@ -216,9 +222,21 @@ static void leave(struct server_request *r, enum ticket_end end, size_t len)
 
     if (r->is_queued)
         r->queued_ns = loop_now_ns(s->loop) - r->ticket.since_ns;
+    /* Its entry may still be in the log, and its client may be about to try again. */
+    if (lane->rules.is_strict && r->has_started && end != TICKET_SERVED && !lane->is_paused &&
+        r->server->ops->begin_barrier != NULL) {
+        lane->is_paused = true;
+        s->barrier_due = r->server;
+    }
     lane_end(lane, &r->ticket, end, len, loop_now_ns(s->loop));
-    if (lane->queue.count > 0)
+    if (lane->queue.count > 0 || s->barrier_due != NULL)
         loop_hook_arm(s->hook);
+}
+
+void server_end_barrier(struct server *server)
+{
+    server->schedule->lanes[LANE_COMPARING_WRITES].is_paused = false;
+    loop_hook_arm(server->schedule->hook);
 }
 
 static enum ticket_end end_of(const struct server_request *r)
@@ -287,8 +305,11 @@ static void start_waiting(void *user)
 {
     struct schedule *s = user;
     uint64_t now_ns = loop_now_ns(s->loop), waited_ns;
+    struct server *server = TAKE(s->barrier_due);
     size_t waiting = 0;
 
+    if (server != NULL)
+        server->ops->begin_barrier(server->backend);
     for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
         size_t left = STARTS_PER_TURN;
 

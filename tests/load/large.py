@@ -24,6 +24,11 @@ def fill(client, count, lease=0):
         client.call("KV/Txn", before + (after + before).join(map(key, range(first, min(first + 2000, count)))) + after)
 
 
+def has_unapplied_entries(client):
+    status = wire.fields_of(client.call("Maintenance/Status"))
+    return status[5] > status[7]  # raftIndex, raftAppliedIndex
+
+
 def sorted_range(target, **fields):
     return pb.RangeRequest(**ALL, sort_order=pb.RangeRequest.DESCEND, sort_target=target, **fields)
 

@@ -22,11 +22,6 @@ def keys_of(response):
     return tuple(record.key for record in pb.RangeResponse.FromString(response).kvs)
 
 
-def has_unapplied_entries(client):
-    status = wire.fields_of(client.call("Maintenance/Status"))
-    return status[5] > status[7]  # raftIndex, raftAppliedIndex
-
-
 def test_sorted_reads_and_ranges_of_writes():
     with Cluster(1, large.FLAGS) as cluster:
         member = cluster.start().members[0]
@@ -49,7 +44,7 @@ def test_sorted_reads_and_ranges_of_writes():
 
         with ThreadPoolExecutor(1) as pool:
             compared = pool.submit(client.call, "KV/Txn", large.txn_of_compares(500), pb.TxnResponse)
-            until("the txn is committed and not applied", lambda: has_unapplied_entries(client), 20, 0)
+            until("the txn is committed and not applied", lambda: large.has_unapplied_entries(client), 20, 0)
             expect("a read during its compares", client.get(key(0), serializable=True)[1] < compared.result().header.revision)
 
 

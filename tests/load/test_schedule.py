@@ -7,12 +7,14 @@ import subprocess
 import time
 import zlib
 
+import large
 from lib import Cluster, expect, options, throughout, until, wire
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
 SCAN = wire.msg((1, "a"), (2, "b"))
 SCANNING_TXN = wire.msg((2, [wire.msg((1, SCAN)), wire.msg((2, wire.msg((1, "c"))))]))
+COMPARING_TXN = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wire.msg((1, "c"))))))
 
 
 def waiting(way_in, kind="write"):
@@ -82,11 +84,10 @@ def check_v2_and_locks_wait(member):
 
 def check_expensive_writes_wait(member):
     """They are small, but a window takes far fewer of them than of puts."""
-    comparing = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wire.msg((1, "c"))))))
     for what, kind, admitted_max, path, message in [
             ("puts that keep a value", "write", FLOOD // 2, wire.PUT, wire.msg((1, "a"), (5, 1))),
             ("deletions of a range", "write", FLOOD // 2, "/etcdserverpb.KV/DeleteRange", SCAN),
-            ("txns that compare a range", "scanning-write", 24, wire.TXN, comparing),
+            ("txns that compare a range", "comparing-write", 2, wire.TXN, COMPARING_TXN),
             ("txns with a scan", "scanning-write", FLOOD // 2, wire.TXN, SCANNING_TXN)]:
         with wire.Http2(member.endpoint()) as flooder:
             member.disk.hang()
@@ -113,6 +114,40 @@ def test_a_window_holds_few_expensive_writes():
         check_expensive_writes_wait(cluster.members[0])
         check_locks_count_until_they_wait(cluster.members[0])
         cluster.heal()
+
+
+@options(timeout_s=60)
+def test_a_stall_admits_no_more_txns_that_compare_a_range():
+    with Cluster(1, disks=True).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as flooder:
+        member = cluster.members[0]
+        member.disk.hang()
+        calls = [flooder.start(wire.TXN, COMPARING_TXN, end=True) for _ in range(50)]
+        for _ in range(FLOOD // 2):
+            put(flooder, "put")
+        until("puts wait", lambda: waiting(member) > 0)
+        until("the stall has let all puts through", lambda: waiting(member) == 0)
+        expect("the txns still wait", waiting(member, "comparing-write") > 40)
+        member.disk.heal()
+        expect("the errors of those", {flooder.finish(each).code for each in calls[-40:]}, {0})
+
+
+@options(timeout_s=120)
+def test_a_canceled_txn_keeps_its_place_while_it_compares():
+    with Cluster(1, large.FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as flooder:
+        member = cluster.members[0]
+        client = member.client()
+        large.fill(client, 100_000)
+        slow = flooder.start(wire.TXN, large.txn_of_compares(1000).SerializeToString(), end=True)
+        flooder.ping()
+        until("the txn is committed and not applied", lambda: large.has_unapplied_entries(client), 20, 0)
+        calls = [flooder.start(wire.TXN, COMPARING_TXN, end=True) for _ in range(10)]
+        flooder.cancel(slow)
+        flooder.ping()
+        counts = []
+        while client.range("other", serializable=True).count == 0:
+            counts.append(waiting(member, "comparing-write"))
+        expect("txns that wait until the canceled one is applied", set(counts[:-1]), {len(calls)})
+        expect("their errors", {flooder.finish(each).code for each in calls}, {0})
 
 
 @options(timeout_s=60)

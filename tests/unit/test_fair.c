@@ -114,10 +114,13 @@ Test(fair, connections_keep_their_order_and_nothing_is_lost)
         struct lane l;
 
         prng_init(&p, seed);
-        lane_init(&l, &(struct lane_rules){PICK(&p, 1, 4, 32) * COST, COST, PICK(&p, 0, MS)});
+        lane_init(&l, &(struct lane_rules){PICK(&p, 1, 4, 32) * COST, COST, PICK(&p, 0, MS),
+                                           PICK(&p, false, true)});
         for (int step = 0; step < 3000 || l.queue.count > 0; step++) {
             CHECK(step < 4000, seed); /* Without any response, the queue still empties. */
-            now_ns += step >= 3000 ? 100 * MS : prng_below(&p, 500) == 0 ? SECOND : PICK(&p, 0, MS);
+            now_ns += step >= 3000               ? (l.rules.is_strict ? 120 * SECOND : 100 * MS)
+                      : prng_below(&p, 500) == 0 ? SECOND
+                                                 : PICK(&p, 0, MS);
             r = &all[prng_below(&p, SLOTS)];
             if (step >= 3000) {
                 r = NULL;
@@ -326,6 +329,25 @@ Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
         continue;
     cr_assert_eq(l.queue.count, 0, "in an outage all are let through");
     end_all(&l, all, ARRAY_LEN(all), 4 * SECOND);
+}
+
+Test(fair, slow_requests_of_a_strict_lane_go_one_at_a_time)
+{
+    struct request all[10] = {0}, *r = all;
+    struct lane l;
+    uint64_t now_ns = SECOND;
+
+    lane_init(&l, &(struct lane_rules){.window = COST, .is_strict = true});
+    flood(&l, all, ARRAY_LEN(all), 0);
+    for (int round = 0; round < 5; round++) {
+        for (int i = 0; i < 40; i++)
+            cr_assert_null(next(&l, now_ns += 100 * MS));
+        lane_end(&l, &r->ticket, TICKET_SERVED, 0, now_ns);
+        cr_assert_not_null(r = next(&l, now_ns));
+    }
+    cr_assert_not_null(next(&l, now_ns += 60 * SECOND), "one that is stuck does not count forever");
+    cr_assert_null(next(&l, now_ns));
+    end_all(&l, all, ARRAY_LEN(all), now_ns);
 }
 
 Test(fair, a_client_that_gives_up_early_does_not_get_window_after_window)
