@@ -12,10 +12,9 @@ import os
 import sys
 from typing import Any
 
-TESTS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "tests")
-sys.path[:0] = [os.path.join(TESTS, "degradation"), TESTS]
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from trial import Scenario, measure  # noqa: E402
+from tests.degradation.trial import Scenario, measure  # noqa: E402
 
 SECONDS = 15
 CONDITIONS = {

@@ -22,13 +22,12 @@ import sys
 import time
 from typing import Any, Iterator
 
-TESTS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "tests")
-sys.path[:0] = [os.path.join(TESTS, "load"), TESTS]
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-import neighbors  # noqa: E402
+from tests.load import neighbors  # noqa: E402
 import rounds  # noqa: E402
-from flooder import FLOODS  # noqa: E402
-from lib import Cluster, Target, links  # noqa: E402
+from tests.load.flooder import FLOODS  # noqa: E402
+from tests.lib import Cluster, Target, links  # noqa: E402
 from servers import find_program  # noqa: E402
 
 KINDS = ("put", "get", "list", "event", "watch", "keep-alive", "expiry", "login")

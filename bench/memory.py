@@ -13,12 +13,11 @@ import sys
 import time
 from typing import Any
 
-TESTS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "tests")
-sys.path[:0] = [os.path.join(TESTS, "load"), TESTS]
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-import large  # noqa: E402
-import neighbors  # noqa: E402
-from lib import Client, Cluster, RpcError, Target, pb  # noqa: E402
+from tests.load import large  # noqa: E402
+from tests.load import neighbors  # noqa: E402
+from tests.lib import Client, Cluster, RpcError, Target, pb  # noqa: E402
 
 LEASE = 7
 MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE

@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/hosts"))
-machines: Any = importlib.import_module("machines")
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+machines: Any = importlib.import_module("tests.hosts.machines")
 round_trip: Any = importlib.import_module("round_trip")
 
 PATRONI_RETRY_TIMEOUT_S = 10  # its default

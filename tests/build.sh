@@ -58,13 +58,17 @@ compiler() {
     if command -v ccache >/dev/null 2>&1; then echo "ccache $1 -fdebug-prefix-map=$top=."; else echo "$1"; fi
 }
 
+generate_configure() {
+    if [ ! -x "$top/configure" ] || [ "$top/configure.ac" -nt "$top/configure" ]; then
+        (cd "$top" && autoreconf -fi)
+    fi
+}
+
 # configure_in DIR CC CFLAGS [OPTION...] : once, and again when the options changed
 configure_in() {
     local dir=$1 cc=$2 cflags=$3 wanted
     shift 3
-    if [ ! -x "$top/configure" ] || [ "$top/configure.ac" -nt "$top/configure" ]; then
-        (cd "$top" && autoreconf -fi) || return 1
-    fi
+    generate_configure || return 1
     wanted="$cc|$cflags|$*"
     if [ "$(cat "$dir/.configured" 2>/dev/null)" != "$wanted" ]; then
         mkdir -p "$dir"

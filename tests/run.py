@@ -1,12 +1,14 @@
 #!/usr/bin/python3
-"""Runs the tests of one folder: run.py FOLDER [-j N] [-l] [name or part of it ...]
+"""The entry to the runner in lib/runner. ./check starts it once Python and its packages are installed."""
 
-CONCLAVE_PREFIX is where Conclave is installed. See lib/README.md.
-"""
-
+import os
 import sys
 
-from lib import runner
+sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+if os.geteuid() == os.stat(sys.path[0]).st_uid:  # Files of root would be in the way of the checkout's owner.
+    sys.dont_write_bytecode = False
+sys.pycache_prefix = os.environ["PYTHONPYCACHEPREFIX"] = os.path.join(sys.path[0], "build/pycache")
 
-if __name__ == "__main__":
-    sys.exit(runner.main(__doc__))
+from tests.lib.runner.main import main  # noqa: E402
+
+sys.exit(main())

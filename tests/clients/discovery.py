@@ -14,9 +14,8 @@ import tempfile
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-
-from harness import free_port, until  # noqa: E402
+from tests.lib import until
+from tests.lib.ports import free_port
 
 
 def say(what, value=None):

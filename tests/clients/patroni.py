@@ -22,9 +22,10 @@ import urllib.request
 
 import psycopg2
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-
-from harness import free_port, processes, reap, until  # noqa: E402
+from tests.lib import until
+from tests.lib.harness import reap
+from tests.lib.ports import free_port
+from tests.lib.processes import processes
 
 PATIENCE_S = 60
 

@@ -15,11 +15,10 @@ import sys
 import threading
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.lib import outcomes, until
+from tests.lib.harness import Cluster, Target
 
-import outcomes  # noqa: E402
-from harness import Cluster, Target, until  # noqa: E402
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 TIMEOUT_S = 240
 # each with the number of members

@@ -18,13 +18,10 @@ import os
 import re
 import shlex
 import subprocess
-import sys
+
+from tests.lib import harness, outcomes
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
-
-import harness  # noqa: E402
-import outcomes  # noqa: E402
 
 NUMBERS = [
     (re.compile(r'"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse)":\d+,?'), r""),

@@ -32,17 +32,13 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.compat.compare import Side, read_script
+from tests.lib import Failure, harness, outcomes, until
 
-import harness  # noqa: E402
-import outcomes  # noqa: E402
-from compare import Side, read_script  # noqa: E402
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 SKIPS = []
 COMMAND_S = 30
@@ -130,7 +126,7 @@ class CtlSide(Side):
             status = self.member.status()
             others = {m.status().header.member_id for m in self.cluster.members} - {status.leader}
             return status.leader != 0 and min(others)
-        return f"{harness.until('there is a leader', find):x}"
+        return f"{until('there is a leader', find):x}"
 
     def fill_in(self, arg):
         if "%F" in arg:
@@ -162,8 +158,8 @@ class CtlSide(Side):
             got[:] = self.run_once(command, stdin)
             return got[0] == 0
         try:
-            harness.until("it succeeds", succeeds, 30, 0.3)
-        except harness.Failure:
+            until("it succeeds", succeeds, 30, 0.3)
+        except Failure:
             pass  # what it says is compared
         return tuple(got)
 

@@ -16,15 +16,11 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.compat.compare_ctl import CtlSide, compare_all, finish, parse_args
+from tests.lib import harness, until
 
-import harness  # noqa: E402
-from compare_ctl import CtlSide, compare_all, finish, parse_args  # noqa: E402
 
 MASKS = [
     (re.compile(r"^ +import  .*\n", re.M), ""),  # in the help page: only etcdctl 2.x has this command
@@ -67,7 +63,7 @@ class Ctl2Side(CtlSide):
     def __enter__(self):
         super().__enter__()
         self.endpoints = self.member.client_url
-        harness.until("the cluster's version is set",  # which is a change of API 2's store too
+        until("the cluster's version is set",  # which is a change of API 2's store too
                       lambda: self.fetch("/version")["etcdcluster"] != "not_decided")
         return self
 
@@ -80,13 +76,13 @@ class Ctl2Side(CtlSide):
 
     def run_once(self, command, stdin):
         if command.later is not None:
-            harness.until("the watchers before it are gone", lambda: self.watchers() == 0)
+            until("the watchers before it are gone", lambda: self.watchers() == 0)
         return super().run_once(command, stdin)
 
     def on_started(self, command):
         if command.later is None:
             return
-        harness.until("it watches", lambda: self.watchers() > 0)
+        until("it watches", lambda: self.watchers() > 0)
         subprocess.run([self.program] + shlex.split(command.later), check=True,
                        stdout=subprocess.DEVNULL,
                        env={"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": self.endpoints})

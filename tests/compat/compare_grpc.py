@@ -12,10 +12,8 @@ import sys
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.lib import harness
 
-import harness  # noqa: E402
 
 R, P, D, T, C = (pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.TxnRequest,
                  pb.CompactionRequest)

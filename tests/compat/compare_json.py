@@ -8,20 +8,12 @@ what etcd itself changed since 3.4 aside: three statuses, and what is not found.
 The last line says how many requests were alike; the status is 1 if any was not.
 """
 
-import base64
 import http.client
 import json
-import os
 import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-
-from harness import Cluster, Target  # noqa: E402
-
-
-def b64(text):
-    return base64.b64encode(text.encode()).decode()
-
+from tests.lib.harness import Cluster, Target
+from tests.lib.wire import b64
 
 K, K2, V = b64("key"), b64("key2"), b64("value")
 

@@ -9,22 +9,18 @@ prints both values of each family that is compared. The last line says "N passed
 """
 
 import argparse
-import os
 import re
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-import compare_ctl  # noqa: E402
-import harness  # noqa: E402
-import outcomes  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
+from tests.compat import compare_ctl
+from tests.lib import harness, outcomes, until
+
 
 # families of etcd that a server in C without its parts cannot have, and why
 ABSENT = {
@@ -71,7 +67,7 @@ def scrape(member):
 
 def load(cluster):
     """One of each call that counts somewhere. Leaves a watcher and a lease open until the scrape."""
-    leader = harness.until("a leader", lambda: next(
+    leader = until("a leader", lambda: next(
         (m for m in cluster.members if (s := m.status()) and s.leader == s.header.member_id), None))
     with leader.client() as c:
         for i in range(20):

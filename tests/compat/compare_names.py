@@ -19,9 +19,6 @@ import sys
 import tempfile
 import threading
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
 
 SRV, A = 33, 1
 NOTHING_THERE = 3  # NXDOMAIN

@@ -20,10 +20,9 @@ import time
 import urllib.error
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.lib import outcomes
 
-import outcomes  # noqa: E402
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 START_S = 60  # a bound, not an expectation: a row ends when the server serves or ends
 

@@ -41,11 +41,9 @@ import select
 import socket
 import sys
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.lib import harness, outcomes, until
 
-import harness  # noqa: E402
-import outcomes  # noqa: E402
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 ANSWER_S = 20
 APART_S = 3
@@ -130,9 +128,9 @@ class Side:
     def __enter__(self):
         self.cluster.__enter__()
         self.cluster.start()
-        harness.until("all members have said who they are", self.complete)
+        until("all members have said who they are", self.complete)
         if len(self.cluster.members) > 1:
-            harness.until("the first member leads", self.first_leads)
+            until("the first member leads", self.first_leads)
         return self
 
     def __exit__(self, *args):
@@ -315,7 +313,7 @@ class Side:
             if parts["name"]:
                 return self.go_on(parts["name"], parts["lines"], parts["silent"])[1]
             if parts["until"]:
-                return harness.until(command, lambda: self.able(parts, fields))
+                return until(command, lambda: self.able(parts, fields))
             for count in range(int(parts["times"] or 1)):
                 answer = self.request(parts, fields, count)[1]
             return answer

@@ -13,14 +13,12 @@ import os
 import subprocess
 import sys
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from etcd3.etcdrpc import rpc_pb2 as pb
 
-from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
+from tests.lib import outcomes
+from tests.lib.harness import Cluster, Target
+from tests.lib.wire.watch_stream import NODELETE, NOPUT, WatchStream
 
-import outcomes  # noqa: E402
-from harness import Cluster, Target  # noqa: E402
-from watch_stream import NODELETE, NOPUT, WatchStream  # noqa: E402
 
 
 def create(n=1, **kw):
@@ -118,7 +116,6 @@ SCENARIOS = {
                                  put(b"p", b"3", 1)],
     "empty requests": [raw(b"", 0), create(key=b"a"), put(b"a", b"1", 1)],
 }
-
 
 # What etcd does as we do only since this series.
 SINCE = {"progress": "3.5"}

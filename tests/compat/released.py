@@ -21,31 +21,24 @@ import traceback
 import urllib.error
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "../cluster"))
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-import cluster_reports  # noqa: E402
-import grpc  # noqa: E402
-import harness  # noqa: E402
-import identity  # noqa: E402
-import outcomes  # noqa: E402
-from console_client import Page  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2_grpc as stubs  # noqa: E402
-from harness import WITHOUT_RETRIES, Failure, until  # noqa: E402
-from membership import add_member  # noqa: E402
-from protobuf_wire import fields_of, msg  # noqa: E402
+from tests.cluster.shared import reports as cluster_reports, identity
+from tests.cluster.shared.console_client import Page
+from tests.cluster.shared.membership import add_member
+from tests.lib import Failure, Skip, expect, harness, outcomes, released_build, until
+from tests.lib.harness import WITHOUT_RETRIES
+from tests.lib.wire.protobuf import fields_of, msg
+
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 COMPACTED, REVISION = 150, 308
 # HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
 HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295}
 WITHOUT_V2 = {"c14bcbf"}
 BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
-
-
-def expect(what, got, wanted):
-    if got != wanted:
-        raise Failure(f"{what}: {str(got)[:300]} instead of {str(wanted)[:300]}")
 
 
 class User:
@@ -289,7 +282,7 @@ def upgrade(target, commit):
     """Old and new members serve one cluster, whoever leads, and agree about all of it."""
     flags = ["--experimental-corrupt-check-time", "1s", "--snapshot-count", "50",
              "--experimental-snapshot-catchup-entries", "10"]
-    prefix = outcomes.released_build(commit)
+    prefix = released_build(commit)
     with harness.Cluster(target, 3, flags) as cluster:
         mixed = Mixed(cluster, prefix, commit not in WITHOUT_V2)
         cluster.start()
@@ -359,7 +352,7 @@ class Session(threading.Thread):
 def upgrade_keeps_leases(target, commit):
     """One client holds a lock and another wants it, while each mix of releases is led by each member."""
     with harness.Cluster(target, 3) as cluster:
-        mixed = Mixed(cluster, outcomes.released_build(commit), True)
+        mixed = Mixed(cluster, released_build(commit), True)
         cluster.start()
         first = cluster.members[0]
         holder, rival = Session(cluster.members), Session(cluster.members)
@@ -394,7 +387,7 @@ def upgrade_keeps_leases(target, commit):
 
 def forced_beside_old(target, commit):
     """A forced copy leaves old members alone, and an old member that joins a forced one stays after its upgrade."""
-    prefix = outcomes.released_build(commit)
+    prefix = released_build(commit)
     with harness.Cluster(target, 3) as cluster:
         mixed = Mixed(cluster, prefix, False)
         cluster.start()
@@ -431,7 +424,7 @@ def forced_beside_old(target, commit):
 
 def reports_beside_old(target, commit):
     """An old member is listed with what the others know of it, and gets no frame that it would refuse."""
-    prefix = outcomes.released_build(commit)
+    prefix = released_build(commit)
     with harness.Cluster(target, 3) as cluster:
         mixed = Mixed(cluster, prefix, False)
         old, *new = cluster.members
@@ -471,7 +464,7 @@ def main():
             tests[name]()
             print(f"ok   {name}", flush=True)
             results.append(True)
-        except outcomes.Skip as e:
+        except Skip as e:
             results.append(outcomes.skip(name, e))
         except Exception:  # pylint: disable=broad-except
             print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)

@@ -23,12 +23,12 @@ import sys
 import traceback
 import urllib.request
 
+from tests.lib import Failure, until
+from tests.lib.certificates import Certs
+from tests.lib.harness import Cluster, Member, Target
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 MODULES = os.path.normpath(os.path.join(HERE, "../../build/console"))
-sys.path.insert(0, os.path.join(HERE, "../cluster"))
-
-from harness import Cluster, Failure, Member, Target, until  # noqa: E402
-from tls import Certs  # noqa: E402
 
 
 def install():

@@ -6,10 +6,9 @@ import random
 import re
 import time
 
-import damage
-import io_fault
-from fixture import SCRUB_S, Exited, Stuck
-from oracle import Refused
+from tests.corruption import damage, io_fault
+from tests.corruption.fixture import SCRUB_S, Exited, Stuck
+from tests.corruption.oracle import Refused
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 # About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.

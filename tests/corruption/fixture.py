@@ -9,13 +9,14 @@ import ssl
 import subprocess
 import time
 
-import damage
-import harness
 from etcd3.etcdrpc import auth_pb2
 from etcd3.etcdrpc import rpc_pb2 as pb
-from oracle import Oracle, Refused
-from probes import PASSWORD, USER, USER_END, USER_PREFIX, Connection, Probes
-from tls import Certs
+
+from tests.corruption import damage
+from tests.corruption.oracle import Oracle, Refused
+from tests.corruption.probes import PASSWORD, USER, USER_END, USER_PREFIX, Connection, Probes
+from tests.lib import harness
+from tests.lib.certificates import Certs
 
 SNAPSHOT_COUNT = 30
 SCRUB_S = 0.5

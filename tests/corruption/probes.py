@@ -9,14 +9,15 @@ import http.client
 import json
 import struct
 
-import bolt
 import grpc
 from etcd3.etcdrpc import kv_pb2
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
-from harness import WITHOUT_RETRIES, Client
-from oracle import LEASE_TTL, Refused, Wrong
-from protobuf_wire import fields_of
+
+from tests.corruption import bolt
+from tests.corruption.oracle import LEASE_TTL, Refused, Wrong
+from tests.lib.harness import WITHOUT_RETRIES, Client
+from tests.lib.wire.protobuf import fields_of
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 USER, PASSWORD, USER_PREFIX, USER_END = "joe", "joepw", b"key/0", b"key/1"

@@ -20,14 +20,13 @@ import tempfile
 import time
 import traceback
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
+import grpc
 
-import harness  # noqa: E402, I001 (it configures gRPC, so it comes first)
-import grpc  # noqa: E402
-import io_fault  # noqa: E402
-from cases import IO_CALLS, SHAPES, Case, Changed  # noqa: E402
-from fixture import Fixture, Stuck, scrub_flags  # noqa: E402
-from oracle import Wrong  # noqa: E402
+from tests.corruption import io_fault
+from tests.corruption.cases import IO_CALLS, SHAPES, Case, Changed
+from tests.corruption.fixture import Fixture, Stuck, scrub_flags
+from tests.corruption.oracle import Wrong
+from tests.lib import harness
 
 Result = collections.namedtuple("Result", "name passed outcome text kinds calls_seen")
 CASE_PATIENCES = 10  # after which a worker shows where it hangs, and ends the run

@@ -5,7 +5,8 @@ import re
 import subprocess
 import sys
 
-from harness import Cluster, Failure, Target, until
+from tests.lib import Failure, until
+from tests.lib.harness import Cluster, Target
 
 NATIVE, ARM = Target.from_environment(), Target("conclave", sys.argv[1])
 # The instruction in qemu's log of translated code: by name, or as little-endian bytes without a disassembler.

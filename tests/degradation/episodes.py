@@ -9,7 +9,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Failure, until
+from tests.lib import Failure, until
 
 BALLAST_KEYS, BALLAST_VALUE_BYTES = 160, 100_000
 TRANSFER_MBIT = 20  # The ballast then takes over six seconds, and so does the state.

@@ -9,14 +9,11 @@ import argparse
 import collections
 import functools
 import itertools
-import os
 import sys
 
-sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-
-from lib import Failure, Skip, Target, runner  # noqa: E402
-from scenario import Scenario  # noqa: E402
-from trial import played  # noqa: E402
+from tests.degradation.scenario import Scenario
+from tests.degradation.trial import played
+from tests.lib import Failure, Skip, Target, runner
 
 TIMEOUT_S = 480
 ROUTES, KINDS = ("direct", "proxy"), ("put", "read", "keep-alive")

@@ -1,6 +1,6 @@
 """Work that needs many syncs does not hold up the log on a slow disk."""
 
-from lib import Cluster
+from tests.lib import Cluster
 
 
 def test_large_writes_after_small_ones_get_a_new_wal_segment():

@@ -2,7 +2,7 @@
 
 import threading
 
-from lib import Cluster, error_of, expect, throughout, until
+from tests.lib import Cluster, error_of, expect, throughout, until
 
 FSYNC_S = 2
 

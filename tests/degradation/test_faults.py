@@ -2,7 +2,7 @@
 
 import time
 
-from lib import Cluster, error_of, expect, options, until
+from tests.lib import Cluster, error_of, expect, options, until
 
 
 def seconds_of(function, *args):

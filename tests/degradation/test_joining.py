@@ -5,8 +5,8 @@ import pathlib
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Failure, error_of, expect, options, pb, throughout, until
-from protobuf_wire import msg
+from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until
+from tests.lib.wire.protobuf import msg
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
 COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'

@@ -1,7 +1,7 @@
 """Who leads: leader-priority, and a leader's slow disk."""
 
-from lib import Cluster, error_of, expect, options, throughout, until
-from protobuf_wire import msg
+from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib.wire.protobuf import msg
 
 
 def with_priorities(cluster, *priorities):

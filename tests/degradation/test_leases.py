@@ -6,8 +6,8 @@ import json
 import threading
 import time
 
-from lib import Cluster, RpcError, error_of, expect, options, pb, throughout, until
-from protobuf_wire import msg
+from tests.lib import Cluster, RpcError, error_of, expect, options, pb, throughout, until
+from tests.lib.wire.protobuf import msg
 
 OUTAGE_S = 8
 

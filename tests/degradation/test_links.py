@@ -6,9 +6,9 @@ import re
 import subprocess
 import threading
 
-from lib import Cluster, error_of, expect, options, throughout, until
-from ports import free_port
-from protobuf_wire import msg
+from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib.ports import free_port
+from tests.lib.wire.protobuf import msg
 
 MB = 1_000_000
 SNAPSHOT_FLAGS = ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]

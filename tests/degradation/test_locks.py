@@ -5,8 +5,8 @@ import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, error_of, expect, options, until
-from protobuf_wire import msg
+from tests.lib import Cluster, error_of, expect, options, until
+from tests.lib.wire.protobuf import msg
 
 METHODS = {"lock": "/v3lockpb.Lock/Lock", "campaign": "/v3electionpb.Election/Campaign"}
 

@@ -5,7 +5,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, error_of, expect, options, pb, throughout, until
+from tests.lib import Cluster, error_of, expect, options, pb, throughout, until
 
 FAULTS = {
     "cut-off": lambda cluster, member: cluster.links.cut(member, cluster.members),

@@ -3,9 +3,9 @@
 import os
 import subprocess
 
-from lib import Cluster, error_of, expect, options, until
-from ports import free_port
-from protobuf_wire import msg
+from tests.lib import Cluster, error_of, expect, options, until
+from tests.lib.ports import free_port
+from tests.lib.wire.protobuf import msg
 
 
 @options(cases=("founders", "joined"))

@@ -2,7 +2,7 @@
 
 import pathlib
 
-from lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, Skip, expect, until
 
 REPAIRS = 'conclave_repairs_total{cause="keyspace"}'
 

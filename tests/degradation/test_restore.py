@@ -5,7 +5,7 @@ import pathlib
 import signal
 import subprocess
 
-from lib import Cluster, Skip, expect, options, until
+from tests.lib import Cluster, Skip, expect, options, until
 
 
 @options(network=True)  # for its mount namespace

@@ -1,7 +1,7 @@
 """Fixed seeds of the degradation search. Each has found a fault in release 0.2.0."""
 
-import search
-from lib import options
+from tests.degradation import search
+from tests.lib import options
 
 SEEDS = [
     58,  # a removal while a repair backs off

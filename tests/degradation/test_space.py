@@ -3,8 +3,8 @@
 import os
 import subprocess
 
-from harness import pb
-from lib import Cluster, expect, options, until
+from tests.lib import Cluster, expect, options, until
+from tests.lib.harness import pb
 
 MIB = 1 << 20
 QUOTA = 16 * MIB

@@ -2,7 +2,7 @@
 
 import re
 
-from lib import Cluster, expect, pb, until
+from tests.lib import Cluster, expect, pb, until
 
 
 def test_standby_with_a_hung_stored_is_not_promoted():

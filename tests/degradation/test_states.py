@@ -6,8 +6,8 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, error_of, expect, options, pb, throughout, until
-from protobuf_wire import msg
+from tests.lib import Cluster, error_of, expect, options, pb, throughout, until
+from tests.lib.wire.protobuf import msg
 
 
 def make_repair_wait(cluster):

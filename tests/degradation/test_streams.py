@@ -4,8 +4,8 @@ import contextlib
 import socket
 import threading
 
-from harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, grpc
-from lib import error_of, expect, options, until, wire
+from tests.lib import error_of, expect, options, until, wire
+from tests.lib.harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, grpc
 
 ROUNDS = 30  # The hang needs a certain order of events in gRPC.
 WAYS = {"without-retries": (WITHOUT_RETRIES, False), "waiting-for-ready": (CHANNEL_OPTIONS, True)}

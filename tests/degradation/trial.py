@@ -4,10 +4,10 @@ import contextlib
 import time
 from dataclasses import dataclass, field
 
-from episodes import EPISODES
-from lib import Cluster, Failure, RpcError, Target, error_of, links, pb, until, wire
-from scenario import Scenario
-from workload import PREFIX, Probe, Service, Workload
+from tests.degradation.episodes import EPISODES
+from tests.degradation.scenario import Scenario
+from tests.degradation.workload import PREFIX, Probe, Service, Workload
+from tests.lib import Cluster, Failure, RpcError, Target, error_of, links, pb, until, wire
 
 RECOVERY_S = 60
 

@@ -12,7 +12,7 @@ import time
 import traceback
 from dataclasses import dataclass
 
-from lib import RpcError, error_of, pb, until, wire
+from tests.lib import RpcError, error_of, pb, until, wire
 
 PREFIX = "written/"
 REQUEST_INTERVAL_S, KEEP_ALIVE_INTERVAL_S, PROBE_INTERVAL_S = 0.25, 0.7, 0.2

@@ -11,7 +11,8 @@ import signal
 import urllib.parse
 import urllib.request
 
-from support import TOP, expect, harness, is_alive, kill, test, until
+from tests.examples.support import TOP, is_alive, kill, test, until
+from tests.lib import expect, harness
 
 EXAMPLES = TOP / "examples"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))

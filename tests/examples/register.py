@@ -10,10 +10,10 @@ import shutil
 import signal
 import subprocess
 
-from support import SEED, WAIT_S, expect, is_alive, kill, test, until
-
-import snapshots  # of tests/cluster, which support adds to the path
-from tls import Certs
+from tests.cluster.shared import snapshots
+from tests.examples.support import SEED, WAIT_S, is_alive, kill, test, until
+from tests.lib import expect
+from tests.lib.certificates import Certs
 
 REGISTERED = ": registered"
 # Reports each signal, and exits with the status in the file `exit` once that exists.

@@ -13,9 +13,7 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-import recipes  # noqa: F401
-import register  # noqa: F401
-from support import TESTS, Site
+from tests.examples.support import TESTS, Site
 
 
 def run_here(name):

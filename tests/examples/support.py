@@ -8,17 +8,17 @@ import select
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 import uuid
 
-TOP = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(TOP / "tests/cluster"))
+import grpc
 
-import harness  # noqa: E402 (it configures gRPC, so it comes first)
-import grpc  # noqa: E402
-from harness import Cluster, Failure, pb, stubs  # noqa: E402
+from tests.lib import Failure, expect, harness
+from tests.lib.harness import Cluster, pb, stubs
+from tests.lib.processes import processes
+
+TOP = pathlib.Path(__file__).resolve().parents[2]
 
 SEED = int(os.environ.get("EXAMPLES_SEED", "1"))
 WAIT_S = 60
@@ -34,13 +34,8 @@ def until(what, predicate):
     return harness.until(what, predicate, WAIT_S, pause_s=0.05)
 
 
-def expect(what, found, wanted):
-    if found != wanted:
-        raise Failure(f"{what}: {found!r}, expected {wanted!r}")
-
-
 def is_alive(pid):
-    return pid in harness.processes()
+    return pid in processes()
 
 
 def ask(method, request):
@@ -86,7 +81,7 @@ class Program:
                 return process["state"] != "T" and os.getpgid(process["pid"]) == self.process.pid
             return False
         self.signal_all(signal.SIGSTOP)
-        until(f"{self.command} has stopped", lambda: not any(map(is_running, harness.processes().values())))
+        until(f"{self.command} has stopped", lambda: not any(map(is_running, processes().values())))
 
     def kill(self):
         self.signal_all(signal.SIGKILL)
@@ -94,7 +89,7 @@ class Program:
 
     def child(self, name):
         return until(f"{self.command} has a child {name}", lambda: next(
-            (p["pid"] for p in harness.processes().values() if p["parent"] == self.process.pid and p["name"] == name), 0))
+            (p["pid"] for p in processes().values() if p["parent"] == self.process.pid and p["name"] == name), 0))
 
 
 class Site(contextlib.ExitStack):

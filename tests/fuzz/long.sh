@@ -13,7 +13,7 @@ target=${1:-} seconds=${2:-600}
 shift $(($# < 2 ? $# : 2))
 
 mkdir -p "$dir"
-install_packages build test check
+install_packages build test clang
 configure_in "$dir" "$(compiler clang)" "-O1 -g -fsanitize=fuzzer-no-link" --enable-asan --enable-ubsan
 make -s -C "$dir" -j"$(nproc)" tests/fuzz/fuzz tests/fuzz/fuzz_long
 mkdir -p "$dir/corpus/$target" "$dir/found/$target"

@@ -2,11 +2,12 @@
 
 import json
 
-import machines
-from clients import Load
-from commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
-from machines import Host, at_once, expect, expect_in, wait_for
-from runbook import Runbook
+from tests.hosts import machines
+from tests.hosts.clients import Load
+from tests.hosts.commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
+from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.runbook import Runbook
+from tests.lib import expect, expect_in
 
 SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
 UNITS = "conclave-trust conclave conclave-proxy"
@@ -57,9 +58,10 @@ def identity(s):
 
 def expect_whole(s):
     s.n1.wait("conclave status")
-    expect({name: m["peerURLs"] for name, m in listed(s.n1).items()} ==
-           {m.name: [f"https://{m.address}:2380"] for m in s.members}, listed(s.n1))
-    expect(identity(s) == s.identity, "the CA, a member ID or a key has changed")
+    expect(lambda: str(listed(s.n1)),
+           {name: m["peerURLs"] for name, m in listed(s.n1).items()} ==
+           {m.name: [f"https://{m.address}:2380"] for m in s.members})
+    expect("the CA, a member ID or a key has changed", identity(s) == s.identity)
 
 
 def expect_powerless(s, name, role="", advice="`conclave reset`"):
@@ -101,7 +103,7 @@ def clone_of_a_member_is_powerless(s):
     s.n3.sh(f"systemctl start {UNITS}")
     s.book.follow("Reset a cloned machine")
     s.copy.sh(f"{UNTOUCHED}; test -z \"$(grep -rl 'PRIVATE KEY' {TRUST})\"; ! pgrep 'trustd|proxyd'")
-    expect(not result(s.copy, "reset --yes")["changed"], "a second reset has changed something")
+    expect("a second reset has changed something", not result(s.copy, "reset --yes")["changed"])
     expect_whole(s)
 
 
@@ -136,7 +138,7 @@ def typos_change_nothing(s):
     refused(s.n2, "renumber n7=10.0.0.22 --yes", "no member or standby named n7")
     refused(s.app, "renumber 10.0.0.5 --yes", "is a proxy", status=2)
     expect_in("n2 is still at 10.0.0.2", s.n1.sh("conclave renumber n2=10.0.0.22 --yes"))
-    expect(s.n2.sh(f"cat {CONFIG} {TRUST}/host.pem") == before, "n2 has changed")
+    expect("n2 has changed", s.n2.sh(f"cat {CONFIG} {TRUST}/host.pem") == before)
     expect_whole(s)
 
 
@@ -149,7 +151,7 @@ def one_member_moves(s):
         s.book.follow("Change an address")
     process = s.n2.show("MainPID")
     s.book.follow("Change an address")
-    expect(s.n2.show("MainPID") == process, "the repeated command has restarted the member")
+    expect("the repeated command has restarted the member", s.n2.show("MainPID") == process)
     s.app.wait(f"grep n2=10.0.0.22 {TRUST}/members")
     expect_whole(s)
 
@@ -176,14 +178,14 @@ def all_hosts_move(s):
             move(host, address)
         line = "renumber n1=10.0.0.4 n2=10.0.0.33 n3=10.0.0.22 spare=10.0.0.44 --yes"
         refused(s.n2, "renumber 10.0.0.33 --yes", "the cluster has n3 at 10.0.0.33")
-        expect(not result(s.n2, line)["complete"], "one member of three has a quorum")
-        expect(result(s.n3, line)["complete"], "two members of three have no quorum")
+        expect("one member of three has a quorum", not result(s.n2, line)["complete"])
+        expect("two members of three have no quorum", result(s.n3, line)["complete"])
         result(s.n1, line)
         at_once([s.spare, s.app], lambda host: result(host, line))
         expect_whole(s)
     for host in (s.n2, s.spare, s.app):
         checks = json.loads(host.sh("conclave doctor -w json 2>stderr", status=None))["checks"]
-        expect(checks["config"]["status"] == "ok", checks["config"])
+        expect(str(checks["config"]), checks["config"]["status"] == "ok")
 
 
 def all_hosts_move_back(s):
@@ -199,10 +201,10 @@ def member_moves_to_another_machine(s):
     with s.load.outage():
         s.n3.power_off()
         start_clone(s, s.n3)
-        expect(result(s.copy, "renumber 10.0.0.6 --original-is-gone --yes")["complete"], "the move is not complete")
+        expect("the move is not complete", result(s.copy, "renumber 10.0.0.6 --original-is-gone --yes")["complete"])
     s.n3.boot()
     follow(s.n3, says(s.n3, "copy of the member n3, which is running at 10.0.0.6"), "conclave reset", "--yes")
-    expect(listed(s.n1)["n3"]["ID"] == s.identity[1]["n3"], "n3 has another ID")
+    expect("n3 has another ID", listed(s.n1)["n3"]["ID"] == s.identity[1]["n3"])
 
 
 def remove_tells_the_truth(s):
@@ -212,14 +214,14 @@ def remove_tells_the_truth(s):
     update(s, "n3", "10.0.0.66")
     says(s.n1, "the member list has n3 at 10.0.0.66")
     output = s.n1.sh("conclave remove n3 --yes")
-    expect(sorted(listed(s.n1)) == ["n1", "n2"], listed(s.n1))
+    expect(lambda: str(listed(s.n1)), sorted(listed(s.n1)) == ["n1", "n2"])
     expect_in("It had the CA key", output)
     expect_in("the old CA stays trusted", output)
     output = s.n1.sh(f"conclave remove {n2} --yes")
-    expect(f"{n2} is removed." in output and "CA" not in output, output)
+    expect(output, f"{n2} is removed." in output and "CA" not in output)
     expect_members(s.n1, "n1", "n2")
     s.n1.wait("! conclave cert list | grep brief")
-    expect(result(s.n1, "remove brief --yes")["revoked"], "the expired client is not revoked")
+    expect("the expired client is not revoked", result(s.n1, "remove brief --yes")["revoked"])
 
 
 def member_that_is_cut_off_leaves(s):
@@ -243,7 +245,7 @@ def survivor_with_a_new_address_is_rescued(s):
     ip(s.n2, "link set eth0 down")
     move(s.n1, "10.0.0.11")
     refused(s.n1, "rescue --yes", "`conclave renumber 10.0.0.11`")
-    expect(not result(s.n1, "renumber 10.0.0.11 --yes")["complete"], "one member of two has a quorum")
+    expect("one member of two has a quorum", not result(s.n1, "renumber 10.0.0.11 --yes")["complete"])
     s.n1.sh("conclave rescue --yes")
     s.n1.wait("conclavectl --admin member list | grep https://10.0.0.11:2380")
 

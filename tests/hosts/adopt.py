@@ -4,9 +4,10 @@ import json
 import re
 import threading
 
-import machines
-from machines import SCRATCH, at_once, expect, expect_in, kill_before, wait_for
-from packages import Failure, run, shell
+from tests.hosts import machines
+from tests.hosts.machines import SCRATCH, at_once, kill_before, wait_for
+from tests.hosts.packages import run, shell
+from tests.lib import Failure, expect, expect_in
 
 PKI = SCRATCH / "pki"
 URLS = [f"https://10.0.0.{i}:2379" for i in (1, 2, 3)]
@@ -66,7 +67,7 @@ def interrupt(host, program, pattern, command):
 
 
 def waits_for(result):
-    expect(result["state"] == "waiting", result)
+    expect(str(result), result["state"] == "waiting")
     return sorted(member["name"] for member in result["waiting_for"])
 
 
@@ -114,9 +115,9 @@ class Site(machines.Site):
 
     def expect_everything(self, unit):
         def check(host):
-            wait_for(f"the data on {host.name}", lambda: expect(self.read_state(host) == self.state, "another state"))
+            wait_for(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
             keys = ctl("get", "--prefix", "load/", "--keys-only", urls=[f"https://{host.address}:2379"]).split()
-            expect(set(self.acknowledged) <= set(keys), f"{host.name} has lost acknowledged writes")
+            expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
             other = "etcd" if unit == "conclave" else "conclave"
             host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
                       "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
@@ -153,11 +154,11 @@ def dry_run_changes_nothing(s):
                  "peer-trusted-ca-file: /etc/conclave/adopted/", "n3 (https://10.0.0.3:2380)"):
         expect_in(part, text)
     expect_in("add --yes", s.n1.sh("conclave adopt", status=1))
-    expect((before, pid) == (s.n1.sh(FILES), s.n1.show("MainPID", "etcd")), "something has changed")
+    expect("something has changed", (before, pid) == (s.n1.sh(FILES), s.n1.show("MainPID", "etcd")))
     running = adopt(s.n1, "--dry-run")
     s.n1.sh("systemctl stop etcd")
     stopped = adopt(s.n1, "--dry-run")
-    expect(stopped == running, f"stopped: {stopped}\nrunning: {running}")
+    expect(f"stopped: {stopped}\nrunning: {running}", stopped == running)
 
 
 def all_are_adopted_at_once(s):
@@ -185,8 +186,8 @@ def renewal_is_refused_behind_a_script(s):
 
 def undo_returns_to_etcd(s):
     expect_in("all writes since then are lost", s.n1.sh("conclave adopt --undo", status=1))
-    expect(waits_for(adopt(s.n1, "--undo")) == ["n2", "n3"], "the members to wait for")
-    expect(adopt(s.n1)["state"] == "adopted", "a change of mind")
+    expect("the members to wait for", waits_for(adopt(s.n1, "--undo")) == ["n2", "n3"])
+    expect("a change of mind", adopt(s.n1)["state"] == "adopted")
     expect_in("the adoption", ctl("get", "after", urls=URLS[:1]))
     adopt(s.n1, "--undo --skip-wait")
     s.n1.wait("readlink /proc/$(systemctl show --value -p MainPID etcd)/exe | grep etcd")
@@ -198,10 +199,10 @@ def undo_returns_to_etcd(s):
     interrupt(s.n3, "systemctl", "daemon-reload", "conclave adopt --undo --yes --skip-wait")
     expect_in("not finished. Run `conclave adopt --undo`", s.n3.sh("conclave doctor", status=2))
     s.n3.sh("mv /var/lib/etcd/default /var/lib/etcd/gone")
-    expect(adopt(s.n3, "--undo")["state"] == "abandoned", "the result")
+    expect("the result", adopt(s.n3, "--undo")["state"] == "abandoned")
     s.n3.sh("mv /var/lib/etcd/gone /var/lib/etcd/default; systemctl daemon-reload; systemctl start --no-block etcd")
     s.expect_everything("etcd")
-    expect(ctl("get", "after") == "", "etcd has a write of Conclave")
+    expect("etcd has a write of Conclave", ctl("get", "after") == "")
     s.n1.sh("grep -x renewed /etc/conclave/adopted-*/peer-key-file")
     for host in s.hosts:
         host.sh("ls -d /var/lib/conclave/set-aside-*/member/db; test ! -e /etc/conclave/conclave.yml")
@@ -211,7 +212,7 @@ def majority_can_leave_a_host_behind(s):
     for host in s.hosts[:2]:  # With --skip-wait, one may run Conclave before the other has begun.
         host.sh("mv /etc/conclave/adoption-undone /root")
     for result in at_once(s.hosts[:2], lambda host: adopt(host, "--skip-wait")):
-        expect(("n3", "runs etcd") in [(m["name"], m["state"]) for m in result["waiting_for"]], result)
+        expect(str(result), ("n3", "runs etcd") in [(m["name"], m["state"]) for m in result["waiting_for"]])
     wait_for("a write", lambda: ctl("put", "after", "the adoption", urls=URLS[:2]))
     s.n1.wait("journalctl -u conclave | grep 'from 10.0.0.3: it runs etcd'")
     ctl("put", "split", "brain", urls=URLS[2:], status=1)
@@ -220,28 +221,28 @@ def majority_can_leave_a_host_behind(s):
 
 
 def waiting_host_that_is_cut_off_keeps_etcd(s):
-    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+    expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])
     pid = s.n1.show("MainPID", "etcd")
     s.n1.wait("journalctl -b -u conclave-adopt | grep 'Waiting for n2 .*runs etcd'")
     shell("ip link set n1 nomaster")
     s.n1.wait("systemctl is-active conclave || journalctl -b -u conclave-adopt | grep 'Waiting for a majority'")
-    expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
+    expect("the host has switched alone", s.n1.show("MainPID", "etcd") == pid)
     shell("ip link set n1 master lan")
     expect_in("calls the adoption off on this host", s.n1.sh("conclave adopt --undo", status=1))
     adopt(s.n1, "--undo")
     s.expect_everything("etcd")
-    expect(s.n1.show("MainPID", "etcd") == pid, "etcd was interrupted")
+    expect("etcd was interrupted", s.n1.show("MainPID", "etcd") == pid)
 
 
 def host_keeps_etcd_while_the_others_are_stopped(s):
     pid = s.n1.show("MainPID", "etcd")
     at_once(s.hosts[1:], lambda host: host.sh("systemctl stop etcd"))
-    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
-    expect(s.n1.show("MainPID", "etcd") == pid, "the host has switched alone")
+    expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])
+    expect("the host has switched alone", s.n1.show("MainPID", "etcd") == pid)
     adopt(s.n1, "--undo")
-    expect(waits_for(adopt(s.n2)) == ["n1"], "a stopped member waits for the running one")
+    expect("a stopped member waits for the running one", waits_for(adopt(s.n2)) == ["n1"])
     record = json.loads(s.n2.sh("cat /etc/conclave/adoption.json"))
-    expect(f"etcd Version: {record['etcd_version']}" in s.n2.sh("etcd --version").splitlines(), record)
+    expect(str(record), f"etcd Version: {record['etcd_version']}" in s.n2.sh("etcd --version").splitlines())
     adopt(s.n2, "--undo")
     at_once(s.hosts[1:], lambda host: host.sh("systemctl start --no-block etcd"))
     s.expect_everything("etcd")
@@ -251,7 +252,7 @@ def host_that_missed_the_switch_follows_interrupted_ones(s):
     for host in s.hosts[:2]:
         host.sh("rm -f /etc/conclave/adoption-undone")
         interrupt(host, "chown", "*", "conclave adopt --yes --skip-wait")
-    expect(waits_for(adopt(s.n3)) == ["n1", "n2"], "the members to wait for")
+    expect("the members to wait for", waits_for(adopt(s.n3)) == ["n1", "n2"])
     at_once(s.hosts[:2], adopt)
     s.expect_everything("conclave")
     at_once(s.hosts, lambda host: adopt(host, "--undo"))
@@ -278,7 +279,7 @@ def unit_completes_what_a_killed_command_leaves(s):
 
 
 def waiting_host_gives_up_when_etcds_data_moves(s):
-    expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+    expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])
     s.n1.sh("""systemctl stop etcd; cp -a /var/lib/etcd/default /var/lib/etcd/moved
                echo ETCD_DATA_DIR=/var/lib/etcd/moved >>/etc/default/etcd; systemctl start etcd""")
     s.n1.wait("journalctl -b -u conclave-adopt | grep 'was its data moved' && ! systemctl is-active conclave-adopt")
@@ -288,13 +289,13 @@ def waiting_host_gives_up_when_etcds_data_moves(s):
 
 
 def waiting_host_keeps_its_copy_when_etcds_data_disappears(s):
-    expect(waits_for(adopt(s.n1, "--data-dir /var/lib/last")) == ["n2", "n3"], "the members to wait for")
+    expect("the members to wait for", waits_for(adopt(s.n1, "--data-dir /var/lib/last")) == ["n2", "n3"])
     s.n1.sh("mv /var/lib/etcd/default /var/lib/etcd/gone")
     s.n1.wait("journalctl -b -u conclave-adopt | grep 'may be the last copy' && ! systemctl is-active conclave-adopt")
-    expect(adopt(s.n1, "--undo")["state"] == "abandoned", "the result")
+    expect("the result", adopt(s.n1, "--undo")["state"] == "abandoned")
     s.n1.sh("ls /var/lib/last/set-aside-*/member/db/CURRENT")
     drop_ins = s.n1.show("DropInPaths")
-    expect("adopt" not in drop_ins, drop_ins)
+    expect(str(drop_ins), "adopt" not in drop_ins)
     s.n1.sh("mv /var/lib/etcd/gone /var/lib/etcd/default; systemctl restart etcd")
     s.expect_everything("etcd")
 
@@ -304,7 +305,7 @@ def waiting_host_withdraws_when_its_disk_fills(s):
     adopt(s.n1, "--data-dir /var/lib/small")
     adopt(s.n2)
     s.n1.sh("fallocate -l $(($(df --output=avail -B1 /var/lib/small | tail -1) - 1000000)) /var/lib/small/filler.tmp")
-    expect(waits_for(adopt(s.n3)) == ["n1"], "the member to wait for")
+    expect("the member to wait for", waits_for(adopt(s.n3)) == ["n1"])
     s.n1.wait("journalctl -b -u conclave-adopt | grep 'not enough disk space' && ! systemctl is-active conclave-adopt")
     s.n1.sh("umount /var/lib/small")
     ctl("put", "still", "etcd", urls=URLS[:1])
@@ -331,12 +332,12 @@ def host_that_fails_at_the_switch_is_told_how_to_follow(s):
 def hosts_are_adopted_one_by_one_under_load(s):
     with Writer() as writer:
         writer.await_more()
-        expect(waits_for(adopt(s.n1)) == ["n2", "n3"], "the members to wait for")
+        expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])
         expect_in("the move from etcd is not finished", s.n1.sh("conclave doctor --timeout=1s", status=2))
         s.n1.power_off()
         s.n1.boot()
         writer.await_more()
-        expect(waits_for(adopt(s.n2)) == ["n3"], "the forgotten member")
+        expect("the forgotten member", waits_for(adopt(s.n2)) == ["n3"])
         s.n1.wait("journalctl -b -u conclave-adopt | grep 'Waiting for n3 (https://10.0.0.3:2380, runs etcd)'")
         writer.await_more()  # Both copies have to follow these.
         for host in (s.n1, s.n2):
@@ -348,11 +349,11 @@ def hosts_are_adopted_one_by_one_under_load(s):
         writer.await_more()
     s.acknowledged = writer.keys
     s.expect_everything("conclave")
-    expect(s.n1.sh(ETCD_DATA) == untouched, "etcd's data has changed")
+    expect("etcd's data has changed", s.n1.sh(ETCD_DATA) == untouched)
     for host in s.hosts:
         host.sh("! journalctl -b -u conclave-adopt | cat - log | grep 'the pause grows' && ! systemctl is-failed etcd")
     pid = s.n1.show("MainPID")
-    expect(adopt(s.n1)["state"] == "adopted" and s.n1.show("MainPID") == pid, "a repetition")
+    expect("a repetition", adopt(s.n1)["state"] == "adopted" and s.n1.show("MainPID") == pid)
     return f"{len(writer.keys)} writes"
 
 
@@ -380,7 +381,7 @@ def adopted_cluster_is_looked_after(s):
         host.wait_for_status("/3")  # It has a slot for restart-in-turn.
     s.n1.sh("systemctl reload conclave")
     checks = json.loads(s.n1.sh("conclave doctor --sample=0 -w json", status=None))["checks"]
-    expect(not {"restart", "unfinished"} & set(checks), checks)
+    expect(str(checks), not {"restart", "unfinished"} & set(checks))
 
 
 def removed_host_knows_it(s):

@@ -9,10 +9,11 @@ import re
 import threading
 from pathlib import Path
 
-import machines
-from adopt import adopt, waits_for
-from machines import at_once, expect, expect_in, kill_before, wait_for
-from packages import Failure, run
+from tests.hosts import machines
+from tests.hosts.adopt import adopt, waits_for
+from tests.hosts.machines import at_once, kill_before, wait_for
+from tests.hosts.packages import run
+from tests.lib import Failure, expect, expect_in
 
 BACK = "--undo --keep-writes"
 COMMAND = f"conclave adopt --yes {BACK}"
@@ -89,15 +90,15 @@ class Site(machines.Site):
             other = "etcd" if unit == "conclave" else "conclave"
             host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
                       "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
-            wait_for(f"the data on {host.name}", lambda: expect(self.read_state(host) == self.state, "another state"))
+            wait_for(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
             keys = ctl([host], "get", "--prefix", "load/", "--keys-only").split()
-            expect(set(self.acknowledged) <= set(keys), f"{host.name} has lost acknowledged writes")
+            expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
             host.sh("test -z \"$(find /var/lib/etcd /srv -name returning.tmp)\"")
         at_once(hosts or self.hosts, check)
 
     def expect_new_cluster(self):
         cluster_id = json.loads(ctl(self.hosts, "get", "app/a", "-w", "json"))["header"]["cluster_id"]
-        expect(cluster_id not in self.cluster_ids, "the cluster ID was used before")
+        expect("the cluster ID was used before", cluster_id not in self.cluster_ids)
         self.cluster_ids.add(cluster_id)
 
     def adopt_all(self):
@@ -164,25 +165,25 @@ def refusals_change_nothing(s):
         s.n1.wait(cause)
         expect_in(text, s.n1.sh(COMMAND, status=1))
         s.n1.wait(cure)
-        expect(s.n1.sh(FILES) == before, f"the refusal {text!r} has changed something")
+        expect(f"the refusal {text!r} has changed something", s.n1.sh(FILES) == before)
     expect_in("needs --undo", s.n1.sh("conclave adopt --keep-writes", status=2))
     expect_in("add --yes", s.n1.sh(f"conclave adopt {BACK}", status=1))
     expect_in("no member runs etcd", s.n1.sh(f"{COMMAND} --from /etc/passwd", status=1))
     plan = adopt(s.n1, f"{BACK} --dry-run")
-    expect((plan["state"], plan["loses_writes"]) == ("planned", False), plan)
-    expect(s.n1.sh(FILES) == before, "the dry run has changed something")
+    expect(str(plan), (plan["state"], plan["loses_writes"]) == ("planned", False))
+    expect("the dry run has changed something", s.n1.sh(FILES) == before)
 
 
 def waiting_hosts_serve_and_can_cancel(s):
-    expect(waits_for(adopt(s.n1, BACK)) == ["n2", "n3"], "the members to wait for")
+    expect("the members to wait for", waits_for(adopt(s.n1, BACK)) == ["n2", "n3"])
     s.n1.sh("grep 'The rehearsal took [0-9.]* s' log")
-    expect(waits_for(adopt(s.n2, BACK)) == ["n3"], "the member to wait for")
+    expect("the member to wait for", waits_for(adopt(s.n2, BACK)) == ["n3"])
     s.write()
     s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
     for command, status in (("status", 1), ("doctor --sample=0", None)):
         expect_in("--undo --keep-writes` again", s.n1.sh(f"conclave {command}", status=status))
     expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
-    expect(adopt(s.n2)["state"] == "adopted", "the cancellation")
+    expect("the cancellation", adopt(s.n2)["state"] == "adopted")
     s.expect_everything("conclave")
     s.n2.sh("grep Canceling log")
     s.n1.sh("! systemctl is-failed conclave-adopt")
@@ -195,15 +196,15 @@ def freeze_that_no_host_remembers_is_canceled(s):
         return {found["alarm"] for found in json.loads(response)["alarms"]}
 
     state, ready, frozen = 0x46520000, 0x46520001, 0x46520002  # lib/proto/freeze.h
-    expect(ready in activate(s.n3, ready), "the host counts as ready")
-    expect(adopt(s.n3)["state"] == "adopted", "the cancellation")
-    expect(ready not in activate(s.n3, state), "the others would pause writes for a host that takes no part")
+    expect("the host counts as ready", ready in activate(s.n3, ready))
+    expect("the cancellation", adopt(s.n3)["state"] == "adopted")
+    expect("the others would pause writes for a host that takes no part", ready not in activate(s.n3, state))
     for host, row in (*((host, ready) for host in s.hosts), (s.n1, frozen)):
         activate(host, row)
     expect_in("no leader", s.n1.sh(f"{ADMIN} put frozen x", status=1))
     for command, status in (("status", 2), ("doctor --sample=0", 2)):
         expect_in("writes are paused", s.n1.sh(f"conclave {command}", status=status))
-    expect(adopt(s.n1)["state"] == "adopted", "the cancellation")
+    expect("the cancellation", adopt(s.n1)["state"] == "adopted")
     s.write()
 
 
@@ -343,13 +344,13 @@ def return_survives_kills_and_reboots(s):
         s.await_write()
     s.expect_everything("etcd")
     s.expect_new_cluster()
-    expect(adopt(s.n3, BACK)["state"] == "undone", "a repetition")
-    expect(s.n1.sh(old) == before, "etcd's old database is not kept")
+    expect("a repetition", adopt(s.n3, BACK)["state"] == "undone")
+    expect("etcd's old database is not kept", s.n1.sh(old) == before)
     s.n2.sh("ls /srv/etcd/wal/*.wal /srv/etcd/wal/set-aside-*/*.wal /var/lib/conclave/set-aside-*/member/db")
     for host in s.hosts:
         wrong = host.sh(f"find {MEMBER} /srv/etcd/* -name 'set-aside-*' -prune -o \\( ! -user etcd -o -perm /077 \\) -print "
                         "2>/dev/null | grep -v '\\.snap$' || true")
-        expect(wrong == "", f"owners or modes: {wrong}")
+        expect(f"owners or modes: {wrong}", wrong == "")
     return f"{len(s.acknowledged)} writes"
 
 
@@ -359,7 +360,7 @@ def leave_n3_behind(s):
     for host in s.hosts[:2]:
         expect_in("n3", waits_for(adopt(host, BACK)))
     wait_for("a write", s.write)
-    expect(adopt(s.n1, f"{BACK} --skip-wait")["state"] == "undone", "the result")
+    expect("the result", adopt(s.n1, f"{BACK} --skip-wait")["state"] == "undone")
     s.expect_everything("etcd", s.hosts[:2])
     s.expect_new_cluster()
     s.write()
@@ -374,18 +375,18 @@ def lost_host_follows_later(s):
     leave_n3_behind(s)
     for command, status in (("adopt --yes", 1), ("adopt --undo --yes", 1), ("status", 2), ("doctor --sample=0", 2)):
         text = s.n3.sh(f"conclave {command}", status=status)
-        expect(re.search("stop conclave.service here, .* add --from FILE", text), text)
+        expect(text, re.search("stop conclave.service here, .* add --from FILE", text))
     expect_in("FAILED: way-back", text)
     at_once(s.hosts[:2], lambda host: adopt(host, "--data-dir /var/lib/conclave"))
     s.expect_everything("conclave", s.hosts[:2])
     absent = [(member["name"], member["state"]) for member in adopt(s.n1)["waiting_for"]]
-    expect([state for _, state in absent] == ["in another cluster"], absent)
+    expect(str(absent), [state for _, state in absent] == ["in another cluster"])
     expect_in("add --from FILE", s.n3.sh(COMMAND, status=1))
     s.n3.sh("systemctl stop conclave")
     expect_in("no member runs an etcd that was restored from", s.n3.sh(f"{COMMAND} --from older.db", status=1))
     last = max((s.n1.root / "var/lib/conclave").glob("set-aside-*/for-etcd.db"), key=os.path.getmtime)
     s.n3.receive(last, "/root")
-    expect(adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone", "the result")
+    expect("the result", adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone")
     s.n3.wait(f"curl -sSf -m 5 http://{s.n3.address}:2380/version")
     adopt(s.n3, "--data-dir /var/lib/conclave")
     s.expect_everything("conclave")
@@ -393,11 +394,11 @@ def lost_host_follows_later(s):
 
 def lost_host_is_replaced(s):
     leave_n3_behind(s)
-    expect(adopt(s.n3, "--undo --skip-wait")["state"] == "undone", "the result")
+    expect("the result", adopt(s.n3, "--undo --skip-wait")["state"] == "undone")
     expect_in("replace its member with etcdctl", s.n3.sh(f"{COMMAND} --from for-etcd.db", status=1))
     s.n3.wait(f"curl -sSf -m 5 http://{s.n3.address}:2380/version")
     text = s.n3.sh("conclave adopt --yes --data-dir /var/lib/conclave", status=1)
-    expect(re.search("in another cluster.*replace its member with etcdctl(?s:.*)nothing was adopted", text), text)
+    expect(text, re.search("in another cluster.*replace its member with etcdctl(?s:.*)nothing was adopted", text))
     s.n3.sh("""systemctl stop etcd; mv /var/lib/etcd/default /var/lib/etcd/old
                echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd""")
     peer_url = f"http://{s.n3.address}:2380"

@@ -1,8 +1,8 @@
 """`conclave adopt` on one host: refusals, a unit of somebody's own, and an etcd.service that runs Conclave."""
 
-import machines
-from adopt import FILES, adopt, interrupt
-from machines import expect, expect_in
+from tests.hosts import machines
+from tests.hosts.adopt import FILES, adopt, interrupt
+from tests.lib import expect, expect_in
 
 # etcd ignores the flag and the variable beside its file. Its paths are relative to the working directory.
 OWN_UNIT = """
@@ -60,7 +60,7 @@ def what_cannot_be_adopted_is_refused(s):
     def refusal(flags, part):
         said = s.own.sh(f"conclave adopt --yes {flags}", status=1)
         expect_in(part, said)
-        expect("Usage:" not in said, said)
+        expect(said, "Usage:" not in said)
 
     s.own.wait("conclavectl --endpoints 127.0.0.1:4001 put own data")
     s.own.sh("mkdir /srv/small /srv/full; touch /srv/full/file; mount -t tmpfs -o size=20m none /srv/small")
@@ -85,7 +85,7 @@ def what_cannot_be_adopted_is_refused(s):
     for i, (command, part) in enumerate(cases):
         s.own.sh(f"printf '[Service]\\nExecStart={command}\\n' >/run/systemd/system/other{i}.service")
         refusal(f"--unit other{i}", part)
-    expect(s.own.sh(FILES) == before, "something has changed")
+    expect("something has changed", s.own.sh(FILES) == before)
 
 
 def failed_conversion_restarts_etcd(s):
@@ -106,7 +106,7 @@ def own_unit_survives_a_kill_at_every_step(s):
                       "test -s /var/log/conclave/store.log; diff -r /srv/store/data/fixtures /srv/fast/data/fixtures")
     for part in ("grpc-keepalive-timeout: 30s", "enable-v2: false", "peer-auto-tls: true"):
         expect_in(part, config)
-    expect("ignored" not in config and "max-txn-ops" not in config, config)
+    expect(str(config), "ignored" not in config and "max-txn-ops" not in config)
     expect_in("198.51.100.0/24", s.own.show("IPAddressDeny"))
     s.own.sh("systemctl stop conclave")
     expect_in("cannot read the member list", s.own.sh("conclave adopt --undo --yes", status=1))
@@ -120,7 +120,7 @@ def last_copy_outlasts_etcds_data(s):
     interrupt(s.own, "chown", "*", command)
     s.own.sh("mv /srv/store/data /srv/store/gone")
     expect_in("`conclave adopt --undo`", s.own.sh(command, status=1))
-    expect(adopt(s.own, "--undo")["state"] == "abandoned", "the result")
+    expect("the result", adopt(s.own, "--undo")["state"] == "abandoned")
     s.own.sh("ls /srv/fast/last/set-aside-*/member/db; mv /srv/store/gone /srv/store/data\n"
              "mv /etc/systemd/system/store.service.d/zz-conclave-adopted.conf /srv; systemctl daemon-reload")
 
@@ -139,11 +139,11 @@ def etcds_unit_that_runs_conclave_is_rescued(s):
              "sed 's,/usr/bin/etcd,/usr/bin/conclave,' /lib/systemd/system/etcd.service >/etc/systemd/system/etcd.service\n"
              "systemctl daemon-reload; systemctl start etcd")
     s.own.wait("etcdctl put second conclave; journalctl -u etcd | grep 'purging the package etcd-server deletes'")
-    expect(adopt(s.own)["state"] == "adopted", "the result")
+    expect("the result", adopt(s.own)["state"] == "adopted")
     expect_in("no etcd to go back to", s.own.sh("conclave adopt --undo --yes", status=1))
     s.own.sh("apt-get purge -y etcd-server; systemctl start etcd; systemctl restart conclave")
     s.own.wait("etcdctl get first | grep -x etcd; etcdctl get second | grep -x conclave")
-    expect("purging" not in s.own.sh("journalctl -u conclave"), "the warning has stayed")
+    expect("the warning has stayed", "purging" not in s.own.sh("journalctl -u conclave"))
 
 
 def unit_that_keeps_crashing_gives_up(s):

@@ -10,12 +10,13 @@ import re
 import threading
 import time
 
-import machines
-from clients import PREFIX, Client
-from conditions import CONDITIONS, DISK, DISK_SIZE, mount_point
-from machines import SCRATCH, Host, at_once, expect, wait_for
-from obedient import Advice, Operator
-from packages import Failure, fresh, run, shell
+from tests.hosts import machines
+from tests.hosts.clients import PREFIX, Client
+from tests.hosts.conditions import CONDITIONS, DISK, DISK_SIZE, mount_point
+from tests.hosts.machines import SCRATCH, Host, at_once, wait_for
+from tests.hosts.obedient import Advice, Operator
+from tests.hosts.packages import fresh, run, shell
+from tests.lib import Failure, expect
 
 # A wrong clock and clones, with which the advice of release a17ae81 expels working members.
 DEFAULT_SEEDS = "90,20"
@@ -96,7 +97,7 @@ class Site(machines.Site):
             replies = (host.sh("conclavectl --admin --command-timeout 3s member list -w json 2>/dev/null", None)
                        for host in hosts or self.bystanders())
             reply = next(filter(None, replies), None)
-            expect(reply, "no member responds")
+            expect("no member responds", reply)
             members[:] = json.loads(reply)["members"]
 
         members = []
@@ -115,7 +116,7 @@ class Site(machines.Site):
         self.check_quorum(cause)
         if status == 0 and SECEDES.match(command):
             is_overridden = all(member.name in command for member in self.bystanders())
-            expect(self.is_isolated or is_overridden, f"seceded: {cause} has succeeded within reach of other members")
+            expect(f"seceded: {cause} has succeeded within reach of other members", self.is_isolated or is_overridden)
 
     def wait_for_writes(self, hosts, what):
         goals = {host: len(self.writers[host].written) + 2 for host in hosts}
@@ -123,7 +124,7 @@ class Site(machines.Site):
         def have_written():
             behind = {host.name: self.writers[host].failures[-1:] for host, goal in goals.items()
                       if len(self.writers[host].written) < goal}
-            expect(not behind, behind)
+            expect(str(behind), not behind)
 
         wait_for(what, have_written, 60)
 
@@ -132,27 +133,27 @@ class Site(machines.Site):
         def none_has_stopped():
             for member in self.bystanders():
                 process = member.show("MainPID")
-                expect(process == self.processes.setdefault(member, process) != "0",
-                       f"stopped: the member {member.name}, after {cause}")
+                expect(f"stopped: the member {member.name}, after {cause}",
+                       process == self.processes.setdefault(member, process) != "0")
 
         try:
             self.wait_for_writes([host for host in self.joined if host is not self.victim], f"writes after {cause}")
             voters = self.voters()
         finally:
             none_has_stopped()
-        expect({member.name for member in self.bystanders()} <= set(voters), f"expelled: {voters} vote after {cause}")
+        expect(f"expelled: {voters} vote after {cause}", {member.name for member in self.bystanders()} <= set(voters))
 
     def check_whole(self):
         def look(host):
             status = json.loads(host.sh("conclave status --timeout 3s -w json 2>/dev/null", status=None) or "{}")
             voters = sorted(member["name"] for member in status.get("members", []) if member["role"] != "learner")
-            expect(status.get("verdict") == "healthy" and voters == ["n1", "n2", "n3"],
-                   f"{host.name} sees {voters}, {status.get('verdict')}: {status.get('problems')}")
+            expect(lambda: f"{host.name} sees {voters}, {status.get('verdict')}: {status.get('problems')}",
+                   status.get("verdict") == "healthy" and voters == ["n1", "n2", "n3"])
             return status["cluster_id"], status.get("incarnation")
 
         # The victim comes first, because it fails most often.
         clusters = {look(host) for host in sorted(self.joined, key=lambda host: host is not self.victim)}
-        expect(len(clusters) == 1, f"split: {clusters}")
+        expect(f"split: {clusters}", len(clusters) == 1)
 
     def becomes_whole(self, seconds=0):
         try:
@@ -171,7 +172,7 @@ class Site(machines.Site):
         due = {key for keys in [*self.retired, *(list(w.written) for w in self.writers.values())] for key in keys}
         for member in self.members:
             lost = due - set(member.sh(f"conclavectl --admin --command-timeout 30s get --prefix --keys-only {PREFIX}").split())
-            expect(not lost, f"lost: {member.name} lacks {len(lost)} acknowledged writes: {sorted(lost)[:8]}")
+            expect(f"lost: {member.name} lacks {len(lost)} acknowledged writes: {sorted(lost)[:8]}", not lost)
         return len(due)
 
 
@@ -214,7 +215,7 @@ def recover(s, rng):
         operator.run(victim, "conclave leave --force --yes")
         is_known = victim is s.app or victim.name in s.voters(with_learners=True)
         join = operator.fill_in(Advice(f"conclave join {'--replace NAME ' * is_known}TOKEN", victim))
-        expect(join, f"{s.bystanders()[0].name} creates no token")
+        expect(f"{s.bystanders()[0].name} creates no token", join)
         operator.run(victim, join)
 
 

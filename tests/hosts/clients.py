@@ -10,7 +10,8 @@ import select
 import threading
 import time
 
-from machines import expect, wait_for
+from tests.hosts.machines import wait_for
+from tests.lib import expect
 
 PREFIX = "/shop/load/"
 
@@ -69,7 +70,7 @@ class Client(threading.Thread):
 
     def run(self):
         with open(self.host.network) as network:
-            expect(ctypes.CDLL(None).setns(network.fileno(), 0) == 0, "cannot enter the host's network")
+            expect("cannot enter the host's network", ctypes.CDLL(None).setns(network.fileno(), 0) == 0)
         while not self.stopping.wait(self.pause):
             key = f"{PREFIX}{self.number}/{self.requests}"
             if self.call("put", key):
@@ -106,7 +107,7 @@ class Load:
 
     def check(self):
         failures = self.take_failures()
-        expect(not failures, f"{len(failures)} requests failed:\n" + "\n".join(failures[:20]))
+        expect(f"{len(failures)} requests failed:\n" + "\n".join(failures[:20]), not failures)
 
     def leave(self, host):
         """Ends the clients on a host that is about to go down."""
@@ -143,7 +144,7 @@ class Load:
         get = f"conclavectl {self.flags} get --prefix --keys-only --command-timeout 60s {PREFIX}"
         kept = set(self.host.sh(get).split())
         lost = due - (kept - {key for client in self.clients for key in client.stale})
-        expect(not lost, f"{len(lost)} acknowledged writes were not read: {sorted(lost)[:20]}")
+        expect(f"{len(lost)} acknowledged writes were not read: {sorted(lost)[:20]}", not lost)
         return due
 
     def finish(self):

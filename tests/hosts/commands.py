@@ -4,9 +4,10 @@ import json
 import re
 import time
 
-import machines
-from clients import Load
-from machines import Host, at_once, expect, expect_in, kill_before, wait_for
+from tests.hosts import machines
+from tests.hosts.clients import Load
+from tests.hosts.machines import Host, at_once, kill_before, wait_for
+from tests.lib import expect, expect_in
 
 TRUST = "/var/lib/conclave_trust"
 CONFIG = "/etc/conclave/conclave.yml"
@@ -60,7 +61,7 @@ def members(host):
 
 
 def expect_members(host, *names):
-    wait_for(f"the members {names}", lambda: expect(members(host) == list(names), members(host)), 60)
+    wait_for(f"the members {names}", lambda: expect(lambda: str(members(host)), members(host) == list(names)), 60)
 
 
 def hosts_boot(s):
@@ -98,7 +99,7 @@ def init_refuses_and_changes_nothing(s):
 def init_takes_the_default_route(s):
     ip(s.n1, "link add other up type veth peer name other2", "address add 192.168.7.1/24 dev other",
        "route add default via 10.0.0.254")
-    expect(result(s.n1, "init --data-dir /srv/store")["address"] == "10.0.0.1", "not the default route's address")
+    expect("not the default route's address", result(s.n1, "init --data-dir /srv/store")["address"] == "10.0.0.1")
     s.tokens = result(s.n1, "init")
     s.n1.sh("test -d /srv/store/member; ls /var/lib/conclave-backup/*.db; conclavectl put greeting hello")
     advice = refused(s.n1, "init --name other", "already the member n1")
@@ -171,7 +172,7 @@ def rescue_finds_the_quorum_if_the_member_does_not_start(s):
 def lost_data_is_replaced_as_the_log_says(s):
     s.n2.sh("systemctl stop conclave; rm -r /var/lib/conclave/member")
     advice = refused(s.n1, "leave --yes", "would lose its quorum", "n2", "back first")
-    expect("--force" not in advice, advice)
+    expect(str(advice), "--force" not in advice)
     refused(s.n1, "remove n3 --yes", "would lose its quorum", "n2")
     refused(s.n1, "remove n1 --yes", "this host")
     refused(s.n1, "remove n9 --yes", "n9", "n3")
@@ -214,7 +215,7 @@ def restore_fences_a_running_member(s):
     restored = result(s.n2, "restore backup.db --yes --expel n1 --bump-revision 1000000")
     s.n2.sh("test -d " + re.search(r"kept in (\S+/before-restore-\w+)", s.n2.sh("cat stderr"))[1])
     s.n2.sh("find /var/lib/conclave-backup -name '*.db' -newer backup.db | grep .")
-    expect("n1" in restored["removed"] and restored["revision"] > 1000000, restored)
+    expect(str(restored), "n1" in restored["removed"] and restored["revision"] > 1000000)
     wait_for("the end of n1's quorum", lambda: refused(s.n1, f"join {restored['member_token']}", "--yes"))
     s.n1.sh(f"conclave join --yes {restored['member_token']}; ls -d /srv/store/set-aside-*/member")
     get = "conclavectl --user root:secret get greeting -w json"
@@ -253,7 +254,7 @@ def second_rescue_gives_way(s):
     for host in pair:
         host.wait("conclavectl --admin endpoint status")
     errors = [refused(host, "rescue --yes") for host in pair]
-    expect(sum("run this command there" in error for error in errors) == 1, errors)
+    expect(str(errors), sum("run this command there" in error for error in errors) == 1)
     s.n2.sh("systemctl stop conclave-trust")
     said = s.n1.sh("conclave rescue --yes --force --expel n2 2>/dev/null")
     expect_in("Keep the former members off", said)
@@ -367,7 +368,7 @@ def killed_rescue_is_named_and_finished(s):
                 f"! grep -q force {CONFIG} && grep -qs force /run/conclave/started.yml")
     forced = s.n2.show("InvocationID")
     follow(s.n2, advice, "conclave rescue")
-    expect(s.n2.show("InvocationID") != forced, "the member was not restarted")
+    expect("the member was not restarted", s.n2.show("InvocationID") != forced)
     expect_members(s.n2, "n2")
     expect_in("hello", s.n2.sh(f"conclavectl get greeting; grep -c force {CONFIG} | grep -x 0"))
 

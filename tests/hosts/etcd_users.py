@@ -12,8 +12,8 @@ import threading
 import time
 import urllib.request
 
-from machines import SCRATCH, expect, wait_for
-from packages import Failure
+from tests.hosts.machines import SCRATCH, wait_for
+from tests.lib import Failure, expect
 
 PKI = SCRATCH / "pki"
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
@@ -53,7 +53,7 @@ class Client:
     def log_in(self):
         self.headers = {}
         status, body = self.post("auth/authenticate", {"name": self.user[0], "password": self.user[1]})
-        expect(status == 200, f"the login at {self.connection.host}: {status} {body}")
+        expect(f"the login at {self.connection.host}: {status} {body}", status == 200)
         self.headers = {"Authorization": json.loads(body)["token"]}
 
     def call(self, path, **request):
@@ -63,7 +63,7 @@ class Client:
         if status == 401 and self.user:
             self.log_in()
             status, body = self.post(path, request)
-        expect(status == 200, f"{path} at {self.connection.host}: {status} {body[:500]}")
+        expect(f"{path} at {self.connection.host}: {status} {body[:500]}", status == 200)
         return json.loads(body)
 
     def records(self, prefix):
@@ -127,11 +127,11 @@ class Writers:
             kept = {key: (decode(value), int(fields["mod_revision"]))
                     for key, value, fields in Client(address).records("app/load/")}
             lost = [(key, revision, kept.get(key)) for key, revision, *_ in writes if kept.get(key) != (key, revision)]
-            expect(not lost, f"{address} lacks {len(lost)} acknowledged writes: {lost[:10]}")
+            expect(f"{address} lacks {len(lost)} acknowledged writes: {lost[:10]}", not lost)
         writes.sort(key=lambda write: write[1])
         latest_start = 0.0
         for key, _, began, ended in writes:
-            expect(ended >= latest_start, f"{key} has a higher revision than a write that began after it had ended")
+            expect(f"{key} has a higher revision than a write that began after it had ended", ended >= latest_start)
             latest_start = max(latest_start, began)
         return len(writes)
 
@@ -162,8 +162,8 @@ class LockHolder:
             return remaining[-1] < 0 or remaining[-1] > min(remaining)
 
         wait_for("a renewal of the lock's lease", is_renewed)
-        expect(self.process.poll() is None and self.holders() == self.held,
-               f"the lock is lost:\n{self.output.read_text()[-3000:]}")
+        expect(lambda: f"the lock is lost:\n{self.output.read_text()[-3000:]}",
+               self.process.poll() is None and self.holders() == self.held)
 
     def end(self):
         self.process.kill()
@@ -189,7 +189,7 @@ class Watchers:
         for process, path in zip(self.processes, self.outputs, strict=True):
             wait_for(f"an event in {path}", lambda p=process, f=path: value in f.read_text() or p.poll() is not None)
             text = path.read_text()
-            expect(value in text or "etcdserver: no leader" in text, f"a watch has ended:\n{text[-1000:]}")
+            expect(f"a watch has ended:\n{text[-1000:]}", value in text or "etcdserver: no leader" in text)
 
     def end(self):
         for process in self.processes:

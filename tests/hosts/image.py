@@ -4,8 +4,9 @@ import contextlib
 import socket
 import subprocess
 
-from machines import SCRATCH, expect, expect_in, wait_for
-from packages import DEBS, TOP, Failure, run, shell
+from tests.hosts.machines import SCRATCH, wait_for
+from tests.hosts.packages import DEBS, TOP, run, shell
+from tests.lib import Failure, expect, expect_in
 
 FLAGS = ("-name etcd0 -advertise-client-urls http://10.0.0.254:2379 -listen-client-urls http://0.0.0.0:2379 "
          "-initial-advertise-peer-urls http://10.0.0.254:2380 -listen-peer-urls http://0.0.0.0:2380 "
@@ -37,7 +38,7 @@ def member(words):
         wait_for("a leader", lambda: podman("exec store etcdctl endpoint health"), 60)
         yield
         podman("stop -t 60 store")
-        expect(podman("wait store").split()[-1] == "0", "the exit status")
+        expect("the exit status", podman("wait store").split()[-1] == "0")
     except Failure as e:
         raise Failure(f"{words}: {e}\n{podman('logs store')}") from e
     finally:
@@ -63,7 +64,7 @@ def data_volume_keeps_working(image):
     data = volume("data")
     with member(f"-v {data}:/data {image}"):
         run(["etcdctl", "--endpoints=10.0.0.254:2379", "put", "greeting", "hello"])
-    expect((data / "member").is_dir(), "the data is at the top of the volume")
+    expect("the data is at the top of the volume", (data / "member").is_dir())
     with member(f"-v {data}:/data -v {volume('unused')}:/var/lib/etcd {image}"):
         expect_greeting()
     with member(f"-v {data}:/etcd-data {image} /usr/local/bin/etcd --data-dir /etcd-data"):
@@ -111,7 +112,7 @@ def public_cas_are_trusted(image):
         podman(f"cp tls:{bundle} {tls}/bundle")
     finally:
         podman("rm -f -t 0 tls")
-    expect((tls / "bundle").read_text().count("BEGIN CERTIFICATE") > 100, "Mozilla's CAs are in the bundle")
+    expect("Mozilla's CAs are in the bundle", (tls / "bundle").read_text().count("BEGIN CERTIFICATE") > 100)
 
 
 def commands_know_their_names(image):
@@ -127,7 +128,7 @@ def discovery_can_be_stopped(image):
                f"--discovery http://10.0.0.254:{service.getsockname()[1]}/v2/keys/token")
         with service.accept()[0]:
             podman("stop -t 60 waiting")
-    expect(podman("wait waiting").split()[-1] == "0", podman("logs waiting"))
+    expect(lambda: str(podman("logs waiting")), podman("wait waiting").split()[-1] == "0")
     podman("rm waiting")
 
 

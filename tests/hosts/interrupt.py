@@ -7,9 +7,10 @@ import random
 from functools import partial
 from pathlib import Path
 
-import machines
-from machines import Host, at_once, expect, wait_for
-from packages import run
+from tests.hosts import machines
+from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.packages import run
+from tests.lib import expect
 
 SEEDS = [int(seed) for seed in os.environ.get("INTERRUPT_SEEDS", "1").split(",")]
 STRIDE = int(os.environ.get("INTERRUPT_STRIDE", "8"))
@@ -32,23 +33,23 @@ class Site(machines.Site):
                 "echo 0 || echo $?").splitlines()]
             if status == "0" or (done_if and done_if in result):
                 return json.loads(result)
-            expect(status == "137", f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}")
+            expect(f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}", status == "137")
             self.kills += 1
 
     def check(self, members, proxies=()):
         names = sorted(member.name for member in members)
         listed = json.loads(self.n1.sh("conclavectl --admin member list -w json"))["members"]
-        expect(sorted(m.get("name", "") for m in listed if not m.get("isLearner")) == names, listed)
-        expect(len(listed) == len(names), listed)
+        expect(str(listed), sorted(m.get("name", "") for m in listed if not m.get("isLearner")) == names)
+        expect(str(listed), len(listed) == len(names))
         for host in [*members, *proxies]:
-            expect(host.sh("conclavectl get --print-value-only seed").strip() == str(self.seed), "the key is lost")
+            expect("the key is lost", host.sh("conclavectl get --print-value-only seed").strip() == str(self.seed))
             host.sh(f"""grep -x 'initial-cluster-state: existing' /etc/conclave/conclave.yml
                         grep force-new /etc/conclave/conclave.yml && exit 1
                         test ! -e {TRUST}.new; systemctl is-active conclave-trust""")
         for member in members:
             member.sh(f"test -e {TRUST}/authority/registry.json; systemctl is-active conclave-backup.timer")
         kills, self.kills = self.kills, 0
-        expect(kills > 0, "nothing was killed")
+        expect("nothing was killed", kills > 0)
         return f"{kills} kills"
 
 

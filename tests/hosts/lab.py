@@ -20,10 +20,10 @@ import sys
 import threading
 from pathlib import Path
 
-import machines
-import packages
-from machines import Host, at_once
-from packages import WORK, Failure
+from tests.hosts import machines, packages
+from tests.hosts.machines import Host, at_once
+from tests.hosts.packages import WORK
+from tests.lib import Failure, expect
 
 SOCKET = "lab.sock"  # relative to WORK, because the length of a socket's path is limited
 
@@ -107,7 +107,7 @@ def up(arguments):
         keeper = subprocess.Popen([sys.executable, "-B", __file__, "keep", *arguments], stdin=subprocess.DEVNULL,
                                   stdout=log, stderr=log, start_new_session=True)
     machines.wait_for("the lab", lambda: keeper.poll() is not None or os.path.exists(SOCKET), 600)
-    machines.expect(keeper.poll() is None, Path("lab.log").read_text())
+    expect(lambda: Path("lab.log").read_text(), keeper.poll() is None)
 
 
 def main(verb="help", *arguments):

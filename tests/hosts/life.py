@@ -4,10 +4,11 @@ before has ended."""
 import json
 import re
 
-import machines
-from clients import Load
-from machines import Host, at_once, expect, expect_in
-from runbook import Runbook
+from tests.hosts import machines
+from tests.hosts.clients import Load
+from tests.hosts.machines import Host, at_once
+from tests.hosts.runbook import Runbook
+from tests.lib import expect, expect_in
 
 RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
 RESTART_IN_TURN = "/usr/libexec/conclave/restart-in-turn"
@@ -41,7 +42,7 @@ def installing_starts_nothing(s):
     s.n1.sh("pgrep conclave", status=1)
     s.n1.sh("id conclave; test ! -e /var/lib/conclave")
     complaints = s.n1.sh("systemd-analyze verify --man=no /lib/systemd/system/conclave*")
-    expect(not complaints, complaints)
+    expect(str(complaints), not complaints)
 
 
 def etcds_unit_works_with_the_path_changed(s):
@@ -64,7 +65,7 @@ def cluster_forms(s):
     s.book.follow("Form a cluster", 0)
     s.book.follow("Form a cluster", 1)
     s.wait_until_whole()
-    expect(s.app.show("ActiveState") == "inactive", "the member's unit is not skipped on the application host")
+    expect("the member's unit is not skipped on the application host", s.app.show("ActiveState") == "inactive")
     expect_in("root:conclave 640\nconclave:conclave 700",
               s.n1.sh("stat -c '%U:%G %a' /etc/conclave/conclave.yml /var/lib/conclave"))
     s.load = Load(s.app, s.members)
@@ -83,7 +84,7 @@ def wrong_file_fails_reload_and_restarts_nothing(s):
     s.n1.sh("systemctl reload conclave", status=1)
     expect_in("its settings are refused", s.n1.sh(RESTART_IN_TURN, status=1))
     s.n1.sh("sed -i /^nmae/d /etc/conclave/conclave.yml; systemctl reload conclave conclave-proxy")
-    expect(s.n1.show("MainPID") == before, "the member was restarted")
+    expect("the member was restarted", s.n1.show("MainPID") == before)
 
 
 def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
@@ -97,7 +98,7 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
         if reason in said:
             break
     expect_in(reason, said)
-    expect(other.show("MainPID") == before, "the member was restarted")
+    expect("the member was restarted", other.show("MainPID") == before)
     # Its address comes only after the boot has ended.
     machines.shell("ip -n $1 address flush dev eth0", leader.name)
     leader.boot()
@@ -133,7 +134,7 @@ def downgrade_is_refused_before_unpacking(s):
         s.n1.sh(f"cat format >'{directory}/format'")
     expect_in("install ok installed", s.n1.sh("dpkg -s conclave"))
     s.n1.sh(RUNS_INSTALLED_BUILD % "conclave")
-    expect(s.n1.show("MainPID") == before, "the member was restarted")
+    expect("the member was restarted", s.n1.show("MainPID") == before)
 
 
 def instance_runs_and_units_are_confined(s):
@@ -148,7 +149,7 @@ systemctl enable --now conclave@b; seq 300000 >>/var/lib/conclave-b/b.log""")
     scores = {unit: float(re.search(r"Overall exposure level.*: ([\d.]+)",
                                     s.n3.sh(f"systemd-analyze security {unit}"))[1])
               for unit in ("conclave", "conclave@b", "conclave-proxy")}
-    expect(max(scores.values()) <= 1.2, f"exposure {scores}")
+    expect(f"exposure {scores}", max(scores.values()) <= 1.2)
     return f"exposure {scores}"
 
 
@@ -161,7 +162,7 @@ def member_is_purged_and_rejoins(s):
     s.n3.wait("for unit in conclave conclave@b conclave-proxy conclave-backup.timer; do systemctl is-active $unit; done")
     s.operations.follow("Uninstall", 1, instead=[s.n3])
     left = s.n3.sh("find /etc /var/lib -name '*conclave*' ! -path '/var/lib/dpkg/*' -prune; id -un conclave")
-    expect(left.split() == ["/var/lib/conclave-backup", "conclave"], f"after the purge: {left}")
+    expect(f"after the purge: {left}", left.split() == ["/var/lib/conclave-backup", "conclave"])
     s.operations.follow("Install", only=[s.n3])
     s.book.follow("Replace a member")
     s.wait_until_whole()
@@ -222,7 +223,7 @@ def setting_changes(s):
     before = s.n1.show("MainPID")
     edit = "sed -i 's/^auto-compaction-retention:.*/auto-compaction-retention: 8h/' /etc/conclave/conclave.yml"
     at_once([s.n1, s.app], lambda host: host.sh(f"{edit}; {RESTART_IN_TURN}"))
-    expect(s.n1.show("MainPID") != before, "the member was not restarted")
+    expect("the member was not restarted", s.n1.show("MainPID") != before)
     at_once([s.n1, s.app], lambda host: host.wait("conclavectl endpoint health"))
 
 

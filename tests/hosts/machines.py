@@ -11,20 +11,12 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import packages
-from packages import DEBS, Failure, run, shell
+from tests.hosts import packages
+from tests.hosts.packages import DEBS, run, shell
+from tests.lib import Failure, expect_in
 
 SCRATCH = Path("/run/hosts")
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
-
-
-def expect(condition, what):
-    if not condition:
-        raise Failure(what)
-
-
-def expect_in(part, text):
-    expect(part in text, f"expected {part!r} in:\n{text}")
 
 
 def wait_for(what, probe, seconds=120):

@@ -4,14 +4,13 @@ load through the proxies. Only a restore and a rescue may fail requests."""
 import json
 import time
 
-import addresses
-import machines
-import offsite
-from clients import Load
-from life import RUNS_INSTALLED_BUILD
-from machines import Host, at_once, expect, expect_in, wait_for
-from packages import shell
-from runbook import Runbook
+from tests.hosts import addresses, machines, offsite
+from tests.hosts.clients import Load
+from tests.hosts.life import RUNS_INSTALLED_BUILD
+from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.packages import shell
+from tests.hosts.runbook import Runbook
+from tests.lib import expect, expect_in
 
 TRUST = "/var/lib/conclave_trust"
 
@@ -35,7 +34,8 @@ class Site(machines.Site):
         def check(host):
             if host in self.members:
                 host.wait_for_status(f" of {len(names)}")
-                wait_for(f"the members {names} on {host.name}", lambda: expect(voters(host) == names, voters(host)))
+                wait_for(f"the members {names} on {host.name}", lambda: expect(lambda: str(voters(host)),
+                                                                               voters(host) == names))
             host.wait(f"conclavectl {self.shop} get /shop/open")
 
         at_once(self.joined(), check)
@@ -77,12 +77,12 @@ def cluster_forms(s):
     s.book.follow("Form a cluster", 0)
     s.book.follow("Form a cluster", 1)
     took = time.monotonic() - began
-    expect(voters(s.n1) == ["n1", "n2", "n3"], f"join has returned, and the voters are {voters(s.n1)}")
+    expect(lambda: f"join has returned, and the voters are {voters(s.n1)}", voters(s.n1) == ["n1", "n2", "n3"])
     s.book.follow("Form a cluster", 2)
     for url in (f"{scheme}://10.0.0.1:{port}/version" for scheme in ("http", "https") for port in (2379, 2380)):
         s.n4.sh(f"! curl -fsSk -m 20 {url}")
-    expect(reaches(s.app, s.n1), "the application host is refused")
-    expect(s.app.show("ActiveState") == "inactive", "a member runs on the application host")
+    expect("the application host is refused", reaches(s.app, s.n1))
+    expect("a member runs on the application host", s.app.show("ActiveState") == "inactive")
     return f"three secured members after {took:.1f} s"
 
 
@@ -137,7 +137,7 @@ def certificates_renew_and_expire_on_a_host_that_is_off(s):
         host.sh(f"openssl x509 -in {TRUST}/host.pem -noout -checkend 0")
     for host in running:
         wait_for(f"a renewal on {host.name}", lambda host=host: trust_file(host, "host.pem") != first[host])
-    expect(processes(running) == before, "a daemon was restarted")
+    expect("a daemon was restarted", processes(running) == before)
     s.n5.boot()
     s.wait_until_whole()
 
@@ -159,7 +159,7 @@ def authority_is_rotated(s):
     as_client(s, "shop", "get /shop/open")
     s.n1.sh("cp shop/ca.pem earlier")
     wait_for("the refusal", lambda: as_client(s, "earlier", "--command-timeout 1s get /shop/open", status=1))
-    expect(processes(s.joined()) == before, "a daemon was restarted")
+    expect("a daemon was restarted", processes(s.joined()) == before)
     s.wait_until_whole()
 
 
@@ -308,12 +308,12 @@ def packages_are_purged(s):
     s.n4.sh("pgrep 'conclave|raftd|stored|gatewayd|proxyd'", status=1)
     s.book.follow("Uninstall", 1)
     left = s.n4.sh("find /etc /var/lib -name '*conclave*' ! -path '/var/lib/dpkg/*' -prune")
-    expect(left.split() == ["/var/lib/conclave-backup"], f"after the purge: {left}")
+    expect(f"after the purge: {left}", left.split() == ["/var/lib/conclave-backup"])
 
 
 def every_block_ran_in_order(s):
     s.book.check_all_followed()
-    expect(s.book.followed == s.book.all, f"the order was {s.book.followed}")
+    expect(f"the order was {s.book.followed}", s.book.followed == s.book.all)
 
 
 STEPS = [

@@ -4,7 +4,7 @@ then the commands that those suggest. The operator fills in the words in capital
 import dataclasses
 import re
 
-from machines import expect
+from tests.lib import expect
 
 PROGRAMS = ("conclave", "conclavectl", "systemctl", "mv", "mount", "install", "chown", "chmod")
 READS_ONLY = re.compile(r"conclave (status|doctor|token|cert list)|systemctl status|.* --help")
@@ -66,7 +66,7 @@ class Operator:
         output = host.sh(f"set +e; timeout -s INT -k 30 {self.patience} {command}\necho \"[status $?]\"")
         s.say(output, indent=4)
         status = int(output.rpartition("[status ")[2].strip("]\n"))
-        expect(status <= 128, f"crashed, or ignored Ctrl-C: `{command}` on {host.name}")
+        expect(f"crashed, or ignored Ctrl-C: `{command}` on {host.name}", status <= 128)
         if not READS_ONLY.match(command):
             s.after_change(host, command, status)
         return output

@@ -2,16 +2,12 @@
 ones are restored from a bucket to a chosen second. The application host keeps its certificate."""
 
 import json
-import sys
 import time
 
-import machines
-from machines import Host, at_once, expect, expect_in, wait_for
-from packages import TOP
-from runbook import Runbook
-
-sys.path.append(str(TOP / "tests/lib"))
-import bucket  # noqa: E402
+from tests.hosts import machines
+from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.runbook import Runbook
+from tests.lib import bucket, expect, expect_in
 
 SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
 TRUST = "/var/lib/conclave_trust"
@@ -92,9 +88,9 @@ def deleted_prefix_comes_back(s):
     s.app.sh(f"for i in $(seq 20); do {s.shop} put /shop/item/$i value-$i; done")
     before = {kv["key"]: kv["value"] for kv in shop_keys(s)}
     s.book.values["TIME"] = mark_second()
-    expect(s.app.sh(f"{s.shop} del --prefix /shop/").strip() == "21", "the deletion")
+    expect("the deletion", s.app.sh(f"{s.shop} del --prefix /shop/").strip() == "21")
     s.book.follow("Undo a deletion")
-    expect({kv["key"]: kv["value"] for kv in shop_keys(s)} == before, "the keys differ after the revert")
+    expect("the keys differ after the revert", {kv["key"]: kv["value"] for kv in shop_keys(s)} == before)
 
 
 def archive_outlives_the_uploader(s):
@@ -141,12 +137,12 @@ def certificates_are_as_before(s):
     expect_in("etcdserver", get_as(s, "--cert host.pem --key host.key"))
     put_file(s.app, "member.pem", s.old_member)
     for files in ("--cert thief/client.pem --key thief/client.key", "--cert member.pem"):
-        expect("etcdserver" not in get_as(s, files), f"{files} is accepted")
+        expect(f"{files} is accepted", "etcdserver" not in get_as(s, files))
 
 
 def application_host_works_again(s):
     s.book.follow("Restore after losing all members", 2)
-    expect(shop_keys(s) == s.kept, "the keys or their revisions differ from those of the chosen second")
+    expect("the keys or their revisions differ from those of the chosen second", shop_keys(s) == s.kept)
     s.app.sh(f"{s.shop} put /shop/again yes; cmp host.key {TRUST}/host.key; conclave cert renew")
     expect_in("user name is empty", s.app.sh("conclavectl get /shop/late", status=1))
 
@@ -163,7 +159,7 @@ def secret_is_only_on_members(s):
     for host in (s.n5, s.app):
         host.sh(f"grep -rlF '{bucket.SECRET_ACCESS_KEY}' /etc /run/conclave* /var/lib/conclave* /var/tmp", status=1)
     for host in s.hosts:
-        expect(bucket.SECRET_ACCESS_KEY not in host.logs(), f"the log of {host.name} has the secret")
+        expect(f"the log of {host.name} has the secret", bucket.SECRET_ACCESS_KEY not in host.logs())
 
 
 def host_at_a_former_address_is_followed_without_a_command(s):

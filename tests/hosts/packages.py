@@ -10,13 +10,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.lib import Failure
+
 TOP = Path(__file__).resolve().parents[2]
 WORK = TOP / "build/hosts"
 DEBS = WORK / "debs"
-
-
-class Failure(Exception):
-    pass
 
 
 def run(args, status=0, timeout=300, **options):

@@ -12,10 +12,12 @@ import time
 from functools import partial
 from pathlib import Path
 
-import machines
-from etcd_users import ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Watchers, Writers, encode, key_range
-from machines import SCRATCH, at_once, expect, wait_for
-from packages import run, shell
+from tests.hosts import machines
+from tests.hosts.etcd_users import (ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Watchers, Writers, encode,
+                                    key_range)
+from tests.hosts.machines import SCRATCH, at_once, wait_for
+from tests.hosts.packages import run, shell
+from tests.lib import expect
 
 SEEDS = [int(seed) for seed in os.environ.get("ROUND_TRIP_SEEDS", "1").split(",")]
 VALUE_BYTES, PUTS_PER_TXN = 1000, 125
@@ -96,7 +98,7 @@ class Site(machines.Site):
         self.writers.advance()
         for address in ADDRESSES:
             state = self.read_state(address)
-            expect(state == self.state, f"{address} has {state}\ninstead of {self.state}")
+            expect(f"{address} has {state}\ninstead of {self.state}", state == self.state)
             Client(address, (f"user{self.changes}",) * 2).call("kv/range", key=encode("app/a"))
         return self.writers.verify()
 
@@ -119,7 +121,7 @@ def complete(command, host):
                 while kill -0 $pid 2>/dev/null; do test ! -s out || kill -HUP -- -$pid 2>/dev/null || true; sleep 0.2; done
                 cat out >>log; wait $pid || {{ tail -30 log; false; }}""")
     wait_for(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), 600)
-    expect(holds(host, IS_FINISHED[command]), f"{host.name}: {host.sh('tail log; journalctl -n 20 -u conclave-adopt')}")
+    expect(lambda: f"{host.name}: {host.sh('tail log; journalctl -n 20 -u conclave-adopt')}", holds(host, IS_FINISHED[command]))
 
 
 def complete_despite_kills(command, seed, kills, host):
@@ -127,12 +129,12 @@ def complete_despite_kills(command, seed, kills, host):
     rng, reach = random.Random(f"{seed} {host.name} {command}"), 8
     while not holds(host, IS_FINISHED[command]):
         reach += reach // 3
-        expect(reach < 100000, f"seed {seed}: `conclave {command}` makes no progress on {host.name}")
+        expect(f"seed {seed}: `conclave {command}` makes no progress on {host.name}", reach < 100000)
         status = host.sh(f"""
             printf 'LD_PRELOAD=/root/kill_at.so\\nKILL_PARENT=1\\nKILL_AT={rng.randint(1, reach)}\\n' >/run/kill_at
             KILL_AT={rng.randint(1, reach)} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} >>log 2>&1 &&
                 echo 0 || echo $?""").split()[-1]
-        expect(status in ("0", "137"), f"seed {seed}, {host.name}: {command}: {host.sh('tail -30 log')}")
+        expect(f"seed {seed}, {host.name}: {command}: {host.sh('tail -30 log')}", status in ("0", "137"))
         wait_for(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), 600)
         if status == "137" or holds(host, "systemctl is-failed conclave-adopt"):
             kills.append(host.name)
@@ -201,12 +203,12 @@ def move_unnoticed(s, command):
     s.change_state()
     pauses = s.move(partial(complete, command))
     s.n2.sh("grep 'to Wants= first: bound.service' out")
-    expect(s.n2.show("ActiveState", "bound") == "deactivating", "the bound unit is not stopping")
+    expect("the bound unit is not stopping", s.n2.show("ActiveState", "bound") == "deactivating")
     s.n2.sh("systemctl kill --signal=KILL bound")
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
     s.patroni.await_leading()
-    expect(not s.patroni.demotions(), f"Patroni has demoted:\n{s.patroni.log_until_demotion()}")
+    expect(lambda: f"Patroni has demoted:\n{s.patroni.log_until_demotion()}", not s.patroni.demotions())
     return f"{s.verify()} writes; {describe(pauses)}"
 
 
@@ -217,8 +219,8 @@ def adoption_goes_unnoticed(s):
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
-        expect(not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")), f"{host.name}'s etcd got SIGTERM")
-        expect("the pause grows" not in host.sh("cat log") + host.journal(), f"{host.name} converted during the pause")
+        expect(f"{host.name}'s etcd got SIGTERM", not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")))
+        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log") + host.journal())
     return remark
 
 
@@ -241,7 +243,7 @@ def move_despite_kills(command, seed, s):
     kills = []
     s.change_state()
     s.move(partial(complete_despite_kills, command, seed, kills))
-    expect(kills, "nothing was killed")
+    expect("nothing was killed", kills)
     return f"{s.verify()} writes; {len(kills)} kills"
 
 

@@ -12,15 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-import careless
-import image
-import machines
-import packages
-from packages import WORK, Failure
-
-sys.path.append(str(Path(__file__).resolve().parent.parent / "cluster"))
-import crashes  # noqa: E402
-import outcomes  # noqa: E402
+from tests.hosts import careless, image, machines, packages
+from tests.hosts.packages import WORK
+from tests.lib import Failure, Skip, crashes, expect, outcomes
 
 # Modules with a class Site and a list STEPS, the longest first. Each runs on a network of its own.
 SCENARIOS = [
@@ -54,7 +48,7 @@ class Report:
         began, passed = time.monotonic(), True
         try:
             remark = action()
-        except outcomes.Skip as e:
+        except Skip as e:
             self.results.append(outcomes.skip(name or action.__name__, e))
             return False
         except (Failure, OSError, subprocess.TimeoutExpired) as e:
@@ -71,12 +65,12 @@ def probe(groups):
     packages.shell('mkdir -p "$1/usr"; ln -s usr/{bin,lib,lib64} "$1"', root)
     host = machines.Host("probe", 1, groups, root)
     host.spawn("--bind-ro=/usr", "unshare", "--user", "true")
-    machines.expect(host.nspawn.wait(120) == 0, host.console())
+    expect(lambda: host.console(), host.nspawn.wait(120) == 0)
 
 
 def test_image():
     if reason := image.why_no_container_runs():
-        raise outcomes.Skip(f"this machine cannot run containers: {reason}")
+        raise Skip(f"this machine cannot run containers: {reason}")
     return image.image_runs_as_etcds_does()
 
 
@@ -97,7 +91,7 @@ def live(report, name, groups):
 
     def no_daemon_has_crashed():
         found = [line for log in logs.values() for line in crashes.find(log) if line not in site.planned_exits]
-        machines.expect(not found, "\n".join(found))
+        expect("\n".join(found), not found)
 
     report.attempt(no_daemon_has_crashed)
     for host, log in logs.items():
@@ -116,7 +110,7 @@ def search(report, options):
             remark = careless.run_seed(site, seed, options.only)
             found = [line for host in site.hosts for line in crashes.find(host.logs())
                      if host not in site.may_exit or "ended with status 1" not in line]
-            machines.expect(not found, "\n".join(found))
+            expect("\n".join(found), not found)
             return remark
         except Exception:
             for host in site.hosts:

@@ -2,8 +2,9 @@
 
 import re
 
-from machines import at_once, expect
-from packages import TOP
+from tests.hosts.machines import at_once
+from tests.hosts.packages import TOP
+from tests.lib import expect
 
 JOIN_LINE = re.compile(r"^\s*conclave join (?:--(proxy|standby) )?(\S{40,})$", re.M)
 
@@ -23,7 +24,7 @@ class Runbook:
         """Pastes a token as an operator would."""
         def token(line):
             role = next((role for role in ("proxy", "standby") if f"--{role}" in line[1]), "member")
-            expect(role in self.tokens, f"no block has printed a {role} token")
+            expect(f"no block has printed a {role} token", role in self.tokens)
             return line[1] + self.tokens[role]
         for word, value in self.values.items():
             block = block.replace(word, value)
@@ -36,7 +37,7 @@ class Runbook:
         for i in range(len(self.blocks[title])) if step is None else [step]:
             block = self.fill_in(self.blocks[title][i])
             where = re.match(r"# on (.*)", block)
-            expect(where, f"a block of {title!r} names no host")
+            expect(f"a block of {title!r} names no host", where)
             hosts = instead or [self.hosts[name] for name in
                                 (self.hosts if where[1] == "every host" else where[1].split(", "))]
             output += "".join(at_once([h for h in hosts if only is None or h in only], lambda h, b=block: h.sh(b)))
@@ -47,4 +48,4 @@ class Runbook:
 
     def check_all_followed(self):
         unused = [block for block in self.all if block not in self.followed]
-        expect(not unused, f"no step runs {unused}")
+        expect(f"no step runs {unused}", not unused)

@@ -4,9 +4,10 @@ import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-import machines
-from clients import Load
-from machines import at_once, expect, expect_in
+from tests.hosts import machines
+from tests.hosts.clients import Load
+from tests.hosts.machines import at_once
+from tests.lib import expect, expect_in
 
 CONFIG = "/etc/conclave/conclave.yml"
 OWN_LINES = "# Our own setting.\nbcrypt-cost: 4\n"
@@ -27,7 +28,7 @@ def secure(host, arguments=""):
 def refuses(host, arguments, text):
     before = host.sh(f"cat {CONFIG}")
     expect_in(text, host.sh(f"conclave secure {arguments} 2>&1", status=1))
-    expect(host.sh(f"cat {CONFIG}") == before, f"the file of {host.name} has changed")
+    expect(f"the file of {host.name} has changed", host.sh(f"cat {CONFIG}") == before)
 
 
 def open_cluster_runs(s):
@@ -57,8 +58,9 @@ def first_member_begins(s):
     s.n1.sh(f"cmp saved {CONFIG}.~1~")
     expect_in("`conclave secure` is not finished", s.n1.sh("conclave doctor --sample=0", status=None))
     started = s.n1.show("InvocationID")
-    expect(len(re.findall(r"^    conclave secure conclave1_\S+$", s.n1.sh("conclave secure"), re.M)) == 3, "a line for each role")
-    expect(s.n1.show("InvocationID") == started, "the repeated command has restarted the member")
+    expect("a line for each role",
+           len(re.findall(r"^    conclave secure conclave1_\S+$", s.n1.sh("conclave secure"), re.M)) == 3)
+    expect("the repeated command has restarted the member", s.n1.show("InvocationID") == started)
     refuses(s.n2, "", "n1 has begun")
     refuses(s.n2, s.tokens["proxy_token"], "the token is for a proxy")
     refuses(s.n1, "--finish --yes", "the member n3 does not run with a certificate")
@@ -67,7 +69,7 @@ def first_member_begins(s):
 def other_hosts_follow(s):
     roles = {s.n2: "member", s.n3: "member", s.spare: "standby", s.app: "proxy"}
     for host, result in zip(roles, at_once(list(roles), lambda h: secure(h, s.tokens[roles[h] + "_token"])), strict=True):
-        expect(result == {"name": host.name, "role": roles[host], "state": "securing"}, result)
+        expect(str(result), result == {"name": host.name, "role": roles[host], "state": "securing"})
     s.late.wait(f"conclavectl {ROOT} put a 2")
 
 
@@ -88,16 +90,16 @@ def cluster_finishes(s):
         finally:
             s.spare.sh("touch release")
         result = finish.result()
-    expect(sorted(result["members"]) == ["n1", "n2", "n3"], result)
+    expect(str(result), sorted(result["members"]) == ["n1", "n2", "n3"])
     for host in s.hosts[:5]:
         host.wait("test $(systemctl is-enabled conclave-secure.path) = disabled")
         text = host.sh(f"cat {CONFIG}")
-        expect(OWN_LINES in text and not re.search("securing|encrypt|spares|our shop", text), text)
-    expect(secure(s.n3, "--finish")["state"] == secure(s.app)["state"] == "secured", "repeated commands")
+        expect(text, OWN_LINES in text and not re.search("securing|encrypt|spares|our shop", text))
+    expect("repeated commands", secure(s.n3, "--finish")["state"] == secure(s.app)["state"] == "secured")
 
 
 def strangers_are_cut_off(s):
-    expect("http://" not in s.app.sh(f"conclavectl {ROOT} member list"), "a member has a plain URL")
+    expect("a member has a plain URL", "http://" not in s.app.sh(f"conclavectl {ROOT} member list"))
     for host in [*s.members, s.spare]:
         s.late.sh(f"""if conclavectl {ROOT} --endpoints http://{host.address}:2379 --command-timeout 1s --dial-timeout 1s get a
                       then false; fi""")
@@ -107,7 +109,7 @@ def strangers_are_cut_off(s):
               "printf '[Service]\\nExecReload=/bin/false\\n' >fault.conf; systemctl daemon-reload")
     expect_in("has not been restarted", s.late.sh(f"conclave secure {s.tokens['proxy_token']} 2>&1", status=1))
     s.late.sh("rm /run/systemd/system/conclave-proxy.service.d/fault.conf; systemctl daemon-reload")
-    expect(secure(s.late, s.tokens["proxy_token"])["state"] == "secured", "the late host")
+    expect("the late host", secure(s.late, s.tokens["proxy_token"])["state"] == "secured")
     s.late.wait(f"conclavectl {ROOT} put a 3")
 
 

@@ -6,11 +6,12 @@ import json
 import re
 import ssl
 
-import machines
-from clients import Client, Load
-from machines import SCRATCH, at_once, expect, expect_in, wait_for
-from packages import run, shell
-from secure import CONFIG, refuses, secure
+from tests.hosts import machines
+from tests.hosts.clients import Client, Load
+from tests.hosts.machines import SCRATCH, at_once, wait_for
+from tests.hosts.packages import run, shell
+from tests.hosts.secure import CONFIG, refuses, secure
+from tests.lib import expect, expect_in
 
 PKI = SCRATCH / "pki"
 NAMES = "".join(f"10.0.0.{i} db{i}.example\\n" for i in range(1, 5))
@@ -167,9 +168,9 @@ def ports_admit_nobody_new(s):
     clients, peers = "://10.0.0.2:12379/version", "://10.0.0.2:12380/members"
     for url, accepted in ((clients, ["root", "issued"]), (peers, ["peer"])):
         found = [cert for cert in (None, "root", "peer", "forged", "issued") if curl(s.n1, "https" + url, cert)]
-        expect(found == accepted, f"{url} accepts {found}")
-        expect(not curl(s.n1, "http" + url), f"{url} accepts plain HTTP")
-    expect(not curl(s.n4, "https" + peers, "peer"), "a peer's certificate counts from another host")
+        expect(f"{url} accepts {found}", found == accepted)
+        expect(f"{url} accepts plain HTTP", not curl(s.n1, "http" + url))
+    expect("a peer's certificate counts from another host", not curl(s.n4, "https" + peers, "peer"))
     expect_in("root", etcdctl(s.n2, "root", "user", "list"))
 
 
@@ -192,21 +193,21 @@ def clients_with_certificates_move(s):
 
 
 def cluster_finishes(s):
-    expect(sorted(secure(s.n2, "--finish --yes")["members"]) == ["n1", "n2", "n3"], "the members")
+    expect("the members", sorted(secure(s.n2, "--finish --yes")["members"]) == ["n1", "n2", "n3"])
     for host in s.members:
         host.wait("test $(systemctl is-enabled conclave-secure.path) = disabled")
         text = host.sh(f"cat {CONFIG}")
-        expect(not re.search("securing|encrypt|proxy|-file|peer-urls|advertise|allowed-cn|until conclave", text), text)
-        expect(("listen-client-urls" in text) == (host is s.n2 and not PKI.exists()), text)
+        expect(text, not re.search("securing|encrypt|proxy|-file|peer-urls|advertise|allowed-cn|until conclave", text))
+        expect(text, ("listen-client-urls" in text) == (host is s.n2 and not PKI.exists()))
         host.wait(f"conclavectl {s.load.flags} put secured {host.name}")
-    expect("http://" not in s.n1.sh(f"conclavectl {s.load.flags} member list"), "a member has a plain URL")
+    expect("a member has a plain URL", "http://" not in s.n1.sh(f"conclavectl {s.load.flags} member list"))
     expect_in("is final", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
 
 
 def old_certificates_are_refused(s):
     for host in s.members:
-        expect(not curl(s.n1, f"https://{host.address}:12379/version", "root"), f"{host.name} takes the old CA")
-        expect(not curl(s.n1, f"https://{host.address}:12380/members", "peer"), f"{host.name} takes the old peer CA")
+        expect(f"{host.name} takes the old CA", not curl(s.n1, f"https://{host.address}:12379/version", "root"))
+        expect(f"{host.name} takes the old peer CA", not curl(s.n1, f"https://{host.address}:12380/members", "peer"))
     s.n1.sh("cd root; conclavectl --endpoints https://db2.example:12379 --cacert ca.pem --cert client.pem --key client.key user list")
 
 
@@ -223,12 +224,12 @@ def create_token(s, role):
 
 
 def member_joins_with_the_clusters_settings(s):
-    expect(not any(curl(s.n4, f"http://{host.address}:2379/version") for host in s.members), "a plain port is left")
+    expect("a plain port is left", not any(curl(s.n4, f"http://{host.address}:2379/version") for host in s.members))
     s.n4.sh(f"conclave join --data-dir /data/c {create_token(s, 'member')}")
     text = s.n4.sh(f"cat {CONFIG}")
     for line in ("auto-compaction-retention: 168h", "quota-backend-bytes: 4294967296", "enable-v2: false", "replace-after: 10s"):
         expect_in(line + "\n", text)
-    expect("quota-auto-compaction" not in text, text)
+    expect(text, "quota-auto-compaction" not in text)
 
 
 def disk_is_replaced(s):

@@ -5,8 +5,9 @@ import json
 import re
 import time
 
-import machines
-from machines import at_once, expect, expect_in, wait_for
+from tests.hosts import machines
+from tests.hosts.machines import at_once, wait_for
+from tests.lib import expect, expect_in
 
 CONFIG = "/etc/conclave/conclave.yml"
 OURS = ("quorum", "split", "members", "redundancy", "learners", "access", "open", "backup", "config", "proxy", "renewal",
@@ -31,7 +32,7 @@ def finds(host, **patterns):
         checks.update(as_json(host, "doctor --sample=0 --timeout=5s")["checks"])
         for name in OURS:
             text = " ".join(f"{f['status']}: {f['text']}" for f in checks.get(name, {}).get("findings", []))
-            expect(re.search(patterns.get(name, "^(?!.*(warning|failed): )"), text), f"{name} on {host.name}: {text}")
+            expect(f"{name} on {host.name}: {text}", re.search(patterns.get(name, "^(?!.*(warning|failed): )"), text))
 
     wait_for(f"the doctor on {host.name}", look)
     return checks
@@ -46,7 +47,7 @@ def expect_advice_without_rescue(host, phrase):
         expect_in(phrase, said[-1])
 
     wait_for(f"the advice on {host.name}", look)
-    expect(not any("conclave rescue" in advice for advice in said), said)
+    expect(said, not any("conclave rescue" in advice for advice in said))
 
 
 def fresh_cluster_has_no_warning(s):
@@ -204,7 +205,7 @@ def promoted_standby_stops_when_it_is_removed(s):
     s.app.wait("test -S /run/conclave/admin.sock")
     s.n1.wait("conclave remove app --yes")
     s.app.wait("! systemctl is-active conclave")
-    expect("continuing as a standby" not in s.app.journal(), "it became a standby again")
+    expect("it became a standby again", "continuing as a standby" not in s.app.journal())
     finds(s.n1)  # The CA has been rotated, if the host had its key.
     token = s.n1.sh("conclave token create --role standby -q").strip()
     s.app.sh(f"conclave join --standby --yes {token}; systemctl stop conclave")

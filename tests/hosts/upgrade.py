@@ -3,12 +3,13 @@ keys, tokens and revocations last, also while the cluster has both builds."""
 
 import json
 
-import machines
-from clients import Load
-from life import RUNS_INSTALLED_BUILD
-from machines import Host, at_once, expect, expect_in, wait_for
-from managed import TRUST, reaches, trust_file, voters
-from runbook import Runbook
+from tests.hosts import machines
+from tests.hosts.clients import Load
+from tests.hosts.life import RUNS_INSTALLED_BUILD
+from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.managed import TRUST, reaches, trust_file, voters
+from tests.hosts.runbook import Runbook
+from tests.lib import expect, expect_in
 
 
 class Site(machines.Site):
@@ -37,7 +38,7 @@ class Site(machines.Site):
         def check(member):
             wait_for(f"exactly {self.valid} to have access at {member.name}", lambda: self.valid == [
                 name for name in self.valid + self.revoked if self.accepts(member, name)])
-            expect(not reaches(self.gone, member), f"{member.name} accepts the removed host")
+            expect(f"{member.name} accepts the removed host", not reaches(self.gone, member))
 
         at_once(self.members, check)
 
@@ -67,7 +68,7 @@ def earlier_revision_forms_a_cluster(s):
     at_once(s.hosts, lambda host: host.install("new" if host is s.n4 else "revision"))
     s.book.follow("Form a cluster")
     s.gone.sh(f"conclave join --proxy {s.book.tokens['proxy']}; systemctl stop conclave-trust")
-    expect(reaches(s.gone, s.n1), "the host is refused before its removal")
+    expect("the host is refused before its removal", reaches(s.gone, s.n1))
     s.n1.sh("conclave remove gone --yes")
     for name in ("kept", "revoked"):
         s.issue(s.n1, name)
@@ -103,10 +104,10 @@ def upgrade(s, host):
 def nothing_is_lost(s):
     for host in s.joined:
         host.wait("conclave status")
-        expect(keys(host) == s.keys[host], f"{host.name} has another key or CA")
+        expect(f"{host.name} has another key or CA", keys(host) == s.keys[host])
     for member in s.members:
         old, new = s.registry[member], registry(member)
-        expect(is_within(old, new), f"{member.name} lists\n{new}\ninstead of\n{old}")
+        expect(f"{member.name} lists\n{new}\ninstead of\n{old}", is_within(old, new))
     s.check_access()
 
 
@@ -144,7 +145,7 @@ def member_reboots(s):
 def only_the_unused_token_admits_a_host(s):
     expect_in("revoked", s.n4.sh(f"conclave join {s.tokens['revoked']['token']}", status=1))
     s.n4.sh(f"conclave join {s.tokens['unused']['token']}")
-    expect(voters(s.n1) == ["n1", "n2", "n3", "n4"], f"the voters are {voters(s.n1)}")
+    expect(lambda: f"the voters are {voters(s.n1)}", voters(s.n1) == ["n1", "n2", "n3", "n4"])
     s.members.append(s.n4)
     s.check_access()
 

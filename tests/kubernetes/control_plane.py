@@ -5,13 +5,11 @@ import os
 import re
 import ssl
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
-
-from harness import Failure, free_port, until  # noqa: E402
+from tests.lib import Failure, until
+from tests.lib.ports import free_port
 
 WAIT_S = 180
 TOKEN = "test-token"

@@ -16,11 +16,10 @@ import sys
 import threading
 import traceback
 
-from control_plane import WAIT_S, ApiError, ControlPlane  # noqa: I001 (it extends the path, so it comes first)
-
-import outcomes
-from harness import Cluster, Failure, Member, Target, until
-from tls import Certs
+from tests.kubernetes.control_plane import WAIT_S, ApiError, ControlPlane
+from tests.lib import expect, outcomes, until
+from tests.lib.certificates import Certs
+from tests.lib.harness import Cluster, Member, Target
 
 CORE = "/api/v1/namespaces/shop"
 APPS = "/apis/apps/v1/namespaces/shop"
@@ -37,11 +36,6 @@ DEPLOYMENT = {"metadata": {"name": "web"}, "spec": {
     "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [
         {"name": "web", "image": "web:1", "ports": [{"containerPort": 8080}], "env": [{"name": "MODE", "value": "test"}],
          "resources": {"limits": {"cpu": "500m", "memory": "128Mi"}}}]}}}}
-
-
-def expect(what, actual, wanted):
-    if actual != wanted:
-        raise Failure(f"{what}: {actual!r}, expected {wanted!r}")
 
 
 def wait(what, predicate):

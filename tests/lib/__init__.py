@@ -1,19 +1,25 @@
-"""What a test of real processes needs. See README.md."""
+"""What tests need. See README.md."""
 
+import importlib
 import os
-import sys
 
-TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-sys.path += [os.path.join(TESTS, "cluster"), os.path.join(TESTS, "server")]
+from .checks import Failure, Skip, expect, expect_in, throughout, until
+from .definition import options, part
+from .places import BUILD, TESTS, TOP, released_build
 
-import wire  # noqa: E402
-from harness import Failure, Target, pb, until  # noqa: E402
-from outcomes import Skip, released_build  # noqa: E402
+# gRPC polls a channel whose calls fail at once only this often. With its default of 5 s, such a channel never gets
+# through a handshake while a client keeps trying.
+os.environ.setdefault("GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS", "20")
 
-from .checks import expect, throughout  # noqa: E402
-from .client import Client, RpcError, error_of  # noqa: E402
-from .cluster import Cluster  # noqa: E402
-from .runner import options  # noqa: E402
+# These load gRPC, which the small client programs of some searches start too often to afford.
+_ON_DEMAND = {"Client": "client", "RpcError": "client", "error_of": "client", "Cluster": "cluster", "Target": "harness",
+              "pb": "harness"}
 
-__all__ = ["Client", "Cluster", "Failure", "RpcError", "Skip", "Target", "error_of", "expect", "options", "pb",
-           "released_build", "throughout", "until", "wire"]
+__all__ = ["BUILD", "TESTS", "TOP", "Failure", "Skip", "expect", "expect_in", "options", "part", "released_build",
+           "throughout", "until"]
+
+
+def __getattr__(name):
+    if name not in _ON_DEMAND:
+        raise AttributeError(f"{__name__} has no {name}")
+    return getattr(importlib.import_module(f".{_ON_DEMAND[name]}", __name__), name)

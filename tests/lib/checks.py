@@ -1,22 +1,61 @@
-"""How a test states what it expects. To wait for something, it uses until()."""
+"""How a test states what it expects, waits for it, or declines to run."""
 
 import time
 
-from harness import Failure
-
+WAIT_S = 30  # enough for a start or an election on a busy machine
+SHOWN_CHARACTERS = 2000
 _TRUE = object()
 
 
+class Failure(Exception):
+    """An expectation did not hold."""
+
+
+class Skip(Exception):
+    """The test cannot run here. The argument is the reason."""
+
+
+def _text(what):
+    return what() if callable(what) else what
+
+
+def _shown(value):
+    text = repr(value)
+    return text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}... ({len(text)} characters)"
+
+
 def expect(what, got, wanted=_TRUE):
-    """Fails unless `got` equals `wanted`, or is true if nothing is wanted. Returns `got`."""
-    if not isinstance(what, str):
+    """Fails unless `got` equals `wanted`, or is true if nothing is wanted. Returns `got`.
+    Here and below, `what` is a text, or a function that makes one when it is needed."""
+    if not (isinstance(what, str) or callable(what)):
         raise TypeError("the first argument of expect() is the description")
     if wanted is _TRUE:
         if not got:
-            raise Failure(f"{what}: got {got!r}")
+            raise Failure(f"{_text(what)}: got {_shown(got)}")
     elif got != wanted:
-        raise Failure(f"{what}: got {got!r}, wanted {wanted!r}")
+        raise Failure(f"{_text(what)}: got {_shown(got)}, wanted {_shown(wanted)}")
     return got
+
+
+def expect_in(part, text):
+    if part not in text:
+        raise Failure(f"expected {part!r} in:\n{text}")
+    return True
+
+
+def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
+    """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        error = ""
+        try:
+            if value := predicate():
+                return value
+        except despite as e:
+            error = f": {e}"
+        if time.monotonic() > deadline:
+            raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
+        time.sleep(pause_s)
 
 
 def throughout(what, predicate, seconds, pause_s=0.1):
@@ -25,7 +64,7 @@ def throughout(what, predicate, seconds, pause_s=0.1):
     while True:
         elapsed = time.monotonic() - start
         if not predicate():
-            raise Failure(f"no longer true after {elapsed:.1f} s: {what}")
+            raise Failure(f"no longer true after {elapsed:.1f} s: {_text(what)}")
         if elapsed >= seconds:
             return
         time.sleep(pause_s)

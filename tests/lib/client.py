@@ -7,7 +7,7 @@ token is refused. It repeats nothing else, so a test sees every error.
 import queue
 import time
 
-from harness import CHANNEL_OPTIONS, grpc, pb
+from tests.lib.harness import CHANNEL_OPTIONS, grpc, pb
 
 RpcError = grpc.RpcError
 ROOT = ("root", "secret")

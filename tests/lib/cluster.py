@@ -7,14 +7,12 @@ import os
 import re
 import signal
 
-import harness
-import wire
-from harness import Failure, Target, pb, until
-from outcomes import Skip
-from protobuf_wire import msg
-
-from . import disk, links
-from .client import ROOT, Client, RpcError, error_of
+from tests.lib import disk, harness, links, wire
+from tests.lib.certificates import EXTENSIONS, Certs
+from tests.lib.checks import Failure, Skip, until
+from tests.lib.client import ROOT, Client, RpcError, error_of
+from tests.lib.harness import Target, pb
+from tests.lib.wire.protobuf import msg
 
 
 class Member(harness.Member):
@@ -129,7 +127,6 @@ class Member(harness.Member):
 
 
 def _certificates():
-    from tls import EXTENSIONS, Certs  # Importing it loads other tests, which takes time.
     certificates = Certs()
     certificates.sign("server", "ca", "member", ",IP:".join([EXTENSIONS, *links.ADDRESSES]))
     return certificates

@@ -5,7 +5,7 @@ import mmap
 import os
 import subprocess
 
-from outcomes import Skip
+from tests.lib.checks import Skip
 
 HELPER = "slow_disk"  # the name of its process
 

@@ -6,18 +6,13 @@ The test's own clients reach every host without cuts or delay, but share its rat
 """
 
 import atexit
-import ctypes
 import itertools
-import os
 import pathlib
-import shutil
 import subprocess
 import sys
 
-import network
-from outcomes import Skip
+from tests.lib import network
 
-CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = 0x20000, 0x10000000, 0x40000000
 NOWHERE = "02:00:00:00:02:00"
 ADDRESSES = [f"10.77.0.{number}" for number in (*range(1, 33), 254)]  # for certificates
 
@@ -31,20 +26,8 @@ def _run(words):
 def isolate():
     """Moves this process, which must have one thread, into a network of its own. Skips the test if it cannot."""
     global _lan
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
-    if not shutil.which("tc"):
-        raise Skip("it needs the package iproute2")
-    libc, uid, gid = ctypes.CDLL(None, use_errno=True), os.getuid(), os.getgid()
-    try:
-        if libc.unshare(CLONE_NEWNS | CLONE_NEWNET) != 0:
-            if libc.unshare(CLONE_NEWUSER | CLONE_NEWNS | CLONE_NEWNET) != 0:
-                raise OSError(os.strerror(ctypes.get_errno()))
-            for name, text in (("setgroups", "deny"), ("uid_map", f"0 {uid} 1"), ("gid_map", f"0 {gid} 1")):
-                pathlib.Path("/proc/self", name).write_text(text)
-        _run("mount --make-rprivate /")
-        _lan = _Lan()
-    except (OSError, subprocess.CalledProcessError) as e:
-        raise Skip(f"this machine allows no network namespaces: {e}") from None
+    network.enter_namespaces()
+    _lan = _Lan()
 
 
 def is_isolated():

@@ -9,11 +9,9 @@ import shutil
 import subprocess
 import tempfile
 
-from harness import until
-from outcomes import Skip
-
-from . import links
-from .bucket import ACCESS_KEY_ID, SECRET_ACCESS_KEY, Bucket
+from tests.lib import links
+from tests.lib.bucket import ACCESS_KEY_ID, SECRET_ACCESS_KEY, Bucket
+from tests.lib.checks import Skip, until
 
 S3, FILER = "127.0.0.1:8333", "127.0.0.1:8888"
 

@@ -17,12 +17,11 @@ import sys
 import time
 import traceback
 
-import suggestions
-from machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed
-
-import outcomes
-from corruption import flip
-from harness import Cluster, Failure, Target, until
+from tests.cluster.shared.damage import flip
+from tests.lib import Failure, expect, outcomes, until
+from tests.lib.harness import Cluster, Target
+from tests.lifecycle import suggestions
+from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed
 
 CASES = {}
 JOBS = 3
@@ -179,14 +178,9 @@ def insist(attempt, m):
     return until(lambda: f"{m} responds: {error}", once, TIMEOUT_S, 0.05)
 
 
-def expect(found, wanted, what):
-    if found != wanted:
-        raise Failure(f"{what}: {found!r}, not {wanted!r}")
-
-
 def expect_keys(*members):
     for m in members:
-        expect(insist(lambda m=m: [m.versions()], m)[0], KEYS, f"the keys of {m}")
+        expect(f"the keys of {m}", insist(lambda m=m: [m.versions()], m)[0], KEYS)
 
 
 def commands(message, part=""):
@@ -322,7 +316,7 @@ def lost_disk_of_two(s):
     m.halt()
     m.move_aside()
     removal, *rest = advice_to_replace(s, m)
-    expect("member remove" in removal, True, "the first command is the removal")
+    expect("the first command is the removal", "member remove" in removal, True)
     force(other)
     expect_keys(other)
     rejoin(m, rest, URL_OF_ANOTHER_MEMBER=other.client_url)
@@ -394,7 +388,7 @@ def learner_ahead_of_the_only_voter(s):
     rejoin(follower, commands(line), serializable=True)
     voter.halt()
     force(keeper)
-    expect("late9" in insist(keeper.versions, keeper), True, "the write is kept")
+    expect("the write is kept", "late9" in insist(keeper.versions, keeper), True)
 
 
 @case("so it can be part of no quorum")
@@ -459,7 +453,7 @@ def majority_rolled_back(s):
         other.halt()
     m.load_disks(f"{m.dir}/image")
     force(m)
-    expect("late9" in insist(m.versions, m), True, "the write is kept")
+    expect("the write is kept", "late9" in insist(m.versions, m), True)
 
 
 @case("as after a restore without --wal-dir")
@@ -495,7 +489,7 @@ def proxy_of_a_replaced_cluster(s):
     proxy.halt()
     shell(proxy, commands(line)[0])
     proxy.start()
-    expect(insist(lambda: [proxy.versions()], proxy)[0], {}, f"the keys, which are left only in {backup}")
+    expect(f"the keys, which are left only in {backup}", insist(lambda: [proxy.versions()], proxy)[0], {})
 
 
 @case("To migrate by snapshot instead")
@@ -559,13 +553,13 @@ def doctor_advice(s):
             return result.result()
     watch = commands(while_writing(lambda: until("a hot prefix", lambda: doctor(
         s, m, "hot-prefixes", "--hot-rate=1", "--sample=300ms"))))[0]
-    expect(while_writing(lambda: shell(m, f"{watch} | head -n 2", flags, PREFIX="/hot/")), "PUT\n/hot/key\n", "the events")
+    expect("the events", while_writing(lambda: shell(m, f"{watch} | head -n 2", flags, PREFIX="/hot/")), "PUT\n/hot/key\n")
     until("the quota is reached", lambda: not put(50_000))
     advice = until("an alarm", lambda: doctor(s, m, "alarms", "--sample=1ms"))
     revision = m.call("kv/deleterange", key=encode("/hot/key"))["header"]["revision"]
     for command in commands(advice):
         shell(m, command, flags, REVISION=revision)
-    expect(bool(put(1)), True, "a write succeeds")
+    expect("a write succeeds", bool(put(1)), True)
 
 
 @case()
@@ -605,7 +599,7 @@ def anonymous_v2_access(s):
     line = s.line(m, "enable v2 authentication and then")
     root = f"conclavectl --username=root:{PASSWORD}"
     shell(m, f"conclavectl set open yes; {root} user add root:{PASSWORD}; {root} auth enable; {root} {commands(line)[0]}", v2)
-    expect("Insufficient credentials" in shell(m, "! conclavectl get open", v2), True, "anonymous clients are refused")
+    expect("anonymous clients are refused", "Insufficient credentials" in shell(m, "! conclavectl get open", v2), True)
 
 
 @case()
@@ -622,7 +616,7 @@ def run_case(name):
         with Cluster(Target.from_environment(), 0) as cluster:
             scene = Scene(cluster)
             function(scene)
-            expect([phrase for phrase in phrases if phrase not in scene.seen], [], "messages that did not appear")
+            expect("messages that did not appear", [phrase for phrase in phrases if phrase not in scene.seen], [])
     except Exception as e:
         if not isinstance(e, Failure):
             traceback.print_exc(file=sys.stdout)

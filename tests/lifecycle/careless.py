@@ -14,11 +14,11 @@ import sys
 import time
 import traceback
 
-from estate import Estate
-from mistakes import STEPS, grow
-
-from harness import Cluster, Failure, Target
-from tls import Certs
+from tests.lib import Failure
+from tests.lib.certificates import Certs
+from tests.lib.harness import Cluster, Target
+from tests.lifecycle.estate import Estate
+from tests.lifecycle.mistakes import STEPS, grow
 
 # On release 6b6ebc0 these find the forced copy, the replayed wal-dir and the forgotten force-new-cluster.
 DEFAULT_SEEDS = "6,7,18"

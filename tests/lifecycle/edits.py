@@ -12,12 +12,12 @@ import subprocess
 import sys
 import time
 
-from careless import parse_seeds
-from ledger import Ledger
-from machine import TIMEOUT_S, Machine, Refused, encode
-
-from harness import Cluster, Failure, Target, until
-from network import Network
+from tests.lib import Failure, until
+from tests.lib.harness import Cluster, Target
+from tests.lib.network import Network
+from tests.lifecycle.careless import parse_seeds
+from tests.lifecycle.ledger import Ledger
+from tests.lifecycle.machine import TIMEOUT_S, Machine, Refused, encode
 
 HOSTS = 5
 OWN_LINES = "election-timeout: 300\nheartbeat-interval: 50\nstrict-reconfig-check: false\nmax-learners: 5\n"

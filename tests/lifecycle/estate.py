@@ -9,10 +9,9 @@ import os
 import re
 import time
 
-from machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed  # noqa: I001 (it extends the path)
-
-from harness import Failure, until
-from ledger import Ledger
+from tests.lib import Failure, until
+from tests.lifecycle.ledger import Ledger
+from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed
 
 HOLD_S = 0.7  # two election timeouts: long enough for a stray to connect and campaign
 FORCE = "force-new-cluster"

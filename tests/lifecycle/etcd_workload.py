@@ -4,7 +4,6 @@ Requests go through the JSON gateway and the v2 API, which etcd and Conclave sha
 below short/, or has a lease ID below LONG_TTL, and is left out of comparisons with etcd.
 """
 
-import base64
 import http.client
 import json
 import re
@@ -12,7 +11,9 @@ import threading
 import time
 import urllib.parse
 
-from harness import HEAL_S, Failure, grpc, pb
+from tests.lib import Failure
+from tests.lib.harness import HEAL_S, grpc, pb
+from tests.lib.wire import b64
 
 LONG_TTL = 100000  # seconds; also the lowest ID of such a lease
 PASSWORD = "secret"
@@ -22,10 +23,6 @@ ACCESS = {"READ": READ, "WRITE": WRITE, "READWRITE": READ | WRITE}
 
 class Unavailable(Exception):
     """The request may or may not take effect."""
-
-
-def b64(text):
-    return base64.b64encode(text.encode() if isinstance(text, str) else text).decode()
 
 
 def retried(request):

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import threading
 
-from harness import Failure, until
+from tests.lib import Failure, until
 
 
 class Follower:

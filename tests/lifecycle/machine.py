@@ -9,11 +9,9 @@ import os
 import signal
 import ssl
 import subprocess
-import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-
-from harness import Failure, Member  # noqa: E402
+from tests.lib import Failure
+from tests.lib.harness import Member
 
 PASSWORD = "secret"
 TIMEOUT_S = 30

@@ -26,12 +26,11 @@ import sys
 import time
 import traceback
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
-
-import outcomes  # noqa: E402
-from etcd_workload import LONG_TTL, Api, Noise, Unavailable, Workload, b64, retried  # noqa: E402
-from follower import Follower  # noqa: E402
-from harness import Cluster, Failure, Member, Target, until  # noqa: E402
+from tests.lib import Failure, Skip, outcomes, released_build, until
+from tests.lib.harness import Cluster, Member, Target
+from tests.lib.wire import b64
+from tests.lifecycle.etcd_workload import LONG_TTL, Api, Noise, Unavailable, Workload, retried
+from tests.lifecycle.follower import Follower
 
 DEFAULT_SEEDS, DEFAULT_LIVE_SEEDS, DEFAULT_UPGRADE_SEED = [1, 2, 4], [3], 1
 FLAGS = ["--bcrypt-cost", "4", "--heartbeat-interval", "50", "--election-timeout", "500",
@@ -410,8 +409,8 @@ def main():
     if not options.seeds and not options.upgrade_from and not options.live:
         runs += [(seed, None, True) for seed in DEFAULT_LIVE_SEEDS]
         try:
-            runs.insert(0, (DEFAULT_UPGRADE_SEED, outcomes.released_build("6b6ebc0"), False))
-        except outcomes.Skip as e:
+            runs.insert(0, (DEFAULT_UPGRADE_SEED, released_build("6b6ebc0"), False))
+        except Skip as e:
             results.append(outcomes.skip(f"seed {DEFAULT_UPGRADE_SEED}", e))
     with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
         results += pool.map(lambda run: run_child(*run), runs)

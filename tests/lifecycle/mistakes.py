@@ -7,10 +7,9 @@ forgotten force-new-cluster, strays, disk images and backups. A step that does n
 import os
 import re
 
-from estate import FORCE
-from machine import Refused, listing, succeed
-
-from harness import Failure
+from tests.lib import Failure
+from tests.lifecycle.estate import FORCE
+from tests.lifecycle.machine import Refused, listing, succeed
 
 STEPS = {}
 MEMBERS_MAX = 4

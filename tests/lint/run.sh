@@ -44,11 +44,7 @@ new_files() {
 
 install_modules() {
     command -v npm >/dev/null 2>&1 || install_packages npm || return 1
-    cmp -s tests/lint/package-lock.json "$modules/installed" && return 0
-    rm -rf "$modules"
-    mkdir -p "$modules" && cp tests/lint/package*.json "$modules" &&
-        (cd "$modules" && npm ci --ignore-scripts --no-audit --no-fund >&2) &&
-        cp tests/lint/package-lock.json "$modules/installed"
+    tests/needs.sh node lint >&2
 }
 
 # The stand-in for Criterion tells cppcheck what Test() is. Headers are read as part of what includes
@@ -77,9 +73,8 @@ lint_python() {
 }
 
 check_types() { # what is imported is not checked for its own sake
-    # As a namespace package, the C folder lib would hide tests/lib.
     mypy --no-error-summary --cache-dir="$top/build/mypy" --strict --ignore-missing-imports \
-        --follow-imports=silent --scripts-are-modules --no-namespace-packages "$@"
+        --follow-imports=silent --scripts-are-modules --no-namespace-packages --config-file tests/lint/mypy.ini "$@"
 }
 
 lint_javascript() {

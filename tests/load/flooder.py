@@ -17,10 +17,9 @@ import sys
 import time
 from dataclasses import dataclass
 
-sys.path.append(os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "server"))
-
-import wire  # noqa: E402
-from wire import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, framed, msg  # noqa: E402
+from tests.lib import wire
+from tests.lib.wire import DATA, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, framed
+from tests.lib.wire.protobuf import msg
 
 NUMBER = b"#" * 10  # in a message, it is replaced by the number of the call
 PREFIX = b"flood/"  # of the keys that floods write

@@ -3,7 +3,7 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import pb, wire
+from tests.lib import pb, wire
 
 FLAGS = ["--quota-backend-bytes", str(16 << 30), "--max-txn-ops", "2000"]
 PREFIX, END = b"k/", b"k0"

@@ -10,8 +10,8 @@ import sys
 import threading
 import time
 
-import flooder
-from lib import Client, Failure, RpcError, wire
+from tests.lib import Client, Failure, RpcError, wire
+from tests.load import flooder
 
 FLAGS = ["--quota-backend-bytes", str(16 << 30)]
 LEASE_TTL_S = 2

@@ -10,9 +10,9 @@ import re
 import statistics
 import time
 
-import flooder
-from lib import Cluster, expect, options, pb, until
-from neighbors import FLAGS, LEASE_TTL_S, PLACES, Flood, LightClient, enable_auth, fill, ways_in
+from tests.lib import Cluster, expect, options, pb, until
+from tests.load import flooder
+from tests.load.neighbors import FLAGS, LEASE_TTL_S, PLACES, Flood, LightClient, enable_auth, fill, ways_in
 
 FIRST, _, LAST = os.environ.get("FAIRNESS_SEEDS", "1").partition("..")
 WRITES = ("puts", "large-puts", "txns", "watch-fan-out")

@@ -1,7 +1,7 @@
 """Request bodies and headers on their way into a member and through a proxy."""
 
-from lib import Cluster, expect, until, wire
-from neighbors import Flood
+from tests.lib import Cluster, expect, until, wire
+from tests.load.neighbors import Flood
 
 INVALID_ARGUMENT = 3
 

@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from lib import Cluster, expect, options, until, wire
+from tests.lib import Cluster, expect, options, until, wire
 
 PATHS = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")
 FLOOD = 300

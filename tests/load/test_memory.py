@@ -2,9 +2,9 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-import large
-from large import MIB, Growth, at_once, key
-from lib import Client, Cluster, error_of, expect, pb, until, wire
+from tests.lib import Client, Cluster, error_of, expect, pb, until, wire
+from tests.load import large
+from tests.load.large import MIB, Growth, at_once, key
 
 KEYS = 100_000
 MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE

@@ -1,15 +1,11 @@
 """bench/rounds.py: a published figure claims no more than its rounds support."""
 
 import math
-import os
 import random
 import re
-import sys
 
-from lib import TESTS, expect
-
-sys.path.append(os.path.join(TESTS, "..", "bench"))
-import rounds  # noqa: E402
+from bench import rounds
+from tests.lib import expect
 
 
 def test_figures():

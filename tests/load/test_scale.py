@@ -6,7 +6,7 @@ import os
 import random
 import subprocess
 
-from lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, Skip, expect, until
 
 
 def test_a_large_store_keeps_its_values():

@@ -7,8 +7,8 @@ import subprocess
 import time
 import zlib
 
-import large
-from lib import Cluster, expect, options, throughout, until, wire
+from tests.lib import Cluster, expect, options, throughout, until, wire
+from tests.load import large
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8

@@ -9,7 +9,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Failure, error_of, expect, pb, until, wire
+from tests.lib import Cluster, Failure, error_of, expect, pb, until, wire
 
 HOLD_S = 0.3  # for which a fault holds a request
 FLAGS = ["--warning-unary-request-duration=100ms", "--enable-v2"]

@@ -6,7 +6,7 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, RpcError, expect, until
+from tests.lib import Cluster, RpcError, expect, until
 
 SIZES = [5000, 6000, 60_000, 70_000, 300_000, 1_000_000, 1_000_000, 1_400_000]
 

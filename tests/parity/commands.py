@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from lib import expect
+from tests.lib import expect
 
 BIN = os.path.join(os.environ["CONCLAVE_PREFIX"], "bin")
 

@@ -5,9 +5,8 @@ import re
 import socket
 import time
 
-from lib import Cluster, error_of, expect, options, pb, until, wire
-
-from protobuf_wire import fields_of, msg
+from tests.lib import Cluster, error_of, expect, options, pb, until, wire
+from tests.lib.wire.protobuf import fields_of, msg
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 

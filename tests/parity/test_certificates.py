@@ -18,9 +18,9 @@ import subprocess
 import tempfile
 import threading
 
-import chains
-from chains import Case
-from lib import Cluster, Target, expect, options, until
+from tests.lib import Cluster, Target, expect, options, until
+from tests.parity import chains
+from tests.parity.chains import Case
 
 BATCH = 100  # A server names all of its CAs in one handshake message.
 SEARCH_S = 3600 if "CERTIFICATE_SEEDS" in os.environ else 400

@@ -5,10 +5,9 @@ import os
 import pathlib
 import tempfile
 
-from chains import Case, der, distinguished, integer, oid, seq
-from test_certificates import Files, admits, check_config, with_tls
-
-from lib import Cluster, expect, until
+from tests.lib import Cluster, expect, until
+from tests.parity.chains import Case, der, distinguished, integer, oid, seq
+from tests.parity.test_certificates import Files, admits, check_config, with_tls
 
 
 def crl(*serials):

@@ -6,9 +6,8 @@ import random
 import subprocess
 from fractions import Fraction
 
-from commands import BIN, command_line, must
-
-from lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, Skip, expect, until
+from tests.parity.commands import BIN, command_line, must
 
 WIDE = ["ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA", "IS LEADER",
         "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS", "DOWNGRADE TARGET VERSION",

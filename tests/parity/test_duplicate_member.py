@@ -1,7 +1,7 @@
 """A second process with a running member's settings and no data. etcd exits; here it is ignored."""
 
-from lib import Cluster, error_of, expect, until
-from lib.cluster import Member
+from tests.lib import Cluster, error_of, expect, until
+from tests.lib.cluster import Member
 
 
 def test_it_takes_no_part():

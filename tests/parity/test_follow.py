@@ -10,16 +10,13 @@ import os
 import re
 import shutil
 import signal
-import sys
 import threading
 import time
 import urllib.request
 
-from lib import TESTS, Cluster, Target, error_of, expect, options, pb, throughout, until
-from protobuf_wire import msg
-
-sys.path.append(os.path.join(TESTS, "lifecycle"))
-from follower import Follower  # noqa: E402
+from tests.lib import Cluster, Target, error_of, expect, options, pb, throughout, until
+from tests.lib.wire.protobuf import msg
+from tests.lifecycle.follower import Follower
 
 
 def etcd(size, *flags):

@@ -4,14 +4,14 @@ import json
 import pathlib
 import tempfile
 
-from commands import ctl, must
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
-from test_certificates import check_config
-from tokens import log_in, verdict
 
-from lib import Cluster, Target, expect, until
-from lib.client import ROOT
+from tests.lib import Cluster, Target, expect, until
+from tests.lib.client import ROOT
+from tests.parity.commands import ctl, must
+from tests.parity.test_certificates import check_config
+from tests.parity.tokens import log_in, verdict
 
 GENERATORS = {"RS256": lambda: rsa.generate_private_key(65537, 2048), "PS256": lambda: rsa.generate_private_key(65537, 2048),
               "ES256": lambda: ec.generate_private_key(ec.SECP256R1()), "EdDSA": ed25519.Ed25519PrivateKey.generate}

@@ -8,9 +8,8 @@ import signal
 import subprocess
 import time
 
-from commands import command_line, ctl, must, refused
-
-from lib import Cluster, expect, options, pb, throughout, until
+from tests.lib import Cluster, expect, options, pb, throughout, until
+from tests.parity.commands import command_line, ctl, must, refused
 
 # The leader notes SIGTERM and goes on, and its child ignores it: only SIGKILL for the group ends both.
 STUBBORN = "(trap '' TERM; exec sleep 300) & trap 'echo TERM' TERM; echo $$ $!; while :; do wait; done"

@@ -7,9 +7,8 @@ import pty
 import random
 import subprocess
 
-from commands import BIN, ctl, must, refused
-
-from lib import Cluster, expect
+from tests.lib import Cluster, expect
+from tests.parity.commands import BIN, ctl, must, refused
 
 BAD_LINES = [(b"x" * 73, "exceeds 72 bytes"), ("é".encode() * 37, "exceeds 72 bytes"), (b"ab\0cd", "NUL"),
              (b"x" * 5000, "longer than")]

@@ -4,10 +4,10 @@ import inspect
 import logging
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Skip, expect, until
-from lib.client import ROOT
-from test_way_back import ACTIVATE, EXPORTED, FINAL, REFUSAL, digest, freeze, snapshot, vote
-from tokens import flags, log_in, log_out
+from tests.lib import Cluster, Skip, expect, until
+from tests.lib.client import ROOT
+from tests.parity.test_way_back import ACTIVATE, EXPORTED, FINAL, REFUSAL, digest, freeze, snapshot, vote
+from tests.parity.tokens import flags, log_in, log_out
 
 
 def start(cluster):

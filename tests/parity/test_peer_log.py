@@ -2,7 +2,7 @@
 
 import re
 
-from lib import Cluster, expect, until
+from tests.lib import Cluster, expect, until
 
 
 def test_silent_member():

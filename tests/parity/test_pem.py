@@ -7,11 +7,11 @@ import random
 import subprocess
 import tempfile
 
-from chains import Case
 from cryptography.hazmat.primitives import serialization
-from test_certificates import Files, admits, check_config, conclavectl, trusts, with_tls
 
-from lib import Cluster, Target, expect, until
+from tests.lib import Cluster, Target, expect, until
+from tests.parity.chains import Case
+from tests.parity.test_certificates import Files, admits, check_config, conclavectl, trusts, with_tls
 
 
 def mangle(rng, text):

@@ -2,11 +2,10 @@
 
 import shutil
 
-from commands import ctl, must
-from test_proxy_refusal import Proxy
-
-from lib import Cluster, expect, until
-from lib.client import ROOT
+from tests.lib import Cluster, expect, until
+from tests.lib.client import ROOT
+from tests.parity.commands import ctl, must
+from tests.parity.test_proxy_refusal import Proxy
 
 
 def test_ordered_reads_continue_in_a_recreated_cluster():

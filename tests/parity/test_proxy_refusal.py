@@ -8,11 +8,10 @@ import subprocess
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-import chains
-from commands import command_line, ctl, must, refused
-
-from lib import Cluster, error_of, expect, pb, throughout, until
-from lib.cluster import Member
+from tests.lib import Cluster, error_of, expect, pb, throughout, until
+from tests.lib.cluster import Member
+from tests.parity import chains
+from tests.parity.commands import command_line, ctl, must, refused
 
 
 class Proxy(Member):

@@ -10,10 +10,10 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import Cluster, Failure, RpcError, error_of, expect, options, pb
-
 import grpc
-from protobuf_wire import fields_of, msg
+
+from tests.lib import Cluster, Failure, RpcError, error_of, expect, options, pb
+from tests.lib.wire.protobuf import fields_of, msg
 
 KEYS = 150
 REQUESTS = 120  # per seed

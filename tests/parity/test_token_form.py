@@ -2,9 +2,9 @@
 
 import os
 
-from lib import Cluster, Skip, Target, expect, options, released_build, until
-from protobuf_wire import msg
-from tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
+from tests.lib import Cluster, Skip, Target, expect, options, released_build, until
+from tests.lib.wire.protobuf import msg
+from tests.parity.tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
 
 
 def restart_without(cluster, absent):

@@ -10,8 +10,8 @@ import random
 import threading
 import time
 
-from lib import Cluster, Failure, Skip
-from tokens import MARGIN_S, Lapsed, flags, log_in, log_out, paced, show, verdict
+from tests.lib import Cluster, Failure, Skip
+from tests.parity.tokens import MARGIN_S, Lapsed, flags, log_in, log_out, paced, show, verdict
 
 SEEDS = os.environ.get("TOKEN_SEEDS", "1").split(",")
 FAULTS = int(os.environ.get("TOKEN_FAULTS", "3"))

@@ -7,9 +7,9 @@ import os
 import pathlib
 import time
 
-from lib import Cluster, Skip, Target, expect, pb, released_build, throughout, until
-from protobuf_wire import fields_of, msg
-from tokens import MARGIN_S, expect_valid, flags, log_in, log_out, paced, show, verdict
+from tests.lib import Cluster, Skip, Target, expect, pb, released_build, throughout, until
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.parity.tokens import MARGIN_S, expect_valid, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 4
 

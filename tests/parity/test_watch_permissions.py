@@ -3,9 +3,9 @@
 import os
 import signal
 
-from lib import Cluster, Skip, expect, pb
-from protobuf_wire import msg
-from tokens import add_reader, flags
+from tests.lib import Cluster, Skip, expect, pb
+from tests.lib.wire.protobuf import msg
+from tests.parity.tokens import add_reader, flags
 
 DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
 LOSSES = {

@@ -12,8 +12,8 @@ import subprocess
 import threading
 import time
 
-from lib import Cluster, Target, error_of, expect, options, pb, released_build, throughout, until
-from protobuf_wire import msg
+from tests.lib import Cluster, Target, error_of, expect, options, pb, released_build, throughout, until
+from tests.lib.wire.protobuf import msg
 
 STATE, READY, FROZEN, EXPORTED, RECEIPT, FINAL, OBSTACLE = range(0x46520000, 0x46520007)
 GET, ACTIVATE, DEACTIVATE = range(3)

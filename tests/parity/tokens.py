@@ -7,9 +7,9 @@ import tempfile
 import threading
 import time
 
-from lib import Failure, expect, options, until
-from lib.client import ROOT
-from protobuf_wire import msg
+from tests.lib import Failure, expect, options, until
+from tests.lib.client import ROOT
+from tests.lib.wire.protobuf import msg
 
 PASSIVE = {"X-Conclave-Passive": "1"}
 MARGIN_S = 1  # A token may outlast its TTL by this much.

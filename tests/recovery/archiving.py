@@ -8,8 +8,8 @@ import shutil
 import signal
 import subprocess
 
-from lib import Cluster, Skip, expect, pb, until
-from reverting import ALL, CTL
+from tests.lib import Cluster, Skip, expect, pb, until
+from tests.recovery.reverting import ALL, CTL
 
 ARCHIVE = os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "libexec/conclave/conclave-archive")
 PERIOD_S = 0.2

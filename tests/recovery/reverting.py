@@ -7,9 +7,8 @@ import os
 import pty
 import subprocess
 
-from lib import Target, expect, pb
-
-from harness import CHANNEL_OPTIONS, grpc  # lib has put its folder on the path
+from tests.lib import Target, expect, pb
+from tests.lib.harness import CHANNEL_OPTIONS, grpc
 
 CTL = os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "bin/conclavectl")
 ALL = {"key": b"\0", "range_end": b"\0"}

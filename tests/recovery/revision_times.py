@@ -5,8 +5,8 @@ import os
 import sysconfig
 import time
 
-from lib import Failure, Skip
-from protobuf_wire import fields_of, msg
+from tests.lib import Failure, Skip
+from tests.lib.wire.protobuf import fields_of, msg
 
 TIMES = "/conclavepb.History/Times"
 FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"

@@ -4,8 +4,8 @@ import os
 import pathlib
 import subprocess
 
-from lib import Failure, expect
-from lib.bucket import ACCESS_KEY_ID, SECRET_ACCESS_KEY
+from tests.lib import Failure, expect
+from tests.lib.bucket import ACCESS_KEY_ID, SECRET_ACCESS_KEY
 
 
 def program():

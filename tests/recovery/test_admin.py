@@ -10,8 +10,8 @@ import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from lib import Cluster, expect, until
-from lib.bucket import SECRET_ACCESS_KEY, Bucket
+from tests.lib import Cluster, expect, until
+from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 # Stands in for systemctl. Only the unit conclave-archive is ever asked for.

@@ -12,11 +12,11 @@ import subprocess
 import tempfile
 import time
 
-from archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
-from lib import Cluster, Skip, expect, options, throughout, until
-from lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
-from protobuf_wire import msg
-from reverting import CTL, Ctl, compact, delete, delete_op, fill, numbered, put_op, txn
+from tests.lib import Cluster, Skip, expect, options, throughout, until
+from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
+from tests.lib.wire.protobuf import msg
+from tests.recovery.archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
+from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, numbered, put_op, txn
 
 FAST = ["--heartbeat-interval=20", "--election-timeout=400"]
 

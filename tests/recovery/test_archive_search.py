@@ -13,12 +13,12 @@ import signal
 import threading
 import time
 
-from archiving import PERIOD_S, Site, granted_ttl, hash_at, records, restored
-from lib import Cluster, RpcError, expect, options, pb, until
-from lib.bucket import Bucket
-from protobuf_wire import msg
-from reverting import ALL, compact, delete_op, put_op, txn
-from test_archive import FAST, at, now_ms
+from tests.lib import Cluster, RpcError, expect, options, pb, until
+from tests.lib.bucket import Bucket
+from tests.lib.wire.protobuf import msg
+from tests.recovery.archiving import PERIOD_S, Site, granted_ttl, hash_at, records, restored
+from tests.recovery.reverting import ALL, compact, delete_op, put_op, txn
+from tests.recovery.test_archive import FAST, at, now_ms
 
 FAULTS = ("archiver", "leader", "bucket", "pause", "overtaken", "requests", "slow")
 KEYS = [b"%c%d" % (letter, i) for letter in b"abcd" for i in range(8)]

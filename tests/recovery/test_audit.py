@@ -7,9 +7,8 @@ import random
 import subprocess
 import tempfile
 
-from lib import Cluster, Failure, RpcError, error_of, expect, pb, until
-
-from audit_lines import FLAGS, path_of, read, request, wait_line
+from tests.cluster.shared.audit_lines import FLAGS, path_of, read, request, wait_line
+from tests.lib import Cluster, Failure, RpcError, error_of, expect, pb, until
 
 PIECES = [b"/", b"a", b"b", b"\\", b"\\x41", b"A", b"\xff", b"\x01", b"\0", b'"', "é".encode()]
 LONG = b"/" + b"l" * 1030  # The log cuts it.

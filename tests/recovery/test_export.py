@@ -7,9 +7,8 @@ import random
 import shutil
 import subprocess
 
-from lib import Cluster, expect, pb
-
-from protobuf_wire import msg
+from tests.lib import Cluster, expect, pb
+from tests.lib.wire.protobuf import msg
 
 PIECES = [b"a", b"/", b" ", b'"', b"\\", b"\\u0041", b"\r\n", b"\n", b"\t", b"}", b"]", b",", "é世😀".encode(), "\ufeff".encode(),
           "\u2028".encode(), "\u00a0".encode()]

@@ -14,8 +14,8 @@ import subprocess
 import tarfile
 import tempfile
 
-from lib import Cluster, Skip, expect
-from store_tool import Tool
+from tests.lib import Cluster, Skip, expect
+from tests.recovery.store_tool import Tool
 
 DATA = random.Random(2).randbytes(300_000) + bytes(2_000_000)
 

@@ -11,14 +11,14 @@ import subprocess
 import time
 import types
 
-from archiving import Site, new_key, way_to
-from lib import Cluster, Target, error_of, expect, options, pb, until
-from reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target, txn)
-from revision_times import YEAR_S, ask, set_clock
-
-from harness import grpc  # lib has put these on the path
-from ports import free_port
-from protobuf_wire import msg
+from tests.lib import Cluster, Target, error_of, expect, options, pb, until
+from tests.lib.harness import grpc
+from tests.lib.ports import free_port
+from tests.lib.wire.protobuf import msg
+from tests.recovery.archiving import Site, new_key, way_to
+from tests.recovery.reverting import (ALL, Ctl, Relay, compact, contents, delete, delete_op, fill, numbered, put_op, target,
+                                      txn)
+from tests.recovery.revision_times import YEAR_S, ask, set_clock
 
 SERVERS = ("conclave", "etcd")
 QUICK = ["--heartbeat-interval", "10", "--election-timeout", "100"]

@@ -13,8 +13,8 @@ import random
 import threading
 import time
 
-from lib import Cluster, RpcError, expect, options, pb, until
-from reverting import Ctl, compact, contents, delete_op, fill, put_op, txn
+from tests.lib import Cluster, RpcError, expect, options, pb, until
+from tests.recovery.reverting import Ctl, compact, contents, delete_op, fill, put_op, txn
 
 FAULTS = ("interruption", "leader", "compaction", "none")
 KEYS, TXN_OPS = 500, 8  # Small transactions give a fault time to strike.

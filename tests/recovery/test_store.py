@@ -14,10 +14,10 @@ import sysconfig
 import tempfile
 import time
 
-from lib import Skip, expect, options, until
-from lib.bucket import SECRET_ACCESS_KEY, Bucket
-from lib.seaweedfs import S3, fill, seaweedfs, throttle
-from store_tool import Tool
+from tests.lib import Skip, expect, options, until
+from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket
+from tests.lib.seaweedfs import S3, fill, seaweedfs, throttle
+from tests.recovery.store_tool import Tool
 
 PART = 8 << 20
 LARGE = random.Random(1).randbytes(2 * PART + 1)

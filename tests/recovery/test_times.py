@@ -11,9 +11,9 @@ import struct
 import threading
 import time
 
-from lib import Cluster, Failure, RpcError, Target, error_of, expect, options, pb, released_build, until
-from protobuf_wire import msg
-from revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
+from tests.lib import Cluster, Failure, RpcError, Target, error_of, expect, options, pb, released_build, until
+from tests.lib.wire.protobuf import msg
+from tests.recovery.revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
 
 QUIET_S = 1.1  # A write after such a pause begins a new mark.
 

@@ -17,9 +17,9 @@ import struct
 import sys
 import time
 
-import wire
-from protobuf_wire import fields_of, msg
-from wire import Http2, b64, frame, framed, grpc_frames, h2_preface, http_request
+from tests.lib import wire
+from tests.lib.wire import Http2, b64, frame, framed, grpc_frames, h2_preface, http_request
+from tests.lib.wire.protobuf import fields_of, msg
 
 PASSWORD = "sesame"
 BULK_KEYS, BULK_VALUE_BYTES = 240, 100000  # below bulk/

@@ -10,14 +10,12 @@ import ssl
 import struct
 from typing import Callable, NamedTuple
 
-import wire  # noqa: I001 (it extends the path, so it comes first)
-
-import careless
-from careless import create_watch
-from grpc_requests import ROWS as MALFORMED_CALLS
-from harness import Failure, until
-from protobuf_wire import fields_of, msg
-from wire import Http2, WebSocket, b64, frame, framed, http_call, http_exchange, http_request
+from tests.cluster.shared.odd_requests import ROWS as MALFORMED_CALLS
+from tests.lib import Failure, expect, until, wire
+from tests.lib.wire import Http2, WebSocket, b64, frame, framed, http_call, http_exchange, http_request
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.server import careless
+from tests.server.careless import create_watch
 
 OK, INVALID_ARGUMENT, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE = 0, 3, 4, 8, 12, 13, 14
 GOOD_ORIGIN, LEASE, STREAMS_MAX = "http://good.example:8080", 77, 4
@@ -42,9 +40,8 @@ def case(*setups, v2=False, alone=False):
     return register
 
 
-def expect(what, got, *allowed):
-    if got not in allowed:
-        raise Failure(f"{what}: {got!r:.400}, expected {' or '.join(map(repr, allowed))}")
+def expect_one_of(what, got, *allowed):
+    expect(f"{what}: {got!r:.400} is among {allowed}", got in allowed)
 
 
 def expect_code(what, stream, code, text=""):
@@ -305,7 +302,7 @@ def websocket_errors(node, e):
         s.send(b'{"key":"?"}')
         expect("invalid base64", s.message().get("code"), INVALID_ARGUMENT)
     with WebSocket(e, "/v3/watch", {"Sec-WebSocket-Version": 7}) as s:
-        expect("an unknown version", s.status, 400, 426)
+        expect_one_of("an unknown version", s.status, 400, 426)
 
 
 @case(v2=True)
@@ -363,7 +360,7 @@ def late_headers_count_or_are_refused(node, e):
     many = {f"x-note-{i}": "1" for i in range(150)}
     with Http2(e) as c:
         stream = c.call(wire.RANGE, get(e), {**many, "grpc-timeout": "1x"})
-        expect("a malformed timeout after 150 fields", stream.status, 400, 431)
+        expect_one_of("a malformed timeout after 150 fields", stream.status, 400, 431)
     if e.writes and e.serves_v2:
         status, _, text = http_call(e, "PUT", f"/v2/keys/late-{e.mode}", b"value=green", many)
         if status != 431:
@@ -448,7 +445,7 @@ def max_concurrent_streams(node, e):
         with Http2(e) as other:
             still_serves(other, e)
         stream = c.call(wire.RANGE, get(e))
-        expect("one stream too many", stream.reset or (c.goaway and c.goaway[0]), wire.REFUSED_STREAM, wire.PROTOCOL_ERROR)
+        expect_one_of("one stream too many", stream.reset or (c.goaway and c.goaway[0]), wire.REFUSED_STREAM, wire.PROTOCOL_ERROR)
 
 
 # ---- TLS ----

@@ -6,12 +6,11 @@ import http.client
 import os
 import shlex
 
-from wire import NAMESPACE, PUT, RANGE, TXN, Endpoint, Http2, http_call  # noqa: I001 (it extends the path, so it comes first)
-
-import crashes
-from harness import DAEMONS, Cluster, Failure, Member, until
-from protobuf_wire import msg
-from tls import EXTENSIONS, Certs
+from tests.lib import Failure, crashes, until
+from tests.lib.certificates import EXTENSIONS, Certs
+from tests.lib.harness import DAEMONS, Cluster, Member
+from tests.lib.wire import NAMESPACE, PUT, RANGE, TXN, Endpoint, Http2, http_call
+from tests.lib.wire.protobuf import msg
 
 PROXY_MODES = ("proxy", "readonly", "grpc-proxy", "namespace")
 ALL_DAEMONS = (*DAEMONS, "proxyd")

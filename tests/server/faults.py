@@ -4,11 +4,10 @@ import contextlib
 import os
 import shutil
 
-import wire  # noqa: I001 (it extends the path, so it comes first)
-
-from harness import DAEMONS
-from network import ip
-from protobuf_wire import fields_of, msg
+from tests.lib import wire
+from tests.lib.harness import DAEMONS
+from tests.lib.network import ip
+from tests.lib.wire.protobuf import fields_of, msg
 
 
 @contextlib.contextmanager

@@ -13,15 +13,14 @@ import threading
 import time
 import traceback
 
-import wire  # noqa: I001 (it extends the path, so it comes first)
-
-import checker
 import grpc
-from careless import PASSWORD
-from harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, pb
-from protobuf_wire import fields_of, msg
-from watch_checker import ALL_WATCHES, Created, Events, Progress
-from watch_stream import Response, create_request, progress_request
+
+from tests.lib import checker, wire
+from tests.lib.harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, pb
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.lib.wire.watch_stream import Response, create_request, progress_request
+from tests.server.careless import PASSWORD
+from tests.server.watch_checker import ALL_WATCHES, Created, Events, Progress
 
 REGISTERS = [f"w/registers/{i}" for i in range(4)]
 QUIET = ["w/quiet/a", "w/quiet/b"]

@@ -11,14 +11,10 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-import wire  # noqa: I001 (it extends the path, so it comes first)
-
-import harness
-import cases
-import outcomes
-from deployment import PROXY_MODES, Deployment
-from harness import Failure
-from protobuf_wire import msg
+from tests.lib import Failure, harness, outcomes, wire
+from tests.lib.wire.protobuf import msg
+from tests.server import cases
+from tests.server.deployment import PROXY_MODES, Deployment
 
 COMMON = {"enable-v2": "true", "host-whitelist": "localhost,127.0.0.1", "cors": cases.GOOD_ORIGIN, "unsafe-no-fsync": "true",
           "read-stall-timeout": "10m"}

@@ -21,20 +21,14 @@ import threading
 import time
 import traceback
 
-import wire  # noqa: I001 (it extends the path, so it comes first)
-
-import harness
-import careless
-import checker
-import orderly
-import watch_checker
-from deployment import PROXY_MODES, Deployment
-from faults import FAULTS
-from harness import Failure, until
-from network import Network
-from orderly import CallFailed, now
-from protobuf_wire import fields_of, msg
-from watch_stream import Response, create_request
+from tests.lib import Failure, checker, harness, until, wire
+from tests.lib.network import Network
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.lib.wire.watch_stream import Response, create_request
+from tests.server import careless, orderly, watch_checker
+from tests.server.deployment import PROXY_MODES, Deployment
+from tests.server.faults import FAULTS
+from tests.server.orderly import CallFailed, now
 
 ROUND_S_MAX = 120
 MEMORY_MB_MAX = 2 * 128 + 128  # twice response-budget-bytes (docs/limits.md), and the rest of a daemon

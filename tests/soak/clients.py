@@ -10,11 +10,13 @@ import time
 import traceback
 
 import grpc
-import usage
 from etcd3.etcdrpc import kv_pb2
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
-from harness import WITHOUT_RETRIES, Failure, until
+
+from tests.lib import Failure, until
+from tests.lib.harness import WITHOUT_RETRIES
+from tests.soak import usage
 
 WRITERS, WATCHERS = 4, 2
 COMPACTION_S = 3

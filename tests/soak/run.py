@@ -12,20 +12,18 @@ import os
 import random
 import re
 import statistics
-import sys
 import tempfile
 import time
 import urllib.request
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
-os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
 
-import harness  # noqa: E402 (it configures gRPC, so it comes first)
-import grpc  # noqa: E402
-import usage  # noqa: E402
-from clients import WRITERS, Clients  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
-from harness import Failure  # noqa: E402
+from tests.lib import Failure, harness, until
+from tests.soak import usage
+from tests.soak.clients import WRITERS, Clients
+
+os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")
 
 TURNOVERS = 200
 LONG_MINUTES = 10
@@ -100,7 +98,7 @@ class Soak:
         revision = clients.finish()
         hashes = set()
         for member in self.members:
-            harness.until(f"{member.name} catches up", lambda member=member: member.contents()[1] >= revision)
+            until(f"{member.name} catches up", lambda member=member: member.contents()[1] >= revision)
             with member.client() as client:
                 hashes.add(client.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=30).hash)
                 alarms = client.maintenance.Alarm(pb.AlarmRequest(), timeout=10).alarms

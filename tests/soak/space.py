@@ -15,16 +15,14 @@ import sys
 import time
 import traceback
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../cluster"))
-os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")  # Writes to a tmpfs are not counted.
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
 
-import harness  # noqa: E402 (it configures gRPC, so it comes first)
-import grpc  # noqa: E402
-import outcomes  # noqa: E402
-import usage  # noqa: E402
-from etcd3.etcdrpc import rpc_pb2 as pb  # noqa: E402
-from harness import Failure, until  # noqa: E402
-from usage import MB, RECLAIM_S, allowed_mb  # noqa: E402
+from tests.lib import Failure, Skip, harness, outcomes, released_build, until
+from tests.soak import usage
+from tests.soak.usage import MB, RECLAIM_S, allowed_mb
+
+os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")  # Writes to a tmpfs are not counted.
 
 BLOATING_RELEASE = "6b6ebc0"
 
@@ -190,7 +188,7 @@ def v2(target):
 
 def after_upgrade(target):
     """No compaction or write follows the upgrade."""
-    with running(harness.Target("conclave", outcomes.released_build(BLOATING_RELEASE))) as store:
+    with running(harness.Target("conclave", released_build(BLOATING_RELEASE))) as store:
         member = store.member
         store.rewrite(200, 100_000, 20, lambda i: store.send(store.prepare(b"cold%d" % i, 10, 6000)), check=False)
         until("the old release has removed the history", lambda: usage.in_use_mb(store.client) < 30)
@@ -219,7 +217,7 @@ def main():
             report = tests[name](target)
             print(f"ok   {name} ({time.monotonic() - start:.1f} s): {report}", flush=True)
             results.append(True)
-        except outcomes.Skip as e:
+        except Skip as e:
             results.append(outcomes.skip(name, e))
         except Exception as e:
             print(f"FAIL {name}: {e if isinstance(e, Failure) else traceback.format_exc()}", flush=True)

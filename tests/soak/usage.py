@@ -3,7 +3,8 @@
 import os
 
 from etcd3.etcdrpc import rpc_pb2 as pb
-from protobuf_wire import fields_of
+
+from tests.lib.wire.protobuf import fields_of
 
 MB = 1_000_000
 SLACK_MB = 128

@@ -3,6 +3,7 @@
 
 usage: run.py <path of conclave> [test name ...]
 The last line is "N passed, N failed"."""
+
 import os
 import re
 import shutil
@@ -14,24 +15,13 @@ import tempfile
 import time
 import traceback
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
+from tests.lib import Failure, crashes, expect, outcomes
+from tests.lib.ports import free_port
 
-import crashes  # noqa: E402
-import outcomes  # noqa: E402
-from ports import free_port  # noqa: E402
+HERE = os.path.dirname(os.path.abspath(__file__))
 
 NAMES = ("raftd", "stored", "gatewayd")
 TIMEOUT = 60
-
-
-class Failure(Exception):
-    pass
-
-
-def check(condition, text):
-    if not condition:
-        raise Failure(text)
 
 
 class Member:
@@ -133,7 +123,7 @@ class Member:
             found = [line for line in found if not re.search(r"with status 3\b|by signal 9 ", line)]
         for member in [self, *self.others]:
             found += [line for process in member.started for line in crashes.of_supervisor(process)]
-        check(not found, f"unplanned crash or sanitizer report: {found}")
+        expect(f"unplanned crash or sanitizer report: {found}", not found)
 
     def cleanup(self):
         for other in self.others:
@@ -160,23 +150,23 @@ def alive(pid):
 
 
 def position(events, text):
-    check(text in events, f"no event {text!r} in {events}")
+    expect(f"no event {text!r} in {events}", text in events)
     return events.index(text)
 
 
 def test_stop_order(m):
     m.start()
-    check(m.end(signal.SIGTERM) == -signal.SIGTERM, "ends by the signal it got")
+    expect("ends by the signal it got", m.end(signal.SIGTERM) == -signal.SIGTERM)
     e = m.events()
     order = [position(e, t) for t in
              ("raftd HANDOVER", "gatewayd0 STOP", "stored STOP", "raftd STOP")]
-    check(order == sorted(order), f"order was {e}")
-    check(os.listdir(m.run) == [], "the run directory is removed")
+    expect(f"order was {e}", order == sorted(order))
+    expect("the run directory is removed", os.listdir(m.run) == [])
 
 
 def test_interrupt(m):
     m.start()
-    check(m.end(signal.SIGINT) == -signal.SIGINT, "ends by the signal it got")
+    expect("ends by the signal it got", m.end(signal.SIGINT) == -signal.SIGINT)
 
 
 def test_conf_of_each_daemon(m):
@@ -187,21 +177,21 @@ def test_conf_of_each_daemon(m):
         with open(f"{m.fake}/{n}.conf") as f:
             conf[n] = dict(line.split("=", 1) for line in f.read().splitlines())
     for n, c in conf.items():
-        check(c["name"] == "m1", f"{n}: name")
-        check(c["run-dir"].startswith(m.run), f"{n}: run-dir")
-        check(c["log-level"] == ("debug" if n == "raftd" else "warn"), f"{n}: log level")
-        check(c["data-dir"] == m.data, f"{n}: data-dir")
-        check(c["gateway-count"] == "2", f"{n}: gateway-count")
-    check(conf["raftd"]["heartbeat-interval"] == "50", "heartbeat")
-    check(conf["raftd"]["initial-cluster"] == "m1=http://localhost:2380", "initial-cluster")
-    check(conf["gatewayd1"]["gateway-index"] == "1", "index")
-    check("initial-cluster" not in conf["gatewayd0"], "only its part")
+        expect(f"{n}: name", c["name"] == "m1")
+        expect(f"{n}: run-dir", c["run-dir"].startswith(m.run))
+        expect(f"{n}: log level", c["log-level"] == ("debug" if n == "raftd" else "warn"))
+        expect(f"{n}: data-dir", c["data-dir"] == m.data)
+        expect(f"{n}: gateway-count", c["gateway-count"] == "2")
+    expect("heartbeat", conf["raftd"]["heartbeat-interval"] == "50")
+    expect("initial-cluster", conf["raftd"]["initial-cluster"] == "m1=http://localhost:2380")
+    expect("index", conf["gatewayd1"]["gateway-index"] == "1")
+    expect("only its part", "initial-cluster" not in conf["gatewayd0"])
     generations = [c["generation"] for c in conf.values()]
-    check(len(set(generations)) == 4, "generations are distinct")
+    expect("generations are distinct", len(set(generations)) == 4)
     e = m.events()
-    check(f"gatewayd0 listens http://127.0.0.1:{m.port}" in e, "gatewayd got the socket")
-    check(f"raftd listens {m.peer_url}" in e, "raftd got its own")
-    check(not any(x.startswith("stored listens") for x in e), "stored got none")
+    expect("gatewayd got the socket", f"gatewayd0 listens http://127.0.0.1:{m.port}" in e)
+    expect("raftd got its own", f"raftd listens {m.peer_url}" in e)
+    expect("stored got none", not any(x.startswith("stored listens") for x in e))
 
 
 def test_listeners_are_marked(m):
@@ -209,8 +199,9 @@ def test_listeners_are_marked(m):
     both = f"http://127.0.0.1:{m.port}"
     m.start(f"--listen-client-http-urls=http://127.0.0.1:{http}",
             f"--listen-metrics-urls=http://127.0.0.1:{metrics}")
-    check(f"gatewayd0 listens grpc+{both} http+http://127.0.0.1:{http} "
-          f"metrics+http://127.0.0.1:{metrics}" in m.events(), "each listener says what it is for")
+    expect("each listener says what it is for",
+           f"gatewayd0 listens grpc+{both} http+http://127.0.0.1:{http} "
+          f"metrics+http://127.0.0.1:{metrics}" in m.events())
     m.end(signal.SIGTERM)
     m.start(f"--listen-client-http-urls={both}")
     m.wait_event(f"^gatewayd0 listens {re.escape(both)}$")  # what is for both has no mark
@@ -224,9 +215,9 @@ def test_auto_tls(m):
             conf = dict(line.split("=", 1) for line in f.read().splitlines())
         for what, mode in (("cert", 0o644), ("key", 0o600)):
             path = f"{m.data}/fixtures/{side}/{what}.pem"
-            check(conf[f"{prefix}{what}-file"] == path, f"{name}: {what}")
-            check(os.stat(path).st_mode & 0o777 == mode, f"{path}: mode")
-    check("serving client requests on 127.0.0.1" in m.log(), "nothing insecure is told")
+            expect(f"{name}: {what}", conf[f"{prefix}{what}-file"] == path)
+            expect(f"{path}: mode", os.stat(path).st_mode & 0o777 == mode)
+    expect("nothing insecure is told", "serving client requests on 127.0.0.1" in m.log())
 
 
 def test_tls_that_cannot_be(m):
@@ -253,12 +244,12 @@ def test_tls_that_cannot_be(m):
               "--peer-client-key-file=/none"], "TLS for peers: open /none:")):
         before = m.log() if os.path.exists(m.log_path) else ""
         m.start(*flags, ready=False)
-        check(m.end() == 1, f"{flags}: status 1")
-        check(text in m.log()[len(before):], f"{flags} is told as {m.log()[len(before):]}")
-    check(m.events() == [], "no daemon was started")
+        expect(f"{flags}: status 1", m.end() == 1)
+        expect(lambda: f"{flags} is told as {m.log()[len(before):]}", text in m.log()[len(before):])
+    expect("no daemon was started", m.events() == [])
     m.start("--cert-file=/none", "--key-file=/none")  # not used by http:// URLs
-    check("Ignored key/cert files." in m.log(), "etcd's warning")
-    check("peer key/cert" not in m.log(), "no peer files are set")
+    expect("etcd's warning", "Ignored key/cert files." in m.log())
+    expect("no peer files are set", "peer key/cert" not in m.log())
 
 
 def test_auth_token_that_cannot_be(m):
@@ -267,9 +258,9 @@ def test_auth_token_that_cannot_be(m):
                         ("jwt,priv-key=nofile,sign-method=RS256", "cannot read the JWT key file that priv-key names"),
                         ("jwt,pub-key=nofile,sign-method=RS256", "cannot read the JWT key nofile")):
         m.start("--auth-token=" + value, ready=False)
-        check(m.end() == 1, "status 1")
-        check(text in m.log(), "it says why")
-    check(m.events() == [], "no daemon was started")
+        expect("status 1", m.end() == 1)
+        expect("it says why", text in m.log())
+    expect("no daemon was started", m.events() == [])
 
 
 def test_killed_child_restarts(m):
@@ -279,10 +270,10 @@ def test_killed_child_restarts(m):
         os.kill(before[-1][0], signal.SIGKILL)
         m.wait_event(f"^{name} start", len(before) + 1)
         after = m.starts(name)
-        check(after[-1][1] > before[-1][1], "the generation grows")
-        check(not alive(before[-1][0]), "no twin")
-    check(m.log().count("signal 9 (Killed); starting it again\n") == 3,
-          "each is told in one line, and the first restart is immediate")
+        expect("the generation grows", after[-1][1] > before[-1][1])
+        expect("no twin", not alive(before[-1][0]))
+    expect("each is told in one line, and the first restart is immediate",
+           m.log().count("signal 9 (Killed); starting it again\n") == 3)
 
 
 def test_socket_outlives_gatewayd(m):
@@ -301,7 +292,7 @@ def test_backoff_grows_to_a_ceiling(m):
     delays = [int(x) for x in re.findall(r"stored: starting again in (\d+) ms", m.log())]
     for i, d in enumerate(delays):
         base = min(5000, 100 << i)
-        check(base * 0.8 <= d <= base * 1.2, f"delay {i} is {d}, expected about {base}")
+        expect(f"delay {i} is {d}, expected about {base}", base * 0.8 <= d <= base * 1.2)
     m.mode("stored", "")
     m.wait_log("ready to serve client requests")
 
@@ -316,10 +307,10 @@ def test_repeated_deaths_are_told_once(m):
     os.kill(m.starts("stored")[0][0], signal.SIGKILL)
     m.wait_event("^stored start", 7)
     told = [x for x in m.log().splitlines() if "stored" in x]
-    check(len(told) == 6, f"up, dead, up, dead, up, and then once what the matter is: {told}")
-    check(re.search(r"ended 3 times in \d+ s\. The last time it ended with status 1: the disk is sick\. It is", told[-1]),
-          f"all is in one line: {told[-1]}")
-    check(level() == "panic", "a life of which nothing new is expected logs nothing")
+    expect(f"up, dead, up, dead, up, and then once what the matter is: {told}", len(told) == 6)
+    expect(f"all is in one line: {told[-1]}",
+           re.search(r"ended 3 times in \d+ s\. The last time it ended with status 1: the disk is sick\. It is", told[-1]))
+    expect("a life of which nothing new is expected logs nothing", level() == "panic")
     m.mode("stored", "")
     m.wait_log("stored stays up again, after it had ended")
     m.wait_event("^stored level info")
@@ -333,15 +324,15 @@ def test_who_lives_is_heard(m):
     m.wait_log("stored does not stay up")
     m.mode("stored", "unready")
     m.wait_event("^stored level info")
-    check("stays up again" not in m.log(), "it is not up")
+    expect("it is not up", "stays up again" not in m.log())
 
 
 def test_fatal_before_ready_ends(m):
     m.mode("raftd", "fatal")
     m.start(ready=False)
-    check(m.end() == 1, "status 1")
-    check("raftd: the cluster id is another one" in m.log(), "the text is told")
-    check(len(m.starts("raftd")) == 1, "no restart")
+    expect("status 1", m.end() == 1)
+    expect("the text is told", "raftd: the cluster id is another one" in m.log())
+    expect("no restart", len(m.starts("raftd")) == 1)
 
 
 def test_fatal_after_ready_restarts(m):
@@ -356,21 +347,21 @@ def test_fatal_after_ready_restarts(m):
 def test_removed_ends_well(m):
     m.mode("raftd", "removed")
     m.start(ready=False)
-    check(m.end() == 0, "status 0")
+    expect("status 0", m.end() == 0)
 
 
 def test_last_words_survive_a_reset(m):
     m.mode("raftd", "hasty")
     m.start(ready=False)
-    check(m.end() == 0, "status 0")
-    check(len(m.starts("raftd")) == 1, "no restart")
+    expect("status 0", m.end() == 0)
+    expect("no restart", len(m.starts("raftd")) == 1)
 
 
 def test_member_without_a_vote_ends(m):
     m.mode("raftd", "voteless")
     m.start(ready=False)
-    check(m.end() == 1, "status 1")
-    check(len(m.starts("raftd")) == 1, "no restart")
+    expect("status 1", m.end() == 1)
+    expect("no restart", len(m.starts("raftd")) == 1)
 
 
 def test_last_words_decide_nothing(m):
@@ -383,8 +374,8 @@ def test_nonsense_is_survived(m):
     m.mode("stored", "nonsense")
     m.start()
     m.wait_event("^stored said nonsense")
-    check(m.log().count("unknown control message") <= 12, "nonsense is not logged without end")
-    check(m.end(signal.SIGTERM) == -signal.SIGTERM, "still stops in order")
+    expect("nonsense is not logged without end", m.log().count("unknown control message") <= 12)
+    expect("still stops in order", m.end(signal.SIGTERM) == -signal.SIGTERM)
 
 
 def test_closed_channel(m):
@@ -394,7 +385,7 @@ def test_closed_channel(m):
     m.wait_event("^gatewayd0 start", 2)
     m.mode("gatewayd0", "")
     m.wait_event("^gatewayd0 start", 3)
-    check("closed its control channel" in m.log(), "it is told")
+    expect("it is told", "closed its control channel" in m.log())
 
 
 def test_mute_child_is_killed(m):
@@ -410,7 +401,7 @@ def test_busy_child_is_spared_until_it_responds(m):
     m.mode("gatewayd0", "mute")
     m.start("--child-watchdog-timeout=1s")
     m.wait_event("^gatewayd0 start", 3)
-    check(len(m.starts("stored")) == 1, "stored has outlasted two timeouts")
+    expect("stored has outlasted two timeouts", len(m.starts("stored")) == 1)
     m.mode("gatewayd0", "")
     m.mode("stored", "mute")
     m.wait_event("^stored start", 2)
@@ -421,23 +412,23 @@ def test_stopped_child_has_no_twin(m):
     pid = m.starts("raftd")[0][0]
     os.kill(pid, signal.SIGSTOP)
     m.wait_event("^raftd start", 2)
-    check(not alive(pid), "the old one is dead")
+    expect("the old one is dead", not alive(pid))
 
 
 def test_stubborn_child_is_killed_at_stop(m):
     m.mode("gatewayd0", "stubborn")
     m.start()
-    check(m.end(signal.SIGTERM) == -signal.SIGTERM, "it ends")
-    check("gatewayd (pid" in m.log() and "did not exit in time; killing it" in m.log(), "it is told")
+    expect("it ends", m.end(signal.SIGTERM) == -signal.SIGTERM)
+    expect("it is told", "gatewayd (pid" in m.log() and "did not exit in time; killing it" in m.log())
     e = m.events()
-    check(position(e, "stored STOP") < position(e, "raftd STOP"), "the order stays")
+    expect("the order stays", position(e, "stored STOP") < position(e, "raftd STOP"))
 
 
 def test_handover_is_bounded(m):
     m.mode("raftd", "keep")
     m.start("--election-timeout=500")
-    check(m.end(signal.SIGTERM) == -signal.SIGTERM, "it ends")
-    check("not handed over in time" in m.log(), "it is told")
+    expect("it ends", m.end(signal.SIGTERM) == -signal.SIGTERM)
+    expect("it is told", "not handed over in time" in m.log())
 
 
 def test_second_signal_kills(m):
@@ -452,16 +443,16 @@ def test_second_signal_kills(m):
         return m.process.poll() is not None
 
     m.wait("the end", ended)
-    check(m.end() == -signal.SIGTERM, "it ends by the signal")
-    check(len(m.starts("stored")) == 1 and len(m.starts("raftd")) == 1, "nobody is restarted")
+    expect("it ends by the signal", m.end() == -signal.SIGTERM)
+    expect("nobody is restarted", len(m.starts("stored")) == 1 and len(m.starts("raftd")) == 1)
 
 
 def test_doubled_signal_is_one(m):
     m.start()
     m.process.send_signal(signal.SIGTERM)
-    check(m.end(signal.SIGTERM) == -signal.SIGTERM, "it ends by the signal")
+    expect("it ends by the signal", m.end(signal.SIGTERM) == -signal.SIGTERM)
     e = m.events()
-    check(position(e, "stored STOP") < position(e, "raftd STOP"), "in order")
+    expect("in order", position(e, "stored STOP") < position(e, "raftd STOP"))
 
 
 def test_crash_while_stopping(m):
@@ -470,8 +461,8 @@ def test_crash_while_stopping(m):
     m.process.send_signal(signal.SIGTERM)
     m.wait_event("^gatewayd0 STOP")
     os.kill(m.starts("stored")[0][0], signal.SIGKILL)
-    check(m.end() == -signal.SIGTERM, "it ends by the signal")
-    check(len(m.starts("stored")) == 1, "the one that crashed is not restarted")
+    expect("it ends by the signal", m.end() == -signal.SIGTERM)
+    expect("the one that crashed is not restarted", len(m.starts("stored")) == 1)
 
 
 def test_stop_while_starting(m):
@@ -482,8 +473,8 @@ def test_stop_while_starting(m):
     m.process.send_signal(signal.SIGTERM)
     m.wait_event("^gatewayd0 STOP")
     m.mode("stored", "")
-    check(m.end() == -signal.SIGTERM, "it ends")
-    check("ready to serve" not in m.log(), "it never was ready")
+    expect("it ends", m.end() == -signal.SIGTERM)
+    expect("it never was ready", "ready to serve" not in m.log())
 
 
 def test_killed_supervisor(m):
@@ -494,10 +485,10 @@ def test_killed_supervisor(m):
     m.start(ready=False)
     m.wait_log("ready to serve client requests", 2)
     for n, (pid, generation) in old.items():
-        check(not alive(pid), f"old {n} is gone")
-        check(m.starts(n)[-1][1] > generation + 1000, "generations of the first are not reused")
-    check(not set(stale) & set(os.listdir(m.run)), "the old run directory is removed")
-    check(m.events().count("raftd end-of-file") == 1, "children see the end of the channel")
+        expect(f"old {n} is gone", not alive(pid))
+        expect("generations of the first are not reused", m.starts(n)[-1][1] > generation + 1000)
+    expect("the old run directory is removed", not set(stale) & set(os.listdir(m.run)))
+    expect("children see the end of the channel", m.events().count("raftd end-of-file") == 1)
 
 
 def test_run_directory_of_another(m):
@@ -505,7 +496,7 @@ def test_run_directory_of_another(m):
     left = m.run + "/conclave-run-killed"
     os.mkdir(left, 0o700)
     m.start()
-    check(not os.path.exists(left), "what was left behind is removed")
+    expect("what was left behind is removed", not os.path.exists(left))
     mine = m.run + "/" + os.listdir(m.run)[0]
     with open(m.data + "/lock", "a") as f:
         f.write(f"run-dir={mine}\n")  # as older builds wrote it
@@ -514,12 +505,12 @@ def test_run_directory_of_another(m):
     other.log_path = m.where + "/log2"
     shutil.copytree(m.data, other.data)
     other.start()
-    check(os.path.isdir(mine), "the copy leaves it alone")
+    expect("the copy leaves it alone", os.path.isdir(mine))
     other.end(signal.SIGTERM)
-    check(os.path.isdir(mine), "also when it ends")
+    expect("also when it ends", os.path.isdir(mine))
     os.rmdir(mine)
     m.wait_log("has been recreated")
-    check(os.stat(mine).st_mode & 0o777 == 0o700, "and private")
+    expect("and private", os.stat(mine).st_mode & 0o777 == 0o700)
 
 
 def test_wal_of_another(m):
@@ -531,9 +522,10 @@ def test_wal_of_another(m):
     other.log_path = m.where + "/log2"
     for flags in (["--wal-dir=" + wal], []):
         other.start(*flags, ready=False)
-        check(other.end() == 1, "status 1")
-        check(f"{wal} is in use by another member" in other.log() or
-              "/member/wal is in use by another member" in other.log(), "it says why")
+        expect("status 1", other.end() == 1)
+        expect("it says why",
+               f"{wal} is in use by another member" in other.log() or
+              "/member/wal is in use by another member" in other.log())
         os.unlink(other.log_path)
         shutil.rmtree(other.data)
         os.makedirs(other.data + "/member")
@@ -551,10 +543,10 @@ def test_orphan_keeps_the_lock(m):
     m.wait_event("^gatewayd0 end-of-file")
     m.start(ready=False)
     m.wait_log("in use by another process")
-    check(len(m.starts("stored")) == 1, "no twin beside the one that clings")
+    expect("no twin beside the one that clings", len(m.starts("stored")) == 1)
     m.mode("stored", "")
     m.wait_log("ready to serve client requests", 2)
-    check(not alive(pid), "the old one is gone")
+    expect("the old one is gone", not alive(pid))
 
 
 def test_second_member_is_refused(m):
@@ -563,8 +555,8 @@ def test_second_member_is_refused(m):
     other.port = m.port
     other.log_path = m.where + "/log2"
     other.start(ready=False)
-    check(other.end() == 1, "status 1")
-    check("bind: address already in use" in other.log(), "it says why")
+    expect("status 1", other.end() == 1)
+    expect("it says why", "bind: address already in use" in other.log())
 
 
 def test_port_in_use(m):
@@ -572,9 +564,9 @@ def test_port_in_use(m):
         s.bind(("127.0.0.1", m.port))
         s.listen()
         m.start(ready=False)
-        check(m.end() == 1, "status 1")
-    check(f"listen tcp 127.0.0.1:{m.port}: bind: address already in use" in m.log(), "it says why")
-    check(m.events() == [], "nothing was started")
+        expect("status 1", m.end() == 1)
+    expect("it says why", f"listen tcp 127.0.0.1:{m.port}: bind: address already in use" in m.log())
+    expect("nothing was started", m.events() == [])
 
 
 def test_port_in_use_for_a_moment(m):
@@ -593,8 +585,8 @@ def test_peer_port_in_use(m):
         s.bind(("127.0.0.1", port))
         s.listen()
         m.start(ready=False)
-        check(m.end() == 1, "status 1")
-    check(f"listen tcp 127.0.0.1:{port}: bind: address already in use" in m.log(), "it says why")
+        expect("status 1", m.end() == 1)
+    expect("it says why", f"listen tcp 127.0.0.1:{port}: bind: address already in use" in m.log())
 
 
 def test_unix_socket(m):
@@ -604,32 +596,32 @@ def test_unix_socket(m):
     dead.bind(path)  # as one that was killed leaves it behind
     dead.close()
     m.start(f"--listen-client-urls={url}")
-    check(f"gatewayd0 listens {url}" in m.events(), "gatewayd got the socket")
+    expect("gatewayd got the socket", f"gatewayd0 listens {url}" in m.events())
     with socket.socket(socket.AF_UNIX) as s:
         s.connect(path)
     other = m.beside()
     other.log_path = m.where + "/log2"
     other.start(f"--listen-client-urls={url}", ready=False)
-    check(other.end() == 1, "status 1 for who wants the same")
-    check(f"listen unix {path}: bind: address already in use" in other.log(), "it says why")
-    check(os.path.exists(path), "the socket of the first stays")
+    expect("status 1 for who wants the same", other.end() == 1)
+    expect("it says why", f"listen unix {path}: bind: address already in use" in other.log())
+    expect("the socket of the first stays", os.path.exists(path))
     m.end(signal.SIGTERM)
-    check(not os.path.exists(path), "the socket goes with its owner")
+    expect("the socket goes with its owner", not os.path.exists(path))
     with open(path, "w"):
         pass
     m.start(f"--listen-client-urls={url}", ready=False)
-    check(m.end() == 1, "status 1")
-    check(os.path.exists(path), "nothing but a socket is removed")
+    expect("status 1", m.end() == 1)
+    expect("nothing but a socket is removed", os.path.exists(path))
     m.start(f"--listen-client-urls=unix://{m.where}/{'x' * 120}", ready=False)
-    check(m.end() == 1, "status 1 for a path that is too long")
-    check("bind: invalid argument" in m.log(), "it says why")
+    expect("status 1 for a path that is too long", m.end() == 1)
+    expect("it says why", "bind: invalid argument" in m.log())
 
 
 def test_missing_daemon(m):
     os.unlink(m.libexec + "/stored")
     m.start(ready=False)
-    check(m.end() == 1, "status 1")
-    check("libexec/stored: No such file or directory" in m.log(), "it says which")
+    expect("status 1", m.end() == 1)
+    expect("it says which", "libexec/stored: No such file or directory" in m.log())
 
 
 def test_notify(m):
@@ -643,19 +635,19 @@ def test_notify(m):
         m.wait_log("gatewayd is ready")
         got = []
 
-        def until(text):
+        def receive(text):
             while text not in got:
                 got.extend(s.recv(4096).decode().splitlines())
 
-        until("WATCHDOG=1")
-        check("READY=1" not in got, "not ready before every child is")
+        receive("WATCHDOG=1")
+        expect("not ready before every child is", "READY=1" not in got)
         m.mode("stored", "")
-        until("READY=1")
-        check(any(g.startswith("STATUS=") and "stored ready" in g for g in got), "status")
+        receive("READY=1")
+        expect("status", any(g.startswith("STATUS=") and "stored ready" in g for g in got))
         m.process.send_signal(signal.SIGTERM)
-        until("STOPPING=1")
+        receive("STOPPING=1")
     m.end()
-    check(not any(" has " in e for e in m.events()), "children get no manager variables")
+    expect("children get no manager variables", not any(" has " in e for e in m.events()))
 
 
 def test_manager_that_does_not_read(m):
@@ -676,7 +668,7 @@ def test_manager_that_does_not_read(m):
         m.wait_event("^stored start", 2)
         while s.recv(4096) != b"READY=1":
             pass
-        check(m.end(signal.SIGTERM) == -signal.SIGTERM, "it ends")
+        expect("it ends", m.end(signal.SIGTERM) == -signal.SIGTERM)
 
 
 def test_reload(m):
@@ -697,7 +689,7 @@ def test_reload(m):
         f.write("log-levle: info\n")
     m.process.send_signal(signal.SIGHUP)
     m.wait_log("reload refused")
-    check(f'{config}:1:1: unknown key "log-levle"' in m.log(), "the place is told")
+    expect("the place is told", f'{config}:1:1: unknown key "log-levle"' in m.log())
 
 
 def test_closed_terminal(m):
@@ -707,9 +699,9 @@ def test_closed_terminal(m):
     m.process.send_signal(signal.SIGHUP)
     m.wait_log("settings reloaded")
     os.close(outer)
-    check(m.end(signal.SIGHUP) == -signal.SIGHUP, "a member whose terminal was closed ends")
+    expect("a member whose terminal was closed ends", m.end(signal.SIGHUP) == -signal.SIGHUP)
     e = m.events()
-    check(position(e, "stored STOP") < position(e, "raftd STOP"), "in order")
+    expect("in order", position(e, "stored STOP") < position(e, "raftd STOP"))
 
 
 def test_both_dirs_are_refused(m):
@@ -717,11 +709,11 @@ def test_both_dirs_are_refused(m):
     os.makedirs(m.data + "/proxy")
     os.makedirs(m.data + "/stranger")
     m.start(ready=False)
-    check(m.end() == 1, "status 1")
+    expect("status 1", m.end() == 1)
     log = m.log()
-    check("invalid datadir. Both member and proxy directories exist." in log, "etcd's words")
-    check("found invalid file/dir stranger under data dir" in log, "strangers are told")
-    check("check file permission: directory" in log and "drwx" in log, "the mode is told")
+    expect("etcd's words", "invalid datadir. Both member and proxy directories exist." in log)
+    expect("strangers are told", "found invalid file/dir stranger under data dir" in log)
+    expect("the mode is told", "check file permission: directory" in log and "drwx" in log)
 
 
 def test_data_of_etcd_is_refused(m):
@@ -729,15 +721,15 @@ def test_data_of_etcd_is_refused(m):
     with open(m.data + "/member/snap/db", "w") as f:  # an empty one would be ignored
         f.write("corrupt")
     m.start(ready=False)
-    check(m.end() == 1, "status 1")
-    check("holds data of etcd" in m.log(), "it says why")
-    check("`conclave restore FILE" in m.log(), "it says what to do")
+    expect("status 1", m.end() == 1)
+    expect("it says why", "holds data of etcd" in m.log())
+    expect("it says what to do", "`conclave restore FILE" in m.log())
 
 
 def test_birth_is_checked_once(m):
     m.start("--initial-cluster=other=http://localhost:2380", ready=False)
-    check(m.end() == 1, "status 1")
-    check('couldn\'t find local name "default" in the initial cluster' in m.log(), "etcd's words")
+    expect("status 1", m.end() == 1)
+    expect("etcd's words", 'couldn\'t find local name "default" in the initial cluster' in m.log())
     os.makedirs(m.data + "/member/wal", exist_ok=True)
     open(m.data + "/member/wal/x.wal", "w").close()
     m.start("--initial-cluster=other=http://localhost:2380")
@@ -746,7 +738,7 @@ def test_birth_is_checked_once(m):
 def test_modes(m):
     m.start()
     for path in (m.data, m.data + "/member", m.run + "/" + os.listdir(m.run)[0]):
-        check(os.stat(path).st_mode & 0o777 == 0o700, f"{path} is private")
+        expect(f"{path} is private", os.stat(path).st_mode & 0o777 == 0o700)
 
 
 def main():

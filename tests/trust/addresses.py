@@ -3,8 +3,10 @@
 import json
 import shutil
 
-from cases import case
-from estate import Estate, Host, expect, free_port, insist, refuses, until
+from tests.lib import expect
+from tests.lib.ports import free_port
+from tests.trust.cases import case
+from tests.trust.estate import Estate, Host, insist, refuses, until
 
 
 def on_machine(host, machine_id):
@@ -51,8 +53,8 @@ def configure(host, address):
 def expect_refusal(host, command, *phrases):
     key = host.read("host.key")
     said = host.conclave(*command.split(), "--yes", status=1)
-    expect([phrase for phrase in phrases if phrase not in said], [], f"what {said!r} lacks")
-    expect((host.read("host.key"), (host.root / "etc/conclave/conclave.yml").exists()), (key, True), "what is left")
+    expect(f"what {said!r} lacks", [phrase for phrase in phrases if phrase not in said], [])
+    expect("what is left", (host.read("host.key"), (host.root / "etc/conclave/conclave.yml").exists()), (key, True))
     return said
 
 
@@ -81,10 +83,10 @@ def reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
         said = expect_refusal(moved, "reset", "--original-is-gone", "--this-is-a-copy")
         until("n1 has heard of it", lambda: "copy_at" in entry(n1, "n3"))
         said += until("status names it", lambda: "other hardware at" in (text := n1.conclave("status", status=None)) and text)
-        expect("`conclave reset" in said, False, f"whether {said!r} advises a reset")
+        expect(f"whether {said!r} advises a reset", "`conclave reset" in said, False)
         moved.stop()
         moved.conclave("reset", "--this-is-a-copy", "--yes")
-        expect(moved.has_authority(), False, "whether the copy has the CA key")
+        expect("whether the copy has the CA key", moved.has_authority(), False)
 
 
 @case
@@ -114,11 +116,11 @@ def one_machine_whose_mark_returns_is_not_taken_for_two():
                 insist(lambda mark=mark: app.call(n1, "refresh", machine=mark * 64))
             return "shared_at" in entry(app, "app")
 
-        expect(is_shared_after("abaca"), False, "whether interfaces that come and go count")
+        expect("whether interfaces that come and go count", is_shared_after("abaca"), False)
         for minutes, mark in ((2, "c"), (4, "a"), (6, "c")):
             n1.set_clock(60 * minutes)
-            expect(is_shared_after(mark), False, "whether a slow alternation counts")
-        expect(is_shared_after("aca"), True, "whether a quick alternation counts")
+            expect("whether a slow alternation counts", is_shared_after(mark), False)
+        expect("whether a quick alternation counts", is_shared_after("aca"), True)
 
 
 @case
@@ -128,9 +130,9 @@ def clone_of_a_member_serves_nothing_and_is_reported():
         copy = clone(e, n3)
         copy.start()
         n3.start()  # It could not listen if the copy did.
-        expect([(host.dir / "copy").exists() for host in (n3, copy)], [False, True], "the fences")
+        expect("the fences", [(host.dir / "copy").exists() for host in (n3, copy)], [False, True])
         for command in (["token", "create"], ["cert", "issue", "root"], ["leave", "--yes"], ["ca", "rotate"]):
-            expect("`conclave reset`" in copy.conclave(*command, status=1), True, f"advice of {command}")
+            expect(f"advice of {command}", "`conclave reset`" in copy.conclave(*command, status=1), True)
         until("n1 has heard of the copy", lambda: "copy_at" in entry(n1, "n3"))
         n3.conclave("token", "create")
         refuses("conflict", "not at 127.0.22.3", lambda: n3.call(n1, "leave", at="127.0.22.3"))
@@ -146,7 +148,7 @@ def proxy_that_was_cloned_before_its_record_cannot_leave():
         until("n1 has seen both", lambda: "shared_at" in entry(e.first, "app"))
         refuses("conflict", "both use the key of app", lambda: copy.ask("leave"))
         copy.stop()
-        expect("may be the original" in app.conclave("reset", "--yes", status=1), True, "whether reset refuses")
+        expect("whether reset refuses", "may be the original" in app.conclave("reset", "--yes", status=1), True)
         copy.ask("announce", standing="settled")
         insist(lambda: app.ask("leave"))
 
@@ -165,14 +167,14 @@ def five_members_move_at_once_and_two_exchange_their_addresses():
             host.drive("renumber", host.address)
             host.start()
             met = host.drive("meet", json.dumps({**plan, "n1": "127.0.22.99"} if host is hosts[4] else plan))
-            expect(met["majority"], hosts.index(host) >= 2, f"whether {host} has met a majority")
+            expect(f"whether {host} has met a majority", met["majority"], hosts.index(host) >= 2)
         until("Raft has the addresses", lambda: {m["name"]: m["peerURLs"] for m in e.raft.values()} ==
               {name: [f"https://{address}:2380"] for name, address in plan.items()})
         for host in hosts:
             until(f"{host} has them", lambda host=host: dict(line.split("=") for line in host.read("members").split()) == plan)
             until(f"{host} has finished", lambda host=host: "moving" not in entry(e.first, host.name))
             e.first.reaches(host)
-            expect((host.read("ca.pem"), host.has_authority()), (authority, True), f"the CA of {host}")
+            expect(f"the CA of {host}", (host.read("ca.pem"), host.has_authority()), (authority, True))
 
 
 @case
@@ -183,9 +185,9 @@ def member_update_neither_dismisses_a_member_nor_hides_it_from_remove():
         member["peerURLs"] = ["https://127.0.22.3:2380"]
         n3.peer_url = member["peerURLs"][0]
         until("n1 has read the list", lambda: entry(n1, "n3").get("listed_at") == "127.0.22.3")
-        expect((entry(n1, "n3")["role"], n1.authorities()), ("member", 1), "the role and the authorities")
+        expect("the role and the authorities", (entry(n1, "n3")["role"], n1.authorities()), ("member", 1))
         insist(lambda: n1.ask("remove", name="n3"))
-        expect(sorted(m["name"] for m in e.raft.values()), ["n1", "n2"], "the members")
+        expect("the members", sorted(m["name"] for m in e.raft.values()), ["n1", "n2"])
 
 
 @case
@@ -197,7 +199,7 @@ def removed_host_does_not_join_at_an_address_that_it_has_lost():
         (spare.dir / "host.json").write_text(json.dumps({**json.loads(spare.read("host.json")), "removed": True}))
         # Only loopback leads to the members here, so the choice of another address ends in advice.
         said = expect_refusal(spare, f"join --standby {token}", "spare no longer has its former address 203.0.113.1", "--address")
-        expect("is not an address of this host" in said, False, f"whether {said!r} insists on the former one")
+        expect(f"whether {said!r} insists on the former one", "is not an address of this host" in said, False)
 
 
 @case

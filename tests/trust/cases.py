@@ -7,7 +7,8 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from estate import PATIENCE_S, Estate, Failure, Host, Refused, expect, handshake, insist, refuses, until
+from tests.lib import Failure, expect
+from tests.trust.estate import PATIENCE_S, Estate, Host, Refused, handshake, insist, refuses, until
 
 CASES = []
 KEEPER_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
@@ -50,9 +51,10 @@ def bad_tokens_admit_nobody():
         refuses("denied", "has expired", lambda: x.enroll(brief["token"]))
         e.first.conclave("token", "revoke", token)
         refuses("denied", "was revoked", lambda: x.enroll(token))
-        expect([h["name"] for h in e.first.ask("overview")["hosts"]], ["n1"], "hosts")
-        expect(token.split("_")[6] in e.first.read("authority/registry.json") + (e.first.root / "log").read_text(),
-               False, "a secret is stored")
+        expect("hosts", [h["name"] for h in e.first.ask("overview")["hosts"]], ["n1"])
+        expect("a secret is stored",
+               token.split("_")[6] in e.first.read("authority/registry.json") + (e.first.root / "log").read_text(),
+               False)
         x.enroll("\ufeff" + e.token() + "\r\n")
 
 
@@ -70,7 +72,7 @@ def secret_goes_only_to_the_cluster():
         (other.first.dir / "authority/registry.json").write_text(json.dumps(registry))
         other.first.start()
         refuses("unverified", "is not a member of the token's cluster", lambda: x.enroll(astray))
-        expect("refused join" in (other.first.root / "log").read_text(), False, "the impostor got a join")
+        expect("the impostor got a join", "refused join" in (other.first.root / "log").read_text(), False)
         x.enroll(token)
         refuses("foreign", "another cluster", lambda: x.enroll(other.token()))
         x.reaches(e.first)
@@ -92,18 +94,18 @@ def only_members_have_power():
             for operation in ("add", "promote"):
                 refuses("denied", "member's token", lambda c=caller, o=operation: c.call(n1, o))
             for operation in ("refresh", "overview", "members"):
-                expect("PRIVATE" in json.dumps(caller.call(n1, operation)), False, f"a key in {operation}")
-            expect(caller.has_authority(), False, f"{caller} has the CA key")
+                expect(f"a key in {operation}", "PRIVATE" in json.dumps(caller.call(n1, operation)), False)
+            expect(f"{caller} has the CA key", caller.has_authority(), False)
         for role in ("proxy", "standby"):
             refuses("denied", "cannot replace", lambda r=role: Host(e, "y").enroll(e.token(r), replace="n1"))
         refuses("denied", "does not know", lambda: proxy.call(n1, "join", role="member", name="app", address="10.9.9.9"))
         refuses("invalid", "needs a role", lambda: stranger.call(n1, "join", role="member", name="a,IP:1.2.3.4", address="b"))
-        expect(fails_handshake(n1.files, proxy.files, proxy.address), True, "a proxy's certificate is refused as a server's")
+        expect("a proxy's certificate is refused as a server's", fails_handshake(n1.files, proxy.files, proxy.address), True)
         seen = proxy.reaches(n1)
-        expect(seen["subjectAltName"], (("URI", "urn:conclave:proxy:app"),), "the proxy's names")
-        expect("commonName" in str(seen["subject"]), False, "a host is a user")
-        expect((n1.dir / "authority/registry.json").stat().st_mode & 0o777, 0o600, "mode of the registry")
-        expect("run this command on a member" in proxy.conclave("token", "create", status=1), True, "a proxy's refusal")
+        expect("the proxy's names", seen["subjectAltName"], (("URI", "urn:conclave:proxy:app"),))
+        expect("a host is a user", "commonName" in str(seen["subject"]), False)
+        expect("mode of the registry", (n1.dir / "authority/registry.json").stat().st_mode & 0o777, 0o600)
+        expect("a proxy's refusal", "run this command on a member" in proxy.conclave("token", "create", status=1), True)
 
 
 @case
@@ -123,7 +125,7 @@ def names_and_addresses_are_unique():
             return "admitted"
         with ThreadPoolExecutor(3) as pool:
             outcomes = sorted(pool.map(race, [(Host(e, "twin"), member) for member in members]))
-        expect(outcomes, ["admitted", "conflict", "conflict"], "three hosts with one name")
+        expect("three hosts with one name", outcomes, ["admitted", "conflict", "conflict"])
 
 
 @case
@@ -132,7 +134,7 @@ def revocation_needs_and_reaches_a_majority():
         (n1, n2, n3), x = e.three(), Host(e, "x")
         token = e.token()
         n3.stop()
-        expect(n1.ask("token-revoke", id=token.split("_")[5])["unreached"], ["n3"], "members without the revocation")
+        expect("members without the revocation", n1.ask("token-revoke", id=token.split("_")[5])["unreached"], ["n3"])
         n1.stop()
         n2.stop()
         n3.start()
@@ -148,7 +150,7 @@ def removed_member_loses_the_ca():
         (n1, n2, n3), proxy = e.three(), e.join("app", "proxy")
         n3.stop()
         old_token = e.token("proxy")
-        expect(n1.ask("remove", name="n3")["rotating"], True, "a rotation begins")
+        expect("a rotation begins", n1.ask("remove", name="n3")["rotating"], True)
         refuses("removed", "n3 was removed", lambda: n3.call(n2, "sync"))
         for host in (n1, n2, proxy):
             until(f"{host} refuses n3", lambda h=host: n3.key_id() in h.read("revoked"))
@@ -156,12 +158,12 @@ def removed_member_loses_the_ca():
         proxy.reaches(n2)
         n3.start()
         until("n3 deletes the CA key", lambda: not n3.has_authority())
-        expect(n3.key_id() in n3.read("revoked"), True, "n3 fences itself")
+        expect("n3 fences itself", n3.key_id() in n3.read("revoked"), True)
         e.join("late", "proxy", old_token).reaches(n1)
         old_key = n3.key_id()
         n3.enroll(e.token())
         e.become_member(n3)
-        expect(n3.key_id() == old_key, False, "n3 has its old key")
+        expect("n3 has its old key", n3.key_id() == old_key, False)
         n3.reaches(n1)
 
 
@@ -172,7 +174,7 @@ def leave_does_not_believe_a_revoked_member():
         app.stop()
         (app.dir / "revoked").write_text(e.first.key_id() + "\n")
         said = app.conclave("leave", "--yes", "--timeout=1s", status=1)
-        expect(("timed out waiting for the cluster" in said, app.files[2].exists()), (True, True), f"after {said}")
+        expect(f"after {said}", ("timed out waiting for the cluster" in said, app.files[2].exists()), (True, True))
 
 
 @case
@@ -182,7 +184,7 @@ def member_becomes_a_proxy_and_the_last_one_stays():
         old_key = n1.key_id()
         n1.ask("leave", keep_proxy=True)
         insist(lambda: n1.drive("become-proxy"))
-        expect((n1.has_authority(), [m["name"] for m in e.raft.values()]), (False, ["n2"]), "CA key and members")
+        expect("CA key and members", (n1.has_authority(), [m["name"] for m in e.raft.values()]), (False, ["n2"]))
         until("the old key is revoked", lambda: old_key in n2.read("revoked"))
         until("the rotation ends", lambda: n2.ask("overview")["authority"]["generation"] == 2 and n1.authorities() == 1
               and n1.read("ca.pem") == n2.read("ca.pem") and n1.reaches(n2))
@@ -201,12 +203,12 @@ def expired_hosts_come_back():
         n1.ask("rotate")
         deadline = time.monotonic() + 2 * PATIENCE_S
         while not expired or n1.authorities() > 1:
-            expect(time.monotonic() < deadline, True, "the rotation ends")
+            expect("the rotation ends", time.monotonic() < deadline, True)
             n2.reaches(n1)
             expired = [h for h in n1.ask("overview")["hosts"] if h["name"] == "app" and h["expires"] < time.time() - 1]
             time.sleep(0.3)
-        expect(n1.read("host.pem") == first, False, "n1 has its first certificate")
-        expect(fails_handshake(proxy.files, n1.files, n1.address), True, "the expired proxy is refused")
+        expect("n1 has its first certificate", n1.read("host.pem") == first, False)
+        expect("the expired proxy is refused", fails_handshake(proxy.files, n1.files, n1.address), True)
         for host in (proxy, n3):
             host.start()
             until(f"{host} is back", lambda h=host: h.reaches(n1))
@@ -218,41 +220,44 @@ def client_certificates_hold_a_rotation_open():
         n1 = e.first
         made = json.loads(n1.conclave("cert", "issue", "kube", "-w", "json"))
         files = [n1.root / made[name] for name in ("ca", "certificate", "key")]
-        expect((("commonName", "kube"),) in handshake(files, n1.files, n1.address)["subject"], True, "the user is kube")
-        expect(files[2].stat().st_mode & 0o777, 0o600, "mode of the key")
-        expect("exists" in n1.conclave("cert", "issue", "kube", status=1), True, "files are kept")
+        expect("the user is kube", (("commonName", "kube"),) in handshake(files, n1.files, n1.address)["subject"], True)
+        expect("mode of the key", files[2].stat().st_mode & 0o777, 0o600)
+        expect("files are kept", "exists" in n1.conclave("cert", "issue", "kube", status=1), True)
         subprocess.run("openssl req -new -key kube/client.key -subj /CN=x -out same.csr", shell=True, cwd=n1.root, check=True)
         said = n1.conclave("ca", "rotate")
         n1.conclave("cert", "issue", "kube", "--csr", "same.csr", "--out", "same")
-        expect((n1.root / "same/ca.pem").read_text().count("BEGIN"), 1, "authorities that a new client trusts")
-        expect(n1.ask("overview")["authority"]["behind"], [{"name": "kube", "role": "client"}], "who may need the old CA")
-        expect("`conclave cert issue NAME`" in said and "kube" in said, True, f"advice in {said}")
+        expect("authorities that a new client trusts", (n1.root / "same/ca.pem").read_text().count("BEGIN"), 1)
+        expect("who may need the old CA", n1.ask("overview")["authority"]["behind"], [{"name": "kube", "role": "client"}])
+        expect(f"advice in {said}", "`conclave cert issue NAME`" in said and "kube" in said, True)
         until("n1 has the new CA", lambda: n1.authorities() == 2)
         handshake(files, n1.files, n1.address)
         subprocess.run("openssl req -new -newkey rsa:2048 -nodes -subj /CN=root -keyout own.key -out own.csr;"
                        "openssl req -new -newkey rsa:1024 -nodes -subj /CN=x -keyout weak.key -out weak.csr",
                        shell=True, cwd=n1.root, check=True, capture_output=True)
-        expect("too weak" in n1.conclave("cert", "issue", "weak", "--csr", "weak.csr", status=1), True, "a weak key")
+        expect("a weak key", "too weak" in n1.conclave("cert", "issue", "weak", "--csr", "weak.csr", status=1), True)
         n1.conclave("cert", "issue", "kube", "--csr", "own.csr", "--out", "new")
         new = [n1.root / name for name in ("new/ca.pem", "new/client.pem", "own.key")]
-        expect("kube" in n1.conclave("ca", "rotate", "--finish", status=1), True, "--finish asks")
+        expect("--finish asks", "kube" in n1.conclave("ca", "rotate", "--finish", status=1), True)
         n1.conclave("ca", "rotate", "--finish", "--yes")
         until("the old certificate is refused", lambda: fails_handshake([new[0], *files[1:]], n1.files, n1.address))
-        expect((("commonName", "kube"),) in handshake(new, n1.files, n1.address)["subject"], True, "the request's CN is ignored")
+        expect("the request's CN is ignored",
+               (("commonName", "kube"),) in handshake(new, n1.files, n1.address)["subject"], True)
         n1.conclave("cert", "revoke", "kube", "--yes")
         until("both keys are revoked", lambda: len(n1.read("revoked").split()) == 2)
-        expect("was revoked" in n1.conclave("cert", "issue", "kube", "--csr", "own.csr", "--out", "again", status=1), True,
-               "a revoked key")
+        expect("a revoked key",
+               "was revoked" in n1.conclave("cert", "issue", "kube", "--csr", "own.csr", "--out", "again", status=1), True)
         n1.conclave("cert", "lifetime", "2d")
         n1.conclave("cert", "renew")
         host = json.loads(n1.conclave("cert", "renew", "-w", "json"))
-        expect(0 < host["expires"] - time.time() <= 2 * 86400, True, "the new lifetime")
+        expect("the new lifetime", 0 < host["expires"] - time.time() <= 2 * 86400, True)
         token = n1.conclave("token", "create", "--role", "proxy", "--ttl", "2d", "-q").strip()
         e.join("app", "proxy", token)
-        expect([(t["role"], t["hosts"]) for t in json.loads(n1.conclave("token", "list", "-w", "json"))["tokens"]],
-               [("proxy", ["app"])], "tokens")
-        expect([line.split()[:3] for line in n1.conclave("cert", "list").splitlines()[1:3]],
-               [["n1", "member", "2"], ["app", "proxy", "2"]], "cert list")
+        expect("tokens",
+               [(t["role"], t["hosts"]) for t in json.loads(n1.conclave("token", "list", "-w", "json"))["tokens"]],
+               [("proxy", ["app"])])
+        expect("cert list",
+               [line.split()[:3] for line in n1.conclave("cert", "list").splitlines()[1:3]],
+               [["n1", "member", "2"], ["app", "proxy", "2"]])
 
 
 @case
@@ -279,8 +284,8 @@ def survivor_takes_over():
         n3.stop()
         with e.lock:
             n1.raft, e.raft = e.raft, {key: m for key, m in e.raft.items() if m["name"] == "n2"}
-        expect(sorted(n2.ask("take-over")["removed"]), ["n1", "n3"], "removed")
-        expect(n2.ask("take-over")["removed"], [], "removed by a repetition")
+        expect("removed", sorted(n2.ask("take-over")["removed"]), ["n1", "n3"])
+        expect("removed by a repetition", n2.ask("take-over")["removed"], [])
         until("the proxy follows", lambda: proxy.read("members") == f"n2={n2.address}\n" and proxy.reaches(n2))
         n1.start()
         until("n1 fences itself", lambda: n1.key_id() in n1.read("revoked"))
@@ -302,7 +307,7 @@ def minority_does_not_rotate():
         (n1.dir / "authority/registry.json").write_text(json.dumps(registry))
         n1.start()
         until("n1 has revoked the key", lambda: spare.key_id() in n1.read("revoked"))
-        expect(n1.authorities(), 1, "authorities at a member without a majority")
+        expect("authorities at a member without a majority", n1.authorities(), 1)
         n2.start()
         until("the majority rotates", lambda: n2.authorities() == 2)
 
@@ -329,7 +334,7 @@ def root_follows_no_link_and_no_revoked_member():
         (standby.root / "elsewhere").mkdir()
         (standby.dir / "authority").symlink_to(standby.root / "elsewhere")
         refuses("failed", "next.key", lambda: standby.drive("become-proxy"))
-        expect(list((standby.root / "elsewhere").iterdir()), [], "files behind the link")
+        expect("files behind the link", list((standby.root / "elsewhere").iterdir()), [])
         standby.ask("overview")
         (standby.dir / "revoked").write_text(n1.key_id() + "\n")
         refuses("unreachable", "was removed", lambda: standby.ask("overview"))
@@ -352,7 +357,7 @@ def replaced_member_gives_up_the_ca():
         until("the CA is replaced", lambda: all(first not in h.read("ca.pem") for h in (n1, n2, n3, spare)) and n3.reaches(spare))
         refuses("denied", "only a member", lambda: n3.call(n1, "token-list"))
         roles = {h["name"]: h["role"] for h in n1.ask("overview")["hosts"]}
-        expect((roles[n3.name], roles["spare"]), ("standby", "member"), "roles")
+        expect("roles", (roles[n3.name], roles["spare"]), ("standby", "member"))
         exchange(n2, n3)
         until("n3 serves", lambda: n3.call(n3, "token-list"))
 
@@ -379,6 +384,6 @@ def removed_member_drains_before_its_key_is_revoked():
             port.settimeout(90)
             removal = pool.submit(insist, lambda: n1.ask("remove", name="n3"))
             port.accept()[0].close()
-            expect((len(e.raft), n1.read("revoked")), (2, ""), "members and revoked keys while n3 serves")
+            expect("members and revoked keys while n3 serves", (len(e.raft), n1.read("revoked")), (2, ""))
         removal.result()
-        expect(set(n1.read("revoked").split()), n3.key_ids(), "revoked keys")
+        expect("revoked keys", set(n1.read("revoked").split()), n3.key_ids())

@@ -14,11 +14,12 @@ import subprocess
 import threading
 from functools import partial
 
-from addresses import clone, configure, entry, expect_refusal
-from cases import case
-from estate import Estate, Host, expect, insist, refuses, until
-from finality import serve_readiness, split_at, take_over
-from rescues import BACKUP
+from tests.lib import expect
+from tests.trust.addresses import clone, configure, entry, expect_refusal
+from tests.trust.cases import case
+from tests.trust.estate import Estate, Host, insist, refuses, until
+from tests.trust.finality import serve_readiness, split_at, take_over
+from tests.trust.rescues import BACKUP
 
 GONE = "203.0.113.1"  # No machine can bind it.
 
@@ -89,9 +90,9 @@ def join_spares_a_quorum_that_a_rescue_has_revoked():
         (n1.root / "cuts" / f"{n2.address}:{e.port}").unlink()
         with member_responds(n1, view_of_n1({1, 3})) as pages:
             said = expect_refusal(n1, f"join {token} --timeout=5s", "still has a quorum", "stop its members first")
-            expect("`" in said, False, f"whether {said!r} spells out a command")
+            expect(f"whether {said!r} spells out a command", "`" in said, False)
             pages |= view_of_n1({1}, leader="")
-            expect("They will be deleted" in n1.conclave("join", token, status=1), True, "whether it asks without a quorum")
+            expect("whether it asks without a quorum", "They will be deleted" in n1.conclave("join", token, status=1), True)
 
 
 class QuietFiles(http.server.SimpleHTTPRequestHandler):
@@ -117,7 +118,7 @@ def commands_and_hosts_heed_a_split():
             prepare(host)
             (host.root / "systemctl").write_text("#!/bin/sh\necho active\n")
             said = expect_refusal(host, f"join {token} --timeout=5s", "the cluster is split")
-            expect(bool(re.search(f"the side of {other}", said)), True, f"whether {said!r} names the other side")
+            expect(f"whether {said!r} names the other side", bool(re.search(f"the side of {other}", said)), True)
         prepare_restore(n3)
         expect_refusal(n3, "restore backup.db --timeout=1s", "n2: it is a member of the former cluster", "add --expel")
         app.cut(n3)
@@ -127,17 +128,18 @@ def commands_and_hosts_heed_a_split():
             threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
             said = app.conclave("join", "--proxy", app_token, "--timeout=20s", status=None)
             proxy.shutdown()
-        expect(("app is a proxy" in said, "not on the side of n3" in said), (True, True), f"what {said!r} says")
+        expect(f"what {said!r} says", ("app is a proxy" in said, "not on the side of n3" in said), (True, True))
         # The restart of one member does not take a host to the other side.
         (app.root / "cuts" / f"{n3.address}:{e.port}").unlink()
         until("the hosts have noted the split", lambda: app.conclave("cert", "renew", status=None) and
               all((host.dir / "split").exists() for host in (app, n1, n2)))
         n1.stop()
         n2.stop()
-        expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "whether it stays during an outage")
+        expect("whether it stays during an outage", "is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True)
         app.set_clock(400)
         app.conclave("cert", "renew", "--timeout=1s")
-        expect((app.read("members"), (app.dir / "split").exists()), (f"n3={n3.address}\n", False), "the side after five minutes")
+        expect("the side after five minutes",
+               (app.read("members"), (app.dir / "split").exists()), (f"n3={n3.address}\n", False))
         n1.start()
         n2.start()
         (app.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{app.root}/calls\n')
@@ -146,8 +148,9 @@ def commands_and_hosts_heed_a_split():
                 threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
                 app.conclave("join", "--proxy", app_token, "--timeout=60s")
                 proxy.shutdown()
-            expect((app.root / "calls").read_text().count("clean --what=state"), 1, "how often its proxy has forgotten its cluster")
-        expect(f"n1={n1.address}" in app.read("members"), True, "whether it is back")
+            expect("how often its proxy has forgotten its cluster",
+                   (app.root / "calls").read_text().count("clean --what=state"), 1)
+        expect("whether it is back", f"n1={n1.address}" in app.read("members"), True)
         # The members stay the same, as for a host that was off while they joined the other side.
         app.cut(n3)
         (app.dir / "split").touch()
@@ -163,7 +166,7 @@ def restore_without_the_ca_key_names_the_running_members():
         prepare_proxy(app)
         prepare_restore(app)
         said = expect_refusal(app, "restore backup.db", "n1", "a second cluster")
-        expect("leave --force" in said, False, f"whether {said!r} leads around the guard")
+        expect(f"whether {said!r} leads around the guard", "leave --force" in said, False)
         e.first.stop()
         expect_refusal(app, "restore backup.db --expel=n1", "leave --force")
 
@@ -180,8 +183,8 @@ def rescue_starts_both_units_and_shows_whom_it_expels():
         (n1.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{n1.root}/calls\n')
         said = n1.conclave("rescue", "--expel=n2,n3,n9", status=None)
         phrases = ("n2: does not respond as a member (", "--expel names n9", "start one at a time", "No other member responds")
-        expect([phrase in said for phrase in phrases], [True, True, True, False], said)
-        expect("conclave-trust" in (n1.root / "calls").read_text(), True, "whether it has started conclave-trust")
+        expect(said, [phrase in said for phrase in phrases], [True, True, True, False])
+        expect("whether it has started conclave-trust", "conclave-trust" in (n1.root / "calls").read_text(), True)
 
 
 @case
@@ -192,7 +195,7 @@ def join_tells_a_file_with_only_settings_from_a_cluster():
         file.parent.mkdir(parents=True)
         for more, advice in (("", "Move the file aside"), ("initial-cluster: default=http://localhost:2380\n", "`conclave leave`")):
             file.write_text(f"quota-backend-bytes: 900000000\ndata-dir: {host.root}/data\n{more}")
-            expect(advice in (said := host.conclave("join", token, status=1)), True, said)
+            expect(lambda: said, advice in (said := host.conclave("join", token, status=1)), True)
 
 
 def replace_by_standby(e, member, standby):
@@ -254,8 +257,10 @@ def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
         for port in (2380, e.client_port):
             (n3.root / "cuts" / f"127.0.22.3:{port}").touch()
         n3.conclave("renumber", "127.0.22.3", "--yes")
-        expect((n3.has_authority(), json.loads(n3.read("host.json"))["address"]), (False, "127.0.22.3"), "the CA key and the address")
-        expect({key: entry(n1, "n3")[key] for key in ("role", "address")}, {"role": "standby", "address": "127.0.22.3"}, "the record")
+        expect("the CA key and the address",
+               (n3.has_authority(), json.loads(n3.read("host.json"))["address"]), (False, "127.0.22.3"))
+        expect("the record",
+               {key: entry(n1, "n3")[key] for key in ("role", "address")}, {"role": "standby", "address": "127.0.22.3"})
         # The member list now has n2 at the address of n3's record.
         n2.peer_url = "https://127.0.22.3:2380"
         next(m for m in e.raft.values() if m["name"] == "n2")["peerURLs"] = [n2.peer_url]
@@ -264,9 +269,10 @@ def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
         members += [{"id": name[1:], "name": name, "connected": True} for name in ("n8", "n9")]
         view = {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
         with member_responds(n1, {"/conclave/view": view}):
-            expect("4 voting members, and survive 0 failures besides that of spare." in (said := n1.conclave("remove", "n2", status=None)), True, said)
-            expect("n3 is removed" in (said := n1.conclave("remove", "n3", "--yes")), True, said)
-        expect(sorted(host["name"] for host in n1.ask("overview")["hosts"]), ["n1", "n2", "spare"], "the hosts")
+            expect(lambda: said,
+                   "4 voting members, and survive 0 failures besides that of spare." in (said := n1.conclave("remove", "n2", status=None)), True)
+            expect(lambda: said, "n3 is removed" in (said := n1.conclave("remove", "n3", "--yes")), True)
+        expect("the hosts", sorted(host["name"] for host in n1.ask("overview")["hosts"]), ["n1", "n2", "spare"])
 
 
 @case
@@ -302,10 +308,11 @@ def renumber_gives_listeners_ip_addresses():
         file = prepare(n1, f"listen-client-urls: {local},https://{GONE}:{port}\nadvertise-client-urls: https://{n1.address}:{port}\n")
         (n1.root / "cuts/127.0.22.1:2380").touch()
         n1.conclave("renumber", "127.0.22.1", "--yes", "--timeout=100ms", status=None)  # No trustd completes it.
-        expect(listeners(file), {"listen-client-urls": f"{local},https://127.0.22.1:{port}",
-                                 "advertise-client-urls": f"https://127.0.22.1:{port}"}, "the URLs")
+        expect("the URLs",
+               listeners(file), {"listen-client-urls": f"{local},https://127.0.22.1:{port}",
+                                 "advertise-client-urls": f"https://127.0.22.1:{port}"})
         said = n1.conclave("renumber", name, "--yes", "--timeout=100ms", status=None)
-        expect(listeners(file)["advertise-client-urls"], f"https://{name}:{port}", f"the advertised URL after {said!r}")
+        expect(f"the advertised URL after {said!r}", listeners(file)["advertise-client-urls"], f"https://{name}:{port}")
         for url in listeners(file)["listen-client-urls"].split(","):
             ipaddress.ip_address(re.fullmatch(r"https?://\[?(.*?)]?:\d+", url)[1])
 
@@ -319,7 +326,8 @@ def renumber_creates_no_data_directory():
         file = prepare(n1)
         (n1.root / "cuts/127.0.22.1:2380").touch()
         said = n1.conclave("renumber", "127.0.22.1", "--yes", "--timeout=100ms", status=None)
-        expect(("127.0.22.1" in file.read_text(), (n1.root / "data").exists()), (True, False), f"the file and the directory after {said!r}")
+        expect(f"the file and the directory after {said!r}",
+               ("127.0.22.1" in file.read_text(), (n1.root / "data").exists()), (True, False))
 
 
 @case
@@ -333,7 +341,8 @@ def renumber_takes_an_address_that_the_members_file_still_gives_to_another():
         file.write_text(file.read_text().replace(f"members: {{n1: '{n1.address}'}}", "members: {n2: '127.0.22.2'}"))
         (n1.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{n1.root}/calls\n')
         said = n1.conclave("renumber", f"n1={n3.address}", f"n3={n1.address}", "--yes", "--timeout=100ms", status=None)
-        expect("restart --no-block conclave" in (n1.root / "calls").read_text(), True, f"whether the member restarts after {said!r}")
+        expect(f"whether the member restarts after {said!r}",
+               "restart --no-block conclave" in (n1.root / "calls").read_text(), True)
 
 
 @case
@@ -345,7 +354,7 @@ def renumber_checks_the_file_before_it_changes_the_certificate():
         certificate = n1.read("host.pem")
         expect_refusal(n1, "renumber 127.0.22.1 --timeout=100ms", "listen-console-urls")
         expect_refusal(n1, "renumber 127.255.255.255 --timeout=100ms", "not an address of this host")
-        expect(n1.read("host.pem") == certificate, True, "whether the certificate has stayed")
+        expect("whether the certificate has stayed", n1.read("host.pem") == certificate, True)
 
 
 @case
@@ -358,7 +367,8 @@ def renumber_spares_a_quorum_that_needs_the_member():
             expect_refusal(n1, "renumber 127.0.22.1 --timeout=100ms", "would lose its quorum", "unreachable: n3")
             for view, others in ((view_of_n1({1, 2}), ["n2=127.0.22.2"]), (view_of_n1({1, 2, 3}), []), (view_of_n1({1}, ""), [])):
                 pages |= view
-                expect("n1 moves from" in n1.conclave("renumber", "127.0.22.1", *others, status=1), True, f"whether it asks with {view}")
+                expect(f"whether it asks with {view}",
+                       "n1 moves from" in n1.conclave("renumber", "127.0.22.1", *others, status=1), True)
 
 
 def cut_off_clone(e, original):
@@ -384,10 +394,11 @@ def clone_does_not_displace_an_original_that_a_member_sees():
         n2.stop()
         n2.member_stays = True
         expect_refusal(copy, command, "n3 is connected to it", f"n3 sees n2 running at {n2.address}")
-        expect((copy.read("host.pem"), entry(n3, "n2")["address"]), (certificate, n2.address), "the certificate and the address")
+        expect("the certificate and the address",
+               (copy.read("host.pem"), entry(n3, "n2")["address"]), (certificate, n2.address))
         n2.member_stays = False
         said = copy.conclave(*command.split(), "--yes", status=1)  # No trustd completes it.
-        expect(("keeps its new address" in said, "quorum" in said), (True, False), f"what {said!r} names")
+        expect(f"what {said!r} names", ("keeps its new address" in said, "quorum" in said), (True, False))
 
 
 @case
@@ -413,7 +424,7 @@ def clone_that_was_renumbered_in_isolation_cannot_push_its_address():
         copy.drive("renumber", copy.address)
         for member in (n1, n3):
             refuses("conflict", f"n2 is running at {n2.address}", lambda m=member: copy.call(m, "sync", registry=copy.registry()))
-        expect(entry(n1, "n2")["address"], n2.address, "the address of n2")
+        expect("the address of n2", entry(n1, "n2")["address"], n2.address)
 
 
 @case
@@ -421,12 +432,12 @@ def cert_issue_warns_of_an_unknown_user():
     with Estate() as e, member_responds(e.first, {"/v3/auth/status": {}, "/v3/auth/user/list": {"users": ["root", "shop"]}}) as pages:
         def warns(name):
             said = e.first.conclave("cert", "issue", name, "--force", status=None)
-            expect("Issued a certificate" in said, True, said)
+            expect(said, "Issued a certificate" in said, True)
             return f"there is no user {name}" in said
 
-        expect(warns("shpo"), False, "the warning without authentication")
+        expect("the warning without authentication", warns("shpo"), False)
         pages["/v3/auth/status"] = {"enabled": True}
-        expect((warns("shpo"), warns("shop")), (True, False), "the warnings with authentication")
+        expect("the warnings with authentication", (warns("shpo"), warns("shop")), (True, False))
 
 
 @case
@@ -468,13 +479,14 @@ def offsite_settings_reach_all_members_and_no_other_host():
         (reused.root / "systemctl").chmod(0o755)
         (reused.root / "log").touch()
         said = reused.conclave("join", "--proxy", e.token("proxy", at=n2), "--name=reused", status=1)
-        expect((reused.root / "etc/conclave/conclave.yml").exists(), True, f"whether it is configured after {said!r}")
+        expect(f"whether it is configured after {said!r}", (reused.root / "etc/conclave/conclave.yml").exists(), True)
         for host in (*others, n4):
             with host.locked():
-                expect([path for path in host.dir.rglob("*") if path.is_file() and "s3cr3t" in path.read_text()], [], "files with the secret")
+                expect("files with the secret",
+                       [path for path in host.dir.rglob("*") if path.is_file() and "s3cr3t" in path.read_text()], [])
         insist(lambda: n3.ask("offsite", settings=None))
         until("they are off", lambda: [keep_at(host) for host in (n1, n2, n3)] == [None] * 3)
-        expect([host for host in e.hosts if "s3cr3t" in host.log()], [], "logs with the secret")
+        expect("logs with the secret", [host for host in e.hosts if "s3cr3t" in host.log()], [])
 
 
 @case
@@ -488,7 +500,7 @@ def interrupted_restore_of_a_ca_is_repeated():
         done = subprocess.run([host.prefix / "bin/conclave", "restore", helpers, "--yes", f"--name={host.name}",
                                f"--address={host.address}", *flags], capture_output=True, text=True, timeout=120,
                               env=host.environment | {"CONCLAVE_ROOT": str(host.root)}, check=False)
-        expect(done.returncode, status, f"the status after {done.stderr}")
+        expect(f"the status after {done.stderr}", done.returncode, status)
         return done.stdout + done.stderr
 
     with Estate() as e:
@@ -499,16 +511,16 @@ def interrupted_restore_of_a_ca_is_repeated():
             """echo '{"revision": 1, "cluster_id": "7", "authority": true}'\n""")
         (helpers / "conclave-archive").chmod(0o755)
         (e.dir / "ca").write_text("{}")
-        expect("stored CA is corrupt" in restore(new), True, "the refusal of an empty CA")
+        expect("the refusal of an empty CA", "stored CA is corrupt" in restore(new), True)
         insist(lambda: n1.ask("offsite", settings={"location": "/mnt/it's", "recipients": ["ssh-ed25519 A Jo's"]}))
         (e.dir / "ca").write_text(stored := n1.read("authority/registry.json"))
         n1.stop()
         for flags in (["--new-ca"], ["--new-ca"], []):
             said = restore(copy, *flags)
-            expect(("Restoring." in said, "NOT restored" in said), (True, not flags), f"{flags} said {said!r}")
+            expect(f"{flags} said {said!r}", ("Restoring." in said, "NOT restored" in said), (True, not flags))
         # The same CA from before this host's time is not one that it has restored.
         (e.dir / "ca").write_text(copy.read("authority/registry.json").replace(copy.key_id(), n1.key_id()))
-        expect("Restoring." in restore(copy, "--cluster-name=conclave"), True, "whether a later member's restore begins")
+        expect("whether a later member's restore begins", "Restoring." in restore(copy, "--cluster-name=conclave"), True)
         (e.dir / "ca").write_text(stored)
         restore(new)
         restore(new, "--new-ca", status=2)
@@ -518,6 +530,7 @@ def interrupted_restore_of_a_ca_is_repeated():
         config = new.root / "etc/conclave/conclave.yml"
         config.write_text(config.read_text().replace("cluster:\n", f"admin-socket: {new.root}/admin.sock\ncluster:\n  proxy: 'off'\n"))
         lines = [shlex.split(line) for line in restore(new, status=0).splitlines() if line.startswith("    conclave ")]
-        expect(lines[:2], [["conclave", "renumber", f"new={new.address}"],
-                           ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's"]], "the advice")
-        expect(n1.key_id() in new.read("revoked"), True, "whether the former member is revoked")
+        expect("the advice",
+               lines[:2], [["conclave", "renumber", f"new={new.address}"],
+                           ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's"]])
+        expect("whether the former member is revoked", n1.key_id() in new.read("revoked"), True)

@@ -21,7 +21,6 @@ import socket
 import socketserver
 import ssl
 import subprocess
-import sys
 import sysconfig
 import tempfile
 import threading
@@ -29,8 +28,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "cluster"))
-from ports import free_port  # noqa: E402
+from tests.lib import Failure, expect
+from tests.lib.ports import free_port
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 DRIVER = os.environ.get("TRUST_DRIVER", PREFIX.parent / "check-gcc/tests/trust/driver")
@@ -39,19 +38,10 @@ PATIENCE_S = 90
 BUILDING = threading.Lock()
 
 
-class Failure(Exception):
-    pass
-
-
 class Refused(Failure):
     def __init__(self, response):
         super().__init__(f"{response['code']}: {response['message']}")
         self.code = response["code"]
-
-
-def expect(got, wanted, what):
-    if got != wanted:
-        raise Failure(f"{what}: {got!r}, not {wanted!r}")
 
 
 def until(what, probe):
@@ -268,7 +258,7 @@ class Host:
                               env={**self.environment, "CONCLAVE_ROOT": str(self.root), "PATH": str(self.root)}, check=False)
         if status is None:
             return done.stdout + done.stderr
-        expect(done.returncode, status, f"status of conclave {args}, which said {done.stdout + done.stderr}")
+        expect(f"status of conclave {args}, which said {done.stdout + done.stderr}", done.returncode, status)
         return done.stdout if status == 0 else done.stderr
 
     @contextlib.contextmanager
@@ -316,7 +306,7 @@ class Host:
             has_ended = process.poll()
             process.kill()
             process.wait()
-            expect(has_ended, None, f"exit status of the trustd of {self}")
+            expect(f"exit status of the trustd of {self}", has_ended, None)
 
     def read(self, name):
         return (self.dir / name).read_text()

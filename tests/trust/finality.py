@@ -12,8 +12,9 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cases import HOST_OPERATIONS, KEEPER_OPERATIONS, case
-from estate import Estate, Host, expect, insist, key_id_in, refuses, until
+from tests.lib import expect
+from tests.trust.cases import HOST_OPERATIONS, KEEPER_OPERATIONS, case
+from tests.trust.estate import Estate, Host, insist, key_id_in, refuses, until
 
 PLANTED = {"tokens": {"feedf00d": {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}
 
@@ -40,11 +41,11 @@ def stale_member_grants_nothing():
         n4.member_stays = True
         for host in (n3, n4, spare):
             host.stop()
-        expect(insist(lambda: n1.ask("remove", name="n4"))["rotating"], True, "a rotation after a sync with two of four")
+        expect("a rotation after a sync with two of four", insist(lambda: n1.ask("remove", name="n4"))["rotating"], True)
         removal = insist(lambda: n1.ask("remove", name="spare"))
-        expect((removal["rotating"], removal["unreached"]), (False, ["n3"]), "the standby's CA key, and who missed it")
+        expect("the standby's CA key, and who missed it", (removal["rotating"], removal["unreached"]), (False, ["n3"]))
         for host in (n1, n2):
-            expect(n4.key_ids() | spare.key_ids(), set(host.read("revoked").split()), f"revoked keys at {host}")
+            expect(f"revoked keys at {host}", n4.key_ids() | spare.key_ids(), set(host.read("revoked").split()))
         e.isolate(n3)
         n3.start()
         n1.call(n3, "refresh", renew=True)
@@ -52,20 +53,21 @@ def stale_member_grants_nothing():
             refuses("busy", "majority", lambda o=operation: n4.call(n3, o, role="member", ttl_s=60, name="n1"))
         refuses("busy", "majority", lambda: n4.call(n3, "sync", registry=PLANTED))
         refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))
-        expect("registry" in n4.call(n3, "refresh"), False, "the CA key in a renewal")
+        expect("the CA key in a renewal", "registry" in n4.call(n3, "refresh"), False)
         view = n3.call(n3, "overview")
-        expect((sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2"], False, 0), "n3's view")
+        expect("n3's view", (sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2"], False, 0))
         for kind in ("cert", "token"):
-            expect(["may be outdated" in host.conclave(kind, "list", status=None) for host in (n1, n3)], [False, True], f"{kind} list")
+            expect(f"{kind} list",
+                   ["may be outdated" in host.conclave(kind, "list", status=None) for host in (n1, n3)], [False, True])
         view = until("n1 misses only n3", lambda: (seen := n1.call(n1, "overview"))["unreached"] == ["n3"] and seen)
-        expect((view["has_majority"], view["majority_at"] > 0), (True, True), "n1's view")
+        expect("n1's view", (view["has_majority"], view["majority_at"] > 0), (True, True))
         until("n1 logs n3", lambda: f"revocations with port {e.port} of n3" in n1.log())
         e.heal()
         refuses("removed", "n4 was removed", lambda: n4.call(n3, "token-create", role="member", ttl_s=60))
-        expect("feedf00d" in n3.read("authority/registry.json"), False, "the planted token")
+        expect("the planted token", "feedf00d" in n3.read("authority/registry.json"), False)
         n2.call(n3, "token-list")
-        expect(f"n2 (key {n2.key_id()[:16]}) at 127." in n3.log() and "refused token-create from n4 (key" in n3.log(), True,
-               f"callers in {n3.log()}")
+        expect(lambda: f"callers in {n3.log()}",
+               f"n2 (key {n2.key_id()[:16]}) at 127." in n3.log() and "refused token-create from n4 (key" in n3.log(), True)
 
 
 @case
@@ -77,7 +79,7 @@ def member_is_ready_only_with_the_revocations():
         n2.stop()
         with socket.create_server((n2.address, e.port)):  # Like a host that is down, it does not respond.
             n3.start()
-            expect(n3.read("revoked").split(), [alice.key_id()], "revoked keys when the member may start")
+            expect("revoked keys when the member may start", n3.read("revoked").split(), [alice.key_id()])
 
 
 @case
@@ -91,10 +93,10 @@ def revocation_fails_unless_a_majority_has_written_it():
             (n2.dir / "revoked").rename(n2.root / "revoked")
             (n2.dir / "revoked").symlink_to(n2.root / "revoked")  # trustd cannot read it now.
         refuses("busy", "not in force", lambda: n1.call(n1, "remove", name="alice", client=True))
-        expect(((n2.dir / "revoked").is_symlink(), n2.read("revoked")), (True, before), "the file that could not be read")
+        expect("the file that could not be read", ((n2.dir / "revoked").is_symlink(), n2.read("revoked")), (True, before))
         (n2.root / "revoked").rename(n2.dir / "revoked")
         insist(lambda: n1.call(n1, "remove", name="alice", client=True))
-        expect(n2.read("revoked"), before + alice.key_id() + "\n", "revoked keys")
+        expect("revoked keys", n2.read("revoked"), before + alice.key_id() + "\n")
 
 
 @case
@@ -127,16 +129,17 @@ def local_proxy_has_a_key_of_its_own():
         n1, n2, spare, app = e.first, e.join("n2"), e.join("spare", "standby"), e.join("app", "proxy")
         for host in (n1, n2, spare):
             proxy = e.proxy_of(host)
-            expect(proxy.reaches(n1)["subjectAltName"], (("URI", f"urn:conclave:proxy:{host}"),), f"names of {proxy}")
+            expect(f"names of {proxy}", proxy.reaches(n1)["subjectAltName"], (("URI", f"urn:conclave:proxy:{host}"),))
             readable = [file for file in host.dir.iterdir() if file.is_file() and file.stat().st_mode & 0o077]
-            expect([key_id_in(file) == host.key_id() for file in readable if "PRIVATE" in file.read_text()], [False],
-                   f"keys that the group can read on {host}")
+            expect(f"keys that the group can read on {host}",
+                   [key_id_in(file) == host.key_id() for file in readable if "PRIVATE" in file.read_text()], [False])
             for operation in (*KEEPER_OPERATIONS, *HOST_OPERATIONS, "join"):
                 refuses("denied", "local proxy", lambda p=proxy, o=operation: p.call(n1, o))
-        expect((app.key_ids(), app.files[2].stat().st_mode & 0o777), ({app.key_id()}, 0o640), "a proxy host's key")
+        expect("a proxy host's key", (app.key_ids(), app.files[2].stat().st_mode & 0o777), ({app.key_id()}, 0o640))
         view = n1.ask("overview")
-        expect((sorted(h["name"] for h in view["hosts"]), view["clients"], view["lapsed_clients"]),
-               (["app", "n1", "n2", "spare"], [], []), "what is listed")
+        expect("what is listed",
+               (sorted(h["name"] for h in view["hosts"]), view["clients"], view["lapsed_clients"]),
+               (["app", "n1", "n2", "spare"], [], []))
         keys, first = spare.key_ids(), spare.read("ca.pem")
         (spare.dir / "proxy.pem").unlink()
         insist(lambda: n1.ask("rotate"))
@@ -144,22 +147,23 @@ def local_proxy_has_a_key_of_its_own():
         for host in (n1, n2, spare):
             e.proxy_of(host).reaches(n2)
         insist(lambda: n1.ask("remove", name="spare"))
-        expect(set(n2.read("revoked").split()), keys, "revoked keys")
+        expect("revoked keys", set(n2.read("revoked").split()), keys)
 
 
 @case
 def limited_token_admits_exactly_its_number():
     with Estate() as e:
         members = n1, n2, n3 = e.three()
-        expect("at least 1" in n1.conclave("token", "create", "--uses", "0", status=2), True, "no uses")
+        expect("no uses", "at least 1" in n1.conclave("token", "create", "--uses", "0", status=2), True)
         refuses("invalid", "1 to 20000 uses", lambda: n1.ask("token-create", role="proxy", ttl_s=60, uses=-1))
         made = json.loads(n1.conclave("token", "create", "--role", "proxy", "--uses", "2", "-w", "json"))
         refuses("conflict", "has a member named n2", lambda: Host(e, "n2").enroll(made["token"]))
         admitted = e.race([(Host(e, f"app{i}"), members[i % 3]) for i in range(6)], made["token"])
-        expect(len(admitted), 2, "admitted hosts")
+        expect("admitted hosts", len(admitted), 2)
         admitted[0].enroll(made["token"])
-        expect("(2 of 2 uses)" in n2.conclave("token", "list"), True, "the list")
-        expect("token" in insist(lambda: n3.ask("remove", name=admitted[1].name)), False, "advice to revoke a token that is used up")
+        expect("the list", "(2 of 2 uses)" in n2.conclave("token", "list"), True)
+        expect("advice to revoke a token that is used up",
+               "token" in insist(lambda: n3.ask("remove", name=admitted[1].name)), False)
         refuses("denied", "used up", lambda: admitted[1].enroll(made["token"]))
         # A member that crashed after its claim gives the use back.
         token = e.token("proxy", uses=1)
@@ -182,7 +186,7 @@ def client_is_listed_until_its_last_certificate_expires():
             n1.ask("issue", name="ops", public_key=key, lifetime_s=lifetime_s)
         n1.ask("rotate")
         n1.ask("issue", name="ops", public_key=key, lifetime_s=60)
-        expect([c["expires"] > time.time() + 80000 for c in n1.ask("overview")["clients"]], [True], "the longest lifetime")
+        expect("the longest lifetime", [c["expires"] > time.time() + 80000 for c in n1.ask("overview")["clients"]], [True])
 
 
 @case
@@ -191,13 +195,13 @@ def chains_stay_short():
         n1, clients = e.first, [e.client("first")]
         for _ in range(12):
             n1.ask("rotate")
-        expect(n1.read("host.pem").count("BEGIN"), 2, "certificates in the chain for one old client")
+        expect("certificates in the chain for one old client", n1.read("host.pem").count("BEGIN"), 2)
         until("the CAs between are dropped", lambda: n1.authorities() == 2)
         for i in range(12):
             clients.append(e.client(f"c{i}"))
             n1.ask("rotate")
-        expect(n1.read("host.pem").count("BEGIN") <= 8, True, "a chain of at most eight for a client of each CA")
-        expect([client.authorities() for client in clients], [1] * 6 + [2] * 7, "CAs that the clients trust")
+        expect("a chain of at most eight for a client of each CA", n1.read("host.pem").count("BEGIN") <= 8, True)
+        expect("CAs that the clients trust", [client.authorities() for client in clients], [1] * 6 + [2] * 7)
         for client in clients:
             client.reaches(n1)
         n1.conclave("cert", "revoke", "c2", "--yes")
@@ -215,7 +219,7 @@ def quorum_outlives_a_mistaken_rescue():
             host.cut(*(other for other in (n1, n2, n3) if other is not host))
         app.cut(n1, n3)
         silent = socket.create_server((n1.address, e.client_port))
-        expect(sorted(take_over(e, n2)["removed"]), ["n1", "n3"], "declared lost")
+        expect("declared lost", sorted(take_over(e, n2)["removed"]), ["n1", "n3"])
         until("the proxy host stays", lambda: "cluster is split" in app.read("host.json"))
         ready = serve_readiness(n3, e.client_port)
         silent.close()
@@ -231,15 +235,15 @@ def quorum_outlives_a_mistaken_rescue():
         n3.stop()
         n1.stop()
         n1.start()
-        expect((n1.has_authority(), split_at(n1)), (True, {("n2", True)}), "n1 without a quorum")
+        expect("n1 without a quorum", (n1.has_authority(), split_at(n1)), (True, {("n2", True)}))
         n3.start()
         ready.shutdown()
         ready.server_close()
         for _ in range(6):
             app.conclave("cert", "renew")
-        expect(n1.read("revoked") + n3.read("revoked") + app.read("revoked"), "", "revoked keys on the side with the quorum")
+        expect("revoked keys on the side with the quorum", n1.read("revoked") + n3.read("revoked") + app.read("revoked"), "")
         insist(lambda: n1.ask("remove", name="n2"))
-        expect(split_at(n1), set(), "the split after the removal")
+        expect("the split after the removal", split_at(n1), set())
 
 
 @case
@@ -254,8 +258,8 @@ def host_stays_while_a_mistaken_rescue_has_revoked_nothing():
         with socket.create_server((n1.address, e.client_port)):
             e.force(n2)
             until("n2 lists only itself", lambda: app.call(n2, "members") and list(app.call(n2, "refresh")["members"]) == ["n2"])
-            expect("is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True, "the refusal")
-            expect(app.read("members"), known, "the members that the proxy host knows")
+            expect("the refusal", "is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True)
+            expect("the members that the proxy host knows", app.read("members"), known)
 
 
 @case
@@ -277,9 +281,9 @@ def revocations_of_an_abandoned_rescue_are_undone():
         e.heal()
         n1.raft, token = None, e.token(at=n2)
         insist(lambda: spare.enroll(e.token("standby", at=n2)))
-        expect(set(spare.read("revoked").split()), gone, "revoked keys after a join in place")
+        expect("revoked keys after a join in place", set(spare.read("revoked").split()), gone)
         insist(lambda: n1.enroll(token))
-        expect(set(n1.read("revoked").split()), gone, "revoked keys of the rescued host")
+        expect("revoked keys of the rescued host", set(n1.read("revoked").split()), gone)
         n1.start()
         e.become_member(n1)
         until("a refresh undoes them", lambda: app.conclave("cert", "renew") and set(app.read("revoked").split()) == gone)
@@ -288,7 +292,7 @@ def revocations_of_an_abandoned_rescue_are_undone():
         n3.stop()
         (app.dir / "revoked").write_text("5" * 64 + "\n")
         app.conclave("cert", "renew")
-        expect(set(app.read("revoked").split()), gone | {"5" * 64}, "revoked keys after a refresh at a minority")
+        expect("revoked keys after a refresh at a minority", set(app.read("revoked").split()), gone | {"5" * 64})
 
 
 @case
@@ -305,9 +309,9 @@ def half_of_a_shrunken_cluster_grants_nothing():
         for operation in ("remove", "add", "token-list", "members"):
             refuses("busy", "majority", lambda o=operation: n4.call(n3, o, name="n2"))
         refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))
-        expect([m.get("name") for m in e.raft.values()], ["n2", "n3"], "members")
-        expect("predecessor" in n3.read("authority/registry.json"), False, "a successor of the removed standby")
-        expect(len(n2.call(n3, "members")["members"]), 2, "members that a voter is told of")
+        expect("members", [m.get("name") for m in e.raft.values()], ["n2", "n3"])
+        expect("a successor of the removed standby", "predecessor" in n3.read("authority/registry.json"), False)
+        expect("members that a voter is told of", len(n2.call(n3, "members")["members"]), 2)
 
 
 @case
@@ -326,7 +330,7 @@ def removal_extends_to_an_unknown_successor():
         n3.start()
         insist(lambda: n3.ask("lifetime", lifetime_s=86400))
         for host in (n1, n3):
-            expect(set(host.read("revoked").split()), spare.key_ids() | {successor}, f"revoked keys at {host}")
+            expect(f"revoked keys at {host}", set(host.read("revoked").split()), spare.key_ids() | {successor})
 
 
 @case
@@ -337,7 +341,7 @@ def brief_loss_of_quorum_expels_nobody():
         n3.stop()
         take_over(e, n1)
         n2.start()
-        expect((n2.has_authority(), n2.read("revoked")), (True, ""), "n2 after a read without a quorum")
+        expect("n2 after a read without a quorum", (n2.has_authority(), n2.read("revoked")), (True, ""))
         n3.member_stays = True
         until("Raft contradicts n1", lambda: n1.key_id() in n2.registry().get("splits", {}))
 
@@ -356,10 +360,10 @@ def proxy_key_is_used_only_after_a_majority_has_it():
         (n3.dir / "proxy.pem").unlink()
         n3.start()
         n3.conclave("cert", "renew")
-        expect(n3.key_ids(), {n3.key_id()}, "keys in use without a majority")
+        expect("keys in use without a majority", n3.key_ids(), {n3.key_id()})
         n1.start()
         until("the proxy has its own key", lambda: proxy_key in n3.key_ids())
-        expect(proxy_key in n1.registry()["hosts"], True, "n1 knows the key")
+        expect("n1 knows the key", proxy_key in n1.registry()["hosts"], True)
 
 
 @case
@@ -378,8 +382,8 @@ def member_that_missed_a_finished_rotation_returns_to_a_minority():
         # Only now can Raft connect the two.
         n3.reaches(n2)
         n2.reaches(n3)
-        expect(n3.read("ca.pem"), n2.read("ca.pem"), "the CAs that n3 trusts")
-        expect(len(n2.call(n3, "sync")["registry"]["authorities"]), 1, "CAs that n3 passes on before it believes n2")
+        expect("the CAs that n3 trusts", n3.read("ca.pem"), n2.read("ca.pem"))
+        expect("CAs that n3 passes on before it believes n2", len(n2.call(n3, "sync")["registry"]["authorities"]), 1)
         refuses("busy", "majority", lambda: n3.ask("token-create", role="proxy", ttl_s=60))
         n3.raft = None
         e.join("app", "proxy", e.token("proxy", at=n3)).reaches(n3)
@@ -404,7 +408,7 @@ def removal_extends_to_the_successor_of_an_earlier_key():
         until("the handover has ended", lambda: old_key in n1.read("revoked"))
         insist(lambda: n1.ask("remove", name="spare"))
         n3.start()
-        expect(successor in n3.read("revoked"), True, "whether the first successor is revoked")
+        expect("whether the first successor is revoked", successor in n3.read("revoked"), True)
 
 
 @case
@@ -415,7 +419,7 @@ def change_after_a_failure_is_logged_with_its_caller():
             refuses("not-found", "bob", lambda: n1.ask("remove", name="bob", client=True))
         n1.ask("remove", name="alice", client=True)
         until("the revocation is logged", lambda: "revoked the key of the client alice" in n1.log())
-        expect(n1.log().count("requests remove") >= 2, True, f"a line for each name in {n1.log()}")
+        expect(lambda: f"a line for each name in {n1.log()}", n1.log().count("requests remove") >= 2, True)
 
 
 @case
@@ -428,12 +432,13 @@ def hosts_do_not_queue_because_one_member_is_behind():
         app.conclave("cert", "renew")
         app.stop()
         until("n3 has no majority", lambda: not n3.call(n3, "overview")["has_majority"])
-        expect(app.call(n3, "refresh", confirm=True)["confirmed"], False, "whether n3 confirms")
+        expect("whether n3 confirms", app.call(n3, "refresh", confirm=True)["confirmed"], False)
         (app.root / "cuts" / f"{n3.address}:{e.port}").unlink()
         for _ in range(12):  # Each begins at a random member.
             app.conclave("cert", "renew")
-        expect(app.read("revoked").split(), [alice.key_id()], "revoked keys")
-        expect([host for host in (n1, n2, n3) if re.search("app .* requests refresh", host.log())], [], "members that gave it a turn")
+        expect("revoked keys", app.read("revoked").split(), [alice.key_id()])
+        expect("members that gave it a turn",
+               [host for host in (n1, n2, n3) if re.search("app .* requests refresh", host.log())], [])
 
 
 @case

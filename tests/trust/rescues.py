@@ -5,10 +5,11 @@ import itertools
 import socket
 from pathlib import Path
 
-from addresses import configure, entry
-from cases import case
-from estate import Estate, expect, insist, refuses, until
-from finality import PLANTED, serve_readiness, split_at, take_over
+from tests.lib import expect
+from tests.trust.addresses import configure, entry
+from tests.trust.cases import case
+from tests.trust.estate import Estate, insist, refuses, until
+from tests.trust.finality import PLANTED, serve_readiness, split_at, take_over
 
 BACKUP = Path(__file__).resolve().parent.parent / "compat/etcd/3.5-raised-revision.db.gz"
 
@@ -23,10 +24,10 @@ def second_survivor_of_five_gives_way():
         n2.set_clock(0)
         n2.start()
         until("n2 knows of the rescue", lambda: split_at(n2) == {("n1", True)})
-        expect(n1.call(n2, "sync", took_over=True)["split"], False, "whether n2 claims to go on")
+        expect("whether n2 claims to go on", n1.call(n2, "sync", took_over=True)["split"], False)
         ahead_s = itertools.count(1)
         until("n2 gives way", lambda: n2.set_clock(next(ahead_s)) or not n2.has_authority())
-        expect(n2.key_id() in n2.read("revoked"), True, "whether n2 has fenced itself")
+        expect("whether n2 has fenced itself", n2.key_id() in n2.read("revoked"), True)
 
 
 @case
@@ -41,7 +42,7 @@ def displaced_member_does_not_believe_a_mistaken_rescue():
         for _ in range(2):  # Between two announcements to n3, it has made one to n2.
             n1.call(n3, "announce", standing="settled")
             until("n3 hears of n1", lambda: "displaced_at" in entry(n3, "n1") or not n1.has_authority())
-        expect((n1.has_authority(), n1.read("revoked")), (True, ""), "n1's CA key and revoked keys")
+        expect("n1's CA key and revoked keys", (n1.has_authority(), n1.read("revoked")), (True, ""))
 
 
 @case
@@ -68,7 +69,7 @@ def interrupt_after_the_stop(host, command, keys):
     (host.root / "timeout").unlink(missing_ok=True)
     (host.root / "timeout").symlink_to("/usr/bin/timeout")
     said = host.conclave(*command, "--expel=n2,n3", "--yes", status=1)
-    expect(run_dir.exists(), False, f"whether the run directory is left after {said}")
+    expect(f"whether the run directory is left after {said}", run_dir.exists(), False)
 
 
 @case
@@ -89,9 +90,10 @@ def survivor_keeps_the_revocations_that_it_had_from_its_peers():
         take_over(e, n1)
         refuses("removed", "app was removed", lambda: app.call(n1, "refresh"))
         late = e.join("late", "proxy")
-        expect([host for host in (app, alice, bob) if host.key_id() not in late.read("revoked")], [], "keys that a new host accepts")
+        expect("keys that a new host accepts",
+               [host for host in (app, alice, bob) if host.key_id() not in late.read("revoked")], [])
         view = n1.ask("overview")
-        expect(view["clients"] + view["lapsed_clients"], [], "clients")
+        expect("clients", view["clients"] + view["lapsed_clients"], [])
 
 
 @case
@@ -111,8 +113,8 @@ def survivor_hears_of_a_removal_from_a_former_member():
         n4.start()
         e.force(n1)
         n1.start()
-        expect(sorted(take_over(e, n1)["removed"]), ["n2", "n3"], "declared lost")
-        expect("feedf00d" in n1.read("authority/registry.json"), False, "the token of the removed n4")
+        expect("declared lost", sorted(take_over(e, n1)["removed"]), ["n2", "n3"])
+        expect("the token of the removed n4", "feedf00d" in n1.read("authority/registry.json"), False)
 
 
 @case
@@ -141,4 +143,4 @@ def hosts_do_not_stay_with_lost_members():
             app.set_clock(7600)
             until("it follows", lambda: app.conclave("cert", "renew", "--timeout=1s"))
         for host in (app, other):
-            expect(host.read("members"), f"n1={n1.address}\n", f"the members of {host}")
+            expect(f"the members of {host}", host.read("members"), f"n1={n1.address}\n")

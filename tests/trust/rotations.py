@@ -7,9 +7,10 @@ import socketserver
 import ssl
 import threading
 
-from cases import case
-from commands import prepare
-from estate import PATIENCE_S, Estate, expect, until
+from tests.lib import expect
+from tests.trust.cases import case
+from tests.trust.commands import prepare
+from tests.trust.estate import PATIENCE_S, Estate, until
 
 STAYS = "have not been reached: n3. A member that misses the end of the rotation keeps its open peer connections"
 
@@ -69,17 +70,17 @@ def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
         n1.conclave("ca", "rotate", "--timeout=5s")
         until("only n3 is behind", lambda: behind(n1) == ["n3"])
         asked = n1.conclave("ca", "rotate", "--finish", "--timeout=1s", status=1)
-        expect((STAYS in asked, "no access" in asked), (True, False), f"what {asked!r} says of n3")
+        expect(f"what {asked!r} says of n3", (STAYS in asked, "no access" in asked), (True, False))
         for run in ("first", "second"):
             said = n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=3s")
-            expect((STAYS in said, "no earlier one" in said), (True, False), f"the {run} result, {said!r}")
+            expect(f"the {run} result, {said!r}", (STAYS in said, "no earlier one" in said), (True, False))
         until("n1 and n2 have dropped the CA", lambda: n1.authorities() == n2.authorities() == 1)
         prepare(n1)
         with serves(n1, pages_of(e, 1), is_admin=True), serves(n1, pages_of(e, 1)), serves(n2, pages_of(e, 2)), \
                 serves(n3, pages_of(e, 3)):
             said = n1.conclave("status", f"--timeout={PATIENCE_S}s", status=None)
             for phrase in ("degraded", "n3: it or this host has missed a rotation", "n3: its trust port cannot be reached"):
-                expect(phrase in said, True, f"whether {said!r} has {phrase!r}")
+                expect(f"whether {said!r} has {phrase!r}", phrase in said, True)
             reports = []
 
             def names_the_rotation():
@@ -87,7 +88,7 @@ def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
                 return "missed a rotation of the CA. Open the trust port" in reports[-1]
 
             until("the doctor names the missed rotation", names_the_rotation)
-            expect([report for report in reports if "CA file" in report], [], "reports that blame the CA file")
+            expect("reports that blame the CA file", [report for report in reports if "CA file" in report], [])
         e.heal()
         until("the end is reported", lambda: "no earlier one is trusted" in n1.conclave("ca", "rotate", "--finish"))
 
@@ -101,4 +102,4 @@ def member_that_misses_only_the_end_of_a_rotation_is_named():
         until("only the client is behind", lambda: behind(n1) == ["kube"])
         e.isolate(n3)
         result = json.loads(n1.conclave("ca", "rotate", "--finish", "--yes", "-w", "json"))
-        expect((result["rotating"], result.get("unreached")), (False, ["n3"]), "the result")
+        expect("the result", (result["rotating"], result.get("unreached")), (False, ["n3"]))

@@ -11,17 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-import addresses  # noqa: F401, for its cases
-import commands  # noqa: F401, for its cases
-import finality  # noqa: F401 (it adds to CASES)
-import rescues  # noqa: F401, for its cases
-import rotations  # noqa: F401, for its cases
-import search
-import securing  # noqa: F401, for its cases
-import upgrade
-from cases import CASES
-
-import outcomes  # estate.py has extended the path
+from tests.lib import outcomes
+from tests.trust import search, upgrade
+from tests.trust.cases import CASES
 
 
 def attempt(test):

@@ -18,7 +18,8 @@ import subprocess
 import threading
 from collections import Counter
 
-from estate import Estate, Failure, Host, Refused, expect, insist, refuses, until
+from tests.lib import Failure, expect
+from tests.trust.estate import Estate, Host, Refused, insist, refuses, until
 
 WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce", "locate")
 PLANTED = "feedf00d"
@@ -130,10 +131,10 @@ class Search:
         self.outcasts.append(outcast)
         self.revoked_keys |= keys
         informed = {member.name for member in self.members if keys <= set(member.read("revoked").split())}
-        expect(2 * len(informed) > len(self.members), True, f"a majority refuses {host}, which {informed} do")
+        expect(f"a majority refuses {host}, which {informed} do", 2 * len(informed) > len(self.members), True)
         if "unreached" in response:
-            expect({member.name for member in self.members} - informed - set(response["unreached"]), set(),
-                   f"members that accept {host} and were not reported")
+            expect(f"members that accept {host} and were not reported",
+                   {member.name for member in self.members} - informed - set(response["unreached"]), set())
         if host.process and host.has_authority() and self.rng.random() < 0.7:
             self.ghosts.append(host)
         else:
@@ -191,7 +192,7 @@ class Search:
     def race_for_token(self):
         token = self.e.token("proxy", self.any_member(), uses=1)
         admitted = self.e.race([(Host(self.e, self.name()), member) for member in self.healthy()[:3]], token)
-        expect(len(admitted), 1, "hosts that a token for one has admitted")
+        expect("hosts that a token for one has admitted", len(admitted), 1)
         admitted[0].start()
         self.others += admitted
 
@@ -243,7 +244,7 @@ class Search:
         if self.failure:
             raise self.failure
         for server in self.members:
-            expect(PLANTED in server.registry().get("tokens", {}), False, f"{server} has a token that a removed key pushed")
+            expect(f"{server} has a token that a removed key pushed", PLANTED in server.registry().get("tokens", {}), False)
         files = {host: [file.read_text() for file in host.files[:2]] for host in self.members + self.others + self.clients}
         for server in self.members:
             for client in files:
@@ -269,9 +270,9 @@ class Search:
         for host in self.members:
             registry = host.registry()
             trusted = {key for key, authority in registry["authorities"].items() if not authority.get("retired")}
-            expect((trusted & self.exposed, set(registry["keys"])), (set(), trusted), f"exposed CAs and keys at {host}")
-            expect({h["name"] for h in host.ask("overview")["hosts"]}, {h.name for h in hosts}, f"hosts at {host}")
-            expect(set(host.read("revoked").split()), self.revoked_keys, f"revoked keys at {host}")
+            expect(f"exposed CAs and keys at {host}", (trusted & self.exposed, set(registry["keys"])), (set(), trusted))
+            expect(f"hosts at {host}", {h["name"] for h in host.ask("overview")["hosts"]}, {h.name for h in hosts})
+            expect(f"revoked keys at {host}", set(host.read("revoked").split()), self.revoked_keys)
         self.check()
 
 

@@ -3,9 +3,10 @@
 import json
 import re
 
-from cases import case
-from estate import Estate, Host, expect, insist
-from rotations import serves
+from tests.lib import expect
+from tests.trust.cases import case
+from tests.trust.estate import Estate, Host, insist
+from tests.trust.rotations import serves
 
 
 def configure(host, settings, block=""):
@@ -37,11 +38,11 @@ def secure_adds_no_listener_that_is_open_or_at_a_foreign_port():
                 (f"listen-peer-urls: https://{host.address}:2381", "the port 2380, but listen-peer-urls does not")):
             file = configure(host, settings)
             before, said = file.read_text(), host.conclave("secure", status=1)
-            expect((phrase in said, file.read_text()), (True, before), f"{said!r} for {settings!r}")
+            expect(f"{said!r} for {settings!r}", (phrase in said, file.read_text()), (True, before))
         file = configure(host, "", f"  encrypt: false\n  spares: {{n2: {host.address}}}\n")
         file.write_text(file.read_text().replace(f"members: {{n2: {host.address}", f"members: {{n1: {e.first.address}"))
         said = host.conclave("secure", status=1)
-        expect("a standby, so it needs a token" in said, True, f"{said!r} for a standby")
+        expect(f"{said!r} for a standby", "a standby, so it needs a token" in said, True)
 
 
 @case
@@ -56,9 +57,9 @@ def secured_host_keeps_its_local_clients_and_its_backup():
         environment = file.with_name("backup.env")
         environment.write_text("\n".join(kept + old) + "\n")
         host.conclave("secure", "--end")
-        expect(re.findall(r"https?://[\d.:]+", file.read_text()), ["http://127.0.0.1:4001", f"https://{host.address}:2379"],
-               "the listeners")
-        expect(environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old], "backup.env")
+        expect("the listeners",
+               re.findall(r"https?://[\d.:]+", file.read_text()), ["http://127.0.0.1:4001", f"https://{host.address}:2379"])
+        expect("backup.env", environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old])
 
 
 @case
@@ -74,7 +75,7 @@ def secured_host_serves_tls_where_its_own_name_leads():
                              f"  role: member\n  address: '{name}'\n  trust-dir: {host.dir}\n  securing: true\n  proxy: off\n")
             file.write_text(file.read_text().replace(f": {host.address}}}", f": '{name}'}}"))
             host.conclave("secure", "--end")
-            expect(re.findall(r"https?://127\.[\d.:]+", file.read_text()), wanted, f"the local listeners for {given!r}")
+            expect(f"the local listeners for {given!r}", re.findall(r"https?://127\.[\d.:]+", file.read_text()), wanted)
 
 
 def begin_securing(host):
@@ -98,9 +99,10 @@ def no_member_or_standby_joins_before_the_end():
             (host.root / "systemctl").chmod(0o755)
             token = e.token(role)
             said = host.conclave("join", token, "--name", role, "--address", host.address, "--timeout=20s", *flags, status=1)
-            expect("`conclave secure --finish`" in said, True, f"whether {said!r} names the command")
-            expect(([h["name"] for h in n1.ask("overview")["hosts"]], (host.root / "etc/conclave/conclave.yml").exists()),
-                   (["n1"], False), "the hosts, and whether there is a file")
+            expect(f"whether {said!r} names the command", "`conclave secure --finish`" in said, True)
+            expect("the hosts, and whether there is a file",
+                   ([h["name"] for h in n1.ask("overview")["hosts"]], (host.root / "etc/conclave/conclave.yml").exists()),
+                   (["n1"], False))
         insist(lambda: host.enroll(token))  # As `conclave secure TOKEN` does.
 
 
@@ -116,4 +118,4 @@ def finish_says_which_uncertified_address_is_a_members():
         with serves(n1, pages, is_admin=True), serves(n1, pages):
             said = n1.conclave("secure", "--finish", status=1)
         for line in (f"- {n1.address}, last 32 s ago (the host n1, where", "- 203.0.113.1, last 0 s ago\n"):
-            expect(line in said, True, f"whether {said!r} has {line!r}")
+            expect(f"whether {said!r} has {line!r}", line in said, True)

@@ -2,7 +2,8 @@
 
 import json
 
-from estate import Estate, Host, expect, insist, refuses, until
+from tests.lib import expect
+from tests.trust.estate import Estate, Host, insist, refuses, until
 
 
 def upgrade(host):
@@ -34,17 +35,17 @@ def run(earlier):
                     client.reaches(server)
                 until(f"{server} has the revocations", lambda s=server: set(s.read("revoked").split()) == revoked)
                 view = server.call(server, "overview")
-                expect(sorted(h["name"] for h in view["hosts"] + view["clients"]), sorted(h.name for h in hosts + clients),
-                       f"what {server} lists")
+                expect(f"what {server} lists",
+                       sorted(h["name"] for h in view["hosts"] + view["clients"]), sorted(h.name for h in hosts + clients))
             for member in (new, old):
                 refuses("denied", "was revoked", lambda m=member: insist(lambda: Host(e, "x").enroll(at(revoked_token, m))))
 
         # A standby needs a member of this release for its proxy's key.
         upgrade(spare)
         upgrade(gone)
-        expect((spare.key_ids(), spare.files[2].stat().st_mode & 0o777), ({keys[spare]}, 0o600), "the standby's keys")
+        expect("the standby's keys", (spare.key_ids(), spare.files[2].stat().st_mode & 0o777), ({keys[spare]}, 0o600))
         upgrade(n1)
-        expect((len(n1.key_ids()), n1.files[2].stat().st_mode & 0o777), (2, 0o600), "the member's keys when it is ready")
+        expect("the member's keys when it is ready", (len(n1.key_ids()), n1.files[2].stat().st_mode & 0o777), (2, 0o600))
         for host in (spare, gone):
             until(f"{host} has a key for its proxy", lambda h=host: h.conclave("cert", "renew") and len(h.key_ids()) == 2)
         works(n1, n2)
@@ -68,7 +69,7 @@ def run(earlier):
         for _ in range(10):
             n3.ask("rotate")
         works(n2, n3)
-        expect(n3.read("host.pem").count("BEGIN") <= 7, True, "a short chain")
-        expect({host: host.key_id() for host in keys}, keys, "the hosts' keys")
+        expect("a short chain", n3.read("host.pem").count("BEGIN") <= 7, True)
+        expect("the hosts' keys", {host: host.key_id() for host in keys}, keys)
         listed = {t["id"]: t["used"] for t in json.loads(n2.conclave("token", "list", "-w", "json"))["tokens"]}
-        expect((listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1), "uses that were counted")
+        expect("uses that were counted", (listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1))

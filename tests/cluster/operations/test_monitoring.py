@@ -1,0 +1,118 @@
+"""The files of docs/monitoring, checked by a real Prometheus."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import urllib.parse
+import urllib.request
+from pathlib import Path
+
+from tests.cluster.shared.backups import must
+from tests.cluster.shared.damage import raise_alarm
+from tests.lib import TOP, expect, until
+from tests.lib.certificates import Certs
+from tests.lib.harness import Cluster
+from tests.lib.ports import free_port
+
+DOCS = TOP / "docs/monitoring"
+
+# Series, with their values per minute on a healthy and on an ill member, in promtool's notation.
+SERIES = [
+    ("up", "", "1+0", "0+0"),
+    ("etcd_server_has_leader", "", "1+0", "0+0"),
+    ("conclave_alarm_active", "", "0+0", "1+0"),
+    ("etcd_server_leader_changes_seen_total", "", "9+0", "0+1"),
+    ("etcd_server_proposals_failed_total", "", "9+0", "0+100"),
+    ("etcd_disk_wal_fsync_duration_seconds_bucket", 'le="0.008"', "0+9", "0+0"),
+    ("etcd_disk_wal_fsync_duration_seconds_bucket", 'le="0.256"', "0+9", "0+9"),
+    ("etcd_disk_wal_fsync_duration_seconds_bucket", 'le="+Inf"', "0+9", "0+9"),
+    ("etcd_network_peer_round_trip_time_seconds_bucket", 'To="b",le="0.05"', "0+9", "0+9"),
+    ("etcd_network_peer_round_trip_time_seconds_bucket", 'To="b",le="+Inf"', "0+9", "0+9"),
+    ("conclave_raftd_heartbeat_interval_seconds", "", "0.1+0", "0.01+0"),
+    ("etcd_mvcc_db_total_size_in_use_in_bytes", "", "70+0", "90+0"),
+    ("etcd_server_quota_backend_bytes", "", "100+0", "100+0"),
+    ("conclave_raftd_disk_free_bytes", 'dir="data"', "2000000000+0", "1000+0"),
+    ("process_open_fds", "", "70+0", "90+0"),
+    ("process_max_fds", "", "100+0", "100+0"),
+    ("conclave_raftd_certificate_expiry_seconds", "", "9000000+0", "90000+0"),
+    ("conclave_gateway_time_seconds", "", "0+60", "5+60"),
+    ("conclave_version", 'version="1"', "1 _", "1+0"),
+    ("conclave_version", 'version="2"', "1+0", "1+0"),
+    ("conclave_raftd_spares", "", "0+0", "1 0+0"),
+    ("conclave_cluster_info", 'cluster_id="1",incarnation="0"', "1 _", "1+0"),
+    ("conclave_cluster_info", 'cluster_id="1",incarnation="7"', "1+0", "1+0"),
+    ("conclave_backup_last_timestamp_seconds", "", "0+0", "-200000+0"),
+    ("conclave_offsite_backup_timestamp_seconds", "", "0+0", "0+0"),
+    ("conclave_offsite_backup_interval_seconds", "", "86400+0", "86400+0"),
+    ("conclave_offsite_archive_timestamp_seconds", "", "0+60", "0+0"),
+    ("conclave_offsite_failing_seconds", "", "0+0", "0+60"),
+    ("conclave_offsite_gap_timestamp_seconds", "", "0+0", "60+0"),
+    ("conclave_gateway_certificate_expiry_seconds", "", "60+60", "60+60"),
+    ("conclave_certificate_managed", "", "1+0", "0+0"),
+]
+
+
+def test_monitoring_rules(target):
+    names = re.findall(r"alert: (\w+)", (DOCS / "alerts.yml").read_text())
+    expect("the documented alerts", re.findall(r"\| `(Conclave\w+)`", (DOCS / "README.md").read_text()), names)
+    series = [{"series": f'{name}{{job="conclave-{job}",instance="a",{labels}}}', "values": values + "x70"}
+              for name, labels, well, ill in SERIES for job, values in (("well", well), ("ill", ill))]
+    firing = {"expr": 'count by (alertname, job) (ALERTS{alertstate="firing"})', "eval_time": "65m",
+              "exp_samples": [{"labels": f'{{alertname="{n}",job="conclave-ill"}}', "value": 1} for n in names]}
+    with Cluster(target, 0) as scratch:
+        path = Path(scratch.dir, "test.yml")
+        path.write_text(json.dumps({"rule_files": [str(DOCS / "alerts.yml")], "tests": [
+            {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+        must(0, "SUCCESS", "promtool", "test", "rules", path)
+    return f"{len(names)} rules fire for the ill cluster only"
+
+
+def write_configuration(cluster):
+    text = re.search(r"```yaml\n(.*?)```", (DOCS / "README.md").read_text(), re.S)[1]
+    text = re.sub(r"targets: .*", f"targets: {[m.address for m in cluster.members]}", text)
+    Path("prometheus.yml").write_text(
+        text + "  scheme: https\n  tls_config: {ca_file: ca.pem, cert_file: client.pem, key_file: client.key}\n"
+        "global: {scrape_interval: 1s, evaluation_interval: 1s}\n")
+    shutil.copy(DOCS / "alerts.yml", ".")
+
+
+def wait_for_data(address, query):
+    url = f"http://{address}/api/v1/query?" + urllib.parse.urlencode({"query": query})
+
+    def look():
+        try:
+            with urllib.request.urlopen(url, timeout=30) as answer:
+                return json.load(answer)["data"]["result"]
+        except OSError:  # Prometheus is still starting
+            return None
+
+    until(f"data for {query}", look, 90, 0.1)
+
+
+def test_monitoring_prometheus(target):
+    panels = json.loads((DOCS / "dashboard.json").read_text())["panels"]
+    queries = [t["expr"].replace("$job", "conclave").replace("$__rate_interval", "1m")
+               for panel in panels for t in panel["targets"]]
+    selectors = set(re.findall(r"\w+\{job.*?\}", (DOCS / "alerts.yml").read_text()))
+    address = f"127.0.0.1:{free_port()}"
+    with Certs() as certs, Cluster(target, 3, [*certs.flags, "--backup-record", certs.path("record"),
+                                               "--offsite-status", certs.path("offsite")], tls=certs) as cluster:
+        os.chdir(certs.dir)
+        Path("offsite").write_text(json.dumps({"archive": True}))
+        write_configuration(cluster)
+        with subprocess.Popen(["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
+                               f"--web.listen-address={address}", "--log.level=error"]) as server:
+            try:
+                cluster.start()
+                must(0, "saved", target.program + "ctl", "--endpoints", cluster.members[0].client_url, "--cacert=ca.pem",
+                     "--cert=client.pem", "--key=client.key", "--command-timeout=30s", "snapshot", "backup", "saved",
+                     "--min-free-mib=1", "--record=record")
+                raise_alarm(cluster.members[0])
+                for query in [*queries, *selectors, 'ALERTS{alertname="ConclaveAlarm",alertstate="firing"}',
+                              'ALERTS{alertname="ConclaveCertificateEnds"}']:
+                    wait_for_data(address, query)
+            finally:
+                server.kill()
+    return f"{len(queries)} queries and {len(selectors)} metrics have data, and the alarm fires"

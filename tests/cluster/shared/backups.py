@@ -1,0 +1,39 @@
+"""Runs conclavectl for backups, and inspects or corrupts the files that it writes."""
+
+import subprocess
+from pathlib import Path
+
+from tests.lib import Failure
+
+PATIENT = ["--dial-timeout=30s", "--command-timeout=30s"]
+
+
+def must(status, text, *command):
+    p = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    if p.returncode != status or text not in p.stdout + p.stderr:
+        raise Failure(f"{command}: not status {status} with {text!r}: {p.returncode}: {p.stdout}{p.stderr}")
+    return p.stdout
+
+
+def ctl(member):
+    return [member.cluster.target.program + "ctl", "--endpoints", member.client_url, *PATIENT]
+
+
+def put(member, key, value="value"):
+    with member.client() as c:
+        c.put(key, value, timeout=30)
+
+
+def backup(member, *flags, says=""):
+    out = must(0, says, *ctl(member), "snapshot", "backup", "saved", "--min-free-mib=1", *flags)
+    return Path(out.splitlines()[0].split()[-1])
+
+
+def numbers():
+    return sorted(int(p.name.split("-")[1]) for p in Path("saved").glob("conclave-*Z.db") if p.is_file())
+
+
+def damage(path):
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2] ^= 1
+    path.write_bytes(data)

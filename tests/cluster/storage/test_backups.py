@@ -1,0 +1,217 @@
+"""`conclavectl snapshot backup` and `conclave restore`: the promises of docs/backup.md."""
+
+import os
+import pwd
+import re
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+from tests.cluster.shared.backups import PATIENT, backup, ctl, damage, must, numbers, put
+from tests.lib import expect, until
+from tests.lib.certificates import Certs
+from tests.lib.harness import Cluster, Target
+
+
+def test_backup_retention(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        put(m, "key")
+        first = backup(m)
+        expect("the mode", first.stat().st_mode & 0o777, 0o600)
+        foreign = [Path("saved/mine.db"), Path("saved/conclave-1.db"), Path(f"{first}.keep")]
+        for path in foreign:
+            shutil.copy(first, path)
+        first.rename("saved/conclave-000001-29990101T000000Z.db")  # the clock has been set back since
+        first.mkdir()
+        backup(m, "--keep=2")
+        damage(backup(m, "--keep=2"))
+        expect("the newest two", numbers(), [2, 3])
+        backup(m, "--keep=2", says="is damaged")
+        expect("two good ones around a damaged one", numbers(), [2, 3, 4])
+        backup(m, "--keep=2")
+        expect("the damaged one has aged out", numbers(), [4, 5])
+        m.stop()
+        shutil.rmtree(m.data_dir)
+        cluster.start()
+        for _ in range(2):
+            backup(m, "--keep=1", says="is kept")
+        expect("the last backup before the cluster was wiped", numbers(), [5, 7])
+        expect("foreign files that are gone", [p for p in [first, *foreign] if not p.exists()], [])
+    return "the right files stay"
+
+
+def test_backup_failures(target):
+    with Cluster(target, 2).start() as cluster, socket.create_server(("127.0.0.1", 0)) as silent:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        backup(m)
+        before = sorted(os.listdir("saved"))
+        words = ["snapshot", "backup", "saved", "--keep=1", "--min-free-mib=0"]
+        must(128, "at least 1", *ctl(m), *words, "--keep=0")
+        must(5, "MiB free", *ctl(m), *words, f"--min-free-mib={1 << 42}")
+        must(5, "file too large", "prlimit", "--fsize=5000", *ctl(m), *words)
+        expect("the files after failed runs", sorted(os.listdir("saved")), before)
+        program = target.program + "ctl"
+        with subprocess.Popen([program, f"--endpoints=127.0.0.1:{silent.getsockname()[1]}", *PATIENT, *words]) as stuck:
+            until("the first run has its file", Path("saved/.conclave-backup.part").exists)
+            must(5, "another backup is running", *ctl(m), *words)
+            stuck.kill()
+        must(0, "No backup from", program, f"--endpoints=127.0.0.1:bad,{m.address}", *PATIENT, *words)
+        expect("the files after a killed run", (numbers(), len(os.listdir("saved"))), ([2], len(before)))
+        cluster.members[1].destroy()
+        until("the leader is gone", lambda: (status := m.status()) and status.leader == 0)
+        must(5, "untouched", *ctl(m), *words, "--command-timeout=300ms")
+        expect("the files without a quorum", numbers(), [2])
+    return "no failure costs a backup"
+
+
+def test_backup_with_tls_and_auth(target):
+    with Certs() as certs, Cluster(target, 1, [*certs.flags, "--bcrypt-cost=4"], tls=certs).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        os.environ.update(ETCDCTL_CACERT=certs.path("ca.pem"), ETCDCTL_CERT=certs.path("client.pem"),
+                          ETCDCTL_KEY=certs.path("client.key"))
+        must(0, "", *ctl(m), "user", "add", "root:secret")
+        must(0, "", *ctl(m), "auth", "enable")
+        must(5, "permission denied", *ctl(m), "snapshot", "backup", "saved")
+        os.environ["ETCDCTL_USER"] = "root:secret"
+        backup(m)
+    return "the environment is enough"
+
+
+def configure(member, extra=""):
+    """Moves the member's flags into a file, and returns the flag that names the file."""
+    program, *flags = member.args()
+    path = Path(member.dir, "conclave.yml")
+    path.write_text("".join(f"{k[2:]}: {v}\n" for k, v in zip(flags[::2], flags[1::2], strict=True)) + extra)
+    member.args = lambda: [program, f"--config-file={path}"]
+    return member.args()[1]
+
+
+def test_restore_command(target):
+    with Cluster(target, 3) as cluster, Cluster(target, 1) as proxies:
+        os.chdir(cluster.dir)
+        split, lost, forgotten = cluster.members
+        config = {m: configure(m, f"wal-dir: {m.dir}/wal\n" if m is split else "") for m in cluster.members}
+        cluster.start()
+        proxy = proxies.members[0]
+        proxy.own_way = ["--proxy", "on", *cluster.way()]
+        proxies.start()
+        put(split, "before")
+        cluster.check_equal()
+        good, bad = backup(proxy), backup(proxy)
+        damage(bad)
+        put(split, "after")
+        old_id = until("a status", split.status).header.cluster_id
+
+        def restore(member, status, text, *flags, path=good):
+            return must(status, text, "sh", "-c", '"$@" 2>&1', "sh", target.program, "restore", path, config[member],
+                        "--bump-revision=1000", *flags)
+
+        restore(split, 1, "is in use")
+        for _ in range(2):
+            restore(lost, 0, "n2 is restored", "--data-dir=drill")
+        split.stop()
+        before = sorted(Path(split.dir).rglob("*"))
+        expect("the members to expel", sorted(restore(split, 1, "add --expel ", "--yes").split()[-1].split(",")), ["n2", "n3"])
+        restore(split, 1, "nothing was changed:\n  n3: ", "--expel=n2")
+        restore(split, 1, "is unchanged", "--expel=n2,n3", path=bad)
+        lost.stop()
+        restore(split, 1, "nothing was changed:\n  n3: ")
+        restore(split, 1, "not a snapshot", path="saved")
+        expect("the files after a refusal", sorted(Path(split.dir).rglob("*")), before)
+        Path(split.data_dir, "restore-unfinished").mkdir()
+        must(1, "run conclave restore again", *split.args())
+        restore(split, 0, "wal/before-restore-1", "--expel", "n3")
+        restore(split, 0, "data/before-restore-2")
+        shutil.rmtree(lost.data_dir)
+        restore(lost, 0, "n2 is restored")
+        split.start()
+        lost.start()
+        split.wait_healthy()
+        expect("the cluster has a new ID", until("a status", split.status).header.cluster_id != old_id, True)
+        forgotten.stop()
+        restore(forgotten, 0, "before-restore-1")
+        restore(forgotten, 0, "before-restore-2")
+        forgotten.start()
+        cluster.wait_healthy()
+        cluster.check_equal()
+        proxy.wait_healthy()
+        keys, revision = proxy.contents()
+        expect("the restored keys", ([k[0] for k in keys], revision), ([b"before"], 1002))
+    return "three members and their proxy serve the backup"
+
+
+def responds(peer_url):
+    return subprocess.run(["curl", "-fsko", "/dev/null", "--max-time", "10", peer_url + "/members"], check=False).returncode == 0
+
+
+def test_restore_command_beside_restored_members(target):
+    """The restored cluster does not list n3, and its members have another scheme."""
+    with Cluster(target, 3).start() as cluster:
+        os.chdir(cluster.dir)
+        n1, n2, n3 = cluster.members
+        saved = backup(n1)
+        until("all have recorded the members", lambda: all(Path(m.data_dir, "member/peers").exists() for m in (n1, n2)))
+        urls = {m: m.peer_url.replace("http:", "https:") for m in (n1, n2)}
+        for m in (n1, n2):
+            m.stop()
+            flags = [re.sub(r"^n\d=.*", ",".join(f"{k.name}={url}" for k, url in urls.items()), flag).replace(m.peer_url, urls[m])
+                     for flag in m.args()]
+            m.args = lambda flags=flags: [*flags, "--peer-auto-tls"]
+
+        def restore(member, status, text, *flags):
+            must(status, text, target.program, "restore", saved, "--config-file=", *member.args()[1:], *flags)
+
+        restore(n1, 0, "n1 is restored", "--expel=n3")
+        n1.start()
+        until("n1 responds", lambda: responds(urls[n1]))
+        restore(n2, 1, "nothing was changed:\n  n3: it responds\nconclave")
+        n3.stop()
+        restore(n2, 0, "n2 is restored")
+        n2.start()
+        n2.wait_healthy()
+    return "only the member of the old cluster stops it"
+
+
+def test_restore_command_over_etcd(target):
+    """etcd's data does not show its cluster ID."""
+    with Cluster(Target("etcd"), 2).start() as cluster:
+        n1, n2 = cluster.members
+        saved = cluster.dir + "/backup.db"
+        must(0, "", target.program + "ctl", "--endpoints", n1.client_url, *PATIENT, "snapshot", "save", saved)
+        restore = {m: [target.program, "restore", saved, "--config-file=", *m.args()[1:]] for m in cluster.members}
+        n1.stop()
+        must(1, "add --expel n2", *restore[n1])
+        n2.stop()
+        cluster.target = target
+        for m in cluster.members:
+            must(0, "is restored", *restore[m])
+            m.start()
+            until("it responds", lambda m=m: responds(m.peer_url))
+        cluster.wait_healthy()
+    return "a running etcd stops it, and a restored member does not"
+
+
+def test_restore_command_owner_and_spare(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        os.chmod(".", 0o755)
+        saved = backup(cluster.members[0])
+        user = pwd.getpwnam("daemon") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
+        # That user may have no access to the tree under test.
+        for program in ("conclave-admin", "conclave-restore"):
+            os.chmod(shutil.copy(next(Path(target.program).parents[1].rglob(program)), "."), 0o755)
+        Path("c.yml").write_text("cluster: {members: {a: 127.0.0.2}, spares: {b: 127.0.0.3}}\n")
+        os.chown("c.yml", -1, user.pw_gid)
+        command = ["env", "CONCLAVE_LIBEXECDIR=.", "CONCLAVE_CONFIG_FILE=c.yml", target.program, "restore", saved]
+        must(1, "none of the members' addresses", *command, "--data-dir=new")
+        for _ in range(2):
+            must(0, "a is restored", *command, "--name=a", "--data-dir=new")
+        must(0, "b is no member", *command, "--name=b", "--data-dir=new")
+        expect("a spare's files", sorted(os.listdir("new")), ["before-restore-1", "before-restore-2", "lock"])
+        expect("the owners", {p.stat().st_uid for p in [Path("new"), *Path("new").rglob("*")]}, {user.pw_uid})
+    return f"the files belong to {user.pw_name}"

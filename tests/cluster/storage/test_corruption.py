@@ -1,0 +1,304 @@
+"""Members whose keyspace holds something else than the others', and those that are no such thing."""
+
+import glob
+import os
+import re
+import shutil
+import threading
+
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
+
+from tests.cluster.shared.damage import KEYS, damage, flip, put_keys
+from tests.cluster.shared.membership import add_member, ctl, ids
+from tests.cluster.shared.v2 import Keys
+from tests.cluster.shared.workload import finish
+from tests.lib import Failure, Skip, options, until
+from tests.lib.harness import Client, Cluster
+from tests.lib.load import Load
+
+CHECKED = re.compile(r"compared what (\d) of \d members hold as of entry \d+: (\d) differ")
+FLAGS = ["--experimental-corrupt-check-time", "1s"]
+
+# ---- LevelDB's log: blocks of 32 KiB with chunks {masked CRC-32C, length, type, bytes} ----
+
+BLOCK, HEAD = 32768, 7
+
+
+def masked_crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
+    crc ^= 0xffffffff
+    return ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff
+
+
+def change_on_disk(member, old, new):
+    """Of a member that is stopped: other bytes of the same length, and the checksum that fits."""
+    changed = 0
+    for path in glob.glob(os.path.join(member.data_dir, "member", "db", "*.log")):
+        with open(path, "r+b") as f:
+            data = f.read()
+            at = 0
+            while at + HEAD <= len(data):
+                if BLOCK - at % BLOCK < HEAD:
+                    at += BLOCK - at % BLOCK
+                    continue
+                end = at + HEAD + int.from_bytes(data[at + 4:at + 6], "little")
+                chunk = data[at + 6:end]
+                if old in chunk:
+                    chunk = chunk.replace(old, new)
+                    f.seek(at)
+                    f.write(masked_crc32c(chunk).to_bytes(4, "little") + data[at + 4:at + 6] + chunk)
+                    changed += 1
+                at = end
+    if changed == 0:
+        raise Failure(f"{old} is nowhere in {member.name}'s LevelDB")
+
+
+def comparisons(cluster):
+    """How many members were compared each time, and how many of them differed."""
+    return [(int(n), int(odd)) for m in cluster.members for n, odd in CHECKED.findall(m.log())]
+
+
+def wait_comparisons(cluster, n, of):
+    """n more, in each of which so many members took part."""
+    goal = comparisons(cluster).count((of, 0)) + n
+    until(lambda: f"{n} more comparisons of {of} members: {comparisons(cluster)}",
+          lambda: comparisons(cluster).count((of, 0)) >= goal)
+
+
+def changed_value_is_found(target, write, read, finding):
+    """One value is another one on the disk of one member."""
+    if target.is_etcd:
+        raise Skip("about LevelDB")
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        victim = cluster.pick("follower")
+        write(victim)
+        wait_comparisons(cluster, 1, 3)
+        victim.stop()
+        change_on_disk(victim, b"the right value", b"the wrong value")
+        victim.start()
+        until("the repair", lambda: "repair 1 of this member is complete" in victim.log())
+        if finding not in victim.log():
+            raise Failure(victim.log()[-1500:])
+        victim.wait_healthy()
+        wait_comparisons(cluster, 1, 3)
+        until("no alarm is left", lambda: not ctl(victim, "alarm", "list"))
+        if read(victim) != "the right value":
+            raise Failure("the wrong value is still served")
+        write(victim)
+        cluster.stop()
+        return f"{len(comparisons(cluster))} comparisons"
+
+
+def test_corruption_found(target):
+    def write(member):
+        with member.client() as c:
+            c.put("key", "the right value")
+            c.put("other", "value")
+
+    return changed_value_is_found(target, write, lambda m: m.contents()[0][0][1].decode(), DAMAGED)
+
+
+@options(not_on_etcd="about LevelDB")
+def test_corruption_undecided(target):
+    """Of two members that differ, neither can be shown to be wrong: both keep their data."""
+    with Cluster(target, 2, FLAGS).start() as cluster:
+        victim, other = cluster.members
+        Keys(victim).do("PUT", "/key", {"value": "the right value"})
+        victim.stop()
+        change_on_disk(victim, b"the right value", b"the wrong value")
+        victim.start()
+        until("three comparisons", lambda: comparisons(cluster).count((2, 2)) >= 3)
+        said = ctl(other, "alarm", "list")
+        if said.count("alarm:CORRUPT") != 2 or "repair" in victim.log() + other.log():
+            raise Failure(f"{said}\n{victim.log()[-1500:]}")
+        cluster.stop()
+        return "two alarms and no repair"
+
+
+def test_corruption_found_v2(target):
+    def write(member):
+        Keys(member).do("PUT", "/dir/key", {"value": "the right value"})
+        Keys(member).do("PUT", "/other", {"value": "value"})
+
+    return changed_value_is_found(
+        target, write, lambda m: Keys(m).do("GET", "/dir/key")[1]["node"]["value"],
+        "its contents differ from those of the majority")
+
+
+def change_tree(member, n):
+    """Every kind of write of API 2 that leaves something behind."""
+    keys = Keys(member)
+    for method, path, form in (
+            ("PUT", f"/a/{n}", {"value": "1"}), ("PUT", f"/a/{n}", {"value": "2", "ttl": 600}),
+            ("PUT", f"/a/{n}", {"ttl": 700, "refresh": "true", "prevExist": "true"}),
+            ("POST", "/queue", {"value": str(n)}), ("PUT", f"/short{n}", {"dir": "true", "ttl": 1}),
+            ("PUT", f"/short{n}/key", {"value": "x"}), ("PUT", f"/b/{n}/c", {"value": "x"}),
+            ("DELETE", f"/b/{n}?recursive=true", None)):
+        status, answer = keys.do(method, path, form)
+        if status >= 300:
+            raise Failure(f"{method} {path}: {answer}")
+
+
+@options(not_on_etcd="about comparisons of ours", timeout_s=400)
+def test_corruption_none(target):
+    """Compactions, restarts, a learner and load are no corruption."""
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        first, restarted = cluster.pick("leader"), cluster.pick("follower")
+        with Load(cluster.members) as load, first.client() as c:
+            def compact(physical):
+                revision = c.get("none")[1]
+                c.kv.Compact(pb.CompactionRequest(revision=revision, physical=physical), timeout=20)
+
+            load.press(first)
+            wait_comparisons(cluster, 1, 3)
+            for i in range(3):
+                compact(i == 1)
+                change_tree(first, i)
+                restarted.kill("stored" if i == 0 else "raftd" if i == 1 else "supervisor")
+                compact(False)
+                restarted.wait_healthy()
+                wait_comparisons(cluster, 1, 3)
+            late = add_member(cluster, first, "late", "--learner")
+            late.start()
+            wait_comparisons(cluster, 2, 4)
+            said = ctl(first, "alarm", "list")
+            odd = [x for x in comparisons(cluster) if x[1] != 0]
+            if said or odd:
+                raise Failure(f"{said} {odd}")
+            ctl(first, "member", "remove", ids(first)["late"])
+            until("it ends", lambda: late.proc.poll() is not None)
+            cluster.members.remove(late)
+            return f"{finish(cluster, load)}, {len(comparisons(cluster))} comparisons"
+
+
+DAMAGED = "the keyspace is damaged on the disk"
+
+
+def wait_told(member):
+    """A single member exits with a status that keeps systemd from restarting it."""
+    until("the member exits", lambda: member.proc.poll() is not None)
+    said = member.log()
+    if member.proc.returncode != 65 or DAMAGED not in said or "conclave restore" not in said:
+        raise Failure(f"status {member.proc.returncode}: {said[-1500:]}")
+
+
+def cut(path):
+    os.truncate(path, os.path.getsize(path) // 2)
+
+
+def other_id(path):
+    """The keyspace of another member."""
+    with open(path, "r+", encoding="ascii") as f:
+        text = f.read().replace("member=", "member=1", 1)
+        f.seek(0)
+        f.write(re.sub("member=(.{16}).*", r"member=\1", text).splitlines(True)[0])
+        f.truncate()  # as an older release wrote it, without the checksum
+
+
+AT_START = [
+    ("db/CURRENT", cut, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/MANIFEST-*", flip, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/MANIFEST-*", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/*.ldb", cut, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db/*.ldb", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
+    ("db.id", cut, "db.id is damaged", "delete it"),
+    ("db.id", other_id, "the keyspace in ", "have to be of one member"),
+    ("wal/*.wal", flip, "the log is damaged", "conclave restore"),
+    ("wal/*.wal", os.remove, "its log is gone", "--force-new-cluster"),
+]
+
+
+@options(not_on_etcd="about files of ours")
+def test_damaged_at_start(target):
+    """No restart mends what cannot be read: the member ends, and says what does."""
+    with Cluster(target, 1).start() as cluster:
+        member = cluster.members[0]
+        with member.client() as c:
+            for i in range(10):
+                c.put(f"key{i}", "value")
+        for _ in range(2):  # the second start makes a table of LevelDB's log
+            member.stop()
+            member.start()
+            member.wait_healthy()
+        member.stop()
+        whole = member.data_dir + ".whole"
+        os.rename(member.data_dir, whole)
+        for pattern, harm, what, remedy in AT_START:
+            shutil.copytree(whole, member.data_dir)
+            harm(sorted(glob.glob(os.path.join(member.data_dir, "member", pattern)))[0])
+            before = len(member.log())
+            member.start()
+            until(f"it ends without {pattern}", lambda: member.proc.poll() is not None)
+            said = member.log()[before:]
+            if member.proc.returncode != 1 or what not in said or remedy not in said:
+                raise Failure(f"{harm.__name__} {pattern}: status {member.proc.returncode}: {said}")
+            shutil.rmtree(member.data_dir)
+        os.rename(whole, member.data_dir)
+        member.start()
+        member.wait_healthy()
+        cluster.stop()
+        return f"{len(AT_START)} kinds of damage"
+
+
+@options(not_on_etcd="about LevelDB")
+def test_damaged_table_watch(target):
+    """A watcher that reads history is not given what is left of it, as if that were all."""
+    with Cluster(target, 1).start() as cluster:
+        member = cluster.members[0]
+        put_keys(member)
+        member.stop()
+        member.start()  # The values leave the cache.
+        member.wait_healthy()
+        damage(member)
+        seen, over = [], threading.Event()
+
+        def requests():
+            yield pb.WatchRequest(create_request=pb.WatchCreateRequest(
+                key=b"key", range_end=b"kez", start_revision=2))
+            over.wait()
+
+        def read(answers):
+            try:
+                for answer in answers:
+                    seen.extend(e.kv.mod_revision for e in answer.events)
+            except grpc.RpcError:
+                pass  # canceled below
+
+        with Client(member) as c:
+            answers = stubs.WatchStub(c.channel).Watch(requests())
+            reader = threading.Thread(target=read, args=(answers,))
+            reader.start()
+            until("the damage is met, or passed", lambda: KEYS + 1 in seen or DAMAGED in member.log())
+            answers.cancel()
+            over.set()
+            reader.join()
+        if seen != list(range(2, 2 + len(seen))):
+            raise Failure(f"revisions {sorted(set(range(2, KEYS + 2)) - set(seen))} were left out")
+        wait_told(member)
+        return f"{len(seen)} events before the damage"
+
+
+@options(not_on_etcd="about LevelDB")
+def test_damaged_table(target):
+    """The leader's disk rots while it runs: another one leads, and the member is repaired."""
+    with Cluster(target, 3, FLAGS).start() as cluster:
+        victim = cluster.pick("leader")
+        put_keys(victim)
+        damage(victim)
+        until("the repair", lambda: "repair 1 of this member is complete" in victim.log())
+        leader = cluster.wait_leader()
+        with leader.client() as c:  # leases need the leader's stored
+            lease = stubs.LeaseStub(c.channel)
+            lease.LeaseGrant(pb.LeaseGrantRequest(TTL=1, ID=7), timeout=5)
+            c.kv.Put(pb.PutRequest(key=b"leased", value=b"x", lease=7), timeout=5)
+            until("the lease ends", lambda: c.get("leased")[0] is None)
+        cluster.wait_healthy()
+        cluster.check_equal()
+        cluster.stop()
+        return f"{victim.log().count('stored')} lines about stored"

@@ -1,0 +1,18 @@
+"""Gives each fuzz target its fixed inputs, in the optimized build and under the sanitizers."""
+
+import re
+
+from tests.lib import TESTS, options
+from tests.lib.commands import succeeds
+from tests.lib.places import ASAN_BUILD, GCC_BUILD
+
+PROGRAM = "tests/fuzz/fuzz"
+SOURCES = {name: text for text in (path.read_text() for path in sorted(TESTS.glob("fuzz/fuzz_*.c")))
+           for name in re.findall(r'^const struct fuzz_target \w+ = \{\s*\.name = "(\w+)"', text, re.M)}
+
+
+@options(cases=list(SOURCES), name="{}", needs=(f"gcc:{PROGRAM}", f"asan:{PROGRAM}"),
+         covers=lambda name: re.findall(r'^#include "(.*)"', SOURCES[name], re.M))
+def test_target(name):
+    succeeds(GCC_BUILD / PROGRAM, name)
+    return succeeds(ASAN_BUILD / PROGRAM, name)

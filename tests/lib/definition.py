@@ -1,0 +1,78 @@
+"""How a test declares what it needs, and how a group of tests reports its parts."""
+
+import contextlib
+import os
+import time
+import traceback
+from dataclasses import dataclass, field
+from typing import Callable
+
+from .checks import Failure, Skip
+
+
+@dataclass
+class Test:
+    """All fields after `arguments` are options. README.md explains them."""
+
+    name: str
+    function: Callable
+    arguments: dict = field(default_factory=dict)
+    timeout_s: float = 300
+    needs: tuple = ("install",)
+    when: str = "always"
+    in_long: dict = field(default_factory=dict)
+    not_on_etcd: str = ""
+    namespaces: bool = False
+    network: bool = False
+    root: bool = False
+    parts: list | None = None
+    covers: tuple = ()
+    is_seeded: bool = False
+
+
+def options(**settings):
+    """Decorates a test. It may be applied more than once."""
+    def decorate(function):
+        function.settings = {**getattr(function, "settings", {}), **settings}
+        return function
+    return decorate
+
+
+def describe(error):
+    """A Failure with the lines of the test that led to it, or the traceback of anything else."""
+    if not isinstance(error, Failure):
+        return "".join(traceback.format_exception(error)).rstrip()
+    frames = [(os.path.basename(frame.filename), frame.lineno) for frame in traceback.extract_tb(error.__traceback__)
+              if "/tests/" in frame.filename and "/tests/lib/" not in frame.filename]
+    return " ".join([*(f"{name}:{line}:" for name, line in frames), str(error)])
+
+
+def report_part(name, passed, seconds, text=""):
+    """The lines of a failure's text are indented, so that none is taken for another result."""
+    title = f"{'ok  ' if passed else 'FAIL'} {name} ({seconds:.1f} s)"
+    print(f"{title}: {text}".removesuffix(": ").replace("\n", "\n     ") + "\n", end="", flush=True)
+
+
+def report_skipped_part(name, reason):
+    print(f"skip {name}: {reason}\n", end="", flush=True)
+
+
+@dataclass
+class Part:
+    passed: bool = False
+    remark: str = ""
+
+
+@contextlib.contextmanager
+def part(name):
+    """Runs one test of a group. Its failure is reported and not raised, so the group continues."""
+    start, result = time.monotonic(), Part()
+    try:
+        yield result
+    except Skip as e:
+        report_skipped_part(name, e)
+    except Exception as e:
+        report_part(name, False, time.monotonic() - start, describe(e))
+    else:
+        result.passed = True
+        report_part(name, True, time.monotonic() - start, result.remark or "")

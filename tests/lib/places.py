@@ -1,0 +1,20 @@
+"""Where the sources and the builds are."""
+
+import os
+from pathlib import Path
+
+from .checks import Failure
+
+TOP = Path(__file__).resolve().parents[2]
+TESTS = TOP / "tests"
+BUILD = TOP / "build"
+GCC_BUILD, ASAN_BUILD = BUILD / "check-gcc", BUILD / "check-asan"
+OWN_PREFIX, ASAN_PREFIX = BUILD / "check-root", BUILD / "check-asan-root"
+LOGS = BUILD / "check"
+
+
+def released_build(commit):
+    """The prefix of an earlier release."""
+    if not os.environ.get("CONCLAVE_RELEASED"):
+        raise Failure('the test lacks the need "released"')
+    return os.path.join(os.environ["CONCLAVE_RELEASED"], commit)

@@ -1,0 +1,61 @@
+"""Finds processes in /proc, and ends those below a test."""
+
+import contextlib
+import ctypes
+import os
+import signal
+import time
+
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+DYING_S = 10  # A hung disk can hold a killed process.
+
+
+def become_subreaper():
+    """A forked child has to repeat this."""
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+
+def end_with_parent():
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+
+
+def stat(pid):
+    try:
+        with open(f"/proc/{pid}/stat", "rb", buffering=0) as f:
+            text = f.read(1024)
+    except OSError:
+        return None
+    name = text[text.index(b"(") + 1:text.rindex(b")")].decode(errors="replace")
+    rest = text[text.rindex(b")") + 2:].split()
+    return {"pid": pid, "name": name, "state": rest[0].decode(), "parent": int(rest[1]),
+            "session": int(rest[3]), "threads": int(rest[17]), "started": int(rest[19])}
+
+
+def pids():
+    return [int(entry) for entry in os.listdir("/proc") if entry.isdigit()]
+
+
+def processes():
+    """All processes that are not zombies, by pid."""
+    return {st["pid"]: st for st in map(stat, pids()) if st is not None and st["state"] not in "ZX"}
+
+
+def kill_descendants(root):
+    deadline = time.monotonic() + DYING_S
+    while time.monotonic() < deadline:
+        everyone, found = processes(), [root]
+        for parent in found:
+            found += [pid for pid, process in everyone.items() if process["parent"] == parent]
+        if found == [root]:
+            return
+        for pid in found[1:]:
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(0.02)
+
+
+def collect_children():
+    """Waits for the dead, whose CPU time then counts as this process's."""
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass

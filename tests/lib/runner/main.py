@@ -1,0 +1,133 @@
+"""Builds what the chosen tests need, and runs them. The last line is "N passed, N failed".
+
+WHAT is any number of these; without one, all tests of the usual run are chosen.
+  a source folder or file   stored/lease                the tests that cover it (tests/sets.txt)
+  a test folder or file     cluster/proxy               each folder of tests/ is a stage
+  a name, or a piece of it  kill-raftd-leader-of-3      --list shows the names
+  quick                                                 a few tests of each layer
+  long                                                  adds more seeds and the rarer scenarios to the other words
+
+CONCLAVE_PREFIX tests another installation instead of building one. tests/README.md has more.
+"""
+
+import argparse
+import json
+import os
+import signal
+import sys
+
+from ..places import LOGS, OWN_PREFIX, TESTS, TOP
+from . import needs, selection
+from .discovery import discover
+from .process import run_here
+from .report import Report
+from .schedule import Schedule
+from .selection import UsageError
+
+LONG_FACTOR = 6  # of all timeouts in a long run
+
+
+def seed_list(text):
+    seeds = []
+    for piece in text.split(","):
+        first, _, last = piece.replace("..", "-").partition("-")
+        if not (first.isdigit() and (last or first).isdigit() and int(first) <= int(last or first) < int(first) + 100_000):
+            raise argparse.ArgumentTypeError(f"{piece!r} is neither a number nor FIRST..LAST of at most 100,000 seeds")
+        seeds += range(int(first), int(last or first) + 1)
+    return list(dict.fromkeys(seeds))
+
+
+def positive(text):
+    if not text.isdigit() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
+    return int(text)
+
+
+class Parser(argparse.ArgumentParser):
+    def error(self, message):
+        raise UsageError(message)
+
+
+def parse_arguments():
+    parser = Parser(prog="./check", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("words", nargs="*", metavar="WHAT", help=argparse.SUPPRESS)
+    parser.usage = "./check [OPTION ...] [WHAT ...]"
+    parser.add_argument("-l", "--list", action="store_true", help="print the names of the chosen tests")
+    parser.add_argument("-j", "--jobs", type=positive, metavar="N", help="run N tests at a time (default: as the load allows)")
+    parser.add_argument("--seeds", type=seed_list, help="run the chosen searches with these seeds, such as 7 or 1..300,412")
+    parser.add_argument("--with", action="append", default=[], dest="assignments", metavar="NAME=VALUE",
+                        help="set a parameter of the chosen tests, such as steps=500")
+    parser.add_argument("--timeout", type=positive, metavar="SECONDS", help="replace the timeout of each test")
+    parser.add_argument("--job", type=json.loads, help=argparse.SUPPRESS)
+    return parser.parse_intermixed_args()
+
+
+def choose(args):
+    long, words = "long" in args.words, [word for word in args.words if word != "long"]
+    tests = selection.select(discover(TESTS, long, args.seeds), words, long)
+    if args.seeds and not (tests := [test for test in tests if test.is_seeded]):
+        raise UsageError("--seeds: none of the chosen tests takes a seed")
+    for assignment in args.assignments:
+        selection.set_parameter(tests, assignment)
+    for test in tests:
+        test.timeout_s = args.timeout or test.timeout_s * (LONG_FACTOR if long else 1)
+    return tests
+
+
+def run_job(job):
+    """The other side of process._become_root."""
+    os.environ.update(job["environment"])
+    seeds = [job["arguments"]["seed"]] if "seed" in job["arguments"] else None
+    builds = [needs.build_of(name) for name in needs.BUILDS]
+    test = next(test for test in builds + discover(TESTS, True, seeds) if test.name == job["name"])
+    test.arguments, test.timeout_s = job["arguments"], job["timeout_s"]
+    sys.stdout.reconfigure(line_buffering=True)
+    os._exit(run_here(test))
+
+
+def run(tests, jobs):
+    report = Report()
+    LOGS.mkdir(parents=True, exist_ok=True)
+    if os.environ["CONCLAVE_PREFIX"] != str(OWN_PREFIX):
+        if not os.access(f"{os.environ['CONCLAVE_PREFIX']}/bin/conclave", os.X_OK):
+            raise UsageError(f"CONCLAVE_PREFIX is {os.environ['CONCLAVE_PREFIX']}, which has no bin/conclave")
+        print(f"testing the installation in {os.environ['CONCLAVE_PREFIX']}, because CONCLAVE_PREFIX is set")
+    if any(test.root for test in tests) and not needs.can_become_root():
+        for test in tests:
+            if test.root:
+                report.skip(test, "it needs root, and sudo does not work here")
+        tests = [test for test in tests if not test.root]
+    if not needs.prepare(tests):
+        print("0 passed, 1 failed")
+        return 1
+    os.chdir(TOP)
+    Schedule(tests, jobs, report).run()
+    return report.finish()
+
+
+def main():
+    os.environ["CONCLAVE_PREFIX"] = os.path.abspath(os.environ.get("CONCLAVE_PREFIX") or OWN_PREFIX)
+    os.environ["PYTHONPATH"] = str(TOP)  # for the programs that tests start
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    os.environ |= {"ASAN_OPTIONS": "detect_stack_use_after_return=1:strict_string_checks=1",
+                   "UBSAN_OPTIONS": "print_stacktrace=1"}
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    try:
+        args = parse_arguments()
+        if args.job:
+            run_job(args.job)
+        tests = choose(args)
+        if not args.list:
+            return run(tests, args.jobs)
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        for test in tests:
+            print(*([f"{test.name}/{part}" for part in test.parts or ()] or [test.name]), sep="\n")
+        return 0
+    except UsageError as e:
+        print(f"check: {e}", file=sys.stderr)
+        print("0 passed, 1 failed")
+        return 2
+    except KeyboardInterrupt:
+        print("check: interrupted", file=sys.stderr)
+        return 130

@@ -1,0 +1,146 @@
+"""Runs one job, a test or a build, in a process of its own and with a timeout.
+
+That process adopts all orphans below it, so whatever the job has started is found and killed when it ends.
+"""
+
+import contextlib
+import inspect
+import json
+import os
+import random
+import resource
+import signal
+import sys
+import time
+
+from .. import network, processes
+from ..checks import Failure, Skip
+from ..definition import describe
+from ..places import BUILD, LOGS, TESTS
+
+SKIP_STATUS = 77
+CLEANUP_S = 30  # between the timeout, which raises an exception in the test, and SIGKILL
+DESCRIPTORS = 1024  # the usual soft limit; a test that needs more raises its own
+
+
+class Timeout(BaseException):
+    """Not an Exception, so that no loop of retries swallows it."""
+
+
+def _prepare(test):
+    """Makes the process the same for every user, shell and run. Returns the test's arguments."""
+    for name in list(os.environ):
+        if test.needs is not None and (name.startswith("ETCD") or name.lower().endswith("_proxy")):
+            del os.environ[name]
+    if "released" in (test.needs or ()):
+        os.environ["CONCLAVE_RELEASED"] = str(BUILD / "released")
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(DESCRIPTORS, hard), hard))
+    os.umask(0o022)
+    random.seed(test.name)
+    if test.not_on_etcd and os.environ.get("CLUSTER_TARGET") == "etcd":
+        raise Skip(test.not_on_etcd)
+    if test.namespaces:
+        network.enter_namespaces()
+    if test.network:
+        from .. import links
+        links.isolate()
+    if "target" in inspect.signature(test.function).parameters:
+        from ..harness import Target
+        return {"target": Target.from_environment(), **test.arguments}
+    return test.arguments
+
+
+def run_here(test):
+    """Returns the exit status."""
+    def on_timeout(_signal, _frame):
+        raise Timeout(f"the test did not end within {test.timeout_s:g} s")
+
+    processes.become_subreaper()
+    # Linux shares the CPU between sessions, and each member has its own. A leader of a group cannot start one.
+    with contextlib.suppress(PermissionError):
+        os.setsid()
+    for number in (signal.SIGINT, signal.SIGTERM):  # A shell's background job would pass on an ignored SIGINT.
+        signal.signal(number, signal.default_int_handler)
+    processes.end_with_parent()
+    signal.signal(signal.SIGALRM, on_timeout)
+    signal.setitimer(signal.ITIMER_REAL, test.timeout_s)
+    try:
+        remark = test.function(**_prepare(test))
+        if inspect.isgenerator(remark) or remark is False:
+            raise Failure(f"the test returned {remark!r}; it has to raise Failure or Skip")
+        print(f"\n{remark or ''}")
+        return 0
+    except Skip as e:
+        print(f"\n{e}")
+        return SKIP_STATUS
+    except BaseException as e:
+        print(describe(e))
+        return 1
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        processes.kill_descendants(os.getpid())
+        processes.collect_children()
+        sys.stdout.flush()
+
+
+def _become_root(test):
+    """sudo drops the environment, so the test is described in an argument. It stays in the runner's session, to which
+    sudo's password belongs."""
+    variables = {name: value for name, value in os.environ.items() if name.startswith(("CONCLAVE_", "CLUSTER_"))}
+    job = {"name": test.name, "arguments": test.arguments, "timeout_s": test.timeout_s, "environment": variables}
+    os.execvp("sudo", ["sudo", "-n", sys.executable, "-B", str(TESTS / "run.py"), "--job", json.dumps(job)])
+
+
+class Child:
+    """A running job. Its output goes to build/check/NAME.log."""
+
+    def __init__(self, test):
+        assert len(os.listdir("/proc/self/task")) == 1, "gRPC does not survive a fork once it has started its threads"
+        self.test, self.start, self.seconds, self.cpu_s, self.status = test, time.monotonic(), 0.0, 0.0, None
+        self.log = LOGS / f"{test.name}.log"
+        self.log.parent.mkdir(parents=True, exist_ok=True)
+        self.log.unlink(missing_ok=True)
+        self.output = open(self.log, "a+", errors="replace")
+        self.lines = []
+        sys.stdout.flush()
+        self.pid = os.fork()
+        if self.pid == 0:
+            status = 1
+            try:
+                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                os.dup2(self.output.fileno(), 1)
+                os.dup2(self.output.fileno(), 2)
+                sys.stdout.reconfigure(line_buffering=True)
+                if test.root and os.geteuid() != 0:
+                    _become_root(test)
+                status = run_here(test)
+            finally:
+                os._exit(status)  # without waiting for gRPC's threads
+
+    def interrupt(self):
+        with contextlib.suppress(PermissionError):
+            os.kill(self.pid, signal.SIGTERM)
+
+    def kill(self):
+        with contextlib.suppress(PermissionError):  # Under sudo, the job has to end itself.
+            os.kill(self.pid, signal.SIGSTOP)
+            processes.kill_descendants(self.pid)
+            os.kill(self.pid, signal.SIGKILL)
+
+    def has_ended(self):
+        self.seconds = time.monotonic() - self.start
+        is_overdue = self.seconds > self.test.timeout_s + CLEANUP_S
+        if is_overdue:
+            self.kill()
+        pid, status, usage = os.wait4(self.pid, os.WNOHANG)
+        if pid == 0:
+            return False
+        self.status, self.cpu_s = os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime
+        with self.output:
+            self.output.seek(0)
+            self.lines = self.output.read().splitlines() or [""]
+        if self.status < 0:
+            self.lines.append(f"the test did not end within {self.test.timeout_s:g} s" if is_overdue else
+                              f"the test was ended by {signal.Signals(-self.status).name}")
+        return True

@@ -1,0 +1,112 @@
+"""Decides when each build and test starts.
+
+Most tests wait most of the time, and a few keep a core busy. So no fixed number of them runs at once: two per core always
+do, and more start while the cores have idle time. Next to other load, the run becomes slower instead of more crowded.
+"""
+
+import os
+import subprocess
+import time
+
+from .. import processes
+from . import needs
+from .process import Child
+
+FEWEST_PER_CORE, MOST_PER_CORE = 2, 6
+SAMPLE_S = 0.4
+IDLE_ENOUGH = 0.15
+SUDO_REFRESH_S = 60
+
+
+class Cores:
+    def __init__(self):
+        self.names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+        self.restart()
+
+    def _ticks(self):
+        with open("/proc/stat", encoding="ascii") as lines:
+            rows = [[int(word) for word in line.split()[1:9]] for line in lines if line.split()[0] in self.names]
+        return sum(row[3] + row[4] for row in rows), sum(map(sum, rows))
+
+    def restart(self):
+        self.since, self.before = time.monotonic(), self._ticks()
+
+    def have_room(self):
+        """True at most once per sample."""
+        if time.monotonic() - self.since < SAMPLE_S:
+            return False
+        before = self.before
+        self.restart()
+        return self.before[0] - before[0] > IDLE_ENOUGH * (self.before[1] - before[1])
+
+
+class Schedule:
+    def __init__(self, tests, jobs, report):
+        self.cores, self.report = Cores(), report
+        self.fewest, self.most = (jobs or per_core * len(self.cores.names) for per_core in (FEWEST_PER_CORE, MOST_PER_CORE))
+        self.builds = needs.builds(tests)
+        self.tests = sorted(tests, key=lambda test: -test.timeout_s)  # so that no long test starts last
+        self.built = {}  # the Child of each build that has ended
+        self.running = []
+        self.sudo_at = time.monotonic()
+
+    def _take(self, queue):
+        """The first job whose builds have succeeded. Jobs whose builds have not are reported on the way."""
+        for job in list(queue):
+            builds = [self.built.get(name) for name in needs.names(job)]
+            if lacking := next((build for build in builds if build and build.status != 0), None):
+                queue.remove(job)
+                if job.needs is None:
+                    self.built[job.name.removeprefix("build/")] = lacking
+                else:
+                    self.report.add_without(job, lacking)
+            elif all(builds):
+                queue.remove(job)
+                return job
+        return None
+
+    def _start(self, queue):
+        if job := self._take(queue):
+            self.running.append(Child(job))
+            self.cores.restart()
+
+    def _keep_sudo(self):
+        if os.geteuid() != 0 and time.monotonic() - self.sudo_at > SUDO_REFRESH_S:
+            self.sudo_at = time.monotonic()
+            if any(job.root for job in self.tests + self.builds):
+                subprocess.run(["sudo", "-n", "true"], capture_output=True, check=False)
+
+    def _step(self):
+        self._keep_sudo()
+        builds = sum(child.test.needs is None for child in self.running)
+        tests = len(self.running) - builds
+        if not builds:  # Each uses all cores.
+            self._start(self.builds)
+        if tests < self.fewest or (tests < self.most and self.cores.have_room()):
+            self._start(self.tests)
+        time.sleep(0.05)
+        for child in [child for child in self.running if child.has_ended()]:
+            self.running.remove(child)
+            if child.test.needs is None:
+                self.built[child.test.name.removeprefix("build/")] = child
+            self.report.add(child)
+
+    def _abandon(self):
+        """Gives the jobs a moment to remove their files and control groups."""
+        for child in self.running:
+            child.interrupt()
+        deadline = time.monotonic() + 5
+        while self.running and time.monotonic() < deadline:
+            time.sleep(0.05)
+            self.running = [child for child in self.running if not child.has_ended()]
+        for child in self.running:
+            child.kill()
+
+    def run(self):
+        processes.become_subreaper()
+        try:
+            while self.builds or self.tests or self.running:
+                self._step()
+        finally:
+            self._abandon()
+            processes.kill_descendants(os.getpid())

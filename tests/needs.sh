@@ -1,0 +1,88 @@
+#!/bin/bash
+# Makes one thing that tests need, below build/. The runner calls it; see lib/runner/needs.py.
+# Status 77 means that this machine cannot have it, and the last line says why.
+#
+# usage: tests/needs.sh NEED [ARGUMENT ...]
+set -euo pipefail
+top=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+. "$top/tests/build.sh"
+cd "$top"
+export PATH=$PATH:/usr/sbin:/sbin
+
+decline() {
+    echo "$*"
+    exit 77
+}
+
+need_root() { become_root "./check hosts"; }
+
+# Also generates configure, so that no build or linter meets it half written.
+need_packages() {
+    local kind kinds=()
+    for kind in "$@"; do
+        [ "$kind" = npm ] && command -v npm >/dev/null || kinds+=("$kind")
+    done
+    install_packages "${kinds[@]}"
+    generate_configure >build/autoreconf.log 2>&1 || { cat build/autoreconf.log && false; }
+}
+
+# make_in DIR TARGET... : Optimizing the tests' own code would take longer than it saves. An unchanged program is not
+# installed again, because another run may be using it.
+make_in() {
+    local dir=$1
+    shift
+    make -s -C "$dir" -j"$(nproc)" -f Makefile -f - built-sources <<<'built-sources: $(BUILT_SOURCES)'
+    make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' "$@" \
+        <<<$'check-programs: $(check_PROGRAMS)\ntests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE'
+}
+
+need_gcc() { # TARGET...
+    configure_in "$top/build/check-gcc" "$(compiler gcc)" "-O2 -g" --enable-werror --prefix="$top/build/check-root"
+    make_in build/check-gcc "$@"
+}
+
+need_install() { need_gcc install; }
+
+# -g1 is enough for the sanitizers' reports to name lines.
+need_asan() { # TARGET...
+    configure_in "$top/build/check-asan" "$(compiler gcc)" "-O1 -g1" --enable-werror --enable-asan --enable-ubsan \
+        --prefix="$top/build/check-asan-root"
+    make_in build/check-asan "$@"
+}
+
+# Nothing of this build is run, and clang's warnings do not depend on its optimizer.
+need_clang() {
+    configure_in "$top/build/check-clang" "$(compiler clang)" "-O0" --enable-werror
+    make_in build/check-clang all check-programs
+}
+
+need_released() {
+    local commit releases=(c14bcbf 6b6ebc0 a17ae81)
+    for commit in "${releases[@]}"; do
+        git cat-file -e "$commit^{commit}" 2>/dev/null || decline "this copy of the sources lacks the commit $commit"
+    done
+    for commit in "${releases[@]}"; do
+        tests/compat/build_earlier.sh "$commit" "build/released/$commit"
+    done
+}
+
+# The npm packages of these folders of tests/, at the versions of their package-lock.json
+need_node() { # FOLDER...
+    local folder
+    for folder in "$@"; do
+        ! cmp -s "tests/$folder/package-lock.json" "build/$folder/installed" || continue
+        mkdir -p "build/$folder"
+        cp "tests/$folder"/package*.json "build/$folder"
+        (cd "build/$folder" && npm ci --ignore-scripts --no-audit --no-fund)
+        cp "tests/$folder/package-lock.json" "build/$folder/installed"
+    done
+}
+
+need_debs() { /usr/bin/python3 -B -m tests.hosts.packages; }
+
+need=$1
+shift
+mkdir -p build
+exec 9>>"build/${need/install/gcc}.lock" # Two runs may share the checkout.
+flock 9
+"need_$need" "$@"

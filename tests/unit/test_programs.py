@@ -1,0 +1,67 @@
+"""Runs each Criterion program test_NAME.c, in the optimized build and under the address and undefined-behavior sanitizers.
+
+A test passes if it passes in both. It is skipped only if both builds skip it.
+"""
+
+import collections
+import re
+import subprocess
+import tempfile
+
+from tests.lib import TESTS, Failure, expect, options
+from tests.lib.definition import report_part, report_skipped_part
+from tests.lib.places import ASAN_BUILD, GCC_BUILD
+
+SOURCES = {path.stem.removeprefix("test_"): path.read_text() for path in sorted(TESTS.glob("unit/test_*.c"))}
+KNOWN_TO_MAKE = set(re.findall(r"tests_unit_test_(\w+)_SOURCES", (TESTS / "subdir.am").read_text()))
+TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
+
+
+def part_name(program, suite, name):
+    return name if suite == program else f"{suite}/{name}"
+
+
+def declared(program):
+    """Tests that a macro makes are missing here, and run only with the whole program."""
+    return [part_name(program, *found) for found in re.findall(r"^Test\((\w+),\s*(\w+)", SOURCES[program], re.M)]
+
+
+def run(build, program, pattern):
+    """The results by name as (passed, seconds, text), the reasons of skipped tests, and any failure of the program."""
+    with tempfile.NamedTemporaryFile("r", errors="replace") as tap:
+        done = subprocess.run([f"tests/unit/test_{program}", f"--tap={tap.name}", *[f"--filter={pattern}"] * bool(pattern)],
+                              cwd=build, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
+                              check=False)
+        results, skipped = {}, {}
+        for verdict, suite, name, rest, details in TAP_LINE.findall(tap.read()):
+            if pattern and pattern != f"{suite}/{name}":
+                continue
+            if "# SKIP" in rest:
+                skipped[part_name(program, suite, name)] = rest.partition("# SKIP")[2].strip()
+            else:
+                seconds = re.search(r"\(([\d.]+)s\)", rest)
+                results[part_name(program, suite, name)] = (
+                    verdict == "ok", float(seconds[1]) if seconds else 0, f"in {build.name}:{rest}{details}")
+    return results, skipped, f"status {done.returncode} in {build.name}:\n{done.stdout}" * (done.returncode != 0)
+
+
+@options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
+         needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program in KNOWN_TO_MAKE],
+         covers=lambda program: re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
+def test_program(program, parts=None):
+    expect(f"tests/subdir.am builds tests/unit/test_{program}.c", program in KNOWN_TO_MAKE)
+    runs, reasons, errors = collections.defaultdict(list), {}, []
+    for pattern in [part if "/" in part else f"{program}/{part}" for part in parts] if parts else [None]:
+        for build in GCC_BUILD, ASAN_BUILD:
+            results, skipped, error = run(build, program, pattern)
+            for name, result in results.items():
+                runs[name].append(result)
+            reasons |= skipped
+            errors += [error] * bool(error)
+    for name, results in runs.items():
+        failures = [text for passed, _, text in results if not passed]
+        report_part(name, not failures, sum(seconds for _, seconds, _ in results), "\n".join(failures))
+    for name in reasons.keys() - runs.keys():
+        report_skipped_part(name, reasons[name])
+    if errors:
+        raise Failure("\n".join(errors))
