@@ -1,4 +1,4 @@
-"""Runs each Criterion program test_NAME.c, in the optimized build and under the address and undefined-behavior sanitizers.
+"""Runs each Criterion program of ../subdir.am, in the optimized build and under the address and undefined-behavior sanitizers.
 
 A test passes if it passes in both. It is skipped only if both builds skip it.
 """
@@ -8,12 +8,17 @@ import re
 import subprocess
 import tempfile
 
-from tests.lib import TESTS, Failure, expect, options
+from tests.lib import TESTS, TOP, Failure, expect, options
 from tests.lib.definition import report_part, report_skipped_part
 from tests.lib.places import ASAN_BUILD, GCC_BUILD
 
-SOURCES = {path.stem.removeprefix("test_"): path.read_text() for path in sorted(TESTS.glob("unit/test_*.c"))}
-KNOWN_TO_MAKE = set(re.findall(r"tests_unit_test_(\w+)_SOURCES", (TESTS / "subdir.am").read_text()))
+RULES = re.findall(r"^tests_unit_test_(\w+)_SOURCES \+?=(.*)", (TESTS / "subdir.am").read_text().replace("\\\n", ""), re.M)
+BUILT = {program: [file for name, files in RULES if name == program for file in re.findall(r"tests/unit/test_\w+\.c", files)]
+         for program, _ in RULES}
+FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for path in sorted(TESTS.glob("unit/test_*.c"))
+             if not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
+FILES = dict(sorted((BUILT | FORGOTTEN).items()))
+SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
 
@@ -46,10 +51,10 @@ def run(build, program, pattern):
 
 
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
-         needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program in KNOWN_TO_MAKE],
-         covers=lambda program: re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
+         needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program not in FORGOTTEN],
+         covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
 def test_program(program, parts=None):
-    expect(f"tests/subdir.am builds tests/unit/test_{program}.c", program in KNOWN_TO_MAKE)
+    expect(f"tests/subdir.am builds tests/unit/test_{program}.c", program not in FORGOTTEN)
     runs, reasons, errors = collections.defaultdict(list), {}, []
     for pattern in [part if "/" in part else f"{program}/{part}" for part in parts] if parts else [None]:
         for build in GCC_BUILD, ASAN_BUILD:

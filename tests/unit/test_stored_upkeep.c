@@ -168,14 +168,6 @@ Test(stored_upkeep, a_defragmentation_waits_for_the_removal_of_history)
     cr_assert(!kv_compact_unfinished(stored_state_kv(one.s.state)));
 }
 
-Test(stored_upkeep, a_stop_during_a_defragmentation)
-{
-    side_put_many(&one, 200, 1000);
-    side_read(&one, one.next_id++, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
-    until(stored_defragment_stats(one.s.defragment).merging || one.answer_count != 0);
-    side_stored_down(&one);
-}
-
 Test(stored_upkeep, a_checkpoint_is_made_while_it_runs)
 {
     side_put_many(&one, 1000, 100);
@@ -309,6 +301,29 @@ static void defragment(void)
 
     side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
     side_expect_outcome(&one, id, OUT_OK);
+}
+
+/* The loop does not run between the release and the stop, so the round cannot end before it. */
+Test(stored_upkeep, a_stop_during_a_defragmentation)
+{
+    int64_t revision;
+    uint64_t id;
+
+    make_garbage(stored_state_kv(one.s.state));
+    revision = stored_state_kv(one.s.state)->revision;
+    holds_merges = true;
+    id = one.next_id++;
+    side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
+    until(is_merge_held && stored_defragment_stats(one.s.defragment).merging);
+    cr_assert_null(side_answer(&one, id));
+    holds_merges = false;
+    side_stored_down(&one);
+
+    one.raftd_up = one.gateway_up = false;
+    side_stored_up(&one);
+    until(one.raftd_up && one.gateway_up);
+    cr_expect_eq(stored_state_kv(one.s.state)->revision, revision);
+    defragment();
 }
 
 Test(stored_upkeep, a_defragmentation_rewrites_only_where_history_was_compacted)

@@ -15,7 +15,7 @@ from etcd3.etcdrpc import rpc_pb2 as pb
 from tests.cluster.shared.watch_load import (PREFIX, PREFIX_END, Writers, changes, last_change, metric, resident,
                                              want_descriptors)
 from tests.cluster.shared.workload import bulk_put
-from tests.lib import Failure, until
+from tests.lib import Failure, options, until
 from tests.lib.harness import WITHOUT_RETRIES, Cluster
 from tests.lib.wire.raw_watch import RawWatch
 from tests.lib.wire.watch_stream import Response, WatchStream
@@ -144,9 +144,9 @@ def test_watch_through_leader_changes(target):
     return watch_through(target, disturb)
 
 
-def test_watch_through_chaos(target):
+@options(seeds=[1], long_seeds=range(1, 9))
+def test_watch_through_chaos(target, seed):
     """Any process of any member, killed or paused, several at a time."""
-    seed = int(os.environ.get("WATCH_SEED", random.SystemRandom().randrange(1 << 30)))
     rng = random.Random(seed)
 
     def disturb(cluster, writers):
@@ -164,10 +164,7 @@ def test_watch_through_chaos(target):
                 paused[0].resume(paused[1])
             cluster.wait_healthy()
             writers.wait_more(20)
-    try:
-        return f"seed {seed}: {watch_through(target, disturb)}"
-    except Failure as e:
-        raise Failure(f"WATCH_SEED={seed}: {e}") from e
+    return watch_through(target, disturb)
 
 
 def test_watch_stream_survives_stored(target):

@@ -68,13 +68,10 @@ def test_rolling_restart_of_3(target):
             return finish(cluster, load)
 
 
-@options(timeout_s=400)
-def test_chaos_of_3(target):
-    """Kills and pauses at random, several at a time. CHAOS_SEED and CHAOS_SECONDS say which."""
-    seed = int(os.environ.get("CHAOS_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 30)
-    seconds = float(os.environ.get("CHAOS_SECONDS", "12"))
+@options(seeds=[1], long_seeds=range(1, 11))
+def test_chaos_of_3(target, seed, seconds=12.0):
+    """Kills and pauses at random, several at a time."""
     rng = random.Random(seed)
-    print(f"CHAOS_SEED={seed}", flush=True)
     with Cluster(target, 3, ["--snapshot-count", "2000"]).start() as cluster:
         with Load(cluster.members, clients=9, keys=9) as load:
             for m in cluster.members:

@@ -1,11 +1,10 @@
 """The console permits exactly what the API permits: every method of methods.def, with every kind of
 caller, at every kind of deployment. The oracle is the response of the plain API.
 
-Each pair is compared over HTTP, and a sample that CONSOLE_SEED selects also over a WebSocket.
+Each pair is compared over HTTP, and a sample that the seed selects also over a WebSocket.
 """
 
 import json
-import os
 import random
 import re
 
@@ -121,9 +120,8 @@ def compare_http(name, console, oracle, callers):
         expect(f"{name}: the snapshot of {caller}", got, oracle.call("/maintenance/snapshot", {}, token, "/v3").status)
 
 
-@options(not_on_etcd="etcd has no console")
-def test_console_permits_what_the_api_permits(target):
-    seed = int(os.environ.get("CONSOLE_SEED", "1"))
+@options(not_on_etcd="etcd has no console", seeds=[1], long_seeds=range(1, 6))
+def test_console_permits_what_the_api_permits(target, seed):
     rng = random.Random(seed)
     no_json = "--enable-grpc-gateway=false"
     with Cluster(target, 3, ["--bcrypt-cost=4", "--election-timeout=3000"]) as cluster, Cluster(target, 0) as proxies:

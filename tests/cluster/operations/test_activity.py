@@ -3,7 +3,6 @@
 import collections
 import itertools
 import json
-import os
 import queue
 import random
 import time
@@ -22,7 +21,6 @@ WINDOW_S = 9  # Load that is older may have left the window, and is then repeate
 ATTEMPTS = range(1, 5)
 TOO_BUSY = "the machine is too busy to send the load within one window"
 COLUMNS = ("requests", "writes", "bytes_in", "bytes_out")
-SEED = int(os.environ.get("ACTIVITY_SEED", "1"))
 
 ROOT = basic("root:pw")
 
@@ -82,9 +80,9 @@ def expect_counts(found, field, name, **counts):
     expect(f"{field} {name}", {column: counted(found, field, name, column) for column in counts}, counts)
 
 
-def random_load(cluster, tokens, number):
+def random_load(cluster, tokens, number, seed):
     """Returns what each client has sent: {address: {(list, name): Counter}}."""
-    chance, sent = random.Random(SEED), {}
+    chance, sent = random.Random(seed), {}
     for i, member in enumerate(cluster.members * 2):
         user = chance.choice(sorted(tokens))
         with Client(member, f"127.0.{number}.{i + 2}", {"Authorization": tokens[user]}) as client:
@@ -139,15 +137,15 @@ def check_refusals(nodes):
             expect(f"{path} with {headers}", (got, b"/load" in body and got != 200), (status, False))
 
 
-@options(not_on_etcd="etcd has no such route")
-def test_activity_of_a_cluster(target):
+@options(not_on_etcd="etcd has no such route", seeds=[1], long_seeds=range(1, 6))
+def test_activity_of_a_cluster(target, seed):
     with Cluster(target, 3, ["--bcrypt-cost=4", "--gateway-count=2"]).start() as cluster, proxy_of(cluster) as proxies:
         first, proxy = cluster.members[0], proxies.members[0]
         enable_auth(first)
         for member in cluster.members:
             until("auth is enabled", lambda m=member: fetch(m, ROUTES[1])[0] == 401, WAIT_S)
         tokens = add_writers(first)
-        if not (measured := measure(proxy, lambda n: random_load(cluster, tokens[n], n), ROOT)):
+        if not (measured := measure(proxy, lambda n: random_load(cluster, tokens[n], n, seed), ROOT)):
             raise Skip(TOO_BUSY)
         sent, found = measured
         expect("the members", sorted(found["members"]), ["n1", "n2", "n3"])
@@ -160,7 +158,6 @@ def test_activity_of_a_cluster(target):
         expect("the members without a quorum", activity(first, ROOT, ["n2", "n3"])["members"], ["n1"])
         must(0, "; missing: n", *ctl(first), "--user=root:pw", "top", "--interval=1s")
         cluster.stop()
-    return f"seed {SEED}"
 
 
 class Streams:
@@ -344,9 +341,9 @@ def outlast_stored(member):
         expect("a request that waited for stored", patient.http.getresponse().status, 200)
 
 
-@options(not_on_etcd="etcd has no such route")
-def test_space_by_prefix(target):
-    chance = random.Random(SEED)
+@options(not_on_etcd="etcd has no such route", seeds=[1], long_seeds=range(1, 6))
+def test_space_by_prefix(target, seed):
+    chance = random.Random(seed)
     forms = {"/registry/pods/": "/registry/pods/ns/{}", "/app/": "/app/{}", "job": "job{}", "/users/": "/users/900{}/a"}
     model = {prefix: ({}, [0]) for prefix in forms}
     with Cluster(target, 1).start() as cluster, Caller(cluster.members[0]) as caller:
@@ -369,4 +366,3 @@ def test_space_by_prefix(target):
         caller.must(KV + "Compact", msg((1, revision), (2, 1)))
         check_space(member, caller, {prefix: (live, [0]) for prefix, (live, _) in model.items()})
         cluster.stop()
-    return f"seed {SEED}"

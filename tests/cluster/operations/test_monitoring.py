@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.cluster.shared.backups import must
 from tests.cluster.shared.damage import raise_alarm
-from tests.lib import TOP, expect, until
+from tests.lib import TOP, expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster
 from tests.lib.ports import free_port
@@ -54,6 +54,7 @@ SERIES = [
 ]
 
 
+@options(needs=["install", "packages:prometheus"])
 def test_monitoring_rules(target):
     names = re.findall(r"alert: (\w+)", (DOCS / "alerts.yml").read_text())
     expect("the documented alerts", re.findall(r"\| `(Conclave\w+)`", (DOCS / "README.md").read_text()), names)
@@ -91,6 +92,7 @@ def wait_for_data(address, query):
     until(f"data for {query}", look, 90, 0.1)
 
 
+@options(needs=["install", "packages:prometheus"])
 def test_monitoring_prometheus(target):
     panels = json.loads((DOCS / "dashboard.json").read_text())["panels"]
     queries = [t["expr"].replace("$job", "conclave").replace("$__rate_interval", "1m")

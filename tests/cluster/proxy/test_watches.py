@@ -17,7 +17,7 @@ from tests.cluster.shared.limits import hits, settles
 from tests.cluster.shared.proxy import ELECTION, LOCK, ask, before, endpoints, queue_up, watchers
 from tests.cluster.shared.snapshots import ctl, run
 from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, last_change, resident
-from tests.lib import Failure, Skip, expect, until
+from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Cluster, Target, pb
 from tests.lib.wire.calls import KV, LEASE, OK, Caller, auth
 from tests.lib.wire.protobuf import msg
@@ -122,7 +122,7 @@ class Client:
         return counts
 
 
-def search(cluster, front, roles, seed):
+def search(cluster, front, roles, seed, steps):
     choice, writers = random.Random(seed), Writers(cluster.members)
     # The first half requests progress; the watches of the others stay shared until the end.
     clients = [Client(front.address, [("hasleader", "true")] if i == 9 and front not in cluster.members else [])
@@ -133,7 +133,7 @@ def search(cluster, front, roles, seed):
                 return c.get("any")[1]
         for client in clients:
             client.create(choice, until("a read", revision))
-        for step in range(int(os.environ.get("WATCH_STEPS", 150))):
+        for step in range(steps):
             client, what = choice.choice(clients), choice.random()
             if what < 0.25:
                 client.create(choice, until("a read", revision))
@@ -163,28 +163,23 @@ def search(cluster, front, roles, seed):
     for client in clients:
         until(f"seed {seed}: progress to {last}", lambda c=client: c.has_progress_to(last))
         client.stream.close()
-        try:
-            totals.append(client.check(history, front not in cluster.members))
-        except Failure as e:
-            raise Failure(f"WATCH_SEED={seed}: {e}") from None
-    return "seed {}: {} events, {} progress notifications".format(seed, *map(sum, zip(*totals)))
-
-
-def search_seed():
-    return int(os.environ.get("WATCH_SEED", random.randrange(1 << 30)))
+        totals.append(client.check(history, front not in cluster.members))
+    return "{} events, {} progress notifications".format(*map(sum, zip(*totals)))
 
 
 PROGRESS_FLAGS = ["--experimental-watch-progress-notify-interval=100ms"]
 
 
-def test_proxy_watch_search(target):
+@options(seeds=[1], long_seeds=range(1, 21))
+def test_proxy_watch_search(target, seed, steps=150):
     with proxied(target, 3, PROGRESS_FLAGS) as (cluster, proxy):
-        return search(cluster, proxy, ["gatewayd", "stored", "supervisor"], search_seed())
+        return search(cluster, proxy, ["gatewayd", "stored", "supervisor"], seed, steps)
 
 
-def test_watch_search(target):
+@options(seeds=[1], long_seeds=range(1, 21))
+def test_watch_search(target, seed, steps=150):
     with Cluster(target, 1, PROGRESS_FLAGS).start() as cluster:
-        return search(cluster, cluster.members[0], ["stored"], search_seed())
+        return search(cluster, cluster.members[0], ["stored"], seed, steps)
 
 
 # ---- back-pressure and isolation ----

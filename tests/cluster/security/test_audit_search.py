@@ -1,4 +1,4 @@
-"""A seeded search over protocols, users and servers (AUDIT_SEED, AUDIT_STEPS).
+"""A seeded search over protocols, users and servers.
 
 The oracle is what the clients were told: each acknowledged write and each denial has exactly one line in all logs
 together, and no log has any other write, a value, a password or a token.
@@ -7,7 +7,6 @@ together, and no log has any other write, a value, a password or a token.
 import collections
 import contextlib
 import json
-import os
 import random
 import urllib.parse
 
@@ -144,9 +143,8 @@ def view_of(line):
             keys, line.get("revision"), line["result"])
 
 
-@options(not_on_etcd="etcd has no audit log")
-def test_audit_search(target):
-    seed, steps = int(os.environ.get("AUDIT_SEED", "1")), int(os.environ.get("AUDIT_STEPS", "300"))
+@options(not_on_etcd="etcd has no audit log", seeds=[1], long_seeds=range(1, 11))
+def test_audit_search(target, seed, steps=300):
     model, wanted = Model(random.Random(seed)), collections.Counter()
     flags = [*FLAGS, "--trusted-proxies=127.0.0.1", "--gateway-count=2", "--election-timeout=5000"]
     with Cluster(target, 2, flags).start() as cluster, proxy_of(cluster, FLAGS) as proxies, contextlib.ExitStack() as stack:

@@ -113,8 +113,7 @@ def back_up_under_load(target, cluster, runs):
         writer.result()
 
 
-def test_backup_under_load(target):
-    runs = int(os.environ.get("BACKUP_RUNS", "8"))
+def test_backup_under_load(target, runs=8):
     with Cluster(target, 3).start() as cluster:
         cluster.start_proxies()
         back_up_under_load(target, cluster, runs)

@@ -78,10 +78,9 @@ def test_v2_backup(target):
 
 
 @options(not_on_etcd="it is about conclavectl")
-def test_v2_backup_of_a_running_member(target):
+def test_v2_backup_of_a_running_member(target, rounds=3):
     """Each backup is a prefix of the history and has every write acknowledged before it began."""
     busy = ["--checkpoint-entries=50", "--snapshot-count=50", "--snapshot-catchup-entries=10"]
-    rounds = int(os.environ.get("BACKUP_ROUNDS", "3"))  # more for a run by hand
     with Cluster(target, 3, busy).start() as three:
         member = three.pick("follower")
         acknowledged, done, errors = [], threading.Event(), []

@@ -14,10 +14,10 @@ from .process import SKIP_STATUS
 SCRIPT = TESTS / "needs.sh"
 BUILD_TIMEOUT_S = 3600
 # In the order in which they are built: first what lets the most waiting begin.
-BUILDS = ["install", "node", "debs", "released", "gcc", "asan", "go"]
+BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
 AFTER = {"debs": ["install"]}
 AS_ROOT = {"debs"}
-PACKAGES = {"debs": "hosts", "node": "npm", "go": "go"}
+PACKAGES = {"debs": "hosts", "node": "npm"}
 
 
 def names(test):

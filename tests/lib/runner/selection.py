@@ -57,7 +57,9 @@ def _by_source(tests, path, sets):
 
 
 def _by_test_path(tests, path):
-    """A helper file stands for the nearest folder that has tests."""
+    """A helper file stands for the tests that cover it, or else for the nearest folder that has tests."""
+    if users := [(test, None) for test in tests if f"tests/{path}" in test.covers]:
+        return users
     for place in (path, *path.parents[:-1]):
         prefix = name_of(place)
         if found := _matching(tests, lambda name, prefix=prefix: _is_below(name, prefix)):
