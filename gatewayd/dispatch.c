@@ -20,7 +20,7 @@
 #include "lib/util/utf8.h"
 
 enum { LEADERLESS_TIMEOUTS = 3 }; /* etcd: maxNoLeaderCnt */
-#define BARRIER_WAIT_NS UINT64_C(30000000000)
+#define FENCE_WAIT_NS UINT64_C(30000000000)
 
 static const struct v3_handler *const handlers[ETCD_METHOD_COUNT] = {
 #define METHOD(id, ...) &v3_##id,
@@ -217,22 +217,22 @@ static void put_incarnation(void *backend, struct buf *out)
         buf_appendf(out, "%" PRIx64, raft->incarnation);
 }
 
-static void on_barrier(struct backend_call *call, int outcome, struct bytes part,
-                       uint64_t total_bytes)
+static void on_fence(struct backend_call *call, int outcome, struct bytes part,
+                     uint64_t total_bytes)
 {
-    server_end_barrier(CONTAINER_OF(call, struct gatewayd, barrier)->server);
+    server_end_fence(CONTAINER_OF(call, struct gatewayd, fence)->server);
 }
 
 /* An empty txn changes nothing, and has its result after the earlier proposals, which may take longer
  * than the request timeout. A linearizable read need not wait for them. */
-static void begin_barrier(void *backend)
+static void begin_fence(void *backend)
 {
     struct gatewayd *gw = backend;
 
-    gw->barrier.done = on_barrier;
-    gw->barrier.patient = true;
-    gw->barrier.deadline_ns = loop_now_ns(gw->loop) + BARRIER_WAIT_NS;
-    backend_propose(gw->backend, &gw->barrier, PROTO_KIND_TXN);
+    gw->fence.done = on_fence;
+    gw->fence.patient = true;
+    gw->fence.deadline_ns = loop_now_ns(gw->loop) + FENCE_WAIT_NS;
+    backend_propose(gw->backend, &gw->fence, PROTO_KIND_TXN);
 }
 
 static struct server_description describe(void *backend)
@@ -262,5 +262,5 @@ const struct server_backend gatewayd_backend = {
     .on_finished = on_finished,
     .describe = describe,
     .put_incarnation = put_incarnation,
-    .begin_barrier = begin_barrier,
+    .begin_fence = begin_fence,
 };

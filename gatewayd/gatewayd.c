@@ -149,7 +149,7 @@ void gatewayd_fini(void *state)
     struct gatewayd *gw = state;
 
     server_free(gw->server);
-    backend_cancel(gw->backend, &gw->barrier);
+    backend_cancel(gw->backend, &gw->fence);
     slow_requests_flush(gw);
     contests_abandon(gw);
     auth_cache_free(gw->auth_cache);

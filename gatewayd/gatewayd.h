@@ -61,7 +61,7 @@ struct gatewayd {
     struct sampler *sampler;
     struct cluster_status *cluster_status;
     struct server *server;
-    struct backend_call barrier;         /* for the server's schedule */
+    struct backend_call fence;           /* for the server's schedule */
     struct activity *activity;           /* NULL while nobody is looking */
     struct loop_timer *leaderless_timer; /* active: there has been no leader for a short time */
     bool leaderless;                     /* it has fired */

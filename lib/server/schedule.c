@@ -74,8 +74,8 @@ struct schedule {
     struct loop_hook *hook;
     struct loop_timer *tick; /* runs while requests wait */
     uint64_t clock_due_ns;
-    uint64_t close_ns;          /* at a stop, when the queues close; else 0 */
-    struct server *barrier_due; /* the server whose backend is to be asked for one */
+    uint64_t close_ns;        /* at a stop, when the queues close; else 0 */
+    struct server *fence_due; /* the server whose backend is to be asked for one */
     struct lane lanes[LANE_COUNT];
     uint64_t delayed[LANE_COUNT];
 };
@@ -224,16 +224,16 @@ static void leave(struct server_request *r, enum ticket_end end, size_t len)
         r->queued_ns = loop_now_ns(s->loop) - r->ticket.since_ns;
     /* Its entry may still be in the log, and its client may be about to try again. */
     if (lane->rules.is_strict && r->has_started && end != TICKET_SERVED && !lane->is_paused &&
-        r->server->ops->begin_barrier != NULL) {
+        r->server->ops->begin_fence != NULL) {
         lane->is_paused = true;
-        s->barrier_due = r->server;
+        s->fence_due = r->server;
     }
     lane_end(lane, &r->ticket, end, len, loop_now_ns(s->loop));
-    if (lane->queue.count > 0 || s->barrier_due != NULL)
+    if (lane->queue.count > 0 || s->fence_due != NULL)
         loop_hook_arm(s->hook);
 }
 
-void server_end_barrier(struct server *server)
+void server_end_fence(struct server *server)
 {
     server->schedule->lanes[LANE_COMPARING_WRITES].is_paused = false;
     loop_hook_arm(server->schedule->hook);
@@ -305,11 +305,11 @@ static void start_waiting(void *user)
 {
     struct schedule *s = user;
     uint64_t now_ns = loop_now_ns(s->loop), waited_ns;
-    struct server *server = TAKE(s->barrier_due);
+    struct server *server = TAKE(s->fence_due);
     size_t waiting = 0;
 
     if (server != NULL)
-        server->ops->begin_barrier(server->backend);
+        server->ops->begin_fence(server->backend);
     for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
         size_t left = STARTS_PER_TURN;
 

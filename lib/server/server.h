@@ -131,9 +131,9 @@ struct server_backend {
     struct server_description (*describe)(void *backend);
     /* The value of SERVER_INCARNATION_FIELD; may be NULL. */
     void (*put_incarnation)(void *backend, struct buf *out);
-    /* Calls server_end_barrier once the writes so far have been applied, or that wait has failed.
+    /* Calls server_end_fence once the writes so far have been applied, or that wait has failed.
      * One runs at a time. May be NULL. */
-    void (*begin_barrier)(void *backend);
+    void (*begin_fence)(void *backend);
 };
 
 /* `conf` and `ops` are borrowed for the server's life. `backend` is passed to the callbacks. */
@@ -159,7 +159,8 @@ void server_put_schedule_metrics(const struct server *s, struct buf *out);
 void server_put_securing_metrics(const struct server *s, struct buf *out);
 /* A client of another member has written, so a flood here has a competitor. */
 void server_note_writer_elsewhere(struct server *s);
-void server_end_barrier(struct server *s);
+/* The wait of begin_fence is over, so txns that compare ranges may start again. */
+void server_end_fence(struct server *s);
 bool server_is_busy(const struct server *s); /* whether requests wait for their turn */
 /* Whether other hosts can reach a client port without a certificate. */
 bool server_has_open_port(const struct server *s);
