@@ -17,7 +17,7 @@ BUILD_TIMEOUT_S = 3600
 BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
 AFTER = {"debs": ["install"]}
 AS_ROOT = {"debs"}
-PACKAGES = {"debs": "hosts", "node": "npm"}
+PACKAGES = {"debs": "hosts", "node": "npm", "asan": "clang"}
 
 
 def names(test):
