@@ -170,7 +170,7 @@ static int refuse_working_member(const struct join *j)
         return 0;
     if (j->is_revoked)
         return admin_fail(
-            "the token's cluster has revoked %s, but this member still has a quorum, so the cluster is split. Joining would discard the writes of this side. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members first",
+            "the token's cluster has revoked %s, but this member still has a quorum, so the cluster is split. Joining would discard the writes of this side. Decide which side has the right data (\"rescue\" in docs/managed-clusters.md); to give up this one, stop its members first",
             m->host.name);
     return admin_fail(
         "this host is the member %s of another cluster, which is working. To move it, run `conclave leave` first",
@@ -219,7 +219,7 @@ static int refuse_split_member(const struct join *j)
     if (others == NULL || *others == '\0')
         return 0;
     return admin_fail(
-        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/commands.md); to give up this one, stop its members, remove %s on the other side, also if it is a standby there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
+        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/managed-clusters.md); to give up this one, stop its members, remove %s on the other side, also if it is a standby there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
         m->host.name, others, m->host.name);
 }
 

@@ -1,6 +1,6 @@
 /*
  * `conclave rescue`: after a lost quorum, makes this member a cluster of its own by one start with
- * force-new-cluster (docs/identity.md). The setting stays in the file until the former members are
+ * force-new-cluster (docs/repair.md). The setting stays in the file until the former members are
  * revoked, which is how a repeated command recognizes an interrupted one.
  */
 #include <inttypes.h>

@@ -170,7 +170,7 @@ static const struct check checks_of_causes[] = {
      .advice = "Settle this first: it can be the cause of the other failures."},
     {"disk-space", .run = check_own_disk},
     {"addresses", .run = check_addresses,
-     .advice = "docs/commands.md explains clones and address changes."},
+     .advice = "docs/managed-clusters.md explains clones and address changes."},
     {0},
 };
 
@@ -197,7 +197,7 @@ static const struct check checks_of_host[] = {
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
     {"ca-rotation", .run = check_rotation,
      .advice =
-         "Start the hosts that it waits for, and issue those clients' certificates again (docs/certificates.md). A host that runs may have followed the other side of a split, and has to join again."},
+         "Start the hosts that it waits for, and issue those clients' certificates again (docs/managed-clusters.md). A host that runs may have followed the other side of a split, and has to join again."},
     {"hosts", .run = check_hosts,
      .advice =
          "Start a standby that is off. For a host that should have no part in the cluster, run `conclave remove NAME` on a member."},

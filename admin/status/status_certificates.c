@@ -117,7 +117,7 @@ static void read_split(struct host_survey *s)
                           : "%s (%s) still serves the cluster that this side has declared lost",
                 name, address),
             .advice =
-                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/commands.md, rescue).",
+                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/managed-clusters.md, rescue).",
         };
     }
 }

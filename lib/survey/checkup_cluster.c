@@ -228,7 +228,7 @@ const struct check checks_of_cluster[] = {
     {"quorum", .run = check_quorum},
     {"split", .run = check_split,
      .advice =
-         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/identity.md)."},
+         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md)."},
     {"members", check_member, .run = count_members},
     {"redundancy", .run = check_redundancy,
      .advice = "Bring the missing members back, or replace them (docs/operations.md)."},
@@ -242,6 +242,6 @@ const struct check checks_of_cluster[] = {
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`."},
     {"offsite", .run = check_offsite,
-     .advice = "The journal of conclave-archive on the members has the cause (docs/offsite.md)."},
+     .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md)."},
     {0},
 };

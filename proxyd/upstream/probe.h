@@ -12,7 +12,7 @@ struct http_call;
 struct http_client;
 struct probe;
 
-/* docs/identity.md. etcd and earlier releases report none. */
+/* docs/repair.md. etcd and earlier releases report none. */
 struct incarnation {
     bool is_known;
     uint64_t number;

@@ -1,4 +1,4 @@
-/* The file member/identity, which says what a member directory belongs to (docs/identity.md). */
+/* The file member/identity, which says what a member directory belongs to (docs/repair.md). */
 #ifndef CONCLAVE_RAFTD_IDENTITY_RECORD_H
 #define CONCLAVE_RAFTD_IDENTITY_RECORD_H
 

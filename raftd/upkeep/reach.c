@@ -65,7 +65,7 @@ static void tell_connection(const struct reach *re, uint64_t id, enum log_level 
 
 void reach_on_up(const struct reach *re, uint64_t id)
 {
-    /* Start scripts wait for etcd's wording (docs/automation.md). */
+    /* Start scripts wait for etcd's wording (docs/etcd-differences.md). */
     tell_connection(re, id, LOG_LEVEL_INFO, "connected to",
                     ": established TCP streaming connection with remote peer");
 }

@@ -1,4 +1,4 @@
-/* The thresholds of the quota, as pure functions of the usage. docs/quota.md states them. */
+/* The thresholds of the quota, as pure functions of the usage. stored/upkeep/README.md states them. */
 #ifndef CONCLAVE_STORED_UPKEEP_QUOTA_POLICY_H
 #define CONCLAVE_STORED_UPKEEP_QUOTA_POLICY_H
 

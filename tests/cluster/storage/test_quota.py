@@ -1,4 +1,4 @@
-"""The quota, early compaction and slow readers: the promises of docs/quota.md."""
+"""The quota, early compaction and slow readers: the promises of docs/storage.md."""
 
 import os
 import re
