@@ -9,6 +9,9 @@ from typing import Callable
 
 from .checks import Failure, Skip
 
+# The needs that are built, in their order: first what lets the most waiting begin.
+BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
+
 
 @dataclass
 class Test:
@@ -28,6 +31,12 @@ class Test:
     parts: list | None = None
     covers: tuple = ()
     is_seeded: bool = False
+
+    def __post_init__(self):
+        if self.when not in ("always", "long", "named"):
+            raise Failure(f"{self.name}: when={self.when!r} is not always, long or named")
+        if unknown := {need.partition(":")[0] for need in self.needs or ()} - {*BUILDS, "packages"}:
+            raise Failure(f"{self.name}: there is no need {unknown.pop()!r}")
 
 
 def options(**settings):

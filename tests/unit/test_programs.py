@@ -1,4 +1,4 @@
-"""Runs each Criterion program of ../subdir.am, in the optimized build and under the address and undefined-behavior sanitizers.
+"""Runs each Criterion program of the build, in the optimized build and under the address and undefined-behavior sanitizers.
 
 A test passes if it passes in both. It is skipped only if both builds skip it.
 """
@@ -12,7 +12,8 @@ from tests.lib import TESTS, TOP, Failure, expect, options
 from tests.lib.definition import report_part, report_skipped_part
 from tests.lib.places import ASAN_BUILD, GCC_BUILD
 
-RULES = re.findall(r"^tests_unit_test_(\w+)_SOURCES \+?=(.*)", (TESTS / "subdir.am").read_text().replace("\\\n", ""), re.M)
+MAKEFILES = "".join(path.read_text() for path in TOP.glob("*/subdir.am")).replace("\\\n", "")
+RULES = re.findall(r"^tests_unit_test_(\w+)_SOURCES \+?=(.*)", MAKEFILES, re.M)
 BUILT = {program: [file for name, files in RULES if name == program for file in re.findall(r"tests/unit/test_\w+\.c", files)]
          for program, _ in RULES}
 FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for path in sorted(TESTS.glob("unit/test_*.c"))

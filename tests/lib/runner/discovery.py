@@ -13,7 +13,7 @@ import re
 from ..checks import Failure
 from ..definition import Test, describe
 
-DEFINITION = re.compile(r"^def (test_\w+)\(", re.M)
+DEFINITION = re.compile(r"^(?:async )?def (test_\w+)\(", re.M)
 
 
 def name_of(path):
@@ -35,6 +35,8 @@ def _instances(file_name, function, long, seeds):
     cases, usual_seeds, long_seeds = (settings.pop(key, None) for key in ("cases", "seeds", "long_seeds"))
     base = file_name if own == file else f"{file_name}/{own}"
     pattern = settings.pop("name", None)
+    if inspect.iscoroutinefunction(function) or (usual_seeds is not None and not usual_seeds):
+        raise Failure(f"{function.__name__} is asynchronous, or has no seeds")
     if cases is None:
         named = {f"{folder}/{pattern}" if pattern else base: ()}
     else:
@@ -62,6 +64,8 @@ def _tests_of(root, path, long, seeds):
     if not path.name.startswith("test_"):
         return [_failing(name, f"{relative} defines {defined[0]}, but is not named test_*.py")] if defined else []
     try:
+        if classes := re.findall(r"^class (Test[A-Z]\w*)", path.read_text(), re.M):
+            raise Failure(f"{relative} defines {classes[0]}, but only functions are tests")
         if twice := [function for function, count in collections.Counter(defined).items() if count > 1]:
             raise Failure(f"{relative} defines {twice[0]} twice")
         module = importlib.import_module(".".join([root.name, *relative.with_suffix("").parts]))

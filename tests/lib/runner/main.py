@@ -16,6 +16,7 @@ import os
 import signal
 import sys
 
+from ..definition import BUILDS
 from ..places import LOGS, OWN_PREFIX, TESTS, TOP
 from . import needs, selection
 from .discovery import discover
@@ -78,7 +79,7 @@ def run_job(job):
     """The other side of process._become_root."""
     os.environ.update(job["environment"])
     seeds = [job["arguments"]["seed"]] if "seed" in job["arguments"] else None
-    builds = [needs.build_of(name) for name in needs.BUILDS]
+    builds = [needs.build_of(name) for name in BUILDS]
     test = next(test for test in builds + discover(TESTS, True, seeds) if test.name == job["name"])
     test.arguments, test.timeout_s = job["arguments"], job["timeout_s"]
     sys.stdout.reconfigure(line_buffering=True)

@@ -7,14 +7,12 @@ import os
 import subprocess
 
 from ..checks import Failure, Skip
-from ..definition import Test
+from ..definition import BUILDS, Test
 from ..places import OWN_PREFIX, TESTS
 from .process import SKIP_STATUS
 
 SCRIPT = TESTS / "needs.sh"
 BUILD_TIMEOUT_S = 3600
-# In the order in which they are built: first what lets the most waiting begin.
-BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
 AFTER = {"debs": ["install"]}
 AS_ROOT = {"debs"}
 PACKAGES = {"debs": "hosts", "node": "npm", "asan": "clang"}
@@ -49,7 +47,6 @@ def build_of(name, arguments=()):
 def builds(tests):
     wanted = {name for test in tests for name in names(test)}
     wanted |= {earlier for name in wanted for earlier in AFTER.get(name, [])}
-    assert wanted <= set(BUILDS), f"unknown needs: {wanted - set(BUILDS)}"
     return [build_of(name, _arguments(tests, name)) for name in BUILDS if name in wanted]
 
 
