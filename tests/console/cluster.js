@@ -1,4 +1,4 @@
-// The servers of a test, which run.py starts and stops on request, and a client for their API.
+// The servers of a test, which servers.py starts and stops on request, and a client for their API.
 
 import {execFile} from 'node:child_process';
 import net from 'node:net';
@@ -59,9 +59,9 @@ export class Cluster {
     return request('heal', {cluster: this.id});
   }
 
-  /** Fails if a daemon has crashed. */
-  destroy() {
-    return request('destroy', {cluster: this.id});
+  /** Fails if a daemon has crashed. With `keep`, the logs and data stay. */
+  destroy({keep = false} = {}) {
+    return request('destroy', {cluster: this.id, keep});
   }
 
   get entry() {

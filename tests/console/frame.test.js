@@ -2,7 +2,7 @@
 
 import {allowChanges, assert, go, inspect, login, press, see, test, until} from './harness.js';
 
-test('frame-login-at-a-member', async (t) => {
+test('login-at-a-member', async (t) => {
   const page = await t.open('#/leases', {at: t.cluster.members[0], user: null});
   await see(page, 'This cluster has authentication enabled.');
   await inspect(page, 'login');
@@ -24,7 +24,7 @@ async function startWithAuth(t, flags) {
   return cluster;
 }
 
-test('frame-log-out-revokes-the-token', async (t) => {
+test('log-out-revokes-the-token', async (t) => {
   const readOnly = await startWithAuth(t, ['--console=read-only']);
   for (const cluster of [t.cluster, readOnly]) {
     const page = await t.open('#/leases', {at: cluster.entry});
@@ -38,7 +38,7 @@ test('frame-log-out-revokes-the-token', async (t) => {
   }
 });
 
-test('frame-login-expires-when-nobody-is-there', async (t) => {
+test('login-expires-when-nobody-is-there', async (t) => {
   const cluster = await startWithAuth(t, ['--auth-token-ttl=8']);
   const at = await cluster.startProxy();
   await cluster.put('/a', 'one');
@@ -55,7 +55,7 @@ test('frame-login-expires-when-nobody-is-there', async (t) => {
   await see(editor, 'Saved /a.');
 });
 
-test('frame-input-extends-the-login', async (t) => {
+test('input-extends-the-login', async (t) => {
   const page = await t.open('#/overview');
   const isPassive = (request) => 'x-conclave-passive' in request.headers();
   await page.waitForRequest(isPassive);
@@ -66,7 +66,7 @@ test('frame-input-extends-the-login', async (t) => {
   await page.waitForRequest(isPassive);
 });
 
-test('frame-refused-requests-do-not-extend-the-login', async (t) => {
+test('refused-requests-do-not-extend-the-login', async (t) => {
   const page = await t.open('#/overview');
   await see(page, 'Members');
   const sent = await page.evaluate(async () => {
@@ -84,7 +84,7 @@ test('frame-refused-requests-do-not-extend-the-login', async (t) => {
   assert.deepEqual([sent[0], sent.at(-1)], [false, true]);
 });
 
-test('frame-does-not-repeat-a-refused-request', async (t) => {
+test('does-not-repeat-a-refused-request', async (t) => {
   const page = await t.open('#/nowhere');
   await see(page, 'There is no such screen');
   const runs = await page.evaluate(async () => {
@@ -108,7 +108,7 @@ test('frame-does-not-repeat-a-refused-request', async (t) => {
   assert.equal(await page.getByRole('alert').count(), 0);
 });
 
-test('frame-layout', async (t) => {
+test('layout', async (t) => {
   await t.cluster.put('/frame-layout', 'one\n'.repeat(60));
   const page = await t.open('#/key?key=/frame-layout');
   await allowChanges(page);
@@ -139,7 +139,7 @@ test('frame-layout', async (t) => {
   await until('the tab is visible after the window has become narrow', isTabVisible);
 });
 
-test('frame-keyboard', async (t) => {
+test('keyboard', async (t) => {
   const page = await t.open('#/overview');
   await see(page, 'Members');
   await page.keyboard.type('gl');
@@ -152,7 +152,7 @@ test('frame-keyboard', async (t) => {
   await inspect(page, 'shortcuts');
 });
 
-test('frame-opens-read-only', async (t) => {
+test('opens-read-only', async (t) => {
   const page = await t.open('#/leases');
   await allowChanges(page);
   await page.reload();
@@ -162,7 +162,7 @@ test('frame-opens-read-only', async (t) => {
   assert.match(refusal, /read-only/);
 });
 
-test('frame-dialogs-survive-escape', async (t) => {
+test('dialogs-survive-escape', async (t) => {
   const page = await t.open('#/overview', {user: null});
   await see(page, 'This cluster has authentication enabled.');
   for (let i = 0; i < 3; i++) await page.keyboard.press('Escape');
@@ -178,7 +178,7 @@ test('frame-dialogs-survive-escape', async (t) => {
   assert.equal(await page.evaluate(() => (window.finish(), window.result)), true);
 });
 
-test('frame-redraw-loses-no-click', async (t) => {
+test('redraw-loses-no-click', async (t) => {
   const page = await t.open('#/nowhere');
   await see(page, 'There is no such screen');
   await page.evaluate(async () => {

@@ -73,9 +73,10 @@ export class TestContext {
     return page;
   }
 
-  async close() {
+  /** Takes the options of Cluster.destroy(). */
+  async close(settings) {
     for (const page of this.pages) await page.close();
-    for (const cluster of this.#clusters) await cluster.destroy();
+    for (const cluster of this.#clusters) await cluster.destroy(settings);
     await this.cluster?.heal();
   }
 }
@@ -159,7 +160,7 @@ export async function checkAccessibility(page) {
   }
 }
 
-/** With --screenshots DIR, writes NAME-{light,dark,narrow}.png. Always fails if the narrow page scrolls sideways. */
+/** With `--with screenshots=DIR`, writes NAME-{light,dark,narrow}.png. Always fails if the narrow page scrolls sideways. */
 export async function screenshots(page, name) {
   const shoot = async (variant, colorScheme) => {
     if (!options.screenshots) return;

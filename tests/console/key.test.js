@@ -18,7 +18,7 @@ async function save(page, button = 'Save') {
   await editor(page).waitFor({state: 'detached'});
 }
 
-test('key-two-pages-edit-one-key', async (t) => {
+test('two-pages-edit-one-key', async (t) => {
   const key = '/config/two-pages/database';
   const text = (host, port) => `{\n  "host": "${host}",\n  "port": ${port}\n}`;
   const lease = await t.cluster.grant(3600);
@@ -58,7 +58,7 @@ test('key-two-pages-edit-one-key', async (t) => {
   await see(second, 'This key was deleted');
 });
 
-test('key-create', async (t) => {
+test('create', async (t) => {
   await t.cluster.put('/create/taken', 'theirs');
   const page = await t.open('#/keys?prefix=/create/');
   await allowChanges(page);
@@ -81,7 +81,7 @@ test('key-create', async (t) => {
   assert.equal(await stored(t, '/create/taken'), 'theirs');
 });
 
-test('key-save-mine-does-not-inherit-an-expiry', async (t) => {
+test('save-mine-does-not-inherit-an-expiry', async (t) => {
   await t.cluster.put('/inherit', 'permanent');
   const page = await t.open('#/key?key=/inherit');
   await allowChanges(page);
@@ -94,7 +94,7 @@ test('key-save-mine-does-not-inherit-an-expiry', async (t) => {
   assert.equal((await t.cluster.get('/inherit')).lease, undefined);
 });
 
-test('key-editing-keeps-bytes', async (t) => {
+test('editing-keeps-bytes', async (t) => {
   const values = ['\ufeffa\r\nb\r\n', 'a\r\nb\nc\r', Buffer.from('text \\x41 and \xff', 'latin1'), Buffer.from([0, 0xfe, 0x80])].map((value) => Buffer.from(value));
   await t.cluster.putAll(values.map((value, i) => [`/bytes/${i}`, value]));
   const page = await t.open('#/keys?prefix=/bytes/');
@@ -112,7 +112,7 @@ test('key-editing-keeps-bytes', async (t) => {
   }
 });
 
-test('key-markup-stays-text', async (t) => {
+test('markup-stays-text', async (t) => {
   const markup = '<img src=x onerror="console.error(1)"><b id=injected>';
   const key = `/markup/${markup}`;
   const page = await t.open('#/watch?prefix=/markup/');
@@ -134,7 +134,7 @@ test('key-markup-stays-text', async (t) => {
   await isText(modal(page));
 });
 
-test('key-history-and-restore', async (t) => {
+test('history-and-restore', async (t) => {
   const cluster = await t.startCluster();
   const revisions = [];
   for (let i = 0; i < 24; i++) {
@@ -173,7 +173,7 @@ test('key-history-and-restore', async (t) => {
   await see(page, 'If it once existed');
 });
 
-test('key-formats', async (t) => {
+test('formats', async (t) => {
   const page = await t.open('#/key?key=/config/checkout/database');
   await allowChanges(page);
   await see(page, 'This is the whole history');
@@ -194,7 +194,7 @@ test('key-formats', async (t) => {
   await see(page, 'the end');
 });
 
-test('key-unsaved-text-survives-a-login', async (t) => {
+test('unsaved-text-survives-a-login', async (t) => {
   await t.cluster.addUser('carol', 'drafts', {'/draft/': 'READWRITE'});
   await t.cluster.put('/draft/a', 'old');
   const page = await t.open('#/key?key=/draft/a', {user: 'carol'});

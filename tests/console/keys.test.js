@@ -4,7 +4,7 @@ import {compareFile, confirmDeletion, exportFile, hold, modal, names, numbered, 
 import {Random} from './random.js';
 import {allowChanges, assert, base64, go, inspect, login, prefixRange, press, see, test, until, untilEqual} from './harness.js';
 
-test('keys-tree-search-and-keyboard', async (t) => {
+test('tree-search-and-keyboard', async (t) => {
   const page = await t.open('#/keys');
   await see(row(page, '/sessions/'), '1,204 keys');
   assert.equal(await page.getByRole('link', {name: 'New key'}).count(), 0);
@@ -31,11 +31,12 @@ test('keys-tree-search-and-keyboard', async (t) => {
   await untilEqual(async () => (await names(page)).at(-1), 'database');
 });
 
-test('keys-levels-agree-with-a-model', async (t) => {
+test('levels-agree-with-a-model', async (t) => {
   const random = new Random(0);
   const pieces = ['a', 'b', '/', '/', [0], [0xff]];
   const all = Array.from({length: 2500}, () => Buffer.concat([Buffer.from('/levels/'), random.bytes(7, pieces)]).toString('latin1'));
   const keys = [...new Set(all)].sort();
+  await t.cluster.call('kv/deleterange', prefixRange('/levels/')); // of an earlier seed
   await t.cluster.putAll(keys.map((key) => [Buffer.from(key, 'latin1'), '']));
   const page = await t.open('#/keys?prefix=/levels/');
   await see(page, `${keys.length.toLocaleString('en-US')} keys at revision`);
@@ -73,7 +74,7 @@ test('keys-levels-agree-with-a-model', async (t) => {
   }
 });
 
-test('keys-pages-at-one-revision-and-compaction', async (t) => {
+test('pages-at-one-revision-and-compaction', async (t) => {
   const cluster = await t.startCluster();
   await cluster.putAll(numbered('/n/', 10500));
   const page = await t.open('#/keys?prefix=/n/', {at: cluster.members[0], user: null});
@@ -113,7 +114,7 @@ test('keys-pages-at-one-revision-and-compaction', async (t) => {
   await see(page, /Searched 10,000 of 10,500 keys: 3,4\d\d matches. The search was stopped./);
 });
 
-test('keys-delete-stops-and-spares-new-writes', async (t) => {
+test('delete-stops-and-spares-new-writes', async (t) => {
   await t.cluster.putAll([...numbered('/delete/', 4500), ['/delete0', 'neighbor']]);
   const page = await t.open('#/keys?prefix=/delete/');
   await allowChanges(page);
@@ -139,7 +140,7 @@ test('keys-delete-stops-and-spares-new-writes', async (t) => {
   assert.ok(await t.cluster.get('/delete0'));
 });
 
-test('keys-export-and-import', async (t) => {
+test('export-and-import', async (t) => {
   const {cluster} = t;
   const binaryKey = Buffer.from('/move/\xff\x00', 'latin1');
   const awkward = [[binaryKey, Buffer.from([0xc3, 0x28])], ['/move/crlf', '\ufeffa\r\nb\r\n'], ['/move/empty', ''], ['/move/formula', '=1+1']];
@@ -177,7 +178,7 @@ test('keys-export-and-import', async (t) => {
   assert.equal(await cluster.get('/move/lost-lease'), undefined);
 });
 
-test('keys-search-meets-large-values', async (t) => {
+test('search-meets-large-values', async (t) => {
   const cluster = await t.startCluster();
   await cluster.putAll(numbered('/a/', 50));
   for (let i = 0; i < 20; i++) await cluster.put(`/b/${i}`, '.'.repeat(1_400_000) + (i === 9 ? 'needle' : ''));
@@ -190,7 +191,7 @@ test('keys-search-meets-large-values', async (t) => {
   assert.deepEqual(limits.slice(0, 4), [8, 32, 128, 8]);
 });
 
-test('keys-of-an-ordinary-user', async (t) => {
+test('of-an-ordinary-user', async (t) => {
   const page = await t.open('#/keys', {user: 'alice'});
   await untilEqual(() => names(page), ['/config/', '/flags/', '/services/']);
   await allowChanges(page);
@@ -208,7 +209,7 @@ test('keys-of-an-ordinary-user', async (t) => {
   await untilEqual(async () => (await names(page)).sort(), ['/config/search/replicas', '/flags/dark-mode']);
 });
 
-test('keys-behind-read-only-and-namespace-proxies', async (t) => {
+test('behind-read-only-and-namespace-proxies', async (t) => {
   const cluster = await t.startCluster({flags: ['--max-txn-ops', '3']});
   for (const key of ['tenant/app/a', 'tenant/app/b', 'tenant/other', 'tenant0', 'outside']) await cluster.put(key, key);
   await cluster.addUser('bob', 'app', {'tenant/app/': 'READWRITE', 'outside': 'READ'});
@@ -243,7 +244,7 @@ test('keys-behind-read-only-and-namespace-proxies', async (t) => {
   assert.deepEqual(kvs.map(({key}) => atob(key)), ['outside', 'tenant0']);
 });
 
-test('keys-v2', async (t) => {
+test('v2', async (t) => {
   const {cluster} = t;
   const odd = '/v2-test/a b/ü?#%+';
   await cluster.v2('PUT', odd, {value: 'one & two', ttl: 3600});
@@ -279,7 +280,7 @@ test('keys-v2', async (t) => {
   assert.equal((await cluster.v2('GET', odd)).node.value, 'mine + 1');
 });
 
-test('keys-v2-with-its-own-users', async (t) => {
+test('v2-with-its-own-users', async (t) => {
   const cluster = await t.startCluster();
   await cluster.v2('PUT', '/guarded', {value: 'for root'});
   const put = (path, json) => fetch(`${cluster.entry.url}/v2/auth/${path}`, {method: 'PUT', body: JSON.stringify(json), headers: {'content-type': 'application/json'}});

@@ -15,7 +15,7 @@ const EXPECTED = {
     'clusterIPs: - 10.96.0.1 ipFamilies: - IPv4 internalTrafficPolicy: Cluster'],
 };
 
-unit('kubernetes-real-values', () => {
+unit('real-values', () => {
   const values = Object.values(JSON.parse(fs.readFileSync(new URL('kubernetes_values.json', import.meta.url))));
   const objects = values.map((value) => openEnvelope(new Uint8Array(Buffer.from(value, 'base64'))));
   for (const [kind, parts] of Object.entries(EXPECTED)) {

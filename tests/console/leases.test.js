@@ -45,7 +45,7 @@ test('leases', async (t) => {
   await see(page, 'This is not a lease ID');
 });
 
-test('leases-of-other-users', async (t) => {
+test('of-other-users', async (t) => {
   // Her lease also has a key that she may not read.
   const lease = await t.cluster.grant(600), key = `/flags/it's a lock/${hex(lease)}`;
   for (const each of [key, '/leases-of-other-users']) await t.cluster.put(each, '', {lease});

@@ -1,9 +1,11 @@
-// Runs the tests of every *.test.js in this folder, one after the other. run.py starts it.
+// Runs the tests of one *.test.js, one after the other. servers.py starts it.
 
-import fs from 'node:fs';
+import {basename} from 'node:path';
+import {pathToFileURL} from 'node:url';
 
 import {PASSWORD, options} from './cluster.js';
 import {TestContext, closeBrowser, tests} from './harness.js';
+import {seeding} from './random.js';
 import {startSeededCluster} from './seed.js';
 
 const TEST_DEADLINE_MS = 300_000;
@@ -22,42 +24,38 @@ async function runTest({name, run}, context) {
   await Promise.race([(async () => run(context))(), deadline]).catch(record);
   failures.push(...context.problems);
   for (const [i, page] of failures.length ? context.pages.entries() : []) {
-    const path = `${options.modules}/failed/${name}-${i + 1}.png`;
+    const path = `${options.failures}/${basename(options.script, '.test.js')}-${name}-${i + 1}.png`;
     await page.screenshot({path, caret: 'initial', timeout: 5000}).then(() => failures.push(`screenshot: ${path}`), () => {});
   }
-  await context.close().catch(record);
+  await context.close({keep: failures.length > 0}).catch(record);
   return failures;
 }
 
-async function runAll() {
-  const here = new URL('.', import.meta.url);
-  for (const file of fs.readdirSync(here).filter((name) => name.endsWith('.test.js')).sort()) await import(new URL(file, here));
-  const chosen = tests.filter(({name}) => !options.parts.length || options.parts.some((part) => name.includes(part)));
-  const unknown = options.parts.filter((part) => !tests.some(({name}) => name.includes(part)));
-  if (unknown.length) {
-    console.error(`no test name contains ${unknown.join(' or ')}`);
-    process.exit(2);
+/** A search is repeated with each further seed, until one fails. */
+async function runSeeds(test, cluster) {
+  for (const seed of options.seeds ?? [1]) {
+    Object.assign(seeding, {seed, isUsed: false});
+    const failures = await runTest(test, new TestContext(test.needsCluster ? cluster : undefined));
+    if (failures.length || !seeding.isUsed) return failures;
   }
+  return [];
+}
 
+async function runAll() {
+  await import(pathToFileURL(options.script));
   let cluster;
-  let passed = 0;
-  let failed = 0;
-  for (const test of chosen) {
+  let hasFailed = false;
+  for (const test of tests.filter(({name}) => !options.parts || options.parts.includes(name))) {
     if (test.needsCluster) cluster ??= await startSeededCluster();
     const started = Date.now();
-    const failures = await runTest(test, new TestContext(test.needsCluster ? cluster : undefined));
+    const failures = await runSeeds(test, cluster);
     console.log(`${failures.length ? 'FAIL' : 'ok  '} ${test.name} (${((Date.now() - started) / 1000).toFixed(1)} s)`);
     for (const failure of failures) console.log(failure.replace(/^/gm, '    '));
-    if (failures.length) failed++;
-    else passed++;
+    hasFailed ||= failures.length > 0;
   }
   await closeBrowser();
-  await cluster?.destroy().catch((error) => {
-    console.log(`FAIL the shared cluster: ${error.message}`);
-    failed++;
-  });
-  console.log(`${passed} passed, ${failed} failed`);
-  process.exit(failed ? 1 : 0);
+  await cluster?.destroy({keep: hasFailed});
+  process.exit(0); // The runner takes the results from the lines.
 }
 
 await (options.serve ? serve() : runAll());

@@ -21,7 +21,7 @@ function longestCommon(a, b) {
   return row.at(-1);
 }
 
-unit('modules-diff-is-minimal-and-applies', () => {
+unit('diff-is-minimal-and-applies', () => {
   const check = (before, after) => {
     const lines = diffLines(before, after);
     const without = (kind) => lines.filter((line) => line.kind !== kind).map(({text}) => text).join('');
@@ -35,7 +35,7 @@ unit('modules-diff-is-minimal-and-applies', () => {
   check(...['a', 'b'].map((letter) => Array.from({length: 50000}, (_, i) => `${letter}${i}\n`).join('')));
 });
 
-unit('modules-reindent-changes-only-white-space', () => {
+unit('reindent-changes-only-white-space', () => {
   const value = (random, depth) => random.pick([
     () => random.pick([null, true, -1.5, 'a"b\\', ' {[,:', '']),
     () => depth ? random.list(3, () => value(random, depth - 1)) : [],
@@ -49,7 +49,7 @@ unit('modules-reindent-changes-only-white-space', () => {
   assert.equal(reindent(JSON.stringify('\n'.repeat(700000))).length, 1400002);
 });
 
-unit('modules-editing-keeps-every-byte', () => {
+unit('editing-keeps-every-byte', () => {
   search(3000, (random) => {
     const value = random.bytes(8, random.pick([AWKWARD, ['a', '\r\n', '\ufeff'], ['a', '\n', '\r\n']]));
     for (const draft of [bestDraft(value), ...MODES.map((mode) => toDraft(value, mode))].filter(Boolean)) {
@@ -61,7 +61,7 @@ unit('modules-editing-keeps-every-byte', () => {
   assert.throws(() => fromDraft({mode: 'Hex', text: '0x'}), /"x" is not/);
 });
 
-unit('modules-different-values-look-different', () => {
+unit('different-values-look-different', () => {
   search(3000, (random) => {
     const pieces = random.pick([AWKWARD, ['{}', ' ', '\n', '\ufeff'], ['\\xff', [0xff]]]);
     const [a, b] = [random.bytes(3, pieces), random.bytes(3, pieces)];
@@ -70,7 +70,7 @@ unit('modules-different-values-look-different', () => {
   });
 });
 
-unit('modules-export-round-trip', () => {
+unit('export-round-trip', () => {
   const editors = [
     (text) => Buffer.from(text),
     (text) => Buffer.from(`\ufeff${text.replaceAll('\n', '\r\n')}`),
@@ -84,7 +84,7 @@ unit('modules-export-round-trip', () => {
   });
 });
 
-unit('modules-import-names-the-fault', () => {
+unit('import-names-the-fault', () => {
   const file = (keys) => JSON.stringify({format: 'conclave-export-1', keys});
   for (const [text, message] of [
     ['', /not valid JSON/], ['null', /not an export/], ['key,value\r\n', /CSV/], [[0x7b, 0xe9], /not valid UTF-8/],
@@ -95,7 +95,7 @@ unit('modules-import-names-the-fault', () => {
   ]) assert.throws(() => parseExport(bytes(text)), message);
 });
 
-unit('modules-import-reads-get-and-watch', () => {
+unit('import-reads-get-and-watch', () => {
   const read = (text) => parseExport(bytes(`\ufeff${text.replaceAll('\n', '\r\n')}`));
   const entry = (key, value, expires = false) => ({key: bytes(key), value: bytes(value), expires});
   const range = (kvs, more) => `${JSON.stringify({header: {revision: 9}, kvs, more})}\n`;
@@ -110,7 +110,7 @@ unit('modules-import-reads-get-and-watch', () => {
   assert.deepEqual(read(events[0]).entries, [entry('a', '1')]);
 });
 
-unit('modules-differences-agree-with-a-model', async () => {
+unit('differences-agree-with-a-model', async () => {
   for (let round = 0; round < 300; round++) {
     const random = new Random(round);
     const [past, present] = [0, 1].map(() => new Map(random.list(20, () => [random.below(25), random.below(2)])));
@@ -134,7 +134,7 @@ unit('modules-differences-agree-with-a-model', async () => {
   }
 });
 
-unit('modules-moments', () => {
+unit('moments', () => {
   for (const text of ['1084', ' 1,084 ', '1 084', '1\u202f084']) assert.equal(parseRevision(text), 1084n);
   for (const text of ['', '0', '-1', '1,08', '1.084', '13:55', '9'.repeat(19)]) assert.equal(parseRevision(text), null);
   const read = (text) => new Date(parseTime(text, Date.parse('2026-11-02T23:30:00Z'), 'Europe/Berlin')).toJSON();
@@ -152,14 +152,14 @@ unit('modules-moments', () => {
   ]) assert.throws(() => read(text), message, text);
 });
 
-unit('modules-csv-has-no-formulas', () => {
+unit('csv-has-no-formulas', () => {
   const row = (value) => WRITERS.csv.row({key: bytes('k'), value: bytes(value), created: 1n, mod: 2n});
   for (const value of ['=1+1', '+1', '-1', '@a', '\tx', '\rx', ' =1', "'x"]) assert.equal(row(value), `"k",text,"'${value}",text,1,2\r\n`);
   assert.equal(row('a,"b"\n'), '"k",text,"a,""b""\n",text,1,2\r\n');
   assert.equal(row([0xfb]), `"k",text,"'+w==",base64,1,2\r\n`);
 });
 
-unit('modules-ranges-agree-with-sets', () => {
+unit('ranges-agree-with-sets', () => {
   const letters = [[0], [1], [0xff]];
   const keys = letters.flatMap((a) => [a, ...letters.flatMap((b) => [[...a, ...b], ...letters.map((c) => [...a, ...b, ...c])])]).map(bytes);
   search(500, (random) => {
@@ -175,7 +175,7 @@ unit('modules-ranges-agree-with-sets', () => {
   });
 });
 
-unit('modules-kubernetes', () => {
+unit('kubernetes', () => {
   const metadata = [[1, 'web'], [3, 'shop'], [4, ''], [8, [[1, 1767225600]]], [11, [[1, 'app'], [2, 'a b']]], [14, 'x'], [14, 'y']];
   const value = bytes(kubernetes('v1', 'Pod', [[1, metadata], [2, [[2, [[1, 'main'], [2, 'nginx']]], [99, [[1, 7]]]]]]));
   assert.equal(summaryOf(value), 'Pod shop/web');

@@ -1,9 +1,13 @@
-// A seeded generator for the searches. SEED=N replays or varies them.
+// A seeded generator for the searches. `./check NAME --seeds N` replays or varies them.
+
+/** main.js sets the seed, and learns whether a test has used it. */
+export const seeding = {seed: 1, isUsed: false};
 
 export class Random {
   constructor(round) {
-    this.name = `SEED=${process.env.SEED ?? 1}, round ${round}`;
-    this.state = Math.imul(Number(process.env.SEED ?? 1), 0x9e3779b1) ^ Math.imul(round + 1, 0x85ebca6b);
+    seeding.isUsed = true;
+    this.name = `seed ${seeding.seed}, round ${round}`;
+    this.state = Math.imul(seeding.seed, 0x9e3779b1) ^ Math.imul(round + 1, 0x85ebca6b);
   }
 
   /** From 0 to n - 1 (mulberry32). */

@@ -1,9 +1,10 @@
 // Undo after a deletion, and the keys at an earlier time.
 
+import {options} from './cluster.js';
 import {allowChanges, assert, go, inspect, prefixRange, press, see, test, until, untilEqual} from './harness.js';
 import {compareFile, confirmDeletion, exportFile, hold, modal, names, numbered, row} from './keys_page.js';
 
-const KEYS = Number(process.env.UNDO_KEYS ?? 2500);
+const KEYS = options.undoKeys;
 const count = (n) => n.toLocaleString('en-US');
 
 async function contents(cluster, prefix) {
@@ -16,7 +17,7 @@ async function travel(page, text) {
   await page.keyboard.press('Enter');
 }
 
-test('undo-prefix', async (t) => {
+test('prefix', async (t) => {
   const cluster = await t.startCluster();
   await cluster.putAll([...numbered('/c/', KEYS), ['/c/late', ''], [Buffer.from('/c/\xff', 'latin1'), Buffer.from([0, 0xff])]]);
   await cluster.put('/c/00000-lock', '', {lease: await cluster.grant(3600)});
@@ -84,7 +85,7 @@ test('undo-prefix', async (t) => {
   await see(page, 'Live');
 });
 
-test('undo-at-an-earlier-time', async (t) => {
+test('at-an-earlier-time', async (t) => {
   const cluster = await t.startCluster({flags: ['--max-txn-ops', '3']});
   const before = Object.fromEntries([...numbered('t/app/gone/', 7), ['t/app/mode', 'live'], ['t/app/same', ''], ['t/app/z', 'z'], ['t/secret', '']]);
   let revision;

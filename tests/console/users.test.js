@@ -32,7 +32,7 @@ test('users', async (t) => {
   assert.equal(await own.getByText('alice').count(), 0);
 });
 
-test('users-with-names-that-look-alike', async (t) => {
+test('with-names-that-look-alike', async (t) => {
   const cluster = await t.startCluster();
   const names = {'shop': 'shop', 'shop ': 'shop\\x20', ' a  b': '\\x20a \\x20b', 'x\u202ey': 'x\\xe2\\x80\\xaey'};
   for (const name of Object.keys(names)) await cluster.addUser(name, name, {[`/${name}`]: 'READ'});
@@ -57,7 +57,7 @@ test('users-with-names-that-look-alike', async (t) => {
   await see(page, `Permissions of ${names['x\u202ey']}`);
 });
 
-test('users-from-an-open-cluster-to-a-login', async (t) => {
+test('from-an-open-cluster-to-a-login', async (t) => {
   const cluster = await t.startCluster();
   const page = await t.open('#/users', {at: cluster.entry, user: null});
   await see(page, 'There are no users');

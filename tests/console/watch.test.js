@@ -10,7 +10,7 @@ async function exportedEvents(page) {
   return fs.readFileSync(await download.path(), 'utf8').trim().split('\n').map((line) => JSON.parse(line));
 }
 
-test('watch-resumes-when-its-member-dies', async (t) => {
+test('resumes-when-its-member-dies', async (t) => {
   const {cluster} = t;
   const leader = await cluster.leader();
   const [victim, survivor] = cluster.members.filter((member) => member !== leader);
@@ -35,7 +35,7 @@ test('watch-resumes-when-its-member-dies', async (t) => {
   }
 });
 
-test('watch-stops-when-its-user-loses-the-permission', async (t) => {
+test('stops-when-its-user-loses-the-permission', async (t) => {
   const {cluster} = t;
   const name = 'short-lived';
   await cluster.call('auth/user/add', {name, password: PASSWORD});
@@ -52,7 +52,7 @@ test('watch-stops-when-its-user-loses-the-permission', async (t) => {
   }
 });
 
-test('watch-reports-a-gap', async (t) => {
+test('reports-a-gap', async (t) => {
   const cluster = await t.startCluster();
   const page = await t.open('#/watch', {at: cluster.members[0], user: null});
   await see(page, 'Live');
@@ -92,7 +92,7 @@ test('watch-reports-a-gap', async (t) => {
   await see(page, 'The watch continues after its revision 3.');
 });
 
-test('watch-resumes-within-a-fragmented-revision', async (t) => {
+test('resumes-within-a-fragmented-revision', async (t) => {
   const {cluster} = t;
   for (let i = 0; i < 6; i++) await cluster.put(`/fragments/${i}`, '.'.repeat(900_000));
   const page = await t.open('#/leases');
@@ -117,7 +117,7 @@ test('watch-resumes-within-a-fragmented-revision', async (t) => {
   assert.deepEqual(await page.locator('.grid-body .cell-key').allTextContents(), ['last', 5, 4, 3, 2, 1, 0].map((name) => `/fragments/${name}`));
 });
 
-test('watch-shows-changes', async (t) => {
+test('shows-changes', async (t) => {
   const {cluster} = t;
   const from = await cluster.put('/deploy/checkout/state', '{"image":"checkout:2.14.0","replicas":3,"phase":"ready"}');
   const page = await t.open(`#/watch?prefix=/deploy/&from=${from}`);

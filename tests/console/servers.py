@@ -1,45 +1,22 @@
-#!/usr/bin/python3
-"""Runs the console's browser tests. Ends with the line "N passed, N failed".
+"""Runs main.js, and starts and stops servers for it.
 
-usage: CONCLAVE_PREFIX=DIR run.py [--screenshots DIR] [PART ...]    tests whose names contain a PART
-       CONCLAVE_PREFIX=DIR run.py --serve                           the seeded cluster, until Ctrl+C
-       run.py --install                                             only the npm packages
-
-The tests are JavaScript. This program owns the servers, so that the crash detection and the cleanup of
-tests/cluster/harness.py apply; cluster.js sends it one JSON request per line over a socket pair.
+Python owns the servers, so that the crash detection and the cleanup of tests/lib/harness.py apply. cluster.js sends one
+JSON request per line over a socket pair.
 """
 
-import argparse
 import contextlib
-import filecmp
 import json
 import os
 import shutil
-import signal
 import socket
 import ssl
 import subprocess
-import sys
 import traceback
 import urllib.request
 
-from tests.lib import Failure, until
+from tests.lib import BUILD, TESTS, Failure, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Member, Target
-
-HERE = os.path.dirname(os.path.abspath(__file__))
-MODULES = os.path.normpath(os.path.join(HERE, "../../build/console"))
-
-
-def install():
-    lock, installed = os.path.join(HERE, "package-lock.json"), os.path.join(MODULES, "installed")
-    if os.path.exists(installed) and filecmp.cmp(lock, installed, shallow=False):
-        return
-    os.makedirs(MODULES, exist_ok=True)
-    for name in ("package.json", "package-lock.json"):
-        shutil.copy(os.path.join(HERE, name), MODULES)
-    subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=MODULES, check=True)
-    shutil.copy(lock, installed)
 
 
 class Servers:
@@ -121,8 +98,10 @@ class Servers:
                 self._launch(server)
         self._wait(servers)
 
-    def destroy(self, cluster):
+    def destroy(self, cluster, keep=False):
         members, proxies = self.clusters.pop(cluster)
+        members.keep |= keep
+        proxies.keep |= keep
         with members, proxies:
             pass
 
@@ -140,37 +119,20 @@ def serve_requests(channel, servers):
         channel.flush()
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", metavar="PART")
-    parser.add_argument("--screenshots", metavar="DIR")
-    parser.add_argument("--serve", action="store_true")
-    parser.add_argument("--install", action="store_true")
-    args = parser.parse_args()
-    install()
-    if args.install:
-        return 0
-    chromium = shutil.which("chromium") or sys.exit("chromium is not on PATH; install Debian's package chromium")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-
+def run_node(**settings):
+    """Returns the exit status of main.js. The settings become the `options` of cluster.js."""
     ours, theirs = socket.socketpair()
     with Certs() as certs, contextlib.ExitStack() as cleanup:
         servers = Servers(certs)
-        options = {"channel": theirs.fileno(), "modules": MODULES, "chromium": chromium, "parts": args.parts,
-                   "serve": args.serve, "screenshots": args.screenshots and os.path.abspath(args.screenshots),
-                   "ca": certs.path("bundle.pem")}
-        environment = {**os.environ, "CONSOLE_TEST": json.dumps(options), "NODE_EXTRA_CA_CERTS": options["ca"]}
-        node = subprocess.Popen(["node", os.path.join(HERE, "main.js")], env=environment, pass_fds=[theirs.fileno()])
+        settings |= {"channel": theirs.fileno(), "modules": str(BUILD / "console"), "chromium": shutil.which("chromium"),
+                     "ca": certs.path("bundle.pem")}
+        environment = {**os.environ, "CONSOLE_TEST": json.dumps(settings), "NODE_EXTRA_CA_CERTS": settings["ca"]}
+        node = subprocess.Popen(["node", TESTS / "console/main.js"], env=environment, pass_fds=[theirs.fileno()])
         theirs.close()
         try:
             serve_requests(ours.makefile("rw"), servers)
-        except KeyboardInterrupt:
-            node.terminate()
+            return node.wait()
         finally:
+            node.terminate()
             for cluster in servers.clusters:
                 cleanup.callback(servers.destroy, cluster)
-        return node.wait()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
