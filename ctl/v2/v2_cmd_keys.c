@@ -275,7 +275,7 @@ static const struct ctl_flag ls_flags[] = {FLAG_SORT,
                                            CTL_FLAGS_END};
 static const struct ctl_flag set_flags[] = {
     FLAG_TTL, CTL_STRING("swap-with-value", "", "set only if the current value equals this one"),
-    CTL_INT("swap-with-index", "0", "remove only if the key was last modified at this index"),
+    CTL_INT("swap-with-index", "0", "set only if the key was last modified at this index"),
     CTL_FLAGS_END};
 static const struct ctl_flag mk_flags[] = {
     CTL_BOOL("in-order", "create a key with an increasing name in the directory <key>"), FLAG_TTL,
