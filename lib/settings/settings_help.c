@@ -1,5 +1,5 @@
 /*
- * --help, --version, --print-config and the reference page, all from the table of settings.
+ * --help, --version and --print-config, all from the table of settings.
  */
 #include "lib/settings/settings.h"
 
@@ -143,79 +143,4 @@ void settings_print_json(const struct settings *s, FILE *out)
     json_dumpf(all, out, JSON_INDENT(2));
     fputc('\n', out);
     json_decref(all);
-}
-
-static const char *type_name(const struct setting_def *d)
-{
-    if (d->is_size)
-        return "size";
-    switch (d->type) {
-    case SETTING_BOOL:
-        return "bool";
-    case SETTING_UINT:
-    case SETTING_UINT32:
-        return "number >= 0";
-    case SETTING_INT:
-        return "number";
-    case SETTING_DURATION:
-        return "duration";
-    case SETTING_URLS:
-        return "URLs";
-    case SETTING_HOSTS:
-        return "hosts";
-    case SETTING_ENUM:
-        return "choice";
-    case SETTING_LIST:
-    case SETTING_ORIGINS:
-        return "list";
-    case SETTING_STRING:
-    case SETTING_LEVELS:
-    case SETTING_GATES:
-    case SETTING_ANY:
-        break;
-    }
-    return "text";
-}
-
-static const char *effect_name(const struct setting_def *d)
-{
-    switch (d->effect) {
-    case SETTING_ACTIVE:
-        return d->reloadable ? "yes, reloadable" : "yes";
-    case SETTING_MEANINGLESS:
-        return "none";
-    case SETTING_REFUSED:
-        return "refused";
-    }
-    return "";
-}
-
-void settings_print_reference(FILE *out)
-{
-    const char *group = "";
-
-    for (size_t i = 0; i < setting_count; i++) {
-        const struct setting_def *d = &setting_defs[i];
-
-        if (strcmp(d->group, group) != 0) {
-            group = d->group;
-            fprintf(out,
-                    "\n### %s\n\n| setting | type | default | effect | etcd | description |\n"
-                    "|---|---|---|---|---|---|\n",
-                    group);
-        }
-        fprintf(out, "| `%s`", d->name);
-        if (d->yaml != NULL)
-            fprintf(out, " (in a file also `%s`)", d->yaml);
-        fprintf(out, " | %s |", type_name(d));
-        if (*setting_default(d) != '\0')
-            fprintf(out, " `%s`", setting_default(d));
-        fprintf(out, " | %s | %s | ", effect_name(d), *d->series != '\0' ? d->series : "no");
-        for (const char *c = d->help; *c != '\0'; c++) {
-            if (*c == '<') /* Markdown would hide <name> as an HTML tag. */
-                fputc('\\', out);
-            fputc(*c, out);
-        }
-        fputs(" |\n", out);
-    }
 }

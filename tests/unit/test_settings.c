@@ -702,7 +702,7 @@ Test(settings, reload_takes_only_what_it_may)
     settings_fini(&newer);
 }
 
-/* docs/configuration.md carries the tables that lib/settings/reference prints. */
+/* docs/configuration.md carries the lists that lib/settings/reference prints. */
 Test(settings, the_reference_page_is_up_to_date)
 {
     CLEANUP(freep) char *tables = NULL;
@@ -717,6 +717,13 @@ Test(settings, the_reference_page_is_up_to_date)
     cr_assert(getdelim(&page, &page_len, '\0', in) > 0);
     fclose(in);
     cr_assert_not_null(strstr(page, tables), "run make settings-docs");
+    for (size_t i = 0; i < setting_count; i++) {
+        const struct setting_def *d = &setting_defs[i];
+        const char *value = setting_default(d);
+        CLEANUP(freep) char *term = xasprintf("`%s%s%s`", d->name, *value ? "=" : "", value);
+
+        cr_expect_not_null(strstr(tables, term), "the page lacks %s", term);
+    }
 }
 
 Test(settings, the_sample_file_is_up_to_date)
