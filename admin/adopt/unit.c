@@ -227,7 +227,7 @@ static int write_block(const char *name)
 {
     static const char text[] =
         "# Conclave has adopted this member, and etcd's data is out of date.\n"
-        "# The way back is described in /usr/share/doc/conclave/docs/migration.md.\n"
+        "# The way back is described in /usr/share/doc/conclave/migration.md.\n"
         "[Unit]\n"
         "ConditionPathExists=!/\n";
     CLEANUP(freep) char *path = etcd_unit_block_path(name);

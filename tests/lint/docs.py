@@ -24,7 +24,7 @@ CODE_SPAN = re.compile(r"(`+)[^`\n]+\1")
 HEADING = re.compile(r"^#{1,6} +(.*?) *$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)(?: +\"[^\"]*\")?\)|^\[[^\]]+\]: +(\S+)", re.M)
 HAS_SCHEME = re.compile(r"[a-z][a-z0-9+.-]*:", re.I)
-NAMED_PAGE = re.compile(r"(?:(?<![\w/.-])|(?<=/doc/conclave/))(docs/[\w/-]+\.md)(?:#([\w-]+))?")
+NAMED_PAGE = re.compile(r"(?<![\w/.-])(docs/[\w/-]+\.md)(?:#([\w-]+))?")
 
 
 def source_files(top):

@@ -16,7 +16,8 @@ def departures(source):
         elif isinstance(node, ast.Attribute) and ast.unparse(node) == "sys.path":
             yield node.lineno, "it uses sys.path"
         elif (isinstance(node, ast.Call) and ast.unparse(node.func) == "expect" and len(node.args) == 2 and
-              isinstance(node.args[1], (ast.Constant, ast.JoinedStr, ast.Lambda))):
+              (isinstance(node.args[1], (ast.JoinedStr, ast.Lambda)) or
+               isinstance(node.args[1], ast.Constant) and node.args[1].value)):
             yield node.lineno, "this expect() cannot fail; the description comes first"
 
 

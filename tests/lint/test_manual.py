@@ -35,4 +35,4 @@ def test_is_short_and_has_a_whole_index():
 def test_commands_are_those_of_the_help():
     made = subprocess.check_output(["python3", "-B", TOP / "lib/cli/reference.py", os.environ["CONCLAVE_PREFIX"]], text=True)
     changes = difflib.unified_diff((TOP / "docs/commands.md").read_text().splitlines(), made.splitlines(), n=0, lineterm="")
-    expect("what `make -C build/check-gcc docs` would change", list(changes), [])
+    expect("what `make -C build/check-gcc commands-docs` would change", list(changes), [])
