@@ -9,9 +9,10 @@ import time
 from tests.corruption import damage, io_fault
 from tests.corruption.fixture import SCRUB_S, Exited, Stuck
 from tests.corruption.oracle import Refused
+from tests.lib import until
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
-# About as many calls as the course of an "io" case makes. run.py --sweep counts them instead.
+# About as many calls as the course of an "io" case makes. The sweep counts them instead.
 IO_CALLS = {("raftd", "write"): 66, ("raftd", "sync"): 76, ("raftd", "rename"): 5,
             ("stored", "write"): 95, ("stored", "sync"): 67, ("stored", "rename"): 14}
 WAY_OUT = re.compile(r"\brestore\b")
@@ -43,11 +44,11 @@ class Case:
         self.kinds = []
         self.calls_seen = 0
 
-    def run(self, fixture, library):
+    def run(self, fixture, build_dir):
         """Returns the outcome of a case that passed."""
         fixture.restore(self.name)
         if self.shape == "io":
-            return self.run_io(fixture, library)
+            return self.run_io(fixture, build_dir)
         fixture.start(*fixture.members)
         fixture.write(self.rng.randint(1, 15))
         return self.run_single(fixture) if self.shape == "single" else self.run_cluster(fixture)
@@ -64,16 +65,16 @@ class Case:
         only = self.only_file
         if self.kinds:  # The second victim is often hit in the same kind of file, at another place.
             only = self.kinds[0] if random.Random(f"{seed} same").random() < 0.25 else ""
-        while True:
+
+        def corrupt():
             name = damage.choose_file(seed, member.data_dir, only)
             rng = random.Random(seed)
-            try:
-                done = damage.corrupt(rng, member.data_dir, name, rng.choice(damage.METHODS), older)
-            except FileNotFoundError:
-                continue  # The running member has just removed it.
-            self.kinds.append(damage.kind_of(name))
-            self.notes.append(f"{member.name} {name} {done}")
-            return name
+            return name, damage.corrupt(rng, member.data_dir, name, rng.choice(damage.METHODS), older)
+        # A running member may have just removed the file.
+        name, done = until(f"a file of {member.name} is corrupted", corrupt, pause_s=0, despite=FileNotFoundError)
+        self.kinds.append(damage.kind_of(name))
+        self.notes.append(f"{member.name} {name} {done}")
+        return name
 
     def run_cluster(self, fixture):
         rng, leader = self.rng, fixture.leader()
@@ -192,7 +193,7 @@ class Case:
                 raise Changed(f"{left} of {intact} bytes of intact {suffix} files are left")
         return "refused to start" if starting and STARTED not in log else "exited"
 
-    def run_io(self, fixture, library):
+    def run_io(self, fixture, build_dir):
         """The victim starts, receives a snapshot, applies writes, checkpoints, compacts, stops and starts again."""
         rng = self.rng
         daemon, call = rng.choice(sorted(IO_CALLS))
@@ -200,7 +201,7 @@ class Case:
         error, count = rng.choice((errno.EIO, errno.ENOSPC)), rng.choice((1, 1, 3))
         self.notes.append(f"{self.size} members, {count} x {errno.errorcode[error]} from {call} {n} of {daemon}")
         victim, *others = fixture.members
-        plan = io_fault.Plan(library, victim, daemon, call, n, count, error, partial=rng.random() < 0.5)
+        plan = io_fault.Plan(io_fault.build(build_dir), victim, daemon, call, n, count, error, partial=rng.random() < 0.5)
         restarts = iter(range(count))
         # An error during the start may end the member. The service manager then starts it again.
         fixture.may_restart = lambda m: m is victim and plan.failed_path() and next(restarts, None) is not None

@@ -1,5 +1,6 @@
 """Clusters that are prepared once and restored for each case, and the steps that cases are made of."""
 
+import contextlib
 import os
 import random
 import re
@@ -15,7 +16,7 @@ from etcd3.etcdrpc import rpc_pb2 as pb
 from tests.corruption import damage
 from tests.corruption.oracle import Oracle, Refused
 from tests.corruption.probes import PASSWORD, USER, USER_END, USER_PREFIX, Connection, Probes
-from tests.lib import harness
+from tests.lib import Failure, harness, until
 from tests.lib.certificates import Certs
 
 SNAPSHOT_COUNT = 30
@@ -154,8 +155,9 @@ class Fixture:
 
     def retry(self, what, attempt):
         """Repeats attempt() until it is not refused, and returns its result."""
-        start, pause = time.monotonic(), 0.01
-        while True:
+        start = time.monotonic()
+
+        def once():
             for member in list(self.connections):
                 if member.proc.poll() is not None:
                     if not self.may_restart(member):
@@ -165,13 +167,11 @@ class Fixture:
             waited = time.monotonic() - start
             for connection in self.connections.values():
                 connection.timeout = 0.5 + waited / 4
-            try:
-                return attempt()
-            except Refused as e:
-                if waited > self.patience_s:
-                    raise Stuck(f"not within {self.patience_s:.0f} s: {what}: {e}") from None
-            time.sleep(pause)
-            pause = min(0.2, pause * 1.5)
+            return [attempt()]
+        try:
+            return until(what, once, self.patience_s, 0.05, despite=Refused)[0]
+        except Failure as e:
+            raise Stuck(e) from None
 
     # Requests
 
@@ -202,9 +202,8 @@ class Fixture:
 
         index = self.retry("the last index", ask)
         self.write(SNAPSHOT_COUNT + 20)
-        deadline = time.monotonic() + 2.5
-        while min(map(first_index, self.connections)) <= index + 1 and time.monotonic() < deadline:
-            time.sleep(0.05)
+        with contextlib.suppress(Failure):
+            until("the Raft logs are compacted", lambda: min(map(first_index, self.connections)) > index + 1, 2.5, 0.05)
 
     def compact(self, keep):
         if self.oracle.last.revision - keep > self.oracle.last.compacted:

@@ -1,5 +1,6 @@
 """Builds io_fault.c and writes the plans that it follows."""
 
+import functools
 import os
 import struct
 import subprocess
@@ -8,6 +9,7 @@ CALLS = ("write", "sync", "rename")
 LAYOUT = struct.Struct("6i16s256s256s")
 
 
+@functools.cache
 def build(directory):
     """Returns the path of the library."""
     library = os.path.join(directory, "io_fault.so")

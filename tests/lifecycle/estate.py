@@ -7,11 +7,11 @@ members of the cluster before a restore or a forced start. They keep their setti
 import collections
 import os
 import re
-import time
 
-from tests.lib import Failure, until
+from tests.lib import Failure, throughout, until
+from tests.lib.wire import b64
 from tests.lifecycle.ledger import Ledger
-from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed
+from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, listing, succeed
 
 HOLD_S = 0.7  # two election timeouts: long enough for a stray to connect and campaign
 FORCE = "force-new-cluster"
@@ -118,7 +118,7 @@ class Estate:
             if is_delete:
                 key = min(self.ledger.present)
             self.ledger.begin(key)
-            voters[self.serial % len(voters)].call("kv/deleterange" if is_delete else "kv/put", key=encode(key))
+            voters[self.serial % len(voters)].call("kv/deleterange" if is_delete else "kv/put", key=b64(key))
             self.ledger.acknowledge(key, not is_delete)
             return True
         for _ in range(count):
@@ -126,10 +126,7 @@ class Estate:
 
     def hold(self, without=None):
         """Gives whatever else runs the time to disturb the cluster."""
-        end = time.monotonic() + HOLD_S
-        while time.monotonic() < end:
-            self.write(1, without)
-            time.sleep(HOLD_S / 5)
+        throughout("the cluster takes writes", lambda: self.write(1, without) or True, HOLD_S, HOLD_S / 5)
 
     def expect_data(self, host, ledger):
         versions = self.insist(f"{host} serves", lambda: [host.versions()], [host])[0]

@@ -1,4 +1,4 @@
-"""The seeded requests of migrations.py, and what a member shows of their effects.
+"""The seeded requests of test_migrations.py, and what a member shows of their effects.
 
 Requests go through the JSON gateway and the v2 API, which etcd and Conclave share. What expires during a run is
 below short/, or has a lease ID below LONG_TTL, and is left out of comparisons with etcd.
@@ -8,10 +8,9 @@ import http.client
 import json
 import re
 import threading
-import time
 import urllib.parse
 
-from tests.lib import Failure
+from tests.lib import Failure, until
 from tests.lib.harness import HEAL_S, grpc, pb
 from tests.lib.wire import b64
 
@@ -26,14 +25,7 @@ class Unavailable(Exception):
 
 
 def retried(request):
-    deadline = time.monotonic() + HEAL_S
-    while True:
-        try:
-            return request()
-        except Unavailable:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.05)
+    return until("a member responds", lambda: [request()], HEAL_S, 0.05, despite=Unavailable)[0]
 
 
 class Api:

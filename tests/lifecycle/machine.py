@@ -10,8 +10,9 @@ import signal
 import ssl
 import subprocess
 
-from tests.lib import Failure
+from tests.lib import Failure, until
 from tests.lib.harness import Member
+from tests.lib.wire import b64
 
 PASSWORD = "secret"
 TIMEOUT_S = 30
@@ -20,10 +21,6 @@ FAST = {"election-timeout": 300, "heartbeat-interval": 50, "bcrypt-cost": 4}
 
 class Refused(Exception):
     """A request has failed, or its outcome is unknown."""
-
-
-def encode(text):
-    return base64.b64encode(text.encode()).decode()
 
 
 def listing(machines):
@@ -98,8 +95,7 @@ class Machine(Member):
         for pid in paused:
             os.kill(pid, signal.SIGSTOP)
         try:
-            while not all(map(is_stopped, paused)):
-                os.sched_yield()
+            until(f"the processes of {self} stop", lambda: all(map(is_stopped, paused)), pause_s=0.001)
             for name, path in self.disks().items():
                 copy_tree(path, os.path.join(target, name))
         finally:
@@ -155,7 +151,7 @@ class Machine(Member):
 
     def versions(self, **more):
         """The version of every key."""
-        response = self.call("kv/range", key=encode("\0"), range_end=encode("\0"), keys_only=True, **more)
+        response = self.call("kv/range", key=b64("\0"), range_end=b64("\0"), keys_only=True, **more)
         return {base64.b64decode(kv["key"]).decode(): int(kv["version"]) for kv in response.get("kvs", [])}
 
     def members(self):

@@ -1,10 +1,11 @@
 """Finds the messages in the sources that suggest a command."""
 
+import functools
 import glob
-import os
 import re
 
-TOP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..")
+from tests.lib import TOP
+
 PROGRAMS = ("admin", "ctl", "discover", "gatewayd", "lib", "proxyd", "raftd", "restore", "stored", "supervisor")
 SCRIPTS = ("debian/*.p*", "systemd/restart-in-turn", "oci/*.sh")
 # These hold help texts, which describe commands but advise none.
@@ -28,12 +29,14 @@ def read(path):
         return f.read()
 
 
+@functools.cache
+def data_names():
+    return dict(re.findall(r"#define (DATA_\w+) (.*?)(?: /\*.*)?$", read(TOP / "lib/datadir/names.h"), re.M))
+
+
 def expand_names(literals):
     """Spells out the names of the data directory, which may be made of each other."""
-    return re.sub(r"\bDATA_[A-Z_]+\b", lambda name: expand_names(DATA_NAMES.get(name[0], "")), literals)
-
-
-DATA_NAMES = dict(re.findall(r"#define (DATA_\w+) (.*?)(?: /\*.*)?$", read(os.path.join(TOP, "lib/datadir/names.h")), re.M))
+    return re.sub(r"\bDATA_[A-Z_]+\b", lambda name: expand_names(data_names().get(name[0], "")), literals)
 
 
 def c_texts(source):
@@ -53,7 +56,7 @@ def messages():
     for patterns, texts in (([f"{name}/**/*.[ch]" for name in PROGRAMS], c_texts), (SCRIPTS, script_texts)):
         for path in sorted(p for pattern in patterns for p in glob.glob(pattern, root_dir=TOP, recursive=True)):
             if not MANUALS.search(path):
-                yield from ((f"{path}:{line}", text) for line, text in texts(read(os.path.join(TOP, path)))
+                yield from ((f"{path}:{line}", text) for line, text in texts(read(TOP / path))
                             if not text.startswith("Usage: "))
 
 
@@ -66,5 +69,5 @@ def audit(phrases):
         if DESTRUCTIVE.search(text):
             complaints.append(f"{place} advises a deletion: {text}")
         elif COMMAND.search(text) and not found:
-            complaints.append(f"{place} suggests a command that no case of advice.py follows: {text}")
+            complaints.append(f"{place} suggests a command that no test of test_advice.py follows: {text}")
     return complaints + [f"no message contains '{phrase}'" for phrase in sorted(unused)]

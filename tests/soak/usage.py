@@ -4,11 +4,17 @@ import os
 
 from etcd3.etcdrpc import rpc_pb2 as pb
 
+from tests.lib.places import LOGS
 from tests.lib.wire.protobuf import fields_of
 
 MB = 1_000_000
 SLACK_MB = 128
 RECLAIM_S = 60
+
+
+def keep_data_on_disk():
+    """/tmp may be a tmpfs, which is small, and whose writes are not counted."""
+    os.makedirs(os.environ.setdefault("CLUSTER_TEST_DIR", str(LOGS / "soak")), exist_ok=True)
 
 
 def allowed_mb(in_use_mb):

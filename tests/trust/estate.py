@@ -1,11 +1,10 @@
 """Hosts with a real trustd each, on loopback addresses, and a stand-in for the members' admin sockets.
 
-A preloaded connect() cuts a host off from chosen addresses.
+A preloaded connect() cuts a host off from chosen addresses, and from every server that is not a test's.
 
 The oracle for certificates is a TLS handshake by Python's ssl module between the files of two hosts.
 """
 
-import atexit
 import contextlib
 import copy
 import fcntl
@@ -24,18 +23,46 @@ import subprocess
 import sysconfig
 import tempfile
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.lib import Failure, expect
-from tests.lib.ports import free_port
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from tests.lib import BUILD, Failure, checks, expect, options
+from tests.lib.places import GCC_BUILD
+from tests.lib.ports import PORTS, free_port
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
-DRIVER = os.environ.get("TRUST_DRIVER", PREFIX.parent / "check-gcc/tests/trust/driver")
+DRIVER = os.environ.get("TRUST_DRIVER", GCC_BUILD / "tests/trust/driver")
+NEEDS = ["install", "gcc:tests/trust/driver"]
 FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
 PATIENCE_S = 90
-BUILDING = threading.Lock()
+CUT_SOURCE = f"""
+    #include <arpa/inet.h>
+    #include <errno.h>
+    #include <stdio.h>
+    #include <stdlib.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
+    int connect(int fd, const struct sockaddr *to, socklen_t len) {{
+        const struct sockaddr_in *in = (const struct sockaddr_in *)to;
+        char path[4096], address[INET_ADDRSTRLEN];
+        int type = 0, port = ntohs(in->sin_port);
+        if (to->sa_family != AF_INET)
+            return syscall(SYS_connect, fd, to, len);
+        getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){{sizeof(type)}});
+        inet_ntop(AF_INET, &in->sin_addr, address, sizeof(address));
+        snprintf(path, sizeof(path), "%s/%s:%d", getenv("CUTS"), address, port);
+        if (access(path, F_OK) == 0 || (type == SOCK_STREAM && ntohl(in->sin_addr.s_addr) >> 24 != IN_LOOPBACKNET))
+            return errno = EHOSTUNREACH, -1;
+        if (type == SOCK_STREAM && (port < {PORTS.start} || port >= {PORTS.stop}))
+            return errno = ECONNREFUSED, -1;
+        return syscall(SYS_connect, fd, to, len);
+    }}"""
+
+needs_driver = options(needs=NEEDS)
+until = functools.partial(checks.until, timeout_s=PATIENCE_S, pause_s=0.1, despite=(Failure, OSError))
 
 
 class Refused(Failure):
@@ -44,28 +71,17 @@ class Refused(Failure):
         self.code = response["code"]
 
 
-def until(what, probe):
-    deadline, last = time.monotonic() + PATIENCE_S, ""
-    while time.monotonic() < deadline:
-        try:
-            if value := probe():
-                return value
-        except (Failure, OSError) as e:
-            last = e
-        time.sleep(0.1)
-    raise Failure(f"waited in vain until {what}: {last}")
+class NotYet(Refused):
+    """The cluster is busy or unreachable."""
+
+
+def error_for(response):
+    return (NotYet if response["code"] in ("busy", "unreachable") else Refused)(response)
 
 
 def insist(action):
     """Repeats what the cluster cannot do yet, as the commands do."""
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
-        try:
-            return action()
-        except Refused as e:
-            if e.code not in ("busy", "unreachable") or time.monotonic() > deadline:
-                raise
-        time.sleep(0.1)
+    return until("the cluster takes the request", lambda: [action()], despite=NotYet)[0]
 
 
 def refuses(code, phrase, action):
@@ -78,9 +94,17 @@ def refuses(code, phrase, action):
     raise Failure(f"expected {code} with {phrase!r}, but it succeeded")
 
 
+def public_bytes(key, encoding):
+    return key.public_key().public_bytes(encoding, serialization.PublicFormat.SubjectPublicKeyInfo)
+
+
 def key_id_in(path):
-    der = subprocess.run(["openssl", "pkey", "-in", path, "-pubout", "-outform", "DER"], check=True, capture_output=True).stdout
-    return hashlib.sha256(der).hexdigest()
+    key = serialization.load_pem_private_key(path.read_bytes(), None)
+    return hashlib.sha256(public_bytes(key, serialization.Encoding.DER)).hexdigest()
+
+
+def new_public_key():
+    return public_bytes(ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM).decode()
 
 
 def handshake(client, server, address):
@@ -103,46 +127,23 @@ def handshake(client, server, address):
     return sides[1].getpeercert()
 
 
-def driver_of(prefix):
-    with BUILDING:
-        return DRIVER if prefix == PREFIX else build_driver(prefix)
-
-
-@functools.cache
-def scratch():
-    folder = tempfile.mkdtemp(prefix="ct-")
-    atexit.register(shutil.rmtree, folder)
-    return folder
-
-
-@functools.cache
-def build_driver(prefix):
+def build_driver(prefix, folder):
     """From the sources and libraries that tests/compat/build_earlier.sh leaves beside the programs."""
     source, = prefix.glob("src-*")
-    program = f"{scratch()}/driver-{source.name}"
-    subprocess.run(["cc", "-D_GNU_SOURCE", "-I.", "-o", program, "tests/trust/driver.c", "libtrust.a", "libutil.a", "-lcurl",
-                    "-lcrypto", "-ljansson"], check=True, cwd=source)
-    return program
+    subprocess.run(["cc", "-D_GNU_SOURCE", "-I.", "-o", folder / "driver", "tests/trust/driver.c", "libtrust.a", "libutil.a",
+                    "-lcurl", "-lcrypto", "-ljansson"], check=True, cwd=source)
+    return folder / "driver"
 
 
-@functools.cache
 def cut_library():
-    folder = scratch()
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", f"{folder}/cut.so", "-xc", "-"], check=True, text=True, input="""
-        #include <arpa/inet.h>
-        #include <errno.h>
-        #include <stdio.h>
-        #include <stdlib.h>
-        #include <sys/syscall.h>
-        #include <unistd.h>
-        int connect(int fd, const struct sockaddr *to, socklen_t len) {
-            char path[4096], address[INET_ADDRSTRLEN] = "none";
-            if (to->sa_family == AF_INET)
-                inet_ntop(AF_INET, &((const struct sockaddr_in *)to)->sin_addr, address, sizeof(address));
-            snprintf(path, sizeof(path), "%s/%s:%d", getenv("CUTS"), address, ntohs(((const struct sockaddr_in *)to)->sin_port));
-            return access(path, F_OK) == 0 ? (errno = EHOSTUNREACH, -1) : syscall(SYS_connect, fd, to, len);
-        }""")
-    return f"{folder}/cut.so"
+    """Compiled once for all tests."""
+    library = BUILD / f"trust/cut-{hashlib.sha256(CUT_SOURCE.encode()).hexdigest()[:16]}.so"
+    if not library.exists():
+        library.parent.mkdir(exist_ok=True)
+        own = library.with_suffix(f".{os.getpid()}")
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", own, "-xc", "-"], check=True, text=True, input=CUT_SOURCE)
+        own.rename(library)
+    return library
 
 
 class AdminSocket(http.server.BaseHTTPRequestHandler):
@@ -207,16 +208,16 @@ class Host:
         self.member_stays = False  # while its trustd is stopped
         self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
         (self.root / "cuts").mkdir()
-        with BUILDING:
-            self.environment = {**os.environ, "LD_PRELOAD": cut_library(), "CUTS": str(self.root / "cuts"),
-                                "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+        self.environment = {**os.environ, "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
+                            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         estate.hosts.append(self)
 
     def __repr__(self):
         return self.name
 
     def drive(self, *args, attempts=2):
-        done = subprocess.run([driver_of(self.prefix), self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
+        driver = DRIVER if self.prefix == PREFIX else self.estate.earlier_driver
+        done = subprocess.run([driver, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
@@ -224,7 +225,7 @@ class Host:
         if attempts > 1 and re.search("timed? ?out|no response in time", response["message"], re.I):
             print(f"{self}: repeating {args[:2]}, in case the machine has stalled: {response['message']}", flush=True)
             return self.drive(*args, attempts=attempts - 1)
-        raise Refused(response)
+        raise error_for(response)
 
     def ask(self, operation, **request):
         return self.drive("request", operation, json.dumps(request))
@@ -249,7 +250,7 @@ class Host:
         response = json.load(reply)
         connection.close()
         if reply.status != 200:
-            raise Refused(response)
+            raise error_for(response)
         return response
 
     def conclave(self, *args, status=0):
@@ -297,8 +298,7 @@ class Host:
                 ["setpriv", "--pdeathsig=KILL", self.prefix / "libexec/conclave/conclave-trustd", "--dir", self.dir,
                  "--admin-socket", self.root / "admin.sock"],
                 stderr=log, env={**self.environment, "NOTIFY_SOCKET": "@" + notify.getsockname()[1:].decode()})
-            while notify.recv(4096) != b"READY=1":
-                pass
+            until(f"the trustd of {self} is ready", lambda: notify.recv(4096) == b"READY=1", pause_s=0, despite=TimeoutError)
 
     def stop(self):
         if self.process:
@@ -345,6 +345,7 @@ class Estate:
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port = free_port()
+        self.earlier_driver = None if prefix == PREFIX else build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
         self.add_member(self.first.peer_url, name="n1")

@@ -1,12 +1,11 @@
-"""What `conclave secure` refuses and writes on one host, below CONCLAVE_ROOT. tests/hosts/secure*.py secure whole clusters."""
+"""What `conclave secure` refuses and writes on one host, below CONCLAVE_ROOT. tests/hosts secures whole clusters."""
 
 import json
 import re
 
 from tests.lib import expect
-from tests.trust.cases import case
-from tests.trust.estate import Estate, Host, insist
-from tests.trust.rotations import serves
+from tests.trust.estate import Estate, Host, insist, needs_driver
+from tests.trust.stand_ins import serves
 
 
 def configure(host, settings, block=""):
@@ -20,8 +19,8 @@ def configure(host, settings, block=""):
     return file
 
 
-@case
-def secure_adds_no_listener_that_is_open_or_at_a_foreign_port():
+@needs_driver
+def test_secure_adds_no_listener_that_is_open_or_at_a_foreign_port():
     passed = "does not respond at its admin socket"  # The next thing after the checks.
     with Estate() as e:
         host = Host(e, "n2")
@@ -45,8 +44,8 @@ def secure_adds_no_listener_that_is_open_or_at_a_foreign_port():
         expect(f"{said!r} for a standby", "a standby, so it needs a token" in said, True)
 
 
-@case
-def secured_host_keeps_its_local_clients_and_its_backup():
+@needs_driver
+def test_secured_host_keeps_its_local_clients_and_its_backup():
     with Estate() as e:
         host = e.first
         (host.dir / "secured").touch()
@@ -62,8 +61,8 @@ def secured_host_keeps_its_local_clients_and_its_backup():
         expect("backup.env", environment.read_text().splitlines(), kept + ["# Before conclave secure: " + line for line in old])
 
 
-@case
-def secured_host_serves_tls_where_its_own_name_leads():
+@needs_driver
+def test_secured_host_serves_tls_where_its_own_name_leads():
     name = "0x7f000101"  # The resolver reads it as 127.0.1.1, which Debian gives to the host's name.
     with Estate() as e:
         host = e.first
@@ -87,8 +86,8 @@ def begin_securing(host):
     host.start()
 
 
-@case
-def no_member_or_standby_joins_before_the_end():
+@needs_driver
+def test_no_member_or_standby_joins_before_the_end():
     with Estate() as e:
         n1 = e.first
         begin_securing(n1)
@@ -106,8 +105,8 @@ def no_member_or_standby_joins_before_the_end():
         insist(lambda: host.enroll(token))  # As `conclave secure TOKEN` does.
 
 
-@case
-def finish_says_which_uncertified_address_is_a_members():
+@needs_driver
+def test_finish_says_which_uncertified_address_is_a_members():
     with Estate() as e:
         n1, idle = e.first, "conclave_uncertified_client_idle_seconds"
         begin_securing(n1)

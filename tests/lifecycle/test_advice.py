@@ -1,89 +1,81 @@
-#!/usr/bin/python3
-"""Provokes the messages that suggest a command, and runs the commands as they are printed.
-
-usage: advice.py [PART-OF-A-NAME ...]
-
-CONCLAVE_PREFIX is where Conclave is installed. The last line is "N passed, N failed".
-"""
+"""Provokes the messages that suggest a command, and runs the commands as they are printed."""
 
 import concurrent.futures
+import functools
 import glob
 import json
 import os
+import random
 import re
 import shlex
 import subprocess
-import sys
-import time
-import traceback
 
 from tests.cluster.shared.damage import flip
-from tests.lib import Failure, expect, outcomes, until
+from tests.lib import TOP, Failure, expect, options, until
 from tests.lib.harness import Cluster, Target
+from tests.lib.wire import b64
 from tests.lifecycle import suggestions
-from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, encode, listing, succeed
+from tests.lifecycle.machine import PASSWORD, TIMEOUT_S, Machine, Refused, listing, succeed
 
-CASES = {}
-JOBS = 3
 KEYS = {f"key{i}": 1 for i in range(8)}
 
 # Advice that needs systemd or another setup, by a phrase of the message, and the test that follows it.
 ELSEWHERE = {
-    "Run `conclave adopt": "tests/hosts/adopt.py: hosts_are_adopted_one_by_one_under_load",
-    "`conclave adopt --undo`": "tests/hosts/adopt.py: undo_returns_to_etcd",
-    "`conclave adopt` starts Conclave again": "tests/hosts/adopt.py: undo_returns_to_etcd",
-    "`conclave adopt` moves this member": "tests/hosts/adopt_units.py: etcds_unit_that_runs_conclave_is_rescued",
-    "`conclave adopt --skip-wait` switches": "tests/hosts/adopt.py: majority_can_leave_a_host_behind",
-    "`conclave adopt --undo --keep-writes`": "tests/hosts/adopt_return.py: return_survives_kills_and_reboots",
-    "and `conclave adopt` cancels.": "tests/hosts/adopt_return.py: waiting_hosts_serve_and_can_cancel",
-    "and `conclave adopt` cancels it": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
-    "remove the cause, and run `conclave adopt`": "tests/hosts/adopt_return.py: export_that_cannot_be_recorded_cancels_for_all",
-    "cannot rejoin th": "tests/hosts/adopt.py: host_that_fails_at_the_switch_is_told_how_to_follow",
-    "Remove the cause, and run `conclave adopt` again": "tests/hosts/adopt.py: host_that_fails_at_the_switch_is_told_how_to_follow",
-    "add --from FILE": "tests/hosts/adopt_return.py: lost_host_follows_later",
-    "run `conclave adopt` again when": "tests/hosts/adopt_return.py: freeze_that_no_host_remembers_is_canceled",
-    "an alarm, which etcd would inherit": "tests/hosts/adopt_return.py: refusals_change_nothing",
-    "Next: %ssystemctl start": "tests/hosts/life.py: cluster_forms",
-    "systemctl daemon-reload; ": "tests/hosts/life.py: data_lives_on_another_disk",
-    "(systemctl stop conclave)": "tests/hosts/life.py: backup_is_restored",
-    "When all hosts are done": "tests/hosts/life.py: backup_is_restored",
-    "Once that is corrected": "tests/hosts/life.py: earlier_revision_is_upgraded",
-    "conclavectl member list; conclavectl member remove ID": "tests/hosts/life.py: member_is_purged_and_rejoins",
-    "run conclave restore again": "tests/cluster/backups.py: restore_cluster",
-    "run the v2 commands `role add guest`": "tests/cluster/closed.py: closed-v2-api",
-    "`cors: []` refuses them": "tests/cluster/appliance.py",
-    "use member remove and member add": "tests/cluster/standby.py: by_hand",
-    "`member add` has not been run for it": "tests/cluster/name_waits.py: differing_members",
-    "add each new host with `member add`": "tests/cluster/member_lists.py: longer_list",
-    "To start an empty cluster instead": "tests/cluster/member_lists.py: other_data_dir",
-    "mv %s/.data-dir %s/.data-dir.old": "tests/cluster/member_lists.py: other_data_dir",
-    "Type on the host of each": "tests/cluster/births.py: by_endpoints",
+    "Run `conclave adopt": "hosts/adopt/hosts-are-adopted-one-by-one-under-load",
+    "`conclave adopt --undo`": "hosts/adopt/undo-returns-to-etcd",
+    "`conclave adopt` starts Conclave again": "hosts/adopt/undo-returns-to-etcd",
+    "`conclave adopt` moves this member": "hosts/adopt-units/etcds-unit-that-runs-conclave-is-rescued",
+    "`conclave adopt --skip-wait` switches": "hosts/adopt/majority-can-leave-a-host-behind",
+    "`conclave adopt --undo --keep-writes`": "hosts/adopt-return/return-survives-kills-and-reboots",
+    "and `conclave adopt` cancels.": "hosts/adopt-return/waiting-hosts-serve-and-can-cancel",
+    "and `conclave adopt` cancels it": "hosts/adopt-return/freeze-that-no-host-remembers-is-canceled",
+    "remove the cause, and run `conclave adopt`": "hosts/adopt-return/export-that-cannot-be-recorded-cancels-for-all",
+    "cannot rejoin th": "hosts/adopt/host-that-fails-at-the-switch-is-told-how-to-follow",
+    "Remove the cause, and run `conclave adopt` again": "hosts/adopt/host-that-fails-at-the-switch-is-told-how-to-follow",
+    "add --from FILE": "hosts/adopt-return/lost-host-follows-later",
+    "run `conclave adopt` again when": "hosts/adopt-return/freeze-that-no-host-remembers-is-canceled",
+    "an alarm, which etcd would inherit": "hosts/adopt-return/refusals-change-nothing",
+    "Next: %ssystemctl start": "hosts/life/cluster-forms",
+    "systemctl daemon-reload; ": "hosts/life/data-lives-on-another-disk",
+    "(systemctl stop conclave)": "hosts/life/backup-is-restored",
+    "When all hosts are done": "hosts/life/backup-is-restored",
+    "Once that is corrected": "hosts/life/earlier-revision-is-upgraded",
+    "conclavectl member list; conclavectl member remove ID": "hosts/life/member-is-purged-and-rejoins",
+    "run conclave restore again": "cluster/storage/backups/restore-command",
+    "run the v2 commands `role add guest`": "cluster/security/closed/closed-v2-api",
+    "`cors: []` refuses them": "cluster/operations/appliance/origins",
+    "use member remove and member add": "cluster/consensus/standby/standby-by-hand",
+    "`member add` has not been run for it": "cluster/consensus/name-waits/join-names-the-differing-members",
+    "add each new host with `member add`": "cluster/consensus/member-lists/block-longer-list-makes-no-second-cluster",
+    "To start an empty cluster instead": "cluster/consensus/member-lists/block-other-data-dir-makes-no-empty-cluster",
+    "mv %s/.data-dir %s/.data-dir.old": "cluster/consensus/member-lists/block-other-data-dir-makes-no-empty-cluster",
+    "Type on the host of each": "cluster/consensus/bootstrap/birth-by-endpoints",
     "use `conclave join` and `conclave remove` on its hosts": "tests/hosts: the steps of docs/operations.md",
-    "`systemctl enable --now conclave-backup.timer`": "tests/hosts/status.py: stale_backup_is_reported",
-    "should have no part in the cluster": "tests/hosts/status.py: former_member_keeps_the_ca_key",
-    "writes ca.pem and host.pem again": "tests/hosts/status.py: lost_files_are_written_again",
-    "Get a new key with": "tests/hosts/status.py: lost_files_are_written_again",
-    "is missing. To write it again": "tests/hosts/status.py: lost_files_are_written_again",
-    "If the host is gone for good": "tests/hosts/status.py: proxys_certificate_runs_out",
-    "To join again as a new member": "tests/hosts/commands.py: lost_data_is_replaced_as_the_log_says",
-    "`conclave reset`": "tests/hosts/addresses.py: member_moves_to_another_machine",
-    "`conclave renumber ": "tests/hosts/addresses.py: member_update_points_to_the_command",
-    "`conclave leave`": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
-    "`conclave leave --force`": "tests/hosts/commands.py: leave_needs_no_configuration",
-    "If `conclave rescue` was interrupted": "tests/hosts/commands.py: killed_rescue_is_named_and_finished",
-    "Its member is now stopped": "tests/hosts/commands.py: second_rescue_gives_way",
-    "Only the data directory was written": "tests/hosts/commands.py: restore_names_its_other_form",
-    "To keep the host out": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
-    "is still joining": "tests/hosts/commands.py: abandoned_join_is_named_and_removed",
-    "holds the data of an earlier member; move": "tests/hosts/commands.py: init_refuses_and_changes_nothing",
-    "`conclave rescue --expel": "tests/hosts/commands.py: rescue_names_the_newest_survivor",
-    "systemctl stop conclave conclave-trust": "tests/hosts/managed.py: backup_is_restored",
-    "`conclave secure`": "tests/hosts/secure.py: first_member_begins",
-    "`conclave secure TOKEN`": "tests/hosts/secure.py: other_hosts_follow",
-    "Then run `conclave ca rotate --finish`": "tests/trust/cases.py",
-    "`%s` opens it": "tests/recovery/test_pipes.py: test_snapshots",
-    "`age-keygen -y`": "tests/recovery/test_pipes.py: test_packing",
-    "it is a v2 backup": "tests/cluster/takeover.py: v2_backup",
+    "`systemctl enable --now conclave-backup.timer`": "hosts/status/stale-backup-is-reported",
+    "should have no part in the cluster": "hosts/status/former-member-keeps-the-ca-key",
+    "writes ca.pem and host.pem again": "hosts/status/lost-files-are-written-again",
+    "Get a new key with": "hosts/status/lost-files-are-written-again",
+    "is missing. To write it again": "hosts/status/lost-files-are-written-again",
+    "If the host is gone for good": "hosts/status/proxys-certificate-runs-out",
+    "To join again as a new member": "hosts/commands/lost-data-is-replaced-as-the-log-says",
+    "`conclave reset`": "hosts/addresses/member-moves-to-another-machine",
+    "`conclave renumber ": "hosts/addresses/member-update-points-to-the-command",
+    "`conclave leave`": "hosts/commands/abandoned-join-is-named-and-removed",
+    "`conclave leave --force`": "hosts/commands/leave-needs-no-configuration",
+    "If `conclave rescue` was interrupted": "hosts/commands-after-setup/killed-rescue-is-named-and-finished",
+    "Its member is now stopped": "hosts/commands/second-rescue-gives-way",
+    "Only the data directory was written": "hosts/commands/restore-names-its-other-form",
+    "To keep the host out": "hosts/commands/abandoned-join-is-named-and-removed",
+    "is still joining": "hosts/commands/abandoned-join-is-named-and-removed",
+    "holds the data of an earlier member; move": "hosts/commands/init-refuses-and-changes-nothing",
+    "`conclave rescue --expel": "hosts/commands-after-setup/rescue-names-the-newest-survivor",
+    "systemctl stop conclave conclave-trust": "hosts/managed/backup-is-restored",
+    "`conclave secure`": "hosts/secure/first-member-begins",
+    "`conclave secure TOKEN`": "hosts/secure/other-hosts-follow",
+    "Then run `conclave ca rotate --finish`": "trust/refusals/client-certificates-hold-a-rotation-open",
+    "`%s` opens it": "recovery/pipes/snapshots",
+    "`age-keygen -y`": "recovery/pipes/packing",
+    "it is a v2 backup": "cluster/storage/takeover/takeover-v2-backup",
 }
 # Advice that no test follows, and why.
 UNTESTED = {
@@ -107,12 +99,18 @@ UNTESTED = {
 }
 
 
-def case(*phrases):
-    """Registers a test that follows the messages with these phrases."""
-    def register(function):
-        CASES[function.__name__.replace("_", "-")] = function, phrases
-        return function
-    return register
+def follows(*phrases):
+    """Gives the test a Scene. The messages that it has noted there must contain all these phrases."""
+    def decorate(function):
+        @functools.wraps(function)
+        def test():
+            with Cluster(Target.from_environment(), 0) as cluster:
+                scene = Scene(cluster)
+                function(scene)
+                expect("messages that did not appear", [phrase for phrase in phrases if phrase not in scene.seen], [])
+        test.phrases = phrases
+        return test
+    return decorate
 
 
 class Scene:
@@ -137,8 +135,8 @@ class Scene:
         for m in members:
             insist(m.members, m)
         for key in KEYS:
-            insist(lambda key=key: members[0].call("kv/txn", success=[{"request_put": {"key": encode(key)}}], compare=[
-                {"key": encode(key), "target": "VERSION", "version": 0}]), members[0])
+            insist(lambda key=key: members[0].call("kv/txn", success=[{"request_put": {"key": b64(key)}}], compare=[
+                {"key": b64(key), "target": "VERSION", "version": 0}]), members[0])
         expect_keys(*members)
         return members
 
@@ -164,18 +162,11 @@ class Scene:
 
 
 def insist(attempt, m):
-    error = None
-
     def once():
-        nonlocal error
         if not m.runs():
             raise Failure(f"{m} has exited: {m.last_words()}")
-        try:
-            return attempt()
-        except Refused as e:
-            error = e
-            return None
-    return until(lambda: f"{m} responds: {error}", once, TIMEOUT_S, 0.05)
+        return attempt()
+    return until(f"{m} responds", once, TIMEOUT_S, 0.05, despite=Refused)
 
 
 def expect_keys(*members):
@@ -249,8 +240,8 @@ def restore(s, m, phrase, backup):
 
 # ---- the only voter ----
 
-@case("and start again to rebuild the keyspace", "No other voter has a copy", "conclave restore FILE --config-file= --name")
-def corrupt_keyspace(s):
+@follows("and start again to rebuild the keyspace", "No other voter has a copy", "conclave restore FILE --config-file= --name")
+def test_corrupt_keyspace(s):
     m, = s.bootstrap(1)
     backup = s.backup(m)
     m.halt()
@@ -263,8 +254,8 @@ def corrupt_keyspace(s):
     restore(s, m, "No other voter has a copy", backup)
 
 
-@case("Or start once with --force-new-cluster", "No other voter is known to have a copy")
-def corrupt_wal(s):
+@follows("Or start once with --force-new-cluster", "No other voter is known to have a copy")
+def test_corrupt_wal(s):
     m, = s.bootstrap(1, has_wal_dir=False)
     backup = s.backup(m)
     m.halt()
@@ -278,8 +269,8 @@ def corrupt_wal(s):
     restore(s, m, "No other voter is known to have a copy", backup)
 
 
-@case("The keyspace cannot tell whether there are other members")
-def corrupt_wal_and_keyspace(s):
+@follows("The keyspace cannot tell whether there are other members")
+def test_corrupt_wal_and_keyspace(s):
     m, = s.bootstrap(1)
     backup = s.backup(m)
     m.halt()
@@ -298,8 +289,8 @@ def advice_to_replace(s, m):
     return commands(line[line.index(REPLACE):])
 
 
-@case(REPLACE, "with the settings that member add prints")
-def lost_disk(s):
+@follows(REPLACE, "with the settings that member add prints")
+def test_lost_disk(s):
     """The first voter that the message names is down."""
     *others, m = s.bootstrap(5)
     m.halt()
@@ -310,8 +301,8 @@ def lost_disk(s):
     rejoin(m, advised)
 
 
-@case("instead of the removal")
-def lost_disk_of_two(s):
+@follows("instead of the removal")
+def test_lost_disk_of_two(s):
     other, m = s.bootstrap(2)
     m.halt()
     m.move_aside()
@@ -322,9 +313,9 @@ def lost_disk_of_two(s):
     rejoin(m, rest, URL_OF_ANOTHER_MEMBER=other.client_url)
 
 
-@case("restart that other member, not this one", "the repair needs a quorum of the other voters",
-      "If this member is one of those")
-def corrupt_wal_of_two(s):
+@follows("restart that other member, not this one", "the repair needs a quorum of the other voters",
+         "If this member is one of those")
+def test_corrupt_wal_of_two(s):
     other, m = s.bootstrap(2)
     m.halt()
     break_wal(m)
@@ -338,8 +329,8 @@ def corrupt_wal_of_two(s):
     rejoin(m, commands(line), URL_OF_ANOTHER_MEMBER=other.client_url)
 
 
-@case("To join as a new member", "A new member has been added at its peer URLs", "mktemp -d", "*.wal")
-def removed_member(s):
+@follows("To join as a new member", "A new member has been added at its peer URLs", "mktemp -d", "*.wal")
+def test_removed_member(s):
     first, _, m = s.bootstrap(3)
     for phrase in ("To join as a new member", "A new member has been added"):
         m.halt()
@@ -350,7 +341,7 @@ def removed_member(s):
 
 
 def term_of(m):
-    return int(insist(lambda: m.call("kv/range", key=encode("any")), m)["header"]["raft_term"])
+    return int(insist(lambda: m.call("kv/range", key=b64("any")), m)["header"]["raft_term"])
 
 
 def stopped_image(m):
@@ -362,8 +353,8 @@ def stopped_image(m):
     return path
 
 
-@case("may have the last copy", "Its log says how to keep them")
-def learner_ahead_of_the_only_voter(s):
+@follows("may have the last copy", "Its log says how to keep them")
+def test_learner_ahead_of_the_only_voter(s):
     """Both ways out: the first learner keeps the write, and the second one follows the voter again."""
     voter, = s.bootstrap(1, **{"max-learners": 2})
     learners = [s.machine(), s.machine()]
@@ -372,7 +363,7 @@ def learner_ahead_of_the_only_voter(s):
                serializable=True)
     image = stopped_image(voter)
     for i in range(10):
-        insist(lambda i=i: voter.call("kv/put", key=encode(f"late{i}")), voter)
+        insist(lambda i=i: voter.call("kv/put", key=b64(f"late{i}")), voter)
     for m in learners:
         insist(lambda m=m: "late9" in m.versions(serializable=True), m)
     voter.halt()
@@ -391,15 +382,15 @@ def learner_ahead_of_the_only_voter(s):
     expect("the write is kept", "late9" in insist(keeper.versions, keeper), True)
 
 
-@case("so it can be part of no quorum")
-def all_disks_rolled_back(s):
+@follows("so it can be part of no quorum")
+def test_all_disks_rolled_back(s):
     *members, newest = s.bootstrap(3)
     images = {}
     for m, other in (members, reversed(members)):
         images[m] = stopped_image(m)
         other.halt()  # Without it, `newest` has to hear of the progress of `m`.
         for _ in range(3):
-            insist(lambda m=m: m.call("kv/deleterange", key=encode("none")), m)
+            insist(lambda m=m: m.call("kv/deleterange", key=b64("none")), m)
         other.start()
     for m in (newest, *members):
         m.halt()
@@ -421,8 +412,8 @@ def all_disks_rolled_back(s):
         rejoin(m, commands(line), URL_OF_ANOTHER_MEMBER=newest.client_url)
 
 
-@case("as after a rollback of the other members' disks")
-def majority_rolled_back(s):
+@follows("as after a rollback of the other members' disks")
+def test_majority_rolled_back(s):
     """The older disks elect a leader before the newest starts. Its copy takes one way out, and it takes the other."""
     *older, m = members = s.bootstrap(3)
     for other in older:
@@ -431,7 +422,7 @@ def majority_rolled_back(s):
         other.save_disks(f"{other.dir}/image")
         other.start()
     for i in range(10):
-        insist(lambda i=i: m.call("kv/put", key=encode(f"late{i}")), m)
+        insist(lambda i=i: m.call("kv/put", key=b64(f"late{i}")), m)
     last_term = term_of(m)
     for other in reversed(members):
         other.halt(is_crash=True)
@@ -440,11 +431,17 @@ def majority_rolled_back(s):
         other.load_disks(f"{other.dir}/image")
         os.unlink(member_path(other, "known-logs"))
         other.start()
-    while term_of(older[0]) <= last_term + 1:  # Within one term, only the hashes tell two histories apart.
+
+    def is_two_terms_ahead():
+        """Within one term, only the hashes tell two histories apart."""
+        if term_of(older[0]) > last_term + 1:
+            return True
         for other in older:
             other.halt()
         for other in older:
             other.start()
+        return False
+    until("restarts raise the term", is_two_terms_ahead, 4 * TIMEOUT_S)
     expect_keys(*older)
     line = s.restart_to_hear(m, "may have the last copy")
     m.save_disks(f"{m.dir}/image")
@@ -456,11 +453,11 @@ def majority_rolled_back(s):
     expect("the write is kept", "late9" in insist(m.versions, m), True)
 
 
-@case("as after a restore without --wal-dir")
-def restore_without_wal_dir(s):
+@follows("as after a restore without --wal-dir")
+def test_restore_without_wal_dir(s):
     m, = s.bootstrap(1)
     backup = s.backup(m)
-    m.call("kv/put", key=encode("late"))
+    m.call("kv/put", key=b64("late"))
     m.halt()
     m.move_aside(["data"])
     succeed(m.tool("conclavectl", "snapshot", "restore", backup, f"--name={m.name}", f"--data-dir={m.data_dir}",
@@ -472,8 +469,8 @@ def restore_without_wal_dir(s):
 
 # ---- other programs ----
 
-@case("stop the proxy, run `rm ")
-def proxy_of_a_replaced_cluster(s):
+@follows("stop the proxy, run `rm ")
+def test_proxy_of_a_replaced_cluster(s):
     m, = s.bootstrap(1)
     proxy = s.machine(False, **{"proxy": "on", "initial-cluster": listing([m]), "proxy-refresh-interval": 100})
     proxy.start()
@@ -492,14 +489,14 @@ def proxy_of_a_replaced_cluster(s):
     expect(f"the keys, which are left only in {backup}", insist(lambda: [proxy.versions()], proxy)[0], {})
 
 
-@case("To migrate by snapshot instead")
-def migration_by_snapshot(s):
+@follows("To migrate by snapshot instead")
+def test_migration_by_snapshot(s):
     m = s.machine()
     conclave, s.cluster.target = s.cluster.target, Target("etcd")
     m.start()
     s.cluster.target = conclave
     for key in KEYS:
-        insist(lambda key=key: m.versions().get(key) or m.call("kv/put", key=encode(key)), m)
+        insist(lambda key=key: m.versions().get(key) or m.call("kv/put", key=b64(key)), m)
     early = m.tool("conclave", *s.machine().args()[1:], f"--data-dir={m.data_dir}", f"--wal-dir={m.wal_dir}")
     save, load = commands(s.note(early.stdout))
     backup = os.path.join(s.cluster.dir, "backup.db")
@@ -510,14 +507,14 @@ def migration_by_snapshot(s):
     expect_keys(m)
 
 
-@case("Keep the newer package")
-def package_downgrade(s):
+@follows("Keep the newer package")
+def test_package_downgrade(s):
     m, = s.bootstrap(1)
     backup = s.backup(m)
     m.halt()
     os.rename(m.data_dir, os.path.join(m.dir, "a b"))
     m.data_dir = os.path.join(m.dir, "a b")
-    script = suggestions.read(os.path.join(suggestions.TOP, "debian/conclave.preinst")).replace("#DATA_FORMAT#", "2")
+    script = suggestions.read(TOP / "debian/conclave.preinst").replace("#DATA_FORMAT#", "2")
     script = script.replace("data_directories |", f"echo '{m.data_dir}' |")
 
     def preinst():
@@ -535,14 +532,14 @@ def doctor(s, m, check, *flags):
         c.get("advice", "") for c in checks if c["name"] == check))
 
 
-@case("NOSPACE: delete keys", "See what is written with")
-def doctor_advice(s):
+@follows("NOSPACE: delete keys", "See what is written with")
+def test_doctor_advice(s):
     m, = s.bootstrap(1, **{"quota-backend-bytes": 1 << 20})
     flags = {"ETCDCTL_ENDPOINTS": m.client_url}
 
     def put(size):
         try:
-            return m.call("kv/put", key=encode("/hot/key"), value=encode(os.urandom(size).hex()))
+            return m.call("kv/put", key=b64("/hot/key"), value=b64(random.randbytes(size).hex()))
         except Refused:
             return None
 
@@ -556,14 +553,14 @@ def doctor_advice(s):
     expect("the events", while_writing(lambda: shell(m, f"{watch} | head -n 2", flags, PREFIX="/hot/")), "PUT\n/hot/key\n")
     until("the quota is reached", lambda: not put(50_000))
     advice = until("an alarm", lambda: doctor(s, m, "alarms", "--sample=1ms"))
-    revision = m.call("kv/deleterange", key=encode("/hot/key"))["header"]["revision"]
+    revision = m.call("kv/deleterange", key=b64("/hot/key"))["header"]["revision"]
     for command in commands(advice):
         shell(m, command, flags, REVISION=revision)
     expect("a write succeeds", bool(put(1)), True)
 
 
-@case()
-def wal_moves_to_another_disk(s):
+@follows()
+def test_wal_moves_to_another_disk(s):
     """The doctor's advice for a slow disk, which a test cannot provoke."""
     m, = s.bootstrap(1, has_wal_dir=False)
     m.halt()
@@ -574,24 +571,24 @@ def wal_moves_to_another_disk(s):
     expect_keys(m)
 
 
-@case("which the check would delete")
-def check_on_a_used_prefix(s):
+@follows("which the check would delete")
+def test_check_on_a_used_prefix(s):
     m, = s.bootstrap(1)
     flag = commands(s.note(m.ctl("check", "datascale", "--prefix=key").stdout))[0]
     succeed(m.ctl("check", "datascale", "--prefix=key", flag))
     expect_keys(m)
 
 
-@case("please use its ID")
-def v2_removal_by_name(s):
+@follows("please use its ID")
+def test_v2_removal_by_name(s):
     first, _, last = s.bootstrap(3, **{"enable-v2": "true"})
     flags = {"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": first.client_url}
     shell(first, s.note(shell(first, f"! conclavectl member remove {last.name}", flags)).splitlines()[1], flags)
     until(f"{last} exits", lambda: not last.runs())
 
 
-@case("revoke the permissions of the role guest")
-def anonymous_v2_access(s):
+@follows("revoke the permissions of the role guest")
+def test_anonymous_v2_access(s):
     m, = s.bootstrap(1, **{"enable-v2": "true"})
     v2 = {"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": m.client_url}
     succeed(m.ctl("user", "add", f"root:{PASSWORD}"))
@@ -602,44 +599,8 @@ def anonymous_v2_access(s):
     expect("anonymous clients are refused", "Insufficient credentials" in shell(m, "! conclavectl get open", v2), True)
 
 
-@case()
-def every_suggestion_is_followed(_):
-    phrases = [*ELSEWHERE, *UNTESTED, *(phrase for _, followed in CASES.values() for phrase in followed)]
-    if complaints := suggestions.audit(phrases):
+@options(needs=[])
+def test_every_suggestion_is_followed():
+    followed = [phrase for test in globals().values() for phrase in getattr(test, "phrases", ())]
+    if complaints := suggestions.audit([*ELSEWHERE, *UNTESTED, *followed]):
         raise Failure("\n".join(["", *complaints]))
-
-
-def run_case(name):
-    function, phrases = CASES[name]
-    began = time.monotonic()
-    try:
-        with Cluster(Target.from_environment(), 0) as cluster:
-            scene = Scene(cluster)
-            function(scene)
-            expect("messages that did not appear", [phrase for phrase in phrases if phrase not in scene.seen], [])
-    except Exception as e:
-        if not isinstance(e, Failure):
-            traceback.print_exc(file=sys.stdout)
-        print(f"FAIL {name}: {e}")
-        return False
-    print(f"ok   {name} ({time.monotonic() - began:.1f} s)")
-    return True
-
-
-def run_child(name):
-    child = subprocess.run([sys.executable, __file__, "--child", name], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                           text=True, check=False)
-    print(child.stdout, end="", flush=True)
-    return child.returncode == 0
-
-
-def main(args):
-    if args[:1] == ["--child"]:
-        return not run_case(args[1])
-    with concurrent.futures.ThreadPoolExecutor(JOBS) as pool:
-        results = list(pool.map(run_child, outcomes.select(CASES, args)))
-    return outcomes.finish(results)
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

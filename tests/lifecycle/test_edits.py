@@ -1,23 +1,16 @@
-#!/usr/bin/python3
-"""Searches for a second cluster, a lost write or a repeated name with seeded edits of the files of a running cluster.
+"""Searches for a second cluster, a lost write or a repeated name with seeded edits of the files of a running cluster."""
 
-CONCLAVE_PREFIX is where Conclave is installed. The last line is "N passed, N failed", and counts seeds.
-"""
-
-import argparse
 import os
 import random
 import shutil
 import subprocess
-import sys
-import time
 
-from tests.lib import Failure, until
-from tests.lib.harness import Cluster, Target
+from tests.lib import Failure, options, until
+from tests.lib.harness import Cluster
 from tests.lib.network import Network
-from tests.lifecycle.careless import parse_seeds
+from tests.lib.wire import b64
 from tests.lifecycle.ledger import Ledger
-from tests.lifecycle.machine import TIMEOUT_S, Machine, Refused, encode
+from tests.lifecycle.machine import TIMEOUT_S, Machine, Refused
 
 HOSTS = 5
 OWN_LINES = "election-timeout: 300\nheartbeat-interval: 50\nstrict-reconfig-check: false\nmax-learners: 5\n"
@@ -71,18 +64,15 @@ class Search:
         def once():
             if not m.runs():
                 raise Failure(f"{m} has exited: {m.last_words()}")
-            try:
-                return attempt()
-            except Refused:
-                return None
-        return until(f"{m} serves", once, TIMEOUT_S, 0.05)
+            return attempt()
+        return until(f"{m} serves", once, TIMEOUT_S, 0.05, despite=Refused)
 
     def check(self):
         key = f"key{len(self.ledger.written)}"
         self.ledger.begin(key)
         writer = self.rng.choice(self.members)
-        self.insist(writer, lambda: writer.call("kv/txn", success=[{"request_put": {"key": encode(key)}}],
-                                                compare=[{"key": encode(key), "target": "VERSION", "version": 0}]))
+        self.insist(writer, lambda: writer.call("kv/txn", success=[{"request_put": {"key": b64(key)}}],
+                                                compare=[{"key": b64(key), "target": "VERSION", "version": 0}]))
         self.ledger.acknowledge(key, True)
         for m in self.members:
             if differences := self.ledger.differences(self.insist(m, m.versions)):
@@ -174,38 +164,14 @@ class Search:
     STEPS = (relist, relist, copy_file, start_outsiders, add, add, remove, edit_harmfully)
 
 
-def run_seed(seed, options):
-    steps = []
-    began = time.monotonic()
-    try:
-        with Cluster(Target.from_environment(), 0) as cluster:
-            search = Search(cluster, random.Random(seed), steps.append)
-            search.check()
-            for _ in range(options.steps):
-                search.rng.choice(Search.STEPS)(search)
-                search.check()
-    except Failure as e:
-        print("".join(f"     {step}\n" for step in steps) + f"FAIL seed {seed}: {e}", flush=True)
-        return False
-    print(f"ok   seed {seed} ({time.monotonic() - began:.0f} s)", flush=True)
-    return True
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seeds", type=parse_seeds, default="1", help="for example 1-100 or 4,9")
-    parser.add_argument("--steps", type=int, default=8, help="per seed")
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not options.isolated:
-        os.execvp("unshare", ["unshare", "--map-root-user", "--mount", "--net", sys.executable, *sys.argv, "--isolated"])
+@options(seeds=[1], long_seeds=range(2, 11), namespaces=True)
+def test_edits(target, seed, steps=8):
     network = Network()
     for _ in range(HOSTS):
         network.add_host()
-    results = [run_seed(seed, options) for seed in options.seeds]
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    return False in results
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    with Cluster(target, 0) as cluster:
+        search = Search(cluster, random.Random(seed), print)
+        search.check()
+        for _ in range(steps):
+            search.rng.choice(Search.STEPS)(search)
+            search.check()

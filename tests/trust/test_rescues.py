@@ -2,20 +2,17 @@
 
 import gzip
 import itertools
+import shutil
 import socket
-from pathlib import Path
 
 from tests.lib import expect
-from tests.trust.addresses import configure, entry
-from tests.trust.cases import case
-from tests.trust.estate import Estate, insist, refuses, until
-from tests.trust.finality import PLANTED, serve_readiness, split_at, take_over
-
-BACKUP = Path(__file__).resolve().parent.parent / "compat/etcd/3.5-raised-revision.db.gz"
+from tests.trust.estate import Estate, insist, needs_driver, refuses, until
+from tests.trust.scenes import BACKUP, PLANTED, configure, entry, split_at, take_over
+from tests.trust.stand_ins import serve_readiness
 
 
-@case
-def second_survivor_of_five_gives_way():
+@needs_driver
+def test_second_survivor_of_five_gives_way():
     with Estate() as e:
         n1, n2, n3 = e.three()
         for host in (n3, e.join("n4"), e.join("n5"), n2):
@@ -30,8 +27,8 @@ def second_survivor_of_five_gives_way():
         expect("whether n2 has fenced itself", n2.key_id() in n2.read("revoked"), True)
 
 
-@case
-def displaced_member_does_not_believe_a_mistaken_rescue():
+@needs_driver
+def test_displaced_member_does_not_believe_a_mistaken_rescue():
     with Estate() as e:
         n1, n2, n3 = e.three()
         n1.stop()
@@ -45,8 +42,8 @@ def displaced_member_does_not_believe_a_mistaken_rescue():
         expect("n1's CA key and revoked keys", (n1.has_authority(), n1.read("revoked")), (True, ""))
 
 
-@case
-def displaced_member_learns_of_its_removal():
+@needs_driver
+def test_displaced_member_learns_of_its_removal():
     with Estate() as e:
         n1, n2, _ = e.three()
         n1.stop()
@@ -67,13 +64,13 @@ def interrupt_after_the_stop(host, command, keys):
     (host.root / "data/member/revoked-keys").write_text("".join(f"{key}\n" for key in keys))
     (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in *stop*|*restart*) /bin/rm -r {run_dir}; exit 1;; esac\n')
     (host.root / "timeout").unlink(missing_ok=True)
-    (host.root / "timeout").symlink_to("/usr/bin/timeout")
+    (host.root / "timeout").symlink_to(shutil.which("timeout"))
     said = host.conclave(*command, "--expel=n2,n3", "--yes", status=1)
     expect(f"whether the run directory is left after {said}", run_dir.exists(), False)
 
 
-@case
-def survivor_keeps_the_revocations_that_it_had_from_its_peers():
+@needs_driver
+def test_survivor_keeps_the_revocations_that_it_had_from_its_peers():
     with Estate() as e:
         (n1, n2, n3), app, alice = e.three(), e.join("app", "proxy"), e.client("alice")
         n1.stop()
@@ -96,8 +93,8 @@ def survivor_keeps_the_revocations_that_it_had_from_its_peers():
         expect("clients", view["clients"] + view["lapsed_clients"], [])
 
 
-@case
-def survivor_hears_of_a_removal_from_a_former_member():
+@needs_driver
+def test_survivor_hears_of_a_removal_from_a_former_member():
     with Estate() as e:
         n1, n2, n3 = e.three()
         n4 = e.join("n4")
@@ -117,8 +114,8 @@ def survivor_hears_of_a_removal_from_a_former_member():
         expect("the token of the removed n4", "feedf00d" in n1.read("authority/registry.json"), False)
 
 
-@case
-def hosts_do_not_stay_with_lost_members():
+@needs_driver
+def test_hosts_do_not_stay_with_lost_members():
     with Estate() as e:
         (n1, n2, n3), app, other = e.three(), e.join("app", "proxy"), e.join("other", "proxy")
         for host in (n2, n3, app, other):

@@ -1,28 +1,21 @@
-#!/usr/bin/python3
-"""Checks that disk space returns by itself: space.py [part of a name ...]
+"""Checks that disk space returns by itself.
 
 The keyspace's files may take twice the bytes in use plus 128 MB. Every test writes much more than that.
-CONCLAVE_PREFIX is where Conclave is installed, and CONCLAVE_RELEASED is as for tests/compat/released.py.
-The last line is "N passed, M failed".
 """
 
 import base64
 import contextlib
 import http.client
 import json
-import os
-import sys
+import random
 import time
-import traceback
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import Failure, Skip, harness, outcomes, released_build, until
+from tests.lib import Failure, harness, options, released_build, until
 from tests.soak import usage
 from tests.soak.usage import MB, RECLAIM_S, allowed_mb
-
-os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")  # Writes to a tmpfs are not counted.
 
 BLOATING_RELEASE = "6b6ebc0"
 
@@ -38,7 +31,7 @@ class Store:
 
     def prepare(self, prefix, count, value_bytes):
         """Transactions that put `count` random values. They are encoded once and may be sent often."""
-        items = [(b"%s/%06d" % (prefix, i), os.urandom(value_bytes)) for i in range(count)]
+        items = [(b"%s/%06d" % (prefix, i), random.randbytes(value_bytes)) for i in range(count)]
         step = max(1, min(100, MB // value_bytes))
         return [(dict(items[at:at + step]),
                  pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
@@ -112,21 +105,22 @@ class Store:
 
 @contextlib.contextmanager
 def running(target):
+    usage.keep_data_on_disk()
     with harness.Cluster(target, 1) as cluster:
         store = Store(cluster.start().members[0])
         with store.client:
             yield store
 
 
-def steady_compaction(count, value_bytes, rounds):
-    def test(target):
-        with running(target) as store:
-            store.rewrite(count, value_bytes, rounds)
-            return store.settle()
-    return test
+@options(cases={"100-byte": (40_000, 100, 45), "6-kb": (2000, 6000, 35), "1-mb": (12, MB, 35)}, name="space/{}-values")
+def test_steady_compaction(load, target):
+    count, value_bytes, rounds = load
+    with running(target) as store:
+        store.rewrite(count, value_bytes, rounds)
+        return store.settle()
 
 
-def one_compaction(target):
+def test_one_compaction(target):
     """Everything is freed at once, and no further request comes."""
     with running(target) as store:
         store.send(store.prepare(b"keys", 2000, 6000) * 25)
@@ -134,7 +128,7 @@ def one_compaction(target):
         return store.settle()
 
 
-def hot_among_cold(target):
+def test_hot_among_cold(target):
     """Cold keys are written between the hot ones, so every table has live values."""
     with running(target) as store:
         hot = store.prepare(b"hot", 2000, 6000)
@@ -146,7 +140,8 @@ def hot_among_cold(target):
         return store.settle()
 
 
-def cost_of_reclaiming(target):
+@options(timeout_s=600)
+def test_cost_of_reclaiming(target):
     """The same hot keys cost about the same in an empty store and next to 200 MB of cold ones."""
     written = []
     for cold in (0, 200):
@@ -164,8 +159,8 @@ def cost_of_reclaiming(target):
     return report
 
 
-def v2(target):
-    values = [base64.urlsafe_b64encode(os.urandom(15_000)).decode() for _ in range(499)]
+def test_v2(target):
+    values = [base64.urlsafe_b64encode(random.randbytes(15_000)).decode() for _ in range(499)]
     with running(target) as store, contextlib.closing(http.client.HTTPConnection(store.member.address)) as web:
         def request(method, key, body=None):
             web.request(method, f"/v2/keys/{key}", body, {"Content-Type": "application/x-www-form-urlencoded"})
@@ -186,7 +181,8 @@ def v2(target):
         return report
 
 
-def after_upgrade(target):
+@options(needs=["install", "released"])
+def test_after_upgrade(target):
     """No compaction or write follows the upgrade."""
     with running(harness.Target("conclave", released_build(BLOATING_RELEASE))) as store:
         member = store.member
@@ -201,29 +197,3 @@ def after_upgrade(target):
         member.wait_healthy()
         grpc.channel_ready_future(store.client.channel).result(harness.HEAL_S)
         return f"from {bloated:.0f} MB to {store.settle()}"
-
-
-TESTS = {"100-byte-values": steady_compaction(40_000, 100, 45), "6-kb-values": steady_compaction(2000, 6000, 35),
-         "1-mb-values": steady_compaction(12, MB, 35), "one-compaction": one_compaction,
-         "hot-among-cold": hot_among_cold, "cost-of-reclaiming": cost_of_reclaiming, "v2": v2}
-
-
-def main():
-    target, results = harness.Target.from_environment(), []
-    tests = TESTS | {"after-upgrade": after_upgrade}
-    for name in outcomes.select(tests, sys.argv[1:]):
-        start = time.monotonic()
-        try:
-            report = tests[name](target)
-            print(f"ok   {name} ({time.monotonic() - start:.1f} s): {report}", flush=True)
-            results.append(True)
-        except Skip as e:
-            results.append(outcomes.skip(name, e))
-        except Exception as e:
-            print(f"FAIL {name}: {e if isinstance(e, Failure) else traceback.format_exc()}", flush=True)
-            results.append(False)
-    return outcomes.finish(results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,43 +1,24 @@
 """A removal is final, whoever has missed it; and a rescue expels nobody who has a quorum."""
 
 import copy
-import http.server
 import json
 import re
 import select
 import socket
-import ssl
-import subprocess
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import expect
-from tests.trust.cases import HOST_OPERATIONS, KEEPER_OPERATIONS, case
-from tests.trust.estate import Estate, Host, insist, key_id_in, refuses, until
-
-PLANTED = {"tokens": {"feedf00d": {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}
-
-
-def public_key(folder):
-    return subprocess.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkey -pubout",
-                          shell=True, check=True, capture_output=True, text=True, cwd=folder).stdout
+from tests.trust.estate import Estate, Host, insist, key_id_in, needs_driver, new_public_key, refuses, until
+from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS, PLANTED, split_at, take_over
+from tests.trust.stand_ins import serve_readiness
 
 
-def take_over(e, survivor):
-    e.force(survivor)
-    return insist(lambda: survivor.ask("take-over"))
-
-
-def split_at(host):
-    return {(side["name"], side["took_over"]) for side in host.call(host, "overview")["split"]}
-
-
-@case
-def stale_member_grants_nothing():
+@needs_driver
+def test_stale_member_grants_nothing():
     with Estate() as e:
         n1, n2, n3 = e.three()
-        n4, spare, key = e.join("n4"), e.join("spare", "standby"), public_key(e.dir)
+        n4, spare, key = e.join("n4"), e.join("spare", "standby"), new_public_key()
         n4.member_stays = True
         for host in (n3, n4, spare):
             host.stop()
@@ -70,8 +51,8 @@ def stale_member_grants_nothing():
                f"n2 (key {n2.key_id()[:16]}) at 127." in n3.log() and "refused token-create from n4 (key" in n3.log(), True)
 
 
-@case
-def member_is_ready_only_with_the_revocations():
+@needs_driver
+def test_member_is_ready_only_with_the_revocations():
     with Estate() as e:
         (n1, n2, n3), alice = e.three(), e.client("alice")
         n3.stop()
@@ -82,8 +63,8 @@ def member_is_ready_only_with_the_revocations():
             expect("revoked keys when the member may start", n3.read("revoked").split(), [alice.key_id()])
 
 
-@case
-def revocation_fails_unless_a_majority_has_written_it():
+@needs_driver
+def test_revocation_fails_unless_a_majority_has_written_it():
     with Estate() as e:
         (n1, n2, n3), alice, _ = e.three(), e.client("alice"), e.client("bob")
         insist(lambda: n1.ask("remove", name="bob", client=True))
@@ -99,8 +80,8 @@ def revocation_fails_unless_a_majority_has_written_it():
         expect("revoked keys", n2.read("revoked"), before + alice.key_id() + "\n")
 
 
-@case
-def removals_during_a_wait_end_the_request():
+@needs_driver
+def test_removals_during_a_wait_end_the_request():
     with Estate() as e, ThreadPoolExecutor(1) as pool:
         n1, n2, n3 = e.three()
         n4, n5, token = e.join("n4"), e.join("n5"), e.token(at=n1)
@@ -123,8 +104,8 @@ def removals_during_a_wait_end_the_request():
             refuses("removed", "n3 was removed", removing.result)
 
 
-@case
-def local_proxy_has_a_key_of_its_own():
+@needs_driver
+def test_local_proxy_has_a_key_of_its_own():
     with Estate() as e:
         n1, n2, spare, app = e.first, e.join("n2"), e.join("spare", "standby"), e.join("app", "proxy")
         for host in (n1, n2, spare):
@@ -150,8 +131,8 @@ def local_proxy_has_a_key_of_its_own():
         expect("revoked keys", set(n2.read("revoked").split()), keys)
 
 
-@case
-def limited_token_admits_exactly_its_number():
+@needs_driver
+def test_limited_token_admits_exactly_its_number():
     with Estate() as e:
         members = n1, n2, n3 = e.three()
         expect("no uses", "at least 1" in n1.conclave("token", "create", "--uses", "0", status=2), True)
@@ -178,10 +159,10 @@ def limited_token_admits_exactly_its_number():
         insist(lambda: late.enroll(token))
 
 
-@case
-def client_is_listed_until_its_last_certificate_expires():
+@needs_driver
+def test_client_is_listed_until_its_last_certificate_expires():
     with Estate() as e:
-        n1, key = e.first, public_key(e.dir)
+        n1, key = e.first, new_public_key()
         for lifetime_s in (86400, 30):
             n1.ask("issue", name="ops", public_key=key, lifetime_s=lifetime_s)
         n1.ask("rotate")
@@ -189,8 +170,8 @@ def client_is_listed_until_its_last_certificate_expires():
         expect("the longest lifetime", [c["expires"] > time.time() + 80000 for c in n1.ask("overview")["clients"]], [True])
 
 
-@case
-def chains_stay_short():
+@needs_driver
+def test_chains_stay_short():
     with Estate() as e:
         n1, clients = e.first, [e.client("first")]
         for _ in range(12):
@@ -210,8 +191,8 @@ def chains_stay_short():
             client.reaches(n1)
 
 
-@case
-def quorum_outlives_a_mistaken_rescue():
+@needs_driver
+def test_quorum_outlives_a_mistaken_rescue():
     with Estate() as e:
         (n1, n2, n3), app = e.three(), e.join("app", "proxy")
         # Only Raft tells n1 and n3 of each other, and the proxy host reaches only n2's trust port.
@@ -246,8 +227,8 @@ def quorum_outlives_a_mistaken_rescue():
         expect("the split after the removal", split_at(n1), set())
 
 
-@case
-def host_stays_while_a_mistaken_rescue_has_revoked_nothing():
+@needs_driver
+def test_host_stays_while_a_mistaken_rescue_has_revoked_nothing():
     with Estate() as e:
         (n1, n2, n3), app = e.three(), e.join("app", "proxy")
         known = until("the proxy host knows all", lambda: app.conclave("cert", "renew") and "n3=" in app.read("members")
@@ -262,8 +243,8 @@ def host_stays_while_a_mistaken_rescue_has_revoked_nothing():
             expect("the members that the proxy host knows", app.read("members"), known)
 
 
-@case
-def revocations_of_an_abandoned_rescue_are_undone():
+@needs_driver
+def test_revocations_of_an_abandoned_rescue_are_undone():
     with Estate() as e:
         (n1, n2, n3), spare, app = e.three(), e.join("spare", "standby"), e.join("app", "proxy")
         n1.conclave("cert", "issue", "keeps-the-first-ca")
@@ -295,11 +276,11 @@ def revocations_of_an_abandoned_rescue_are_undone():
         expect("revoked keys after a refresh at a minority", set(app.read("revoked").split()), gone | {"5" * 64})
 
 
-@case
-def half_of_a_shrunken_cluster_grants_nothing():
+@needs_driver
+def test_half_of_a_shrunken_cluster_grants_nothing():
     with Estate() as e:
         n1, n2, n3 = e.three()
-        n4, spare, key = e.join("n4"), e.join("spare", "standby"), public_key(e.dir)
+        n4, spare, key = e.join("n4"), e.join("spare", "standby"), new_public_key()
         until("n3 knows all hosts", lambda: n3.registry()["hosts"][n4.key_id()].get("keeper") and spare.key_id() in n3.registry()["hosts"])
         e.isolate(n3)
         spare.stop()
@@ -314,15 +295,15 @@ def half_of_a_shrunken_cluster_grants_nothing():
         expect("members that a voter is told of", len(n2.call(n3, "members")["members"]), 2)
 
 
-@case
-def removal_extends_to_an_unknown_successor():
+@needs_driver
+def test_removal_extends_to_an_unknown_successor():
     with Estate() as e:
         (n1, _, n3), spare = e.three(), e.join("spare", "standby")
         spare.stop()
         n3.stop()
         # What n3 has on disk if it loses the others in the middle of become-proxy.
         registry, successor, now = n3.registry(), "5" * 64, int(time.time())
-        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": public_key(e.dir),
+        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": new_public_key(),
                                         "predecessor": spare.key_id(), "created": now, "version": now}
         registry["hosts"][spare.key_id()].update(leaves=now + 3600, version=now + 3600)
         n3.write_registry(registry)
@@ -333,8 +314,8 @@ def removal_extends_to_an_unknown_successor():
             expect(f"revoked keys at {host}", set(host.read("revoked").split()), spare.key_ids() | {successor})
 
 
-@case
-def brief_loss_of_quorum_expels_nobody():
+@needs_driver
+def test_brief_loss_of_quorum_expels_nobody():
     with Estate() as e:
         n1, n2, n3 = e.three()
         n2.stop()
@@ -346,8 +327,8 @@ def brief_loss_of_quorum_expels_nobody():
         until("Raft contradicts n1", lambda: n1.key_id() in n2.registry().get("splits", {}))
 
 
-@case
-def proxy_key_is_used_only_after_a_majority_has_it():
+@needs_driver
+def test_proxy_key_is_used_only_after_a_majority_has_it():
     with Estate() as e:
         members = n1, _, n3 = e.three()
         (proxy_key,) = n3.key_ids() - {n3.key_id()}
@@ -366,8 +347,8 @@ def proxy_key_is_used_only_after_a_majority_has_it():
         expect("n1 knows the key", proxy_key in n1.registry()["hosts"], True)
 
 
-@case
-def member_that_missed_a_finished_rotation_returns_to_a_minority():
+@needs_driver
+def test_member_that_missed_a_finished_rotation_returns_to_a_minority():
     with Estate() as e:
         n1, n2, n3 = e.three()
         n4 = e.join("n4")
@@ -389,15 +370,15 @@ def member_that_missed_a_finished_rotation_returns_to_a_minority():
         e.join("app", "proxy", e.token("proxy", at=n3)).reaches(n3)
 
 
-@case
-def removal_extends_to_the_successor_of_an_earlier_key():
+@needs_driver
+def test_removal_extends_to_the_successor_of_an_earlier_key():
     with Estate() as e:
         (n1, _, n3), spare = e.three(), e.join("spare", "standby")
         spare.stop()
         n3.stop()
         # The standby's first become-proxy has reached only n3.
         registry, successor = n3.registry(), "5" * 64
-        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": public_key(e.dir),
+        registry["hosts"][successor] = {"name": "spare", "role": "proxy", "address": "", "public_key": new_public_key(),
                                         "predecessor": spare.key_id(), "created": int(time.time()), "version": 1}
         n3.write_registry(registry)
         old_key = spare.key_id()
@@ -411,8 +392,8 @@ def removal_extends_to_the_successor_of_an_earlier_key():
         expect("whether the first successor is revoked", successor in n3.read("revoked"), True)
 
 
-@case
-def change_after_a_failure_is_logged_with_its_caller():
+@needs_driver
+def test_change_after_a_failure_is_logged_with_its_caller():
     with Estate() as e:
         n1, _ = e.first, e.client("alice")
         for _ in range(2):
@@ -422,8 +403,8 @@ def change_after_a_failure_is_logged_with_its_caller():
         expect(lambda: f"a line for each name in {n1.log()}", n1.log().count("requests remove") >= 2, True)
 
 
-@case
-def hosts_do_not_queue_because_one_member_is_behind():
+@needs_driver
+def test_hosts_do_not_queue_because_one_member_is_behind():
     with Estate() as e:
         (n1, n2, n3), app, alice = e.three(), e.join("app", "proxy"), e.client("alice")
         e.isolate(n3)
@@ -441,8 +422,8 @@ def hosts_do_not_queue_because_one_member_is_behind():
                [host for host in (n1, n2, n3) if re.search("app .* requests refresh", host.log())], [])
 
 
-@case
-def member_that_stays_down_is_tried_less_often():
+@needs_driver
+def test_member_that_stays_down_is_tried_less_often():
     with Estate() as e:
         n1, n2, n3 = e.three()
         for host in (n1, n3):
@@ -460,19 +441,3 @@ def member_that_stays_down_is_tried_less_often():
                 port.accept()[0].close()
                 return False
             until("n1 pauses for longer than during a change", is_left_alone)
-
-
-def serve_readiness(host, port, paths=("/readyz",)):
-    class Ready(http.server.BaseHTTPRequestHandler):
-        def do_GET(self):
-            self.send_response(200 if self.path in paths else 404)
-            self.send_header("Content-Length", "0")
-            self.end_headers()
-
-        def log_message(self, *_):
-            pass
-    server, context = http.server.HTTPServer((host.address, port), Ready), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*host.files[1:])
-    server.socket = context.wrap_socket(server.socket, server_side=True)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return server

@@ -1,52 +1,13 @@
 """What the commands say of a member that misses a rotation. The responses of the members' API are given."""
 
-import contextlib
-import http.server
 import json
-import socketserver
-import ssl
-import threading
 
 from tests.lib import expect
-from tests.trust.cases import case
-from tests.trust.commands import prepare
-from tests.trust.estate import PATIENCE_S, Estate, until
+from tests.trust.estate import PATIENCE_S, Estate, needs_driver, until
+from tests.trust.scenes import prepare
+from tests.trust.stand_ins import serves
 
 STAYS = "have not been reached: n3. A member that misses the end of the rotation keeps its open peer connections"
-
-
-@contextlib.contextmanager
-def serves(host, pages, is_admin=False):
-    """At the admin socket, or at the client port with the host's certificate."""
-    class Handler(http.server.BaseHTTPRequestHandler):
-        def do_GET(self):
-            self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            body = pages.get(self.path, "").encode()
-            self.send_response(200 if self.path in pages else 404)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        do_POST = do_GET
-
-        def log_message(self, *_):
-            pass
-
-    if is_admin:
-        (host.root / "run/conclave").mkdir(parents=True, exist_ok=True)
-        server = socketserver.ThreadingUnixStreamServer(str(host.root / "run/conclave/admin.sock"), Handler)
-    else:
-        server = socketserver.ThreadingTCPServer((host.address, host.estate.client_port), Handler)
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(*host.files[1:])
-        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
-    server.handle_error = lambda *_: None
-    with server:
-        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
-        try:
-            yield
-        finally:
-            server.shutdown()
 
 
 def pages_of(e, number):
@@ -62,8 +23,8 @@ def behind(host):
     return [holder["name"] for holder in host.ask("overview")["authority"]["behind"]]
 
 
-@case
-def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
+@needs_driver
+def test_member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
     with Estate() as e:
         n1, n2, n3 = e.three()
         e.isolate(n3)
@@ -93,8 +54,8 @@ def member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
         until("the end is reported", lambda: "no earlier one is trusted" in n1.conclave("ca", "rotate", "--finish"))
 
 
-@case
-def member_that_misses_only_the_end_of_a_rotation_is_named():
+@needs_driver
+def test_member_that_misses_only_the_end_of_a_rotation_is_named():
     with Estate() as e:
         n1, _, n3 = e.three()
         e.client("kube")

@@ -1,65 +1,14 @@
 """Clones, which have another machine ID here, and members that change their addresses."""
 
 import json
-import shutil
 
 from tests.lib import expect
-from tests.lib.ports import free_port
-from tests.trust.cases import case
-from tests.trust.estate import Estate, Host, insist, refuses, until
+from tests.trust.estate import Estate, insist, needs_driver, refuses, until
+from tests.trust.scenes import clone, configure, entry, expect_refusal
 
 
-def on_machine(host, machine_id):
-    (host.root / "etc").mkdir(exist_ok=True)
-    (host.root / "etc/machine-id").write_text(machine_id)
-    host.environment = {**host.environment, "CONCLAVE_ROOT": str(host.root)}
-
-
-def clone(e, original, has_record=True):
-    original.stop()
-    (original.dir / "machine").unlink(missing_ok=True)
-    on_machine(original, "1")
-    copy = Host(e, original.name)
-    on_machine(copy, "2")
-    if not has_record:
-        shutil.copytree(original.dir, copy.dir)
-    original.start()
-    original.stop()
-    if has_record:
-        shutil.copytree(original.dir, copy.dir)
-    return copy
-
-
-def entry(asker, name):
-    return next(host for host in asker.ask("overview")["hosts"] if host["name"] == name)
-
-
-def configure(host, address):
-    """As `join` leaves a member at the address, with a systemctl that does nothing."""
-    for name in ("host.json", "machine"):
-        (host.root / "new.json").write_text(json.dumps({**json.loads(host.read(name)), "address": address}))
-        shutil.copymode(host.dir / name, host.root / "new.json")
-        (host.root / "new.json").rename(host.dir / name)  # A running trustd must not see an empty file.
-    (host.root / "etc/conclave").mkdir(parents=True, exist_ok=True)
-    (host.root / "etc/conclave/conclave.yml").write_text(
-        f"name: {host.name}\ndata-dir: {host.root}/data\n"
-        f"cluster:\n  name: test\n  role: member\n  address: '{address}'\n  trust-dir: {host.dir}\n"
-        f"  members: {{{host.name}: '{address}'}}\n  client-port: {host.estate.client_port}\n  peer-port: {free_port()}\n")
-    (host.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
-    (host.root / "systemctl").write_text("#!/bin/sh\n")
-    (host.root / "systemctl").chmod(0o755)
-
-
-def expect_refusal(host, command, *phrases):
-    key = host.read("host.key")
-    said = host.conclave(*command.split(), "--yes", status=1)
-    expect(f"what {said!r} lacks", [phrase for phrase in phrases if phrase not in said], [])
-    expect("what is left", (host.read("host.key"), (host.root / "etc/conclave/conclave.yml").exists()), (key, True))
-    return said
-
-
-@case
-def reset_spares_a_member_that_lacks_its_address():
+@needs_driver
+def test_reset_spares_a_member_that_lacks_its_address():
     with Estate() as e:
         n1 = e.first
         clone(e, n1)
@@ -72,8 +21,8 @@ def reset_spares_a_member_that_lacks_its_address():
             expect_refusal(n1, command, "nothing shows that this machine is a copy", "`conclave renumber ADDRESS`")
 
 
-@case
-def reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
+@needs_driver
+def test_reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
     with Estate() as e:
         n1, _, n3 = e.three()
         moved = clone(e, n3)
@@ -89,8 +38,8 @@ def reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
         expect("whether the copy has the CA key", moved.has_authority(), False)
 
 
-@case
-def clone_that_resolves_the_name_to_itself_finds_the_original():
+@needs_driver
+def test_clone_that_resolves_the_name_to_itself_finds_the_original():
     with Estate() as e:
         copy = clone(e, e.first)
         (copy.dir / "machine").write_text(json.dumps({**json.loads(copy.read("machine")), "source": e.first.address}))
@@ -102,8 +51,8 @@ def clone_that_resolves_the_name_to_itself_finds_the_original():
         copy.conclave("reset", "--yes")
 
 
-@case
-def one_machine_whose_mark_returns_is_not_taken_for_two():
+@needs_driver
+def test_one_machine_whose_mark_returns_is_not_taken_for_two():
     with Estate() as e:
         n1, app = e.first, e.join("app", "proxy")
         app.stop()
@@ -123,8 +72,8 @@ def one_machine_whose_mark_returns_is_not_taken_for_two():
         expect("whether a quick alternation counts", is_shared_after("aca"), True)
 
 
-@case
-def clone_of_a_member_serves_nothing_and_is_reported():
+@needs_driver
+def test_clone_of_a_member_serves_nothing_and_is_reported():
     with Estate() as e:
         n1, _, n3 = e.three()
         copy = clone(e, n3)
@@ -138,8 +87,8 @@ def clone_of_a_member_serves_nothing_and_is_reported():
         refuses("conflict", "not at 127.0.22.3", lambda: n3.call(n1, "leave", at="127.0.22.3"))
 
 
-@case
-def proxy_that_was_cloned_before_its_record_cannot_leave():
+@needs_driver
+def test_proxy_that_was_cloned_before_its_record_cannot_leave():
     with Estate(lifetime_s=30) as e:
         app = e.join("app", "proxy")
         copy = clone(e, app, has_record=False)
@@ -153,8 +102,8 @@ def proxy_that_was_cloned_before_its_record_cannot_leave():
         insist(lambda: app.ask("leave"))
 
 
-@case
-def five_members_move_at_once_and_two_exchange_their_addresses():
+@needs_driver
+def test_five_members_move_at_once_and_two_exchange_their_addresses():
     with Estate() as e:
         hosts = [*e.three(), e.join("n4"), e.join("n5")]
         authority = e.first.read("ca.pem")
@@ -177,8 +126,8 @@ def five_members_move_at_once_and_two_exchange_their_addresses():
             expect(f"the CA of {host}", (host.read("ca.pem"), host.has_authority()), (authority, True))
 
 
-@case
-def member_update_neither_dismisses_a_member_nor_hides_it_from_remove():
+@needs_driver
+def test_member_update_neither_dismisses_a_member_nor_hides_it_from_remove():
     with Estate(lifetime_s=30) as e:
         n1, _, n3 = e.three()
         member = next(m for m in e.raft.values() if m["name"] == "n3")
@@ -190,8 +139,8 @@ def member_update_neither_dismisses_a_member_nor_hides_it_from_remove():
         expect("the members", sorted(m["name"] for m in e.raft.values()), ["n1", "n2"])
 
 
-@case
-def removed_host_does_not_join_at_an_address_that_it_has_lost():
+@needs_driver
+def test_removed_host_does_not_join_at_an_address_that_it_has_lost():
     with Estate() as e:
         spare, token = e.join("spare", "standby"), e.token("standby")
         spare.stop()
@@ -202,8 +151,8 @@ def removed_host_does_not_join_at_an_address_that_it_has_lost():
         expect(f"whether {said!r} insists on the former one", "is not an address of this host" in said, False)
 
 
-@case
-def renumber_records_a_removal_so_that_join_can_follow():
+@needs_driver
+def test_renumber_records_a_removal_so_that_join_can_follow():
     with Estate() as e:
         n1, _, n3 = e.three()
         n3.stop()

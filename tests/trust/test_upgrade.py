@@ -1,9 +1,10 @@
 """Hosts of release 0.2.0 are upgraded one by one, with their certificates, tokens and registry."""
 
 import json
+from pathlib import Path
 
-from tests.lib import expect
-from tests.trust.estate import Estate, Host, insist, refuses, until
+from tests.lib import expect, options, released_build
+from tests.trust.estate import NEEDS, Estate, Host, insist, refuses, until
 
 
 def upgrade(host):
@@ -17,8 +18,10 @@ def at(token, member):
     return "_".join([*fields[:2], member.address, *fields[3:]])
 
 
-def run(earlier):
-    with Estate(prefix=earlier) as e:
+@options(needs=[*NEEDS, "released"])
+def test_upgrade(earlier=""):
+    """`earlier` is another prefix that tests/compat/build_earlier.sh has built."""
+    with Estate(prefix=Path(earlier or released_build("a17ae81")).resolve()) as e:
         members = n1, n2, n3 = e.three()
         spare, app, gone = e.join("spare", "standby"), e.join("app", "proxy"), e.join("gone", "standby")
         clients, token, revoked_token = [e.client("kube"), e.client("thief")], e.token("proxy"), e.token("proxy")

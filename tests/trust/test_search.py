@@ -7,6 +7,8 @@ and client completes a TLS handshake with every member. A revoked token admits n
 
 Progress: every step succeeds while a majority is in contact. At the end all hosts agree, and trust no CA whose key a
 removed member had.
+
+    ./check trust/search --seeds 1..50 --with steps=30
 """
 
 import copy
@@ -14,12 +16,12 @@ import http.client
 import json
 import random
 import shutil
-import subprocess
 import threading
 from collections import Counter
+from pathlib import Path
 
-from tests.lib import Failure, expect
-from tests.trust.estate import Estate, Host, Refused, insist, refuses, until
+from tests.lib import Failure, expect, options
+from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, new_public_key, refuses, until
 
 WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce", "locate")
 PLANTED = "feedf00d"
@@ -54,8 +56,7 @@ class Search:
         self.revoked_keys, self.exposed, self.steps = set(), set(), []
         self.verified = set()
         self.token = estate.token("proxy")
-        self.public_key = subprocess.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkey -pubout",
-                                         shell=True, check=True, capture_output=True, text=True).stdout
+        self.public_key = new_public_key()
         self.outcomes, self.failure, self.ending = Counter(), None, threading.Event()
 
     # ---- the removed keys ----
@@ -276,8 +277,11 @@ class Search:
         self.check()
 
 
-def run(seed, steps, prefix=Estate.CURRENT):
-    with Estate(prefix=prefix) as estate:
+@needs_driver
+@options(seeds=[1, 2], long_seeds=range(3, 11), in_long={"steps": 30}, timeout_s=600)
+def test_search(seed, steps=10, earlier=""):
+    """`--with earlier=build/released/a17ae81` searches in that release, which has to fail."""
+    with Estate(prefix=Path(earlier).resolve() if earlier else Estate.CURRENT) as estate:
         search = Search(estate, seed)
         trying = threading.Thread(target=search.keep_trying)
         trying.start()

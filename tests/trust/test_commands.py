@@ -14,25 +14,12 @@ import subprocess
 import threading
 from functools import partial
 
-from tests.lib import expect
-from tests.trust.addresses import clone, configure, entry, expect_refusal
-from tests.trust.cases import case
-from tests.trust.estate import Estate, Host, insist, refuses, until
-from tests.trust.finality import serve_readiness, split_at, take_over
-from tests.trust.rescues import BACKUP
+from tests.lib import expect, expect_in
+from tests.trust.estate import Estate, Host, insist, needs_driver, refuses, until
+from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, split_at, take_over
+from tests.trust.stand_ins import serve_readiness
 
 GONE = "203.0.113.1"  # No machine can bind it.
-
-
-def prepare(host, more=""):
-    configure(host, host.address)
-    file = host.root / "etc/conclave/conclave.yml"
-    file.write_text(file.read_text() + "  proxy: off\n" + more)
-    (host.root / "timeout").unlink(missing_ok=True)
-    (host.root / "timeout").symlink_to(shutil.which("timeout"))
-    for other in host.estate.hosts:  # A server there would not be this test's.
-        (host.root / "cuts" / f"{other.address}:2380").touch()
-    return file
 
 
 def prepare_proxy(host):
@@ -77,8 +64,8 @@ def view_of_n1(connected, leader="1"):
         {"id": str(i), "name": f"n{i}", "connected": i in connected} for i in (1, 2, 3)]}}
 
 
-@case
-def join_spares_a_quorum_that_a_rescue_has_revoked():
+@needs_driver
+def test_join_spares_a_quorum_that_a_rescue_has_revoked():
     with Estate() as e:
         n1, n2, _ = e.three()
         e.isolate(n2)
@@ -104,8 +91,8 @@ def prepare_restore(host):
     (host.root / "backup.db").write_bytes(gzip.decompress(BACKUP.read_bytes()))
 
 
-@case
-def commands_and_hosts_heed_a_split():
+@needs_driver
+def test_commands_and_hosts_heed_a_split():
     with Estate() as e:
         (n1, n2, n3), app = e.three(), e.join("app", "proxy")
         token, app_token = e.token(), e.token("proxy")
@@ -158,8 +145,8 @@ def commands_and_hosts_heed_a_split():
         until("a new CA ends the split", lambda: app.conclave("cert", "renew", status=None) and not (app.dir / "split").exists())
 
 
-@case
-def restore_without_the_ca_key_names_the_running_members():
+@needs_driver
+def test_restore_without_the_ca_key_names_the_running_members():
     with Estate() as e:
         app = e.join("app", "proxy")
         app.stop()
@@ -171,8 +158,8 @@ def restore_without_the_ca_key_names_the_running_members():
         expect_refusal(app, "restore backup.db --expel=n1", "leave --force")
 
 
-@case
-def rescue_starts_both_units_and_shows_whom_it_expels():
+@needs_driver
+def test_rescue_starts_both_units_and_shows_whom_it_expels():
     with Estate() as e:
         n1, _, n3 = e.three()
         n1.stop()
@@ -187,15 +174,15 @@ def rescue_starts_both_units_and_shows_whom_it_expels():
         expect("whether it has started conclave-trust", "conclave-trust" in (n1.root / "calls").read_text(), True)
 
 
-@case
-def join_tells_a_file_with_only_settings_from_a_cluster():
+@needs_driver
+def test_join_tells_a_file_with_only_settings_from_a_cluster():
     with Estate() as e:
         host, token = Host(e, "n2"), e.token()
         file = host.root / "etc/conclave/conclave.yml"
         file.parent.mkdir(parents=True)
         for more, advice in (("", "Move the file aside"), ("initial-cluster: default=http://localhost:2380\n", "`conclave leave`")):
             file.write_text(f"quota-backend-bytes: 900000000\ndata-dir: {host.root}/data\n{more}")
-            expect(lambda: said, advice in (said := host.conclave("join", token, status=1)), True)
+            expect_in(advice, host.conclave("join", token, status=1))
 
 
 def replace_by_standby(e, member, standby):
@@ -207,8 +194,8 @@ def replace_by_standby(e, member, standby):
     until("the standby serves", lambda: standby.call(standby, "refresh"))
 
 
-@case
-def rescue_of_a_replaced_member_is_refused_or_reported():
+@needs_driver
+def test_rescue_of_a_replaced_member_is_refused_or_reported():
     with Estate(lifetime_s=600) as e:
         (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
         token = e.token()
@@ -234,8 +221,8 @@ def rescue_of_a_replaced_member_is_refused_or_reported():
         expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
 
 
-@case
-def restore_asks_a_standby_that_was_a_member_before():
+@needs_driver
+def test_restore_asks_a_standby_that_was_a_member_before():
     with Estate(lifetime_s=600) as e:
         (_, n2, n3), spare = e.three(), e.join("spare", "standby")
         replace_by_standby(e, n3, spare)
@@ -248,8 +235,8 @@ def restore_asks_a_standby_that_was_a_member_before():
         expect_refusal(n2, "restore backup.db --timeout=1s --expel=n1,spare", "n3: it is a member of the former cluster")
 
 
-@case
-def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
+@needs_driver
+def test_replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
     with Estate(lifetime_s=600) as e:
         (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
         replace_by_standby(e, n3, spare)
@@ -269,14 +256,13 @@ def replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
         members += [{"id": name[1:], "name": name, "connected": True} for name in ("n8", "n9")]
         view = {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
         with member_responds(n1, {"/conclave/view": view}):
-            expect(lambda: said,
-                   "4 voting members, and survive 0 failures besides that of spare." in (said := n1.conclave("remove", "n2", status=None)), True)
-            expect(lambda: said, "n3 is removed" in (said := n1.conclave("remove", "n3", "--yes")), True)
+            expect_in("4 voting members, and survive 0 failures besides that of spare.", n1.conclave("remove", "n2", status=None))
+            expect_in("n3 is removed", n1.conclave("remove", "n3", "--yes"))
         expect("the hosts", sorted(host["name"] for host in n1.ask("overview")["hosts"]), ["n1", "n2", "spare"])
 
 
-@case
-def running_host_is_not_offered_for_replacement():
+@needs_driver
+def test_running_host_is_not_offered_for_replacement():
     with Estate() as e:
         (n1, _, n3), app, token = e.three(), e.join("app", "proxy"), e.token()
         insist(lambda: app.call(n1, "refresh", machine="a" * 64))
@@ -298,8 +284,8 @@ def listeners(file):
     return dict(re.findall(r"(?m)^(\S+-urls): ['\"]?([^'\"\n]*)", file.read_text()))
 
 
-@case
-def renumber_gives_listeners_ip_addresses():
+@needs_driver
+def test_renumber_gives_listeners_ip_addresses():
     """The file is as `secure` leaves that of an adopted member, whose name led to GONE."""
     with Estate() as e:
         n1, port = e.first, e.client_port
@@ -317,8 +303,8 @@ def renumber_gives_listeners_ip_addresses():
             ipaddress.ip_address(re.fullmatch(r"https?://\[?(.*?)]?:\d+", url)[1])
 
 
-@case
-def renumber_creates_no_data_directory():
+@needs_driver
+def test_renumber_creates_no_data_directory():
     """Its disk may not be mounted yet."""
     with Estate() as e:
         n1 = e.first
@@ -330,8 +316,8 @@ def renumber_creates_no_data_directory():
                ("127.0.22.1" in file.read_text(), (n1.root / "data").exists()), (True, False))
 
 
-@case
-def renumber_takes_an_address_that_the_members_file_still_gives_to_another():
+@needs_driver
+def test_renumber_takes_an_address_that_the_members_file_still_gives_to_another():
     """The hosts that the configuration lists have moved, so it gets a new list."""
     with Estate() as e:
         n1, n2, n3 = e.three()
@@ -345,8 +331,8 @@ def renumber_takes_an_address_that_the_members_file_still_gives_to_another():
                "restart --no-block conclave" in (n1.root / "calls").read_text(), True)
 
 
-@case
-def renumber_checks_the_file_before_it_changes_the_certificate():
+@needs_driver
+def test_renumber_checks_the_file_before_it_changes_the_certificate():
     with Estate() as e:
         n1, port = e.first, e.client_port
         n1.stop()
@@ -357,8 +343,8 @@ def renumber_checks_the_file_before_it_changes_the_certificate():
         expect("whether the certificate has stayed", n1.read("host.pem") == certificate, True)
 
 
-@case
-def renumber_spares_a_quorum_that_needs_the_member():
+@needs_driver
+def test_renumber_spares_a_quorum_that_needs_the_member():
     with Estate() as e:
         n1, _, _ = e.three()
         n1.stop()
@@ -382,8 +368,8 @@ def cut_off_clone(e, original):
     return copy
 
 
-@case
-def clone_does_not_displace_an_original_that_a_member_sees():
+@needs_driver
+def test_clone_does_not_displace_an_original_that_a_member_sees():
     with Estate() as e:
         n1, n2, n3 = e.three()
         copy = cut_off_clone(e, n2)
@@ -401,8 +387,8 @@ def clone_does_not_displace_an_original_that_a_member_sees():
         expect(f"what {said!r} names", ("keeps its new address" in said, "quorum" in said), (True, False))
 
 
-@case
-def clone_does_not_displace_a_standby_that_a_member_sees():
+@needs_driver
+def test_clone_does_not_displace_a_standby_that_a_member_sees():
     with Estate() as e:
         spare = e.join("spare", "standby")
         copy = cut_off_clone(e, spare)
@@ -415,8 +401,8 @@ def clone_does_not_displace_a_standby_that_a_member_sees():
               entry(e.first, "spare")["address"] == copy.address)
 
 
-@case
-def clone_that_was_renumbered_in_isolation_cannot_push_its_address():
+@needs_driver
+def test_clone_that_was_renumbered_in_isolation_cannot_push_its_address():
     with Estate() as e:
         n1, n2, n3 = e.three()
         copy = clone(e, n2)
@@ -427,8 +413,8 @@ def clone_that_was_renumbered_in_isolation_cannot_push_its_address():
         expect("the address of n2", entry(n1, "n2")["address"], n2.address)
 
 
-@case
-def cert_issue_warns_of_an_unknown_user():
+@needs_driver
+def test_cert_issue_warns_of_an_unknown_user():
     with Estate() as e, member_responds(e.first, {"/v3/auth/status": {}, "/v3/auth/user/list": {"users": ["root", "shop"]}}) as pages:
         def warns(name):
             said = e.first.conclave("cert", "issue", name, "--force", status=None)
@@ -440,8 +426,8 @@ def cert_issue_warns_of_an_unknown_user():
         expect("the warnings with authentication", (warns("shpo"), warns("shop")), (True, False))
 
 
-@case
-def offsite_settings_reach_all_members_and_no_other_host():
+@needs_driver
+def test_offsite_settings_reach_all_members_and_no_other_host():
     def keep_at(host):
         with contextlib.suppress(FileNotFoundError):
             return json.loads(host.read("authority/offsite.json"))["keep"]
@@ -489,8 +475,8 @@ def offsite_settings_reach_all_members_and_no_other_host():
         expect("logs with the secret", [host for host in e.hosts if "s3cr3t" in host.log()], [])
 
 
-@case
-def interrupted_restore_of_a_ca_is_repeated():
+@needs_driver
+def test_interrupted_restore_of_a_ca_is_repeated():
     def restore(host, *flags, status=1):
         """Fails when it is about to start the member, unless it is expected to succeed."""
         (host.root / "systemctl").write_text('#!/bin/sh\necho active\n' + '[ "$1" != stop ]\n' * (status != 0))

@@ -1,29 +1,23 @@
-#!/usr/bin/python3
 """Soaks three members and a proxy, and checks that what they use stays flat.
 
-Runs shorter than ten minutes check only the sizes on disk. CONCLAVE_PREFIX is where Conclave is
-installed. The last line is "N passed, M failed".
+Runs shorter than ten minutes check only the sizes on disk.
 """
 
-import argparse
 import csv
 import itertools
 import os
 import random
 import re
 import statistics
-import tempfile
 import time
 import urllib.request
 
-import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import Failure, harness, until
+from tests.lib import Failure, expect, harness, options, until
+from tests.lib.places import LOGS
 from tests.soak import usage
 from tests.soak.clients import WRITERS, Clients
-
-os.environ.setdefault("CLUSTER_TEST_DIR", "/var/tmp")
 
 TURNOVERS = 200
 LONG_MINUTES = 10
@@ -38,13 +32,13 @@ SHORT_GROWTH = {"keyspace_mb": (0.1, 64), "wal_mb": (0.1, 135)}
 class Soak:
     """The first member and the proxy are never restarted, because a restart would hide their leaks."""
 
-    def __init__(self, args, cluster, proxy):
-        self.args, self.members, self.proxy = args, cluster.members, proxy
-        self.seconds = args.minutes * 60
-        self.keys = max(WRITERS, min(args.keys, int(args.rate * self.seconds / (2 * TURNOVERS))))
+    def __init__(self, cluster, proxy, seed, minutes, rate, keys):
+        self.members, self.proxy = cluster.members, proxy
+        self.seconds = minutes * 60
+        self.keys = max(WRITERS, min(keys, int(rate * self.seconds / (2 * TURNOVERS))))
         self.steady_pids = self.pids()
-        self.clients = Clients(self.members, proxy, self.keys, args.rate, args.seed)
-        self.rng, self.start = random.Random(args.seed), time.monotonic()
+        self.clients = Clients(self.members, proxy, self.keys, rate, seed)
+        self.rng, self.start = random.Random(seed), time.monotonic()
         self.samples, self.restarts = [], 0
 
     def pids(self):
@@ -123,7 +117,7 @@ class Soak:
         curves["all cpu_us"] = [statistics.median((b["cpu_s"] - a["cpu_s"]) * 1e6 / max(1, b["puts"] - a["puts"])
                                                   for a, b in itertools.pairwise(rows)) if len(rows) > 1 else 0
                                 for rows in quarters]
-        growth = LONG_GROWTH if self.args.minutes >= LONG_MINUTES else SHORT_GROWTH
+        growth = LONG_GROWTH if self.seconds >= 60 * LONG_MINUTES else SHORT_GROWTH
         for name, (third, fourth) in curves.items():
             if limit := growth.get(name.split()[-1]):
                 yield (fourth <= third * (1 + limit[0]) + limit[1],
@@ -138,49 +132,25 @@ class Soak:
                                     if seconds - usage.RECLAIM_S <= row["seconds"] <= seconds))
 
 
-def soak(args, file):
-    target = harness.Target.from_environment()
+@options(seeds=[1], long_seeds=[2, 3], timeout_s=600)
+def test_churn(target, seed, minutes=1.0, rate=0.0, keys=2000, samples=""):
+    """`rate` is in puts per second: by default 1000, or 300 in a long run. A short run uses fewer keys."""
+    expect("minutes and rate are positive", minutes > 0 and rate >= 0)
+    rate = rate or (300 if minutes >= LONG_MINUTES else 1000)
+    samples = samples or LOGS / f"soak/churn-{seed}.csv"
+    print(f"the samples are in {samples}")
+    usage.keep_data_on_disk()
     with harness.Cluster(target, 3, ["--snapshot-count=2000", "--snapshot-catchup-entries=1000"]) as cluster, \
-            harness.Cluster(target, 0) as proxies:
+            harness.Cluster(target, 0) as proxies, open(samples, "w", buffering=1, encoding="ascii", newline="") as file:
         cluster.start()
         proxy = harness.Member(proxies, "proxy")
         proxy.own_way = ["--proxy", "on", *cluster.way()]
         proxies.members.append(proxy)
         proxy.start()
         proxy.wait_healthy()
-        run = Soak(args, cluster, proxy)
+        run = Soak(cluster, proxy, seed, minutes, rate, keys)
         run.run(file)
-        return [(True, run.finish()), *run.verdicts()]
-
-
-def positive(text):
-    if float(text) <= 0:
-        raise argparse.ArgumentTypeError(f"{text} is not positive")
-    return float(text)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=positive, default=1,
-                        help=f"continues until the data has turned over {TURNOVERS} times; default: %(default)s")
-    parser.add_argument("--rate", type=positive, help="puts per second; default: 1000, or 300 in a long run")
-    parser.add_argument("--keys", type=int, default=2000, help="fewer in a short run; default: %(default)s")
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--samples", default=os.path.join(tempfile.gettempdir(), "conclave-soak.csv"),
-                        help="default: %(default)s")
-    args = parser.parse_args()
-    args.rate = args.rate or (300 if args.minutes >= LONG_MINUTES else 1000)
-    with open(args.samples, "w", buffering=1, encoding="ascii", newline="") as file:
-        try:
-            verdicts = soak(args, file)
-        except (Failure, grpc.RpcError) as e:
-            verdicts = [(False, str(e))]
-    for passed, text in verdicts:
-        print("ok  " if passed else "FAIL", text)
-    failed = sum(not passed for passed, _ in verdicts)
-    print(f"the samples are in {args.samples}\n{len(verdicts) - failed} passed, {failed} failed", flush=True)
-    os._exit(1 if failed else 0)  # After a failure, clients may still be inside gRPC.
-
-
-if __name__ == "__main__":
-    main()
+        remark, verdicts = run.finish(), list(run.verdicts())
+        print(*(text for _, text in verdicts), sep="\n")
+        expect("curves that grow or exceed their bound", [text for passed, text in verdicts if not passed], [])
+    return remark

@@ -1,38 +1,26 @@
-#!/usr/bin/python3
 """Random migrations: a seeded workload on three etcd members, which Conclave then continues.
 
 A seed chooses each member's snapshot-count and WAL placement, the requests (etcd_workload.py), the membership
 changes, and when and how each member stops. The oracle is etcd itself, restarted on a copy of the directories.
 The migrated cluster must match it, and must then stay identical while each member in turn leads and expires leases.
-With --live, each member is converted while etcd runs, as by `conclave adopt`, from a seeded moment on and with kills.
-With --upgrade-from, an earlier release migrates and runs until its members disagree, and they must converge once all
-are upgraded. Without options, one such seed runs too if $CONCLAVE_RELEASED has release 6b6ebc0.
-The seed fixes the plan but not the timing, so a failure may need several runs.
-
-    CONCLAVE_PREFIX=build/check-root tests/lifecycle/migrations.py [--seeds 1-200] [--jobs 4] [--live] [--etcd PATH]
-
-The last line is "N passed, M failed", and the status is 1 if any failed.
+The seed fixes the plan but not the timing, so a failure may need several runs. `--with etcd=PATH` chooses the etcd.
 """
 
-import argparse
-import concurrent.futures
+import contextlib
 import os
 import random
 import re
 import shutil
 import signal
 import subprocess
-import sys
-import time
-import traceback
 
-from tests.lib import Failure, Skip, outcomes, released_build, until
-from tests.lib.harness import Cluster, Member, Target
+from tests.lib import Failure, options, released_build, until
+from tests.lib.harness import HEAL_S, Cluster, Member, Target
+from tests.lib.ports import free_port
 from tests.lib.wire import b64
 from tests.lifecycle.etcd_workload import LONG_TTL, Api, Noise, Unavailable, Workload, retried
 from tests.lifecycle.follower import Follower
 
-DEFAULT_SEEDS, DEFAULT_LIVE_SEEDS, DEFAULT_UPGRADE_SEED = [1, 2, 4], [3], 1
 FLAGS = ["--bcrypt-cost", "4", "--heartbeat-interval", "50", "--election-timeout", "500",
          "--strict-reconfig-check=false"]
 PLACEMENTS = ["default", "default", "spelled out", "inside member", "wal-dir", "linked wal", "linked member"]
@@ -68,7 +56,7 @@ class Node(Member):
     def halt(self, signum):
         if self.proc is not None:
             self.proc.send_signal(signum)
-            self.proc.wait()
+            self.proc.wait(2 * HEAL_S)
             self.proc = None
 
     def link(self):
@@ -111,13 +99,10 @@ def serves(node):
     def look():
         if node.proc.poll() is not None:
             raise Failure(f"{node.name} ({node.placement}) exited: {node.log().splitlines()[-1]}")
-        try:
-            if "--enable-v2" not in node.cluster.flags:
-                return node.api.must("kv/range", key=b64("k"))
-            return node.api.v2("GET", "/?quorum=true")[0] == 200
-        except Unavailable:
-            return False
-    until(f"{node.name} serves", look, pause_s=0.1)
+        if "--enable-v2" not in node.cluster.flags:
+            return node.api.must("kv/range", key=b64("k"))
+        return node.api.v2("GET", "/?quorum=true")[0] == 200
+    until(f"{node.name} serves", look, pause_s=0.1, despite=Unavailable)
 
 
 def member_id(node):
@@ -210,7 +195,7 @@ class Run:
         work.prepare()
         self.steps(rng.randrange(60))
         if rng.random() < 0.3:
-            self.remove(self.add("http://127.0.0.1:1", True))
+            self.remove(self.add(f"http://127.0.0.1:{free_port()}", True))
         if len(self.nodes) == 2:
             self.join()
         elif rng.random() < 0.3:
@@ -341,7 +326,7 @@ class Run:
             node.stop()
             start([node])
         until(lambda: f"the members converge: {self.difference()}", lambda: not self.difference(), pause_s=0.2)
-        print(f"     repaired: {', '.join(self.repaired()) or 'none'}")
+        return f"repaired: {', '.join(self.repaired()) or 'none'}"
 
 
 def has_v2(etcd):
@@ -349,73 +334,46 @@ def has_v2(etcd):
                                            text=True, check=False).stdout
 
 
-def run_seed(seed, earlier, is_live):
-    target = Target.from_environment()
+@contextlib.contextmanager
+def stopped_etcd(seed, etcd, is_plain=False, is_live=False):
+    """A Run whose etcd members have had their workload."""
+    if etcd:
+        os.environ["CLUSTER_ETCD"] = os.path.abspath(etcd)
     with Cluster(Target("etcd"), 0, FLAGS + ["--enable-v2"] * has_v2(Target("etcd"))) as cluster:
-        run = Run(seed, cluster, earlier is not None, is_live)
-        try:
-            run.live_with_etcd()
-            if earlier:
-                run.migrate(Target("conclave", earlier))
-                run.upgrade(target)
-            else:
-                wanted = run.ask_etcd()
-                cluster.flags += ["--experimental-corrupt-check-time", "1s"]
-                run.migrate(target)
-                run.compare(wanted)
-            run.keep_running()
-            run.check_identical()
-            if not earlier:
-                run.check_contents()
-            return True
-        except (Failure, Unavailable) as e:
-            print(f"in {' > '.join(f.name for f in traceback.extract_tb(e.__traceback__)[1:4])}: {e}")
-            cluster.keep = True
-            return False
+        run = Run(seed, cluster, is_plain, is_live)
+        run.live_with_etcd()
+        yield run
 
 
-def run_child(seed, earlier, is_live):
-    began = time.monotonic()
-    child = subprocess.run([sys.executable, __file__, "--child", str(seed), *["--live"] * is_live,
-                            *(["--upgrade-from", earlier] if earlier else [])],
-                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-    verdict = "ok  " if child.returncode == 0 else "FAIL"
-    kind = "upgrade" if earlier else "live migration" if is_live else "migration"
-    print(f"{verdict} {kind} seed {seed} ({time.monotonic() - began:.0f} s)\n{child.stdout}",
-          end="", flush=True)
-    return child.returncode == 0
+def check_migration(run, target):
+    wanted = run.ask_etcd()
+    run.cluster.flags += ["--experimental-corrupt-check-time", "1s"]
+    run.migrate(target)
+    run.compare(wanted)
+    run.keep_running()
+    run.check_identical()
+    run.check_contents()
 
 
-def seed_list(text):
-    ranges = [[int(n) for n in part.split("-")] for part in text.split(",")]
-    return [seed for bounds in ranges for seed in range(bounds[0], bounds[-1] + 1)]
+@options(seeds=[1, 2, 4], long_seeds=range(1, 16))
+def test_offline(target, seed, etcd=""):
+    with stopped_etcd(seed, etcd) as run:
+        check_migration(run, target)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seeds", type=seed_list, help="such as 7 or 1-200,305")
-    parser.add_argument("--jobs", type=int, default=2, help="seeds that run at the same time")
-    parser.add_argument("--etcd", help="the etcd binary (default: $CLUSTER_ETCD or /usr/bin/etcd)")
-    parser.add_argument("--upgrade-from", type=os.path.abspath, help="the prefix of an earlier release that migrates")
-    parser.add_argument("--live", action="store_true", help="convert while etcd runs")
-    parser.add_argument("--child", type=int, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.etcd:
-        os.environ["CLUSTER_ETCD"] = os.path.abspath(options.etcd)
-    if options.child is not None:
-        return 0 if run_seed(options.child, options.upgrade_from, options.live) else 1
-    runs = [(seed, options.upgrade_from, options.live) for seed in options.seeds or DEFAULT_SEEDS]
-    results = []
-    if not options.seeds and not options.upgrade_from and not options.live:
-        runs += [(seed, None, True) for seed in DEFAULT_LIVE_SEEDS]
-        try:
-            runs.insert(0, (DEFAULT_UPGRADE_SEED, released_build("6b6ebc0"), False))
-        except Skip as e:
-            results.append(outcomes.skip(f"seed {DEFAULT_UPGRADE_SEED}", e))
-    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-        results += pool.map(lambda run: run_child(*run), runs)
-    return outcomes.finish(results)
+@options(seeds=[3], long_seeds=range(1, 9))
+def test_live(target, seed, etcd=""):
+    """Each member is converted while etcd runs, as by `conclave adopt`, from a seeded moment on and with kills."""
+    with stopped_etcd(seed, etcd, is_live=True) as run:
+        check_migration(run, target)
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released"])
+def test_upgrade(target, seed, etcd="", upgrade_from="", live=False):
+    """An earlier release migrates and runs until its members disagree. They must converge once all are upgraded."""
+    with stopped_etcd(seed, etcd, is_plain=True, is_live=live) as run:
+        run.migrate(Target("conclave", os.path.abspath(upgrade_from or released_build("6b6ebc0"))))
+        remark = run.upgrade(target)
+        run.keep_running()
+        run.check_identical()
+        return remark

@@ -8,17 +8,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Failure, expect
-from tests.trust.estate import PATIENCE_S, Estate, Host, Refused, handshake, insist, refuses, until
-
-CASES = []
-KEEPER_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
-                     "lifetime", "finish-securing", "offsite")
-HOST_OPERATIONS = ("refresh", "overview", "members", "add", "promote", "leave", "become-proxy")
-
-
-def case(function):
-    CASES.append(function)
-    return function
+from tests.trust.estate import PATIENCE_S, Estate, Host, Refused, handshake, insist, needs_driver, refuses, until
+from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS
 
 
 def alter(token, field, value):
@@ -35,8 +26,8 @@ def fails_handshake(client, server, address):
     return False
 
 
-@case
-def bad_tokens_admit_nobody():
+@needs_driver
+def test_bad_tokens_admit_nobody():
     with Estate() as e:
         x, token = Host(e, "x"), e.token()
         for text in ("", "hello", token[:-1], token + "0", token + "_", alter(token, 1, "client"), alter(token, 3, "0"),
@@ -58,8 +49,8 @@ def bad_tokens_admit_nobody():
         x.enroll("\ufeff" + e.token() + "\r\n")
 
 
-@case
-def secret_goes_only_to_the_cluster():
+@needs_driver
+def test_secret_goes_only_to_the_cluster():
     with Estate() as e, Estate() as other:
         x, token = Host(e, "x"), e.token()
         astray = alter(token, 3, str(other.port))
@@ -78,8 +69,8 @@ def secret_goes_only_to_the_cluster():
         x.reaches(e.first)
 
 
-@case
-def only_members_have_power():
+@needs_driver
+def test_only_members_have_power():
     with Estate() as e:
         n1, proxy, standby = e.first, e.join("app", "proxy"), e.join("spare", "standby")
         stranger, client = Host(e, "stranger"), Host(e, "client")
@@ -108,8 +99,8 @@ def only_members_have_power():
         expect("a proxy's refusal", "run this command on a member" in proxy.conclave("token", "create", status=1), True)
 
 
-@case
-def names_and_addresses_are_unique():
+@needs_driver
+def test_names_and_addresses_are_unique():
     with Estate() as e:
         members, token = e.three(), e.token("proxy")
         refuses("conflict", "has a member named n2", lambda: Host(e, "N2").enroll(token))
@@ -128,8 +119,8 @@ def names_and_addresses_are_unique():
         expect("three hosts with one name", outcomes, ["admitted", "conflict", "conflict"])
 
 
-@case
-def revocation_needs_and_reaches_a_majority():
+@needs_driver
+def test_revocation_needs_and_reaches_a_majority():
     with Estate() as e:
         (n1, n2, n3), x = e.three(), Host(e, "x")
         token = e.token()
@@ -144,8 +135,8 @@ def revocation_needs_and_reaches_a_majority():
         refuses("denied", "was revoked", lambda: insist(lambda: x.enroll(alter(token, 2, n3.address))))
 
 
-@case
-def removed_member_loses_the_ca():
+@needs_driver
+def test_removed_member_loses_the_ca():
     with Estate() as e:
         (n1, n2, n3), proxy = e.three(), e.join("app", "proxy")
         n3.stop()
@@ -167,8 +158,8 @@ def removed_member_loses_the_ca():
         n3.reaches(n1)
 
 
-@case
-def leave_does_not_believe_a_revoked_member():
+@needs_driver
+def test_leave_does_not_believe_a_revoked_member():
     with Estate() as e:
         app = e.join("app", "proxy")
         app.stop()
@@ -177,8 +168,8 @@ def leave_does_not_believe_a_revoked_member():
         expect(f"after {said}", ("timed out waiting for the cluster" in said, app.files[2].exists()), (True, True))
 
 
-@case
-def member_becomes_a_proxy_and_the_last_one_stays():
+@needs_driver
+def test_member_becomes_a_proxy_and_the_last_one_stays():
     with Estate() as e:
         n1, n2 = e.first, e.join("n2")
         old_key = n1.key_id()
@@ -193,20 +184,20 @@ def member_becomes_a_proxy_and_the_last_one_stays():
         e.become_member(n1)
 
 
-@case
-def expired_hosts_come_back():
+@needs_driver
+def test_expired_hosts_come_back():
     with Estate(lifetime_s=30) as e:
         (n1, n2, n3), proxy = e.three(), e.join("app", "proxy")
         proxy.stop()
         n3.stop()
-        first, expired = n1.read("host.pem"), []
+        first = n1.read("host.pem")
         n1.ask("rotate")
-        deadline = time.monotonic() + 2 * PATIENCE_S
-        while not expired or n1.authorities() > 1:
-            expect("the rotation ends", time.monotonic() < deadline, True)
+
+        def has_outlived_the_proxy():
             n2.reaches(n1)
-            expired = [h for h in n1.ask("overview")["hosts"] if h["name"] == "app" and h["expires"] < time.time() - 1]
-            time.sleep(0.3)
+            return any(h["name"] == "app" and h["expires"] < time.time() - 1 for h in n1.ask("overview")["hosts"])
+        until("the proxy's certificate expires, and the rotation ends",
+              lambda: has_outlived_the_proxy() and n1.authorities() <= 1, timeout_s=2 * PATIENCE_S, pause_s=0.3, despite=())
         expect("n1 has its first certificate", n1.read("host.pem") == first, False)
         expect("the expired proxy is refused", fails_handshake(proxy.files, n1.files, n1.address), True)
         for host in (proxy, n3):
@@ -214,8 +205,8 @@ def expired_hosts_come_back():
             until(f"{host} is back", lambda h=host: h.reaches(n1))
 
 
-@case
-def client_certificates_hold_a_rotation_open():
+@needs_driver
+def test_client_certificates_hold_a_rotation_open():
     with Estate() as e:
         n1 = e.first
         made = json.loads(n1.conclave("cert", "issue", "kube", "-w", "json"))
@@ -260,8 +251,8 @@ def client_certificates_hold_a_rotation_open():
                [["n1", "member", "2"], ["app", "proxy", "2"]])
 
 
-@case
-def corrupt_files_are_replaced():
+@needs_driver
+def test_corrupt_files_are_replaced():
     with Estate() as e:
         (n1, n2, _), proxy = e.three(), e.join("app", "proxy")
         n2.stop()
@@ -275,8 +266,8 @@ def corrupt_files_are_replaced():
         e.join("other", "proxy", e.token("proxy", at=n2)).reaches(n2)
 
 
-@case
-def survivor_takes_over():
+@needs_driver
+def test_survivor_takes_over():
     with Estate() as e:
         (n1, n2, n3), proxy = e.three(), e.join("app", "proxy")
         refuses("conflict", "not the only member", lambda: n2.ask("take-over"))
@@ -293,8 +284,8 @@ def survivor_takes_over():
             raise Failure("the survivor is revoked")
 
 
-@case
-def minority_does_not_rotate():
+@needs_driver
+def test_minority_does_not_rotate():
     with Estate() as e:
         n1, n2, n3 = e.three()
         spare = e.join("n4")
@@ -312,8 +303,8 @@ def minority_does_not_rotate():
         until("the majority rotates", lambda: n2.authorities() == 2)
 
 
-@case
-def keeper_that_knows_no_other_joins_again():
+@needs_driver
+def test_keeper_that_knows_no_other_joins_again():
     with Estate() as e:
         n1, old = e.first, e.first.read("authority/registry.json")
         n2 = e.join("n2")
@@ -325,8 +316,8 @@ def keeper_that_knows_no_other_joins_again():
         until("n1 knows the others", lambda: len(n1.call(n1, "overview")["hosts"]) == 3)
 
 
-@case
-def root_follows_no_link_and_no_revoked_member():
+@needs_driver
+def test_root_follows_no_link_and_no_revoked_member():
     with Estate() as e:
         n1, standby = e.first, e.join("spare", "standby")
         standby.stop()
@@ -340,8 +331,8 @@ def root_follows_no_link_and_no_revoked_member():
         refuses("unreachable", "was removed", lambda: standby.ask("overview"))
 
 
-@case
-def replaced_member_gives_up_the_ca():
+@needs_driver
+def test_replaced_member_gives_up_the_ca():
     with Estate(lifetime_s=600) as e:
         # The member with the lowest key ID would be the one to dismiss others.
         n3, n2, n1 = sorted(e.three(), key=Host.key_id)
@@ -362,8 +353,8 @@ def replaced_member_gives_up_the_ca():
         until("n3 serves", lambda: n3.call(n3, "token-list"))
 
 
-@case
-def certificate_of_a_lost_ca_is_replaced():
+@needs_driver
+def test_certificate_of_a_lost_ca_is_replaced():
     with Estate() as e:
         n1, proxy = e.first, e.join("app", "proxy")
         before, first = n1.read("authority/registry.json"), proxy.read("host.pem")
@@ -376,8 +367,8 @@ def certificate_of_a_lost_ca_is_replaced():
         until("both are back at the first CA", lambda: proxy.authorities() == n1.authorities() == 1 and proxy.reaches(n1))
 
 
-@case
-def removed_member_drains_before_its_key_is_revoked():
+@needs_driver
+def test_removed_member_drains_before_its_key_is_revoked():
     with Estate() as e, ThreadPoolExecutor(1) as pool:
         n1, _, n3 = e.three()
         with socket.create_server((n3.address, e.client_port)) as port:
