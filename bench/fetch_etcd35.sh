@@ -3,13 +3,13 @@
 # the machine's apt configuration: a temporary source list, state and cache, "apt-get download",
 # and dpkg-deb -x. apt verifies the signature with the keys of debian-archive-keyring.
 #
-#   bench/fetch_etcd35.sh [DIRECTORY]      default: a directory under ${TMPDIR:-/tmp}
+#   bench/fetch_etcd35.sh [DIRECTORY]      default: build/etcd35 of this checkout
 #
 # The last line of the output is the path of the binary; bench/run.py --etcd takes it. A directory
 # that already holds it is used as it is.
 set -eu
 
-dir=${1:-${TMPDIR:-/tmp}/etcd35}
+dir=${1:-$(cd "$(dirname "$0")/.." && pwd)/build/etcd35}
 mirror=${DEBIAN_MIRROR:-http://deb.debian.org/debian}
 bin=$dir/root/usr/bin/etcd
 

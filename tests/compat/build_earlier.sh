@@ -1,5 +1,5 @@
 #!/bin/bash
-# Builds the server of an earlier commit of this repository, for the rolling upgrade in released.py.
+# Builds the server of an earlier commit of this repository, for the rolling upgrade in test_released.py.
 # The build is unoptimised to save time, and a prefix that already holds the commit is kept.
 #
 # usage: tests/compat/build_earlier.sh COMMIT PREFIX

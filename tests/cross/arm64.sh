@@ -58,8 +58,8 @@ smoke_test() {
         cc -o "$launcher" -DCOMMAND="$(printf '"%s",' "${qemu[@]}" "$program")" \
             -DLIBEXECDIR="\"$work/emulated/libexec/conclave\"" "$top/tests/cross/launcher.c"
     done
-    CONCLAVE_PREFIX=${CONCLAVE_PREFIX:-$top/build/check-root} PYTHONPATH=$top/tests/cluster \
-        /usr/bin/python3 -B "$top/tests/cross/smoke.py" "$work/emulated"
+    CONCLAVE_PREFIX=${CONCLAVE_PREFIX:-$top/build/check-root} PYTHONPATH=$top \
+        /usr/bin/python3 -B -m tests.cross.smoke "$work/emulated"
 }
 
 [ $# -gt 0 ] || set -- fetch build test

@@ -59,13 +59,9 @@ serves() {
 
 run() { inside "$(declare -f serves); export -f serves; ./run --version; unshare --net bash -ec serves"; }
 
-quick() { inside './check quick; tests/cross/gcc14_folds.py build/check-quick'; }
+quick() { inside './check quick; tests/cross/gcc14_folds.py build/check-gcc'; }
 
-hosts() {
-    # shellcheck disable=SC2016
-    inside './run --version; top=$PWD; . tests/build.sh; install_packages hosts
-        python3 -B tests/hosts/run.py --objects build/run managed lintian'
-}
+hosts() { inside './check hosts/managed hosts/lintian'; }
 
 [ "$(id -u)" -eq 0 ] || { echo "$0 needs root" >&2 && exit 1; }
 [ $# -gt 0 ] || set -- run quick hosts

@@ -1,24 +1,23 @@
-#!/usr/bin/python3
-"""Runs etcdctl and conclavectl with --discovery-srv beside each other, and compares.
+"""With --discovery-srv, conclavectl prints what Debian's etcdctl prints, and what is recorded of etcdctl 3.5.
 
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_names.py
-
-Resolvers ask the servers of /etc/resolv.conf at port 53, so it starts itself again in namespaces of
-its own, where that file names a small DNS server in here. Both programs talk to the same two members
-of Conclave, a plain one and one with TLS, whose certificate is for "localhost" alone. The last line
-says "N passed, N failed".
+Resolvers ask the servers of /etc/resolv.conf at port 53, so the tests run in namespaces, where that file names a small
+DNS server in here. The programs talk to the same two members of Conclave, a plain one and one with TLS, whose
+certificate is for "localhost" alone.
 """
 
-import fcntl
+import contextlib
 import os
 import re
 import socket
 import struct
 import subprocess
-import sys
 import tempfile
 import threading
 
+from tests.compat.comparison import expect_recorded, program_of_35, transcript, verdict
+from tests.compat.ctl_scripts import ETCDCTL, conclavectl
+from tests.lib import harness, options
+from tests.lib.certificates import Certs
 
 SRV, A = 33, 1
 NOTHING_THERE = 3  # NXDOMAIN
@@ -76,25 +75,22 @@ class Names(threading.Thread):
                                query[12:at + 5] + answer, client)
 
 
-def run(program, args):
-    env = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
-    p = subprocess.run([program, "--command-timeout", "1s"] + args + ["get", "key"], text=True,
-                       capture_output=True, timeout=60, check=False, env={**env, "ETCDCTL_API": "3"})
-    said = [p.stdout, p.stderr]
-    for pattern, replacement in MASKS:
-        said = [pattern.sub(replacement, text) for text in said]
-    return [p.returncode] + said
+@contextlib.contextmanager
+def discoverable_members(target):
+    """Yields a function that runs a program with a line of COMMANDS, and returns the transcript."""
+    def run(program, line):
+        p = subprocess.run([program, "--command-timeout", "1s", *(files.get(word, word) for word in line.split()), "get", "key"],
+                           text=True, capture_output=True, timeout=60, check=False, env={**os.environ, "ETCDCTL_API": "3"})
+        said = [p.stdout, p.stderr]
+        for pattern, replacement in [*MASKS, (re.compile(rf":{http}\b"), ":PLAIN"), (re.compile(rf":{https}\b"), ":SECURE")]:
+            said = [pattern.sub(replacement, text) for text in said]
+        return transcript(line, p.returncode, *said)
 
-
-def compare(etcdctl, certs):
-    import harness
-    target = harness.Target.from_environment()
-    conclavectl = os.path.join(os.environ["CONCLAVE_PREFIX"], "bin/conclavectl")
-    files = {"CA": certs.path("ca.pem"), "CERT": certs.path("client.pem"),
-             "KEY": certs.path("client.key")}
-    failed = 0
-    with harness.Cluster(target, 1).start() as plain, \
+    with tempfile.NamedTemporaryFile("w") as conf, Certs() as certs, harness.Cluster(target, 1).start() as plain, \
             harness.Cluster(target, 1, certs.flags, tls=certs).start() as secure:
+        print("nameserver 127.0.0.1", file=conf, flush=True)
+        subprocess.run(["mount", "--bind", conf.name, "/etc/resolv.conf"], check=True)
+        files = {"CA": certs.path("ca.pem"), "CERT": certs.path("client.pem"), "KEY": certs.path("client.key")}
         for cluster in (plain, secure):
             with cluster.members[0].client() as c:
                 c.put("key", "plain" if cluster is plain else "secure")
@@ -102,36 +98,21 @@ def compare(etcdctl, certs):
         Names({"_etcd-client._tcp.plain.example": http, "_etcd-client-x._tcp.named.example": http,
                "_etcd-client-ssl._tcp.localhost": https,
                "_etcd-client-ssl._tcp.secure.example": https}).start()
-        for line in COMMANDS:
-            args = [files.get(word, word) for word in line.split()]
-            theirs, ours = run(etcdctl, args), run(conclavectl, args)
-            if theirs != ours:
-                failed += 1
-                print(f"{line}\n  etcdctl:     {theirs}\n  conclavectl: {ours}")
+        yield run
         for cluster in (plain, secure):
             cluster.stop()
-    return failed
 
 
-def main():
-    if sys.argv[2:] != ["inside"]:  # outside: the reference may have to be fetched
-        if sys.argv[1:]:
-            sys.exit("compare_names.py takes no arguments")
-        import compare_ctl
-        os.execvp("unshare", ["unshare", "--map-root-user", "--mount", "--net", sys.executable, __file__,
-                              compare_ctl.find_reference()[1], "inside"])
-    with socket.socket() as s:
-        fcntl.ioctl(s, 0x8914, struct.pack("16sH14x", b"lo", 1))  # SIOCSIFFLAGS, IFF_UP
-    with tempfile.NamedTemporaryFile("w") as conf:
-        conf.write("nameserver 127.0.0.1\n")
-        conf.flush()
-        subprocess.run(["mount", "--bind", conf.name, "/etc/resolv.conf"], check=True)
-        import tls
-        with tls.Certs() as certs:
-            failed = compare(sys.argv[1], certs)
-    print(f"{len(COMMANDS) - failed} passed, {failed} failed", flush=True)
-    os._exit(1 if failed else 0)  # not waiting for gRPC's threads
+@options(namespaces=True)
+def test_srv_discovery(target):
+    with discoverable_members(target) as run:
+        ours, theirs = ([run(program, line) for line in COMMANDS] for program in (conclavectl(), ETCDCTL))
+        expect_recorded("srv-discovery", "".join(ours))
+        return verdict(len(COMMANDS), "commands", [f"etcdctl {b}conclavectl {a}" for a, b in zip(ours, theirs) if a != b])
 
 
-if __name__ == "__main__":
-    main()
+@options(name="etcd35/recording-srv-discovery", when="named", namespaces=True)
+def test_recorded_srv_discovery(target, record=False):
+    etcdctl = program_of_35("etcdctl")
+    with discoverable_members(target) as run:
+        expect_recorded("srv-discovery", "".join(run(etcdctl, line) for line in COMMANDS), record)

@@ -1,7 +1,4 @@
-#!/usr/bin/python3
 """Sends the same HTTP requests of API 2 to Conclave and to Debian's etcd, and compares the answers.
-
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_v2.py [-v] [script ...]    (default: all in v2/)
 
 CLUSTER_TARGET=etcd compares etcd with itself, which shows what of a script two servers never agree on.
 
@@ -11,7 +8,7 @@ directory are compared in the order of their keys unless the request has "sorted
 framed is not compared. Of /v2/stats/store it is what has been counted since it was last asked for, without
 failed gets: etcd looks for its own keys that way with every request. Each script has a fresh cluster on both sides; they begin at the same index.
 
-A script has one request per line: method, target, and perhaps a body, which is sent as a form, or as JSON
+A script of v2/ has one request per line: method, target, and perhaps a body, which is sent as a form, or as JSON
 if it begins with "{". Lines after it that begin with "| " are more header fields ("| Content-Type:"
 leaves that one out). "~ " and a reason after it stand for answers that differ on purpose. "#" begins a
 comment. Instead of a request there may be
@@ -29,21 +26,16 @@ leader, %N of the member added last, %P the first member's peer URL, %H the serv
 "# members N" in the first line asks for clusters of N members.
 """
 
-import argparse
 import base64
 import concurrent.futures
-import glob
 import http.client
 import json
-import os
 import re
 import select
 import socket
-import sys
 
-from tests.lib import harness, outcomes, until
-
-HERE = os.path.dirname(os.path.abspath(__file__))
+from tests.compat.comparison import CHEAP_PASSWORDS, choose_route, etcd_target, scripts, verdict, with_routes
+from tests.lib import Failure, harness, options, until
 
 ANSWER_S = 20
 APART_S = 3
@@ -116,7 +108,7 @@ class Side:
     """One cluster, the connection to it, and what its answers look like once they are masked."""
 
     def __init__(self, target, members):
-        self.cluster = harness.Cluster(target, members, ["--enable-v2"] if target.is_etcd else [])
+        self.cluster = harness.Cluster(target, members, CHEAP_PASSWORDS + ["--enable-v2"] * target.is_etcd)
         self.member = self.cluster.members[0]
         self.connection = None
         self.open = {}  # by name: socket, response
@@ -306,7 +298,7 @@ class Side:
             return Answer("")
         parts = REQUEST.fullmatch(command)
         if parts is None:
-            sys.exit(f"not a command: {command}")
+            raise Failure(f"not a command: {command}")
         try:
             if parts["name"] and parts["method"]:
                 return self.begin(parts["name"], parts, fields)[1]
@@ -345,17 +337,23 @@ def read_script(path):
 
 def align(sides):
     """Makes the store that has seen fewer events than the other see as many."""
-    while len({side.index() for side in sides}) > 1:
-        behind = min(sides, key=Side.index)
-        behind.ask("PUT", "/v2/keys/_aligned")
+    def are_level():
+        ours, theirs = (side.index() for side in sides)
+        for _ in range(abs(ours - theirs)):
+            sides[ours > theirs].ask("PUT", "/v2/keys/_aligned")
+        return ours == theirs
+    until("both stores have the same index", are_level)
 
 
-def compare(path, verbose):
-    """The number of commands of a script and of those that had different answers."""
-    members, commands = read_script(path)
-    differ = 0
-    with Side(harness.Target.from_environment(), members) as ours, \
-            Side(harness.Target("etcd"), members) as theirs, \
+# A script that adds members makes the servers dial their URLs.
+@options(cases=with_routes(scripts("v2"), ["auth", "keys", "watch"]), name="v2/{}",
+         namespaces=lambda case: "peerURLs" in case[0].read_text(encoding="utf-8"))
+def test_script(case, target, verbose=False):
+    script, through_proxy = case
+    choose_route(target, through_proxy)
+    members, commands = read_script(script)
+    differences = []
+    with Side(target, members) as ours, Side(etcd_target(), members) as theirs, \
             concurrent.futures.ThreadPoolExecutor(2) as pool:
         align((ours, theirs))
         for number, command, fields, reasons in commands:
@@ -363,33 +361,12 @@ def compare(path, verbose):
                 align((ours, theirs))
                 continue
             a, b = pool.map(lambda side, c=command, f=fields: side.step(c, f), (ours, theirs))
-            where = f"{os.path.basename(path)}:{number}: {command[:200]}"
-            if a != b and reasons:
-                continue
-            if a != b:
-                differ += 1
-                print(f"{where}\n  Conclave: {str(a)[:3000]}\n  etcd:     {str(b)[:3000]}", flush=True)
+            where = f"{script.name}:{number}: {command[:200]}"
+            if a != b and not reasons:
+                differences.append(f"{where}\n  Conclave: {str(a)[:3000]}\n  etcd:     {str(b)[:3000]}")
             elif verbose:
                 print(f"{where}\n    {str(b)[:3000]}")
-        if differ == 0:
-            for side in (ours, theirs):
-                side.cluster.stop()
-    return len(commands), differ
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("-v", action="store_true", dest="verbose", help="print etcd's answers")
-    parser.add_argument("scripts", nargs="*", type=outcomes.script_path)
-    args = parser.parse_args()
-    total = differ = 0
-    for script in args.scripts or sorted(glob.glob(os.path.join(HERE, "v2", "*.txt"))):
-        a, b = compare(script, args.verbose)
-        total, differ = total + a, differ + b
-    print(f"{total - differ} passed, {differ} failed", flush=True)
-    os._exit(1 if differ else 0)  # not waiting for gRPC's threads
-
-
-if __name__ == "__main__":
-    main()
+        remark = verdict(len(commands), "commands", differences)
+        for side in (ours, theirs):
+            side.cluster.stop()
+    return remark

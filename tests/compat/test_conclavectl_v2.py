@@ -1,26 +1,22 @@
-#!/usr/bin/python3
-"""Runs scripts of API 2's commands with Debian's etcdctl and with conclavectl, and compares.
+"""conclavectl prints what Debian's etcdctl prints for the v2 commands in the scripts of ctl2/.
 
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_ctl2.py [-v] [--server etcd|conclave] [script ...]
-
-As compare_ctl.py, whose scripts these resemble: each program has a server of its own, and exit code and
+ctl_scripts.py describes the scripts. Each program has a server of its own, and exit code and
 output must be the same once ids and times are masked. Of help pages the names of commands and flags
-count, not the words. The last line says "N passed, N failed".
+count, not the words.
 
 In front of a command may also stand
     later=TEXT    another command, run as soon as this one watches
 """
 
 import json
-import os
 import re
 import shlex
 import subprocess
 import urllib.request
 
-from tests.compat.compare_ctl import CtlSide, compare_all, finish, parse_args
-from tests.lib import harness, until
-
+from tests.compat.comparison import etcd_target, scripts
+from tests.compat.ctl_scripts import ETCDCTL, CtlSide, compare_script, conclave_target, conclavectl
+from tests.lib import options, until
 
 MASKS = [
     (re.compile(r"^ +import  .*\n", re.M), ""),  # in the help page: only etcdctl 2.x has this command
@@ -64,7 +60,7 @@ class Ctl2Side(CtlSide):
         super().__enter__()
         self.endpoints = self.member.client_url
         until("the cluster's version is set",  # which is a change of API 2's store too
-                      lambda: self.fetch("/version")["etcdcluster"] != "not_decided")
+              lambda: self.fetch("/version")["etcdcluster"] != "not_decided")
         return self
 
     def fetch(self, path):
@@ -95,13 +91,12 @@ class Ctl2Side(CtlSide):
         return names_of_page(MEMBER_LINE.sub(lambda _: members.pop(0), text))
 
 
-def main():
-    args = parse_args(__doc__)
-    programs = {"etcdctl": "/usr/bin/etcdctl", "conclavectl": args.ctl}
-    target = harness.Target(args.server, os.environ.get("CONCLAVE_PREFIX", ""))
-    finish(*compare_all(args, "ctl2", {"etcd"} if args.server == "etcd" else set(),
-                        lambda program, members: Ctl2Side(target, programs[program], members)))
+@options(cases=scripts("ctl2"), namespaces=True)
+def test_on_etcd(script, ctl="", verbose=False):
+    return compare_script(script, Ctl2Side, etcd_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)
 
 
-if __name__ == "__main__":
-    main()
+# global.txt is about the programs' own options, for which one kind of server is enough.
+@options(cases=scripts("ctl2"), namespaces=True, when=lambda script: "named" if script.stem == "global" else "always")
+def test_on_conclave(script, ctl="", verbose=False):
+    return compare_script(script, Ctl2Side, conclave_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)

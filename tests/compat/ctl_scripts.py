@@ -1,12 +1,9 @@
-#!/usr/bin/python3
 """Runs scripts of commands with etcdctl and with conclavectl, each on a server of its own, and compares.
-
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_ctl.py [-v] [--server etcd|conclave] [script ...]
 
 Both servers are of the same kind and see the same commands in the same order, so exit code, standard
 output and standard error must be the same byte for byte, once ids, times and sizes are masked and log
-lines left out. Reference is etcdctl 3.5 (bench/fetch_etcd35.sh); where that cannot be had, Debian's 3.4,
-without the lines that begin with "35 ". The last line says "N passed, N failed".
+lines left out. The tests run in a network namespace,
+because commands also use the default endpoint and closed ports.
 
 A script has one command per line, as in a shell; lines after it that begin with "| " are its standard
 input; "#" begins a comment. In front of a command may stand
@@ -23,9 +20,7 @@ input; "#" begins a comment. In front of a command may stand
 ID" starts a member that was added, with the peer URL of the port that %P was.
 """
 
-import argparse
 import concurrent.futures
-import glob
 import os
 import re
 import shlex
@@ -35,12 +30,11 @@ import subprocess
 import tempfile
 import threading
 
-from tests.compat.compare import Side, read_script
-from tests.lib import Failure, harness, outcomes, until
+from tests.compat.comparison import verdict
+from tests.compat.etcdctl_side import Side, read_script
+from tests.lib import Failure, harness, until
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-
-SKIPS = []
+ETCDCTL = "/usr/bin/etcdctl"
 COMMAND_S = 30
 MASKS = [
     (re.compile(r"\bconclavectl\b"), "etcdctl"),
@@ -206,7 +200,7 @@ class CtlSide(Side):
 class Command:
     def __init__(self, line):
         self.env, self.bare, self.lines, self.only = {}, False, 0, set()
-        self.until, self.later = False, None
+        self.line, self.until, self.later = line, False, None
         args = shlex.split(line)
         while args:
             if args[0] == "bare":
@@ -234,112 +228,36 @@ def members_of(path):
     return int(wanted.group(1)) if wanted else 1
 
 
-def compare_script(script, theirs, ours, have, verbose):
-    """The number of commands alike and of those that differ."""
-    alike = differ = 0
-    for number, line, stdin in read_script(script):
-        command = Command(line)
-        if command.only - have == {"35"}:
-            SKIPS.append(outcomes.skip(f"a command of {os.path.basename(script)}", "etcdctl 3.5 is not available"))
-        if not command.only <= have:
-            continue
-        text = "".join(s + "\n" for s in stdin)
-        with concurrent.futures.ThreadPoolExecutor(2) as pool:
-            a, b = pool.map(lambda side: side.do(command, text), (theirs, ours))
-        where = f"{os.path.basename(script)}:{number}: {shlex.join(command.args)}"
-        if verbose:
-            print(f"{where} -> {a[0]}\n{a[1]}{a[2]}", end="")
-        if a == b and a[0] != -signal.SIGKILL:
-            alike += 1
-            continue
-        differ += 1
-        print(f"{where}")
-        if a[0] == -signal.SIGKILL:
-            print(f"  did not end within {COMMAND_S} s")
-        for what, x, y in zip(("status", "stdout", "stderr"), a, b):
-            if x != y:
-                print(f"  {what} of etcdctl:     {x!r}\n  {what} of conclavectl: {y!r}")
-    return alike, differ
+def conclave_target():
+    return harness.Target("conclave", os.environ["CONCLAVE_PREFIX"])
 
 
-def compare_flags(etcdctl, conclavectl):
-    """Every command and flag that etcdctl's help names is there."""
-    def page(program, path):
-        text = subprocess.run([program] + path + ["--help"], capture_output=True, text=True, check=False,
-                              env={**os.environ, "ETCDCTL_API": "3"}).stdout
-        listed = text.partition("COMMANDS:\n")[2].partition("\nOPTIONS:")[0]
-        commands = [line.split("\t")[1].split() for line in listed.splitlines() if line.startswith("\t")]
-        return commands, set(re.findall(r"^ +(?:-\w, )?--([\w-]+)", text, re.M))
-
-    alike = differ = 0
-    commands, _ = page(etcdctl, [])
-    for path in [[]] + [c for c in commands if c[0] != "migrate"]:
-        missing = page(etcdctl, path)[1] - page(conclavectl, path)[1]
-        if missing:
-            print(f"{' '.join(path)}: no flag {', '.join(sorted(missing))}")
-            differ += 1
-        else:
-            alike += 1
-    return alike, differ
+def conclavectl(given=""):
+    return os.path.abspath(given or os.path.join(os.environ["CONCLAVE_PREFIX"], "bin/conclavectl"))
 
 
-def find_reference():
-    """(etcd, etcdctl, is it 3.5)"""
-    fetch = os.path.join(HERE, "..", "..", "bench", "fetch_etcd35.sh")
-    p = subprocess.run([fetch], capture_output=True, text=True, check=False)
-    etcd = p.stdout.strip().splitlines()[-1] if p.returncode == 0 and p.stdout.strip() else ""
-    etcdctl = os.path.join(os.path.dirname(etcd), "etcdctl")
-    if etcd and os.access(etcdctl, os.X_OK):
-        return etcd, etcdctl, True
-    return "/usr/bin/etcd", shutil.which("etcdctl") or "/usr/bin/etcdctl", False
+def commands_of(script, have):
+    """Line number, command and standard input of each command whose conditions are among `have`."""
+    commands = [(number, Command(line), "".join(s + "\n" for s in stdin)) for number, line, stdin in read_script(script)]
+    return [row for row in commands if row[1].only <= have]
 
 
-def parse_args(description):
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job has it ignored, and commands too
-    parser = argparse.ArgumentParser(description=description,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("-v", action="store_true", dest="verbose", help="print etcdctl's answers")
-    parser.add_argument("--server", choices=("etcd", "conclave"), default="etcd")
-    parser.add_argument("--ctl", help="conclavectl (default: the one below CONCLAVE_PREFIX)")
-    parser.add_argument("scripts", nargs="*", type=outcomes.script_path)
-    args = parser.parse_args()
-    args.ctl = os.path.abspath(args.ctl or os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "bin/conclavectl"))
-    return args
-
-
-def compare_all(args, folder, have, side):
-    """The scripts named in args, or all of the folder; side(program, members) is one to run them on."""
-    alike = differ = 0
-    for script in args.scripts or sorted(glob.glob(os.path.join(HERE, folder, "*.txt"))):
-        members = members_of(script)
-        with side("etcdctl", members) as theirs, side("conclavectl", members) as ours:
-            a, d = compare_script(script, theirs, ours, have, args.verbose)
-            alike, differ = alike + a, differ + d
-            for s in (ours, theirs):
-                s.cluster.stop()
-    return alike, differ
-
-
-def finish(alike, differ):
-    os._exit(outcomes.finish([True] * alike + [False] * differ + SKIPS))  # not waiting for gRPC's threads
-
-
-def main():
-    args = parse_args(__doc__)
-    etcd, etcdctl, is_35 = find_reference()
-    programs = {"etcdctl": etcdctl, "conclavectl": args.ctl}
-    have = ({"35"} if is_35 else set()) | ({"etcd"} if args.server == "etcd" else set())
-
-    def side(program, members):
-        target = harness.Target(args.server, os.environ.get("CONCLAVE_PREFIX", ""))
-        if args.server == "etcd":
-            target.program = etcd
-        return CtlSide(target, programs[program], members)
-
-    flags = compare_flags(etcdctl, args.ctl)
-    scripts = compare_all(args, "ctl", have, side)
-    finish(flags[0] + scripts[0], flags[1] + scripts[1])
-
-
-if __name__ == "__main__":
-    main()
+def compare_script(script, side_class, target, etcdctl, ctl, have=(), verbose=False):
+    commands, differences = commands_of(script, {*have, target.kind}), []
+    members = members_of(script)
+    with side_class(target, etcdctl, members) as theirs, side_class(target, ctl, members) as ours, \
+            concurrent.futures.ThreadPoolExecutor(2) as pool:
+        for number, command, stdin in commands:
+            a, b = pool.map(lambda side, c=command, s=stdin: side.do(c, s), (theirs, ours))
+            where = f"{script.name}:{number}: {shlex.join(command.args)}"
+            if verbose:
+                print(f"{where} -> {a[0]}\n{a[1]}{a[2]}", end="")
+            if a[0] == -signal.SIGKILL:
+                differences.append(f"{where}\n  did not end within {COMMAND_S} s")
+            elif a != b:
+                differences.append(where + "".join(f"\n  {what} of etcdctl:     {x!r}\n  {what} of conclavectl: {y!r}"
+                                                   for what, x, y in zip(("status", "stdout", "stderr"), a, b) if x != y))
+        remark = verdict(len(commands), "commands", differences)
+        for side in (ours, theirs):
+            side.cluster.stop()
+    return remark

@@ -1,24 +1,16 @@
-#!/usr/bin/python3
 """The same watch streams on Conclave and on etcd: every response must be alike, ids of the cluster and
 terms aside.
 
-compare_watch.py [-v]
-
-CONCLAVE_PREFIX is where Conclave is installed; ETCD_PROGRAM is the etcd (Debian's unless given; a 3.5
-is what Conclave follows where they differ). A scenario is a list of steps; after each one as many
+Conclave follows 3.5 where it differs from 3.4. A scenario is a list of steps; after each one as many
 responses are awaited as it says, and at the end nothing more may have come.
 """
 
-import os
-import subprocess
-import sys
-
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import outcomes
-from tests.lib.harness import Cluster, Target
+from tests.compat.comparison import choose_route, etcd_target, program_of_35, verdict, with_routes
+from tests.lib import options
+from tests.lib.harness import Cluster
 from tests.lib.wire.watch_stream import NODELETE, NOPUT, WatchStream
-
 
 
 def create(n=1, **kw):
@@ -117,8 +109,8 @@ SCENARIOS = {
     "empty requests": [raw(b"", 0), create(key=b"a"), put(b"a", b"1", 1)],
 }
 
-# What etcd does as we do only since this series.
-SINCE = {"progress": "3.5"}
+SINCE_35 = {"progress"}  # etcd 3.4 does these differently
+CASES = {name.replace(" ", "-"): steps for name, steps in SCENARIOS.items()}
 
 
 def merged(stream, count):
@@ -159,35 +151,19 @@ class Side:
         return got
 
 
-def main():
-    wanted = outcomes.select(SCENARIOS, [a for a in sys.argv[1:] if a != "-v"], exact=True)
-    etcd = Target("etcd")
-    etcd.program = os.environ.get("ETCD_PROGRAM", etcd.program)
-    ours = Side(Target.from_environment())
-    theirs = Side(etcd)
-    different = 0
-    version = subprocess.run([etcd.program, "--version"], capture_output=True, text=True,
-                             check=True).stdout.split()[2]
-    names = [n for n in wanted if SINCE.get(n, "3") <= version]
-    for name in names:
-        steps = SCENARIOS[name]
-        try:
-            a, b = ours.run(steps), theirs.run(steps)
-        except Exception as e:  # pylint: disable=broad-except
-            print(f"{name}: {e}")
-            different += 1
-            continue
-        if a != b:
-            different += 1
-            print(f"{name}: different")
-            for i, (x, y) in enumerate(zip(a, b)):
-                if x != y:
-                    print(f"  step {i}:\n    conclave {x}\n    etcd     {y}")
-        elif "-v" in sys.argv:
-            print(f"{name}: alike")
-    print(f"{len(names) - different} alike, {different} different")
-    return 1 if different else 0
+def compare(steps, target, etcd):
+    ours, theirs = Side(target).run(steps), Side(etcd_target(etcd)).run(steps)
+    return verdict(len(ours), "steps", [f"step {i}:\n  conclave {a}\n  etcd     {b}"
+                                        for i, (a, b) in enumerate(zip(ours, theirs)) if a != b])
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@options(cases=with_routes({name: steps for name, steps in CASES.items() if name not in SINCE_35}), name="watch/{}")
+def test_scenario(case, target, etcd=""):
+    steps, through_proxy = case
+    choose_route(target, through_proxy)
+    return compare(steps, target, etcd)
+
+
+@options(cases=CASES, name="etcd35/watch-{}", when="named")
+def test_scenario_on_etcd35(steps, target):
+    return compare(steps, target, program_of_35("etcd"))

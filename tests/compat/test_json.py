@@ -1,18 +1,15 @@
-#!/usr/bin/python3
 """The JSON gateway of Conclave beside Debian's etcd: the same requests, one after the other, to both.
 
-compare_json.py [-v]
-
-CONCLAVE_PREFIX is where Conclave is installed. Status, body and content type must be alike, ids and
+Status, body and content type must be alike, ids and
 what etcd itself changed since 3.4 aside: three statuses, and what is not found.
-The last line says how many requests were alike; the status is 1 if any was not.
 """
 
 import http.client
 import json
-import sys
 
-from tests.lib.harness import Cluster, Target
+from tests.compat.comparison import CHEAP_PASSWORDS, ROUTES, choose_route, etcd_target, verdict
+from tests.lib import options
+from tests.lib.harness import Cluster
 from tests.lib.wire import b64
 
 K, K2, V = b64("key"), b64("key2"), b64("value")
@@ -176,8 +173,8 @@ def parse(text):
     return values[0] if len(values) == 1 else values
 
 
-def ask(port, path, body, token, lines=0):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+def ask(address, path, body, token, lines=0):
+    connection = http.client.HTTPConnection(address, timeout=30)
     try:
         headers = {"Authorization": token} if token else {}
         connection.request("POST", path, body if isinstance(body, str) else json.dumps(body),
@@ -200,17 +197,17 @@ class Caller:
     """One member, and the token that requests to it carry."""
 
     def __init__(self, member, is_etcd):
-        self.port, self.is_etcd, self.token = member.client_port, is_etcd, None
+        self.address, self.is_etcd, self.token = member.address, is_etcd, None
 
     def ask(self, path, body, lines=0):
         if path == "LOGIN":
             self.token = None
-            answer = ask(self.port, "/v3/auth/authenticate", body, None)
+            answer = ask(self.address, "/v3/auth/authenticate", body, None)
             self.token = answer[1].get("token")
         elif path == "LOGOUT":
             self.token, answer = None, (0, {}, "")
         else:
-            answer = ask(self.port, path, body, self.token, lines)
+            answer = ask(self.address, path, body, self.token, lines)
         return normal(answer, self.is_etcd, path)
 
 
@@ -228,23 +225,19 @@ def normal(answer, is_etcd, path):
     return status, mask(body), kind
 
 
-def main():
-    verbose = "-v" in sys.argv[1:]
-    alike, rows = 0, [(path, body, 0) for path, body in UNARY] + STREAMS
-    with Cluster(Target.from_environment(), 1).start() as ours, \
-            Cluster(Target("etcd"), 1).start() as theirs:
+@options(cases=ROUTES, name="json/{}")
+def test_requests(through_proxy, target, verbose=False):
+    choose_route(target, through_proxy)
+    differences, rows = [], [(path, body, 0) for path, body in UNARY] + STREAMS
+    with Cluster(target, 1, CHEAP_PASSWORDS).start() as ours, Cluster(etcd_target(), 1, CHEAP_PASSWORDS).start() as theirs:
         pair = Caller(ours.members[0], False), Caller(theirs.members[0], True)
         for path, body, lines in rows:
             a, b = (m.ask(path, body, lines) for m in pair)
             if "SIDEWAYS" in str(body) and b[0] == 200:  # Debian 13's etcd ignores the name; Conclave follows 3.4.
                 b = 400, {"code": 3, "message": "what the decoder says", "error": True}, "application/json"
-            alike += a == b
-            if a != b or verbose:
-                print(f"{'same' if a == b else 'DIFFERENT'} {path} {json.dumps(body)}\n"
-                      f"  conclave {a}\n  etcd     {b}")
-    print(f"{alike} of {len(rows)} requests alike")
-    return alike != len(rows)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+            text = f"{path} {json.dumps(body)}\n  conclave {a}\n  etcd     {b}"
+            if a != b:
+                differences.append(text)
+            elif verbose:
+                print(text)
+        return verdict(len(rows), "requests", differences)

@@ -1,19 +1,16 @@
-#!/usr/bin/python3
 """Sends the same gRPC requests to Conclave and to Debian's etcd and compares codes, texts and answers.
 
 Each line of a scenario is a request; the two members get the same ones in the same order. Ids, raft
 terms and the server's version are left out of the comparison, nothing else is.
 """
 
-import os
 import random
-import sys
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import harness
-
+from tests.compat.comparison import ROUTES, choose_route, etcd_target, verdict
+from tests.lib import harness, options
 
 R, P, D, T, C = (pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.TxnRequest,
                  pb.CompactionRequest)
@@ -267,33 +264,29 @@ def call(client, request):
     return str(answer)
 
 
-def compare(name, requests, ours, theirs):
-    run = differ = 0
-    for request in requests:
-        a, b = call(ours, request), call(theirs, request)
-        run += 1
-        if a == b:
-            continue
-        differ += 1
-        if differ <= 25:
-            print(f"{name}, request {run}: {type(request).__name__} {str(request)[:4000 if os.environ.get('VERBOSE') else 600]}\n"
-                  f"  Conclave: {a[:900]!r}\n  etcd:     {b[:900]!r}")
-    return run, differ
+def compare(requests, target, through_proxy, verbose):
+    choose_route(target, through_proxy)
+    count, differences = 0, []
+    with harness.Cluster(target, 1).start() as conclave, harness.Cluster(etcd_target(), 1).start() as etcd, \
+            conclave.members[0].client() as ours, etcd.members[0].client() as theirs:
+        for count, request in enumerate(requests, 1):
+            a, b = call(ours, request), call(theirs, request)
+            if a != b:
+                differences.append(f"request {count}: {type(request).__name__} {str(request)[:4000 if verbose else 600]}\n"
+                                   f"  Conclave: {a[:900]!r}\n  etcd:     {b[:900]!r}")
+        return verdict(count, "requests", differences)
 
 
-def main():
-    seeds = [int(a) for a in sys.argv[1:]] or [1, 2, 3]
-    total = differ = 0
-    for name, requests in [("edges", edges()), ("large", large_requests(seeds[0], 4)),
-                           *((f"seed {s}", random_requests(s, 400)) for s in seeds)]:
-        with harness.Cluster(harness.Target.from_environment(), 1).start() as a, \
-                harness.Cluster(harness.Target("etcd"), 1).start() as b, \
-                a.members[0].client() as ours, b.members[0].client() as theirs:
-            run, bad = compare(name, requests, ours, theirs)
-            total, differ = total + run, differ + bad
-    print(f"{total - differ} requests alike, {differ} differ", flush=True)
-    os._exit(1 if differ else 0)  # not waiting for gRPC's threads
+@options(cases=ROUTES)
+def test_edges(through_proxy, target, verbose=False):
+    return compare(edges(), target, through_proxy, verbose)
 
 
-if __name__ == "__main__":
-    main()
+@options(cases=ROUTES, seeds=[1], long_seeds=range(1, 4))
+def test_large(through_proxy, target, seed, rounds=4, verbose=False):
+    return compare(large_requests(seed, rounds), target, through_proxy, verbose)
+
+
+@options(cases=ROUTES, seeds=[1, 2, 3], long_seeds=range(1, 21))
+def test_random(through_proxy, target, seed, requests=400, verbose=False):
+    return compare(random_requests(seed, requests), target, through_proxy, verbose)

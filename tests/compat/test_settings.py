@@ -1,38 +1,21 @@
-#!/usr/bin/python3
 """Starts Conclave with right and wrong settings, and says where it does not do what etcd does.
 
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_settings.py [--etcd "$(bench/fetch_etcd35.sh)"] [-v] [WORD ...]
-
-Each line of settings.txt is one start. WORDs choose the lines that contain one of them. For a machine and a
-network of its own: a few lines listen where they please. The last line says "N passed, N failed".
+Each line of settings.txt is one start. The tests run in namespaces, because a few lines listen on ports of their choice.
 """
 
-import argparse
 import concurrent.futures
 import os
 import shlex
-import shutil
-import socket
 import subprocess
-import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 
-from tests.lib import outcomes
-
-HERE = os.path.dirname(os.path.abspath(__file__))
+from tests.compat.comparison import HERE, program_of_35, verdict
+from tests.lib import Failure, options, until
+from tests.lib.ports import free_port
 
 START_S = 60  # a bound, not an expectation: a row ends when the server serves or ends
-
-
-def free_ports(count):
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in held]
-    for s in held:
-        s.close()
-    return ports
 
 
 def is_serving(port):
@@ -47,7 +30,7 @@ def is_serving(port):
 
 def start(program, words, work):
     """("serves", "") or ("ends", the line that says why)."""
-    client, peer = free_ports(2)
+    client, peer = free_port(), free_port()
     urls = (f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}")
     base = {"data-dir": os.path.join(work, "data"), "listen-client-urls": urls[0], "advertise-client-urls": urls[0],
             "listen-peer-urls": urls[1], "initial-advertise-peer-urls": urls[1], "initial-cluster": f"default={urls[1]}"}
@@ -74,12 +57,12 @@ def start(program, words, work):
     log = os.path.join(work, "log")
     with open(log, "wb") as out:
         process = subprocess.Popen([program, *flags], cwd=work, env=env, stdout=out, stderr=out, stdin=subprocess.DEVNULL)
-    until = time.monotonic() + START_S
     try:
-        while process.poll() is None and time.monotonic() < until:
-            if is_serving(client):
-                return "serves", ""
-            time.sleep(0.02)
+        until("it serves or ends", lambda: process.poll() is not None or is_serving(client), START_S)
+        if process.returncode is None:
+            return "serves", ""
+    except Failure:
+        pass  # reported below, with the log
     finally:
         ended = process.poll() is not None
         process.terminate()
@@ -98,46 +81,36 @@ def start(program, words, work):
 
 
 def read_rows(words):
-    """(verdict of etcd, settings, why Conclave differs or "")"""
+    """(verdict of etcd, settings, why Conclave differs or "") of the lines that contain one of the words, or of all."""
     rows = []
-    with open(os.path.join(HERE, "settings.txt"), encoding="utf-8") as f:
-        for line in outcomes.select([line for line in f if line.strip() and not line.startswith("#")], words):
-            verdict, rest = line.rstrip("\n").split(None, 1)
-            rows.append((verdict, *(part.strip() for part in (rest + "  ! ").split("  ! ")[:2])))
+    for line in (HERE / "settings.txt").read_text(encoding="utf-8").splitlines():
+        if line.strip() and not line.startswith("#") and (not words or any(word in line for word in words)):
+            outcome, rest = line.split(None, 1)
+            rows.append((outcome, *(part.strip() for part in (rest + "  ! ").split("  ! ")[:2])))
     return rows
 
 
-def check(programs, row, verbose):
-    verdict, text, why = row
-    other = {"serves": "ends", "ends": "serves"}[verdict]
-    right, told = True, []
-    for name, program in programs.items():
-        work = tempfile.mkdtemp(prefix="conclave-settings-")
-        try:
+def check(program, is_etcd, words, verbose):
+    def difference(row):
+        outcome, text, why = row
+        wanted = {"serves": "ends", "ends": "serves"}[outcome] if why and not is_etcd else outcome
+        with tempfile.TemporaryDirectory(prefix="conclave-settings-") as work:
             state, line = start(program, shlex.split(text), work)
-        finally:
-            shutil.rmtree(work, ignore_errors=True)
-        right = right and state == (other if why and name == "conclave" else verdict)
-        told.append(f"    {name:8} {state:6} {line[:300]}")
-    if verbose or not right:
-        print("\n".join([f"{'passed' if right else 'FAILED'}: {text}", *told]), flush=True)
-    return right
+        report = f"{text}: it {state} {line[:300]}"
+        if verbose:
+            print(report, flush=True)
+        return report if state != wanted else None
 
-
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--etcd", help="start this one as well, to see that the table is right about it")
-    parser.add_argument("-v", "--verbose", action="store_true")
-    parser.add_argument("words", nargs="*")
-    args = parser.parse_args()
-    programs = {"conclave": os.path.join(os.environ["CONCLAVE_PREFIX"], "bin", "conclave")}
-    if args.etcd:
-        programs["etcd"] = args.etcd
+    rows = read_rows(words)
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        results = list(pool.map(lambda row: check(programs, row, args.verbose), read_rows(args.words)))
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    return 0 if all(results) and results else 1
+        return verdict(len(rows), "starts", list(filter(None, pool.map(difference, rows))))
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@options(namespaces=True, not_on_etcd="the table is that of etcd 3.5; see compat/etcd35/settings")
+def test_settings(target, words=(), verbose=False):
+    return check(target.program, False, words, verbose)
+
+
+@options(name="etcd35/settings", when="named", namespaces=True, needs=[], timeout_s=900)
+def test_table_is_right_about_etcd(etcd="", words=(), verbose=False):
+    return check(etcd or program_of_35("etcd"), True, words, verbose)

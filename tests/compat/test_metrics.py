@@ -1,26 +1,20 @@
-#!/usr/bin/python3
 """Compares the names, types and labels of /metrics with etcd's, under the same load.
 
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare_metrics.py [--show] [--etcd PATH ...]
-
 Three members of each server see the same calls. Every family that etcd has must be here, with its type and its
-labels; counters of calls must count alike. What differs for a reason stands in ABSENT and DIFFERENT. --show
-prints both values of each family that is compared. The last line says "N passed, N failed".
+labels; counters of calls must count alike. ABSENT lists the exceptions. The references are
+Debian's etcd and a recording of 3.5.
 """
 
-import argparse
 import re
-import subprocess
-import sys
+import threading
 import urllib.error
 import urllib.request
 
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-from tests.compat import compare_ctl
-from tests.lib import harness, outcomes, until
-
+from tests.compat.comparison import etcd_target, expect_recorded, program_of_35, recording, verdict
+from tests.lib import harness, options, until
 
 # families of etcd that a server in C without its parts cannot have, and why
 ABSENT = {
@@ -102,13 +96,13 @@ def load(cluster):
 def watch(client):
     """An open watcher that has seen an event."""
     requests = iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a", start_revision=24))])
-    blocked = harness.threading.Event()
+    blocked = threading.Event()
 
     def sent():
         yield from requests
         blocked.wait()
 
-    answers = stubs.WatchStub(client.channel).Watch(sent())
+    answers = stubs.WatchStub(client.channel).Watch(sent(), timeout=120)
     while not next(answers).events:
         pass
     return answers, blocked
@@ -129,50 +123,47 @@ def collect(target, flags=()):
     return everywhere, there
 
 
-def reference(program):
-    version = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
-    target = harness.Target("etcd")
-    target.program = program
-    return version, collect(target, ["--metrics=extensive", "--logger=zap"])
+def families_of_etcd(program):
+    """One line for each family: its name, its type, each set of labels, and the leader's values if they are compared."""
+    everywhere, leader = collect(etcd_target(program), ["--metrics=extensive", "--logger=zap"])
+    lines = []
+    for name, kind in sorted(everywhere.types.items()):
+        if not any(re.fullmatch(pattern, name) for pattern in ABSENT):
+            values = ["=", *map(str, leader.samples[name])] if name in COUNTED else []
+            lines.append(" ".join([name, kind, *label_sets(everywhere, name), *values]) + "\n")
+    return "".join(lines)
 
 
-def compare(version, theirs, ours, show):
-    passed, failed = 0, 0
-    (theirs, their_leader), (ours, our_leader) = theirs, ours
-    for name, kind in sorted(theirs.types.items()):
-        if any(re.fullmatch(pattern, name) for pattern in ABSENT):
-            continue
-        fault = None
-        if name not in ours.types:
-            fault = "is missing"
-        elif ours.types[name] != kind:
-            fault = f"is a {ours.types[name]}, not a {kind}"
-        elif missing := theirs.labels.get(name, set()) - ours.labels.get(name, set()):
-            fault = f"has labels {[sorted(x) for x in ours.labels.get(name, [])]}, not {[sorted(x) for x in missing]}"
-        elif name in COUNTED and their_leader.samples[name] != our_leader.samples[name]:
-            fault = f"is {our_leader.samples[name]}, not {their_leader.samples[name]}"
-        passed, failed = passed + (fault is None), failed + (fault is not None)
-        if fault:
-            print(f"{version}: {name} ({kind}) {fault}")
-        if show:
-            key = name if name in their_leader.samples else name + "_count"
-            print(f"  {name}: {their_leader.samples.get(key, [])[:4]} here {our_leader.samples.get(key, [])[:4]}")
-    return passed, failed
+def label_sets(families, name):
+    return sorted("{" + ",".join(sorted(names)) + "}" for names in families.labels.get(name, ()))
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--show", action="store_true")
-    parser.add_argument("--etcd", nargs="*", help="(default: Debian's, and 3.5 where it can be had)")
-    args = parser.parse_args()
-    ours = collect(harness.Target.from_environment(), ["--metrics=extensive"])
-    total = [0, 0]
-    programs = args.etcd or sorted({"/usr/bin/etcd", compare_ctl.find_reference()[0]})
-    skipped = [] if args.etcd or len(programs) > 1 else [outcomes.skip("the metrics of 3.5", "etcd 3.5 is not available")]
-    for program in programs:
-        total = [a + b for a, b in zip(total, compare(*reference(program), ours, args.show))]
-    return outcomes.finish([True] * total[0] + [False] * total[1] + skipped)
+def difference(line, ours, our_leader):
+    description, _, values = line.partition(" = ")
+    name, kind, *labels = description.split()
+    if name not in ours.types:
+        return "is missing"
+    if ours.types[name] != kind:
+        return f"is a {ours.types[name]}"
+    if set(labels) - set(label_sets(ours, name)):
+        return f"has the labels {' '.join(label_sets(ours, name))}"
+    if values and [float(value) for value in values.split()] != our_leader.samples[name]:
+        return f"is {our_leader.samples[name]}"
+    return None
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def test_metrics(target, etcd=("",), show=False):
+    """`etcd` lists the programs to compare with instead of Debian's. `show` prints the leader's values."""
+    ours, our_leader = collect(target, ["--metrics=extensive"])
+    references = {program or "Debian's etcd": families_of_etcd(program) for program in etcd} | {"3.5": recording("metrics")}
+    lines = [(source, line) for source, text in references.items() for line in text.splitlines()]
+    for source, line in lines if show else ():
+        name = line.split()[0]
+        print(f"{source}: {line}; here {our_leader.samples.get(name, our_leader.samples.get(f'{name}_count', []))[:4]}")
+    return verdict(len(lines), "families", [f"{source}: {line}: here it {found}" for source, line in lines
+                                            if (found := difference(line, ours, our_leader))])
+
+
+@options(name="etcd35/recording-metrics", when="named", needs=[])
+def test_recorded_metrics(record=False):
+    expect_recorded("metrics", families_of_etcd(program_of_35("etcd")), record)

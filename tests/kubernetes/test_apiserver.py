@@ -1,23 +1,19 @@
-#!/usr/bin/python3
 """Runs a real kube-apiserver on three members with client certificates, directly and through a proxy, while the
 leader is killed and restarted. A migration begins on Debian's etcd, or on the one in CLUSTER_ETCD.
 
-usage: CONCLAVE_PREFIX=DIR run.py PROGRAMS [direct] [proxy] [migration]
+    ./check kubernetes --with programs=DIRECTORY
 
-PROGRAMS is a directory with kube-apiserver and kube-controller-manager 1.34. Each mode takes six minutes, most of
-them idle. The last line is "N passed, N failed".
+The directory has kube-apiserver and kube-controller-manager 1.34. Each mode takes six minutes, most of them idle.
 """
 
-import argparse
 import contextlib
 import json
+import os
 import random
-import sys
 import threading
-import traceback
 
 from tests.kubernetes.control_plane import WAIT_S, ApiError, ControlPlane
-from tests.lib import expect, outcomes, until
+from tests.lib import expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Member, Target
 
@@ -199,7 +195,10 @@ def exercise(cluster, api):
             f"{cached:.0f} consistent lists from the cache, {fallbacks:.0f} from the store; {compared:.0f} caches equal the store")
 
 
-def run(mode, programs):
+@options(cases=["direct", "proxy", "migration"], name="{}", when="named", timeout_s=1800)
+def test_apiserver(mode, programs=""):
+    expect("--with programs=DIRECTORY names the directory of kube-apiserver",
+           programs and os.access(f"{programs}/kube-apiserver", os.X_OK))
     target = Target("etcd") if mode == "migration" else Target.from_environment()
     with Certs() as certs, Cluster(target, 3, [*certs.flags, PROGRESS], tls=certs) as cluster, \
             Cluster(target, 0, certs.flags, tls=certs) as proxies:
@@ -210,22 +209,3 @@ def run(mode, programs):
             proxies.start()
         with ControlPlane(programs, cluster.dir, certs, [m.client_url for m in proxies.members or cluster.members]) as api:
             return exercise(cluster, api)
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("programs")
-    parser.add_argument("modes", nargs="*")
-    options, results = parser.parse_args(), []
-    for mode in outcomes.select(["direct", "proxy", "migration"], options.modes):
-        try:
-            print(f"ok   {mode}: {run(mode, options.programs)}", flush=True)
-            results.append(True)
-        except Exception:
-            print(f"FAIL {mode}\n{traceback.format_exc()}", flush=True)
-            results.append(False)
-    return outcomes.finish(results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

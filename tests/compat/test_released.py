@@ -1,23 +1,17 @@
-#!/usr/bin/python3
-"""Opens data directories that released builds wrote, and says whether everything is still there.
+"""This build opens the data directories of released builds, and serves in one cluster with them during an upgrade.
 
 released/COMMIT.tar.xz has two directories of one member, `killed` (SIGKILL) and `clean` (stopped),
 and in killed.json and killed.lease what both hold: 303 keys with histories, one compaction, a lease
 with a key, users and roles with auth enabled. Releases with the v2 API add its tree, in killed.v2.
 
-CONCLAVE_PREFIX is where the build to be tried is installed. CONCLAVE_RELEASED is a directory with one
-prefix per release, named by its commit (build_earlier.sh). A cluster of three is upgraded from each
-of them, member by member.
-The last line is "N passed, M failed", and the status is 1 if any failed.
+Only the mixed clusters need the released programs, which build_earlier.sh makes.
 """
 
 import base64
 import json
 import os
-import sys
 import tarfile
 import threading
-import traceback
 import urllib.error
 import urllib.request
 
@@ -25,10 +19,11 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-from tests.cluster.shared import reports as cluster_reports, identity
+from tests.cluster.shared import identity
+from tests.cluster.shared import reports as cluster_reports
 from tests.cluster.shared.console_client import Page
 from tests.cluster.shared.membership import add_member
-from tests.lib import Failure, Skip, expect, harness, outcomes, released_build, until
+from tests.lib import Failure, expect, harness, options, released_build, until
 from tests.lib.harness import WITHOUT_RETRIES
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -39,6 +34,7 @@ COMPACTED, REVISION = 150, 308
 HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295}
 WITHOUT_V2 = {"c14bcbf"}
 BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
+MIXED = {"needs": ["install", "released"], "not_on_etcd": "it is about releases of Conclave"}
 
 
 class User:
@@ -131,8 +127,11 @@ def v2_tree(member):
         return response.read()
 
 
-def open_directory(target, commit, name):
+@options(cases={f"{commit}-{name}": (commit, name) for commit in HASHES for name in ("killed", "clean")},
+         not_on_etcd=MIXED["not_on_etcd"])
+def test_opens_directory(case, target):
     """With everything, twice: what the new build makes of it has to open too; then it is written to."""
+    commit, name = case
     with harness.Cluster(target, 1) as cluster:
         member = cluster.members[0]
         with tarfile.open(os.path.join(HERE, f"released/{commit}.tar.xz")) as tar:
@@ -278,7 +277,8 @@ def v2_put(member, key="k"):
         return e.code, e.read().decode()
 
 
-def upgrade(target, commit):
+@options(cases=list(HASHES), timeout_s=600, **MIXED)
+def test_upgrade_from(commit, target):
     """Old and new members serve one cluster, whoever leads, and agree about all of it."""
     flags = ["--experimental-corrupt-check-time", "1s", "--snapshot-count", "50",
              "--experimental-snapshot-catchup-entries", "10"]
@@ -349,7 +349,8 @@ class Session(threading.Thread):
                 return None
 
 
-def upgrade_keeps_leases(target, commit):
+@options(cases=sorted(HASHES.keys() - BEFORE_0_2), **MIXED)
+def test_leases_survive_upgrade_from(commit, target):
     """One client holds a lock and another wants it, while each mix of releases is led by each member."""
     with harness.Cluster(target, 3) as cluster:
         mixed = Mixed(cluster, released_build(commit), True)
@@ -385,7 +386,8 @@ def upgrade_keeps_leases(target, commit):
         cluster.stop()
 
 
-def forced_beside_old(target, commit):
+@options(cases=sorted(BEFORE_0_2), **MIXED)
+def test_forced_start_with(commit, target):
     """A forced copy leaves old members alone, and an old member that joins a forced one stays after its upgrade."""
     prefix = released_build(commit)
     with harness.Cluster(target, 3) as cluster:
@@ -422,7 +424,8 @@ def forced_beside_old(target, commit):
         identity.write(joiner, "upgraded")
 
 
-def reports_beside_old(target, commit):
+@options(cases=sorted(BEFORE_0_2), **MIXED)
+def test_reports_with(commit, target):
     """An old member is listed with what the others know of it, and gets no frame that it would refuse."""
     prefix = released_build(commit)
     with harness.Cluster(target, 3) as cluster:
@@ -444,33 +447,3 @@ def reports_beside_old(target, commit):
         refused = 'conclave_raftd_peer_refused_total{Reason="malformed"} 0\n'
         expect("no frame was refused", refused.encode() in Page(old.address).get("/metrics").body, True)
         cluster.stop()
-
-
-def main():
-    target = harness.Target.from_environment()
-    tests = {}
-    for commit in HASHES:
-        for name in ("killed", "clean"):
-            tests[f"{commit}, {name}"] = lambda c=commit, n=name: open_directory(target, c, n)
-        tests[f"upgrade of a cluster from {commit}"] = lambda c=commit: upgrade(target, c)
-        if commit not in BEFORE_0_2:
-            tests[f"leases and locks in an upgrade from {commit}"] = lambda c=commit: upgrade_keeps_leases(target, c)
-            continue
-        tests[f"a forced start beside {commit}"] = lambda c=commit: forced_beside_old(target, c)
-        tests[f"reports beside {commit}"] = lambda c=commit: reports_beside_old(target, c)
-    results = []
-    for name in outcomes.select(tests, sys.argv[1:]):
-        try:
-            tests[name]()
-            print(f"ok   {name}", flush=True)
-            results.append(True)
-        except Skip as e:
-            results.append(outcomes.skip(name, e))
-        except Exception:  # pylint: disable=broad-except
-            print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
-            results.append(False)
-    return outcomes.finish(results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,27 +1,11 @@
-#!/usr/bin/python3
-"""Runs a script of etcdctl commands against Conclave and against Debian's etcd and compares.
+"""A server on which etcdctl runs, the masks for what it prints, and the reader of command scripts."""
 
-    CONCLAVE_PREFIX=/tmp/c tests/compat/compare.py [-v] [script ...]    (default: all in scripts/)
-
-A script has one etcdctl command per line, as in a shell; lines after it that begin with "| " are its
-standard input; "#" begins a comment. A command that begins with "@" is run as it is, any other four times over:
-plain, -w json, -w fields, -w simple; a command that changes something is therefore written with "@",
-which takes "@json " and "@fields " too. "%E" stands for the endpoint, "%M" for the member id in hex.
-
-Status, standard output and standard error must be the same once what is known to differ is replaced: ids,
-URLs, raft term and index, sizes, versions, times.
-"""
-
-import argparse
-import glob
 import os
 import re
-import shlex
 import subprocess
 
-from tests.lib import harness, outcomes
-
-HERE = os.path.dirname(os.path.abspath(__file__))
+from tests.compat.comparison import CHEAP_PASSWORDS
+from tests.lib import harness
 
 NUMBERS = [
     (re.compile(r'"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse)":\d+,?'), r""),
@@ -47,7 +31,7 @@ NUMBERS = [
 
 class Side:
     def __init__(self, target, members=1):
-        self.cluster = harness.Cluster(target, members)
+        self.cluster = harness.Cluster(target, members, CHEAP_PASSWORDS)
         self.member = self.cluster.members[0]
 
     def __enter__(self):
@@ -97,58 +81,3 @@ def read_script(path):
             elif line and not line.startswith("#"):
                 commands.append((number, line, []))
     return commands
-
-
-def variants(line):
-    """The argument lists of one script line."""
-    if line.startswith("@"):
-        form, _, rest = line[1:].partition(" ")
-        args = shlex.split(rest)
-        return [args + (["-w", form] if form else [])]
-    args = shlex.split(line)
-    return [args] + [args + ["-w", form] for form in ("json", "fields", "simple")]
-
-
-def compare(script, sides, verbose):
-    """The number of commands run and of those that differ."""
-    run = differ = 0
-    for number, line, stdin in read_script(script):
-        for args in variants(line):
-            text = "".join(s + "\n" for s in stdin)
-            ours, theirs = [side.run(args, text) for side in sides]
-            run += 1
-            if verbose:
-                print(f"{os.path.basename(script)}:{number}: {shlex.join(args)} -> {theirs[0]}\n"
-                      f"{theirs[1]}{theirs[2]}", end="")
-            if ours == theirs:
-                continue
-            differ += 1
-            print(f"{os.path.basename(script)}:{number}: etcdctl {shlex.join(args)}")
-            for what, a, b in zip(("status", "stdout", "stderr"), ours, theirs):
-                if a != b:
-                    print(f"  {what} of Conclave: {a!r}\n  {what} of etcd:     {b!r}")
-    return run, differ
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("-v", action="store_true", dest="verbose", help="print etcd's answers")
-    parser.add_argument("scripts", nargs="*", type=outcomes.script_path)
-    args = parser.parse_args()
-    scripts = args.scripts or sorted(glob.glob(os.path.join(HERE, "scripts", "*.txt")))
-    total = differ = 0
-    for script in scripts:
-        with Side(harness.Target.from_environment()) as ours, \
-                Side(harness.Target("etcd")) as theirs:
-            a, b = compare(script, (ours, theirs), args.verbose)
-            total, differ = total + a, differ + b
-            if b == 0:
-                for side in (ours, theirs):
-                    side.cluster.stop()
-    print(f"{total - differ} commands alike, {differ} differ", flush=True)
-    os._exit(1 if differ else 0)  # not waiting for gRPC's threads
-
-
-if __name__ == "__main__":
-    main()
