@@ -1,6 +1,7 @@
 """What the tests share: a cluster with a proxy, programs that run against it, and faults."""
 
 import contextlib
+import functools
 import os
 import pathlib
 import random
@@ -14,37 +15,25 @@ import uuid
 
 import grpc
 
-from tests.lib import Failure, expect, harness
+from tests.lib import Failure, checks, expect, harness
 from tests.lib.harness import Cluster, pb, stubs
-from tests.lib.processes import processes
+from tests.lib.ports import free_port
+from tests.lib.processes import processes, stat
 
-TOP = pathlib.Path(__file__).resolve().parents[2]
-
-SEED = int(os.environ.get("EXAMPLES_SEED", "1"))
 WAIT_S = 60
-TESTS = {}
+SPAWN_PAUSE_S = 0.3  # between polls that start a program
 
-
-def test(function):
-    TESTS[function.__name__.replace("_", "-")] = function
-    return function
-
-
-def until(what, predicate):
-    return harness.until(what, predicate, WAIT_S, pause_s=0.05)
+until = functools.partial(checks.until, timeout_s=WAIT_S, pause_s=0.05)
 
 
 def is_alive(pid):
-    return pid in processes()
+    process = stat(pid)
+    return process is not None and process["state"] not in "ZX"
 
 
 def ask(method, request):
     """The response to a request that can be repeated."""
-    def attempt():
-        with contextlib.suppress(grpc.RpcError):
-            return [method(request, timeout=10)]
-        return None
-    return until(f"a response to {request}", attempt)[0]
+    return until(f"a response to {request}", lambda: [method(request, timeout=10)], despite=grpc.RpcError)[0]
 
 
 class Program:
@@ -99,8 +88,7 @@ class Site(contextlib.ExitStack):
         super().__init__()
         self.target = harness.Target.from_environment()
         self.dir = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="examples-")))
-        self.environment = {name: value for name, value in os.environ.items()
-                            if not name.startswith("ETCD") and not name.lower().endswith("_proxy")}
+        self.environment = dict(os.environ)
         self.environment["PATH"] = f"{os.path.dirname(os.path.abspath(self.target.program))}:/usr/bin:/bin"
         self.programs = []
         self.cluster = self.proxy = self.client = None
@@ -179,10 +167,10 @@ class Site(contextlib.ExitStack):
         # Each attempt has a new revision, because one that fails may have been applied.
         until("a compaction", lambda: self.run("conclavectl", "compaction", str(self.put("filler")))[0] == 0)
 
-    def lossy_endpoint(self, share):
+    def lossy_endpoint(self, share, seed):
         """A relay to the proxy that closes the connection in place of this share of responses."""
-        listener = self.enter_context(socket.create_server(("127.0.0.1", harness.free_port())))
-        chance = random.Random(SEED)
+        listener = self.enter_context(socket.create_server(("127.0.0.1", free_port())))
+        chance = random.Random(seed)
 
         def relay(client):
             with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.proxy.client_port)) as server:
