@@ -1,5 +1,4 @@
-#!/usr/bin/python3
-"""Clients that misbehave: careless.py ACTION SEED ENDPOINT AUTH SCALE, where ENDPOINT is a JSON object.
+"""Clients that misbehave: python3 -m tests.server.careless ACTION SEED ENDPOINT AUTH SCALE. ENDPOINT is a JSON object.
 
 Each action is a process of its own, so that it does not slow down the orderly clients' threads. It prints "holding" once
 its load is in place, and hangs up when its standard input ends. The server may refuse it anything. The exception is the

@@ -1,4 +1,4 @@
-"""Members, and proxies of each mode in front of them, on the harness of tests/cluster."""
+"""Members, and proxies of each mode in front of them, on the harness of tests/lib."""
 
 import contextlib
 import dataclasses
@@ -143,9 +143,6 @@ class Deployment(contextlib.ExitStack):
         """In order, so that the leak checks run."""
         for node in self.proxies + self.members:
             node.stop(node.timeout_s)
-
-    def keep(self):
-        self.cluster.keep = self.front.keep = True
 
     def write(self, path, request):
         """For the set-up, which may meet an election. The request must be idempotent."""

@@ -181,7 +181,7 @@ class Client(Session):
 
 
 class Registers(Client):
-    """Puts, linearizable gets and compare-and-swap transactions, for tests/cluster/checker.py."""
+    """Puts, linearizable gets and compare-and-swap transactions, for tests/lib/checker.py."""
 
     pause_s = 0.01
     calls = 0

@@ -1,18 +1,10 @@
-#!/usr/bin/python3
-"""Searches for faults of members and proxies with orderly and careless clients, kills, pauses and partitions.
+"""One round of the search: orderly and careless clients, kills, pauses and partitions, and the checks of what they saw."""
 
-CONCLAVE_PREFIX is where Conclave is installed. The time is divided into rounds with consecutive seeds. A seed decides a
-round's TLS, auth, proxies and steps, but not the scheduling of processes, so a replay may need several attempts.
-The last line is "N passed, N failed", and counts rounds.
-"""
-
-import argparse
 import base64
 import collections
 import contextlib
 import dataclasses
 import json
-import os
 import random
 import signal
 import subprocess
@@ -21,7 +13,7 @@ import threading
 import time
 import traceback
 
-from tests.lib import Failure, checker, harness, until, wire
+from tests.lib import Failure, checker, throughout, until, wire
 from tests.lib.network import Network
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import Response, create_request
@@ -30,7 +22,6 @@ from tests.server.deployment import PROXY_MODES, Deployment
 from tests.server.faults import FAULTS
 from tests.server.orderly import CallFailed, now
 
-ROUND_S_MAX = 120
 MEMORY_MB_MAX = 2 * 128 + 128  # twice response-budget-bytes (docs/limits.md), and the rest of a daemon
 FREEZE_S = 1  # If this process is not scheduled for so long, the daemons' timers may have fired too.
 SLOW_HASH = "$2b$10$swEdZ5u7HIlvDglEAx./cenGQyskEYXPCvlMdcdTjdGzE3mIAZBCy"  # bcrypt of careless.PASSWORD at the default cost
@@ -49,20 +40,23 @@ def shuffled_forever(rng, names):
 
 
 class Round:
-    def __init__(self, options, network, seed):
-        self.options, self.network, self.seed, self.rng = options, network, seed, random.Random(seed)
+    """It needs namespaces of its own. `only` restricts the kinds of steps."""
+
+    def __init__(self, target, seed, only=(), valgrind=False):
+        self.target, self.only, self.valgrind = target, only, valgrind
+        self.network, self.seed, self.rng = Network(), seed, random.Random(seed)
         # Consecutive seeds differ in auth, and four of them cover every combination with TLS.
         self.auth, self.tls = seed % 2 == 1, seed % 4 in (1, 2)
         self.modes = ["proxy", PROXY_MODES[1 + seed % 3]]
-        self.timeout_s = 180 if options.valgrind else 40
-        self.scale = 0.05 if options.valgrind else 1  # of all loads
+        self.timeout_s = 180 if valgrind else 40
+        self.scale = 0.05 if valgrind else 1  # of all loads
         self.record = orderly.Record(self.auth, 0)
         self.clients, self.steps, self.peak_mb = [], 0, collections.Counter()
         self.frozen_at, self.calm_since, self.calm_term = 0, 0, 0
         self.activity, self.oversized = "the set-up", {}
 
     def say(self, text):
-        print(f"     {time.strftime('%H:%M:%S')} {text}", flush=True)
+        print(f"{time.strftime('%H:%M:%S')} {text}", flush=True)
 
     def fail(self, kind, text):
         self.record.problems.append((kind, text))
@@ -82,7 +76,7 @@ class Round:
                                                       for url in (member.client_url, member.peer_url))
         if self.modes[1] != "readonly" and self.seed % 5 < 2:
             d.proxies[1].upstream = d.members[:1]  # No other member can hide what goes wrong with this connection.
-        if self.options.valgrind:
+        if self.valgrind:
             d.use_valgrind()
             for node in d.nodes:
                 node.settings.update({"election-timeout": 10000, "heartbeat-interval": 500, "auth-token-ttl": 10})
@@ -102,7 +96,7 @@ class Round:
             client.thread.start()
         threading.Thread(target=self.notice_freezes, daemon=True).start()
         self.daemons = {node: node.daemons() for node in d.nodes}
-        self.is_instrumented = self.options.valgrind or any(
+        self.is_instrumented = self.valgrind or any(
             "libasan" in read(f"/proc/{pid}/maps") for pid in self.daemons[d.members[0]].values())
         self.settle()
         self.begin_calm()
@@ -151,10 +145,7 @@ class Round:
                         raise RoundFailed
 
     def hold(self, seconds, exempt=()):
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            self.check_daemons(exempt)
-            time.sleep(0.1)
+        throughout("the daemons live", lambda: self.check_daemons(exempt) or True, seconds)
 
     def touch_watched_keys(self):
         puts = [msg((2, msg((1, wire.NAMESPACE + name)))) for name in ("w/registers/marker", *orderly.QUIET)]
@@ -167,14 +158,16 @@ class Round:
         """Waits until every orderly client is being served, and every watch has delivered a new event."""
         since = now()
         revision = until("a write at a member succeeds", self.touch_watched_keys, 2 * self.timeout_s, 0.1)
-        deadline = time.monotonic() + 2 * self.timeout_s
-        while lagging := [found for client in self.clients if (found := client.lags(since, revision))]:
-            if time.monotonic() > deadline:
-                self.record.problems += lagging
-            if self.record.problems:
-                break
-            self.hold(0.05)
-        self.check_daemons()
+        lagging = []
+
+        def is_decided():
+            lagging[:] = filter(None, (client.lags(since, revision) for client in self.clients))
+            self.check_daemons()
+            return not lagging or self.record.problems
+        try:
+            until("every client is served", is_decided, 2 * self.timeout_s, 0.1)
+        except Failure:
+            self.record.problems += lagging
         if self.record.problems:
             raise RoundFailed
 
@@ -188,7 +181,7 @@ class Round:
             node = d.proxies[0]
         self.say(f"{action} at {node.name}")
         endpoint = json.dumps(dataclasses.asdict(node.endpoint))
-        with subprocess.Popen([sys.executable, careless.__file__, action, str(rng.getrandbits(32)), endpoint,
+        with subprocess.Popen([sys.executable, "-m", careless.__name__, action, str(rng.getrandbits(32)), endpoint,
                                str(self.auth), str(self.scale)],
                               stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             try:
@@ -240,13 +233,13 @@ class Round:
         self.settle()
         self.begin_calm()
 
-    def take_steps(self, seconds):
-        """Each kind of step comes once before any comes again."""
-        wanted = self.options.only or [*careless.ACTIONS, *FAULTS]
+    def take_steps(self, steps, seconds):
+        """Each kind of step comes once before any comes again. `seconds`, unless 0, replaces `steps`."""
+        wanted = self.only or [*careless.ACTIONS, *FAULTS]
         names = [name for name in wanted if self.auth or name != "login-rush"] or ["hang-ups"]
         end = time.monotonic() + seconds
         for name in shuffled_forever(self.rng, names):
-            if self.steps == self.options.steps if self.options.steps else self.steps and time.monotonic() > end:
+            if (self.steps and time.monotonic() > end) if seconds else self.steps == steps:
                 return
             self.steps, self.activity = self.steps + 1, name
             rng = random.Random(f"{self.seed} step {self.steps}")
@@ -299,14 +292,14 @@ class Round:
         for client in self.clients:
             client.thread.join(max(0, deadline - time.monotonic()))
 
-    def run(self, seconds):
+    def run(self, steps, seconds):
         """Returns a summary, or raises Failure."""
-        target = harness.Target.from_environment()
-        with Deployment(target, 3, self.modes, SETTINGS, self.tls, self.timeout_s) as self.deployment:
+        self.say(f"seed {self.seed}: auth {self.auth}, TLS {self.tls}, {' and '.join(self.modes)}")
+        with Deployment(self.target, 3, self.modes, SETTINGS, self.tls, self.timeout_s) as self.deployment:
             try:
                 with contextlib.suppress(RoundFailed):
                     self.set_up()
-                    self.take_steps(seconds)
+                    self.take_steps(steps, seconds)
                 self.record.problems += [("memory", f"{daemon} exceeded {MEMORY_MB_MAX} MB during {activity}; peak MB: "
                                           f"{dict(self.peak_mb)}") for daemon, activity in self.oversized.items()]
                 self.stop_clients(2 if self.record.problems else self.timeout_s)
@@ -336,42 +329,3 @@ def describe(problems):
         by_class[kind].append(text)
     return "\n".join(f"{kind} ({len(texts)}): {text}" for kind, texts in by_class.items()
                      for text in list(dict.fromkeys(texts))[:4])
-
-
-def search(options):
-    watch_checker.self_test()
-    network, results = Network(), []
-    end, round_s = time.monotonic() + options.seconds, min(options.seconds / 2, ROUND_S_MAX)
-    while not results or (not options.steps and (len(results) < 2 or time.monotonic() < end - round_s / 2)):
-        r = Round(options, network, options.seed + len(results))
-        r.say(f"seed {r.seed}: auth {r.auth}, TLS {r.tls}, {' and '.join(r.modes)}")
-        try:
-            print(f"ok   seed {r.seed}: {r.run(round_s)}", flush=True)
-            results.append(True)
-        except Failure as e:
-            more = "".join(f" --only {name}" for name in options.only or ()) + " --valgrind" * options.valgrind
-            print(f"FAIL seed {r.seed}:\n{e}\nreplay with: tests/server/search.py --seed {r.seed} "
-                  f"--steps {max(r.steps, 1)}{more}", flush=True)
-            results.append(False)
-        network.clear()
-    print(f"{results.count(True)} passed, {results.count(False)} failed", flush=True)
-    return 0 if all(results) else 1
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seed", type=int, default=random.randrange(10 ** 6), help="of the first round; default: random")
-    parser.add_argument("--seconds", type=float, default=60, help="default: %(default)s")
-    parser.add_argument("--steps", type=int, help="instead of --seconds, one round of so many steps")
-    parser.add_argument("--only", action="append", choices=[*careless.ACTIONS, *FAULTS], help="only such steps")
-    parser.add_argument("--valgrind", action="store_true", help="run the daemons under valgrind, with lighter loads")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not options.inside:
-        os.execvp("unshare", ["unshare", "--map-root-user", "--mount", "--net", sys.executable, *sys.argv, "--inside"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    os._exit(search(options))  # without waiting for gRPC's threads
-
-
-if __name__ == "__main__":
-    main()
