@@ -1,11 +1,10 @@
 #!/usr/bin/python3
 """The pause in writes while three members of etcd are adopted and returned, next to a restart of etcd on all hosts.
 
-Needs root and the packages of `tests/hosts/run.py --build-only`. The hosts' files are in a temporary directory on disk.
+Needs root and the tools that `./check hosts` installs. The hosts' files are in a temporary directory on disk.
 """
 
 import argparse
-import importlib
 import os
 import sys
 import tempfile
@@ -14,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-machines: Any = importlib.import_module("tests.hosts.machines")
-round_trip: Any = importlib.import_module("round_trip")
+
+from tests.hosts import moves, packages  # noqa: E402
+from tests.hosts.isolation import isolated  # noqa: E402
 
 PATRONI_RETRY_TIMEOUT_S = 10  # its default
 
@@ -25,13 +25,11 @@ def restart_etcd(host: Any) -> None:
 
 
 def measure(megabytes: int, rounds: int, groups: list[Path]) -> None:
-    machines.make_network()
-    site = round_trip.Site(groups)
-    site.megabytes, site.patience_s = megabytes, PATRONI_RETRY_TIMEOUT_S
-    round_trip.etcd_has_data_and_clients(site)
-    moves = {"adoption": partial(round_trip.complete, round_trip.ADOPT),
-             "return": partial(round_trip.complete, round_trip.RETURN), "restart of etcd": restart_etcd}
-    for name, action in list(moves.items()) * rounds:
+    site: Any = moves.Site(groups, megabytes, patience_s=PATRONI_RETRY_TIMEOUT_S)
+    moves.etcd_has_data_and_clients(site)
+    changes = {"adoption": partial(moves.complete, moves.ADOPT), "return": partial(moves.complete, moves.RETURN),
+               "restart of etcd": restart_etcd}
+    for name, action in list(changes.items()) * rounds:
         demotions = site.patroni.demotions()
         pause, at_one_member, total = site.move(action)
         site.patroni.await_leading()
@@ -40,25 +38,20 @@ def measure(megabytes: int, rounds: int, groups: list[Path]) -> None:
         print(f"| {megabytes} MB | {name} | {pause:.2f} s | {at_one_member:.2f} s | {total:.0f} s | {patroni} |", flush=True)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[100, 1000], help="of values of 1 KB")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--directory", default="/var/tmp", help="needs about 25 times the data for each round")
-    parser.add_argument("--groups", nargs="*", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.groups is not None:
-        measure(options.megabytes[0], options.rounds, options.groups)
-        return 0
+    packages.build_by_hand()
     print("| data | change | no member writes | one member does not | in all | Patroni |\n" + "| --- " * 6 + "|", flush=True)
     for megabytes in options.megabytes:
         with tempfile.TemporaryDirectory(prefix="conclave-migration-", dir=options.directory) as directory:
             os.chmod(directory, 0o755)
             os.environ["CONCLAVE_HOSTS_DISK"] = directory
-            if machines.isolate(__file__, f"--megabytes={megabytes}", f"--rounds={options.rounds}") != 0:
-                return 1
-    return 0
+            isolated(partial(measure, megabytes, options.rounds))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

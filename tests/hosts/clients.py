@@ -1,7 +1,6 @@
 """Clients that write new keys and read them back over JSON. Those of a host's proxy never repeat a request. Those of
 the members go to the next one when a request fails."""
 
-import base64
 import contextlib
 import ctypes
 import http.client
@@ -10,14 +9,11 @@ import select
 import threading
 import time
 
-from tests.hosts.machines import wait_for
+from tests.hosts.machines import eventually
 from tests.lib import expect
+from tests.lib.wire import b64
 
 PREFIX = "/shop/load/"
-
-
-def encode(text):
-    return base64.b64encode(text.encode()).decode()
 
 
 class Client(threading.Thread):
@@ -56,7 +52,7 @@ class Client(threading.Thread):
         for _ in range(len(self.connections)):
             connection = self.connections[0]
             try:
-                status, body = self.post_as_user(f"kv/{method}", {"key": encode(key)})
+                status, body = self.post_as_user(f"kv/{method}", {"key": b64(key)})
                 if status == 200:
                     self.repeated += bool(errors)
                     return json.loads(body)
@@ -99,7 +95,8 @@ class Load:
 
     def advance(self):
         goals = [(client, len(client.written) + 6) for client in self.running()]
-        wait_for("writes of every client", lambda: all(len(client.written) >= goal for client, goal in goals))
+        eventually("writes of every client", lambda: all(len(client.written) >= goal for client, goal in goals),
+                   pause_s=0.05)
 
     def take_failures(self):
         self.advance()

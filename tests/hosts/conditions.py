@@ -7,7 +7,7 @@ from any member."""
 import sysconfig
 
 from tests.hosts.machines import at_once
-from tests.hosts.packages import run, shell
+from tests.hosts.workspace import run, shell
 
 UNITS = ("conclave", "conclave-trust", "conclave-proxy")
 FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"

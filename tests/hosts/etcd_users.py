@@ -12,16 +12,14 @@ import threading
 import time
 import urllib.request
 
-from tests.hosts.machines import SCRATCH, wait_for
+from tests.hosts.machines import eventually
+from tests.hosts.workspace import SCRATCH
 from tests.lib import Failure, expect
+from tests.lib.wire import b64
 
 PKI = SCRATCH / "pki"
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 ROOT, APP = ("root", "secret"), ("app", "other secret")
-
-
-def encode(data):
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
 
 def decode(text):
@@ -29,7 +27,7 @@ def decode(text):
 
 
 def key_range(prefix):
-    return {"key": encode(prefix), "range_end": encode(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+    return {"key": b64(prefix), "range_end": b64(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
 
 
 class Client:
@@ -76,7 +74,7 @@ class Client:
                 yield key, record.pop("value", ""), record
             if not page.get("more"):
                 return
-            request["key"] = encode(key + "\0")
+            request["key"] = b64(key + "\0")
 
 
 class Writer(threading.Thread):
@@ -94,7 +92,7 @@ class Writer(threading.Thread):
             attempt += 1
             key, began = f"app/load/{self.address}/{attempt}", time.monotonic()
             try:
-                header = self.client.call("kv/put", key=encode(key), value=encode(key))["header"]
+                header = self.client.call("kv/put", key=b64(key), value=b64(key))["header"]
             except Failure:
                 continue  # Its outcome is unknown, so the key may or may not exist.
             self.acknowledged.append((key, int(header["revision"]), began, time.monotonic()))
@@ -108,7 +106,8 @@ class Writers:
 
     def advance(self):
         goals = [(writer, len(writer.acknowledged) + 20) for writer in self.writers]
-        wait_for("writes at every member", lambda: all(len(w.acknowledged) >= goal for w, goal in goals), 300)
+        eventually("writes at every member", lambda: all(len(w.acknowledged) >= goal for w, goal in goals),
+                   timeout_s=300, pause_s=0.1)
 
     def acknowledged(self):
         return [write for writer in self.writers for write in list(writer.acknowledged)]
@@ -147,7 +146,7 @@ class LockHolder:
                 ["etcdctl", f"--endpoints={endpoints}", f"--cacert={PKI}/ca.pem", f"--cert={PKI}/client.pem",
                  f"--key={PKI}/client.key", f"--user={':'.join(APP)}", "--dial-timeout=60s", "lock", f"--ttl={ttl}",
                  self.name], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        wait_for("the lock", lambda: self.name in self.output.read_text() and bool(self.holders()))
+        eventually("the lock", lambda: self.name in self.output.read_text() and bool(self.holders()))
         self.held = self.holders()
 
     def holders(self):
@@ -161,7 +160,7 @@ class LockHolder:
             remaining.append(int(client.call("lease/timetolive", ID=self.held[0][2]["lease"]).get("TTL", 0)))
             return remaining[-1] < 0 or remaining[-1] > min(remaining)
 
-        wait_for("a renewal of the lock's lease", is_renewed)
+        eventually("a renewal of the lock's lease", is_renewed, pause_s=0.2)
         expect(lambda: f"the lock is lost:\n{self.output.read_text()[-3000:]}",
                self.process.poll() is None and self.holders() == self.held)
 
@@ -185,9 +184,9 @@ class Watchers:
 
     def expect_event(self, value):
         """etcdctl requires a leader, so a slow election may end it, as with etcd."""
-        Client(ADDRESSES[0]).call("kv/put", key=encode("app/watched"), value=encode(value))
+        Client(ADDRESSES[0]).call("kv/put", key=b64("app/watched"), value=b64(value))
         for process, path in zip(self.processes, self.outputs, strict=True):
-            wait_for(f"an event in {path}", lambda p=process, f=path: value in f.read_text() or p.poll() is not None)
+            eventually(f"an event in {path}", lambda p=process, f=path: value in f.read_text() or p.poll() is not None)
             text = path.read_text()
             expect(f"a watch has ended:\n{text[-1000:]}", value in text or "etcdserver: no leader" in text)
 
@@ -230,7 +229,7 @@ class Patroni:
         """Waits for two more cycles in which it has renewed its leader key."""
         seen = len(self.log())
         try:
-            wait_for("Patroni to lead", lambda: self.log()[seen:].count("the leader with the lock") >= 2)
+            eventually("Patroni to lead", lambda: self.log()[seen:].count("the leader with the lock") >= 2)
         except Failure as e:
             raise Failure(f"{e}\n{self.log()[-3000:]}") from None
         urllib.request.urlopen(self.url, timeout=30).close()

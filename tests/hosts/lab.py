@@ -1,29 +1,32 @@
-#!/usr/bin/env python3
 """Boots hosts n1, n2, ... at 10.0.0.1 and up with this tree's packages installed, for trying things by hand. Needs
 root. Each checkout has a lab of its own, on a network of its own.
 
-usage: lab.py up N [--bare]      --bare installs nothing; the packages are in /debs/new, /debs/old and /opt/etcd
-       lab.py sh HOSTS COMMAND   HOSTS is n1, n1,n3 or all; they run it at the same time
-       lab.py update             builds, replaces the installed files, and restarts nothing
-       lab.py reboot|off|on HOSTS
-       lab.py reset HOSTS        replaces them with newly installed hosts
-       lab.py copy HOST:FILE HOST:FILE
-       lab.py down
+usage: python3 -B -m tests.hosts.lab VERB, from the top of the checkout
+  up N [--bare]             --bare installs nothing; the packages are in /debs/new, /debs/old and /opt/etcd
+  sh HOSTS COMMAND          HOSTS is n1, n1,n3 or all; they run it at the same time
+  update                    builds, replaces the installed files, and restarts nothing
+  reboot|off|on HOSTS
+  reset HOSTS               replaces them with newly installed hosts
+  copy HOST:FILE HOST:FILE
+  down
 """
 
 import contextlib
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
 import threading
+from functools import partial
 from pathlib import Path
 
 from tests.hosts import machines, packages
+from tests.hosts.isolation import isolated
 from tests.hosts.machines import Host, at_once
-from tests.hosts.packages import WORK
-from tests.lib import Failure, expect
+from tests.hosts.workspace import WORK
+from tests.lib import TOP, Failure, expect, until
 
 SOCKET = "lab.sock"  # relative to WORK, because the length of a socket's path is limited
 
@@ -75,7 +78,6 @@ class Lab:
 
 
 def serve(count, is_bare, groups):
-    machines.make_network()
     lab = Lab(count, is_bare, groups)
     with socket.create_server(SOCKET, family=socket.AF_UNIX) as server:
         while True:
@@ -83,7 +85,7 @@ def serve(count, is_bare, groups):
             words = json.loads(connection.makefile().readline())
             if words == ["down"]:
                 os.unlink(SOCKET)
-                os._exit(0)  # the hosts end with the namespace
+                return  # The hosts end with the namespace.
             threading.Thread(target=lab.respond, args=(connection, words)).start()
 
 
@@ -101,12 +103,11 @@ def up(arguments):
     with contextlib.suppress(OSError):
         ask("down")
     Path(SOCKET).unlink(missing_ok=True)
-    packages.make_root()
-    packages.build_quickly()
+    packages.build_by_hand()
     with open("lab.log", "w") as log:
-        keeper = subprocess.Popen([sys.executable, "-B", __file__, "keep", *arguments], stdin=subprocess.DEVNULL,
-                                  stdout=log, stderr=log, start_new_session=True)
-    machines.wait_for("the lab", lambda: keeper.poll() is not None or os.path.exists(SOCKET), 600)
+        keeper = subprocess.Popen([sys.executable, "-B", "-m", "tests.hosts.lab", "keep", *arguments], cwd=TOP,
+                                  stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+    until("the lab", lambda: keeper.poll() is not None or os.path.exists(SOCKET), timeout_s=600)
     expect(lambda: Path("lab.log").read_text(), keeper.poll() is None)
 
 
@@ -116,16 +117,14 @@ def main(verb="help", *arguments):
     if verb == "up" and arguments and arguments[0].isdigit():
         return up(arguments)
     if verb == "keep":
-        return machines.isolate(__file__, "serve", *arguments)
-    if verb == "serve":
-        groups = [Path(group) for group in arguments[arguments.index("--groups") + 1:]]
-        return serve(int(arguments[0]), "--bare" in arguments, groups)
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        return isolated(partial(serve, int(arguments[0]), "--bare" in arguments))
     if verb not in ("sh", "update", "reboot", "off", "on", "reset", "copy", "down"):
         return __doc__
     if not os.path.exists(SOCKET):
         return "no lab is up"
     if verb == "update":
-        packages.build_quickly()
+        packages.build_by_hand()
     return ask(verb, *arguments)
 
 

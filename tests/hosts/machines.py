@@ -1,35 +1,20 @@
-"""Hosts that systemd-nspawn boots, each in its own network namespace on one bridge. The caller runs in fresh
-namespaces itself, so no packet leaves, and mounts and processes end with it."""
+"""Hosts that systemd-nspawn boots, each in its own network namespace on the bridge of isolation.py."""
 
-import contextlib
+import functools
 import os
 import signal
 import subprocess
-import sys
-import time
-import uuid
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from tests.hosts import packages
-from tests.hosts.packages import DEBS, run, shell
-from tests.lib import Failure, expect_in
+from tests.hosts import base_system
+from tests.hosts.workspace import DEBS, SCRATCH, run, shell
+from tests.lib import Failure, expect, expect_in, processes, until
 
-SCRATCH = Path("/run/hosts")
-ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
+ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
+               "DEBIAN_FRONTEND": "noninteractive"}
 
-
-def wait_for(what, probe, seconds=120):
-    """Repeats `probe` while it fails or returns False."""
-    deadline, last = time.monotonic() + seconds, ""
-    while time.monotonic() < deadline:
-        try:
-            if probe() is not False:
-                return
-        except (Failure, OSError) as e:
-            last = e
-        time.sleep(0.2)
-    raise Failure(f"waited in vain for {what}: {last}")
+# Most probes start programs on a host, so they are repeated slowly. One that fails counts as false.
+eventually = functools.partial(until, timeout_s=120, pause_s=0.5, despite=(Failure, OSError))
 
 
 def at_once(items, action):
@@ -46,58 +31,14 @@ def kill_before(host, program, pattern, command, condition="true"):
         chmod +x {program}; PATH=$PWD:$PATH {command} || [ $? = 137 ]""")
 
 
-@contextlib.contextmanager
-def control_groups():
-    """Yields a new group below ours in each hierarchy that systemd uses. Hosts in one group would take each other's
-    processes for those of their own units."""
-    base, made = Path("/sys/fs/cgroup"), []
-    mounts = {"name=systemd": base / "systemd", "": base / "unified" if (base / "unified").exists() else base}
-    try:
-        for line in Path("/proc/self/cgroup").read_text().splitlines():
-            _, kind, path = line.split(":", 2)
-            if kind in mounts and (mounts[kind] / "cgroup.procs").exists():
-                group = mounts[kind] / path.lstrip("/") / f"conclave-hosts-{uuid.uuid4().hex[:8]}"
-                group.mkdir()
-                made.append(group)
-        yield made
-    finally:
-        for group in made:
-            run(["find", group, "-depth", "-type", "d", "-delete"], status=None)
-
-
-def why_no_control_groups():
-    try:
-        with control_groups():
-            return None
-    except OSError as e:
-        return f"cannot create a control group in {Path(e.filename).parent}: {e.strerror}"
-
-
-def isolate(*args, **options):
-    """Runs a Python program in namespaces of its own, and appends "--groups" with the control groups for its hosts."""
-    with control_groups() as groups:
-        # The shell is process 1 and reaps orphans.
-        return subprocess.call(["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", '"$@"; exit',
-                                "sh", sys.executable, "-B", *args, "--groups", *groups], **options)
-
-
-def make_network():
-    shell("""mount -t tmpfs -o mode=755 none /run; mkdir "$1"
-             ip link set lo up
-             ip link add lan address 02:00:00:00:00:fe up type bridge
-             ip address add 10.0.0.254/24 dev lan""", SCRATCH)
-    if disk := os.environ.get("CONCLAVE_HOSTS_DISK"):  # an empty directory, for large data and real fsyncs
-        run(["mount", "--bind", disk, SCRATCH])
-
-
 class Host:
     """Its files are an overlay in memory over the common root, and outlive its reboots."""
 
     def __init__(self, name, number, groups, root=None):
         self.name, self.address, self.groups = name, f"10.0.0.{number}", groups
         self.network, self.root = f"/run/netns/{name}", SCRATCH / name / "root"
-        self.nspawn, self.boots, self.earlier_logs = None, 0, ""
-        self.base, self.mac = root or packages.root(), f"02:00:00:00:00:{number:02x}"
+        self.nspawn, self.systemd, self.boots, self.earlier_logs = None, None, 0, ""
+        self.base, self.mac = root or base_system.root(), f"02:00:00:00:00:{number:02x}"
         self.create()
 
     def create(self, image=""):
@@ -159,27 +100,37 @@ class Host:
         self.nspawn.wait(180)
 
     def pull_plug(self):
-        os.kill(int(self.init()), signal.SIGKILL)
+        os.kill(self.init(), signal.SIGKILL)
         self.nspawn.wait(180)
 
     def init(self):
         """Only the child that has become systemd is certain to have left this machine's root."""
-        return run(["pgrep", "-x", "-P", str(self.nspawn.pid), "systemd"]).strip()
+        if not (self.systemd and self.is_up() and self._is_init(self.systemd)):
+            self.systemd = next(filter(self._is_init, processes.pids()), None)
+        return expect(f"systemd runs on {self.name}", self.systemd)
+
+    def _is_init(self, pid):
+        process = processes.stat(pid)
+        return process and (process["name"], process["parent"]) == ("systemd", self.nspawn.pid)
 
     def command(self, script):
-        return ["nsenter", "-t", self.init(), "-a", "timeout", "300", "bash", "-lc", f"cd; set -e\n{script}"]
+        return ["nsenter", "-t", str(self.init()), "-a", "timeout", "300", "bash", "-c", f"cd; set -e\n{script}"]
 
     def sh(self, script, status=0):
         return run(self.command(script), status, timeout=330, env=ENVIRONMENT)
 
     def wait(self, script):
-        wait_for(f"{script} on {self.name}", lambda: self.sh(script))
+        def succeeds():
+            self.sh(script)
+            return True
+
+        eventually(f"{script} on {self.name}", succeeds)
 
     def show(self, field, unit="conclave"):
         return self.sh(f"systemctl show --value -p {field} {unit}").strip()
 
     def wait_for_status(self, text, unit="conclave"):
-        wait_for(f"the status of {self.name}", lambda: expect_in(text, self.show("StatusText", unit)))
+        eventually(f"the status of {self.name}", lambda: expect_in(text, self.show("StatusText", unit)))
 
     def offer(self, version):
         """Puts the packages where the runbook expects them."""

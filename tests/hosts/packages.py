@@ -1,83 +1,85 @@
-"""Builds what the hosts need: the Debian packages, and a root file system that can boot."""
+"""Builds the Debian packages and the hosts' root. This is the need "debs": `python3 -m tests.hosts.packages`, as root,
+after the need "install". It writes only below build/hosts, and exits with 77 if this machine cannot boot containers."""
 
 import fcntl
-import functools
-import hashlib
+import json
 import os
-import platform
-import re
+import pwd
 import shutil
-import subprocess
-from pathlib import Path
+import signal
+import sys
 
-from tests.lib import Failure
+from tests.hosts import base_system
+from tests.hosts.isolation import isolated
+from tests.hosts.machines import Host, at_once
+from tests.hosts.workspace import DEBS, SCRATCH, WORK, fresh, locked, run, shell
+from tests.lib import BUILD, TESTS, TOP, Failure
+from tests.lib.places import GCC_BUILD
 
-TOP = Path(__file__).resolve().parents[2]
-WORK = TOP / "build/hosts"
-DEBS = WORK / "debs"
-
-
-def run(args, status=0, timeout=300, **options):
-    """Returns the output of a command that ends with `status`; None accepts any."""
-    p = subprocess.run(args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                       errors="replace", timeout=timeout, check=False, **options)
-    if status is not None and p.returncode != status:
-        raise Failure(f"status {p.returncode} of {args}:\n{p.stdout[-5000:]}")
-    return p.stdout
+SKIP_STATUS = 77
+CHECKOUT, MANIFEST = WORK / "checkout", WORK / "checkout.json"
+OBJECTS = "build/debian"  # the build directory of debian/rules
+FAST_COMPRESSION = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
 
-def shell(script, *args, cwd=TOP):
-    return run(["bash", "-eo", "pipefail", "-c", script, "bash", *args], cwd=cwd, timeout=3600)
-
-
-def fresh(directory):
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True)
-    return directory
-
-
-def build(source, target, *options, ccache=True, zone="UTC"):
+def build(source, target, *options, ccache=True, zone="UTC", **variables):
     """Runs dpkg-buildpackage without a network, and moves the three packages to `target`."""
-    env = {**os.environ, "TZ": zone, "DEB_BUILD_OPTIONS": "noautodbgsym terse"}
+    env = {**os.environ, "TZ": zone, "DEB_BUILD_OPTIONS": "noautodbgsym terse", **variables}
     if ccache and shutil.which("ccache"):
         # debhelper gives the build an empty HOME, and its -ffile-prefix-map keeps the directory out of the objects.
         env |= {"PATH": "/usr/lib/ccache:" + env["PATH"], "CCACHE_DIR": run(["ccache", "-k", "cache_dir"]).strip(),
                 "CCACHE_BASEDIR": str(source), "CCACHE_NOHASHDIR": "1"}
     run(["unshare", "--net", "dpkg-buildpackage", "-us", "-uc", "-b", *options], cwd=source, timeout=3600, env=env)
-    collect(source, target)
-
-
-def collect(source, target):
     fresh(target)
     for deb in source.parent.glob("*.deb"):
         deb.rename(target / deb.name)
 
 
-def build_checkout(objects=None):
-    """`objects` is a current, optimized build of this checkout. What depends on the prefix is compiled again."""
-    source = fresh(WORK / "checkout")
-    shell('git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard |'
-          'tar --null --ignore-failed-read -T - -c | tar -x -C "$1"', source)
-    if objects:
+def is_input(name):
+    """Of the tests and benchmarks, make reads only the C sources and the rules."""
+    return not name.startswith(("tests/", "bench/")) or name.endswith((".am", ".c", ".h"))
+
+
+def inputs():
+    """The sources, and what the usual build has compiled or generated from them, by their names in CHECKOUT."""
+    names = shell('git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard').split("\0")
+    files = {name: TOP / name for name in names if is_input(name) and (TOP / name).is_file()}
+    for path in GCC_BUILD.glob("*/**/*"):
+        name = path.relative_to(GCC_BUILD)
         # An object that is older than its folder's .dirstamp would be compiled again.
-        shell('find . -path ./tests -prune -o "(" -name "*.o" -o -name .dirstamp ")" -print0 |'
-              'xargs -0 cp -p --parents -t "$1"', fresh(source / "build/debian"), cwd=objects)
-    build(source, DEBS / "new", *["--no-pre-clean"] * bool(objects))
-    renumber(DEBS / "new", DEBS / "old")
+        if (path.suffix in (".o", ".c", ".h") or path.name == ".dirstamp") and name.parts[0] != "tests":
+            files[f"{OBJECTS}/{name}"] = path
+    return files
 
 
-def build_quickly():
-    """Runs debian/rules around an incremental build with the usual flags, which ccache knows already."""
-    objects, source = WORK / "quick", fresh(WORK / "quick-source")
-    shell("""top=$PWD; . tests/build.sh; configure_in "$1" "$(compiler gcc)" "-O2 -g" --enable-werror --prefix=/usr
-             make -s -C "$1" -j"$(nproc)"; cp -r --parents debian systemd docs supervisor/datadir.h "$2" """,
-          objects, source)
-    (fresh(source / "build/debian") / "Makefile").write_text(
-        f"all:\ninstall:\n\t$(MAKE) -s -C {objects} install-strip DESTDIR=$(DESTDIR)\n")
-    shell("DEB_BUILD_OPTIONS='nostrip terse' DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 "
-          "DEB_RULES_REQUIRES_ROOT=no debian/rules binary", cwd=source)
-    collect(source, DEBS / "new")
+def update_checkout(files, times, before):
+    """Copies the files that have changed, the oldest first, so that make finds the objects current."""
+    changed = {name for name in files if times[name] != before.get(name)}
+    if not before or set(before) - set(files) or any(name.startswith("debian/") or name.endswith((".ac", ".am"))
+                                                     for name in changed):
+        fresh(CHECKOUT)
+        changed = files
+    for name in sorted(changed, key=times.get):
+        (CHECKOUT / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(files[name], CHECKOUT / name)
+    # The few objects that contain the prefix depend on this file.
+    (CHECKOUT / OBJECTS / "install_dirs.h").unlink(missing_ok=True)
+
+
+def build_checkout():
+    """Packages the objects of the usual build as "new", and again as "old". Does nothing if no input has changed."""
+    with open(BUILD / "gcc.lock") as lock:
+        fcntl.flock(lock, fcntl.LOCK_SH)  # against a make of another run
+        files = inputs()
+        times = {name: path.stat().st_mtime_ns for name, path in files.items()}
+        before = json.loads(MANIFEST.read_text()) if MANIFEST.exists() and CHECKOUT.exists() else {}
+        if times == before and all((DEBS / version).exists() for version in ("new", "old")):
+            return
+        MANIFEST.unlink(missing_ok=True)
+        update_checkout(files, times, before)
+    build(CHECKOUT, DEBS / "new", "--no-pre-clean", **FAST_COMPRESSION)
     renumber(DEBS / "new", DEBS / "old")
+    MANIFEST.write_text(json.dumps(times))
 
 
 def renumber(source, target):
@@ -92,6 +94,11 @@ def renumber(source, target):
 def build_revision(revision):
     """A revision without debian/ gets today's, less the files that it does not have. Its unit is its own. The packages
     are kept for the next run."""
+    with locked(WORK / "revision.lock"):
+        _build_revision(revision)
+
+
+def _build_revision(revision):
     commit, built = shell('git rev-parse "$1^{commit}"', revision), DEBS / "revision/commit"
     if built.exists() and built.read_text() == commit:
         return
@@ -102,7 +109,7 @@ def build_revision(revision):
         shell("sed -i '/man8/d; /timer/d; /monitoring/d' conclave.install; sed -i 's/ conclave-proxy.service//' rules;"
               "sed -i /register/d conclave-client.install;"
               "sed -i 's/conclave.conf.yml/conclave.yml/' ../systemd/conclave.service", cwd=source / "debian")
-    build(source, source / "debs")
+    build(source, source / "debs", **FAST_COMPRESSION)
     renumber(source / "debs", DEBS / "revision")
     built.write_text(commit)
 
@@ -111,58 +118,37 @@ def revision_has_trustd():
     return "conclave-trustd" in shell('dpkg-deb -c "$1"/conclave_*.deb', DEBS / "revision")
 
 
-def clone_and_archive_build_the_same():
-    """The two builds differ in source, directory, time and time zone, and share no compiler cache."""
-    place = fresh(WORK / "reproducible")
-    shell('git clone -q "file://$1" clone; git clone -q "file://$1" dist; mkdir from-archive; cd dist;'
-          'autoreconf -fi; ./configure -q; make dist; tar -xf conclave-*.tar.xz --strip-components=1 -C ../from-archive',
-          TOP, cwd=place)
-    build(place / "clone", place / "a")
-    build(place / "from-archive", place / "b", ccache=False, zone="Asia/Tokyo")
-    shell("diff -r a b", cwd=place)
+def build_by_hand():
+    """For tools that run as root outside ./check. The usual build has to stay with the owner of the checkout."""
+    owner = pwd.getpwuid(TOP.stat().st_uid)
+    run([TESTS / "needs.sh", "install"], timeout=3600, user=owner.pw_uid, group=owner.pw_gid,
+        env={**os.environ, "HOME": owner.pw_dir})
+    run([TESTS / "needs.sh", "debs"], timeout=3600)
 
 
-def lintian_finds_nothing():
-    debs = list((DEBS / "new").glob("*.deb"))
-    if not debs:
-        raise Failure(f"there are no packages in {DEBS / 'new'}")
-    run(["nice", "lintian", "--fail-on", "error,warning", *debs], timeout=900)
+def start_a_container(groups):
+    """It runs on this machine's own /usr, which needs nothing of ours."""
+    root = SCRATCH / "empty"
+    shell('mkdir -p "$1/usr"; ln -s usr/{bin,lib,lib64} "$1"', root)
+    host = Host("probe", 1, groups, root)
+    host.spawn("--bind-ro=/usr", "unshare", "--user", "true")
+    if host.nspawn.wait(120) != 0:
+        raise Failure(host.console().strip() or "systemd-nspawn has failed")
 
 
-@functools.cache
-def root_packages():
-    """The hosts have no network, so their root needs the libraries behind the build's -dev packages."""
-    wanted = re.findall(r"^ (\S+-dev),", (TOP / "debian/control").read_text(), re.M)
-    depends = run(["dpkg-query", "-W", "-f", "${Depends}\n", *wanted])
-    libraries = sorted(set(re.findall(r"(\S+) \(= ", depends)))
-    return ",".join(["systemd", "systemd-sysv", "dbus", "procps", "curl", "openssl", "iproute2", "adduser", "age",
-                     *libraries])
+def main():
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        isolated(start_a_container)
+    except (Failure, OSError) as e:
+        print(f"{e}\nthis machine cannot boot containers: {str(e).strip().splitlines()[-1]}")
+        return SKIP_STATUS
+    try:
+        at_once([base_system.make_root, build_checkout], lambda make: make())
+    except Failure as e:
+        return str(e)
+    return 0
 
 
-def root():
-    """Is named after its packages, so that checkouts can share the directory CONCLAVE_HOSTS_ROOTS."""
-    digest = hashlib.sha256(root_packages().encode()).hexdigest()[:8]
-    return Path(os.environ.get("CONCLAVE_HOSTS_ROOTS", WORK)) / f"root-{digest}"
-
-
-def make_root():
-    """Takes the sources and settings of this machine's apt. The root is kept for the next run. Debian's etcd packages
-    are in its /opt/etcd."""
-    target = root()
-    target.parent.mkdir(parents=True, exist_ok=True)
-    with open(target.with_suffix(".lock"), "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if target.exists():
-            return
-        apt, partial, settings = Path("/etc/apt"), fresh(target.with_suffix(".partial")), target.with_suffix(".conf")
-        sources = [*apt.glob("sources.list"), *apt.glob("sources.list.d/*.list"),
-                   *apt.glob("sources.list.d/*.sources")]
-        settings.write_text(shell("apt-config dump | grep -i '^Acquire::' | grep -v IndexTargets")
-                            + 'Acquire::Retries "5";\n')
-        release = platform.freedesktop_os_release()["VERSION_CODENAME"]
-        fetch_etcd = ('mkdir "$1/opt/etcd" && cd "$1/opt/etcd" && '
-                      'APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get download etcd-server etcd-client')
-        run(["unshare", "--mount", "mmdebstrap", "--variant=apt", f"--include={root_packages()}",
-             f"--aptopt={settings}", f"--customize-hook={fetch_etcd}", "--dpkgopt=force-unsafe-io", release,
-             partial, *sources], timeout=1800)
-        partial.rename(target)
+if __name__ == "__main__":
+    sys.exit(main())

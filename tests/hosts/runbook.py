@@ -3,9 +3,11 @@
 import re
 
 from tests.hosts.machines import at_once
-from tests.hosts.packages import TOP
-from tests.lib import expect
+from tests.lib import TOP, expect
 
+# The sections of docs/operations.md that hosts/addresses and hosts/offsite run. hosts/managed runs all others.
+ADDRESS_SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
+OFFSITE_SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
 JOIN_LINE = re.compile(r"^\s*conclave join (?:--(proxy|standby) )?(\S{40,})$", re.M)
 
 

@@ -1,16 +1,18 @@
-"""The life of a cluster made with `conclave setup` (docs/setup.md), and the packages. Each step begins where the one
+"""The life of a cluster made with `conclave setup` (docs/static-clusters.md), and the packages. Each step begins where the one
 before has ended."""
 
 import json
 import re
 
 from tests.hosts import machines
+from tests.hosts.admin import RUNS_INSTALLED_BUILD
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once
 from tests.hosts.runbook import Runbook
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import shell
 from tests.lib import expect, expect_in
 
-RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
 RESTART_IN_TURN = "/usr/libexec/conclave/restart-in-turn"
 
 
@@ -18,7 +20,7 @@ class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "app"])
         self.members = self.hosts[:3]
-        self.book, self.operations = Runbook(self.hosts, "setup.md"), Runbook(self.hosts)
+        self.book, self.operations = Runbook(self.hosts, "static-clusters.md"), Runbook(self.hosts)
 
     def wait_until_whole(self):
         for member in self.members:
@@ -100,10 +102,10 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     expect_in(reason, said)
     expect("the member was restarted", other.show("MainPID") == before)
     # Its address comes only after the boot has ended.
-    machines.shell("ip -n $1 address flush dev eth0", leader.name)
+    shell("ip -n $1 address flush dev eth0", leader.name)
     leader.boot()
     leader.wait_for_status(f"does not have {leader.address}")
-    machines.shell("ip -n $1 address add $2/24 dev eth0", leader.name, leader.address)
+    shell("ip -n $1 address add $2/24 dev eth0", leader.name, leader.address)
     s.wait_until_whole()
 
 
@@ -254,38 +256,6 @@ def every_block_of_the_runbook_ran(s):
     s.book.check_all_followed()
 
 
-def earlier_revision_runs(s):
-    """etcd's keys configure the members, as every revision knows them. The proxy is today's."""
-    at_once(s.hosts, lambda host: host.offer("new" if host is s.app else "revision"))
-    s.operations.follow("Install")
-    cluster = ",".join(f"{m.name}=http://{m.address}:2380" for m in s.members)
-    at_once(s.members, lambda m: m.sh(f"""cat >/etc/conclave/conclave.yml <<EOF
-name: {m.name}
-initial-cluster: {cluster}
-listen-peer-urls: http://{m.address}:2380
-initial-advertise-peer-urls: http://{m.address}:2380
-listen-client-urls: http://{m.address}:2379,http://127.0.0.1:2379
-advertise-client-urls: http://{m.address}:2379
-EOF
-systemctl start conclave"""))
-    s.app.sh("conclave setup --encrypt=false 10.0.0.1 10.0.0.2 10.0.0.3; systemctl start conclave-proxy")
-    at_once(s.hosts, lambda host: host.wait("conclavectl endpoint health"))
-    s.load = Load(s.app, s.members)
-
-
-def earlier_revision_is_upgraded(s):
-    """A build that does not tell its place is left running, and the operator follows the package's advice."""
-    at_once(s.members, lambda host: host.offer("new"))
-    outputs = at_once(s.members, lambda host: s.operations.follow("Upgrade", only=[host]))
-    for member, output in zip(s.members, outputs, strict=True):
-        if "Once that is corrected: systemctl restart conclave" in output:
-            member.sh("systemctl restart conclave")
-        member.sh(RUNS_INSTALLED_BUILD % "conclave")
-        member.wait_for_status(" of 3")
-        member.wait("conclavectl endpoint health")
-        s.load.check()
-
-
 STEPS = [
     hosts_boot,
     installing_starts_nothing,
@@ -311,4 +281,8 @@ STEPS = [
     data_lives_on_another_disk,
     every_block_of_the_runbook_ran,
 ]
-STEPS_FROM_REVISION = [hosts_boot, earlier_revision_runs, earlier_revision_is_upgraded, no_write_was_lost]
+
+
+@scenario(STEPS)
+def test_life():
+    live("life", Site, STEPS)

@@ -5,30 +5,21 @@ import json
 import time
 
 from tests.hosts import machines
-from tests.hosts.machines import Host, at_once, wait_for
-from tests.hosts.runbook import Runbook
+from tests.hosts.admin import TRUST
+from tests.hosts.backups import await_archive, give_credentials, own_status, put_file, resumption
+from tests.hosts.machines import Host, at_once, eventually
+from tests.hosts.runbook import OFFSITE_SECTIONS, Runbook
+from tests.hosts.scenario import live, scenario
 from tests.lib import bucket, expect, expect_in
-
-SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
-TRUST = "/var/lib/conclave_trust"
 
 
 class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"])
         self.book = Runbook(self.hosts)
-        self.book.all = [block for block in self.book.all if block[0] in SECTIONS]
+        self.book.all = [block for block in self.book.all if block[0] in OFFSITE_SECTIONS]
         self.bucket = bucket.Bucket(name="backups", address="10.0.0.254")
         self.shop = self.key = self.chosen = self.kept = self.old_member = self.resumption = None
-
-
-def put_file(host, name, text):
-    (host.root / "root" / name).write_text(text)
-
-
-def give_credentials(s, host):
-    put_file(host, "bucket.env", "".join(f"{name}={value}\n" for name, value in s.bucket.environment().items()
-                                         if name.startswith("AWS_")))
 
 
 def shop_keys(s):
@@ -38,27 +29,12 @@ def shop_keys(s):
 def mark_second():
     """Returns a whole second that lies well between the writes before and after this call."""
     second = int(time.time()) + 2
-    wait_for("the second", lambda: time.time() > second + 1)
+    eventually("the second", lambda: time.time() > second + 1, pause_s=0.05)
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(second))
 
 
 def offsite_status(host):
     return json.loads(host.sh("conclave status -w json 2>/dev/null", status=None)).get("offsite", {})
-
-
-def own_status(member):
-    return json.loads(member.sh("cat /var/lib/conclave_archive/status.json"))
-
-
-def await_archive(member):
-    """Until the location has all that has happened so far."""
-    now_ms = time.time() * 1000
-    member.sh("conclavectl --admin put mark x")  # An idle archive advances only twice a minute.
-    wait_for("the archive and the CA", lambda: (status := own_status(member))["archive_ms"] > now_ms and status["has_authority"])
-
-
-def resumption(said):
-    return next(line for line in said.splitlines() if line.startswith("    conclave backup "))
 
 
 def cluster_forms_with_a_login(s):
@@ -191,7 +167,7 @@ def mounted_directory_needs_no_drop_in(s):
     s.n4.sh("chown conclave /mnt/backups; conclave backup --to /mnt/backups/prod; find /mnt/backups -name '*.age' | grep .")
     s.n4.sh(f"! grep -rF '{bucket.SECRET_ACCESS_KEY}' {TRUST}")
     s.n4.sh("conclave backup --off")
-    wait_for("the end of the reports", lambda: not offsite_status(s.n4))
+    eventually("the end of the reports", lambda: not offsite_status(s.n4))
 
 
 STEPS = [
@@ -209,3 +185,8 @@ STEPS = [
     member_restores_from_a_pipe_and_its_backups_continue,
     mounted_directory_needs_no_drop_in,
 ]
+
+
+@scenario(STEPS)
+def test_offsite():
+    live("offsite", Site, STEPS)

@@ -1,15 +1,15 @@
 """`conclave secure` on a cluster that `conclave setup` made without any TLS, with auth on and under load."""
 
-import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.hosts import machines
+from tests.hosts.admin import CONFIG, refuses, secure
 from tests.hosts.clients import Load
 from tests.hosts.machines import at_once
+from tests.hosts.scenario import live, scenario
 from tests.lib import expect, expect_in
 
-CONFIG = "/etc/conclave/conclave.yml"
 OWN_LINES = "# Our own setting.\nbcrypt-cost: 4\n"
 ROOT = "--user root:secret"
 
@@ -19,16 +19,6 @@ class Site(machines.Site):
         super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "late"])
         self.members = self.hosts[:3]
         self.tokens = {}
-
-
-def secure(host, arguments=""):
-    return json.loads(host.sh(f"conclave secure -w json {arguments} 2>progress || {{ cat progress; false; }}"))
-
-
-def refuses(host, arguments, text):
-    before = host.sh(f"cat {CONFIG}")
-    expect_in(text, host.sh(f"conclave secure {arguments} 2>&1", status=1))
-    expect(f"the file of {host.name} has changed", host.sh(f"cat {CONFIG}") == before)
 
 
 def open_cluster_runs(s):
@@ -124,3 +114,8 @@ def cluster_is_as_after_join(s):
 
 STEPS = [open_cluster_runs, first_member_begins, other_hosts_follow, cluster_finishes, strangers_are_cut_off,
          cluster_is_as_after_join]
+
+
+@scenario(STEPS)
+def test_secure():
+    live("secure", Site, STEPS)

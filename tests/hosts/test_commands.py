@@ -2,66 +2,20 @@
 
 import json
 import re
-import time
 
 from tests.hosts import machines
+from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
-from tests.hosts.machines import Host, at_once, kill_before, wait_for
+from tests.hosts.machines import Host, at_once, eventually, kill_before
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import run
 from tests.lib import expect, expect_in
-
-TRUST = "/var/lib/conclave_trust"
-CONFIG = "/etc/conclave/conclave.yml"
-UNTOUCHED = f"test ! -e {CONFIG}; test ! -e {TRUST}/host.json"
 
 
 class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3"])
         self.tokens = {}
-
-
-def ip(host, *commands):
-    for command in commands:
-        machines.run(["ip", "-n", host.name, *command.split()])
-
-
-def result(host, command, status=0):
-    return json.loads(host.sh(f"conclave {command} -w json 2>stderr", status=status))
-
-
-def refused(host, command, *words, status=1):
-    error = result(host, command, status)["error"]
-    for word in words:
-        expect_in(word, error)
-    return error
-
-
-def refused_soon(host, command, *words, undo="true"):
-    """For a reason that the command knows only if another process responds in time. Every attempt has to fail."""
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        error = refused(host, command)
-        if all(word in error for word in words):
-            return error
-        host.sh(undo)
-    return refused(host, command, *words)
-
-
-def follow(host, message, start, flags="", **words):
-    """Runs the command in backquotes that begins with `start`."""
-    command = re.search(f"`({start}[^`]*)`", message)[1]
-    for word, value in words.items():
-        command = command.replace(word, value)
-    return host.sh(f"{command} {flags}")
-
-
-def members(host):
-    listed = json.loads(host.sh("conclavectl --admin member list -w json"))["members"]
-    return sorted(member.get("name", "") + "?" * member.get("isLearner", False) for member in listed)
-
-
-def expect_members(host, *names):
-    wait_for(f"the members {names}", lambda: expect(lambda: str(members(host)), members(host) == list(names)), 60)
 
 
 def hosts_boot(s):
@@ -197,8 +151,8 @@ def stopped_member_is_replaced_with_its_data(s):
 
 def leader_leaves_and_keeps_its_proxy(s):
     own = s.n3.sh("conclavectl --admin member list | grep ', n3,' | cut -d, -f1").strip()
-    wait_for("the move", lambda: [host.sh(f"conclavectl --admin move-leader {own}", status=None) for host in s.hosts]
-             and ": leader" in s.n3.show("StatusText"))
+    eventually("the move", lambda: [host.sh(f"conclavectl --admin move-leader {own}", status=None) for host in s.hosts]
+               and ": leader" in s.n3.show("StatusText"))
     s.n3.sh(f"conclave leave --keep-proxy --yes; test ! -e {TRUST}/authority/registry.json")
     s.n3.sh("ls -d /var/lib/conclave/set-aside-*/member; ! systemctl is-active conclave-backup.timer")
     expect_members(s.n1, "n1", "n2")
@@ -216,11 +170,11 @@ def restore_fences_a_running_member(s):
     s.n2.sh("test -d " + re.search(r"kept in (\S+/before-restore-\w+)", s.n2.sh("cat stderr"))[1])
     s.n2.sh("find /var/lib/conclave-backup -name '*.db' -newer backup.db | grep .")
     expect(str(restored), "n1" in restored["removed"] and restored["revision"] > 1000000)
-    wait_for("the end of n1's quorum", lambda: refused(s.n1, f"join {restored['member_token']}", "--yes"))
+    eventually("the end of n1's quorum", lambda: refused(s.n1, f"join {restored['member_token']}", "--yes"))
     s.n1.sh(f"conclave join --yes {restored['member_token']}; ls -d /srv/store/set-aside-*/member")
     get = "conclavectl --user root:secret get greeting -w json"
     for host in s.hosts:
-        wait_for("the restored data", lambda h=host: json.loads(h.sh(get))["header"]["revision"] > 1000000)
+        eventually("the restored data", lambda h=host: json.loads(h.sh(get))["header"]["revision"] > 1000000)
     return remark
 
 
@@ -353,7 +307,7 @@ def rescue_names_the_newest_survivor(s):
 
 
 def killed_rescue_is_named_and_finished(s):
-    machines.run(["ip", "link", "set", s.n1.name, "down"])  # The namespace of a host that is off refuses connections.
+    run(["ip", "link", "set", s.n1.name, "down"])  # The namespace of a host that is off refuses connections.
     # A member that this host's own rule keeps it from asking would need --expel.
     ip(s.n2, "rule delete ipproto tcp dport 2380 prohibit", "rule add to 10.0.0.3 ipproto tcp dport 2380 prohibit")
     s.n2.sh("conclavectl --admin member add n1 --peer-urls https://10.0.0.1:2380")
@@ -401,3 +355,13 @@ STEPS_AFTER_SETUP = [
     rescue_names_the_newest_survivor,
     killed_rescue_is_named_and_finished,
 ]
+
+
+@scenario(STEPS)
+def test_commands():
+    live("commands", Site, STEPS)
+
+
+@scenario(STEPS_AFTER_SETUP, name="commands-after-setup", when="long")
+def test_after_setup():
+    live("commands-after-setup", Site, STEPS_AFTER_SETUP)

@@ -1,7 +1,8 @@
 """`conclave adopt` on one host: refusals, a unit of somebody's own, and an etcd.service that runs Conclave."""
 
 from tests.hosts import machines
-from tests.hosts.adopt import FILES, adopt, interrupt
+from tests.hosts.adoption import FILES, adopt, interrupt
+from tests.hosts.scenario import live, scenario
 from tests.lib import expect, expect_in
 
 # etcd ignores the flag and the variable beside its file. Its paths are relative to the working directory.
@@ -192,3 +193,8 @@ STEPS = [
     only_member_on_the_loopback_interface_is_secured,
     record_does_not_touch_the_next_cluster,
 ]
+
+
+@scenario(STEPS, when="long")
+def test_adopt_units():
+    live("adopt-units", Site, STEPS)

@@ -5,8 +5,10 @@ import re
 import threading
 
 from tests.hosts import machines
-from tests.hosts.machines import SCRATCH, at_once, kill_before, wait_for
-from tests.hosts.packages import run, shell
+from tests.hosts.adoption import FILES, adopt, interrupt, waits_for
+from tests.hosts.machines import at_once, eventually, kill_before
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import SCRATCH, run, shell
 from tests.lib import Failure, expect, expect_in
 
 PKI = SCRATCH / "pki"
@@ -47,7 +49,6 @@ Environment=ETCD_PEER_TRUSTED_CA_FILE=/var/lib/etcd/ca.pem ETCD_PEER_CLIENT_CERT
 EOF
     systemctl daemon-reload; systemctl enable etcd; systemctl start --no-block etcd"""
 
-FILES = "find /etc /var/lib/conclave -printf '%p %s %T@\\n' 2>&1 | sort | sha256sum"
 ETCD_DATA = "cd /var/lib/etcd/default; find . -type f | sort | xargs sha256sum"
 
 
@@ -55,20 +56,6 @@ def ctl(*words, urls=URLS, status=0):
     output = run(["etcdctl", f"--endpoints={','.join(urls)}", f"--cacert={PKI}/ca.pem", f"--cert={PKI}/root.pem",
                   f"--key={PKI}/root.key", "--command-timeout=3s", *words], status)
     return re.sub(r'^{"level":"warn".*\n', "", output, flags=re.M)  # It logs its retries.
-
-
-def adopt(host, flags=""):
-    return json.loads(host.sh(f"conclave adopt --yes -w json {flags} 2>log || {{ cat log; false; }}"))
-
-
-def interrupt(host, program, pattern, command):
-    """As kill_before, and the unit that would continue is stopped too."""
-    kill_before(host, program, pattern, command, "systemctl stop conclave-adopt")
-
-
-def waits_for(result):
-    expect(str(result), result["state"] == "waiting")
-    return sorted(member["name"] for member in result["waiting_for"])
 
 
 class Writer(threading.Thread):
@@ -98,7 +85,7 @@ class Writer(threading.Thread):
 
     def await_more(self):
         count = len(self.keys)
-        wait_for("acknowledged writes", lambda: len(self.keys) >= count + 3)
+        eventually("acknowledged writes", lambda: len(self.keys) >= count + 3)
 
 
 class Site(machines.Site):
@@ -115,7 +102,7 @@ class Site(machines.Site):
 
     def expect_everything(self, unit):
         def check(host):
-            wait_for(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
+            eventually(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
             keys = ctl("get", "--prefix", "load/", "--keys-only", urls=[f"https://{host.address}:2379"]).split()
             expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
             other = "etcd" if unit == "conclave" else "conclave"
@@ -136,7 +123,7 @@ def etcd_has_data(s):
         host.sh(DEBIAN_ETCD.format(address=host.address))
 
     at_once(s.hosts, prepare)
-    wait_for("etcd", lambda: ctl("endpoint", "health"))
+    eventually("etcd", lambda: "is healthy" in ctl("endpoint", "health"))
     lease = ctl("lease", "grant", "3600").split()[1]
     for words in ("put app/a 1", "put app/a 2", f"put app/b 3 --lease={lease}", "user add root:secret",
                   "user grant-role root root", "user add alice:secret", "role add app", "user grant-role alice app",
@@ -213,7 +200,7 @@ def majority_can_leave_a_host_behind(s):
         host.sh("mv /etc/conclave/adoption-undone /root")
     for result in at_once(s.hosts[:2], lambda host: adopt(host, "--skip-wait")):
         expect(str(result), ("n3", "runs etcd") in [(m["name"], m["state"]) for m in result["waiting_for"]])
-    wait_for("a write", lambda: ctl("put", "after", "the adoption", urls=URLS[:2]))
+    eventually("a write", lambda: "OK" in ctl("put", "after", "the adoption", urls=URLS[:2]))
     s.n1.wait("journalctl -u conclave | grep 'from 10.0.0.3: it runs etcd'")
     ctl("put", "split", "brain", urls=URLS[2:], status=1)
     at_once(s.hosts[:2], lambda host: adopt(host, "--undo"))
@@ -428,3 +415,8 @@ STEPS = [
     backup_leads_to_the_clusters_own_ca,
     drop_in_that_outlasts_its_record_is_named,
 ]
+
+
+@scenario(STEPS)
+def test_adopt():
+    live("adopt", Site, STEPS)

@@ -3,13 +3,14 @@
 import json
 
 from tests.hosts import machines
+from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
-from tests.hosts.commands import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
-from tests.hosts.machines import Host, at_once, wait_for
+from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import Runbook
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import shell
 from tests.lib import expect, expect_in
 
-SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
 UNITS = "conclave-trust conclave conclave-proxy"
 
 
@@ -25,12 +26,12 @@ def move(host, address):
     ip(host, f"address delete {host.address}/24 dev eth0", f"address add {address}/24 dev eth0")
     host.address = address
     # As the host's first ARP announcement would, for an address that another host has had.
-    machines.shell('for name in $(ls /run/netns); do ip -n "$name" neighbour flush all; done')
+    shell('for name in $(ls /run/netns); do ip -n "$name" neighbour flush all; done')
 
 
 def start_clone(s, original, prepare=""):
     """It has the original's host name and machine ID, as a copied disk has."""
-    machines.shell('cd "$1"; tar c --warning=none etc/conclave etc/machine-id var/lib/conclave var/lib/conclave_trust '
+    shell('cd "$1"; tar c --warning=none etc/conclave etc/machine-id var/lib/conclave var/lib/conclave_trust '
                    '--ignore-failed-read | tar x -C "$2" || [ $? = 1 ]', original.root, s.copy.root)
     s.copy.sh(f"hostname {original.name}; {prepare}\nsystemctl start --no-block {UNITS}")
     s.copy.wait("systemctl is-active conclave-trust")
@@ -38,12 +39,15 @@ def start_clone(s, original, prepare=""):
 
 def says(host, words, command="status", status=None):
     """Returns the output."""
-    outputs = []
-    wait_for(f"{command} on {host.name}",
-             lambda: outputs.append(host.sh(f"conclave {command}", status=None)) or expect_in(words, outputs[-1]), 60)
+    def ask():
+        output = host.sh(f"conclave {command}", status=None)
+        expect_in(words, output)
+        return output
+
+    said = eventually(f"{command} on {host.name}", ask, timeout_s=60)
     if status is not None:
         host.sh(f"conclave {command}", status=status)
-    return outputs[-1]
+    return said
 
 
 def listed(host):
@@ -230,7 +234,7 @@ def member_that_is_cut_off_leaves(s):
     with s.load.outage():
         ip(s.spare, "rule add ipproto tcp dport 2380 prohibit", "rule add ipproto tcp sport 2380 prohibit")
         s.spare.wait_for_status("no leader")
-        wait_for("the refusal", lambda: refused(s.spare, "remove n2", "would lose its quorum (unreachable: spare)"))
+        eventually("the refusal", lambda: refused(s.spare, "remove n2", "would lose its quorum (unreachable: spare)"))
         s.spare.sh("conclave leave --yes")
     expect_members(s.n1, "n1", "n2")
 
@@ -266,3 +270,8 @@ STEPS = [
     no_write_was_lost,
     survivor_with_a_new_address_is_rescued,
 ]
+
+
+@scenario(STEPS, when="long")
+def test_addresses():
+    live("addresses", Site, STEPS)

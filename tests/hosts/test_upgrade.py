@@ -1,15 +1,17 @@
-"""Hosts that an earlier revision has set up with `conclave init` and `join` upgrade one by one under load. Their CA,
-keys, tokens and revocations last, also while the cluster has both builds."""
+"""Upgrades under load from the packages of a git revision. Managed hosts upgrade one by one, and their CA, keys, tokens
+and revocations last, also while the cluster has both builds. The members of a static cluster upgrade at once."""
 
 import json
 
-from tests.hosts import machines
+from tests.hosts import machines, packages
+from tests.hosts.admin import RUNS_INSTALLED_BUILD, TRUST, reaches, trust_file, voters
 from tests.hosts.clients import Load
-from tests.hosts.life import RUNS_INSTALLED_BUILD
-from tests.hosts.machines import Host, at_once, wait_for
-from tests.hosts.managed import TRUST, reaches, trust_file, voters
+from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import Runbook
-from tests.lib import expect, expect_in
+from tests.hosts.scenario import live, scenario
+from tests.lib import Skip, expect, expect_in
+
+REVISION = "a17ae81"
 
 
 class Site(machines.Site):
@@ -36,7 +38,7 @@ class Site(machines.Site):
 
     def check_access(self):
         def check(member):
-            wait_for(f"exactly {self.valid} to have access at {member.name}", lambda: self.valid == [
+            eventually(f"exactly {self.valid} to have access at {member.name}", lambda: self.valid == [
                 name for name in self.valid + self.revoked if self.accepts(member, name)])
             expect(f"{member.name} accepts the removed host", not reaches(self.gone, member))
 
@@ -76,7 +78,7 @@ def earlier_revision_forms_a_cluster(s):
     s.tokens = {name: json.loads(s.n3.sh("conclave token create -w json 2>/dev/null")) for name in ("unused", "revoked")}
     s.n3.sh(f"conclave token revoke {s.tokens['revoked']['id']}")
     s.check_access()
-    wait_for("the tokens on every member", lambda: all(is_within(registry(s.n3)[1], registry(m)[1]) for m in s.members))
+    eventually("the tokens on every member", lambda: all(is_within(registry(s.n3)[1], registry(m)[1]) for m in s.members))
     s.keys, s.registry = {host: keys(host) for host in s.joined}, {member: registry(member) for member in s.members}
     s.load = Load(s.app, [], others=[s.n1])
 
@@ -128,6 +130,10 @@ def second_member_upgrades(s):
     upgrade(s, s.n2)
 
 
+def each_build_revokes_again(s):
+    each_build_revokes_what_the_other_has_issued(s)
+
+
 def last_member_upgrades(s):
     upgrade(s, s.n3)
 
@@ -160,10 +166,69 @@ STEPS = [
     first_member_upgrades,
     each_build_revokes_what_the_other_has_issued,
     second_member_upgrades,
-    each_build_revokes_what_the_other_has_issued,
+    each_build_revokes_again,
     last_member_upgrades,
     application_host_upgrades,
     member_reboots,
     only_the_unused_token_admits_a_host,
     no_write_was_lost,
 ]
+
+
+@scenario(STEPS, when="named", timeout_s=3600)
+def test_managed(revision=REVISION):
+    packages.build_revision(revision)
+    if not packages.revision_has_trustd():
+        raise Skip(f"{revision} has no managed clusters")
+    live("upgrade-managed", Site, STEPS)
+
+
+class StaticSite(machines.Site):
+    def __init__(self, groups):
+        super().__init__(groups, ["n1", "n2", "n3", "app"])
+        self.members, self.book = self.hosts[:3], Runbook(self.hosts)
+
+
+def hosts_boot(s):
+    at_once(s.hosts, Host.boot)
+
+
+def earlier_revision_runs(s):
+    """etcd's keys configure the members, as every revision knows them. The proxy is today's."""
+    at_once(s.hosts, lambda host: host.offer("new" if host is s.app else "revision"))
+    s.book.follow("Install")
+    cluster = ",".join(f"{m.name}=http://{m.address}:2380" for m in s.members)
+    at_once(s.members, lambda m: m.sh(f"""cat >/etc/conclave/conclave.yml <<EOF
+name: {m.name}
+initial-cluster: {cluster}
+listen-peer-urls: http://{m.address}:2380
+initial-advertise-peer-urls: http://{m.address}:2380
+listen-client-urls: http://{m.address}:2379,http://127.0.0.1:2379
+advertise-client-urls: http://{m.address}:2379
+EOF
+systemctl start conclave"""))
+    s.app.sh("conclave setup --encrypt=false 10.0.0.1 10.0.0.2 10.0.0.3; systemctl start conclave-proxy")
+    at_once(s.hosts, lambda host: host.wait("conclavectl endpoint health"))
+    s.load = Load(s.app, s.members)
+
+
+def earlier_revision_is_upgraded(s):
+    """A build that does not tell its place is left running, and the operator follows the package's advice."""
+    at_once(s.members, lambda host: host.offer("new"))
+    outputs = at_once(s.members, lambda host: s.book.follow("Upgrade", only=[host]))
+    for member, output in zip(s.members, outputs, strict=True):
+        if "Once that is corrected: systemctl restart conclave" in output:
+            member.sh("systemctl restart conclave")
+        member.sh(RUNS_INSTALLED_BUILD % "conclave")
+        member.wait_for_status(" of 3")
+        member.wait("conclavectl endpoint health")
+        s.load.check()
+
+
+STATIC_STEPS = [hosts_boot, earlier_revision_runs, earlier_revision_is_upgraded, no_write_was_lost]
+
+
+@scenario(STATIC_STEPS, when="named", timeout_s=3600)
+def test_static(revision=REVISION):
+    packages.build_revision(revision)
+    live("upgrade-static", StaticSite, STATIC_STEPS)

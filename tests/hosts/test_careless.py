@@ -1,25 +1,26 @@
 """A seeded search on a managed cluster. Each step causes a condition (conditions.py) on one host, the victim. An
 operator then runs `conclave status` and `doctor`, and follows all advice (obedient.py). The other hosts must keep their
-members and their access. When the cause is removed the cluster must become whole, with every acknowledged write.
-
-The cluster is formed once, and each seed boots a copy of it."""
+members and their access. When the cause is removed the cluster must become whole, with every acknowledged write."""
 
 import json
 import random
 import re
 import threading
 import time
+from functools import partial
 
-from tests.hosts import machines
+from tests.hosts import machines, packages
 from tests.hosts.clients import PREFIX, Client
 from tests.hosts.conditions import CONDITIONS, DISK, DISK_SIZE, mount_point
-from tests.hosts.machines import SCRATCH, Host, at_once, wait_for
+from tests.hosts.isolation import isolated
+from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.obedient import Advice, Operator
-from tests.hosts.packages import fresh, run, shell
-from tests.lib import Failure, expect
+from tests.hosts.scenario import on_hosts
+from tests.hosts.workspace import SCRATCH, WORK, fresh, run, shell
+from tests.lib import Failure, crashes, expect
 
 # A wrong clock and clones, with which the advice of release a17ae81 expels working members.
-DEFAULT_SEEDS = "90,20"
+SEEDS = [90, 20]
 STEPS_PER_SEED = 2
 # These give up the host's place in the cluster, and with it the writes that only this host acknowledges afterwards.
 SECEDES = re.compile(r"conclave (rescue|restore)")
@@ -98,10 +99,9 @@ class Site(machines.Site):
                        for host in hosts or self.bystanders())
             reply = next(filter(None, replies), None)
             expect("no member responds", reply)
-            members[:] = json.loads(reply)["members"]
+            return json.loads(reply)["members"]
 
-        members = []
-        wait_for("the member list", ask, 30)
+        members = eventually("the member list", ask, timeout_s=30)
         return sorted(member.get("name", "") for member in members if with_learners or not member.get("isLearner"))
 
     def before_change(self, host, command):
@@ -124,9 +124,9 @@ class Site(machines.Site):
         def have_written():
             behind = {host.name: self.writers[host].failures[-1:] for host, goal in goals.items()
                       if len(self.writers[host].written) < goal}
-            expect(str(behind), not behind)
+            return expect(str(behind), not behind)
 
-        wait_for(what, have_written, 60)
+        eventually(what, have_written, timeout_s=60, pause_s=0.1)
 
     def check_quorum(self, cause):
         """The hosts other than the victim serve, and their members are the voters and processes that they were."""
@@ -153,17 +153,17 @@ class Site(machines.Site):
 
         # The victim comes first, because it fails most often.
         clusters = {look(host) for host in sorted(self.joined, key=lambda host: host is not self.victim)}
-        expect(f"split: {clusters}", len(clusters) == 1)
+        return expect(f"split: {clusters}", len(clusters) == 1)
 
     def becomes_whole(self, seconds=0):
         try:
-            wait_for("", self.check_whole, seconds) if seconds else self.check_whole()
+            eventually("a whole cluster", self.check_whole, timeout_s=seconds) if seconds else self.check_whole()
         except Failure:
             return False
         return True
 
     def wait_until_whole(self):
-        wait_for("a whole cluster", self.check_whole, 90)
+        eventually("a whole cluster", self.check_whole, timeout_s=90)
         for host in set(self.joined) - set(self.writers):
             self.start_writer(host)
         self.wait_for_writes(self.joined, "writes on every host")
@@ -176,13 +176,13 @@ class Site(machines.Site):
         return len(due)
 
 
-def cluster_forms(s, packages):
+def cluster_forms(s, version):
     def prepare(host):
         s.add_disk(host)
         if host in s.members:
             (host.root / "etc/fstab").write_text(f"/{DISK} {mount_point(host)} none bind\n")
         host.boot()
-        host.install(packages)
+        host.install(version)
 
     at_once(s.joined, prepare)
     s.n1.sh("conclave init")
@@ -199,6 +199,7 @@ def choose_leader(s, leader):
     if now != leader.name:
         target = next(member["id"] for member in members if member["name"] == leader.name)
         getattr(s, now).sh(f"conclavectl --admin move-leader {target}")
+    return True
 
 
 def recover(s, rng):
@@ -223,7 +224,7 @@ def take_step(s, rng, names):
     first = CONDITIONS[rng.choice(names)]
     victim = getattr(s, rng.choice(first.hosts))
     leader = rng.choice(s.members)
-    wait_for("the leader", lambda: choose_leader(s, leader))
+    eventually("the leader", lambda: choose_leader(s, leader))
     s.begin_step(victim)
     troubles = [first]
     if rng.random() < 0.25 and not first.can_accompany:
@@ -271,3 +272,31 @@ def run_seed(s, seed, names):
             if host.is_up():
                 s.switch_off(host, is_orderly=False)
     return f"{count} writes"
+
+
+def search(seed, names, version, groups):
+    """Keeps the steps of every seed, and the journals of one that fails."""
+    s = Site(groups)
+    try:
+        cluster_forms(s, version)
+        remark = run_seed(s, seed, names)
+        found = [line for host in s.hosts for line in crashes.find(host.logs())
+                 if host not in s.may_exit or "ended with status 1" not in line]
+        expect("\n".join(found), not found)
+        return remark
+    except Exception:
+        for host in s.hosts:
+            (WORK / f"careless-{seed}-{host.name}.log").write_text(host.logs())
+        print(*s.story, sep="\n")
+        raise
+    finally:
+        (WORK / f"careless-{seed}.log").write_text("\n".join(s.story) + "\n")
+
+
+@on_hosts(when="long", seeds=SEEDS, long_seeds=[1, 2])
+def test_careless(seed, only=(), revision=""):
+    """Each step begins with one of the conditions in `only`. `revision` replaces the packages with those of a commit."""
+    expect(f"the conditions are {', '.join(CONDITIONS)}", set(only) <= set(CONDITIONS))
+    if revision:
+        packages.build_revision(revision)
+    return isolated(partial(search, seed, list(only), "revision" if revision else "new"))

@@ -7,10 +7,11 @@ import re
 import ssl
 
 from tests.hosts import machines
+from tests.hosts.admin import CONFIG, refuses, secure
 from tests.hosts.clients import Client, Load
-from tests.hosts.machines import SCRATCH, at_once, wait_for
-from tests.hosts.packages import run, shell
-from tests.hosts.secure import CONFIG, refuses, secure
+from tests.hosts.machines import at_once, eventually
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import SCRATCH, run, shell
 from tests.lib import expect, expect_in
 
 PKI = SCRATCH / "pki"
@@ -182,7 +183,7 @@ def plain_clients_move(s):
 
     idle_s()
     s.load.move(2379, context(s.issued / "ca.pem", s.issued / "client.pem", s.issued / "client.key"))
-    wait_for("the old clients to be gone", lambda: idle_s() >= 3)
+    eventually("the old clients to be gone", lambda: idle_s() >= 3)
 
 
 def clients_with_certificates_move(s):
@@ -255,3 +256,13 @@ STEPS = [cluster_with_own_certificates_is_adopted, members_get_certificates, por
          no_write_was_lost]
 STEPS_PLAIN = [plain_cluster_is_adopted, members_get_certificates, plain_clients_move, cluster_finishes,
                member_joins_with_the_clusters_settings, disk_is_replaced, no_write_was_lost, promoted_standby_makes_a_backup]
+
+
+@scenario(STEPS, when="long")
+def test_secure_adopted():
+    live("secure-adopted", Site, STEPS)
+
+
+@scenario(STEPS_PLAIN, name="secure-adopted-plain", when="long")
+def test_plain():
+    live("secure-adopted-plain", Site, STEPS_PLAIN)

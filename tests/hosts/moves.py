@@ -1,25 +1,17 @@
-"""Three members of etcd with TLS and authentication are adopted and returned under checked load: once undisturbed, with
-Patroni and a lock, and then with the commands and their unit killed at seeded points.
-
-ROUND_TRIP_SEEDS=1,2,3 takes other seeds, ROUND_TRIP_MEGABYTES more data, and ROUND_TRIP_ETCD a directory with the
-programs of another release of etcd."""
+"""Three members of etcd with TLS, authentication and checked load, which move to Conclave and back."""
 
 import hashlib
-import os
 import random
-import re
 import time
-from functools import partial
 from pathlib import Path
 
 from tests.hosts import machines
-from tests.hosts.etcd_users import (ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Watchers, Writers, encode,
-                                    key_range)
-from tests.hosts.machines import SCRATCH, at_once, wait_for
-from tests.hosts.packages import run, shell
+from tests.hosts.etcd_users import ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Writers, key_range
+from tests.hosts.machines import at_once, eventually
+from tests.hosts.workspace import SCRATCH, run, shell
 from tests.lib import expect
+from tests.lib.wire import b64
 
-SEEDS = [int(seed) for seed in os.environ.get("ROUND_TRIP_SEEDS", "1").split(",")]
 VALUE_BYTES, PUTS_PER_TXN = 1000, 125
 
 # The members' certificate is as Kubernetes' manual makes it. etcd's JSON gateway refuses a client with a common name.
@@ -62,10 +54,12 @@ IS_FINISHED = {
 
 
 class Site(machines.Site):
-    def __init__(self, groups):
+    """`etcd` is a directory with the programs of another release. `patience_s` is the timeout of Patroni and the lock,
+    for which Patroni's default of 10 s would assert a speed."""
+
+    def __init__(self, groups, megabytes, etcd="", patience_s=30):
         super().__init__(groups, ["n1", "n2", "n3"])
-        self.megabytes = int(os.environ.get("ROUND_TRIP_MEGABYTES", "10"))
-        self.patience_s = 30  # of Patroni and the lock; its default of 10 s would assert a speed
+        self.megabytes, self.etcd, self.patience_s = megabytes, etcd, patience_s
         self.state = self.writers = self.patroni = self.lock = None
         self.lease, self.changes = 0, 0
 
@@ -76,7 +70,7 @@ class Site(machines.Site):
             digest.update(repr((*record[:2], sorted(record[2].items()))).encode())
         users = client.call("auth/user/list")["users"]
         return {"bulk": digest.hexdigest(), "keys": list(client.records("fixed/")),
-                "history": client.call("kv/range", key=encode("fixed/changed"), revision=2)["kvs"],
+                "history": client.call("kv/range", key=b64("fixed/changed"), revision=2)["kvs"],
                 "lease": client.call("lease/timetolive", ID=self.lease)["grantedTTL"],
                 "users": {user: client.call("auth/user/get", name=user).get("roles") for user in users},
                 "permissions": client.call("auth/role/get", role="app")["perm"]}
@@ -88,8 +82,8 @@ class Site(machines.Site):
         if self.lease:
             client.call("lease/revoke", ID=self.lease)
         self.lease = client.call("lease/grant", TTL=10000 + self.changes)["ID"]
-        client.call("kv/put", key=encode(f"fixed/leased{self.changes}"), lease=self.lease)
-        client.call("kv/put", key=encode("fixed/changed"), value=encode(name))
+        client.call("kv/put", key=b64(f"fixed/leased{self.changes}"), lease=self.lease)
+        client.call("kv/put", key=b64("fixed/changed"), value=b64(name))
         client.call("auth/user/add", name=name, password=name)
         client.call("auth/user/grant", user=name, role="app")
         self.state = self.read_state(ADDRESSES[0])
@@ -99,7 +93,7 @@ class Site(machines.Site):
         for address in ADDRESSES:
             state = self.read_state(address)
             expect(f"{address} has {state}\ninstead of {self.state}", state == self.state)
-            Client(address, (f"user{self.changes}",) * 2).call("kv/range", key=encode("app/a"))
+            Client(address, (f"user{self.changes}",) * 2).call("kv/range", key=b64("app/a"))
         return self.writers.verify()
 
     def move(self, action):
@@ -120,32 +114,8 @@ def complete(command, host):
     host.sh(f"""rm -f out; setsid conclave {command} >out 2>&1 & pid=$!
                 while kill -0 $pid 2>/dev/null; do test ! -s out || kill -HUP -- -$pid 2>/dev/null || true; sleep 0.2; done
                 cat out >>log; wait $pid || {{ tail -30 log; false; }}""")
-    wait_for(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), 600)
+    eventually(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), timeout_s=600, pause_s=0.2)
     expect(lambda: f"{host.name}: {host.sh('tail log; journalctl -n 20 -u conclave-adopt')}", holds(host, IS_FINISHED[command]))
-
-
-def complete_despite_kills(command, seed, kills, host):
-    """Kills the command and its unit before a seeded step, and then repeats the command or reboots the host."""
-    rng, reach = random.Random(f"{seed} {host.name} {command}"), 8
-    while not holds(host, IS_FINISHED[command]):
-        reach += reach // 3
-        expect(f"seed {seed}: `conclave {command}` makes no progress on {host.name}", reach < 100000)
-        status = host.sh(f"""
-            printf 'LD_PRELOAD=/root/kill_at.so\\nKILL_PARENT=1\\nKILL_AT={rng.randint(1, reach)}\\n' >/run/kill_at
-            KILL_AT={rng.randint(1, reach)} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} >>log 2>&1 &&
-                echo 0 || echo $?""").split()[-1]
-        expect(f"seed {seed}, {host.name}: {command}: {host.sh('tail -30 log')}", status in ("0", "137"))
-        wait_for(f"conclave-adopt on {host.name}", lambda: holds(host, UNIT_IS_IDLE), 600)
-        if status == "137" or holds(host, "systemctl is-failed conclave-adopt"):
-            kills.append(host.name)
-            if rng.random() < 0.05:
-                host.power_off()
-                host.boot()
-    host.sh("rm -f /run/kill_at")
-
-
-def describe(pauses):
-    return "no write for {:.2f} s, none at one member for {:.2f} s, {:.0f} s in all".format(*pauses)
 
 
 def fill(s):
@@ -155,9 +125,9 @@ def fill(s):
     def put_share(index):
         client = Client(ADDRESSES[index], user=None)
         for first in firsts[index::3]:
-            puts = [{"request_put": {"key": encode(f"bulk/{i:08}"), "value": encode(rng.randbytes(VALUE_BYTES))}}
+            puts = [{"request_put": {"key": b64(f"bulk/{i:08}"), "value": b64(rng.randbytes(VALUE_BYTES))}}
                     for i in range(first, first + PUTS_PER_TXN)]
-            wait_for("a transaction", partial(client.call, "kv/txn", success=puts))
+            eventually("a transaction", lambda puts=puts: client.call("kv/txn", success=puts)["succeeded"])
 
     at_once(range(3), put_share)
 
@@ -174,14 +144,14 @@ def etcd_has_data_and_clients(s):
         host.receive(PKI, "/etc")
         host.receive(library, "/root/")
         host.sh(DEBIAN_ETCD.format(address=host.address))
-        if other := os.environ.get("ROUND_TRIP_ETCD"):
-            for program in Path(other).glob("etcd*"):
+        if s.etcd:
+            for program in Path(s.etcd).glob("etcd*"):
                 host.receive(program, "/usr/bin/")
         host.sh("systemctl start --no-block etcd")
 
     at_once(s.hosts, prepare)
     client = Client(ADDRESSES[0], user=None)
-    wait_for("etcd", lambda: client.call("kv/put", key=encode("fixed/changed"), value=encode("first")))
+    eventually("etcd", lambda: "header" in client.call("kv/put", key=b64("fixed/changed"), value=b64("first")))
     fill(s)
     for name, password in (ROOT, APP):
         client.call("auth/user/add", name=name, password=password)
@@ -193,70 +163,3 @@ def etcd_has_data_and_clients(s):
         client.call("auth/role/grant", name="app", perm={"permType": "READWRITE", **key_range(prefix)})
     client.call("auth/enable")
     s.writers, s.patroni, s.lock = Writers(), Patroni(s.patience_s), LockHolder("lock", s.patience_s)
-
-
-def move_unnoticed(s, command):
-    """The move must not wait for a unit that is bound to the old server, and never finishes its stop."""
-    old = "etcd.service" if command == ADOPT else "conclave.service"
-    s.n2.sh(f"systemd-run --collect --unit bound -p BindsTo={old} -p After={old} -p TimeoutStopSec=infinity "
-            "-p 'ExecStop=/bin/sleep inf' sleep inf")
-    s.change_state()
-    pauses = s.move(partial(complete, command))
-    s.n2.sh("grep 'to Wants= first: bound.service' out")
-    expect("the bound unit is not stopping", s.n2.show("ActiveState", "bound") == "deactivating")
-    s.n2.sh("systemctl kill --signal=KILL bound")
-    s.n2.wait("systemctl show -p LoadState bound | grep not-found")
-    s.lock.expect_held()
-    s.patroni.await_leading()
-    expect(lambda: f"Patroni has demoted:\n{s.patroni.log_until_demotion()}", not s.patroni.demotions())
-    return f"{s.verify()} writes; {describe(pauses)}"
-
-
-def adoption_goes_unnoticed(s):
-    watchers = Watchers()
-    watchers.expect_event("before the adoption")
-    remark = move_unnoticed(s, ADOPT)
-    watchers.expect_event("after the adoption")
-    watchers.end()
-    for host in s.hosts:
-        expect(f"{host.name}'s etcd got SIGTERM", not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")))
-        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log") + host.journal())
-    return remark
-
-
-def return_goes_unnoticed(s):
-    s.n1.sh("systemd-run --unit dependent -p Requires=conclave.service -p After=conclave.service sleep inf")
-    remark = move_unnoticed(s, RETURN)
-    s.n1.sh("systemctl is-active dependent; systemctl stop dependent")
-    for host in s.hosts:
-        host.sh("! systemctl is-failed conclave")
-    return remark
-
-
-def patroni_and_the_lock_end(s):
-    """A killed command can prolong the pause beyond any TTL."""
-    s.lock.end()
-    s.patroni.end()
-
-
-def move_despite_kills(command, seed, s):
-    kills = []
-    s.change_state()
-    s.move(partial(complete_despite_kills, command, seed, kills))
-    expect("nothing was killed", kills)
-    return f"{s.verify()} writes; {len(kills)} kills"
-
-
-def killed(name, command, seed):
-    step = partial(move_despite_kills, command, seed)
-    step.__name__ = f"{name}_is_killed_with_seed_{seed}"
-    return step
-
-
-STEPS = [
-    etcd_has_data_and_clients,
-    adoption_goes_unnoticed,
-    return_goes_unnoticed,
-    patroni_and_the_lock_end,
-    *(killed(name, command, seed) for seed in SEEDS for name, command in (("adoption", ADOPT), ("return", RETURN))),
-]

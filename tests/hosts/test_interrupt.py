@@ -1,39 +1,37 @@
 """Kills init, join, leave, restore and rescue at seeded points, and runs each again until it completes. The result must
-be that of an undisturbed run. INTERRUPT_SEEDS=1,2,3 takes other seeds, and INTERRUPT_STRIDE=1 kills more often."""
+be that of an undisturbed run. `--with stride=1` kills more often."""
 
 import json
-import os
 import random
 from functools import partial
 from pathlib import Path
 
 from tests.hosts import machines
-from tests.hosts.machines import Host, at_once, wait_for
-from tests.hosts.packages import run
+from tests.hosts.admin import TRUST
+from tests.hosts.machines import Host, at_once, eventually
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import SCRATCH, run
 from tests.lib import expect
-
-SEEDS = [int(seed) for seed in os.environ.get("INTERRUPT_SEEDS", "1").split(",")]
-STRIDE = int(os.environ.get("INTERRUPT_STRIDE", "8"))
-TRUST = "/var/lib/conclave_trust"
 
 
 class Site(machines.Site):
-    def __init__(self, groups):
+    def __init__(self, groups, seed, stride):
         super().__init__(groups, ["n1", "n2", "n3"])
-        self.seed, self.kills, self.tokens = 0, 0, {}
+        self.seed, self.stride, self.kills, self.tokens = seed, stride, 0, {}
 
     def survive(self, host, command, done_if=None):
         """Returns the result of the first run that is not killed. `done_if` is in the refusal of a command whose work
         was complete when it was killed."""
         rng, step = random.Random(f"{self.seed} {host.name} {command.split()[0]}"), 0
         while True:
-            step += rng.randint(1, STRIDE)
+            step += rng.randint(1, self.stride)
+            expect(f"seed {self.seed}: `conclave {command}` makes no progress on {host.name}", step < 100000)
             *_, result, status = ["", *host.sh(
                 f"KILL_AT={step} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} -w json 2>log && "
                 "echo 0 || echo $?").splitlines()]
             if status == "0" or (done_if and done_if in result):
                 return json.loads(result)
-            expect(f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}", status == "137")
+            expect(lambda: f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}", status == "137")
             self.kills += 1
 
     def check(self, members, proxies=()):
@@ -54,17 +52,13 @@ class Site(machines.Site):
 
 
 def hosts_boot(s):
-    library = machines.SCRATCH / "kill_at.so"
+    library = SCRATCH / "kill_at.so"
     run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("kill_at.c")])
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, Host.install)
     for host in s.hosts:
         host.receive(library, "/root/")
-
-
-def take_seed(seed, s):
-    s.seed = seed
-    at_once(s.hosts, lambda host: host.sh("conclave leave --force --yes; rm -rf /var/lib/conclave-backup/*"))
+    at_once(s.hosts, lambda host: host.sh("conclave leave --force --yes"))  # It also succeeds with nothing to leave.
 
 
 def init_is_interrupted(s):
@@ -99,17 +93,16 @@ def restore_and_return_are_interrupted(s):
     s.n1.sh("conclavectl snapshot save backup.db; conclavectl put seed later")
     s.tokens = s.survive(s.n1, "restore backup.db --yes")
     s.survive(s.n2, f"join --yes {s.tokens['member_token']}")
-    wait_for("the proxy", lambda: s.n3.sh("conclavectl get --print-value-only seed").strip() == str(s.seed))
+    eventually("the proxy", lambda: s.n3.sh("conclavectl get --print-value-only seed").strip() == str(s.seed))
     s.survive(s.n3, "leave --yes")
     s.n3.sh(f"test ! -e {TRUST}/host.key; test ! -e /etc/conclave/conclave.yml")
     return s.check([s.n1, s.n2])
 
 
-def steps_of(seed):
-    first = partial(take_seed, seed)
-    first.__name__ = f"seed_{seed}"
-    return [first, init_is_interrupted, concurrent_joins_are_interrupted, leave_is_interrupted, rescue_is_interrupted,
-            restore_and_return_are_interrupted]
+STEPS = [hosts_boot, init_is_interrupted, concurrent_joins_are_interrupted, leave_is_interrupted, rescue_is_interrupted,
+         restore_and_return_are_interrupted]
 
 
-STEPS = [hosts_boot, *(step for seed in SEEDS for step in steps_of(seed))]
+@scenario(STEPS, when="long", seeds=[1], long_seeds=[2])
+def test_interrupt(seed, stride=8):
+    live(f"interrupt-{seed}", partial(Site, seed=seed, stride=stride), STEPS)

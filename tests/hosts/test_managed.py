@@ -1,25 +1,24 @@
 """One cluster made with `conclave init` lives through docs/operations.md in order, with authentication on and under
 load through the proxies. Only a restore and a rescue may fail requests."""
 
-import json
+import ssl
 import time
 
-from tests.hosts import addresses, machines, offsite
+from tests.hosts import machines
+from tests.hosts.admin import RUNS_INSTALLED_BUILD, TRUST, reaches, trust_file, voters
 from tests.hosts.clients import Load
-from tests.hosts.life import RUNS_INSTALLED_BUILD
-from tests.hosts.machines import Host, at_once, wait_for
-from tests.hosts.packages import shell
-from tests.hosts.runbook import Runbook
+from tests.hosts.machines import Host, at_once, eventually
+from tests.hosts.runbook import ADDRESS_SECTIONS, OFFSITE_SECTIONS, Runbook
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import run, shell
 from tests.lib import expect, expect_in
-
-TRUST = "/var/lib/conclave_trust"
 
 
 class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app", "spare"])
         self.book = Runbook(self.hosts)
-        self.book.all = [block for block in self.book.all if block[0] not in addresses.SECTIONS + offsite.SECTIONS]
+        self.book.all = [block for block in self.book.all if block[0] not in ADDRESS_SECTIONS + OFFSITE_SECTIONS]
         self.members, self.others = [self.n1, self.n2, self.n3], [self.app]  # the hosts that have joined
         self.shop = ""  # flags of conclavectl
         self.backed_up = set()  # keys
@@ -34,31 +33,14 @@ class Site(machines.Site):
         def check(host):
             if host in self.members:
                 host.wait_for_status(f" of {len(names)}")
-                wait_for(f"the members {names} on {host.name}", lambda: expect(lambda: str(voters(host)),
-                                                                               voters(host) == names))
+                eventually(f"the members {names} on {host.name}", lambda: expect("the voters", voters(host), names))
             host.wait(f"conclavectl {self.shop} get /shop/open")
 
         at_once(self.joined(), check)
 
 
-def voters(host):
-    members = json.loads(host.sh("conclavectl --admin member list -w json"))["members"]
-    return sorted(member.get("name", "") for member in members if not member.get("isLearner"))
-
-
-def trust_file(host, name):
-    return (host.root / TRUST[1:] / name).read_text()
-
-
 def processes(hosts):
     return {host.name: host.sh("pgrep 'conclave$|raftd|stored|gatewayd|proxyd|conclave-gatew'") for host in hosts}
-
-
-def reaches(host, member):
-    """Whether the host's certificate is accepted at a client port. It need not know the member's authority."""
-    output = host.sh(f"curl -sSk -m 20 --cert {TRUST}/host.pem --key {TRUST}/host.key "
-                     f"https://{member.address}:2379/version", status=None)
-    return "etcdserver" in output
 
 
 def as_client(s, directory, command, status=0):
@@ -113,8 +95,9 @@ def status_and_doctor_see_the_cluster(s):
         output = s.book.follow("Monitor")
         for word in ("n1", "n2", "n3", "n4", "n5", "leader", "quorum"):
             expect_in(word, output)
+        return True
 
-    wait_for("the status", look)
+    eventually("the status", look)
 
 
 def lifetime_becomes_a_minute(s):
@@ -131,12 +114,13 @@ def certificates_renew_and_expire_on_a_host_that_is_off(s):
     s.n5.power_off()
     running = [host for host in s.joined() if host is not s.n5]
     before, first = processes(running), {host: trust_file(host, "host.pem") for host in running}
-    wait_for("the expiry", lambda: "will expire" in machines.run(
-        ["openssl", "x509", "-in", s.n5.root / TRUST[1:] / "host.pem", "-noout", "-checkend", "0"], status=None))
+    last = run(["openssl", "x509", "-in", s.n5.root / TRUST[1:] / "host.pem", "-noout", "-enddate"])
+    expiry = ssl.cert_time_to_seconds(last.strip().removeprefix("notAfter="))
+    eventually("the expiry", lambda: time.time() > expiry + 1)
     for host in running:
         host.sh(f"openssl x509 -in {TRUST}/host.pem -noout -checkend 0")
     for host in running:
-        wait_for(f"a renewal on {host.name}", lambda host=host: trust_file(host, "host.pem") != first[host])
+        eventually(f"a renewal on {host.name}", lambda host=host: trust_file(host, "host.pem") != first[host])
     expect("a daemon was restarted", processes(running) == before)
     s.n5.boot()
     s.wait_until_whole()
@@ -145,8 +129,8 @@ def certificates_renew_and_expire_on_a_host_that_is_off(s):
 def wait_for_new_authority(s, old):
     """No host trusts the authorities in `old` any more."""
     certificates = [text for text in old.split("-----") if len(text) > 100]
-    wait_for("the end of the rotation",
-             lambda: not any(text in trust_file(host, "ca.pem") for host in s.joined() for text in certificates))
+    eventually("the end of the rotation",
+               lambda: not any(text in trust_file(host, "ca.pem") for host in s.joined() for text in certificates))
 
 
 def authority_is_rotated(s):
@@ -158,7 +142,7 @@ def authority_is_rotated(s):
     wait_for_new_authority(s, old)
     as_client(s, "shop", "get /shop/open")
     s.n1.sh("cp shop/ca.pem earlier")
-    wait_for("the refusal", lambda: as_client(s, "earlier", "--command-timeout 1s get /shop/open", status=1))
+    eventually("the refusal", lambda: "Error" in as_client(s, "earlier", "--command-timeout 1s get /shop/open", status=1))
     expect("a daemon was restarted", processes(s.joined()) == before)
     s.wait_until_whole()
 
@@ -176,10 +160,10 @@ def member_leaves(s):
 
 def removed_member_loses_access(s):
     old = trust_file(s.n1, "ca.pem")
-    wait_for("access before the removal", lambda: reaches(s.n4, s.n1))
+    eventually("access before the removal", lambda: reaches(s.n4, s.n1))
     s.book.follow("Shrink", 1)
     s.members.remove(s.n4)
-    wait_for("the refusal", lambda: not any(reaches(s.n4, member) for member in s.members))
+    eventually("the refusal", lambda: not any(reaches(s.n4, member) for member in s.members))
     s.n4.wait(f"! conclavectl {s.shop} --command-timeout 2s get /shop/open")
     s.book.follow("Rotate the CA", 1)
     wait_for_new_authority(s, old)
@@ -276,7 +260,7 @@ def survivor_goes_on_alone(s):
 def former_peers_come_back(s):
     shell("ip link set n2 up; ip link set n3 up")
     at_once([s.n2, s.n3], Host.boot)
-    wait_for("the refusal", lambda: not any(reaches(host, s.n1) for host in (s.n2, s.n3)))
+    eventually("the refusal", lambda: not any(reaches(host, s.n1) for host in (s.n2, s.n3)))
     s.book.follow("Grow", 0)
     s.book.follow("Bring former members back")
     s.members += [s.n2, s.n3]
@@ -344,3 +328,8 @@ STEPS = [
     packages_are_purged,
     every_block_ran_in_order,
 ]
+
+
+@scenario(STEPS)
+def test_managed():
+    live("managed", Site, STEPS)

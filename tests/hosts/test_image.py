@@ -4,9 +4,11 @@ import contextlib
 import socket
 import subprocess
 
-from tests.hosts.machines import SCRATCH, wait_for
-from tests.hosts.packages import DEBS, TOP, run, shell
-from tests.lib import Failure, expect, expect_in
+from tests.hosts.isolation import isolated
+from tests.hosts.machines import eventually
+from tests.hosts.scenario import on_hosts
+from tests.hosts.workspace import DEBS, SCRATCH, run, shell
+from tests.lib import TOP, Failure, Skip, expect, expect_in
 
 FLAGS = ("-name etcd0 -advertise-client-urls http://10.0.0.254:2379 -listen-client-urls http://0.0.0.0:2379 "
          "-initial-advertise-peer-urls http://10.0.0.254:2380 -listen-peer-urls http://0.0.0.0:2380 "
@@ -35,7 +37,7 @@ def member(words):
     """A container named "store" that serves, and afterwards stops cleanly."""
     podman(f"{RUN} -d --name store {words} {FLAGS}")
     try:
-        wait_for("a leader", lambda: podman("exec store etcdctl endpoint health"), 60)
+        eventually("a leader", lambda: "is healthy" in podman("exec store etcdctl endpoint health"), timeout_s=60)
         yield
         podman("stop -t 60 store")
         expect("the exit status", podman("wait store").split()[-1] == "0")
@@ -75,7 +77,7 @@ def etcds_volume_is_migrated(image):
     old = volume("etcd")
     with subprocess.Popen(["etcd", *FLAGS.split()], cwd=old, stderr=subprocess.DEVNULL) as etcd:
         try:
-            wait_for("etcd", lambda: run(["etcdctl", "--endpoints=10.0.0.254:2379", "put", "greeting", "hello"]))
+            eventually("etcd", lambda: "OK" in run(["etcdctl", "--endpoints=10.0.0.254:2379", "put", "greeting", "hello"]))
         finally:
             etcd.terminate()
     # Kubernetes replaces the entry point with the command.
@@ -107,7 +109,8 @@ def public_cas_are_trusted(image):
            f"--listen-client-urls {url} --advertise-client-urls {url}")
     try:
         client = f"{image} etcdctl --endpoints {url} endpoint health"
-        wait_for("a trusted server", lambda: podman(f"{RUN} --rm -v {tls}/cert:{bundle} {client}"), 60)
+        eventually("a trusted server", lambda: "is healthy" in podman(f"{RUN} --rm -v {tls}/cert:{bundle} {client}"),
+                   timeout_s=60)
         expect_in("certificate", podman(f"{RUN} --rm {client}", 1))
         podman(f"cp tls:{bundle} {tls}/bundle")
     finally:
@@ -132,7 +135,9 @@ def discovery_can_be_stopped(image):
     podman("rm waiting")
 
 
-def image_runs_as_etcds_does():
+def image_runs_as_etcds_does(_groups):
+    if reason := why_no_container_runs():
+        raise Skip(f"this machine cannot run containers: {reason}")
     archive = SCRATCH / "image.tar"
     image = shell('"$1" "$2" conclave_*.deb conclave-client_*.deb', TOP / "oci/make-image", archive,
                   cwd=DEBS / "new").split()[-1]
@@ -142,3 +147,8 @@ def image_runs_as_etcds_does():
                  public_cas_are_trusted, commands_know_their_names, discovery_can_be_stopped):
         step(image)
     return f"{archive.stat().st_size / 1e6:.1f} MB"
+
+
+@on_hosts()
+def test_image():
+    return isolated(image_runs_as_etcds_does)

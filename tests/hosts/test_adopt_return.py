@@ -10,9 +10,10 @@ import threading
 from pathlib import Path
 
 from tests.hosts import machines
-from tests.hosts.adopt import adopt, waits_for
-from tests.hosts.machines import at_once, kill_before, wait_for
-from tests.hosts.packages import run
+from tests.hosts.adoption import adopt, waits_for
+from tests.hosts.machines import at_once, eventually, kill_before
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import run
 from tests.lib import Failure, expect, expect_in
 
 BACK = "--undo --keep-writes"
@@ -75,10 +76,11 @@ class Site(machines.Site):
         key = f"load/{self.attempts}"
         ctl(self.hosts, "put", key, "x")
         self.acknowledged.append(key)
+        return key
 
     def await_write(self):
         count = len(self.acknowledged)
-        wait_for("an acknowledged write", lambda: len(self.acknowledged) > count)
+        eventually("an acknowledged write", lambda: len(self.acknowledged) > count)
 
     def read_state(self, host):
         return [json.loads(ctl([host], "get", "--prefix", "app/", "-w", "json"))["kvs"],
@@ -90,7 +92,7 @@ class Site(machines.Site):
             other = "etcd" if unit == "conclave" else "conclave"
             host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
                       "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
-            wait_for(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
+            eventually(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
             keys = ctl([host], "get", "--prefix", "load/", "--keys-only").split()
             expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
             host.sh("test -z \"$(find /var/lib/etcd /srv -name returning.tmp)\"")
@@ -114,11 +116,11 @@ def cluster_is_adopted_and_changed(s):
         host.sh(DEBIAN_ETCD.format(address=host.address, more="ETCD_WAL_DIR=/srv/etcd/wal" if host is s.n2 else ""))
 
     at_once(s.hosts, prepare)
-    wait_for("etcd", lambda: ctl(s.hosts, "put", "app/a", "1", user=None))
+    eventually("etcd", lambda: "OK" in ctl(s.hosts, "put", "app/a", "1", user=None))
     for words in ("user add root:secret", "user grant-role root root"):  # Each member of 3.4 has its own salt.
         ctl(s.hosts, *words.split(), user=None)
     at_once(s.hosts, lambda host: adopt(host, "--data-dir /var/lib/conclave"))
-    wait_for("Conclave", lambda: ctl(s.hosts, "endpoint", "health", user=None))
+    eventually("Conclave", lambda: "is healthy" in ctl(s.hosts, "endpoint", "health", user=None))
     lease = ctl(s.hosts, "lease", "grant", "3600", user=None).split()[1]
     for words in ("put app/a 2", f"put app/b 3 --lease={lease}", "user add alice:secret", "role add app",
                   "user grant-role alice app", "role grant-permission app --prefix readwrite app/", "auth enable"):
@@ -359,7 +361,7 @@ def leave_n3_behind(s):
     s.write()
     for host in s.hosts[:2]:
         expect_in("n3", waits_for(adopt(host, BACK)))
-    wait_for("a write", s.write)
+    eventually("a write", s.write)
     expect("the result", adopt(s.n1, f"{BACK} --skip-wait")["state"] == "undone")
     s.expect_everything("etcd", s.hosts[:2])
     s.expect_new_cluster()
@@ -404,7 +406,7 @@ def lost_host_is_replaced(s):
     peer_url = f"http://{s.n3.address}:2380"
     member_id = next(line for line in ctl(s.hosts[:2], "member", "list").splitlines() if peer_url in line).split(",")[0]
     ctl(s.hosts[:2], "member", "remove", member_id)
-    wait_for("the new member", lambda: ctl(s.hosts[:2], "member", "add", "n3", f"--peer-urls={peer_url}"))
+    eventually("the new member", lambda: "added to cluster" in ctl(s.hosts[:2], "member", "add", "n3", f"--peer-urls={peer_url}"))
     s.n3.sh("systemctl start etcd; mv /etc/conclave/adoption-undone /root")
     s.expect_everything("etcd")
 
@@ -442,3 +444,8 @@ STEPS = [
     lost_host_is_replaced,
     all_return_at_once_and_lose_their_commands,
 ]
+
+
+@scenario(STEPS, when="long")
+def test_adopt_return():
+    live("adopt-return", Site, STEPS)

@@ -6,10 +6,12 @@ import re
 import time
 
 from tests.hosts import machines
-from tests.hosts.machines import at_once, wait_for
+from tests.hosts.admin import CONFIG
+from tests.hosts.machines import at_once, eventually
+from tests.hosts.scenario import live, scenario
+from tests.hosts.workspace import run
 from tests.lib import expect, expect_in
 
-CONFIG = "/etc/conclave/conclave.yml"
 OURS = ("quorum", "split", "members", "redundancy", "learners", "access", "open", "backup", "config", "proxy", "renewal",
         "ca-rotation", "hosts", "certificates", "alarms", "versions", "restart", "unfinished", "trust-port", "settings", "data")
 
@@ -33,8 +35,9 @@ def finds(host, **patterns):
         for name in OURS:
             text = " ".join(f"{f['status']}: {f['text']}" for f in checks.get(name, {}).get("findings", []))
             expect(f"{name} on {host.name}: {text}", re.search(patterns.get(name, "^(?!.*(warning|failed): )"), text))
+        return True
 
-    wait_for(f"the doctor on {host.name}", look)
+    eventually(f"the doctor on {host.name}", look)
     return checks
 
 
@@ -44,10 +47,10 @@ def expect_advice_without_rescue(host, phrase):
 
     def look():
         said.append(as_json(host, "doctor --sample=0 --timeout=1s")["checks"]["quorum"]["advice"])
-        expect_in(phrase, said[-1])
+        return expect_in(phrase, said[-1])
 
-    wait_for(f"the advice on {host.name}", look)
-    expect(said, not any("conclave rescue" in advice for advice in said))
+    eventually(f"the advice on {host.name}", look)
+    expect(str(said), not any("conclave rescue" in advice for advice in said))
 
 
 def fresh_cluster_has_no_warning(s):
@@ -79,10 +82,10 @@ def edits_that_await_a_restart_are_named(s):
 
 def blocked_trust_port_is_named(s):
     rule = "to 10.0.0.2 ipproto tcp dport 2382 prohibit"
-    machines.run(["ip", "-n", s.n1.name, "rule", "add", *rule.split()])
+    run(["ip", "-n", s.n1.name, "rule", "add", *rule.split()])
     finds(s.n1, **{"trust-port": "^ok: that of n1 .*warning: n2 runs, but https://10.0.0.2:2382 does not"})
     expect_in("n2: its trust port cannot be reached", s.n1.sh("conclave status --timeout=30s", status=1))
-    machines.run(["ip", "-n", s.n1.name, "rule", "delete", *rule.split()])
+    run(["ip", "-n", s.n1.name, "rule", "delete", *rule.split()])
     # The disk gets its files before it is mounted there: trustd ends if it sees an empty directory.
     s.app.sh("""mkdir disk; mount -t tmpfs -o size=1m none disk; cp -a /var/lib/conclave_trust/. disk
                 if cat /dev/zero >disk/full; then false; fi; mount --bind disk /var/lib/conclave_trust""")
@@ -121,7 +124,7 @@ def audit_log_names_the_client_behind_a_proxy(s):
         host.wait(f"""{reader} | grep '"client":"admin-socket".*/audited/{host.name}'""")
     s.app.wait("conclavectl --user root:found put /audited/app v")
     line = re.compile(f'"user":"root","client":"{s.app.address}".*/audited/app.*"result":"ok"')
-    wait_for("the audit line", lambda: any(line.search(host.sh(reader)) for host, reader in readers.items()))
+    eventually("the audit line", lambda: any(line.search(host.sh(reader)) for host, reader in readers.items()))
 
 
 def registered_service_is_listed_while_it_works(s):
@@ -213,11 +216,11 @@ def promoted_standby_stops_when_it_is_removed(s):
 
 def split_is_reported_on_both_sides(s):
     """n3 is cut off completely, so nothing can stop its rescue."""
-    machines.run(["ip", "link", "set", s.n3.name, "down"])
+    run(["ip", "link", "set", s.n3.name, "down"])
     s.n3.wait_for_status("no leader")
     expect_advice_without_rescue(s.n3, "cut off")
     s.n3.sh("conclave rescue --yes")
-    machines.run(["ip", "link", "set", s.n3.name, "up"])
+    run(["ip", "link", "set", s.n3.name, "up"])
     for host, other in ((s.n1, "n3 .* has declared this cluster lost"), (s.n3, "n1 .* still serves")):
         host.wait(f"conclave status --timeout=5s | grep 'the cluster is split: {other}'")
         finds(host, **{**dict.fromkeys(OURS, ""), "split": f"failed: {other}"})
@@ -242,9 +245,9 @@ def former_member_keeps_the_ca_key(s):
 
 
 def status_needs_no_quorum(s):
-    machines.run(["ip", "link", "set", s.n2.name, "nomaster"])
-    wait_for("a status without a quorum",
-             lambda: len(re.findall(r"(?m)^n2 .* down |1 of 2 running; no quorum", s.n1.sh("conclave status", status=2))) == 2)
+    run(["ip", "link", "set", s.n2.name, "nomaster"])
+    eventually("a status without a quorum",
+               lambda: len(re.findall(r"(?m)^n2 .* down |1 of 2 running; no quorum", s.n1.sh("conclave status", status=2))) == 2)
     start = time.monotonic()
     s.n1.sh("conclave status", status=2)
     took = time.monotonic() - start
@@ -273,3 +276,8 @@ STEPS = [
     former_member_keeps_the_ca_key,
     status_needs_no_quorum,
 ]
+
+
+@scenario(STEPS)
+def test_status():
+    live("status", Site, STEPS)
