@@ -14,7 +14,8 @@ from typing import Any
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from tests.degradation.trial import Scenario, measure  # noqa: E402
+from tests.degradation.scenario import Scenario  # noqa: E402
+from tests.degradation.trial import measure  # noqa: E402
 
 SECONDS = 15
 CONDITIONS = {

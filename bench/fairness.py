@@ -24,11 +24,11 @@ from typing import Any, Iterator
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from tests.load import neighbors  # noqa: E402
 import rounds  # noqa: E402
-from tests.load.flooder import FLOODS  # noqa: E402
-from tests.lib import Cluster, Target, links  # noqa: E402
 from servers import find_program  # noqa: E402
+from tests.lib import Cluster, Target, links  # noqa: E402
+from tests.load import neighbors  # noqa: E402
+from tests.load.flooder import FLOODS  # noqa: E402
 
 KINDS = ("put", "get", "list", "event", "watch", "keep-alive", "expiry", "login")
 # conclave-bench's workload, connections, streams and value size

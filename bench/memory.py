@@ -15,9 +15,8 @@ from typing import Any
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from tests.load import large  # noqa: E402
-from tests.load import neighbors  # noqa: E402
 from tests.lib import Client, Cluster, RpcError, Target, pb  # noqa: E402
+from tests.load import large, neighbors  # noqa: E402
 
 LEASE = 7
 MOD, VALUE = pb.RangeRequest.MOD, pb.RangeRequest.VALUE

@@ -10,6 +10,7 @@ from tests.lib.wire.protobuf import msg
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
 COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'
+CHEAP_LOGINS = ["--bcrypt-cost=4"]
 
 
 def fill(member, count):
@@ -27,7 +28,7 @@ def first_response(member, body):
 
 
 def test_new_member_knows_of_auth():
-    with Cluster(1) as cluster:
+    with Cluster(1, CHEAP_LOGINS) as cluster:
         first = cluster.start().members[0]
         with first.client() as client:
             client.put("secret", "value")
@@ -51,7 +52,7 @@ def test_late_initial_member_has_all_keys():
 
 
 def test_returning_member_knows_of_auth():
-    with Cluster(3) as cluster:
+    with Cluster(3, CHEAP_LOGINS) as cluster:
         cluster.start()
         member, other = cluster.followers()
         with member.client() as client:
@@ -118,7 +119,7 @@ def start_with_jwts(cluster):
     """A simple token would be lost with a restart. The election timeout makes a member wait 8 s for a leader."""
     key = pathlib.Path(cluster.dir, "jwt.key")
     key.write_text("k" * 64)
-    cluster.flags += ["--election-timeout=4000", f"--auth-token=jwt,priv-key={key},sign-method=HS256"]
+    cluster.flags += [*CHEAP_LOGINS, "--election-timeout=4000", f"--auth-token=jwt,priv-key={key},sign-method=HS256"]
     cluster.start()
     return cluster.wait_leader(), cluster.followers()[0]
 
@@ -196,7 +197,7 @@ def test_restart_without_quorum_serves(how):
 
 @options(network=True)
 def test_watch_at_a_cut_off_member_ends_with_auth():
-    with Cluster(3) as cluster:
+    with Cluster(3, CHEAP_LOGINS) as cluster:
         cluster.start()
         member = cluster.followers()[0]
         cluster.links.cut(member)
@@ -214,7 +215,7 @@ def test_watch_at_a_cut_off_member_ends_with_auth():
 
 
 def test_watch_at_a_member_that_is_behind_ends_with_auth():
-    with Cluster(3, disks=True) as cluster:
+    with Cluster(3, CHEAP_LOGINS, disks=True) as cluster:
         cluster.start()
         member = cluster.followers()[0]
         with member.client(user=None) as client, client.watch("secret") as older, client.watch("other") as late:

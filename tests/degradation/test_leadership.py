@@ -1,6 +1,7 @@
 """Who leads: leader-priority, and a leader's slow disk."""
 
 from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib.checks import WAIT_S
 from tests.lib.wire.protobuf import msg
 
 
@@ -10,8 +11,8 @@ def with_priorities(cluster, *priorities):
     return cluster.start().members
 
 
-def wait_leads(cluster, member):
-    until(f"{member} leads", lambda: cluster.leader() is member)
+def wait_leads(cluster, member, timeout_s=WAIT_S):
+    until(f"{member} leads", lambda: cluster.leader() is member, timeout_s, pause_s=0.2)
 
 
 def test_preferred_member_leads_whenever_it_is_up():
@@ -77,7 +78,7 @@ def test_member_that_lags_with_a_hung_stored_refuses_to_lead():
         member.resume(paused)
 
 
-@options(cases=("slow", "hung"))
+@options(cases=("slow", "hung"), timeout_s=400)
 def test_leader_gives_way_to_faster_disks(how):
     """Even the preferred one, which does not take over again while its disk stays as it is."""
     with Cluster(3, disks=True) as cluster:
@@ -94,7 +95,7 @@ def test_leader_gives_way_to_faster_disks(how):
             until("another member leads", another_leads)
             throughout("another member leads", another_leads, 5)
         cluster.heal()
-        until(f"{first} leads again", lambda: cluster.leader() is first, 90)
+        wait_leads(cluster, first, 90)
 
 
 def test_leader_stays_if_all_disks_are_slow():

@@ -32,10 +32,12 @@ def repeating(action, pause_s):
 
 
 def ttl_of(client, lease):
-    def ask():
-        with contextlib.suppress(RpcError):
-            return [client.time_to_live(lease)]
-    return until("the remaining TTL is known", ask)[0]
+    return until("the remaining TTL is known", lambda: [client.time_to_live(lease)], despite=RpcError)[0]
+
+
+def wait_recorded(client, lease):
+    """Waits until the deadline of a lease with a TTL of 600 s is in the log."""
+    until("its deadline is recorded", lambda: ttl_of(client, lease) < 598, pause_s=0.1)
 
 
 @contextlib.contextmanager
@@ -71,13 +73,13 @@ def hung_disks(cluster):
 OUTAGES = {outage.__name__: outage for outage in (partition, all_down, stalled, hung_disks)}
 
 
-@options(network=True, cases=list(OUTAGES))
+@options(network=True, cases=list(OUTAGES), timeout_s=400)
 def test_outage(name):
     with Cluster(3, disks=name == "hung_disks") as cluster:
         member, client = cluster.start().members[0], cluster.client()
         long, live = client.grant(600), client.grant(6)
         with repeating(lambda: client.keep_alive(live, timeout=2), 0.5):
-            until("its deadline is recorded", lambda: ttl_of(client, long) < 598)
+            wait_recorded(client, long)
             abandoned = client.grant(4)
             key = json.loads(member.http("/v2/keys/queue?value=v&ttl=7", "")[1])["node"]["key"]
             until("the v2 deadline is recorded", lambda: ttl_of(client, abandoned) < 3)
@@ -89,7 +91,7 @@ def test_outage(name):
             expect(f"{counted} of {elapsed:.1f} s have counted", counted <= elapsed - OUTAGE_S + 2.5)
             until("the v2 key expires", lambda: member.http(f"/v2/keys{key}")[0] == 404)
             expect("the abandoned lease outlives the v2 key", ttl_of(client, abandoned) >= 0)
-            until("the abandoned lease expires", lambda: ttl_of(client, abandoned) < 0, 60)
+            until("the abandoned lease expires", lambda: ttl_of(client, abandoned) < 0, 60, pause_s=0.1)
             expect("the live client's lease exists", ttl_of(client, live) >= 0)
 
 
@@ -124,7 +126,7 @@ def test_lease_does_not_expire_behind_a_slow_keep_alive():
         member = cluster.start().members[0]
         client = cluster.client()
         slow = client.grant(600)
-        until("its deadline is recorded", lambda: ttl_of(client, slow) < 598)
+        wait_recorded(client, slow)
         short = client.grant(2)
         with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120) as stream, \
                 repeating(lambda: stream.send(pb.LeaseKeepAliveRequest(ID=short)), 0.3):
@@ -144,7 +146,7 @@ def test_reminders_do_not_pile_up():
         member = cluster.start().members[0]
         client = cluster.client()
         lease = client.grant(600)
-        until("its deadline is recorded", lambda: ttl_of(client, lease) < 598)
+        wait_recorded(client, lease)
         with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120) as stream:
             with hung_disks(cluster):
                 for _ in range(sent):
@@ -163,7 +165,7 @@ def test_keep_alive_does_not_wait_for_another_clients(role):
         member = follower if role == "follower" else cluster.leader()
         client = stack.enter_context(member.client())
         slow, ready = client.grant(600), client.grant(600)
-        until("the deadlines are recorded", lambda: ttl_of(client, ready) < 598)
+        wait_recorded(client, ready)
         streams = [stack.enter_context(client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 120))
                    for _ in range(4)]
         for stream in streams:

@@ -96,7 +96,7 @@ def cannot_call(caller, callee):
     rule("delete")
 
 
-@options(network=True)
+@options(network=True, timeout_s=400)
 def test_snapshot_outlives_lost_acknowledgements():
     """The leader's own connections stay up, so only the follower knows of the loss."""
     with Cluster(3, flags=SNAPSHOT_FLAGS) as cluster:

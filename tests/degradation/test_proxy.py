@@ -71,7 +71,7 @@ def test_judges_silence_by_the_election_timeout():
         sick = cluster.followers()[0]
         sick.freeze()
         throughout("the proxy still uses it", lambda: sick.client_url in used(proxy), 3)
-        until("the proxy avoids it", lambda: sick.client_url not in used(proxy))
+        until("the proxy avoids it", lambda: sick.client_url not in used(proxy), pause_s=0.2)
 
 
 @options(network=True, cases=("disks", "round-trips"))
@@ -128,7 +128,7 @@ def test_avoids_a_member_under_repair():
         until("the repair waits", lambda: "waiting for a quorum of the other voters" in sick.log())
         throughout("puts succeed", lambda: error_of(client.put, "key") is None and sick.client_url not in used(proxy), 3)
         cluster.heal()
-        until("the proxy uses it again", lambda: used(proxy) == urls(cluster.members), 60)
+        until("the proxy uses it again", lambda: used(proxy) == urls(cluster.members), 60, pause_s=0.2)
 
 
 def test_own_hung_disk_does_not_stop_it():

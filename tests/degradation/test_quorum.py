@@ -46,7 +46,7 @@ def test_removal_does_not_rely_on_a_mistyped_url(repair):
         cluster.remove_member(healthy)
 
 
-@options(network=True)  # for its mount namespace
+@options(namespaces=True)
 def test_removal_does_not_rely_on_a_full_disk():
     with Cluster(3) as cluster:
         leader, healthy, full = cluster.members

@@ -2,21 +2,17 @@
 
 import pathlib
 
-from tests.lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, expect, options, until
 
 REPAIRS = 'conclave_repairs_total{cause="keyspace"}'
+NO_REPAIRS = "etcd does not repair itself"
 
 
-def follower_of(cluster):
-    if cluster.target.is_etcd:
-        raise Skip("etcd does not repair itself")
-    return cluster.start().followers()[0]
-
-
+@options(not_on_etcd=NO_REPAIRS)
 def test_metrics_without_a_wal():
     """With only one other voter up, no leader grants a new WAL."""
     with Cluster(3) as cluster:
-        member = follower_of(cluster)
+        member = cluster.start().followers()[0]
         member.stop()
         member.lose_wal()
         cluster.wait_leader().stop()
@@ -25,10 +21,11 @@ def test_metrics_without_a_wal():
         until("raftd reports its metrics", lambda: member.metric(REPAIRS) is not None)
 
 
+@options(not_on_etcd=NO_REPAIRS)
 def test_hung_disk_does_not_block_the_loop():
     """The member has a WAL, so it must go on responding to heartbeats while it records the repair."""
     with Cluster(3, disks=True) as cluster:
-        member = follower_of(cluster)
+        member = cluster.start().followers()[0]
         pathlib.Path(member.data_dir, "member/db/CORRUPT").write_text("marked by a test")
         paused = member.pause(["raftd"])
         member.kill("stored")

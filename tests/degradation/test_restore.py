@@ -5,14 +5,12 @@ import pathlib
 import signal
 import subprocess
 
-from tests.lib import Cluster, Skip, expect, options, until
+from tests.lib import Cluster, expect, options, until
 
 
-@options(network=True)  # for its mount namespace
+@options(namespaces=True, not_on_etcd="it is about conclavectl")
 def test_failure_leaves_nothing():
     with Cluster(1, disks=True) as cluster:
-        if cluster.target.is_etcd:
-            raise Skip("it is about conclavectl")
         member, = cluster.start().members
         client = member.client()
         for i in range(8):

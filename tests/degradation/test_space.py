@@ -3,20 +3,19 @@
 import os
 import subprocess
 
-from tests.lib import Cluster, expect, options, until
-from tests.lib.harness import pb
+from tests.lib import Cluster, expect, options, pb, until
 
 MIB = 1 << 20
 QUOTA = 16 * MIB
 DISK = 2 * QUOTA + 512 * MIB  # docs/sizing.md
-# Its comparison fails, so it adds to the log but not to the keyspace.
-WRITE = pb.TxnRequest(compare=[pb.Compare(key=b"absent", target="VERSION", result="EQUAL", version=1)],
-                      success=[pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=bytes(MIB)))])
 
 
-@options(network=True)  # for its mount namespace
+@options(namespaces=True, timeout_s=500)
 def test_hung_follower_does_not_fill_the_leaders_disk():
     """The log is held first for the follower's appends, and then for its snapshot."""
+    # Its comparison fails, so it adds to the log but not to the keyspace.
+    write = pb.TxnRequest(compare=[pb.Compare(key=b"absent", target="VERSION", result="EQUAL", version=1)],
+                          success=[pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=bytes(MIB)))])
     with Cluster(3, [f"--quota-backend-bytes={QUOTA}", "--election-timeout=3000"], disks=True) as cluster:
         leader, _, follower = cluster.members
         os.mkdir(leader.data_dir)
@@ -26,7 +25,7 @@ def test_hung_follower_does_not_fill_the_leaders_disk():
             client = leader.client()
             follower.disk.hang()
             for _ in range(900):
-                client.call("KV/Txn", WRITE, timeout=60)
+                client.call("KV/Txn", write, timeout=60)
             expect("the leader's disk was full", "No space left" in leader.log(), False)
             follower.disk.heal()
             revision = client.put("key", "value").header.revision

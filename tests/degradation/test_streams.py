@@ -45,16 +45,19 @@ def read_stream(channel, has_many_requests, wait_for_ready, errors):
     errors.append(error_of(list, call))
 
 
-@options(cases=WAYS)
+@options(cases=list(WAYS), needs=[])
 def test_ends_when_the_server_stops(way):
     (settings, wait_for_ready), declined, reconnections = WAYS[way], [], []
     idle = grpc.insecure_channel("unix:/dev/null")  # gRPC would shut down after each round, which can hang too.
-    while len(declined) < ROUNDS:  # A round does not count if the deadline came first.
+
+    def play_round():
         with stopping_server(declined, reconnections) as address:
             channel, errors = grpc.insecure_channel(address, settings), []
             arguments = (channel, len(declined) % 2, wait_for_ready, errors)
             threading.Thread(target=read_stream, args=arguments, daemon=True).start()
             expect("the stream ends with an error", until("the stream ends", errors.copy)[0])
             channel.close()  # It would block after a failure.
+        return len(declined) >= ROUNDS  # A round does not count if the deadline came first.
+    until(f"the server has declined {ROUNDS} calls", play_round, 180, pause_s=0)
     expect("gRPC has tried to repeat a call", bool(reconnections) or not wait_for_ready)
     idle.close()

@@ -106,15 +106,7 @@ class Trial:
 
     def eventually(self, what, function):
         """Repeats the function until it returns something true without an error."""
-        errors = [""]
-
-        def attempt():
-            try:
-                return function()
-            except RpcError as e:
-                errors.append(f" ({e.details()})")
-                return None
-        return until(lambda: what + errors[-1], attempt, RECOVERY_S, pause_s=0.2)
+        return until(what, function, RECOVERY_S, pause_s=0.2, despite=RpcError)
 
     def recover(self):
         cluster = self.cluster

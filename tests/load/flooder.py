@@ -1,5 +1,4 @@
-#!/usr/bin/python3
-"""A client that keeps many calls in flight: flooder.py SETTINGS, a JSON object of the arguments of main().
+"""A client that keeps many calls in flight: python3 -m tests.load.flooder SETTINGS, a JSON object of main()'s arguments.
 
 It prints "ready" when it has connected, floods until its input ends, and prints its counts as JSON. It writes HTTP/2
 itself, because gRPC's library is slower than the server. Like Go's client, it sends the large messages of a connection

@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 
-from tests.lib import Client, Failure, RpcError, wire
+from tests.lib import TOP, Client, Failure, RpcError, wire
 from tests.load import flooder
 
 FLAGS = ["--quota-backend-bytes", str(16 << 30)]
@@ -65,8 +65,8 @@ class Flood:
         self._progress = memoryview(mmap.mmap(shared, 8)).cast("Q")
         # Linux shares the CPU between sessions, and each member has its own.
         self.process = subprocess.Popen(
-            [sys.executable, flooder.__file__, json.dumps({"flood": flood, "address": way_in.address, **settings})],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True, pass_fds=[shared])
+            [sys.executable, "-m", flooder.__name__, json.dumps({"flood": flood, "address": way_in.address, **settings})],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True, pass_fds=[shared], cwd=TOP)
         os.close(shared)
         if self.process.stdout.readline() != b"ready\n":
             raise Failure("the flooder did not start")

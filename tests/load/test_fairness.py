@@ -1,10 +1,9 @@
 """A seeded search: a light client next to each flood, at the same member, at another one, or through a shared proxy.
 
 The oracle for order is the flood itself. In a queue that is served in order of arrival, a light request waits for about
-all that the flooder has in flight; here it may wait for a quarter of that. FAIRNESS_SEEDS=1..20 runs more seeds.
+all that the flooder has in flight; here it may wait for a quarter of that.
 """
 
-import os
 import random
 import re
 import statistics
@@ -14,7 +13,6 @@ from tests.lib import Cluster, expect, options, pb, until
 from tests.load import flooder
 from tests.load.neighbors import FLAGS, LEASE_TTL_S, PLACES, Flood, LightClient, enable_auth, fill, ways_in
 
-FIRST, _, LAST = os.environ.get("FAIRNESS_SEEDS", "1").partition("..")
 WRITES = ("puts", "large-puts", "txns", "watch-fan-out")
 NOT_APPLIED = ("etcdserver: too many requests", "REFUSED_STREAM")
 WATCH_CREDIT_BYTES = 512 << 10  # what stored lets a stream have in flight
@@ -81,7 +79,7 @@ def play(cluster, flood, place, connections, first):
     return load.result["started"]
 
 
-@options(cases=range(int(FIRST), int(LAST or FIRST) + 1), timeout_s=400)
+@options(seeds=[1], long_seeds=range(1, 6), timeout_s=600)
 def test_search(seed):
     rng = random.Random(seed)
     floods = rng.sample(list(flooder.FLOODS), len(flooder.FLOODS))

@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from tests.lib import Cluster, expect, options, until, wire
+from tests.lib import Cluster, expect, until, wire
 
 PATHS = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")
 FLOOD = 300
@@ -13,7 +13,6 @@ def contend(connection, path, name, lease, headers=()):
     return connection.start(path, wire.msg((1, name), (2, lease)), headers, end=True)
 
 
-@options(timeout_s=60)
 def test_a_waiter_that_leaves_during_its_entry_is_withdrawn():
     with Cluster(1, disks=True).start() as cluster, cluster.client() as client:
         member = cluster.members[0]
@@ -57,7 +56,6 @@ def lock_through_a_flooded_proxy():
         return client.range("k/", prefix=True, sort_target="CREATE").kvs
 
 
-@options(timeout_s=120)
 def test_a_lock_passes_a_flood_of_locks_at_its_proxy():
     keys = until("a round without a pause", lock_through_a_flooded_proxy, 90)
     ahead = next(i for i, kv in enumerate(keys) if kv.key.startswith(b"k/light/"))

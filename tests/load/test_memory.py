@@ -49,7 +49,7 @@ def test_sorted_reads_and_ranges_of_writes():
 
 
 def test_keys_of_a_large_lease():
-    with Cluster(1, large.FLAGS) as cluster:
+    with Cluster(1, [*large.FLAGS, "--bcrypt-cost=4"]) as cluster:
         member = cluster.start().members[0]
         client = member.client()
         lease, listing = 7, pb.LeaseTimeToLiveRequest(ID=7, keys=True)

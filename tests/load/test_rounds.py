@@ -5,9 +5,10 @@ import random
 import re
 
 from bench import rounds
-from tests.lib import expect
+from tests.lib import expect, options
 
 
+@options(needs=[], covers=["bench/rounds.py"])
 def test_figures():
     for values, text in [
         ([135_323, 127_001, 141_900], "135,000 ± 8,000"),
@@ -40,6 +41,7 @@ def test_figures():
         expect(f"{text} is not much wider than {values}", spread <= max(2 * (max(values) - min(values)), middle / 40))
 
 
+@options(needs=[], covers=["bench/rounds.py"])
 def test_turns_and_pairs():
     order = []
     results = rounds.alternate("ab", 3, lambda side: order.append(side) or len(order))

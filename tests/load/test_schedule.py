@@ -7,7 +7,7 @@ import subprocess
 import time
 import zlib
 
-from tests.lib import Cluster, expect, options, throughout, until, wire
+from tests.lib import Cluster, expect, throughout, until, wire
 from tests.load import large
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
@@ -108,7 +108,6 @@ def check_locks_count_until_they_wait(member):
         throughout("locks wait for the window", lambda: waiting(member) > 0, 0.2)
 
 
-@options(timeout_s=60)
 def test_a_window_holds_few_expensive_writes():
     with Cluster(1, disks=True).start() as cluster:
         check_expensive_writes_wait(cluster.members[0])
@@ -116,7 +115,6 @@ def test_a_window_holds_few_expensive_writes():
         cluster.heal()
 
 
-@options(timeout_s=60)
 def test_a_stall_admits_no_more_txns_that_compare_a_range():
     with Cluster(1, disks=True).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as flooder:
         member = cluster.members[0]
@@ -131,7 +129,6 @@ def test_a_stall_admits_no_more_txns_that_compare_a_range():
         expect("the errors of those", {flooder.finish(each).code for each in calls[-40:]}, {0})
 
 
-@options(timeout_s=120)
 def test_a_canceled_txn_keeps_its_place_while_it_compares():
     with Cluster(1, large.FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as flooder:
         member = cluster.members[0]
@@ -144,13 +141,17 @@ def test_a_canceled_txn_keeps_its_place_while_it_compares():
         flooder.cancel(slow)
         flooder.ping()
         counts = []
-        while client.range("other", serializable=True).count == 0:
+
+        def is_applied():
+            if client.range("other", serializable=True).count:
+                return True
             counts.append(waiting(member, "comparing-write"))
+            return False
+        until("the canceled txn is applied", is_applied, 120)
         expect("txns that wait until the canceled one is applied", set(counts[:-1]), {len(calls)})
         expect("their errors", {flooder.finish(each).code for each in calls}, {0})
 
 
-@options(timeout_s=60)
 def test_light_clients_go_before_a_backlog():
     with Cluster(1, ["--enable-v2"], disks=True) as cluster:
         cluster.start()
@@ -164,7 +165,6 @@ def test_light_clients_go_before_a_backlog():
         check_v2_and_locks_wait(member)
 
 
-@options(timeout_s=60)
 def test_a_large_put_passes_txns_that_scan():
     with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member = cluster.members[0]
@@ -206,14 +206,12 @@ def write_through_a_busy_proxy():
         return revisions(member, "k/")
 
 
-@options(timeout_s=120)
 def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
     written = until("a round without a pause", write_through_a_busy_proxy, 90)
     ahead = sum(revision < written["k/light"] for revision in written.values())
     expect(f"{ahead} puts of the flood went first, which is less than a window", ahead < 200)
 
 
-@options(timeout_s=60)
 def test_only_the_longest_queue_is_refused():
     """Compressed requests take more memory than flow control has admitted."""
     count, value = 12, bytes(30 << 20)
@@ -247,7 +245,6 @@ def test_only_the_longest_queue_is_refused():
         expect("the log names the limit", "waiting-bytes" in member.log())
 
 
-@options(timeout_s=60)
 def test_what_needs_no_quorum_does_not_wait_for_one():
     with Cluster(2, ["--enable-v2"]).start() as cluster, contextlib.ExitStack() as stack:
         member, other = cluster.members
@@ -281,7 +278,6 @@ def test_what_needs_no_quorum_does_not_wait_for_one():
         expect("requests that waited", member.metric_sum(delayed), before)
 
 
-@options(timeout_s=60)
 def test_a_stop_sends_the_queue_elsewhere():
     with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member, proxy = cluster.members[0], cluster.add_proxy()
@@ -293,7 +289,7 @@ def test_a_stop_sends_the_queue_elsewhere():
         until("all have arrived", lambda: proxy.unread_bytes() == 0)
         proxy.terminate()
         expect("the last put", flooder.finish(flood[-1]).reset, wire.REFUSED_STREAM)
-        expect("JSON", wire.http_response(select.select(posts, [], [])[0][0]).status, 503)
+        expect("JSON", wire.http_response(until("a response", lambda: select.select(posts, [], [], 1)[0])[0]).status, 503)
         member.disk.heal()
         proxy.stop()
         refused = {f"k/{number}" for number, each in enumerate(flood) if each.reset == wire.REFUSED_STREAM}

@@ -1,6 +1,5 @@
 """The log line of a slow request says who sent it, what it was about, and where its time went."""
 
-import base64
 import contextlib
 import http.client
 import json
@@ -83,7 +82,7 @@ def plain(member, verb, path, body=None, source="127.0.0.1", timeout_s=20):
 
 
 def json_put(member, key, **settings):
-    return plain(member, "POST", "/v3/kv/put", json.dumps({"key": base64.b64encode(key).decode()}), **settings)
+    return plain(member, "POST", "/v3/kv/put", json.dumps({"key": wire.b64(key)}), **settings)
 
 
 def test_one_member():
@@ -157,7 +156,8 @@ def test_a_v2_request_that_never_had_its_turn():
 
 
 def test_three_members_and_a_proxy():
-    with Cluster(3, FLAGS, disks=True).start() as cluster:
+    """With this election timeout, a leader keeps its role through its pauses on a busy machine too."""
+    with Cluster(3, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster:
         proxy = cluster.add_proxy()
         leader, (follower, other) = cluster.wait_leader(), cluster.followers()
         explained(leader, "replication", held(*disks(follower, other), grpc(leader, "put", "a")))

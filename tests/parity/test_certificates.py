@@ -1,18 +1,12 @@
-"""Conclave accepts the certificates that etcd accepts and no others, and says beforehand where it is stricter.
-
-CERTIFICATE_SEEDS=FIRST:COUNT chooses the generated chains.
-"""
+"""Conclave accepts the certificates that etcd accepts and no others, and says beforehand where it is stricter."""
 
 import contextlib
-import functools
 import hashlib
 import http.server
 import os
 import pathlib
 import re
 import resource
-import signal
-import socket
 import ssl
 import subprocess
 import tempfile
@@ -21,9 +15,10 @@ import threading
 from tests.lib import Cluster, Target, expect, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
+from tests.parity.handshakes import Files, admits, check_config, conclavectl, trusts, with_tls
 
 BATCH = 100  # A server names all of its CAs in one handshake message.
-SEARCH_S = 3600 if "CERTIFICATE_SEEDS" in os.environ else 400
+SAMPLE = 50  # Fewer seeds, as in the replay of one, may all have the same verdict.
 UNTRUSTED = "signed by an authority that is not trusted here"
 
 # The oddities by level, where 0 is the leaf, 1 an intermediate CA and 2 the root; and why a client with them is refused.
@@ -92,48 +87,10 @@ def is_comparable(case):
                    for a in case.sent for b in case.sent)
 
 
-def generated(default_count):
-    first, count = map(int, os.environ.get("CERTIFICATE_SEEDS", f"0:{default_count}").split(":"))
+def generated(seeds):
     avoid = () if has_current_go() else chains.CHANGED_IN_GO
-    cases = (chains.generate(seed, avoid) for seed in range(first, first + count))
+    cases = (chains.generate(seed, avoid) for seed in seeds)
     return [case for case in cases if is_comparable(case)]
-
-
-class Files:
-    """A case as files. The CAs of `others` are trusted too."""
-
-    def __init__(self, directory, case, others=()):
-        self.cert, self.key, self.ca = (f"{directory}/{case.label}.{suffix}" for suffix in ("pem", "key", "ca"))
-        self.context = functools.cache(self._new_context)
-        pathlib.Path(self.cert).write_text(case.chain_pem())
-        pathlib.Path(self.key).write_text(case.key_pem())
-        pathlib.Path(self.ca).write_text("".join(c.trusted_pem() for c in (case, *others)))
-
-    def flags(self, *sides):
-        return [f"--{side}{name}" for side in sides or ("", "peer-") for name in (
-            f"cert-file={self.cert}", f"key-file={self.key}", f"trusted-ca-file={self.ca}", "client-cert-auth")]
-
-    def _new_context(self, protocol):
-        """Presents the chain, however weak, and verifies nothing."""
-        context = ssl.SSLContext(protocol)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        context.set_ciphers("DEFAULT:@SECLEVEL=0")
-        context.load_cert_chain(self.cert, self.key)
-        return context
-
-
-def with_tls(cluster):
-    for member in cluster.members:
-        member.client_url, member.peer_url = (url.replace("http:", "https:") for url in (member.client_url, member.peer_url))
-    return cluster
-
-
-def admits(port, files):
-    with contextlib.suppress(ssl.SSLError, ConnectionError), socket.create_connection(("127.0.0.1", port), 60) as plain, \
-            files.context(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(plain) as secure:
-        secure.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
-        return secure.recv(100).startswith(b"HTTP/1.")
-    return False
 
 
 @contextlib.contextmanager
@@ -142,68 +99,35 @@ def server_trusting(target, cases, flags=()):
         member, own = cluster.members[0], Files(cluster.dir, Case("own"), cases)
         member.flags = own.flags()
         member.start()
-        until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90)
+        until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90, pause_s=0.1)
         yield member
 
 
-def trusts(command, files):
-    """Whether the client that command(url) starts sends anything to a server with these files."""
-    environment = {"PATH": os.environ["PATH"], "SSL_CERT_FILE": files.ca, "SSL_CERT_DIR": f"{files.ca}.none"}
-    context = files.context(ssl.PROTOCOL_TLS_SERVER)
-    context.set_alpn_protocols(["http/1.1", "h2"])
-    context.num_tickets = 0
-    with socket.create_server(("127.0.0.1", 0)) as listener, subprocess.Popen(
-            command(f"https://127.0.0.1:{listener.getsockname()[1]}"), env=environment, start_new_session=True,
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
-        try:
-            listener.settimeout(60)
-            with listener.accept()[0] as plain:
-                plain.settimeout(60)
-                with context.wrap_socket(plain, server_side=True) as secure:
-                    return secure.recv(1) != b""
-        except (ssl.SSLError, ConnectionError) as error:
-            return None if getattr(error, "reason", "") == "NO_SHARED_CIPHER" else False
-        finally:
-            os.killpg(client.pid, signal.SIGKILL)
-
-
-def compare(verdicts):
+def compare(verdicts, seeds):
     """Takes rows of a case, a place, etcd's verdict and ours."""
     wrong = [f"{case} {place}: etcd {'accepts' if theirs else 'refuses'} it" for case, place, theirs, ours in verdicts
              if ours != theirs and not (theirs and case.has({"rsa1024"}))]
     expect("\n".join([*wrong[:30], "differences"]), len(wrong), 0)
     accepted = sum(row[3] for row in verdicts)
-    expect("both verdicts are common", len(verdicts) / 5 < accepted < len(verdicts) * 4 / 5)
+    if len(seeds) >= SAMPLE:
+        expect("both verdicts are common", len(verdicts) / 5 < accepted < len(verdicts) * 4 / 5)
     return f"{len(verdicts)} handshakes, {accepted} accepted"
 
 
-def conclavectl():
-    return f"{os.path.dirname(Target.from_environment().program)}/conclavectl"
-
-
-def check_config(directory, flags, peers="n1=https://127.0.0.1:1,n2=https://127.0.0.1:2"):
-    result = subprocess.run(
-        [Target.from_environment().program, "--check-config", "--name=n1", f"--data-dir={directory}/data",
-         f"--initial-cluster={peers}", "--listen-peer-urls=https://127.0.0.1:1",
-         "--initial-advertise-peer-urls=https://127.0.0.1:1", *flags],
-        env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=60, check=False)
-    return result.returncode, result.stderr
-
-
-@options(timeout_s=SEARCH_S)
-def test_ports_agree_with_etcd():
-    cases, verdicts = generated(2 * BATCH), []
+@options(seeds=range(2 * BATCH), long_seeds=range(20 * BATCH), timeout_s=400)
+def test_ports_agree_with_etcd(seeds):
+    cases, verdicts = generated(seeds), []
     for batch in (cases[i:i + BATCH] for i in range(0, len(cases), BATCH)):
         with server_trusting(Target("etcd"), batch) as etcd, server_trusting(None, batch) as ours:
             for case in batch:
                 files = Files(ours.dir, case)
                 verdicts += [(case, port, *(admits(getattr(member, port), files) for member in (etcd, ours)))
                              for port in ("client_port", "peer_port")]
-    return compare(verdicts)
+    return compare(verdicts, seeds)
 
 
-@options(timeout_s=SEARCH_S)
-def test_clients_agree_with_etcd():
+@options(seeds=range(60), long_seeds=range(300), timeout_s=400)
+def test_clients_agree_with_etcd(seeds):
     """conclavectl stands for the clients of lib/tls, and discovery for those of libcurl."""
     etcdctl, verdicts = f"{Target('etcd').program}ctl", []
     with Cluster(1) as cluster:
@@ -212,14 +136,14 @@ def test_clients_agree_with_etcd():
         def discovery(url):
             member.own_way = [f"--discovery={url}/token", f"--runtime-dir={member.dir}"]
             return member.args()
-        for case in generated(60):
+        for case in generated(seeds):
             files = Files(cluster.dir, case)
             words = [f"--cacert={files.ca}", "--dial-timeout=60s", "--command-timeout=60s", "get", "k"]
             theirs, ours = (trusts(lambda url, p=program, w=words: [p, f"--endpoints={url}", *w], files)
                             for program in (etcdctl, conclavectl()))
             if theirs is not None:  # Python cannot present every certificate to a client that has only TLS 1.2.
                 verdicts += [(case, "conclavectl", theirs, ours), (case, "discovery", theirs, trusts(discovery, files))]
-    return compare(verdicts)
+    return compare(verdicts, seeds)
 
 
 def test_the_systems_store_can_distrust_a_ca():
@@ -351,7 +275,7 @@ def test_cluster_with_odd_certificates(version):
                 command = [program, f"--endpoints={member.client_url}", f"--cacert={files.ca}", f"--cert={files.cert}",
                            f"--key={files.key}", "put", "k", "v"]
                 until(f"{program} writes at {member}",
-                      lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0, 60)
+                      lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0, 60, pause_s=0.2)
 
 
 def test_log_names_the_reason():

@@ -7,7 +7,7 @@ import tempfile
 
 from tests.lib import Cluster, expect, until
 from tests.parity.chains import Case, der, distinguished, integer, oid, seq
-from tests.parity.test_certificates import Files, admits, check_config, with_tls
+from tests.parity.handshakes import Files, admits, check_config, with_tls
 
 
 def crl(*serials):
@@ -46,9 +46,9 @@ def test_every_crl_counts():
                 pem(first + second), pem(first) + pem(second, b"CRL"), pem(first) + pem(second).replace(b"\n", b"\r\n\r\n"),
                 b"0 ----- text\n" + pem(first) + cases[0].trusted_pem().encode() + pem(second).rstrip()]):
             install(path, crl())
-            until("all are admitted", lambda: admitted() == [[True] * 3] * 2, 60)
+            until("all are admitted", lambda: admitted() == [[True] * 3] * 2, 60, pause_s=0.1)
             install(path, data)
-            until(f"file {number} revokes two", lambda: admitted() == [[False, False, True]] * 2, 30)
+            until(f"file {number} revokes two", lambda: admitted() == [[False, False, True]] * 2, 30, pause_s=0.1)
         install(path, first + second[:-1])
         until("the log names the damage", lambda: not admits(member.client_port, clients[0]) and "cut off" in member.log())
         expect("the earlier lists stay in use", admitted(), [[False, False, True]] * 2)

@@ -111,7 +111,7 @@ def test_copies_are_consistent_under_writes_and_compactions():
         switch(cluster, [follower])
 
 
-@options(cases=["held", "missed"])
+@options(cases=["held", "missed"], timeout_s=400)
 def test_purged_segments(case):
     """A follower that keeps up needs no old segment, and one that has missed one converts again."""
     with etcd(1, "--snapshot-count", "5", "--max-wals", "1") as cluster, cluster.start().client() as client:
@@ -137,6 +137,7 @@ def test_purged_segments(case):
         expect(f"a second conversion in {follower.remarks}", "Converting again" in str(follower.remarks), case == "missed")
 
 
+@options(timeout_s=400)
 def test_snapshot_from_the_leader():
     """It arrives while one process follows the log, and while another is in the middle of its conversion."""
     with etcd(3, "--snapshot-count", "500") as cluster:

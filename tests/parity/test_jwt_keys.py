@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from tests.lib import Cluster, Target, expect, until
 from tests.lib.client import ROOT
 from tests.parity.commands import ctl, must
-from tests.parity.test_certificates import check_config
+from tests.parity.handshakes import check_config
 from tests.parity.tokens import log_in, verdict
 
 GENERATORS = {"RS256": lambda: rsa.generate_private_key(65537, 2048), "PS256": lambda: rsa.generate_private_key(65537, 2048),

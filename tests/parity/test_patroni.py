@@ -4,15 +4,16 @@ import inspect
 import logging
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, expect, options, until
 from tests.lib.client import ROOT
-from tests.parity.test_way_back import ACTIVATE, EXPORTED, FINAL, REFUSAL, digest, freeze, snapshot, vote
+from tests.parity.agreement import ACTIVATE, EXPORTED, FINAL, REFUSAL, digest, freeze, snapshot, vote
 from tests.parity.tokens import flags, log_in, log_out
+
+WITH_PATRONI = ["install", "packages:clients"]
+NO_LOGOUT = "etcd has no logout"
 
 
 def start(cluster):
-    if cluster.target.is_etcd:
-        raise Skip("etcd has no logout")
     cluster.flags.append("--auth-open-cluster-info")
     cluster.start().enable_auth()
     return cluster.members[0], cluster.add_proxy()
@@ -20,10 +21,7 @@ def start(cluster):
 
 def elect(scope, retry_timeout, **etcd3):
     """Returns Patroni's client, and a function that waits for the leader key and returns the arguments of its update."""
-    try:
-        from patroni.dcs import get_dcs
-    except ImportError:
-        raise Skip("the package patroni is not installed") from None
+    from patroni.dcs import get_dcs  # The runner installs it after it has imported this file.
     logging.disable()
     dcs = get_dcs({"scope": scope, "name": "a", "ttl": 300, "loop_wait": 10, "retry_timeout": retry_timeout, "etcd3": etcd3})
     wants_cluster = "cluster" in inspect.signature(dcs.update_leader).parameters
@@ -51,12 +49,14 @@ def check_primary(node, scope):
     await_key()
 
 
+@options(needs=WITH_PATRONI, not_on_etcd=NO_LOGOUT)
 def test_patroni_stays_primary_when_its_token_ends():
     with Cluster(1, flags(300)) as cluster:
         for scope, node in zip(("member", "proxy"), start(cluster), strict=True):
             check_primary(node, scope)
 
 
+@options(needs=WITH_PATRONI, not_on_etcd="etcd has no admin socket")
 def test_patroni_keeps_trying_when_the_last_state_is_no_longer_served():
     with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
         member, = cluster.start().members
@@ -75,6 +75,7 @@ def test_patroni_keeps_trying_when_the_last_state_is_no_longer_served():
         expect("the end of the update", type(update.exception()).__name__, "Etcd3Error")
 
 
+@options(not_on_etcd=NO_LOGOUT)
 def test_only_older_patroni_gets_a_refusal_with_status_200():
     with Cluster(1, flags(300)) as cluster:
         for node in start(cluster):

@@ -9,9 +9,9 @@ import tempfile
 
 from cryptography.hazmat.primitives import serialization
 
-from tests.lib import Cluster, Target, expect, until
+from tests.lib import Cluster, Target, expect, options, until
 from tests.parity.chains import Case
-from tests.parity.test_certificates import Files, admits, check_config, conclavectl, trusts, with_tls
+from tests.parity.handshakes import Files, admits, check_config, conclavectl, trusts, with_tls
 
 
 def mangle(rng, text):
@@ -37,8 +37,9 @@ def cut(text):
     return "".join(text.splitlines(keepends=True)[:3])
 
 
-def test_members_and_clients_read_any_layout():
-    for seed in range(3):
+@options(seeds=range(3), long_seeds=range(20))
+def test_members_and_clients_read_any_layout(seeds):
+    for seed in seeds:
         for target in Target("etcd"), None:
             rng = random.Random(seed)
             with with_tls(Cluster(1, target=target)) as cluster:
@@ -50,7 +51,8 @@ def test_members_and_clients_read_any_layout():
                 member.start()
                 command = [f"{target.program}ctl" if target else conclavectl(), f"--endpoints={member.client_url}",
                            f"--cacert={files.ca}", f"--cert={files.cert}", f"--key={files.key}", "put", "k", "v"]
-                until(f"seed {seed}: {command}", lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0, 60)
+                until(f"seed {seed}: {command}", lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0,
+                      60, pause_s=0.2)
                 expect(f"seed {seed}: each CA is trusted", [admits(member.peer_port, c) for c in clients], [True] * 9)
 
 

@@ -5,7 +5,7 @@ import shutil
 from tests.lib import Cluster, expect, until
 from tests.lib.client import ROOT
 from tests.parity.commands import ctl, must
-from tests.parity.test_proxy_refusal import Proxy
+from tests.parity.proxies import Proxy
 
 
 def test_ordered_reads_continue_in_a_recreated_cluster():
@@ -24,6 +24,7 @@ def test_ordered_reads_continue_in_a_recreated_cluster():
         for member in cluster.members:
             member.flags += ["--initial-cluster-token=another"]
             member.start()
-        until("the inner proxy follows", lambda: ctl(inner, "put", "k", "new").returncode == 0, 60)
-        until("the outer proxy follows", lambda: ctl(outer, "--command-timeout=5s", "get", "k").stdout == b"k\nnew\n", 40)
+        until("the inner proxy follows", lambda: ctl(inner, "put", "k", "new").returncode == 0, 60, pause_s=0.2)
+        until("the outer proxy follows", lambda: ctl(outer, "--command-timeout=5s", "get", "k").stdout == b"k\nnew\n", 40,
+              pause_s=0.2)
         expect("its log says so", "following a restore" in outer.log())

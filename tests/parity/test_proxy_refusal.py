@@ -9,22 +9,9 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Cluster, error_of, expect, pb, throughout, until
-from tests.lib.cluster import Member
 from tests.parity import chains
 from tests.parity.commands import command_line, ctl, must, refused
-
-
-class Proxy(Member):
-    """It has only the flags that the test names, and runs in its own directory."""
-
-    def __init__(self, cluster, name, *words):
-        super().__init__(cluster, name)
-        cluster.others.append(self)
-        self.client_url = f"http://{self.address}"
-        self.words = [word.format(self.address) for word in words]
-
-    def args(self):
-        return [self.target.program, *self.words]
+from tests.parity.proxies import Proxy
 
 
 def grpc_proxy(cluster, name, *flags):

@@ -1,10 +1,6 @@
-"""RangeStream's chunks add up to the response of a Range at the header's revision, for every option.
-
-RANGE_STREAM_SEEDS=FIRST-LAST selects the seeds of the search.
-"""
+"""RangeStream's chunks add up to the response of a Range at the header's revision, for every option."""
 
 import contextlib
-import os
 import random
 import threading
 import time
@@ -108,9 +104,8 @@ def writing(rng, client, lease):
             writer.result()
 
 
-@options(timeout_s=900)
-def test_equals_range_during_writes():
-    first, _, last = os.environ.get("RANGE_STREAM_SEEDS", "1-3").partition("-")
+@options(seeds=range(1, 4), long_seeds=range(1, 31))
+def test_equals_range_during_writes(seeds):
     counts = []
     with Cluster(1, ["--max-request-bytes=150000"]).start() as cluster:
         servers = [cluster.members[0], cluster.add_proxy(),
@@ -118,7 +113,7 @@ def test_equals_range_during_writes():
         with cluster.client() as direct:
             direct.put("ns.", "before the namespace")
             direct.put("ns0", "after it")
-            for seed in range(int(first), int(last or first) + 1):
+            for seed in seeds:
                 rng = random.Random(seed)
                 with servers[seed % len(servers)].client() as client:
                     lease = client.grant(3600)

@@ -1,10 +1,10 @@
 """etcd refuses our simple tokens at once, and members of earlier releases still get tokens that they accept."""
 
-import os
-
-from tests.lib import Cluster, Skip, Target, expect, options, released_build, until
+from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
+
+WITH_RELEASES = ["install", "released"]
 
 
 def restart_without(cluster, absent):
@@ -26,14 +26,11 @@ def start_mixed(cluster):
 
 def test_etcd_with_a_shorter_log_refuses_them():
     """It would wait for the index of a token that it takes for its own, and the client would never log in again."""
-    if not os.access(os.environ.get("CLUSTER_ETCD", "/usr/bin/etcd"), os.X_OK):
-        raise Skip("it needs etcd")
     with Cluster(3, flags(600)) as cluster, Cluster(1, flags(600), target=Target("etcd")) as etcd:
         cluster.start().enable_auth()
         etcd.start().enable_auth()
         with cluster.client() as root:
-            while root.put("k").header.revision < 50:
-                pass
+            until("the log is long", lambda: root.put("k").header.revision >= 50, pause_s=0)
         tokens = {"with all members": log_in(cluster.members[0]),
                   "after a restart with a member down": log_in(restart_without(cluster, cluster.members[2])[0])}
         with etcd.client() as root:
@@ -42,6 +39,7 @@ def test_etcd_with_a_shorter_log_refuses_them():
             expect(f"etcd refuses a token issued {when}", show(etcd.members[0], token, timeout_s=30), False)
 
 
+@options(needs=WITH_RELEASES)
 def test_an_earlier_release_that_returns_costs_one_login():
     with Cluster(3, flags(600)) as cluster:
         old = start_mixed(cluster)
@@ -55,7 +53,7 @@ def test_an_earlier_release_that_returns_costs_one_login():
         expect(f"{token} has the old form while that member restarts", token[-1].isdigit())
 
 
-@options(network=True)
+@options(needs=WITH_RELEASES, network=True)
 def test_an_earlier_release_that_only_the_leader_reaches():
     with Cluster(3, flags(600)) as cluster:
         old, (leader, restarted, _) = start_mixed(cluster), cluster.members
@@ -66,7 +64,7 @@ def test_an_earlier_release_that_only_the_leader_reaches():
         until("its token is accepted", lambda: verdict(old, log_in(restarted)))
 
 
-@paced()
+@paced(needs=WITH_RELEASES)
 def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
     """That member has missed the login, and so gets a token that it cannot parse."""
     with Cluster(3, flags(8, scale)) as cluster:
@@ -84,13 +82,14 @@ def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
         old.start()
         until("a renewal is refused", lambda: old.metric(
             'grpc_server_handled_total{grpc_code="Unauthenticated",grpc_method="Range",grpc_service="etcdserverpb.KV",'
-            'grpc_type="unary"}'))
+            'grpc_type="unary"}'), pause_s=0.1)
         idle = log_in(member)
-        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 60 * scale)
+        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 60 * scale, pause_s=0.2)
         expect_valid("the waiter's token", verdict(member, token, passive=True))
         expect("it still waits", not waiter.done())
 
 
+@options(needs=WITH_RELEASES)
 def test_proxy_takes_a_logout_to_a_member_that_knows_it():
     with Cluster(3, flags(600)) as cluster:
         start_mixed(cluster)

@@ -1,20 +1,17 @@
 """A seeded search: tokens are used, left idle and revoked while members fail, and a model judges each response.
 
-TOKEN_SEEDS=1,2,3 and TOKEN_FAULTS=20 make a longer search. A seed fixes the faults, but not their timing.
+A seed fixes the faults, but not their timing.
 """
 
 import concurrent.futures
 import math
-import os
 import random
 import threading
 import time
 
-from tests.lib import Cluster, Failure, Skip
+from tests.lib import Cluster, Failure
 from tests.parity.tokens import MARGIN_S, Lapsed, flags, log_in, log_out, paced, show, verdict
 
-SEEDS = os.environ.get("TOKEN_SEEDS", "1").split(",")
-FAULTS = int(os.environ.get("TOKEN_FAULTS", "3"))
 TTL_S = 6
 SPREAD_S = 2  # A member that fails may take the uses of this time with it.
 SLACK_S = 1   # how late a member may apply a login or a logout
@@ -135,12 +132,12 @@ class Search:
             member.start()
         self.blackouts[-1] = now()
 
-    def run(self):
+    def run(self, fault_count):
         faults = [self.restart, self.kill_stored, self.kill_raftd, self.freeze, self.elect] * 2 + [self.restart_all]
         with concurrent.futures.ThreadPoolExecutor(6) as pool:
             clients = [pool.submit(self.client, self.random.random()) for _ in range(6)]
             try:
-                for _ in range(FAULTS):
+                for _ in range(fault_count):
                     self.done.wait(self.random.uniform(self.spread_s, 2 * self.spread_s))
                     if any(client.done() for client in clients):
                         break
@@ -162,10 +159,8 @@ class Search:
         return f"{len(self.models)} tokens; accepted, refused, undecided: {list(self.counts.values())}"
 
 
-@paced(cases=SEEDS, timeout_s=600 + 200 * FAULTS)
-def test_seed(seed, scale):
+@paced(seeds=[1], long_seeds=range(1, 4), in_long={"faults": 10}, timeout_s=600)
+def test_token_search(seed, scale, faults=3):
     with Cluster(3, flags(TTL_S, scale)) as cluster:
-        if cluster.target.is_etcd:
-            raise Skip("etcd's members expire a token each by itself")
         cluster.start().enable_auth()
-        return Search(cluster, seed, scale).run()
+        return Search(cluster, str(seed), scale).run(faults)

@@ -3,20 +3,17 @@
 import base64
 import hmac
 import json
-import os
 import pathlib
 import time
 
-from tests.lib import Cluster, Skip, Target, expect, pb, released_build, throughout, until
+from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until
 from tests.lib.wire.protobuf import fields_of, msg
-from tests.parity.tokens import MARGIN_S, expect_valid, flags, log_in, log_out, paced, show, verdict
+from tests.parity.tokens import MARGIN_S, NO_SHARED_VALIDITY, expect_valid, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 4
 
 
 def start(cluster):
-    if cluster.target.is_etcd:
-        raise Skip("etcd's members expire a token each by itself")
     cluster.start().enable_auth()
     return cluster
 
@@ -89,7 +86,7 @@ def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
         for name, method in ("l", "/v3lockpb.Lock/Lock"), ("e", "/v3electionpb.Election/Campaign"):
             queues[name] = [contend(method, name) for _ in range(3)]
         idle = log_in(proxy)
-        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 30 * scale)
+        until("a younger token expires", lambda: show(member, idle, passive=True) is False, 30 * scale, pause_s=0.2)
         expect_valid("a waiter's token", all(verdict(member, t, passive=True) for t in tokens[1:3] + tokens[4:]))
         for name, ((holder, _), (_, leaver), (_, winner)) in queues.items():
             leaver.cancel()
@@ -98,6 +95,7 @@ def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
             expect("the error of the next waiter", winner.exception(60), None)
 
 
+@options(not_on_etcd=NO_SHARED_VALIDITY)
 def test_progress_behind_a_proxy_needs_no_token():
     """Followers whose disks hang do not apply the write, and the streams are spread over the members."""
     with Cluster(3, flags(600), disks=True) as cluster:
@@ -234,10 +232,10 @@ def check_uses_count(cluster, member, scale):
     expect_valid("the token in use", verdict(member, busy))
 
 
-@paced()
-def test_with_an_earlier_release(scale):
+@paced(needs=["install", "released"])
+def test_with_an_earlier_release(scale, release="a17ae81"):
     """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
-    earlier = Target("conclave", released_build(os.environ.get("TOKEN_RELEASE", "a17ae81")))
+    earlier = Target("conclave", released_build(release))
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         old, new, other = cluster.members
         old.target = earlier
@@ -249,6 +247,7 @@ def test_with_an_earlier_release(scale):
         expect("complaints", [m for m in cluster.members if "malformed" in m.log() or "has chain hash" in m.log()], [])
 
 
+@options(not_on_etcd=NO_SHARED_VALIDITY)
 def test_logout_through_restricted_proxies():
     with Cluster(1, flags(600)) as cluster:
         member = start(cluster).members[0]
@@ -276,6 +275,7 @@ def jwt(key, claims):
     return (text + b"." + part(hmac.digest(key, text, "sha256"))).decode()
 
 
+@options(not_on_etcd=NO_SHARED_VALIDITY)
 def test_jwts():
     with Cluster(1, ["--bcrypt-cost=4"]) as cluster:
         key = pathlib.Path(cluster.dir, "key")

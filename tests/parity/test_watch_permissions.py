@@ -3,11 +3,12 @@
 import os
 import signal
 
-from tests.lib import Cluster, Skip, expect, pb
+from tests.lib import Cluster, expect, options, pb
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import add_reader, flags
 
 DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
+NO_LATER_CHECK = "etcd checks a watch only when it begins"
 LOSSES = {
     "RoleRevokePermission": lambda name: msg((1, name), (2, "a")),
     "UserRevokeRole": lambda name: msg((1, name), (2, name)),
@@ -29,10 +30,9 @@ def news(stream, count):
             for r in (next(stream) for _ in range(count))}
 
 
+@options(not_on_etcd=NO_LATER_CHECK)
 def test_v3():
     with Cluster(3, flags(600)) as cluster:
-        if cluster.target.is_etcd:
-            raise Skip("etcd checks a watch only when it begins")
         nodes = [cluster.start().followers()[0], cluster.add_proxy()]
         anonymous = [open_watches(cluster, node, None) for node in nodes * 2]  # Two share a watch at the proxy.
         for member in cluster.members:  # After a read index, a member knows that they are older than `auth enable`.
@@ -56,11 +56,10 @@ def test_v3():
                 expect("the watches of others", news(stream, 2), {0: name, 1: name})
 
 
+@options(not_on_etcd=NO_LATER_CHECK)
 def test_user_replaced_while_the_member_is_behind():
     """The member gets the deletion, the new user and its role together."""
     with Cluster(3, flags(600)) as cluster:
-        if cluster.target.is_etcd:
-            raise Skip("etcd checks a watch only when it begins")
         cluster.start().enable_auth()
         behind = cluster.followers()[0]
         root = cluster.client(*(m for m in cluster.members if m is not behind))

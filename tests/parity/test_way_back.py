@@ -1,9 +1,8 @@
 """Returning to etcd: the agreement on a last state (lib/proto/freeze.h), and a real etcd restored from our snapshots.
 
-tests/hosts/adopt_return.py tests the command that drives the agreement. WAY_BACK_SEEDS="1 2 3" runs other seeds.
+tests/hosts/adopt_return.py tests the command that drives the agreement.
 """
 
-import hashlib
 import json
 import os
 import random
@@ -14,51 +13,11 @@ import time
 
 from tests.lib import Cluster, Target, error_of, expect, options, pb, released_build, throughout, until
 from tests.lib.wire.protobuf import msg
+from tests.parity.agreement import (ACTIVATE, ALARM, DEACTIVATE, EXPORTED, FINAL, FROZEN, GET, LEARNER, LONG_NAME, OBSTACLE, READY,
+                                    REFUSAL, RELEASE, STATE, UNSEEN, V2_AUTH, V2_KEYS, digest, freeze, snapshot, vote)
 
-STATE, READY, FROZEN, EXPORTED, RECEIPT, FINAL, OBSTACLE = range(0x46520000, 0x46520007)
-GET, ACTIVATE, DEACTIVATE = range(3)
-ALARM, LEARNER, V2_KEYS, V2_AUTH, LONG_NAME, RELEASE, UNSEEN = range(1, 8)
-REFUSAL = "etcdserver: no leader"
 UNUSUAL_LEASES = (-5, 2**63 - 1)
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
-
-
-def vote(member, action=GET, row=STATE, number=0):
-    """Returns {row: [numbers]}. Requests can be repeated, so this does until one gets a response."""
-    def attempt():
-        done = subprocess.run(["curl", "-sf", "-m10", "--noproxy", "*", "--unix-socket", f"{member.dir}/admin.sock",
-                               "http://localhost/v3/maintenance/alarm", "-d",
-                               json.dumps({"action": action, "alarm": row, "memberID": str(number)})],
-                              capture_output=True, check=False)
-        return done.returncode == 0 and json.loads(done.stdout)
-    rows = {}
-    for alarm in until(f"{member} responds", attempt).get("alarms", []):
-        rows.setdefault(alarm["alarm"], []).append(int(alarm.get("memberID", 0)))
-    return rows
-
-
-def freeze(cluster):
-    for member in cluster.members:
-        vote(member, ACTIVATE, READY)
-    index = vote(cluster.members[0], ACTIVATE, FROZEN)[FROZEN][0]
-    until("all members are frozen", lambda: all(vote(m).get(FROZEN) == [index] for m in cluster.members))
-    return index
-
-
-def snapshot(member):
-    path = f"{member.dir}/snapshot.db"
-    with member.client(wait_for_ready=True) as client, open(path, "wb") as file:
-        with client.stream("Maintenance/Snapshot", pb.SnapshotResponse, 60) as stream:
-            stream.send(b"")
-            stream.half_close()
-            for response in stream:
-                file.write(response.blob)
-    return path
-
-
-def digest(path):
-    with open(path, "rb") as file:
-        return int.from_bytes(hashlib.sha256(file.read()).digest()[:4], "big")
 
 
 def restore(cluster, paths):
@@ -87,7 +46,7 @@ def test_lease_is_renewed_in_full_by_a_restored_etcd():
             client.put("key", lease=lease)
             for unusual in UNUSUAL_LEASES:
                 client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=unusual, TTL=ttl))
-            until("the lease has aged", lambda: client.time_to_live(lease) <= ttl - 6)
+            until("the lease has aged", lambda: client.time_to_live(lease) <= ttl - 6, pause_s=0.2)
         path = snapshot(ours.members[0])
         with restore(etcd, [path]).client() as client:
             began = time.monotonic()
@@ -158,9 +117,9 @@ def expect_closed(member, lease):
             expect(f"{member} refuses {what}", error_of(call), REFUSAL)
 
 
-@options(cases=os.environ.get("WAY_BACK_SEEDS", "1").split(), timeout_s=400)
+@options(seeds=[1], long_seeds=range(1, 6), timeout_s=400)
 def test_etcd_gets_every_acknowledged_write(seed):
-    rng = random.Random(seed)
+    rng = random.Random(str(seed))
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster, Cluster(3, target=Target("etcd")) as etcd:
         cluster.start()
         loads = [Load(cluster, f"{seed}.{i}") for i in range(3)]
@@ -314,6 +273,7 @@ def test_what_etcd_cannot_restore_prevents_the_freeze():
             freeze(cluster)
 
 
+@options(needs=["install", "released"])
 def test_earlier_release_is_an_obstacle():
     with Cluster(3) as cluster:
         old, new = cluster.members[:2]

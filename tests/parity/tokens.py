@@ -15,6 +15,7 @@ PASSIVE = {"X-Conclave-Passive": "1"}
 MARGIN_S = 1  # A token may outlast its TTL by this much.
 SCALES = 1, 3, 9
 STALL_S = 0.3
+NO_SHARED_VALIDITY = "etcd's members expire a token each by itself"
 
 
 def flags(ttl_s, scale=1):
@@ -54,14 +55,14 @@ def paced(**settings):
     """A token rightly expires if its client or member stalls for long enough. So test(scale) is repeated with longer
     times if it raises Lapsed while the machine stalls. Any other failure, and one at the last scale, is final."""
     def decorate(test):
-        @options(**{"timeout_s": 900, **settings})
+        @options(**{"timeout_s": 400, "not_on_etcd": NO_SHARED_VALIDITY, **settings})
         @functools.wraps(test)
-        def run(*case):
+        def run(**arguments):
             for scale in SCALES:
                 probe = StallProbe()
                 probe.start()
                 try:
-                    return test(*case, scale)
+                    return test(scale=scale, **arguments)
                 except Lapsed as e:
                     probe.done.set()
                     probe.join()

@@ -1,18 +1,27 @@
 """What the tests of conclave-archive share: a location with its archivers, and a member that is restored from it."""
 
 import contextlib
+import datetime
 import glob
 import json
 import os
-import shutil
 import signal
 import subprocess
+import time
 
-from tests.lib import Cluster, Skip, expect, pb, until
+from tests.lib import Cluster, expect, pb, until
 from tests.recovery.reverting import ALL, CTL
 
-ARCHIVE = os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "libexec/conclave/conclave-archive")
+ARCHIVE = os.path.join(os.environ["CONCLAVE_PREFIX"], "libexec/conclave/conclave-archive")
 PERIOD_S = 0.2
+
+
+def now_ms():
+    return int(time.time() * 1000) + 1
+
+
+def at(time_ms):
+    return (datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=time_ms)).isoformat() + "Z"
 
 
 def archive(*words, status=0, env=None):
@@ -24,8 +33,6 @@ def archive(*words, status=0, env=None):
 
 def new_key(path):
     """Returns the public key."""
-    if not shutil.which("age-keygen"):
-        raise Skip("needs age")
     subprocess.run(["age-keygen", "-o", path], check=True, capture_output=True)
     return subprocess.run(["age-keygen", "-y", path], check=True, capture_output=True, text=True).stdout.strip()
 

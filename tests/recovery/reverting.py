@@ -7,15 +7,20 @@ import os
 import pty
 import subprocess
 
-from tests.lib import Target, expect, pb
+from tests.lib import RpcError, Target, expect, pb, until
 from tests.lib.harness import CHANNEL_OPTIONS, grpc
 
-CTL = os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "bin/conclavectl")
+CTL = os.path.join(os.environ["CONCLAVE_PREFIX"], "bin/conclavectl")
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 def target(kind):
     return Target("etcd") if kind == "etcd" else None
+
+
+def insist(function, *args):
+    """Repeats a call until it succeeds, and returns its result."""
+    return until("the cluster responds", lambda: [function(*args)], 60, despite=RpcError)[0]
 
 
 class Ctl:

@@ -5,7 +5,7 @@ import os
 import sysconfig
 import time
 
-from tests.lib import Failure, Skip
+from tests.lib import Failure
 from tests.lib.wire.protobuf import fields_of, msg
 
 TIMES = "/conclavepb.History/Times"
@@ -35,8 +35,6 @@ def ask(client, revisions=(), times_ms=()):
 
 def set_clock(member, offset_s):
     """Sets the member's wall clock. The first call must precede its start."""
-    if not os.path.exists(FAKETIME):
-        raise Skip("libfaketime is not installed")
     path = f"{member.dir}/clock"
     with open(path + ".new", "w", encoding="ascii") as file:
         file.write(f"{offset_s:+d}\n")

@@ -1,17 +1,14 @@
-"""Runs store_tool.c, which is in the build directory that belongs to CONCLAVE_PREFIX, or else in STORE_TOOL."""
+"""Runs store_tool.c."""
 
 import os
-import pathlib
 import subprocess
 
 from tests.lib import Failure, expect
 from tests.lib.bucket import ACCESS_KEY_ID, SECRET_ACCESS_KEY
+from tests.lib.places import GCC_BUILD
 
-
-def program():
-    prefix = pathlib.Path(os.environ["CONCLAVE_PREFIX"])
-    build = prefix.name.removesuffix("-root").replace("check", "check-gcc")
-    return os.environ.get("STORE_TOOL", prefix.parent / build / "tests/recovery/store_tool")
+PROGRAM = "tests/recovery/store_tool"
+WITH_TOOL = [f"gcc:{PROGRAM}"]  # the needs of a test that uses it
 
 
 class Tool:
@@ -24,7 +21,7 @@ class Tool:
         return Tool(*self.flags, *flags, **{**self.environment, **environment})
 
     def start(self, *words, stdin=subprocess.PIPE):
-        return subprocess.Popen([program(), *self.flags, *map(str, words)], env=self.environment, stdin=stdin,
+        return subprocess.Popen([GCC_BUILD / PROGRAM, *self.flags, *map(str, words)], env=self.environment, stdin=stdin,
                                 stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
     def run(self, *words, data=b""):

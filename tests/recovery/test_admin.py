@@ -5,6 +5,7 @@ import gzip
 import json
 import os
 import pty
+import re
 import subprocess
 import time
 from contextlib import contextmanager, suppress
@@ -116,15 +117,20 @@ def refusals_change_nothing(h, bucket):
 
 def killed_restore_leaves_nothing(h, bucket):
     def scratch():
-        return [path for place in (h.root / "tmp", Path("/var/tmp")) for path in place.glob("conclave-restore-*")]
+        """The arguments of the fetch name it. Other tests have such directories in the same place."""
+        arguments = b"".join(Path(f"/proc/{pid}/cmdline").read_bytes() for pid in children())
+        found = re.search(rb"/[^\0]*conclave-restore-[^/\0]+", arguments)
+        return found and Path(os.fsdecode(found[0]))
 
-    others = scratch()
+    def children():
+        return Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+
     bucket.inject("hang", "^GET ")
     with subprocess.Popen([PREFIX / "bin/conclave", "restore", bucket.url(), "--identity=key"], cwd=h.root, env=h.env,
                           stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True) as process:
-        mine = until("the restore fetches", lambda: [path for path in scratch() if path not in others])[0]
+        mine = until("the restore fetches", scratch, despite=OSError)
         expect("the mode of its directory", mine.stat().st_mode & 0o777, 0o700)
-        until("the janitor runs", lambda: len(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()) == 2)
+        until("the janitor runs", lambda: len(children()) == 2)
         os.killpg(process.pid, 9)
     until("the directory is gone", lambda: not mine.exists())
     bucket.heal()
@@ -155,9 +161,10 @@ def test_bucket_is_set_up_changed_and_restored_from():
         h.refuses(0, f'other members with --to "{moment}" ', "restore", bucket.url(), "--identity=key", "--to", moment, env={"TZ": "UTC"})
         h.refuses(0, f"other members with --to {second}", "restore", bucket.url(), "--identity=key", "--to", second)
         expect("the value", h.value(), b"second")
-        until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2)
+        until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2,
+              pause_s=0.2)
         h.run("backup", "--off")
-        until("the reports end", lambda: "offsite" not in h.json("status"))
+        until("the reports end", lambda: "offsite" not in h.json("status"), pause_s=0.2)
         h.refuses(1, "--no-encryption", "backup", "--to", bucket.url(), env=bucket.environment())
         expect("files with the secret", subprocess.run(["grep", "-rlF", SECRET_ACCESS_KEY, h.root], capture_output=True).stdout, b"")
 

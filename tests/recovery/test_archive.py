@@ -1,7 +1,6 @@
-"""conclave-archive with real members. ARCHIVE_DELETIONS is the size of the large revision."""
+"""conclave-archive with real members."""
 
 import contextlib
-import datetime
 import glob
 import json
 import os
@@ -12,21 +11,15 @@ import subprocess
 import tempfile
 import time
 
-from tests.lib import Cluster, Skip, expect, options, throughout, until
+from tests.lib import Cluster, expect, throughout, until
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
-from tests.recovery.archiving import PERIOD_S, Site, archive, granted_ttl, hash_at, new_key, records, replace_json, restored
+from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
+                                      restored)
 from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, numbered, put_op, txn
+from tests.recovery.revision_times import FAKETIME
 
-FAST = ["--heartbeat-interval=20", "--election-timeout=400"]
-
-
-def now_ms():
-    return int(time.time() * 1000) + 1
-
-
-def at(time_ms):
-    return (datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=time_ms)).isoformat() + "Z"
+POLL_S = 0.2  # between runs of conclave-archive
 
 
 def put(client, key, value="v", lease=0):
@@ -41,7 +34,7 @@ def read(path):
 @contextlib.contextmanager
 def running(bucket=None, **settings):
     """One member whose first backup is uploaded."""
-    with Cluster(1, flags=FAST) as cluster, Site(cluster.start(), bucket, **settings) as site, cluster.client() as client:
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster.start(), bucket, **settings) as site, cluster.client() as client:
         site.check(cluster.members[0])
         archiver = site.archiver(cluster.members[0]).start()
         archiver.reach(1)
@@ -104,9 +97,8 @@ def test_revisions_times_and_leases():
         site.fetch(good)
         expect("the same revision gives the same bytes", site.fetched() == by_time)
         subprocess.run([CTL, "snapshot", "status", site.output], check=True, stdout=subprocess.DEVNULL)
-        if shutil.which("etcdctl"):
-            subprocess.run(["etcdctl", "snapshot", "restore", site.output, "--data-dir", f"{site.dir}/etcd"], check=True,
-                           capture_output=True, env={**os.environ, "ETCDCTL_API": "3"})
+        subprocess.run(["etcdctl", "snapshot", "restore", site.output, "--data-dir", f"{site.dir}/etcd"], check=True,
+                       capture_output=True, env={**os.environ, "ETCDCTL_API": "3"})
         with restored(site.output) as copy, copy.client() as other:
             expect("the records", records(other), records(client, good))
             expect("the history", hash_at(other, good), hash_at(client, good))
@@ -199,12 +191,10 @@ def test_corrupt_objects_are_reported():
             expect("overlaps must agree", "disagrees" in site.refusal())
 
 
-@options(timeout_s=900)
-def test_gaps_compactions_and_a_large_revision():
-    count = int(os.environ.get("ARCHIVE_DELETIONS", "3000"))
+def test_gaps_compactions_and_a_large_revision(deletions=3000):
     with running() as (site, archiver, client):
         # The deletion takes several responses, and more than a segment's size.
-        first = fill(client, numbered(b"large/" + b"k" * (17000000 // count), count))
+        first = fill(client, numbered(b"large/" + b"k" * (17000000 // deletions), deletions))
         archiver.reach(first)
         archiver.stop()
         large = delete(client, b"large/", prefix=True)
@@ -278,7 +268,7 @@ def test_retention():
             bucket.heal()
             expect("a failed upload removes and leaves nothing", set(bucket.keys()), before)
         client.call("Auth/RoleAdd", msg((1, "role")))
-        until("a change of roles causes a backup", lambda: site.backups()[-1]["reason"] == "access")
+        until("a change of roles causes a backup", lambda: site.backups()[-1]["reason"] == "access", pause_s=POLL_S)
         expect("which displaces none", [b["revision"] for b in site.backups()], [2, 3, 4])
         scheduled, access = (b["location"].removeprefix("s3://backups/") for b in site.backups()[1:])
         for number in ("000010", "000011"):
@@ -288,7 +278,8 @@ def test_retention():
         bucket.objects[scheduled] = bucket.objects[scheduled][:-1]
         back_up(archiver)
         until("a truncated backup does not count, and of those for roles two stay",
-              lambda: [(b["revision"], b["reason"][0]) for b in site.backups()] == [(2, "s"), (3, "s"), (4, "a"), (4, "a"), (4, "s")])
+              lambda: [(b["revision"], b["reason"][0]) for b in site.backups()] == [(2, "s"), (3, "s"), (4, "a"), (4, "a"), (4, "s")],
+              pause_s=POLL_S)
         expect("foreign objects stay", set(foreign) <= set(bucket.keys()))
 
         until("the backup has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
@@ -306,7 +297,7 @@ def test_retention():
         site.set(archive=False, interval_s=1)
         archiver.wait("the new settings", lambda s: not s["archive"])
         revision = put(client, "unarchived")
-        until("the schedule replaces all backups", lambda: {b["revision"] for b in site.backups()} == {revision})
+        until("the schedule replaces all backups", lambda: {b["revision"] for b in site.backups()} == {revision}, pause_s=POLL_S)
         until("no segment is left", lambda: not bucket.keys(f"prod/{timeline}/segments/00"))
         os.remove(site.path)
         until("without settings there is no status", lambda: not archiver.status())
@@ -314,14 +305,11 @@ def test_retention():
 
 
 def test_wrong_clock_removes_nothing():
-    library = glob.glob("/usr/lib/*/faketime/libfaketime.so.1")
-    if not library:
-        raise Skip("needs libfaketime")
     with running(keep=1) as (site, archiver, client):
         backups = site.backups()
         for offset in ("+400d", "-400d"):
             archiver.stop()
-            archiver.environment = {"LD_PRELOAD": library[0], "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            archiver.environment = {"LD_PRELOAD": FAKETIME, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1",
                                     "ASAN_OPTIONS": "verify_asan_link_order=0"}
             status = archiver.start().reach(put(client, offset), now_ms())
             expect("times are the cluster's", abs(status["archive_ms"] - now_ms()) < 600000)
@@ -343,14 +331,14 @@ def test_encryption_and_the_ca():
         for name in ("old", "new"):
             count = len(site.backups())
             site.set(recipients=[new_key(f"{site.dir}/{name}.key")], compress=False)
-            until("new recipients cause a backup", lambda c=count: len(site.backups()) > c)
+            until("new recipients cause a backup", lambda c=count: len(site.backups()) > c, pause_s=POLL_S)
             archiver.reach(put(client, name, "CONFIDENTIAL"))
         site.refusal(status=4)
         site.refusal(None, "--identity", f"{site.dir}/old.key", status=4)
         site.identity = ["--identity", f"{site.dir}/new.key"]
         expect("one key is enough", fetched_version(), 1)
         set_registry(5)
-        until("the newest CA, also for an early revision", lambda: fetched_version(3) == 5)
+        until("the newest CA, also for an early revision", lambda: fetched_version(3) == 5, pause_s=POLL_S)
         archiver.stop()
         set_registry(3)
         archiver.start().reach(put(client, "stale"))
@@ -372,7 +360,7 @@ def test_encryption_and_the_ca():
             expect("a CA in the clear is foreign", fetched_version(), 5)
         site.set(recipients=[])
         archiver.start()
-        until("a backup without encryption", lambda: not site.backups()[-1]["encrypted"])
+        until("a backup without encryption", lambda: not site.backups()[-1]["encrypted"], pause_s=POLL_S)
         expect("a CA that is no longer kept current is withheld", fetched_version(), False)
 
 
@@ -445,7 +433,7 @@ def test_timelines():
 
 
 def test_a_timeline_outlives_its_members_but_not_a_wipe():
-    with Cluster(1, flags=FAST) as cluster, Site(cluster.start(), archive=False, keep=1) as site:
+    with Cluster(1) as cluster, Site(cluster.start(), archive=False, keep=1) as site:
         (old,) = cluster.members
         old.own_way = cluster.way()
         site.check(old)
@@ -477,7 +465,7 @@ def test_a_timeline_outlives_its_members_but_not_a_wipe():
 
 
 def test_members_take_over():
-    with Bucket() as bucket, Cluster(3, flags=FAST) as cluster, Site(cluster.start(), bucket) as site:
+    with Bucket() as bucket, Cluster(3, ["--bcrypt-cost=4"]) as cluster, Site(cluster.start(), bucket) as site:
         cluster.enable_auth()
         client, archivers = cluster.client(), [site.archiver(m).start() for m in cluster.members]
 
@@ -531,7 +519,7 @@ def test_members_take_over():
 
 
 def test_a_backlog_waits_for_the_quorum():
-    with Cluster(2, flags=FAST) as cluster, Site(cluster.start()) as site:
+    with Cluster(2) as cluster, Site(cluster.start()) as site:
         member, other = cluster.members
         site.check(member)
         archiver = site.archiver(member).start()

@@ -2,12 +2,10 @@
 
 The model is a list of events from a watch of the test's own. Restores at random revisions and times must equal it, and a
 revision may be missing only if it was compacted before the archive had it. After each fault the archive must catch up.
-ARCHIVE_ROUNDS lengthens the search, and ARCHIVE_SEED chooses another.
 """
 
 import collections
 import contextlib
-import os
 import random
 import signal
 import threading
@@ -16,21 +14,13 @@ import time
 from tests.lib import Cluster, RpcError, expect, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.lib.wire.protobuf import msg
-from tests.recovery.archiving import PERIOD_S, Site, granted_ttl, hash_at, records, restored
-from tests.recovery.reverting import ALL, compact, delete_op, put_op, txn
-from tests.recovery.test_archive import FAST, at, now_ms
+from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, now_ms, records, restored
+from tests.recovery.reverting import ALL, compact, delete_op, insist, put_op, txn
 
 FAULTS = ("archiver", "leader", "bucket", "pause", "overtaken", "requests", "slow")
+ROUNDS = len(FAULTS)  # one of each
 KEYS = [b"%c%d" % (letter, i) for letter in b"abcd" for i in range(8)]
 LONG_TTL_S = 3000  # No such lease expires during a search.
-
-
-def insist(function, *args):
-    def attempt():
-        with contextlib.suppress(RpcError):
-            return [function(*args)]
-        return None
-    return until("the cluster responds", attempt, 60)[0]
 
 
 class Workload(threading.Thread):
@@ -100,7 +90,7 @@ class Search:
 
     def write(self):
         goal = insist(self.model.follow) + self.rng.randint(5, 40)
-        until("the workload goes on", lambda: insist(self.model.follow) >= goal, 60)
+        until("the workload goes on", lambda: insist(self.model.follow) >= goal, 60, pause_s=0.05)
 
     def catch_up(self):
         revision = insist(self.model.follow)
@@ -192,17 +182,16 @@ class Search:
                    all(ms <= moment for r, ms in self.workload.begun_ms.items() if r <= revision))
 
 
-@options(timeout_s=3600)
-def test_failures():
-    seed, rounds = int(os.environ.get("ARCHIVE_SEED", "1")), int(os.environ.get("ARCHIVE_ROUNDS", len(FAULTS)))
-    with Bucket(page_size=50) as bucket, Cluster(3, flags=FAST) as cluster, Site(cluster.start(), bucket, keep=1000) as site:
+@options(seeds=[1], long_seeds=[2], in_long={"rounds": 5 * ROUNDS}, timeout_s=600)
+def test_archive_search(seed, rounds=ROUNDS):
+    with Bucket(page_size=50) as bucket, Cluster(3) as cluster, Site(cluster.start(), bucket, keep=1000) as site:
         search = Search(cluster, bucket, site, seed)
         archived = search.catch_up()
         search.workload.start()
         for number in range(rounds):
             if number % len(FAULTS) == 0:
                 order = search.rng.sample(FAULTS, len(FAULTS))
-            print(f"ARCHIVE_SEED={seed}, round {number}: {order[number % len(FAULTS)]}", flush=True)
+            print(f"round {number}: {order[number % len(FAULTS)]}", flush=True)
             archived = search.round(order[number % len(FAULTS)], archived)
         search.workload.is_over = True
         search.workload.join()

@@ -1,4 +1,4 @@
-"""conclavectl audit. The search's oracle is a watch of all keys (AUDIT_SEED, AUDIT_STEPS)."""
+"""conclavectl audit. The search's oracle is a watch of all keys."""
 
 import gzip
 import json
@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 
 from tests.cluster.shared.audit_lines import FLAGS, path_of, read, request, wait_line
-from tests.lib import Cluster, Failure, RpcError, error_of, expect, pb, until
+from tests.lib import Cluster, Failure, RpcError, error_of, expect, options, pb, until
 
 PIECES = [b"/", b"a", b"b", b"\\", b"\\x41", b"A", b"\xff", b"\x01", b"\0", b'"', "é".encode()]
 LONG = b"/" + b"l" * 1030  # The log cuts it.
@@ -111,8 +111,8 @@ def check(what, found, real, is_complete):
     return missed
 
 
-def test_search():
-    seed, steps = int(os.environ.get("AUDIT_SEED", "1")), int(os.environ.get("AUDIT_STEPS", "240"))
+@options(seeds=[1], long_seeds=range(1, 11))
+def test_search(seed, steps=240):
     rnd = random.Random(seed)
     writer, events = Writer(rnd), []
     with Cluster(2, [*FLAGS, "--max-txn-ops=200", "--gateway-count=2"]) as cluster:

@@ -1,4 +1,4 @@
-"""conclavectl export and import. The round trip is a seeded search (EXPORT_SEED, EXPORT_KEYS)."""
+"""conclavectl export and import. The round trip is a seeded search."""
 
 import gzip
 import json
@@ -7,7 +7,7 @@ import random
 import shutil
 import subprocess
 
-from tests.lib import Cluster, expect, pb
+from tests.lib import Cluster, expect, options, pb
 from tests.lib.wire.protobuf import msg
 
 PIECES = [b"a", b"/", b" ", b'"', b"\\", b"\\u0041", b"\r\n", b"\n", b"\t", b"}", b"]", b",", "é世😀".encode(), "\ufeff".encode(),
@@ -33,14 +33,14 @@ def clear(client):
     client.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
 
 
-def test_round_trip():
-    seed, count = int(os.environ.get("EXPORT_SEED", "1")), int(os.environ.get("EXPORT_KEYS", "400"))
+@options(seeds=[1], long_seeds=range(1, 11), needs=["install", "packages:npm"])
+def test_round_trip(seed, keys=400):
     rnd = random.Random(seed)
 
     def text(least):
         return b"".join(rnd.choices(PIECES + BINARY if rnd.random() < 0.4 else PIECES, k=rnd.randint(least, 6)))
 
-    wanted = {text(1): (text(0), 0) for _ in range(count)} | {b"\0": (b"", 0), b"large": (rnd.randbytes(200_000), 0)}
+    wanted = {text(1): (text(0), 0) for _ in range(keys)} | {b"\0": (b"", 0), b"large": (rnd.randbytes(200_000), 0)}
     with Cluster(1, ["--max-txn-ops=50"]) as cluster, cluster.start().client() as client:
         m, items = cluster.members[0], list(wanted.items())
         for at in range(0, len(items), 50):
@@ -55,11 +55,9 @@ def test_round_trip():
                  "reformatted": json.dumps(dict(reversed(document.items())), indent=2).encode(),
                  "get": run(m, "get", "--prefix", "", "-w", "json", "--hex").stdout,
                  "etcdctl": run(m, "get", "--prefix", "", "-w", "json", program=shutil.which("etcdctl") or "etcdctl").stdout}
-        node = shutil.which("node")
-        if node:
-            script = os.path.join(os.path.dirname(__file__), "exchange.mjs")
-            expect("the console reads it, and writes the same bytes",
-                   subprocess.run([node, script], input=export, stdout=subprocess.PIPE, check=True).stdout == export)
+        script = os.path.join(os.path.dirname(__file__), "exchange.mjs")
+        expect("the console reads it, and writes the same bytes",
+               subprocess.run(["node", script], input=export, stdout=subprocess.PIPE, check=True).stdout == export)
         for name, data in files.items():
             clear(client)
             run(m, "import", "-", "--yes", data=data)
@@ -76,7 +74,7 @@ def test_round_trip():
         expect("the mode", os.stat(path).st_mode & 0o777, 0o600)
         expect("one key", len(json.loads(run(m, "export", "large").stdout)["keys"]), 1)
         expect("no key", b"nothing to change" in run(m, "import", "-", data=run(m, "export", "none").stdout).stdout)
-    return f"seed {seed}: {len(wanted)} keys" + ("" if node else "; without the console, because node is missing")
+    return f"seed {seed}: {len(wanted)} keys"
 
 
 def test_rules():

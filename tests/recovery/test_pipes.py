@@ -14,10 +14,8 @@ import subprocess
 import tarfile
 import tempfile
 
-from tests.lib import Cluster, Skip, expect
-from tests.recovery.store_tool import Tool
-
-DATA = random.Random(2).randbytes(300_000) + bytes(2_000_000)
+from tests.lib import Cluster, expect, options
+from tests.recovery.store_tool import WITH_TOOL, Tool
 
 
 def output(*words, data=b""):
@@ -25,8 +23,6 @@ def output(*words, data=b""):
 
 
 def age_key(path):
-    if not shutil.which("age") or not shutil.which("zstd"):
-        raise Skip("it needs the packages age and zstd")
     output("age-keygen", "-o", path)
     return output("age-keygen", "-y", path).decode().strip()
 
@@ -39,18 +35,20 @@ def ssh_key(path):
     return key.public_key().public_bytes(s.Encoding.OpenSSH, s.PublicFormat.OpenSSH).decode() + " ops@example"
 
 
+@options(needs=WITH_TOOL)
 def test_packing():
+    plain = random.Random(2).randbytes(300_000) + bytes(2_000_000)
     with tempfile.TemporaryDirectory() as top:
         os.chdir(top)
         recipients, tool = [age_key("age"), ssh_key("ssh")], Tool()
         both = tool.having("-r", recipients[0], "-r", recipients[1])
-        for data in (b"", b"x", DATA):
+        for data in (b"", b"x", plain):
             packed = both("-z", "pack", data=data)
             for key in ("age", "ssh"):
                 expect("age and zstd open it", output("zstd", "-d", data=output("age", "-d", "-i", key, data=packed)) == data)
                 expect("it unpacks", tool("-i", key, "unpack", data=packed) == data)
-        expect("it is compressed", len(packed) < len(DATA) / 4)
-        expect("without packing", tool("unpack", data=tool("pack", data=DATA)) == DATA)
+        expect("it is compressed", len(packed) < len(plain) / 4)
+        expect("without packing", tool("unpack", data=tool("pack", data=plain)) == plain)
         for data in (b"conclave segment 1\n".ljust(257, b"\0") + b"ustar\x0000", b'{"key":"'.ljust(256) + b'mustard"}\n'):
             expect("a user's bytes do not make a tar file", tool("unpack", data=tool("-z", "pack", data=data)), data)
 
@@ -72,9 +70,9 @@ def test_packing():
         tool.having(PATH=f"{top}/nowhere").fails("failed", "in the package age", "check", recipients[0])
 
         rng = random.Random(3)
-        forms = packed, both("pack", data=DATA), tool("-z", "pack", data=DATA), gzip.compress(DATA, 1)
+        forms = packed, both("pack", data=plain), tool("-z", "pack", data=plain), gzip.compress(plain, 1)
         for packed in forms:
-            expect("the whole", tool("-i", "age", "unpack", data=packed) == DATA)
+            expect("the whole", tool("-i", "age", "unpack", data=packed) == plain)
             at = rng.randrange(1000, 200_000)
             cuts = [30, at, len(packed) - 1]
             if packed.startswith(b"age"):  # between two chunks, where only the missing last one shows it

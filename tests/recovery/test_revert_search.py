@@ -2,33 +2,23 @@
 
 A watch records every revision. Those of the test's own writers are marked, so all others are revert's or the end of a lease.
 Each plan is compared with the recorded states, and each write of revert with the plans before it.
-REVERT_ROUNDS lengthens the search, and REVERT_SEED chooses another.
 """
 
 import collections
 import contextlib
 import itertools
-import os
 import random
 import threading
 import time
 
 from tests.lib import Cluster, RpcError, expect, options, pb, until
-from tests.recovery.reverting import Ctl, compact, contents, delete_op, fill, put_op, txn
+from tests.recovery.reverting import Ctl, compact, contents, delete_op, fill, insist, put_op, txn
 
 FAULTS = ("interruption", "leader", "compaction", "none")
 KEYS, TXN_OPS = 500, 8  # Small transactions give a fault time to strike.
 Version = collections.namedtuple("Version", "revision value lease")  # The value of a deletion is None.
 Plan = collections.namedtuple("Plan", "present confirmed actions")
 ABSENT = Version(0, None, 0)
-
-
-def insist(function, *args):
-    def attempt():
-        with contextlib.suppress(RpcError):
-            return [function(*args)]
-        return None
-    return until("the cluster responds", attempt)[0]
 
 
 def action(wanted, present, flags):
@@ -186,14 +176,13 @@ class Round:
         return self.seen
 
 
-@options(timeout_s=180 + 30 * int(os.environ.get("REVERT_ROUNDS", "1")))
-def test_races():
-    seed, seen = int(os.environ.get("REVERT_SEED", "1")), collections.Counter()
-    flags = ["--heartbeat-interval", "30", "--election-timeout", "300", "--max-txn-ops", str(TXN_OPS)]
-    with Cluster(3, flags) as cluster, cluster.start().client() as client:
-        for number in range(seed, seed + int(os.environ.get("REVERT_ROUNDS", "1"))):
-            print(f"REVERT_SEED={number}", flush=True)
-            rng = random.Random(number)
-            seen += Round(cluster, client, b"/%05d/" % number, rng).play(rng.sample(FAULTS, len(FAULTS)))
+@options(seeds=[1], long_seeds=range(1, 11))
+def test_revert_search(seeds):
+    seen = collections.Counter()
+    with Cluster(3, ["--max-txn-ops", str(TXN_OPS)]) as cluster, cluster.start().client() as client:
+        for seed in seeds:
+            print(f"seed {seed}", flush=True)
+            rng = random.Random(seed)
+            seen += Round(cluster, client, b"/%05d/" % seed, rng).play(rng.sample(FAULTS, len(FAULTS)))
     expect("revert has written", seen["writes"])
     return ", ".join(f"{count} {name}" for name, count in seen.items())

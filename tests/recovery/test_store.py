@@ -1,8 +1,9 @@
-"""The object stores: a directory, the tests' S3 server, and SeaweedFS. STORE_STEPS and STORE_SEED vary the search."""
+"""The object stores: a directory, the tests' S3 server, and SeaweedFS."""
 
 import concurrent.futures
 import ctypes
 import errno
+import functools
 import hashlib
 import os
 import pathlib
@@ -14,15 +15,20 @@ import sysconfig
 import tempfile
 import time
 
-from tests.lib import Skip, expect, options, until
+from tests.lib import TOP, Skip, expect, options, until
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket
 from tests.lib.seaweedfs import S3, fill, seaweedfs, throttle
-from tests.recovery.store_tool import Tool
+from tests.recovery.store_tool import WITH_TOOL, Tool
 
 PART = 8 << 20
-LARGE = random.Random(1).randbytes(2 * PART + 1)
+STEPS = 70  # of a search
 ODD = "a b+c&<d>'\"%2F=é世@*~/x"
 FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
+
+
+@functools.cache
+def large():
+    return random.Random(1).randbytes(2 * PART + 1)
 
 
 def put(tool, location, name, data):
@@ -35,12 +41,11 @@ def round_trip(tool, location, name, data):
     expect(f"{name} has its {len(data)} bytes", tool("get", location, name) == data)
 
 
-def search(tool, location, bucket=None):
+def search(seed, steps, tool, location, bucket=None):
     """Random calls, and with a bucket random faults, agree with a dict."""
-    seed = int(os.environ.get("STORE_SEED", 1))
     rng, model, start_ms = random.Random(seed), {}, time.time() * 1000
     names = [folder + name for folder in ("", "a/", "a/b/", "a0/", f"{ODD}/") for name in ("1", "10", "2", "z z", "é&")]
-    for step in range(int(os.environ.get("STORE_STEPS", 70))):
+    for step in range(steps):
         name, action = rng.choice(names), rng.choice(["put"] * 4 + ["get", "delete", "list", "list"])
         if bucket and rng.random() < 0.15:
             bucket.inject(rng.choice(["drop", "lose", "throttle", "error", "cut"]), times=1)
@@ -68,7 +73,7 @@ def search(tool, location, bucket=None):
 def start_put(tool, location, has_begun):
     """Returns a put that waits for more input."""
     process = tool.start("put", location, "unfinished")
-    process.stdin.write(LARGE[:PART + 1])
+    process.stdin.write(large()[:PART + 1])
     process.stdin.flush()
     until("the put has begun", has_begun)
     return process
@@ -80,7 +85,7 @@ def count(bucket, pattern):
 
 def enter_sandbox():
     """UMask and RestrictSUIDSGID of conclave-archive.service, for the rest of this process."""
-    unit = (pathlib.Path(__file__).parents[2] / "systemd/conclave-archive.service").read_text()
+    unit = (TOP / "systemd/conclave-archive.service").read_text()
     os.umask(int(re.search(r"^UMask=(\d+)", unit, re.M)[1], 8))
     seccomp, allow, refuse, masked_equal = ctypes.CDLL("libseccomp.so.2"), 0x7fff0000, 0x50000 | errno.EPERM, 7
     seccomp.seccomp_init.restype = ctypes.c_void_p
@@ -92,7 +97,8 @@ def enter_sandbox():
     expect("the filter", seccomp.seccomp_load(rules), 0)
 
 
-def test_directory():
+@options(needs=WITH_TOOL, seeds=[1], long_seeds=range(1, 6))
+def test_directory(seed, steps=STEPS):
     with tempfile.TemporaryDirectory() as top:
         tool, location = Tool(), pathlib.Path(top, "mount/prod")
         tool.fails("transient", "is it mounted?", "create", location)
@@ -103,7 +109,7 @@ def test_directory():
             tool.having("-m", "marker").fails("transient", "is it mounted?", words[0], location, *words[1:])
         expect("the bare mount point", os.listdir(location), [])
         put(tool, location, "marker", b"")
-        round_trip(tool.having("-m", "marker"), location, "x/y/large", LARGE)
+        round_trip(tool.having("-m", "marker"), location, "x/y/large", large())
         expect("the modes", [(location / p).stat().st_mode & 0o777 for p in ("", "x", "x/y/large")], [0o700, 0o700, 0o600])
         for name in ("../a", "a/../../b", "/a", ".partial-1", "a/", ""):
             tool.fails("failed", "invalid object name", "put", location, name)
@@ -118,7 +124,7 @@ def test_directory():
             expect("partial files", len(list(location.glob(".*"))), left)
         with start_put(tool, location, lambda: list(location.glob(".partial-*"))) as process:
             process.terminate()
-            expect("a cancelled put", process.communicate(LARGE)[1].startswith(b"cancelled: "))
+            expect("a cancelled put", process.communicate(large())[1].startswith(b"cancelled: "))
         for name in ("x/y/large", "marker"):
             tool("delete", location, name)
         expect("what is left", os.listdir(location), ["lost+found"])
@@ -129,13 +135,13 @@ def test_directory():
         expect("the order", tool.names(location), ["s.b", "s/b", "s0"])
         expect("a group's modes", [(location / p).stat().st_mode & 0o7777 for p in ("s", "s/b")], [0o2770, 0o660])
         tool("create", location / ODD[:-2])
-        search(tool, location / ODD[:-2])
+        search(seed, steps, tool, location / ODD[:-2])
         enter_sandbox()
         put(tool, location, "t/u/v", b"")
         expect("the same in the service", [(location / p).stat().st_mode & 0o7777 for p in ("t/u", "t/u/v")], [0o2770, 0o660])
 
 
-@options(network=True)
+@options(needs=WITH_TOOL, namespaces=True)
 def test_directory_on_a_mount():
     with tempfile.TemporaryDirectory() as top:
         tool, mount, fstab = Tool(), f"{top}/mount", pathlib.Path(top, "fstab")
@@ -149,7 +155,7 @@ def test_directory_on_a_mount():
             subprocess.run(["mount", "-t", "tmpfs", "-o", "size=6m", "tmpfs", mount], check=True)
             tool("create", mount)
             put(tool, mount, "a", b"old")
-            tool.fails("transient", "no space left", "put", mount, "a", data=LARGE)
+            tool.fails("transient", "no space left", "put", mount, "a", data=large())
             expect("the files", os.listdir(mount), ["a"])
             expect("the object", tool("get", mount, "a"), b"old")
         finally:
@@ -158,18 +164,18 @@ def test_directory_on_a_mount():
 
 def check_multipart(tool, bucket):
     location = bucket.url(ODD)
-    round_trip(tool, location, "exact", LARGE[:PART])
+    round_trip(tool, location, "exact", large()[:PART])
     faults = [bucket.inject("throttle", "partNumber=2", times=1), bucket.inject("flip", "partNumber=3", times=1),
               bucket.inject("late", "^POST .*uploadId", times=1), bucket.inject("lose", "^POST .*uploadId", times=2),
               bucket.inject("cut", "^GET ", times=1)]
-    round_trip(tool, location, "large", LARGE)
+    round_trip(tool, location, "large", large())
     expect("faults that were met", [fault.hits for fault in faults], [1, 1, 1, 2, 1])
 
     aborts = count(bucket, "^DELETE .*uploadId")
     bucket.inject("deny", "partNumber=2", times=1)
-    tool.fails("denied", "permission: The error is AccessDenied.", "put", location, "exact", data=LARGE)
+    tool.fails("denied", "permission: The error is AccessDenied.", "put", location, "exact", data=large())
     expect("aborts", count(bucket, "^DELETE .*uploadId"), aborts + 1)
-    expect("the old object", tool("get", location, "exact") == LARGE[:PART])
+    expect("the old object", tool("get", location, "exact") == large()[:PART])
 
     with start_put(tool, location, lambda: count(bucket, "unfinished.partNumber")) as process:
         process.kill()
@@ -183,7 +189,7 @@ def check_multipart(tool, bucket):
 
 def check_clock_and_keys(tool, bucket):
     location = bucket.url("clock")
-    for offset in ("+1h", "-1h", "+365d", "-365d") if os.path.exists(FAKETIME) else ():
+    for offset in ("+1h", "-1h", "+365d", "-365d"):
         before = len(bucket.log)
         put(tool.having(LD_PRELOAD=FAKETIME, FAKETIME=offset, FAKETIME_DONT_FAKE_MONOTONIC="1"), location, "a", b"1")
         expect(f"requests with a clock of {offset}", len(bucket.log) - before, 2)
@@ -199,14 +205,16 @@ def check_clock_and_keys(tool, bucket):
     expect("its listing", virtual.names(location, "v"), ["virtual"])
 
 
-def test_s3_search():
+@options(needs=WITH_TOOL, seeds=[1], long_seeds=range(1, 11))
+def test_s3_search(seed, steps=STEPS):
     with Bucket(region="eu-west-3", session_token="token/+=", page_size=3) as bucket:
         bucket.objects.update({"prod": b"", f"{ODD}2/a": b"", f"{ODD}/folder/": b""})
         tool = Tool(**bucket.environment())
-        search(tool, bucket.url(ODD), bucket)
+        search(seed, steps, tool, bucket.url(ODD), bucket)
         expect("further pages", count(bucket, "continuation-token"))
 
 
+@options(needs=WITH_TOOL)
 def test_s3_multipart():
     with Bucket(page_size=2) as bucket:
         tool = Tool(**bucket.environment())
@@ -222,30 +230,32 @@ def test_s3_multipart():
         put(tool, bucket.url(), "a", b"old")
         fault = bucket.inject("hang", "^POST .*uploadId")
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            result = pool.submit(tool.fails, "transient", "discarded", "put", bucket.url(), "a", data=LARGE[:PART])
+            result = pool.submit(tool.fails, "transient", "discarded", "put", bucket.url(), "a", data=large()[:PART])
             until("the put is completing", lambda: fault.hits)
             bucket.uploads.clear()
             bucket.heal()
             result.result()
 
-        bucket.objects["prod/b"] = LARGE
+        bucket.objects["prod/b"] = large()
         with tool.start("get", bucket.url(), "b") as process:
             process.stdout.read(1)
-            put(tool, bucket.url(), "b", LARGE[::-1])
+            put(tool, bucket.url(), "b", large()[::-1])
             expect("a mixture is refused", b"replaced while it was read" in process.communicate()[1])
 
 
+@options(needs=WITH_TOOL)
 def test_s3_memory_is_bounded():
     with Bucket() as bucket, Tool(**bucket.environment()).start("put", bucket.url(), "a") as process:
         peaks = []
         for _ in range(2):
             for _ in range(3):
-                process.stdin.write(LARGE[:PART])
+                process.stdin.write(large()[:PART])
             peaks.append(int(re.search(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[1]))
         expect(f"the peaks {peaks} (KiB) stay level", peaks[1] - peaks[0] < 4096)
         expect("the size", int(process.communicate()[0].split()[0]), 6 * PART)
 
 
+@options(needs=WITH_TOOL)
 def test_s3_outages():
     with Bucket() as bucket:
         tool, location = Tool(**bucket.environment()), bucket.url()
@@ -270,6 +280,7 @@ def test_s3_outages():
         once.fails("transient", f"no response from 127.0.0.1:{bucket.port}", "get", location, "a")
 
 
+@options(needs=WITH_TOOL)
 def test_s3_settings():
     with Bucket(region="eu-west-3", session_token="right-token") as bucket:
         tool, location = Tool(**bucket.environment()), bucket.url()
@@ -292,10 +303,9 @@ def test_s3_settings():
                                (f"127.0.0.1:{bucket.port}", "must be https://")):
             tool.having(AWS_ENDPOINT_URL=endpoint).fails("failed", text, "get", location, "a")
         expect("requests with invalid settings", bucket.log[before:], [])
-    if not os.path.exists(FAKETIME):
-        raise Skip("wrong clocks need the package libfaketime")
 
 
+@options(needs=WITH_TOOL)
 def test_s3_tls():
     with tempfile.TemporaryDirectory() as top:
         files = f"{top}/cert", f"{top}/key"
@@ -308,24 +318,23 @@ def test_s3_tls():
             tool.having(AWS_CA_BUNDLE=f"{top}/no").fails("failed", "cannot read the CA bundle", "put", location, "a")
             tool = tool.having(AWS_CA_BUNDLE=files[0])
             tool.having(AWS_ENDPOINT_URL=f"https://localhost:{bucket.port}").fails("failed", "TLS", "put", location, "a")
-            if os.path.exists(FAKETIME):
-                tool.having(LD_PRELOAD=FAKETIME, FAKETIME="+365d").fails("failed", "clock", "put", location, "a")
+            tool.having(LD_PRELOAD=FAKETIME, FAKETIME="+365d").fails("failed", "clock", "put", location, "a")
             expect("requests to an unverified server", bucket.log, [])
-            round_trip(tool, location, "a", LARGE[:PART + 1])
+            round_trip(tool, location, "a", large()[:PART + 1])
             round_trip(tool.having(AWS_CA_BUNDLE=pathlib.Path(files[0]).read_text()), location, "a", b"1")
 
 
-@options(network=True, timeout_s=600)
-def test_seaweedfs():
+@options(needs=WITH_TOOL, seeds=[1], network=True, timeout_s=400)
+def test_seaweedfs(seed, steps=STEPS):
     with seaweedfs() as bucket:
         tool = Tool(**bucket.environment())
-        search(tool, bucket.url(f"search/{ODD}"), bucket)
+        search(seed, steps, tool, bucket.url(f"search/{ODD}"), bucket)
         bucket.heal()
         check_multipart(tool, bucket)
         check_clock_and_keys(tool, bucket)
 
         direct, names = tool.having(AWS_ENDPOINT_URL=f"http://{S3}"), [f"{i // 600}/{i:04}" for i in range(1010)]
-        round_trip(direct, bucket.url("direct"), "large", LARGE)
+        round_trip(direct, bucket.url("direct"), "large", large())
         fill(bucket, (f"pages/{name}" for name in names))
         for prefix in "", "1/", "0/05":
             expect(f"the names with {prefix!r}", tool.names(bucket.url("pages"), prefix),
@@ -335,7 +344,7 @@ def test_seaweedfs():
         def are_throttled():
             bucket.statuses.clear()
             with concurrent.futures.ThreadPoolExecutor() as pool:
-                list(pool.map(lambda name: round_trip(tool.having("-a", "20"), bucket.url(), name, LARGE[:PART // 2]), "abcd"))
+                list(pool.map(lambda name: round_trip(tool.having("-a", "20"), bucket.url(), name, large()[:PART // 2]), "abcd"))
             return {429, 503} & set(bucket.statuses)
         throttle()
         return f"puts succeeded after HTTP {until('the server throttles', are_throttled, 60)}"

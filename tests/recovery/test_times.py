@@ -1,7 +1,4 @@
-"""The times of revisions (History/Times), and the periodic compaction that uses them.
-
-TIMES_SEED and TIMES_FAULTS choose the search's faults and their number.
-"""
+"""The times of revisions (History/Times), and the periodic compaction that uses them."""
 
 import json
 import os
@@ -219,6 +216,7 @@ def test_long_record_reaches_every_member():
         until("they come back from there", lambda: knows(other), pause_s=0.1)
 
 
+@options(needs=["install", "released"])
 def test_beside_an_earlier_release():
     earlier = Target("conclave", released_build("a17ae81"))
     with Cluster(3) as cluster:
@@ -331,19 +329,18 @@ class Search:
         return len(revisions)
 
 
-@options(timeout_s=3600)
-def test_search():
-    seed, fault_count = int(os.environ.get("TIMES_SEED", "1")), int(os.environ.get("TIMES_FAULTS", "3"))
+@options(seeds=[1], long_seeds=range(1, 4), in_long={"faults": 12}, timeout_s=400)
+def test_search(seed, faults=3):
     with Cluster(3, ["--snapshot-count=50", "--snapshot-catchup-entries=10"]) as cluster:
         search = Search(cluster.start(), seed)
-        faults = [search.crash, search.crash_all, search.kill_daemon, search.pause_daemons, search.move_leader,
-                  search.lose_wal, search.corrupt_times, search.replace]
+        kinds = [search.crash, search.crash_all, search.kill_daemon, search.pause_daemons, search.move_leader,
+                 search.lose_wal, search.corrupt_times, search.replace]
         search.writer.start()
         try:
             until("the first writes", lambda: len(search.model.writes) >= 10)
-            for _ in range(fault_count):
+            for _ in range(faults):
                 time.sleep(search.rng.uniform(0.2, 1))
-                fault = search.rng.choice(faults)
+                fault = search.rng.choice(kinds)
                 print(now_ms(), fault.__name__, flush=True)
                 fault()
                 count = search.check()
@@ -354,4 +351,4 @@ def test_search():
         expect(f"most of {count} writes have times, not {known}", known > count / 2)
         resolved = f"{sum(search.resolved)} of {len(search.resolved)} moments have revisions"
         expect(resolved, any(search.resolved))
-        return f"seed {seed}: {fault_count} faults, {known} of {count} writes have times, {resolved}"
+        return f"seed {seed}: {faults} faults, {known} of {count} writes have times, {resolved}"
