@@ -1,6 +1,6 @@
 """The conversion of a running etcd (restore/follow.h), when etcd does more than append to its log.
 
-tests/lifecycle/migrations.py --live is the seeded search, and tests/hosts/adopt.py runs the command.
+tests/lifecycle/test_migrations.py has the seeded search, and tests/hosts/test_adopt.py runs the command.
 """
 
 import concurrent.futures

@@ -1,6 +1,6 @@
 """Returning to etcd: the agreement on a last state (lib/proto/freeze.h), and a real etcd restored from our snapshots.
 
-tests/hosts/adopt_return.py tests the command that drives the agreement.
+tests/hosts/test_adopt_return.py tests the command that drives the agreement.
 """
 
 import json

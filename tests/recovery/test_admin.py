@@ -1,5 +1,5 @@
 """`conclave backup` and `conclave restore` on a host without managed certificates, and what status and doctor report.
-tests/hosts/offsite.py has the units and the CA."""
+tests/hosts/test_offsite.py has the units and the CA."""
 
 import gzip
 import json
