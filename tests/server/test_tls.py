@@ -35,5 +35,5 @@ def test_refusals(node, e):
             context.load_cert_chain(f"{e.certificates}/{certificate}.pem", f"{e.certificates}/{certificate}.key")
         sock = context.wrap_socket(e.connect_tcp(), server_hostname="localhost", do_handshake_on_connect=False)
         expect(f"the response with certificate {certificate}", response(sock), wanted)
-    expect("the response without TLS", response(e.connect_tcp()), b"")
+    expect("the response without TLS", response(e.connect_tcp()), b"HTTP/1.0 400")
     until("the log names the rejected client", lambda: re.search(r"rejected .*127\.0\.0\.1", node.log()), e.timeout_s)
