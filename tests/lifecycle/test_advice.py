@@ -39,7 +39,7 @@ ELSEWHERE = {
     "systemctl daemon-reload; ": "hosts/life/data-lives-on-another-disk",
     "(systemctl stop conclave)": "hosts/life/backup-is-restored",
     "When all hosts are done": "hosts/life/backup-is-restored",
-    "Once that is corrected": "hosts/life/earlier-revision-is-upgraded",
+    "Once that is corrected": "hosts/upgrade/static/earlier-revision-is-upgraded",
     "conclavectl member list; conclavectl member remove ID": "hosts/life/member-is-purged-and-rejoins",
     "run conclave restore again": "cluster/storage/backups/restore-command",
     "run the v2 commands `role add guest`": "cluster/security/closed/closed-v2-api",
