@@ -1,6 +1,7 @@
 """Starts Conclave with right and wrong settings, and says where it does not do what etcd does.
 
-Each line of settings.txt is one start. The tests run in namespaces, because a few lines listen on ports of their choice.
+Each line of settings.txt is one start, and each section one test. The tests run in namespaces, because a few lines
+listen on ports of their choice.
 """
 
 import concurrent.futures
@@ -12,7 +13,7 @@ import urllib.error
 import urllib.request
 
 from tests.compat.comparison import HERE, program_of_35, verdict
-from tests.lib import Failure, options, until
+from tests.lib import Failure, Skip, options, until
 from tests.lib.ports import free_port
 
 START_S = 60  # a bound, not an expectation: a row ends when the server serves or ends
@@ -58,7 +59,7 @@ def start(program, words, work):
     with open(log, "wb") as out:
         process = subprocess.Popen([program, *flags], cwd=work, env=env, stdout=out, stderr=out, stdin=subprocess.DEVNULL)
     try:
-        until("it serves or ends", lambda: process.poll() is not None or is_serving(client), START_S)
+        until("it serves or ends", lambda: process.poll() is not None or is_serving(client), START_S, 0.1)
         if process.returncode is None:
             return "serves", ""
     except Failure:
@@ -80,17 +81,20 @@ def start(program, words, work):
     return "ends", next((line for line in reversed(wanted) if any(m in line for m in marks)), "")
 
 
-def read_rows(words):
-    """(verdict of etcd, settings, why Conclave differs or "") of the lines that contain one of the words, or of all."""
-    rows = []
+def read_sections():
+    """The rows below each heading, as (verdict of etcd, settings, why Conclave differs or "")."""
+    sections, heading = {}, ""
     for line in (HERE / "settings.txt").read_text(encoding="utf-8").splitlines():
-        if line.strip() and not line.startswith("#") and (not words or any(word in line for word in words)):
+        if line.startswith("#"):
+            heading = "-".join(line.split()[1:])
+        elif line.strip():
             outcome, rest = line.split(None, 1)
-            rows.append((outcome, *(part.strip() for part in (rest + "  ! ").split("  ! ")[:2])))
-    return rows
+            sections.setdefault(heading, []).append((outcome, *(part.strip() for part in (rest + "  ! ").split("  ! ")[:2])))
+    return sections
 
 
-def check(program, is_etcd, words, verbose):
+def check(rows, program, is_etcd, words, verbose):
+    """If there are words, only the rows that contain one of them are tried."""
     def difference(row):
         outcome, text, why = row
         wanted = {"serves": "ends", "ends": "serves"}[outcome] if why and not is_etcd else outcome
@@ -101,16 +105,18 @@ def check(program, is_etcd, words, verbose):
             print(report, flush=True)
         return report if state != wanted else None
 
-    rows = read_rows(words)
+    rows = [row for row in rows if not words or any(word in " ".join(row) for word in words)]
+    if not rows:
+        raise Skip("no row of this section has one of the words")
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         return verdict(len(rows), "starts", list(filter(None, pool.map(difference, rows))))
 
 
-@options(namespaces=True, not_on_etcd="the table is that of etcd 3.5; see compat/etcd35/settings")
-def test_settings(target, words=(), verbose=False):
-    return check(target.program, False, words, verbose)
+@options(cases=read_sections(), name="settings/{}", namespaces=True, not_on_etcd="the table is that of etcd 3.5")
+def test_section(rows, target, words=(), verbose=False):
+    return check(rows, target.program, False, words, verbose)
 
 
-@options(name="etcd35/settings", when="named", namespaces=True, needs=[], timeout_s=900)
-def test_table_is_right_about_etcd(etcd="", words=(), verbose=False):
-    return check(etcd or program_of_35("etcd"), True, words, verbose)
+@options(cases=read_sections(), name="etcd35/settings-{}", when="named", namespaces=True, needs=[])
+def test_section_is_right_about_etcd(rows, etcd="", words=(), verbose=False):
+    return check(rows, etcd or program_of_35("etcd"), True, words, verbose)
