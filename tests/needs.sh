@@ -43,11 +43,17 @@ need_gcc() { # TARGET...
 
 need_install() { need_gcc install; }
 
-# With clang, so that this build also shows the second compiler's warnings. -g1 is enough for reports to name lines.
+# -g1 is enough for the sanitizers' reports to name lines.
 need_asan() { # TARGET...
-    configure_in "$top/build/check-asan" "$(compiler clang)" "-O0 -g1" --enable-werror --enable-asan --enable-ubsan \
+    configure_in "$top/build/check-asan" "$(compiler gcc)" "-O1 -g1" --enable-werror --enable-asan --enable-ubsan \
         --prefix="$top/build/check-asan-root"
     make_in build/check-asan "$@"
+}
+
+# Nothing of this build is run, and clang's warnings do not depend on its optimizer.
+need_clang() {
+    configure_in "$top/build/check-clang" "$(compiler clang)" "-O0" --enable-werror
+    make_in build/check-clang all check-programs
 }
 
 need_released() {

@@ -1,4 +1,4 @@
-"""The layout of the C files, the linters, and the dependencies between files."""
+"""The layout of the C files, the linters, clang's warnings, and the dependencies between files."""
 
 from tests.lib import TESTS, TOP, options
 from tests.lib.commands import succeeds
@@ -24,6 +24,11 @@ def test_linters():
 @options(name="linters-find-planted-faults", needs=LINTERS)
 def test_linters_find_planted_faults():
     succeeds(LINT / "run.sh", "--self-test")
+
+
+@options(name="clang", needs=["packages:clang"], when="long", timeout_s=1800)
+def test_clang():
+    succeeds(TESTS / "needs.sh", "clang")
 
 
 @options(name="dependencies", needs=["gcc:all", "gcc:check-programs"])

@@ -192,16 +192,15 @@ Test(buf, secrets_are_wiped)
     buf_fini(&b);
 }
 
-void __asan_init(void) __attribute__((weak));
-
 /* A message with a large value is taken, filled and freed again and again: its memory is there. */
 Test(xmalloc, large_blocks_are_used_again)
 {
     enum { VALUE_BYTES = 3 << 19, ROUNDS = 100 }; /* what a request may have at most */
     struct rusage before, after;
 
-    if (__asan_init != NULL)
-        cr_skip_test("the address sanitizer has an allocator of its own");
+#ifdef __SANITIZE_ADDRESS__
+    cr_skip_test("the address sanitizer has an allocator of its own");
+#endif
     xmalloc_tune();
     getrusage(RUSAGE_SELF, &before);
     for (size_t i = 0; i < ROUNDS; i++) {

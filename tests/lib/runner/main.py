@@ -110,7 +110,7 @@ def main():
     os.environ["CONCLAVE_PREFIX"] = os.path.abspath(os.environ.get("CONCLAVE_PREFIX") or OWN_PREFIX)
     os.environ["PYTHONPATH"] = str(TOP)  # for the programs that tests start
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    os.environ |= {"ASAN_OPTIONS": "detect_stack_use_after_return=1:strict_string_checks=1:allow_addr2line=1",
+    os.environ |= {"ASAN_OPTIONS": "detect_stack_use_after_return=1:strict_string_checks=1",
                    "UBSAN_OPTIONS": "print_stacktrace=1"}
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)

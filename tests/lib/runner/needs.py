@@ -15,7 +15,7 @@ SCRIPT = TESTS / "needs.sh"
 BUILD_TIMEOUT_S = 3600
 AFTER = {"debs": ["install"]}
 AS_ROOT = {"debs"}
-PACKAGES = {"debs": "hosts", "node": "npm", "asan": "clang"}
+PACKAGES = {"debs": "hosts", "node": "npm"}
 
 
 def names(test):

@@ -48,21 +48,28 @@ class Schedule:
         self.tests = sorted(tests, key=lambda test: -test.timeout_s)  # so that no long test starts last
         self.built = {}  # the Child of each build that has ended
         self.running = []
+        self.blocked = set()  # the names of jobs that wait for the running build
         self.sudo_at = time.monotonic()
+
+    def _record(self, build, outcome):
+        self.built[build.name.removeprefix("build/")] = outcome
+        self.blocked.clear()
 
     def _take(self, queue):
         """The first job whose builds have succeeded. Jobs whose builds have not are reported on the way."""
-        for job in list(queue):
+        for job in [job for job in queue if job.name not in self.blocked]:
             builds = [self.built.get(name) for name in needs.names(job)]
             if lacking := next((build for build in builds if build and build.status != 0), None):
                 queue.remove(job)
                 if job.needs is None:
-                    self.built[job.name.removeprefix("build/")] = lacking
+                    self._record(job, lacking)
                 else:
                     self.report.add_without(job, lacking)
             elif all(builds):
                 queue.remove(job)
                 return job
+            else:
+                self.blocked.add(job.name)
         return None
 
     def _start(self, queue):
@@ -88,7 +95,7 @@ class Schedule:
         for child in [child for child in self.running if child.has_ended()]:
             self.running.remove(child)
             if child.test.needs is None:
-                self.built[child.test.name.removeprefix("build/")] = child
+                self._record(child.test, child)
             self.report.add(child)
 
     def _abandon(self):
