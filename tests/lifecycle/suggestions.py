@@ -9,7 +9,7 @@ from tests.lib import TOP
 PROGRAMS = ("admin", "ctl", "discover", "gatewayd", "lib", "proxyd", "raftd", "restore", "stored", "supervisor")
 SCRIPTS = ("debian/*.p*", "systemd/restart-in-turn", "oci/*.sh")
 # These hold help texts, which describe commands but advise none.
-MANUALS = re.compile(r"settings_(table|help|sample)\.c|ctl/ctl_root\.c|_help\.c")
+MANUALS = re.compile(r"settings_(table|help|sample|page)\.c|ctl/ctl_root\.c|_help\.c")
 
 C_TOKEN = re.compile(r"""/\*.*?\*/|//[^\n]*|'(?:\\.|[^'\\])*'|((?:"(?:\\.|[^"\\])*"(?:\s|\\\n|[A-Z]\w+\b)*)+)""", re.S)
 COMMAND = re.compile("|".join([
