@@ -87,8 +87,8 @@ def run_job(job):
 
 
 def run(tests, jobs):
-    report = Report()
     LOGS.mkdir(parents=True, exist_ok=True)
+    report = Report()
     if os.environ["CONCLAVE_PREFIX"] != str(OWN_PREFIX):
         if not os.access(f"{os.environ['CONCLAVE_PREFIX']}/bin/conclave", os.X_OK):
             raise UsageError(f"CONCLAVE_PREFIX is {os.environ['CONCLAVE_PREFIX']}, which has no bin/conclave")

@@ -19,8 +19,10 @@ from ..definition import describe
 from ..places import BUILD, LOGS, TESTS
 
 SKIP_STATUS = 77
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 CLEANUP_S = 30  # between the timeout, which raises an exception in the test, and SIGKILL
 DESCRIPTORS = 1024  # the usual soft limit; a test that needs more raises its own
+PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "grpc_proxy", "no_proxy")
 
 
 class Timeout(BaseException):
@@ -30,7 +32,7 @@ class Timeout(BaseException):
 def _prepare(test):
     """Makes the process the same for every user, shell and run. Returns the test's arguments."""
     for name in list(os.environ):
-        if test.needs is not None and (name.startswith("ETCD") or name.lower().endswith("_proxy")):
+        if test.needs is not None and (name.startswith("ETCD") or name.lower() in PROXY_VARIABLES):
             del os.environ[name]
     if "released" in (test.needs or ()):
         os.environ["CONCLAVE_RELEASED"] = str(BUILD / "released")
@@ -104,10 +106,12 @@ class Child:
         self.output = open(self.log, "a+", errors="replace")
         self.lines = []
         sys.stdout.flush()
+        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # Python drops an exception in its hooks of a fork.
         self.pid = os.fork()
         if self.pid == 0:
             status = 1
             try:
+                signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
                 os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
                 os.dup2(self.output.fileno(), 1)
                 os.dup2(self.output.fileno(), 2)
@@ -117,6 +121,7 @@ class Child:
                 status = run_here(test)
             finally:
                 os._exit(status)  # without waiting for gRPC's threads
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
 
     def interrupt(self):
         with contextlib.suppress(PermissionError):

@@ -13,6 +13,7 @@ from .process import SKIP_STATUS
 
 PASSED, FAILED, SKIPPED = "ok  ", "FAIL", "skip"
 PART_LINE = re.compile(r"(ok  |FAIL|skip) (\S+?)(?: \(([\d.]+) s\))?(?:: (.*))?")
+TIMES = LOGS / "times.tsv"  # the seconds, the seconds of CPU, and the name of each job
 SHOWN_LINES, REPEATED_LINES, SLOWEST = 150, 25, 10
 
 
@@ -65,6 +66,7 @@ def results_of(child):
 class Report:
     def __init__(self):
         self.start, self.results, self.jobs = time.monotonic(), [], []
+        TIMES.write_text("")
 
     def _print(self, text):
         print(f"{time.monotonic() - self.start:4.0f} s  {text}", flush=True)
@@ -72,6 +74,8 @@ class Report:
     def add(self, child):
         results = results_of(child)
         self.jobs.append(child)
+        with TIMES.open("a") as times:
+            print(f"{child.seconds:.1f}\t{child.cpu_s:.1f}\t{child.test.name}", file=times)
         if child.test.needs is not None or results[0].verdict == FAILED:
             self.results += results
         passed = sum(result.verdict == PASSED for result in results)
@@ -104,12 +108,10 @@ class Report:
 
     def finish(self):
         """Prints the summary, and returns the exit status."""
-        by_time = sorted(self.jobs, key=lambda job: -job.seconds)
-        (LOGS / "times.tsv").write_text("".join(f"{job.seconds:.1f}\t{job.cpu_s:.1f}\t{job.test.name}\n" for job in by_time))
-        tests = [job for job in by_time if job.test.needs is not None]
+        tests = sorted((job for job in self.jobs if job.test.needs is not None), key=lambda job: -job.seconds)
         if len(tests) > 1:
             self._print_stages()
-            print(f"\nThe slowest (all are in {(LOGS / 'times.tsv').relative_to(TOP)}):")
+            print(f"\nThe slowest (all are in {TIMES.relative_to(TOP)}):")
             for job in tests[:SLOWEST]:
                 print(f"{job.seconds:6.1f} s  {job.test.name}")
         passed, failed, skipped = ([result for result in self.results if result.verdict == verdict]
