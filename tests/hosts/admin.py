@@ -10,6 +10,7 @@ from tests.lib import expect, expect_in, until
 TRUST = "/var/lib/conclave_trust"
 CONFIG = "/etc/conclave/conclave.yml"
 UNTOUCHED = f"test ! -e {CONFIG}; test ! -e {TRUST}/host.json"
+PATIENT = "--dial-timeout 60s"  # It limits a login too, whose bcrypt can exceed the default of 2 s on a busy machine.
 RUNS_INSTALLED_BUILD = "test /proc/$(systemctl show --value -p MainPID %s)/exe -ef /usr/bin/conclave"
 
 

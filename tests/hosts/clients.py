@@ -9,6 +9,7 @@ import select
 import threading
 import time
 
+from tests.hosts.admin import PATIENT
 from tests.hosts.machines import eventually
 from tests.lib import expect
 from tests.lib.wire import b64
@@ -138,7 +139,7 @@ class Load:
     def verify(self):
         """Returns the keys that it has found."""
         due = self.acknowledged() - self.excused
-        get = f"conclavectl {self.flags} get --prefix --keys-only --command-timeout 60s {PREFIX}"
+        get = f"conclavectl {PATIENT} {self.flags} get --prefix --keys-only --command-timeout 60s {PREFIX}"
         kept = set(self.host.sh(get).split())
         lost = due - (kept - {key for client in self.clients for key in client.stale})
         expect(f"{len(lost)} acknowledged writes were not read: {sorted(lost)[:20]}", not lost)

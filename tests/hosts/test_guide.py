@@ -3,7 +3,7 @@
 import re
 
 from tests.hosts import machines
-from tests.hosts.admin import RUNS_INSTALLED_BUILD, voters
+from tests.hosts.admin import PATIENT, RUNS_INSTALLED_BUILD, voters
 from tests.hosts.backups import await_archive, give_credentials, own_status, put_file, resumption
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import Runbook
@@ -23,7 +23,7 @@ class Site(machines.Site):
         self.safe_place = {}  # the texts of SECRETS
 
     def as_shop(self, command, status=0):
-        return self.app.sh(f"ETCDCTL_USER=shop:{self.book.values['PASSWORD']} conclavectl {command}", status)
+        return self.app.sh(f"ETCDCTL_USER=shop:{self.book.values['PASSWORD']} conclavectl {PATIENT} {command}", status)
 
     def expect_keys(self):
         eventually("the keys", lambda: expect("the keys", self.as_shop("get --prefix /shop/").split(), KEYS))

@@ -5,7 +5,7 @@ import ssl
 import time
 
 from tests.hosts import machines
-from tests.hosts.admin import RUNS_INSTALLED_BUILD, TRUST, reaches, trust_file, voters
+from tests.hosts.admin import PATIENT, RUNS_INSTALLED_BUILD, TRUST, reaches, trust_file, voters
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import ADDRESS_SECTIONS, OFFSITE_SECTIONS, Runbook
@@ -34,7 +34,7 @@ class Site(machines.Site):
             if host in self.members:
                 host.wait_for_status(f" of {len(names)}")
                 eventually(f"the members {names} on {host.name}", lambda: expect("the voters", voters(host), names))
-            host.wait(f"conclavectl {self.shop} get /shop/open")
+            host.wait(f"conclavectl {PATIENT} {self.shop} get /shop/open")
 
         at_once(self.joined(), check)
 
@@ -196,12 +196,12 @@ def backup_is_made(s):
     s.book.follow("Back up")
     for host in (s.n1, s.n4):
         host.receive(max(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")
-    s.app.sh(f"conclavectl {s.shop} put /shop/open later")
+    s.app.sh(f"conclavectl {PATIENT} {s.shop} put /shop/open later")
 
 
 def root_password_is_reset(s):
     s.book.follow("Reset the root password")
-    get = 'conclavectl --user "root:$(cat root.password)" get greeting'
+    get = f'conclavectl {PATIENT} --user "root:$(cat root.password)" get greeting'
     expect_in("hello", s.n2.sh(get))
     expect_in("authentication failed", s.n1.sh(get, status=2))
 
@@ -239,7 +239,7 @@ def backup_is_restored(s):
     with s.load.outage(lasting=s.backed_up):
         s.book.follow("Restore")
         s.wait_until_whole()
-    expect_in("yes", s.app.sh(f"conclavectl {s.shop} get /shop/open"))
+    expect_in("yes", s.app.sh(f"conclavectl {PATIENT} {s.shop} get /shop/open"))
     s.load.verify()
 
 

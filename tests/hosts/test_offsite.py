@@ -5,7 +5,7 @@ import json
 import time
 
 from tests.hosts import machines
-from tests.hosts.admin import TRUST
+from tests.hosts.admin import PATIENT, TRUST
 from tests.hosts.backups import await_archive, give_credentials, own_status, put_file, resumption
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import OFFSITE_SECTIONS, Runbook
@@ -42,7 +42,7 @@ def cluster_forms_with_a_login(s):
     at_once(s.hosts, Host.install)
     s.book.follow("Form a cluster")
     s.book.follow("Require a login")
-    s.shop = f"conclavectl --user shop:{s.n1.sh('cat shop.password').strip()}"
+    s.shop = f"conclavectl {PATIENT} --user shop:{s.n1.sh('cat shop.password').strip()}"
     s.n1.sh("conclave cert issue shop; conclave cert issue thief; conclave backup | grep 'are off'")
     s.n1.sh("pgrep -f conclave-archiv[e]", status=1)
 
