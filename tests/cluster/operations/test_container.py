@@ -154,7 +154,7 @@ IN_ROOT = """mkdir -p usr proc data var/lib/etcd; mount --rbind /usr usr; mount 
 
 @options(not_on_etcd="it is about Conclave's image")
 def test_container_working_directory():
-    """Which of several empty mounts the entry point chooses. tests/hosts/image.py has the cases with data."""
+    """Which of several empty mounts the entry point chooses. tests/hosts/test_image.py has the cases with data."""
     cases = {"": "/data", "/var": "/var/lib/etcd", "/var/lib": "/var/lib/etcd",
              "/data /var/lib/etcd": "/var/lib/etcd", "/data /var": "/data", "/data /var/lib": "/data"}
     with tempfile.TemporaryDirectory() as root:

@@ -1,5 +1,5 @@
 """`conclave status`, `doctor` and `reset-password` on hosts whose fixed paths are below CONCLAVE_ROOT. Every finding is
-provoked by its real condition. tests/hosts/status.py does the same for managed hosts."""
+provoked by its real condition. tests/hosts/test_status.py does the same for managed hosts."""
 
 import errno
 import json
