@@ -14,9 +14,9 @@ become_root() {
     [ "$(id -u)" -eq 0 ] && return 0
     if command -v sudo >/dev/null 2>&1; then
         sudo -n true 2>/dev/null && return 0
-        [ -t 0 ] && [ -t 2 ] && sudo -v && return 0
+        (: </dev/tty) 2>/dev/null && sudo -v && return 0
     fi
-    echo "sudo does not work here; as root: $1" >&2
+    echo "sudo does not work here; root is needed for: $1" >&2
     return 1
 }
 

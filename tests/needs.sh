@@ -14,7 +14,7 @@ decline() {
     exit 77
 }
 
-need_root() { become_root "./check hosts"; }
+need_root() { become_root "the tests on booted hosts"; }
 
 # Also generates configure, so that no build or linter meets it half written.
 need_packages() {

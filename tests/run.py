@@ -5,8 +5,8 @@ import os
 import sys
 
 sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-if os.geteuid() == os.stat(sys.path[0]).st_uid:  # Files of root would be in the way of the checkout's owner.
-    sys.dont_write_bytecode = False
+# Files of root would be in the way of the checkout's owner.
+sys.dont_write_bytecode = os.geteuid() != os.stat(sys.path[0]).st_uid
 sys.pycache_prefix = os.environ["PYTHONPYCACHEPREFIX"] = os.path.join(sys.path[0], "build/pycache")
 
 from tests.lib.runner.main import main  # noqa: E402

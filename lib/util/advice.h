@@ -2,7 +2,7 @@
  * Shell commands for messages to suggest.
  *
  * A message puts each command in backquotes, and only words in capitals are left for the operator
- * to fill in. No command deletes data. tests/lifecycle/advice.py runs them as they are printed.
+ * to fill in. No command deletes data. tests/lifecycle runs them as they are printed.
  * Every function returns a text to free().
  */
 #ifndef CONCLAVE_UTIL_ADVICE_H

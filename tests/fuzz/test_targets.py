@@ -8,7 +8,7 @@ from tests.lib.places import ASAN_BUILD, GCC_BUILD
 
 PROGRAM = "tests/fuzz/fuzz"
 SOURCES = {name: text for text in (path.read_text() for path in sorted(TESTS.glob("fuzz/fuzz_*.c")))
-           for name in re.findall(r'^const struct fuzz_target \w+ = \{\s*\.name = "(\w+)"', text, re.M)}
+           for name in re.findall(r"^const struct fuzz_target fuzz_(\w+) =", text, re.M)}
 
 
 @options(cases=list(SOURCES), name="{}", needs=(f"gcc:{PROGRAM}", f"asan:{PROGRAM}"),

@@ -10,7 +10,9 @@ from tests.hosts import base_system
 from tests.hosts.workspace import DEBS, SCRATCH, run, shell
 from tests.lib import Failure, expect, expect_in, processes, until
 
-ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
+# Login shells are too slow for polling. BASH_ENV keeps the wrong clock of conditions.py for the operator.
+ENVIRONMENT = {"BASH_ENV": "/etc/profile.d/clock.sh",
+               "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
                "DEBIAN_FRONTEND": "noninteractive"}
 
 # Most probes start programs on a host, so they are repeated slowly. One that fails counts as false.

@@ -141,6 +141,8 @@ def main():
     try:
         isolated(start_a_container)
     except (Failure, OSError) as e:
+        if "TimeoutExpired" in str(e):  # It can, but is too slow.
+            return str(e)
         print(f"{e}\nthis machine cannot boot containers: {str(e).strip().splitlines()[-1]}")
         return SKIP_STATUS
     try:

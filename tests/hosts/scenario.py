@@ -6,6 +6,7 @@ from functools import partial
 from tests.hosts.isolation import isolated
 from tests.hosts.workspace import WORK
 from tests.lib import crashes, expect, options, part
+from tests.lib.definition import report_skipped_part
 
 LAST_PART = "no-daemon-has-crashed"
 SHOWN_LINES = 25
@@ -39,7 +40,10 @@ def report_cpu(groups):
 
 def take_all(name, make_site, steps, groups):
     site = make_site(groups)
-    passed = all(take(step, site) for step in steps)
+    remaining = iter(steps)
+    passed = all(take(step, site) for step in remaining)
+    for step in remaining:
+        report_skipped_part(name_of(step), "an earlier step has not passed")
     logs = {host: host.logs() for host in site.hosts}
     with part(LAST_PART):
         found = [line for log in logs.values() for line in crashes.find(log) if line not in site.planned_exits]

@@ -31,6 +31,8 @@ class Test:
     parts: list | None = None
     covers: tuple = ()
     is_seeded: bool = False
+    file: str = ""  # relative to tests/
+    is_broken: bool = False  # it stands for tests that cannot be found
 
     def __post_init__(self):
         if self.when not in ("always", "long", "named"):

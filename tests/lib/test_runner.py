@@ -99,7 +99,9 @@ def test_fails_for_what_would_not_run():
         p.write("tests/a/test_async.py", "async def test_one(): pass")
         p.write("tests/a/test_no_cases.py", "@options(cases=[])\ndef test_one(case): pass")
         p.write("tests/a/test_no_seeds.py", "@options(seeds=[])\ndef test_one(seed): pass\ndef test_two(): pass")
-        p.check(status=1, last="0 passed, 11 failed")
+        p.write("tests/a/test_hidden.py", "import functools\n@functools.cache\ndef test_one(): pass\ndef test_two(): pass")
+        p.write("tests/b/test_sound.py", "def test_sound(): pass")
+        p.check("sound", status=1, last="1 passed, 12 failed")
 
 
 @alone
@@ -201,3 +203,4 @@ def test_builds_once_and_only_what_is_needed():
         output = p.check(status=1, last="0 passed, 3 failed")
         expect_in("2 could not start", output)
         expect_in("skip a/b/upgrade", output)
+        expect_in("no test could run", p.check("upgrade", status=1, last="0 passed, 1 failed"))

@@ -147,7 +147,7 @@ def test_a_canceled_txn_keeps_its_place_while_it_compares():
                 return True
             counts.append(waiting(member, "comparing-write"))
             return False
-        until("the canceled txn is applied", is_applied, 120)
+        until("the canceled txn is applied", is_applied, 120, pause_s=0)
         expect("txns that wait until the canceled one is applied", set(counts[:-1]), {len(calls)})
         expect("their errors", {flooder.finish(each).code for each in calls}, {0})
 

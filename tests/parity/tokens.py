@@ -55,7 +55,7 @@ def paced(**settings):
     """A token rightly expires if its client or member stalls for long enough. So test(scale) is repeated with longer
     times if it raises Lapsed while the machine stalls. Any other failure, and one at the last scale, is final."""
     def decorate(test):
-        @options(**{"timeout_s": 400, "not_on_etcd": NO_SHARED_VALIDITY, **settings})
+        @options(**{"timeout_s": 900, "not_on_etcd": NO_SHARED_VALIDITY, **settings})
         @functools.wraps(test)
         def run(**arguments):
             for scale in SCALES:

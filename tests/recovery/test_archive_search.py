@@ -184,7 +184,7 @@ class Search:
 
 @options(seeds=[1], long_seeds=[2], in_long={"rounds": 5 * ROUNDS}, timeout_s=600)
 def test_archive_search(seed, rounds=ROUNDS):
-    with Bucket(page_size=50) as bucket, Cluster(3) as cluster, Site(cluster.start(), bucket, keep=1000) as site:
+    with Bucket(page_size=50) as bucket, Cluster(3, ["--election-timeout=500"]) as cluster, Site(cluster.start(), bucket, keep=1000) as site:
         search = Search(cluster, bucket, site, seed)
         archived = search.catch_up()
         search.workload.start()

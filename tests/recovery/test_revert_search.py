@@ -179,7 +179,7 @@ class Round:
 @options(seeds=[1], long_seeds=range(1, 11))
 def test_revert_search(seeds):
     seen = collections.Counter()
-    with Cluster(3, ["--max-txn-ops", str(TXN_OPS)]) as cluster, cluster.start().client() as client:
+    with Cluster(3, ["--election-timeout=500", "--max-txn-ops", str(TXN_OPS)]) as cluster, cluster.start().client() as client:
         for seed in seeds:
             print(f"seed {seed}", flush=True)
             rng = random.Random(seed)

@@ -11,7 +11,7 @@ from tests.server.faults import FAULTS
 from tests.server.round import Round
 
 KINDS = [*ACTIONS, *FAULTS]
-STEPS, ALL_STEPS = 3, len(KINDS)
+ALL_STEPS = len(KINDS)
 
 
 def search(name, target, seed, steps, seconds, only, valgrind=False):
@@ -25,10 +25,13 @@ def search(name, target, seed, steps, seconds, only, valgrind=False):
                       f"--with steps={max(one.steps, 1)}{more}") from None
 
 
-# Seed 5 has TLS and auth, and seed 4 has neither. No kind of step comes in both.
-@options(seeds=[4, 5], long_seeds=range(1, 7), in_long={"steps": ALL_STEPS}, needs=["asan:install"], namespaces=True,
+# Four seeds in a row have each combination of TLS and auth. Unless told otherwise, they divide the kinds of step.
+@options(seeds=range(4, 8), long_seeds=range(1, 9), in_long={"steps": ALL_STEPS}, needs=["asan:install"], namespaces=True,
          timeout_s=600)
-def test_sanitized(seed, steps=STEPS, seconds=0.0, only=()):
+def test_sanitized(seed, steps=0, seconds=0.0, only=()):
+    if not (steps or seconds):
+        only = only or KINDS[seed % 4::4]
+        steps = len(only)
     return search("sanitized", harness.Target("conclave", ASAN_PREFIX), seed, steps, seconds, only)
 
 

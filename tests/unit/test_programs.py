@@ -16,10 +16,11 @@ MAKEFILES = "".join(path.read_text() for path in TOP.glob("*/subdir.am")).replac
 RULES = re.findall(r"^tests_unit_test_(\w+)_SOURCES \+?=(.*)", MAKEFILES, re.M)
 BUILT = {program: [file for name, files in RULES if name == program for file in re.findall(r"tests/unit/test_\w+\.c", files)]
          for program, _ in RULES}
-FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for path in sorted(TESTS.glob("unit/test_*.c"))
-             if not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
+FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for path in sorted(TESTS.glob("unit/*.c"))
+             if re.search(r"^Test\(", path.read_text(), re.M) and not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
 FILES = dict(sorted((BUILT | FORGOTTEN).items()))
 SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
+IGNORED_BY_CRITERION = re.compile(r"ERROR: \w+Sanitizer|runtime error:|during its setup or teardown")
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
 
@@ -48,14 +49,15 @@ def run(build, program, pattern):
                 seconds = re.search(r"\(([\d.]+)s\)", rest)
                 results[part_name(program, suite, name)] = (
                     verdict == "ok", float(seconds[1]) if seconds else 0, f"in {build.name}:{rest}{details}")
-    return results, skipped, f"status {done.returncode} in {build.name}:\n{done.stdout}" * (done.returncode != 0)
+    has_failed = done.returncode != 0 or bool(IGNORED_BY_CRITERION.search(done.stdout))
+    return results, skipped, f"status {done.returncode} in {build.name}:\n{done.stdout}" * has_failed
 
 
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
          needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program not in FORGOTTEN],
          covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
 def test_program(program, parts=None):
-    expect(f"tests/subdir.am builds tests/unit/test_{program}.c", program not in FORGOTTEN)
+    expect(f"a program tests/unit/test_NAME of a subdir.am has {FILES[program][0]}", program not in FORGOTTEN)
     runs, reasons, errors = collections.defaultdict(list), {}, []
     for pattern in [part if "/" in part else f"{program}/{part}" for part in parts] if parts else [None]:
         for build in GCC_BUILD, ASAN_BUILD:

@@ -25,27 +25,27 @@ def name_of(path):
 def _failing(name, text):
     def fail():
         raise Failure(text)
-    return Test(name, fail, needs=())
+    return Test(name, fail, needs=(), is_broken=True)
 
 
-def _instances(file_name, function, long, seeds):
+def _instances(file_name, key, function, long, seeds):
     settings = dict(getattr(function, "settings", {}))
-    own = function.__name__.removeprefix("test_").replace("_", "-")
+    own = key.removeprefix("test_").replace("_", "-")
     folder, _, file = file_name.rpartition("/")
-    cases, usual_seeds, long_seeds = (settings.pop(key, None) for key in ("cases", "seeds", "long_seeds"))
+    cases, usual_seeds, long_seeds = (settings.pop(option, None) for option in ("cases", "seeds", "long_seeds"))
     base = file_name if own == file else f"{file_name}/{own}"
     pattern = settings.pop("name", None)
     if inspect.iscoroutinefunction(function) or (usual_seeds is not None and not usual_seeds):
-        raise Failure(f"{function.__name__} is asynchronous, or has no seeds")
+        raise Failure(f"{key} is asynchronous, or has no seeds")
     if cases is None:
         named = {f"{folder}/{pattern}" if pattern else base: ()}
     else:
         labels = cases.items() if isinstance(cases, dict) else [(case, case) for case in cases]
         named = {f"{folder}/{pattern.format(label)}" if pattern else f"{base}-{label}": (case,) for label, case in labels}
         if not named or len(named) < len(labels):
-            raise Failure(f"{function.__name__} has no cases, or two of one name")
+            raise Failure(f"{key} has no cases, or two of one name")
     for name, case in named.items():
-        fields = {key: value(*case) if callable(value) else value for key, value in settings.items()}
+        fields = {option: value(*case) if callable(value) else value for option, value in settings.items()}
         bound = functools.partial(function, *case)
         if usual_seeds is None:
             yield Test(name, bound, **fields)
@@ -69,9 +69,13 @@ def _tests_of(root, path, long, seeds):
         if twice := [function for function, count in collections.Counter(defined).items() if count > 1]:
             raise Failure(f"{relative} defines {twice[0]} twice")
         module = importlib.import_module(".".join([root.name, *relative.with_suffix("").parts]))
-        tests = [test for key, function in vars(module).items()
-                 if key.startswith("test_") and inspect.isfunction(function) and function.__module__ == module.__name__
-                 for test in _instances(name, function, long, seeds)]
+        functions = {key: function for key, function in vars(module).items()
+                     if key.startswith("test_") and inspect.isfunction(function) and function.__module__ == module.__name__}
+        if hidden := [key for key in defined if key not in functions]:
+            raise Failure(f"a decorator hides {hidden[0]}; it has to use functools.wraps and return a function")
+        tests = [test for key, function in functions.items() for test in _instances(name, key, function, long, seeds)]
+        for test in tests:
+            test.file = str(relative)
         return tests or [_failing(name, f"{relative} has no function test_NAME")]
     except (Exception, SystemExit) as e:
         return [_failing(name, describe(e))]

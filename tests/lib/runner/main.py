@@ -1,14 +1,4 @@
-"""Builds what the chosen tests need, and runs them. The last line is "N passed, N failed".
-
-WHAT is any number of these; without one, all tests of the usual run are chosen.
-  a source folder or file   stored/lease                the tests that cover it (tests/sets.txt)
-  a test folder or file     cluster/proxy               each folder of tests/ is a stage
-  a name, or a piece of it  kill-raftd-leader-of-3      --list shows the names
-  quick                                                 a few tests of each layer
-  long                                                  adds more seeds and the rarer scenarios to the other words
-
-CONCLAVE_PREFIX tests another installation instead of building one. tests/README.md has more.
-"""
+"""The command line of ./check. Its help is at the top of that script."""
 
 import argparse
 import json
@@ -20,7 +10,7 @@ from ..definition import BUILDS
 from ..places import LOGS, OWN_PREFIX, TESTS, TOP
 from . import needs, selection
 from .discovery import discover
-from .process import run_here
+from .process import end_with_input, run_here
 from .report import Report
 from .schedule import Schedule
 from .selection import UsageError
@@ -50,23 +40,21 @@ class Parser(argparse.ArgumentParser):
 
 
 def parse_arguments():
-    parser = Parser(prog="./check", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("words", nargs="*", metavar="WHAT", help=argparse.SUPPRESS)
-    parser.usage = "./check [OPTION ...] [WHAT ...]"
-    parser.add_argument("-l", "--list", action="store_true", help="print the names of the chosen tests")
-    parser.add_argument("-j", "--jobs", type=positive, metavar="N", help="run N tests at a time (default: as the load allows)")
-    parser.add_argument("--seeds", type=seed_list, help="run the chosen searches with these seeds, such as 7 or 1..300,412")
-    parser.add_argument("--with", action="append", default=[], dest="assignments", metavar="NAME=VALUE",
-                        help="set a parameter of the chosen tests, such as steps=500")
-    parser.add_argument("--timeout", type=positive, metavar="SECONDS", help="replace the timeout of each test")
-    parser.add_argument("--job", type=json.loads, help=argparse.SUPPRESS)
+    parser = Parser(prog="./check", add_help=False)
+    parser.add_argument("words", nargs="*")
+    parser.add_argument("-l", "--list", action="store_true")
+    parser.add_argument("-j", "--jobs", type=positive)
+    parser.add_argument("--seeds", type=seed_list)
+    parser.add_argument("--with", action="append", default=[], dest="assignments")
+    parser.add_argument("--timeout", type=positive)
+    parser.add_argument("--job", type=json.loads)
     return parser.parse_intermixed_args()
 
 
 def choose(args):
     long, words = "long" in args.words, [word for word in args.words if word != "long"]
     tests = selection.select(discover(TESTS, long, args.seeds), words, long)
-    if args.seeds and not (tests := [test for test in tests if test.is_seeded]):
+    if args.seeds and not (tests := [test for test in tests if test.is_seeded or test.is_broken]):
         raise UsageError("--seeds: none of the chosen tests takes a seed")
     for assignment in args.assignments:
         selection.set_parameter(tests, assignment)
@@ -83,6 +71,7 @@ def run_job(job):
     test = next(test for test in builds + discover(TESTS, True, seeds) if test.name == job["name"])
     test.arguments, test.timeout_s = job["arguments"], job["timeout_s"]
     sys.stdout.reconfigure(line_buffering=True)
+    end_with_input()
     os._exit(run_here(test))
 
 
@@ -113,7 +102,8 @@ def main():
     os.environ |= {"ASAN_OPTIONS": "detect_stack_use_after_return=1:strict_string_checks=1",
                    "UBSAN_OPTIONS": "print_stacktrace=1"}
     for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+            signal.signal(number, signal.default_int_handler)
     try:
         args = parse_arguments()
         if args.job:

@@ -86,6 +86,17 @@ def run_here(test):
         sys.stdout.flush()
 
 
+def end_with_input():
+    """The runner may not signal a job under sudo. It holds the other end of the job's standard input instead."""
+    line = os.dup(0)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    job = os.getpid()
+    if os.fork() == 0:
+        os.read(line, 1)
+        os.kill(job, signal.SIGTERM)
+        os._exit(0)
+
+
 def _become_root(test):
     """sudo drops the environment, so the test is described in an argument. It stays in the runner's session, to which
     sudo's password belongs."""
@@ -97,6 +108,8 @@ def _become_root(test):
 class Child:
     """A running job. Its output goes to build/check/NAME.log."""
 
+    lines_held = set()  # see end_with_input
+
     def __init__(self, test):
         assert len(os.listdir("/proc/self/task")) == 1, "gRPC does not survive a fork once it has started its threads"
         self.test, self.start, self.seconds, self.cpu_s, self.status = test, time.monotonic(), 0.0, 0.0, None
@@ -105,6 +118,10 @@ class Child:
         self.log.unlink(missing_ok=True)
         self.output = open(self.log, "a+", errors="replace")
         self.lines = []
+        self.is_under_sudo = test.root and os.geteuid() != 0
+        source, self.line = os.pipe() if self.is_under_sudo else (os.open(os.devnull, os.O_RDONLY), None)
+        if self.is_under_sudo:
+            Child.lines_held.add(self.line)
         sys.stdout.flush()
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # Python drops an exception in its hooks of a fork.
         self.pid = os.fork()
@@ -112,23 +129,34 @@ class Child:
             status = 1
             try:
                 signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
-                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                os.dup2(source, 0)
                 os.dup2(self.output.fileno(), 1)
                 os.dup2(self.output.fileno(), 2)
+                for line in Child.lines_held:
+                    os.close(line)
                 sys.stdout.reconfigure(line_buffering=True)
-                if test.root and os.geteuid() != 0:
+                if self.is_under_sudo:
                     _become_root(test)
                 status = run_here(test)
             finally:
                 os._exit(status)  # without waiting for gRPC's threads
+        os.close(source)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
 
+    def _hang_up(self):
+        if self.line is not None:
+            Child.lines_held.remove(self.line)
+            os.close(self.line)
+            self.line = None
+
     def interrupt(self):
-        with contextlib.suppress(PermissionError):
+        self._hang_up()
+        if not self.is_under_sudo:
             os.kill(self.pid, signal.SIGTERM)
 
     def kill(self):
-        with contextlib.suppress(PermissionError):  # Under sudo, the job has to end itself.
+        self._hang_up()
+        if not self.is_under_sudo:
             os.kill(self.pid, signal.SIGSTOP)
             processes.kill_descendants(self.pid)
             os.kill(self.pid, signal.SIGKILL)
@@ -141,6 +169,7 @@ class Child:
         pid, status, usage = os.wait4(self.pid, os.WNOHANG)
         if pid == 0:
             return False
+        self._hang_up()
         self.status, self.cpu_s = os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime
         with self.output:
             self.output.seek(0)

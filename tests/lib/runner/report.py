@@ -49,16 +49,17 @@ def _parts(child):
 
 def results_of(child):
     test, verdict = child.test, {0: PASSED, SKIP_STATUS: SKIPPED}.get(child.status, FAILED)
-    if test.parts is None:
-        return [Result(test.name, verdict, child.seconds, child.lines)]
     results, others = _parts(child)
+    if test.parts is None:
+        has_failed_part = any(result.verdict == FAILED for result in results)
+        return [Result(test.name, FAILED if has_failed_part else verdict, child.seconds, child.lines)]
     missing = [part for part in test.parts if f"{test.name}/{part}" not in {result.name for result in results}]
     failed = [result for result in results if result.verdict == FAILED]
     if failed:
         failed[-1].lines += others
     elif verdict != PASSED:
         results.append(Result(test.name, verdict, child.seconds, others))
-    elif not results or (missing and not any(result.verdict == SKIPPED for result in results)):
+    elif missing or not results:
         results.append(Result(test.name, FAILED, child.seconds, [f"no result of {', '.join(missing) or 'any part'}", *others]))
     return results
 
@@ -122,6 +123,9 @@ class Report:
             print("\nThe failures again:", *(result.text(REPEATED_LINES) for result in failed if result.lines), sep="\n")
         if unbuilt := sum(not result.lines for result in failed):
             print(f"\n{unbuilt} could not start, because a build has failed")
+        if not passed and not failed:
+            print("\nno test could run, which counts as a failure")
+            failed = [None]
         print(f"\n{len(skipped)} skipped, in {time.monotonic() - self.start:.0f} s")
         print(f"{len(passed)} passed, {len(failed)} failed", flush=True)
         return int(bool(failed))

@@ -1,7 +1,8 @@
 """Decides when each build and test starts.
 
-Most tests wait most of the time, and a few keep a core busy. So no fixed number of them runs at once: two per core always
-do, and more start while the cores have idle time. Next to other load, the run becomes slower instead of more crowded.
+Most tests wait most of the time, and a few keep a core busy. So no fixed number of them runs at once: one per core always
+does, and more start while the cores have idle time. A crowd would only cost time, because many tests keep up a load for as
+long as they run.
 """
 
 import os
@@ -12,7 +13,7 @@ from .. import processes
 from . import needs
 from .process import Child
 
-FEWEST_PER_CORE, MOST_PER_CORE = 2, 6
+FEWEST_PER_CORE, MOST_PER_CORE = 1, 6
 SAMPLE_S = 0.4
 IDLE_ENOUGH = 0.15
 SUDO_REFRESH_S = 60

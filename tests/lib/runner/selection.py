@@ -58,7 +58,7 @@ def _by_source(tests, path, sets):
 
 def _by_test_path(tests, path):
     """A helper file stands for the tests that cover it, or else for the nearest folder that has tests."""
-    if users := [(test, None) for test in tests if f"tests/{path}" in test.covers]:
+    if users := [(test, None) for test in tests if test.file == str(path) or f"tests/{path}" in test.covers]:
         return users
     for place in (path, *path.parents[:-1]):
         prefix = name_of(place)
@@ -90,11 +90,14 @@ def _unknown(tests, word, sets):
 
 
 def select(tests, words, long=False):
-    """The chosen tests in their order. A word that matches only tests outside the usual run chooses them anyway."""
-    sets, chosen = read_sets(), {}
+    """The chosen tests in their order. A word that matches only tests outside the usual run chooses them anyway. A broken
+    file is always chosen, because nobody knows the names of its tests."""
+    sets, chosen = read_sets(), {test.name: None for test in tests if test.is_broken}
     tiers = [{"always", "long"} if long else {"always"}, {"long"}, {"named"}]
     for word in words or [str(TOP)]:
         found = _by_word(tests, word, sets) if word.strip() else []
+        if not found and any(test.is_broken for test in tests):
+            continue
         if not found:
             raise _unknown(tests, word, sets)
         tier = next(tier for tier in tiers if any(test.when in tier for test, _ in found))

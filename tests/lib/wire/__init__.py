@@ -28,6 +28,7 @@ NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 FRAME_BYTES, DEFAULT_WINDOW, WIDE_WINDOW = 16384, 65535, 1 << 30
 WS_TEXT, WS_CLOSE, WS_PING, WS_PONG, WS_FINAL = 1, 8, 9, 10, 0x80
+WS_CLOSE_CODES = {*range(1000, 1004), *range(1007, 1015), *range(3000, 5000)}
 WS_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455 section 1.3
 
 RANGE, PUT, TXN = (f"/etcdserverpb.KV/{name}" for name in ("Range", "Put", "Txn"))
@@ -165,6 +166,7 @@ class WebSocket:
         self.status = int(self.input.readline().split()[1])
         self.headers = http.client.parse_headers(self.input)
         if self.status == 101:
+            expect("the upgrade", [self.headers.get(name, "").lower() for name in ("Upgrade", "Connection")], ["websocket", "upgrade"])
             key = dict(headers).get("Sec-WebSocket-Key", b64(bytes(16)))
             expect("Sec-WebSocket-Accept", self.headers["Sec-WebSocket-Accept"], b64(hashlib.sha1((key + WS_GUID).encode()).digest()))
 
@@ -187,7 +189,13 @@ class WebSocket:
         if not head:
             return None, b""
         size = head[1] if head[1] < 126 else int.from_bytes(self.input.read(2 if head[1] == 126 else 8), "big")
-        return head[0] & 15, self.input.read(size)
+        opcode, payload = head[0] & 15, self.input.read(size)
+        expect("the reserved bits of a frame", head[0] & 0x70, 0)
+        if opcode == WS_CLOSE and payload:
+            code = int.from_bytes(payload[:2], "big")
+            expect(f"{payload!r} is a valid close", 2 <= size < 126 and code in WS_CLOSE_CODES)
+            payload[2:].decode()
+        return opcode, payload
 
     def message(self):
         opcode, payload = self.frame()
@@ -226,9 +234,9 @@ def header_frames(stream, path, headers=(), end=False):
                           stream, block[at:at + FRAME_BYTES]) for at in range(0, len(block), FRAME_BYTES))
 
 
-def h2_preface(window=WIDE_WINDOW):
+def h2_preface(window=WIDE_WINDOW, widens_connection=True):
     return (PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, window)) +
-            frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", WIDE_WINDOW)))
+            frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", WIDE_WINDOW)) * widens_connection)
 
 
 def framed(message, flag=0):
@@ -309,8 +317,8 @@ class Stream:
 class Http2:
     """One connection. It reads only within wait()."""
 
-    def __init__(self, endpoint, window=WIDE_WINDOW, receive_buffer=0):
-        self.sock = endpoint.send(h2_preface(window), receive_buffer)
+    def __init__(self, endpoint, window=WIDE_WINDOW, receive_buffer=0, widens_connection=True):
+        self.sock = endpoint.send(h2_preface(window, widens_connection), receive_buffer)
         self.input = self.sock.makefile("rb")
         self.decoder, self.block = HeaderDecoder(), b""
         self.streams, self.settings = {}, None

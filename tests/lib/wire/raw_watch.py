@@ -12,7 +12,8 @@ class RawWatch:
     """Opens the stream and asks for a watcher; `window`: bytes the server may send unasked."""
 
     def __init__(self, member, window, timeout_s=120, **kw):
-        self.connection = wire.Http2(wire.Endpoint("member", member.address, timeout_s=timeout_s), window)
+        self.connection = wire.Http2(wire.Endpoint("member", member.address, timeout_s=timeout_s), window,
+                                     widens_connection=False)
         self.stream = self.connection.open(wire.WATCH)
         self.create(**kw)
 
@@ -21,6 +22,7 @@ class RawWatch:
 
     def open_window(self, count):
         """The server may send so many bytes more."""
+        self.connection.send(wire.frame(wire.WINDOW_UPDATE, 0, 0, count.to_bytes(4, "big")))
         self.connection.grant(self.stream, count)
 
     def next(self):
