@@ -26,14 +26,22 @@ need_packages() {
     generate_configure >build/autoreconf.log 2>&1 || { cat build/autoreconf.log && false; }
 }
 
-# make_in DIR TARGET... : Optimizing the tests' own code would take longer than it saves. An unchanged program is not
-# installed again, because another run may be using it.
+# make_in DIR TARGET... : The targets all and install start another make, so nothing may be built next to them. Optimizing
+# the tests' own code would take longer than it saves. An unchanged program is not installed again: another run may use it.
 make_in() {
-    local dir=$1
+    local dir=$1 target programs=() wholes=()
     shift
-    make -s -C "$dir" -j"$(nproc)" -f Makefile -f - built-sources <<<'built-sources: $(BUILT_SOURCES)'
-    make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' "$@" \
-        <<<$'check-programs: $(check_PROGRAMS)\ntests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE'
+    for target in "$@"; do
+        case $target in all | install) wholes+=("$target") ;; *) programs+=("$target") ;; esac
+    done
+    for target in built-sources "${wholes[@]}" "${programs[*]}"; do
+        # shellcheck disable=SC2086
+        [ -z "$target" ] || make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' $target <<'EOF'
+built-sources: $(BUILT_SOURCES)
+check-programs: $(check_PROGRAMS)
+tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
+EOF
+    done
 }
 
 need_gcc() { # TARGET...

@@ -124,7 +124,7 @@ def run_node(**settings):
     ours, theirs = socket.socketpair()
     with Certs() as certs, contextlib.ExitStack() as cleanup:
         servers = Servers(certs)
-        settings |= {"channel": theirs.fileno(), "modules": str(BUILD / "console"), "chromium": shutil.which("chromium"),
+        settings |= {"channel": theirs.fileno(), "modules": str(BUILD / "console"), "chromium": shutil.which("chromium-headless-shell"),
                      "ca": certs.path("bundle.pem")}
         environment = {**os.environ, "CONSOLE_TEST": json.dumps(settings), "NODE_EXTRA_CA_CERTS": settings["ca"]}
         node = subprocess.Popen(["node", TESTS / "console/main.js"], env=environment, pass_fds=[theirs.fileno()])

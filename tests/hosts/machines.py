@@ -10,9 +10,7 @@ from tests.hosts import base_system
 from tests.hosts.workspace import DEBS, SCRATCH, run, shell
 from tests.lib import Failure, expect, expect_in, processes, until
 
-# Login shells are too slow for polling. BASH_ENV keeps the wrong clock of conditions.py for the operator.
-ENVIRONMENT = {"BASH_ENV": "/etc/profile.d/clock.sh",
-               "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
+ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
                "DEBIAN_FRONTEND": "noninteractive"}
 
 # Most probes start programs on a host, so they are repeated slowly. One that fails counts as false.
@@ -116,7 +114,7 @@ class Host:
         return process and (process["name"], process["parent"]) == ("systemd", self.nspawn.pid)
 
     def command(self, script):
-        return ["nsenter", "-t", str(self.init()), "-a", "timeout", "300", "bash", "-c", f"cd; set -e\n{script}"]
+        return ["nsenter", "-t", str(self.init()), "-a", "timeout", "300", "bash", "-lc", f"cd; set -e\n{script}"]
 
     def sh(self, script, status=0):
         return run(self.command(script), status, timeout=330, env=ENVIRONMENT)
