@@ -7,7 +7,7 @@ from tests.lib import Cluster, expect, options, pb, until
 
 MIB = 1 << 20
 QUOTA = 16 * MIB
-DISK = 2 * QUOTA + 512 * MIB  # docs/sizing.md
+DISK = 2 * QUOTA + 512 * MIB  # docs/limits.md
 
 
 @options(namespaces=True, timeout_s=500)
@@ -16,7 +16,8 @@ def test_hung_follower_does_not_fill_the_leaders_disk():
     # Its comparison fails, so it adds to the log but not to the keyspace.
     write = pb.TxnRequest(compare=[pb.Compare(key=b"absent", target="VERSION", result="EQUAL", version=1)],
                           success=[pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=bytes(MIB)))])
-    with Cluster(3, [f"--quota-backend-bytes={QUOTA}", "--election-timeout=3000"], disks=True) as cluster:
+    with Cluster(3, [f"--quota-backend-bytes={QUOTA}", "--election-timeout=3000", "--child-watchdog-timeout=10m"],
+                 disks=True) as cluster:
         leader, _, follower = cluster.members
         os.mkdir(leader.data_dir)
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK},mode=700", "tmpfs", leader.data_dir], check=True)

@@ -1,4 +1,4 @@
-"""A stream whose server stops ends in both ways that docs/availability.md gives. With neither, gRPC 1.51 hangs."""
+"""A stream whose server stops ends in both ways that docs/membership.md gives. With neither, gRPC 1.51 hangs."""
 
 import contextlib
 import socket

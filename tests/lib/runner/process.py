@@ -31,9 +31,11 @@ class Timeout(BaseException):
 
 def _prepare(test):
     """Makes the process the same for every user, shell and run. Returns the test's arguments."""
-    for name in list(os.environ):
-        if test.needs is not None and (name.startswith("ETCD") or name.lower() in PROXY_VARIABLES):
+    if test.needs is not None:
+        for name in [name for name in os.environ if name.startswith("ETCD") or name.lower() in PROXY_VARIABLES]:
             del os.environ[name]
+        # No test depends on the system's CAs, and loading them is most of what the start of a daemon costs.
+        os.environ["SSL_CERT_FILE"] = os.devnull
     if "released" in (test.needs or ()):
         os.environ["CONCLAVE_RELEASED"] = str(BUILD / "released")
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
