@@ -1,8 +1,10 @@
 """How a test states what it expects, waits for it, or declines to run."""
 
+import resource
 import time
 
 WAIT_S = 30  # enough for a start or an election on a busy machine
+PAUSE_PER_CPU, LONGEST_PAUSE_S = 8, 0.3
 SHOWN_CHARACTERS = 2000
 _TRUE = object()
 
@@ -43,11 +45,17 @@ def expect_in(part, text):
     return True
 
 
+def _cpu_s():
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.thread_time() + children.ru_utime + children.ru_stime
+
+
 def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
-    """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false."""
+    """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false.
+    An expensive predicate, such as one that starts a program, is polled less often, unless `pause_s` is 0."""
     deadline = time.monotonic() + timeout_s
     while True:
-        error = ""
+        error, cpu_s = "", _cpu_s()
         try:
             if value := predicate():
                 return value
@@ -55,7 +63,7 @@ def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
             error = f": {e}"
         if time.monotonic() > deadline:
             raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
-        time.sleep(pause_s)
+        time.sleep(pause_s and max(pause_s, min(PAUSE_PER_CPU * (_cpu_s() - cpu_s), LONGEST_PAUSE_S)))
 
 
 def throughout(what, predicate, seconds, pause_s=0.1):
