@@ -417,6 +417,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_adopt():
     live("adopt", Site, STEPS)

@@ -283,6 +283,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_life():
     live("life", Site, STEPS)

@@ -330,6 +330,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_managed():
     live("managed", Site, STEPS)

@@ -278,6 +278,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_status():
     live("status", Site, STEPS)

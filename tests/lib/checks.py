@@ -29,9 +29,9 @@ def _shown(value):
 def expect(what, got, wanted=_TRUE):
     """Fails unless `got` equals `wanted`, or is true if nothing is wanted. Returns `got`.
     Here and below, `what` is a text, or a function that makes one when it is needed."""
-    if not (isinstance(what, str) or callable(what)):
-        raise TypeError("the first argument of expect() is the description")
     if wanted is _TRUE:
+        if not (isinstance(what, str) or callable(what)):  # Swapped arguments would always pass.
+            raise TypeError("the first argument of expect() is the description")
         if not got:
             raise Failure(f"{_text(what)}: got {_shown(got)}")
     elif got != wanted:

@@ -28,7 +28,7 @@ class Socket(wire.WebSocket):
         return GONE if opcode is None else opcode, payload
 
     def next(self):
-        opcode, data = self.frame()
+        opcode, data = self.whole_frame()
         if opcode != TEXT:
             raise Failure(f"frame {opcode} {data!r} instead of a message")
         return json.loads(data)

@@ -190,6 +190,7 @@ class WebSocket:
             return None, b""
         size = head[1] if head[1] < 126 else int.from_bytes(self.input.read(2 if head[1] == 126 else 8), "big")
         opcode, payload = head[0] & 15, self.input.read(size)
+        self.is_final = bool(head[0] & WS_FINAL)
         expect("the reserved bits of a frame", head[0] & 0x70, 0)
         if opcode == WS_CLOSE and payload:
             code = int.from_bytes(payload[:2], "big")
@@ -197,8 +198,17 @@ class WebSocket:
             payload[2:].decode()
         return opcode, payload
 
-    def message(self):
+    def whole_frame(self):
+        """As frame(), but joins the fragments of a message."""
         opcode, payload = self.frame()
+        while opcode == WS_TEXT and not self.is_final:
+            more = self.frame()
+            expect("the opcode within a fragmented message", more[0], 0)
+            payload += more[1]
+        return opcode, payload
+
+    def message(self):
+        opcode, payload = self.whole_frame()
         return json.loads(payload) if opcode == WS_TEXT else {"frame": opcode, "payload": payload}
 
 
