@@ -57,6 +57,7 @@ class Member(harness.Member):
 
     def crash(self):
         """Kills all of its processes. It stays down until start()."""
+        self._signal_all(signal.SIGSTOP)  # Else a daemon may notice the death of another, and tell its clients.
         self.destroy()
         self.is_paused = False
 

@@ -12,6 +12,7 @@ from tests.load import large
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
+UNKNOWN = 2
 SCAN = wire.msg((1, "a"), (2, "b"))
 SCANNING_TXN = wire.msg((2, [wire.msg((1, SCAN)), wire.msg((2, wire.msg((1, "c"))))]))
 COMPARING_TXN = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wire.msg((1, "c"))))))
@@ -235,8 +236,13 @@ def test_only_the_longest_queue_is_refused():
             light.ping()
             flooder.ping()
             refused = {f"k/{number:02}" for number, each in enumerate(flood) if each.ended}
+            codes = {RESOURCE_EXHAUSTED}
+            if any(each.code == UNKNOWN for each in flood):
+                # After 3 s without progress the queue is let through, and meets the limit behind it.
+                until("the log names that other limit", lambda: "limit inflight-bytes" in member.log())
+                codes.add(UNKNOWN)
             expect("the refusals", {(each.code, each.text) for each in flood if each.ended},
-                   {(RESOURCE_EXHAUSTED, "etcdserver: too many requests")})
+                   {(code, "etcdserver: too many requests") for code in codes})
             for each in flood:
                 flooder.cancel(each)
             member.disk.heal()
