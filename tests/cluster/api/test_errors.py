@@ -328,11 +328,11 @@ def too_many(s):
     """More is committed than executed: stored is stopped, and many write."""
     calls = [s.begin(KV + "Put", msg((1, "many"), (2, str(i)))) for i in range(5100)]
 
-    def refused():  # once all those are in the log
-        calls.append(s.begin(KV + "Put", msg((1, "many"))))
+    def refused():  # Puts that time out in gatewayd's queue never reach the log, so more have to follow.
+        calls.extend(s.begin(KV + "Put", msg((1, "many"))) for _ in range(200))
         return next((o for o in (s.ended(c) for c in calls if c.done())
                      if o[1] == "etcdserver: too many requests"), None)
-    return until("one is refused", refused)
+    return until("one is refused", refused, 120, pause_s=0.3)
 
 
 def stopping(s):
