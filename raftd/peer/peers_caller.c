@@ -39,7 +39,7 @@ struct caller {
     enum caller_state state;
     bool stranger;
     bool muted;
-    bool has_spoken;      /* a frame has come */
+    bool takes_part;      /* A log claim or a Raft message has come. */
     uint64_t number;      /* in the order of accepting */
     uint64_t deadline_ms; /* until the greeting is there */
     struct sockaddr_storage from;
@@ -375,7 +375,7 @@ static int take_input(struct caller *c, struct bytes *in)
     while ((r = peer_frame_read(in, frame_bytes_max(c), &f)) > 0) {
         if (f.type == PEER_HELLO && c->hello.len == 0 && f.body.len <= HELLO_BYTES_MAX)
             buf_append_bytes(&c->hello, f.body);
-        c->has_spoken = true;
+        c->takes_part |= f.type == PEER_LOGS || f.type == PEER_RAFT;
         f.connection = c->number;
         f.hello = buf_bytes(&c->hello);
         r = take_frame(c, &f);
@@ -384,9 +384,10 @@ static int take_input(struct caller *c, struct bytes *in)
     }
     if (r < 0)
         return refuse(c, r == -EMSGSIZE ? "a frame too large" : "malformed", &p->totals.malformed);
-    /* The first frames of a main lane bring the log claim, which may get it muted. */
+    /* A main lane displaces the member's earlier one only after its log claim, which may get it muted.
+     * A second process that still asks for the member list makes none. */
     if (c->stranger && !c->muted && is_member(c) &&
-        (c->has_spoken || c->header.lane != PEER_LANE_MAIN))
+        (c->takes_part || c->header.lane != PEER_LANE_MAIN))
         stranger_no_more(c);
     return 0;
 }

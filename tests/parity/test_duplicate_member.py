@@ -10,8 +10,10 @@ def test_it_takes_no_part():
         duplicate = Member(cluster, "duplicate")
         cluster.others.append(duplicate)
         duplicate.flags = ["--name", original.name, "--initial-advertise-peer-urls", original.peer_url]
+        before = len(original.log())
         duplicate.start()
         until("the others notice it", lambda: all("two processes claim to be" in m.log() for m in others))
+        expect("connections that the original has lost", original.log()[before:].count("lost the connection"), 0)
         cluster.move_leader(original)
         with cluster.client(original) as client:
             client.put("k", "v")
