@@ -53,7 +53,7 @@ install_packages() {
 
 # compiler NAME : with ccache where there is one. Paths in the objects are then relative to $top, so that
 # a clone in another directory finds them in the cache.
-export CCACHE_BASEDIR=$top
+export CCACHE_BASEDIR=$top CCACHE_DEPEND=1 # The second spares a miss its run of the preprocessor.
 compiler() {
     if command -v ccache >/dev/null 2>&1; then echo "ccache $1 -fdebug-prefix-map=$top=."; else echo "$1"; fi
 }

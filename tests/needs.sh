@@ -26,34 +26,39 @@ need_packages() {
     generate_configure >build/autoreconf.log 2>&1 || { cat build/autoreconf.log && false; }
 }
 
-# make_in DIR TARGET... : The targets all and install start another make, so nothing may be built next to them. Optimizing
-# the tests' own code would take longer than it saves. An unchanged program is not installed again: another run may use it.
+# make_in DIR TARGET... : The targets all and install start another make, so nothing may be built next to them. An unchanged
+# program is not installed again: another run may use it. The unit tests' own code is built in the quickest way that still
+# guards its buffers, and their many programs are linked by the quicker linker if there is one.
 make_in() {
-    local dir=$1 target programs=() wholes=()
+    local dir=$1 target programs=() wholes=() linker=
     shift
+    if command -v ld.gold >/dev/null; then linker=-fuse-ld=gold; fi
     for target in "$@"; do
         case $target in all | install) wholes+=("$target") ;; *) programs+=("$target") ;; esac
     done
     for target in built-sources "${wholes[@]}" "${programs[*]}"; do
         # shellcheck disable=SC2086
-        [ -z "$target" ] || make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' $target <<'EOF'
+        [ -z "$target" ] || make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' \
+            UNIT_LINKER=$linker $target <<'EOF'
 built-sources: $(BUILT_SOURCES)
 check-programs: $(check_PROGRAMS)
-tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
+QUICK_ASAN = -fno-sanitize=undefined -fno-sanitize-address-use-after-scope --param asan-instrumentation-with-call-threshold=0
+tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE $(if $(findstring -fsanitize=,$(AM_CFLAGS)),$(QUICK_ASAN))
+tests/unit/%: LDFLAGS += $(UNIT_LINKER)
 EOF
     done
 }
 
+# -g1 is enough for stack traces to name lines.
 need_gcc() { # TARGET...
-    configure_in "$top/build/check-gcc" "$(compiler gcc)" "-O2 -g" --enable-werror --prefix="$top/build/check-root"
+    configure_in "$top/build/check-gcc" "$(compiler gcc)" "-O2 -g1" --enable-werror --prefix="$top/build/check-root"
     make_in build/check-gcc "$@"
 }
 
 need_install() { need_gcc install; }
 
-# -g1 is enough for the sanitizers' reports to name lines.
 need_asan() { # TARGET...
-    configure_in "$top/build/check-asan" "$(compiler gcc)" "-O1 -g1" --enable-werror --enable-asan --enable-ubsan \
+    configure_in "$top/build/check-asan" "$(compiler gcc)" "-Og -g1" --enable-werror --enable-asan --enable-ubsan \
         --prefix="$top/build/check-asan-root"
     make_in build/check-asan "$@"
 }
@@ -64,12 +69,12 @@ need_clang() {
     make_in build/check-clang all check-programs
 }
 
-need_released() {
-    local commit releases=(c14bcbf 6b6ebc0 a17ae81)
-    for commit in "${releases[@]}"; do
+need_released() { # COMMIT...
+    local commit
+    for commit in "$@"; do
         git cat-file -e "$commit^{commit}" 2>/dev/null || decline "this copy of the sources lacks the commit $commit"
     done
-    for commit in "${releases[@]}"; do
+    for commit in "$@"; do
         tests/compat/build_earlier.sh "$commit" "build/released/$commit"
     done
 }

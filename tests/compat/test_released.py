@@ -34,7 +34,7 @@ COMPACTED, REVISION = 150, 308
 HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295}
 WITHOUT_V2 = {"c14bcbf"}
 BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
-MIXED = {"needs": ["install", "released"], "not_on_etcd": "it is about releases of Conclave"}
+MIXED = {"needs": lambda commit: ["install", f"released:{commit}"], "not_on_etcd": "it is about releases of Conclave"}
 
 
 class User:

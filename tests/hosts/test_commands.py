@@ -357,7 +357,7 @@ STEPS_AFTER_SETUP = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_commands():
     live("commands", Site, STEPS)
 

@@ -187,6 +187,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS)
+@scenario(STEPS, when="long")
 def test_offsite():
     live("offsite", Site, STEPS)

@@ -11,6 +11,7 @@ from .checks import Failure, Skip
 
 # The needs that are built, in their order: first what lets the most waiting begin.
 BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
+LAST_RELEASE = "a17ae81"  # The usual run builds no other earlier release.
 
 
 @dataclass
@@ -39,6 +40,12 @@ class Test:
             raise Failure(f"{self.name}: when={self.when!r} is not always, long or named")
         if unknown := {need.partition(":")[0] for need in self.needs or ()} - {*BUILDS, "packages"}:
             raise Failure(f"{self.name}: there is no need {unknown.pop()!r}")
+        if self.when == "always" and self.releases - {LAST_RELEASE}:
+            self.when = "long"
+
+    @property
+    def releases(self):
+        return {need.partition(":")[2] for need in self.needs or () if need.startswith("released:")}
 
 
 def options(**settings):

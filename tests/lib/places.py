@@ -15,6 +15,6 @@ LOGS = BUILD / "check"
 
 def released_build(commit):
     """The prefix of an earlier release."""
-    if not os.environ.get("CONCLAVE_RELEASED"):
-        raise Failure('the test lacks the need "released"')
-    return os.path.join(os.environ["CONCLAVE_RELEASED"], commit)
+    if commit not in os.environ.get("CONCLAVE_RELEASED", "").split():
+        raise Failure(f'the test lacks the need "released:{commit}"')
+    return str(BUILD / "released" / commit)

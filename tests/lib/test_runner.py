@@ -193,9 +193,13 @@ def test_builds_once_and_only_what_is_needed():
         p.write("tests/a/test_b.py", """
             @options(cases=["x", "y"], needs=lambda case: [f"gcc:{case}"])
             def test_unit(case): pass
-            @options(needs=["released"])
+            @options(needs=["released:a17ae81"])
             def test_upgrade(): pass
+            @options(needs=["released:c14bcbf"])
+            def test_older(): pass
             """)
+        expect("an older release is left to the long run", ["a/b/older" in p.names(*long) for long in ([], ["long"])],
+               [False, True])
         p.check("unit", last="2 passed, 0 failed")
         expect("the calls", (p.top / "calls").read_text().splitlines(), ["packages", "gcc x y"])
         p.write("gcc.status", "2")

@@ -368,7 +368,7 @@ def test_live(target, seed, etcd=""):
         check_migration(run, target)
 
 
-@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released"])
+@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released:6b6ebc0"])
 def test_upgrade(target, seed, etcd="", upgrade_from="", live=False):
     """An earlier release migrates and runs until its members disagree. They must converge once all are upgraded."""
     with stopped_etcd(seed, etcd, is_plain=True, is_live=live) as run:

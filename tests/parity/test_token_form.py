@@ -4,7 +4,7 @@ from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
 
-WITH_RELEASES = ["install", "released"]
+WITH_RELEASES = ["install", "released:a17ae81"]
 
 
 def restart_without(cluster, absent):

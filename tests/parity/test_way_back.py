@@ -273,7 +273,7 @@ def test_what_etcd_cannot_restore_prevents_the_freeze():
             freeze(cluster)
 
 
-@options(needs=["install", "released"])
+@options(needs=["install", "released:a17ae81"])
 def test_earlier_release_is_an_obstacle():
     with Cluster(3) as cluster:
         old, new = cluster.members[:2]

@@ -216,7 +216,7 @@ def test_long_record_reaches_every_member():
         until("they come back from there", lambda: knows(other), pause_s=0.1)
 
 
-@options(needs=["install", "released"])
+@options(needs=["install", "released:a17ae81"])
 def test_beside_an_earlier_release():
     earlier = Target("conclave", released_build("a17ae81"))
     with Cluster(3) as cluster:

@@ -18,7 +18,7 @@ def at(token, member):
     return "_".join([*fields[:2], member.address, *fields[3:]])
 
 
-@options(needs=[*NEEDS, "released"])
+@options(needs=[*NEEDS, "released:a17ae81"])
 def test_upgrade(earlier=""):
     """`earlier` is another prefix that tests/compat/build_earlier.sh has built."""
     with Estate(prefix=Path(earlier or released_build("a17ae81")).resolve()) as e:

@@ -1,6 +1,7 @@
 """Runs each Criterion program of the build, in the optimized build and under the address and undefined-behavior sanitizers.
 
-A test passes if it passes in both. It is skipped only if both builds skip it.
+A test passes if it passes in both. It is skipped only if both builds skip it. The sanitizers make a test about five times as
+slow, so the few exhaustive ones run under them only in a long run, or when they are chosen by name.
 """
 
 import collections
@@ -20,6 +21,18 @@ FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for pa
              if re.search(r"^Test\(", path.read_text(), re.M) and not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
 FILES = dict(sorted((BUILT | FORGOTTEN).items()))
 SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
+EXHAUSTIVE = {
+    "bbolt": ["each_bit_of_the_structure_flipped"],
+    "deaths": ["a_row_is_told_ever_more_rarely", "reasons_that_take_turns_are_told_as_rarely"],
+    "fair": ["a_lone_flood_keeps_its_rate_and_a_light_client_its_latency"],
+    "json_encoder": ["equals_the_whole_encoder"],
+    "kv_index": ["equals_model_mostly_puts"],
+    "kv_model": ["long_history"],
+    "settings_daemons": ["no_value_that_passed_ends_a_daemon"],
+    "settings_yaml": ["random_damage"],
+    "wal": ["random_runs_with_crashes"],
+    "watch": ["model_with_little_credit"],
+}
 IGNORED_BY_CRITERION = re.compile(r"ERROR: \w+Sanitizer|runtime error:|during its setup or teardown")
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
@@ -41,7 +54,7 @@ def run(build, program, pattern):
                               check=False)
         results, skipped = {}, {}
         for verdict, suite, name, rest, details in TAP_LINE.findall(tap.read()):
-            if pattern and pattern != f"{suite}/{name}":
+            if pattern and not pattern.startswith("!") and pattern != f"{suite}/{name}":
                 continue
             if "# SKIP" in rest:
                 skipped[part_name(program, suite, name)] = rest.partition("# SKIP")[2].strip()
@@ -54,14 +67,18 @@ def run(build, program, pattern):
 
 
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
+         in_long={"sanitize_all": True},
          needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program not in FORGOTTEN],
          covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
-def test_program(program, parts=None):
+def test_program(program, parts=None, sanitize_all=False):
     expect(f"a program tests/unit/test_NAME of a subdir.am has {FILES[program][0]}", program not in FORGOTTEN)
+    exhaustive = EXHAUSTIVE.get(program, [])
+    expect("exhaustive tests that do not exist", set(exhaustive) - set(declared(program)), set())
+    all_others = f"!({'|'.join(f'{program}/{name}' for name in exhaustive)})" if exhaustive and not sanitize_all else None
     runs, reasons, errors = collections.defaultdict(list), {}, []
     for pattern in [part if "/" in part else f"{program}/{part}" for part in parts] if parts else [None]:
         for build in GCC_BUILD, ASAN_BUILD:
-            results, skipped, error = run(build, program, pattern)
+            results, skipped, error = run(build, program, pattern or (all_others if build == ASAN_BUILD else None))
             for name, result in results.items():
                 runs[name].append(result)
             reasons |= skipped

@@ -34,7 +34,7 @@ def test_remove_leader_at_a_follower(target):
     return "from four members to one"
 
 
-@options(not_on_etcd="it needs the released builds", needs=("install", "released"))
+@options(not_on_etcd="it needs the released builds", needs=("install", "released:c14bcbf", "released:6b6ebc0"))
 def test_remove_leader_at_a_released_follower(target):
     for release in "c14bcbf", "6b6ebc0":
         remove_leaders(target, 3, Target("conclave", released_build(release)))

@@ -372,7 +372,7 @@ def test_status_missed_change(target):
     return "it is not called a second cluster"
 
 
-@options(needs=("install", "released"))
+@options(needs=("install", "released:6b6ebc0"))
 def test_status_during_an_upgrade(target):
     """Members of the last release have no view, no admin socket and fewer metrics."""
     old = Target("conclave", released_build("6b6ebc0"))

@@ -75,7 +75,7 @@ def test_admin_socket_refuses(target):
     return "other users and proxies"
 
 
-@options(needs=("install", "released"))
+@options(needs=("install", "released:6b6ebc0"))
 def test_admin_socket_in_every_role(target):
     """The first member is of release 0.1.0, and applies what root proposes."""
     with Cluster(Target("conclave", released_build("6b6ebc0")), 1, ["--bcrypt-cost=4"]).start() as cluster:

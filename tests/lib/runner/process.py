@@ -16,7 +16,7 @@ import time
 from .. import network, processes
 from ..checks import Failure, Skip
 from ..definition import describe
-from ..places import BUILD, LOGS, TESTS
+from ..places import LOGS, TESTS
 
 SKIP_STATUS = 77
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -36,8 +36,7 @@ def _prepare(test):
             del os.environ[name]
         # No test depends on the system's CAs, and loading them is most of what the start of a daemon costs.
         os.environ["SSL_CERT_FILE"] = os.devnull
-    if "released" in (test.needs or ()):
-        os.environ["CONCLAVE_RELEASED"] = str(BUILD / "released")
+    os.environ["CONCLAVE_RELEASED"] = " ".join(test.releases)
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(DESCRIPTORS, hard), hard))
     os.umask(0o022)
