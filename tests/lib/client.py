@@ -7,7 +7,7 @@ token is refused. It repeats nothing else, so a test sees every error.
 import queue
 import time
 
-from tests.lib.harness import CHANNEL_OPTIONS, grpc, pb
+from tests.lib.harness import CHANNEL_OPTIONS, as_bytes, grpc, pb
 
 RpcError = grpc.RpcError
 ROOT = ("root", "secret")
@@ -24,12 +24,8 @@ def error_of(function, *args, **kwargs):
     return None
 
 
-def _bytes(text):
-    return text.encode() if isinstance(text, str) else text
-
-
 def _range(key, prefix):
-    key = _bytes(key)
+    key = as_bytes(key)
     return {"key": key, "range_end": key[:-1] + bytes([key[-1] + 1]) if prefix else b""}
 
 
@@ -123,7 +119,7 @@ class Client:
         return Stream(lambda requests: self._method("stream_stream", name, response)(requests, **arguments))
 
     def put(self, key, value="", lease=0, timeout=TIMEOUT_S):
-        return self.call("KV/Put", pb.PutRequest(key=_bytes(key), value=_bytes(value), lease=lease), pb.PutResponse, timeout)
+        return self.call("KV/Put", pb.PutRequest(key=as_bytes(key), value=as_bytes(value), lease=lease), pb.PutResponse, timeout)
 
     def range(self, key, prefix=False, timeout=TIMEOUT_S, **fields):
         return self.call("KV/Range", pb.RangeRequest(**_range(key, prefix), **fields), pb.RangeResponse, timeout)

@@ -135,18 +135,18 @@ class Client:
         self.close()
 
     def put(self, key, value, timeout=5):
-        return self.kv.Put(pb.PutRequest(key=_b(key), value=_b(value)), timeout=timeout)
+        return self.kv.Put(pb.PutRequest(key=as_bytes(key), value=as_bytes(value)), timeout=timeout)
 
     def get(self, key, serializable=False, timeout=5):
         """The key's record, or None, and the header's revision."""
-        r = self.kv.Range(pb.RangeRequest(key=_b(key), serializable=serializable), timeout=timeout)
+        r = self.kv.Range(pb.RangeRequest(key=as_bytes(key), serializable=serializable), timeout=timeout)
         return (r.kvs[0] if r.kvs else None), r.header.revision
 
     def status(self, timeout=2):
         return self.maintenance.Status(pb.StatusRequest(), timeout=timeout)
 
 
-def _b(text):
+def as_bytes(text):
     return text.encode() if isinstance(text, str) else text
 
 

@@ -31,6 +31,12 @@ def stat(pid):
             "session": int(rest[3]), "threads": int(rest[17]), "started": int(rest[19])}
 
 
+def resident(pid):
+    """In bytes."""
+    with open(f"/proc/{pid}/statm", encoding="ascii") as f:
+        return int(f.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
 def pids():
     return [int(entry) for entry in os.listdir("/proc") if entry.isdigit()]
 

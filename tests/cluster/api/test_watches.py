@@ -12,11 +12,12 @@ import etcd3
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.cluster.shared.watch_load import (PREFIX, PREFIX_END, Writers, changes, last_change, metric, resident,
+from tests.cluster.shared.watch_load import (PREFIX, PREFIX_END, Writers, changes, last_change, metric,
                                              want_descriptors)
 from tests.cluster.shared.workload import bulk_put
 from tests.lib import Failure, options, until
 from tests.lib.harness import WITHOUT_RETRIES, Cluster
+from tests.lib.processes import resident
 from tests.lib.wire.raw_watch import RawWatch
 from tests.lib.wire.watch_stream import Response, WatchStream
 

@@ -7,12 +7,13 @@ import queue
 import random
 import time
 
-from tests.cluster.shared.activity import ROUTES, WAIT_S, Client, basic, fetch, latin_b64
+from tests.cluster.shared.activity import ROUTES, WAIT_S, Client, fetch, latin_b64
 from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.logins import enable_auth, proxy_of
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Cluster
+from tests.lib.wire import basic
 from tests.lib.wire.calls import KV, MAINT, PUT, Caller, compare, op, rng, txn
 from tests.lib.wire.protobuf import fields_of, msg
 

@@ -5,7 +5,7 @@ import re
 import socket
 import subprocess
 
-from tests.cluster.shared.activity import ROUTES, WAIT_S, basic, fetch
+from tests.cluster.shared.activity import ROUTES, WAIT_S, fetch
 from tests.cluster.shared.admin_socket import admin, give_socket
 from tests.cluster.shared.backups import PATIENT, ctl, must
 from tests.cluster.shared.logins import enable_auth, proxy_of
@@ -14,6 +14,7 @@ from tests.cluster.shared.v2 import NOBODY, User
 from tests.lib import Failure, expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Target
+from tests.lib.wire import basic
 from tests.lib.wire.calls import KV, Caller
 from tests.lib.wire.protobuf import msg
 

@@ -17,13 +17,14 @@ from tests.cluster.shared.snapshots import ROOT, protect, restore, save
 from tests.lib import Skip, expect, options, until, wire
 from tests.lib.harness import Cluster, Member, Target
 from tests.lib.ports import free_port
+from tests.lib.wire import sample
 from tests.lib.wire.calls import KV, LEASE, Caller, auth, rng
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import WatchStream
 
 
 def metric(proxy, name):
-    return int(re.search(rf"^conclave_proxyd_{name} (\d+)$", ask(proxy, "/proxy/metrics")[1], re.M)[1])
+    return int(sample(ask(proxy, "/proxy/metrics")[1], f"conclave_proxyd_{name}"))
 
 
 def put(caller, key, value="v"):

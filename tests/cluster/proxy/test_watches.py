@@ -16,9 +16,10 @@ from tests.cluster.shared.gateway import ETCD, proxy as grpc_proxy
 from tests.cluster.shared.limits import hits, settles
 from tests.cluster.shared.proxy import ELECTION, LOCK, ask, before, endpoints, queue_up, watchers
 from tests.cluster.shared.snapshots import ctl, run
-from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, last_change, resident
+from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, last_change
 from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Cluster, Target, pb
+from tests.lib.processes import resident
 from tests.lib.wire.calls import KV, LEASE, OK, Caller, auth
 from tests.lib.wire.protobuf import msg
 from tests.lib.wire.raw_watch import RawWatch

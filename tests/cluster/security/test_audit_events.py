@@ -6,7 +6,7 @@ import re
 import subprocess
 
 from tests.cluster.shared.admin_socket import admin, give_socket
-from tests.cluster.shared.audit_lines import FLAGS, WAIT_S, basic, matches, path_of, read, request, wait_line
+from tests.cluster.shared.audit_lines import FLAGS, WAIT_S, matches, path_of, read, request, wait_line
 from tests.cluster.shared.auth import login
 from tests.cluster.shared.console_client import start_proxy
 from tests.cluster.shared.logins import enable_auth, proxy_of, wait_serving
@@ -14,7 +14,7 @@ from tests.cluster.shared.managed_hosts import Site
 from tests.lib import expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster
-from tests.lib.wire import b64
+from tests.lib.wire import b64, basic
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, PUT, Caller, auth, op, txn
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -62,7 +62,7 @@ def check_denials(m, node, ann, name):
     wait_line(m, kind="admin", user="ann", target_user=name, **who)
     ann.call(auth("Authenticate"), msg((1, name), (2, "s3cr3t")))
     wait_line(m, kind="login", method="Authenticate", user=name, **who)
-    request(node, "GET", "/v2/keys/a", headers=basic(name, "s3cr3t"), source="127.0.0.3")
+    request(node, "GET", "/v2/keys/a", headers=basic(f"{name}:s3cr3t"), source="127.0.0.3")
     wait_line(m, kind="login", protocol="v2", user=name, client="127.0.0.3", route="/v2/keys", **who)
     wait_line(m, kind="read", protocol="v2", user="", key="/a", status=401, **who)
     request(node, "POST", "/v3/kv/put", {"key": b64(name + "/anonymous")})
@@ -72,12 +72,12 @@ def check_denials(m, node, ann, name):
 def check_passwords(m):
     """A login line says what the check of a password found, whatever becomes of the request."""
     for _ in range(2):
-        request(m, "GET", "/v2/keys/", headers=basic("root", "s3cr3t"), source="127.0.0.4")
+        request(m, "GET", "/v2/keys/", headers=basic("root:s3cr3t"), source="127.0.0.4")
     wait_line(m, kind="login", user="root", client="127.0.0.4", method="GET", result="ok")
-    request(m, "GET", "/conclave/activity", headers=basic("ann", "a"), source="127.0.0.5")
+    request(m, "GET", "/conclave/activity", headers=basic("ann:a"), source="127.0.0.5")
     wait_line(m, kind="login", user="ann", client="127.0.0.5", result="ok")
     wait_line(m, route="/conclave/activity", kind="read", user="ann", result="denied")
-    request(m, "POST", "/v3/kv/put", {"key": b64("basic")}, basic("ann", "a"), "127.0.0.6")  # v3 takes only tokens
+    request(m, "POST", "/v3/kv/put", {"key": b64("basic")}, basic("ann:a"), "127.0.0.6")  # v3 takes only tokens
     wait_line(m, kind="write", key="basic", client="127.0.0.6", result="denied")
     expect("failed logins with a correct password", re.findall(r'failed login: user="(?:root|ann)"', m.log()), [])
 

@@ -12,12 +12,13 @@ import urllib.parse
 
 from google.protobuf import json_format
 
-from tests.cluster.shared.audit_lines import FLAGS, basic, key_bytes, parse, path_of, request, wait_line
+from tests.cluster.shared.audit_lines import FLAGS, key_bytes, parse, path_of, request, wait_line
 from tests.cluster.shared.auth import login
 from tests.cluster.shared.json_websocket import Socket
 from tests.cluster.shared.logins import proxy_of
 from tests.lib import Failure, expect, options, until
 from tests.lib.harness import Cluster, pb
+from tests.lib.wire import basic
 from tests.lib.wire.calls import KV, OK, Caller, auth
 from tests.lib.wire.protobuf import msg
 
@@ -116,7 +117,7 @@ def step_v2(model, node, user, source):
     """Only root has v2 permissions: the other users have no role."""
     key = b"/" + model.new_key("v2").replace(b"/", b"_")
     method = model.rnd.choice(["PUT", "POST"])
-    status, body = request(node, method, "/v2/keys" + urllib.parse.quote(key), "value=" + SECRET, basic(user, PASSWORD),
+    status, body = request(node, method, "/v2/keys" + urllib.parse.quote(key), "value=" + SECRET, basic(f"{user}:{PASSWORD}"),
                            source)
     expect(f"the status of {body}", status, 201 if user == "root" else 401)
     index = json.loads(body)["node"]["modifiedIndex"] if status == 201 else None

@@ -14,10 +14,6 @@ def latin_b64(text):
     return base64.b64encode(text.encode("latin-1")).decode()
 
 
-def basic(credentials):
-    return {"Authorization": "Basic " + latin_b64(credentials)}
-
-
 class Client:
     """One HTTP connection from an address of its own."""
 

@@ -1,6 +1,5 @@
 """Reads audit logs strictly, and sends requests from a chosen address."""
 
-import base64
 import codecs
 import http.client
 import json
@@ -8,6 +7,7 @@ import os
 import re
 
 from tests.lib import Failure, until
+from tests.lib.wire import sample
 
 WAIT_S = 60
 FLAGS = ["--audit-log=./audit.log", "--bcrypt-cost=4"]
@@ -50,10 +50,6 @@ def wait_line(node, **fields):
                  lambda: next((line for line in read(path) if matches(line, fields)), None), WAIT_S)
 
 
-def basic(user, password):
-    return {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
-
-
 def request(node, method, path, body=None, headers=(), source="127.0.0.1"):
     """Returns the status and the body. `headers` is a dict, or pairs if a name repeats."""
     connection = http.client.HTTPConnection(node.address, timeout=WAIT_S, source_address=(source, 0))
@@ -72,4 +68,4 @@ def request(node, method, path, body=None, headers=(), source="127.0.0.1"):
 
 
 def metric(node, name):
-    return int(re.search(rf"^{name} (\d+)$", request(node, "GET", "/metrics")[1].decode(), re.M)[1])
+    return int(sample(request(node, "GET", "/metrics")[1].decode(), name))

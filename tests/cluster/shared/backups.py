@@ -4,6 +4,7 @@ import subprocess
 from pathlib import Path
 
 from tests.lib import Failure
+from tests.lib.bucket import flipped
 
 PATIENT = ["--dial-timeout=30s", "--command-timeout=30s"]
 
@@ -34,6 +35,4 @@ def numbers():
 
 
 def damage(path):
-    data = bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
+    path.write_bytes(flipped(path.read_bytes()))

@@ -8,6 +8,7 @@ import subprocess
 
 from tests.lib import Failure
 from tests.lib.ports import free_port
+from tests.lib.processes import resident
 
 ETCD = "/usr/bin/etcd"
 END_S = 30
@@ -53,8 +54,7 @@ class Gateway:
         return socket.create_connection((host, int(port)), 10)
 
     def memory_kb(self):
-        with open(f"/proc/{self.proc.pid}/status", encoding="utf-8") as f:
-            return next(int(line.split()[1]) for line in f if line.startswith("VmRSS"))
+        return resident(self.proc.pid) // 1024
 
 
 def outcome(program, args, command="gateway"):

@@ -5,6 +5,7 @@ import socket
 
 from tests.cluster.shared.gateway import Gateway
 from tests.lib import until
+from tests.lib.wire import sample
 
 WAIT_S = 60
 RECEIVE_BUFFER = 65536
@@ -31,8 +32,7 @@ def begin(server, method, path, body=None):
 
 def metric(server, name):
     with begin(server, "GET", "/proxy/metrics" if isinstance(server, Gateway) else "/metrics") as response:
-        lines = response.read().decode().splitlines()
-    return next(float(line.split()[-1]) for line in lines if line.startswith(name + " "))
+        return sample(response.read().decode(), name)
 
 
 def hits(server, limit):

@@ -1,6 +1,5 @@
 """Writers and the history against which tests check watches."""
 
-import os
 import random
 import resource
 import threading
@@ -10,6 +9,7 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
 from tests.lib import until
+from tests.lib.wire import sample
 
 PREFIX, PREFIX_END = b"w/", b"w0"
 
@@ -82,10 +82,4 @@ def want_descriptors(count):
 
 def metric(member, name):
     with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as r:
-        return next(float(line.split()[1]) for line in r.read().decode().splitlines()
-                    if line.startswith(name + " "))
-
-
-def resident(pid):
-    with open(f"/proc/{pid}/statm", encoding="ascii") as f:
-        return int(f.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return sample(r.read().decode(), name)

@@ -14,6 +14,7 @@ from tests.cluster.shared.appliance import Manager
 from tests.cluster.shared.backups import ctl, must
 from tests.lib import Failure, expect, until
 from tests.lib.harness import WITHOUT_RETRIES, Cluster, pb, stubs
+from tests.lib.wire import sample
 
 MIB = 1 << 20
 EARLY = "--quota-auto-compaction"
@@ -27,7 +28,7 @@ def quota(mib):
 
 def metric(member, name):
     with urllib.request.urlopen((member.own_url or member.client_url) + "/metrics", timeout=30) as r:
-        return float(re.search(rf"^{name} (\S+)$", r.read().decode(), re.MULTILINE)[1])
+        return sample(r.read().decode(), name)
 
 
 def in_use(member):

@@ -10,6 +10,7 @@ import hashlib
 import http.client
 import json
 import os
+import re
 import socket
 import ssl
 import struct
@@ -105,6 +106,16 @@ def reset(sock):
 
 def b64(data):
     return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
+def basic(credentials):
+    """The header for USER:PASSWORD."""
+    return {"Authorization": "Basic " + b64(credentials)}
+
+
+def sample(metrics, name):
+    """The value of a line in the text of /metrics. `name` includes the labels."""
+    return float(expect(f"the metric {name}", re.search(rf"^{re.escape(name)} (\S+)$", metrics, re.M))[1])
 
 
 # ---- HTTP/1.1 ----
