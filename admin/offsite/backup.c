@@ -259,6 +259,32 @@ static bool has_same(const json_t *a, const json_t *b, const char *field)
            json_equal(json_object_get(a, field), json_object_get(b, field));
 }
 
+static bool has_recipient(const json_t *settings, const json_t *recipient)
+{
+    json_t *other;
+    size_t i;
+
+    json_array_foreach(json_object_get(settings, "recipients"), i, other)
+        if (json_equal(other, recipient))
+            return true;
+    return false;
+}
+
+/* Whoever repeats the setup makes a new key, and may believe that the saved one is enough. */
+static void warn_of_replaced_keys(const json_t *old, const json_t *settings)
+{
+    json_t *recipient;
+    size_t i;
+
+    if (json_array_size(json_object_get(settings, "recipients")) == 0)
+        return;
+    json_array_foreach(json_object_get(old, "recipients"), i, recipient)
+        if (!has_recipient(settings, recipient))
+            admin_warn(
+                "new copies are no longer encrypted to %s. Keep its private key for the earlier ones, and save the new one too: a restore may need both",
+                json_string_value(recipient));
+}
+
 static int change(const struct managed *m, const struct ctl_args *args, json_t *old, bool is_change)
 {
     json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object(), *own_id = NULL;
@@ -274,7 +300,10 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     if (field_is(settings, "continues", ""))
         json_object_set(settings, "continues", own_id);
-    if ((is_change && distribute(m, settings, old) < 0) || restart_service(m, &status) < 0)
+    if (is_change && distribute(m, settings, old) < 0)
+        return -1;
+    warn_of_replaced_keys(old, settings);
+    if (restart_service(m, &status) < 0)
         return -1;
     /* The location may have old backups from an earlier use. */
     if (!has_same(old, settings, "location"))

@@ -215,3 +215,12 @@ def test_status_and_doctor_judge_the_reports():
             expect(f"{problems} for {changes}", ([phrase in problem for problem in problems], grade), ([True], "warning"))
         expect("the console's findings", [f["level"] for f in json.loads(h.member.http("/conclave/status")[1])["findings"]
                                           if f["check"] == "offsite"], ["warning"])
+
+
+def test_replaced_key_is_pointed_out():
+    with host() as h, Bucket() as bucket:
+        subprocess.run(["age-keygen", "-o", h.root / "new-key"], check=True, capture_output=True)
+        old, new = h.recipient, subprocess.check_output(["age-keygen", "-y", h.root / "new-key"], text=True).strip()
+        for recipients, dropped in ([old], []), ([old], []), ([old, new], []), ([new], [old]):
+            said = h.run("backup", "--to", bucket.url(), *(f"--encrypt-to={key}" for key in recipients), env=bucket.environment())
+            expect(f"the keys that {said!r} warns of", re.findall(r"no longer encrypted to (\w+)", said), dropped)
