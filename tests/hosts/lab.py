@@ -2,8 +2,9 @@
 root. Each checkout has a lab of its own, on a network of its own.
 
 usage: python3 -B -m tests.hosts.lab VERB, from the top of the checkout
-  up N [--bare]             --bare installs nothing; the packages are in /debs/new, /debs/old and /opt/etcd
-  sh HOSTS COMMAND          HOSTS is n1, n1,n3 or all; they run it at the same time
+  up N [--bare]             --bare installs nothing; the packages are in /debs/new, with a lower version in /debs/old,
+                            and etcd's in /opt/etcd
+  sh HOSTS COMMAND          HOSTS is n1, n1,n3 or all; they run it at the same time, with `set -e` and without input
   update                    builds, replaces the installed files, and restarts nothing
   reboot|off|on HOSTS
   reset HOSTS               replaces them with newly installed hosts
