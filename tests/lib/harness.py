@@ -32,7 +32,7 @@ from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 from tests.lib import crashes
 from tests.lib.checks import Failure, until
 from tests.lib.ports import free_port
-from tests.lib.processes import become_subreaper, pids, processes, stat
+from tests.lib.processes import become_subreaper, nearby, stat
 
 DAEMONS = ("raftd", "stored", "gatewayd")
 START_S = 30  # a member is up within this, on a busy machine too
@@ -65,11 +65,11 @@ def reap():
     """Collects orphans that became ours. Members, and commands in our own session, belong to a Popen object,
     which would report status 0 for a child that was collected here."""
     known = {m.proc.pid for c in Cluster.live for m in c.members if m.proc is not None}
-    for pid, st in [(p, stat(p)) for p in pids()]:
-        if st and st["state"] == "Z" and st["parent"] == os.getpid() and pid not in known and \
+    for st in nearby():
+        if st["state"] == "Z" and st["parent"] == os.getpid() and st["pid"] not in known and \
                 st["session"] != os.getsid(0):
             try:
-                os.waitpid(pid, os.WNOHANG)
+                os.waitpid(st["pid"], os.WNOHANG)
             except OSError:
                 pass
 
@@ -207,7 +207,7 @@ class Member:
 
     def processes(self):
         """Every live process of this member, the supervisor included."""
-        return [st for pid, st in processes().items() if _marked(pid, self.mark)]
+        return [st for st in nearby() if st["state"] not in "ZX" and _marked(st["pid"], self.mark)]
 
     def pid(self, role):
         """The pid of a daemon, 0 while there is none."""

@@ -9,6 +9,8 @@ import time
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DYING_S = 10  # A hung disk can hold a killed process.
 
+_unrelated = {}  # the inode in /proc by pid; a later process with that pid gets another inode
+
 
 def become_subreaper():
     """A forked child has to repeat this."""
@@ -46,12 +48,28 @@ def processes():
     return {st["pid"]: st for st in map(stat, pids()) if st is not None and st["state"] not in "ZX"}
 
 
+def nearby():
+    """The descendants of this process, zombies included, and sometimes a few others. It is much quicker than processes(),
+    because it remembers who can never be one."""
+    with os.scandir("/proc") as entries:
+        inodes = {int(entry.name): entry.inode() for entry in entries if entry.name.isdigit()}
+    unrelated, found = {0, *(pid for pid, inode in inodes.items() if _unrelated.get(pid) == inode)}, []
+    for st in filter(None, map(stat, sorted(inodes.keys() - unrelated - {os.getpid()}))):
+        if st["parent"] in unrelated:
+            unrelated.add(st["pid"])
+            _unrelated[st["pid"]] = inodes[st["pid"]]
+        else:
+            found.append(st)
+    return found
+
+
 def kill_descendants(root):
+    """Of this process, or of one of its descendants."""
     deadline = time.monotonic() + DYING_S
     while time.monotonic() < deadline:
-        everyone, found = processes(), [root]
+        living, found = [st for st in nearby() if st["state"] not in "ZX"], [root]
         for parent in found:
-            found += [pid for pid, process in everyone.items() if process["parent"] == parent]
+            found += [st["pid"] for st in living if st["parent"] == parent]
         if found == [root]:
             return
         for pid in found[1:]:

@@ -112,8 +112,7 @@ def running(target):
             yield store
 
 
-@options(cases={"100-byte": (40_000, 100, 45), "6-kb": (2000, 6000, 35), "1-mb": (12, MB, 35)}, name="space/{}-values",
-         when=lambda load: "always" if load[1] == 6000 else "long")
+@options(cases={"100-byte": (40_000, 100, 45), "6-kb": (2000, 6000, 35), "1-mb": (12, MB, 35)}, name="space/{}-values")
 def test_steady_compaction(load, target):
     count, value_bytes, rounds = load
     with running(target) as store:
@@ -141,7 +140,7 @@ def test_hot_among_cold(target):
         return store.settle()
 
 
-@options(when="long", timeout_s=600)
+@options(timeout_s=600)
 def test_cost_of_reclaiming(target):
     """The same hot keys cost about the same in an empty store and next to 200 MB of cold ones."""
     written = []
@@ -160,7 +159,6 @@ def test_cost_of_reclaiming(target):
     return report
 
 
-@options(when="long")
 def test_v2(target):
     values = [base64.urlsafe_b64encode(random.randbytes(15_000)).decode() for _ in range(499)]
     with running(target) as store, contextlib.closing(http.client.HTTPConnection(store.member.address)) as web:
@@ -183,7 +181,7 @@ def test_v2(target):
         return report
 
 
-@options(needs=["install", f"released:{BLOATING_RELEASE}"])
+@options(needs=["install", "released"])
 def test_after_upgrade(target):
     """No compaction or write follows the upgrade."""
     with running(harness.Target("conclave", released_build(BLOATING_RELEASE))) as store:

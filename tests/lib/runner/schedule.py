@@ -14,8 +14,8 @@ from . import needs
 from .process import Child
 
 FEWEST_PER_CORE, MOST_PER_CORE = 1, 6
-SAMPLE_S = 0.4
-IDLE_ENOUGH = 0.15
+SAMPLE_S = 0.2
+IDLE_ENOUGH = 0.1
 SUDO_REFRESH_S = 60
 
 
@@ -112,6 +112,7 @@ class Schedule:
 
     def run(self):
         processes.become_subreaper()
+        processes.nearby()  # Every job inherits what this learns.
         try:
             while self.builds or self.tests or self.running:
                 self._step()
