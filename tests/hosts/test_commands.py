@@ -357,7 +357,7 @@ STEPS_AFTER_SETUP = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_commands():
     live("commands", Site, STEPS)
 

@@ -187,6 +187,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_offsite():
     live("offsite", Site, STEPS)

@@ -23,6 +23,7 @@ class Test:
     arguments: dict = field(default_factory=dict)
     timeout_s: float = 300
     needs: tuple = ("install",)
+    long_needs: tuple = ()
     when: str = "always"
     in_long: dict = field(default_factory=dict)
     not_on_etcd: str = ""
@@ -38,7 +39,7 @@ class Test:
     def __post_init__(self):
         if self.when not in ("always", "long", "named"):
             raise Failure(f"{self.name}: when={self.when!r} is not always, long or named")
-        if unknown := {need.partition(":")[0] for need in self.needs or ()} - {*BUILDS, "packages"}:
+        if unknown := {need.partition(":")[0] for need in [*(self.needs or ()), *self.long_needs]} - {*BUILDS, "packages"}:
             raise Failure(f"{self.name}: there is no need {unknown.pop()!r}")
         if self.when == "always" and self.releases - {LAST_RELEASE}:
             self.when = "long"

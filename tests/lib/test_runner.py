@@ -128,7 +128,7 @@ def test_chooses_by_folder_file_and_name():
     with project() as p:
         p.write("src/kv/kv.c", "")
         p.write("src/wal/wal.c", "")
-        p.write("tests/sets.txt", "src/kv: api/keys/put\n api/other\nquick: put-twice\n")
+        p.write("tests/sets.txt", "src/kv: api/keys/put\n api/other\nquick: put-twice\nslow: put-twice\n")
         p.write("tests/api/helper.py", "")
         p.write("tests/api/test_keys.py", """
             def test_put(): pass
@@ -142,7 +142,8 @@ def test_chooses_by_folder_file_and_name():
                               ("tests/api/helper.py", [put, twice, other]), ("tests/api/test_keys.py", [put, twice]),
                               ("test_put_twice", [twice]), ("pu", [put, twice]), ("rare", [rare]), ("quick", [twice]),
                               ("long keys", [put, twice, rare]), ("src/kv", [put, other]), ("src/wal/wal.c", [other]),
-                              ("./src/", [put, other]), ("put put api/other", [put, other])]:
+                              ("./src/", [put, other]), ("put put api/other", [put, other]), ("", [put, other]), ("slow", [twice]),
+                              (".", [put, twice, other]), ("long", [put, twice, rare, other])]:
             expect(words, p.names(*words.split()), wanted)
         for words, text in [(["put", "otherr"], "did you mean other"), ([""], "neither a folder"), (["-j0"], "positive"),
                             (["--seeds=3"], "takes a seed"), (["--seeds=9..1"], "FIRST..LAST"), (["--with=a=1"], "no parameters")]:

@@ -31,7 +31,7 @@ def test_clang():
     succeeds(TESTS / "needs.sh", "clang")
 
 
-@options(name="dependencies", needs=["gcc:all", "gcc:check-programs"])
+@options(name="dependencies", needs=["gcc:all"])
 def test_dependencies():
     """No cycles, dead functions or stray names."""
     return succeeds(LINT / "circles.py", GCC_BUILD)

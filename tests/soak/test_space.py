@@ -181,7 +181,7 @@ def test_v2(target):
         return report
 
 
-@options(needs=["install", "released"])
+@options(needs=["install", f"released:{BLOATING_RELEASE}"])
 def test_after_upgrade(target):
     """No compaction or write follows the upgrade."""
     with running(harness.Target("conclave", released_build(BLOATING_RELEASE))) as store:

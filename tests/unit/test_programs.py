@@ -1,7 +1,7 @@
-"""Runs each Criterion program of the build, in the optimized build and under the address and undefined-behavior sanitizers.
+"""Runs each Criterion program of the build under the address and undefined-behavior sanitizers.
 
-A test passes if it passes in both. It is skipped only if both builds skip it. The sanitizers make a test about five times as
-slow, so the few exhaustive ones run under them only in a long run, or when they are chosen by name.
+They make a test about five times as slow, so the few exhaustive tests run in the optimized build instead. A long run has
+each test in both builds. It then passes if it passes in both, and is skipped only if both skip it.
 """
 
 import collections
@@ -21,7 +21,7 @@ FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for pa
              if re.search(r"^Test\(", path.read_text(), re.M) and not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
 FILES = dict(sorted((BUILT | FORGOTTEN).items()))
 SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
-EXHAUSTIVE = {
+OPTIMIZED = {
     "bbolt": ["each_bit_of_the_structure_flipped"],
     "deaths": ["a_row_is_told_ever_more_rarely", "reasons_that_take_turns_are_told_as_rarely"],
     "fair": ["a_lone_flood_keeps_its_rate_and_a_light_client_its_latency"],
@@ -30,6 +30,7 @@ EXHAUSTIVE = {
     "kv_model": ["long_history"],
     "settings_daemons": ["no_value_that_passed_ends_a_daemon"],
     "settings_yaml": ["random_damage"],
+    "util": ["xmalloc/large_blocks_are_used_again"],  # It needs the real allocator.
     "wal": ["random_runs_with_crashes"],
     "watch": ["model_with_little_credit"],
 }
@@ -46,6 +47,31 @@ def declared(program):
     return [part_name(program, *found) for found in re.findall(r"^Test\((\w+),\s*(\w+)", SOURCES[program], re.M)]
 
 
+def builds(program, name, in_both):
+    return [GCC_BUILD, ASAN_BUILD] if in_both else [GCC_BUILD] if name in OPTIMIZED.get(program, ()) else [ASAN_BUILD]
+
+
+def plan(program, parts, in_both):
+    """Pairs of a build and a filter of Criterion."""
+    def pattern(name):
+        return name if "/" in name else f"{program}/{name}"
+    if parts:
+        return [(build, pattern(name)) for name in parts for build in builds(program, name, in_both)]
+    if in_both or program not in OPTIMIZED:
+        return [(build, None) for build in builds(program, None, in_both)]
+    patterns = [pattern(name) for name in OPTIMIZED[program]]
+    return [(ASAN_BUILD, f"!({'|'.join(patterns)})"), *((GCC_BUILD, pattern) for pattern in patterns)]
+
+
+def needs(program, in_both=False):
+    return [f"{build}:tests/unit/test_{program}" for build in ["asan", *["gcc"] * (in_both or program in OPTIMIZED)]
+            if program not in FORGOTTEN]
+
+
+def is_chosen(name, pattern):
+    return not pattern or (name not in pattern[2:-1].split("|") if pattern.startswith("!") else name == pattern)
+
+
 def run(build, program, pattern):
     """The results by name as (passed, seconds, text), the reasons of skipped tests, and any failure of the program."""
     with tempfile.NamedTemporaryFile("r", errors="replace") as tap:
@@ -54,7 +80,7 @@ def run(build, program, pattern):
                               check=False)
         results, skipped = {}, {}
         for verdict, suite, name, rest, details in TAP_LINE.findall(tap.read()):
-            if pattern and not pattern.startswith("!") and pattern != f"{suite}/{name}":
+            if not is_chosen(f"{suite}/{name}", pattern):  # Criterion reports the others as skipped.
                 continue
             if "# SKIP" in rest:
                 skipped[part_name(program, suite, name)] = rest.partition("# SKIP")[2].strip()
@@ -67,22 +93,18 @@ def run(build, program, pattern):
 
 
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
-         in_long={"sanitize_all": True},
-         needs=lambda program: [f"{build}:tests/unit/test_{program}" for build in ("gcc", "asan") if program not in FORGOTTEN],
+         needs=needs, long_needs=lambda program: needs(program, True), in_long={"in_both": True},
          covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
-def test_program(program, parts=None, sanitize_all=False):
+def test_program(program, parts=None, in_both=False):
     expect(f"a program tests/unit/test_NAME of a subdir.am has {FILES[program][0]}", program not in FORGOTTEN)
-    exhaustive = EXHAUSTIVE.get(program, [])
-    expect("exhaustive tests that do not exist", set(exhaustive) - set(declared(program)), set())
-    all_others = f"!({'|'.join(f'{program}/{name}' for name in exhaustive)})" if exhaustive and not sanitize_all else None
+    expect("names in OPTIMIZED without a test", set(OPTIMIZED.get(program, ())) - set(declared(program)), set())
     runs, reasons, errors = collections.defaultdict(list), {}, []
-    for pattern in [part if "/" in part else f"{program}/{part}" for part in parts] if parts else [None]:
-        for build in GCC_BUILD, ASAN_BUILD:
-            results, skipped, error = run(build, program, pattern or (all_others if build == ASAN_BUILD else None))
-            for name, result in results.items():
-                runs[name].append(result)
-            reasons |= skipped
-            errors += [error] * bool(error)
+    for build, pattern in plan(program, parts, in_both):
+        results, skipped, error = run(build, program, pattern)
+        for name, result in results.items():
+            runs[name].append(result)
+        reasons |= skipped
+        errors += [error] * bool(error)
     for name, results in runs.items():
         failures = [text for passed, _, text in results if not passed]
         report_part(name, not failures, sum(seconds for _, seconds, _ in results), "\n".join(failures))

@@ -91,7 +91,7 @@ def _unknown(tests, word, sets):
 
 def select(tests, words, long=False):
     """The chosen tests in their order. A word that matches only tests outside the usual run chooses them anyway. A broken
-    file is always chosen, because nobody knows the names of its tests."""
+    file is always chosen, because nobody knows the names of its tests. Only the usual run omits the set "slow"."""
     sets, chosen = read_sets(), {test.name: None for test in tests if test.is_broken}
     tiers = [{"always", "long"} if long else {"always"}, {"long"}, {"named"}]
     for word in words or [str(TOP)]:
@@ -105,12 +105,16 @@ def select(tests, words, long=False):
             if test.when in tier:
                 before = chosen.get(test.name, [])
                 chosen[test.name] = None if parts is None or before is None else [*before, *parts]
+    if not (words or long):
+        for test, _ in (pair for name in sets.get("slow", ()) for pair in by_name(tests, name) if not pair[0].is_broken):
+            chosen.pop(test.name, None)
     tests = [test for test in tests if test.name in chosen]
     for test in tests:
         if "parts" in inspect.signature(test.function).parameters and chosen[test.name]:
             test.parts = test.arguments["parts"] = [part for part in test.parts if part in chosen[test.name]]
         if long:
             test.arguments |= test.in_long
+            test.needs = [*test.needs, *test.long_needs]
     return tests
 
 
