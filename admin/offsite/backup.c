@@ -281,7 +281,7 @@ static void warn_of_replaced_keys(const json_t *old, const json_t *settings)
     json_array_foreach(json_object_get(old, "recipients"), i, recipient)
         if (!has_recipient(settings, recipient))
             admin_warn(
-                "new copies are no longer encrypted to %s. Keep its private key for the earlier ones, and save the new one too: a restore may need both",
+                "new copies are no longer encrypted to %s. A restore needs a present private key, and for earlier moments that one too: keep both",
                 json_string_value(recipient));
 }
 

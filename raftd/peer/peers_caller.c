@@ -1,7 +1,7 @@
 /*
  * A connection that somebody made to us, to say something. A caller is a stranger until it has
- * named our cluster and us, and is a member we know of: ids alone any client can find out.
- * peers_port.c says what strangers may cost.
+ * named our cluster and us, is a member we know of, and on the main lane takes part: ids alone any
+ * client can find out. peers_port.c says what strangers may cost.
  *
  *   [first byte: TLS or not] -> TLS handshake -> [names: the certificate's against the address] -> greeting -> frames
  *
