@@ -43,8 +43,11 @@ make_in() {
 built-sources: $(BUILT_SOURCES)
 check-programs: $(check_PROGRAMS)
 QUICK_ASAN = -fno-sanitize=undefined -fno-sanitize-address-use-after-scope --param asan-instrumentation-with-call-threshold=0
-tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE $(if $(findstring -fsanitize=,$(AM_CFLAGS)),$(QUICK_ASAN))
-tests/unit/%: LDFLAGS += $(UNIT_LINKER)
+tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
+tests/unit/test_%.o: CFLAGS += $(if $(findstring -fsanitize=,$(AM_CFLAGS)),$(QUICK_ASAN))
+# It tests inline functions, so they need UBSan there.
+tests/unit/test_util.o: QUICK_ASAN =
+tests/unit/%: private LDFLAGS += $(UNIT_LINKER)
 EOF
     done
 }

@@ -1,7 +1,8 @@
 """Runs each Criterion program of the build under the address and undefined-behavior sanitizers.
 
-They make a test about five times as slow, so the few exhaustive tests run in the optimized build instead. A long run has
-each test in both builds. It then passes if it passes in both, and is skipped only if both skip it.
+They make a test about five times as slow, so the few exhaustive tests run in the optimized build instead, as do those that
+examine the real allocator. A long run has each test in both builds. It then passes if it passes in both, and is skipped
+only if both skip it.
 """
 
 import collections
@@ -21,7 +22,7 @@ FORGOTTEN = {path.stem.removeprefix("test_"): [f"tests/unit/{path.name}"] for pa
              if re.search(r"^Test\(", path.read_text(), re.M) and not any(f"tests/unit/{path.name}" in files for files in BUILT.values())}
 FILES = dict(sorted((BUILT | FORGOTTEN).items()))
 SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
-OPTIMIZED = {
+EXHAUSTIVE = {
     "bbolt": ["each_bit_of_the_structure_flipped"],
     "deaths": ["a_row_is_told_ever_more_rarely", "reasons_that_take_turns_are_told_as_rarely"],
     "fair": ["a_lone_flood_keeps_its_rate_and_a_light_client_its_latency"],
@@ -30,10 +31,10 @@ OPTIMIZED = {
     "kv_model": ["long_history"],
     "settings_daemons": ["no_value_that_passed_ends_a_daemon"],
     "settings_yaml": ["random_damage"],
-    "util": ["xmalloc/large_blocks_are_used_again"],  # It needs the real allocator.
     "wal": ["random_runs_with_crashes"],
     "watch": ["model_with_little_credit"],
 }
+NEEDS_REAL_MEMORY = re.compile(r"mallinfo|ru_minflt|SHADOWED|__SANITIZE_ADDRESS__")
 IGNORED_BY_CRITERION = re.compile(r"ERROR: \w+Sanitizer|runtime error:|during its setup or teardown")
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
@@ -47,8 +48,15 @@ def declared(program):
     return [part_name(program, *found) for found in re.findall(r"^Test\((\w+),\s*(\w+)", SOURCES[program], re.M)]
 
 
+def optimized(program):
+    """The tests that the usual run takes from the optimized build."""
+    tests = re.findall(r"^Test\((\w+),\s*(\w+)(.*?)^}", SOURCES[program], re.M | re.S)
+    return [*EXHAUSTIVE.get(program, ()),
+            *(part_name(program, suite, name) for suite, name, body in tests if NEEDS_REAL_MEMORY.search(body))]
+
+
 def builds(program, name, in_both):
-    return [GCC_BUILD, ASAN_BUILD] if in_both else [GCC_BUILD] if name in OPTIMIZED.get(program, ()) else [ASAN_BUILD]
+    return [GCC_BUILD, ASAN_BUILD] if in_both else [GCC_BUILD] if name in optimized(program) else [ASAN_BUILD]
 
 
 def plan(program, parts, in_both):
@@ -57,15 +65,15 @@ def plan(program, parts, in_both):
         return name if "/" in name else f"{program}/{name}"
     if parts:
         return [(build, pattern(name)) for name in parts for build in builds(program, name, in_both)]
-    if in_both or program not in OPTIMIZED:
+    if in_both or not optimized(program):
         return [(build, None) for build in builds(program, None, in_both)]
-    patterns = [pattern(name) for name in OPTIMIZED[program]]
+    patterns = [pattern(name) for name in optimized(program)]
     return [(ASAN_BUILD, f"!({'|'.join(patterns)})"), *((GCC_BUILD, pattern) for pattern in patterns)]
 
 
 def needs(program, in_both=False):
-    return [f"{build}:tests/unit/test_{program}" for build in ["asan", *["gcc"] * (in_both or program in OPTIMIZED)]
-            if program not in FORGOTTEN]
+    return [f"{build}:tests/unit/test_{program}" for build in ("asan", "gcc")
+            if program not in FORGOTTEN and (build == "asan" or in_both or optimized(program))]
 
 
 def is_chosen(name, pattern):
@@ -95,9 +103,9 @@ def run(build, program, pattern):
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
          needs=needs, long_needs=lambda program: needs(program, True), in_long={"in_both": True},
          covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
-def test_program(program, parts=None, in_both=False):
+def test_program(program, parts=None, *, in_both=False):
     expect(f"a program tests/unit/test_NAME of a subdir.am has {FILES[program][0]}", program not in FORGOTTEN)
-    expect("names in OPTIMIZED without a test", set(OPTIMIZED.get(program, ())) - set(declared(program)), set())
+    expect("names in EXHAUSTIVE without a test", set(EXHAUSTIVE.get(program, ())) - set(declared(program)), set())
     runs, reasons, errors = collections.defaultdict(list), {}, []
     for build, pattern in plan(program, parts, in_both):
         results, skipped, error = run(build, program, pattern)

@@ -106,8 +106,9 @@ def select(tests, words, long=False):
                 before = chosen.get(test.name, [])
                 chosen[test.name] = None if parts is None or before is None else [*before, *parts]
     if not (words or long):
-        for test, _ in (pair for name in sets.get("slow", ()) for pair in by_name(tests, name) if not pair[0].is_broken):
-            chosen.pop(test.name, None)
+        for test, parts in (pair for name in sets.get("slow", ()) for pair in by_name(tests, name)):
+            if parts is None and not test.is_broken:
+                chosen.pop(test.name, None)
     tests = [test for test in tests if test.name in chosen]
     for test in tests:
         if "parts" in inspect.signature(test.function).parameters and chosen[test.name]:
@@ -126,13 +127,18 @@ def _convert(text, default):
     return text if default is None else type(default)(text)
 
 
+def _is_settable(parameter):
+    """A keyword-only parameter is left to `in_long`."""
+    return parameter and parameter.default is not parameter.empty and parameter.kind is not parameter.KEYWORD_ONLY
+
+
 def set_parameter(tests, assignment):
     """Gives NAME=VALUE to each test that has such a parameter. The value takes the type of the default."""
     name, is_assigned, text = assignment.partition("=")
     name, takers = name.replace("-", "_"), 0
     for test in tests:
         parameter = inspect.signature(test.function).parameters.get(name)
-        if parameter and parameter.default is not parameter.empty:
+        if _is_settable(parameter):
             try:
                 test.arguments[name] = _convert(text if is_assigned else "true", parameter.default)
             except (KeyError, ValueError):
@@ -140,5 +146,5 @@ def set_parameter(tests, assignment):
             takers += 1
     if not takers:
         known = sorted({key for test in tests for key, parameter in inspect.signature(test.function).parameters.items()
-                        if parameter.default is not parameter.empty and key != "parts"})
+                        if _is_settable(parameter) and key != "parts"})
         raise UsageError(f"--with {assignment}: the chosen tests take {', '.join(known) or 'no parameters'}")
