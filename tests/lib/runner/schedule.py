@@ -8,6 +8,7 @@ long as they run.
 import os
 import subprocess
 import time
+import zlib
 
 from .. import processes
 from . import needs
@@ -46,7 +47,8 @@ class Schedule:
         self.cores, self.report = Cores(), report
         self.fewest, self.most = (jobs or per_core * len(self.cores.names) for per_core in (FEWEST_PER_CORE, MOST_PER_CORE))
         self.builds = needs.builds(tests)
-        self.tests = sorted(tests, key=lambda test: -test.timeout_s)  # so that no long test starts last
+        # No long test starts last. The others are mixed, because whole stages mostly wait or mostly compute.
+        self.tests = sorted(tests, key=lambda test: (-test.timeout_s, zlib.crc32(test.name.encode())))
         self.built = {}  # the Child of each build that has ended
         self.running = []
         self.blocked = set()  # the names of jobs that wait for the running build
