@@ -124,6 +124,13 @@ def test_nothing_outlives_the_runner(number):
 
 
 @alone
+def test_early_exit_is_a_failure():
+    with project() as p:
+        p.write("tests/a/test_b.py", "def test_exits(): os._exit(0)")
+        expect_in("exited before the test had returned", p.check(status=1, last="0 passed, 1 failed"))
+
+
+@alone
 def test_chooses_by_folder_file_and_name():
     with project() as p:
         p.write("src/kv/kv.c", "")

@@ -34,6 +34,8 @@ def test_one_library():
 def test_sets_name_tests_and_cover_all_sources():
     tests, sets = discover(TESTS), selection.read_sets()
     expect("names that choose no test", [name for names in sets.values() for name in names if not selection.by_name(tests, name)], [])
+    expect("slow names that choose tests of several files",
+           [name for name in sets["slow"] if len({test.file for test, _ in selection.by_name(tests, name)}) > 1], [])
     expect("folders that do not exist", [key for key in sets if "/" in key and not (TOP / key).exists()], [])
     folders = {path.parent.relative_to(TOP) for top in TOP.iterdir() if not top.name.startswith(("build", ".", "tests"))
                for path in top.rglob("*") if path.suffix in (".c", ".js")}

@@ -13,6 +13,7 @@ import tempfile
 from tests.lib import TESTS, TOP, Failure, expect, options
 from tests.lib.definition import report_part, report_skipped_part
 from tests.lib.places import ASAN_BUILD, GCC_BUILD
+from tests.lib.runner.process import Timeout
 
 MAKEFILES = "".join(path.read_text() for path in TOP.glob("*/subdir.am")).replace("\\\n", "")
 RULES = re.findall(r"^tests_unit_test_(\w+)_SOURCES \+?=(.*)", MAKEFILES, re.M)
@@ -36,6 +37,7 @@ EXHAUSTIVE = {
 }
 NEEDS_REAL_MEMORY = re.compile(r"mallinfo|ru_minflt|SHADOWED|__SANITIZE_ADDRESS__")
 IGNORED_BY_CRITERION = re.compile(r"ERROR: \w+Sanitizer|runtime error:|during its setup or teardown")
+PROGRESS = re.compile(r"^\[(RUN |PASS|FAIL|SKIP)\] (\w+::\w+)", re.M)
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
 
@@ -82,10 +84,16 @@ def is_chosen(name, pattern):
 
 def run(build, program, pattern):
     """The results by name as (passed, seconds, text), the reasons of skipped tests, and any failure of the program."""
-    with tempfile.NamedTemporaryFile("r", errors="replace") as tap:
-        done = subprocess.run([f"tests/unit/test_{program}", f"--tap={tap.name}", *[f"--filter={pattern}"] * bool(pattern)],
-                              cwd=build, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
-                              check=False)
+    with tempfile.NamedTemporaryFile("r", errors="replace") as tap, tempfile.TemporaryFile("a+", errors="replace") as log:
+        try:
+            status = subprocess.call([f"tests/unit/test_{program}", "--verbose", f"--tap={tap.name}",
+                                      *[f"--filter={pattern}"] * bool(pattern)], cwd=build, stdout=log, stderr=log)
+        except Timeout as e:
+            log.seek(0)
+            last = {name: event for event, name in PROGRESS.findall(log.read())}
+            raise Failure(f"{e}; still running: {', '.join(name for name in last if last[name] == 'RUN ')}") from None
+        log.seek(0)
+        output = "".join(line for line in log if not line.startswith(("[RUN ]", "[PASS]", "[SKIP]")))
         results, skipped = {}, {}
         for verdict, suite, name, rest, details in TAP_LINE.findall(tap.read()):
             if not is_chosen(f"{suite}/{name}", pattern):  # Criterion reports the others as skipped.
@@ -96,15 +104,16 @@ def run(build, program, pattern):
                 seconds = re.search(r"\(([\d.]+)s\)", rest)
                 results[part_name(program, suite, name)] = (
                     verdict == "ok", float(seconds[1]) if seconds else 0, f"in {build.name}:{rest}{details}")
-    has_failed = done.returncode != 0 or bool(IGNORED_BY_CRITERION.search(done.stdout))
-    return results, skipped, f"status {done.returncode} in {build.name}:\n{done.stdout}" * has_failed
+    has_failed = status != 0 or bool(IGNORED_BY_CRITERION.search(output))
+    return results, skipped, f"status {status} in {build.name}:\n{output}" * has_failed
 
 
 @options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
          needs=needs, long_needs=lambda program: needs(program, True), in_long={"in_both": True},
          covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
 def test_program(program, parts=None, *, in_both=False):
-    expect(f"a program tests/unit/test_NAME of a subdir.am has {FILES[program][0]}", program not in FORGOTTEN)
+    if program in FORGOTTEN:
+        raise Failure(f"no program has {FILES[program][0]}; add one to tests/subdir.am, as tests/lib/README.md shows")
     expect("names in EXHAUSTIVE without a test", set(EXHAUSTIVE.get(program, ())) - set(declared(program)), set())
     runs, reasons, errors = collections.defaultdict(list), {}, []
     for build, pattern in plan(program, parts, in_both):

@@ -35,8 +35,10 @@ def _instances(file_name, key, function, long, seeds):
     cases, usual_seeds, long_seeds = (settings.pop(option, None) for option in ("cases", "seeds", "long_seeds"))
     base = file_name if own == file else f"{file_name}/{own}"
     pattern = settings.pop("name", None)
-    if inspect.iscoroutinefunction(function) or (usual_seeds is not None and not usual_seeds):
-        raise Failure(f"{key} is asynchronous, or has no seeds")
+    if inspect.iscoroutinefunction(function):
+        raise Failure(f"{key} is asynchronous")
+    if usual_seeds is not None and not usual_seeds:
+        raise Failure(f"{key} has no seeds")
     if cases is None:
         named = {f"{folder}/{pattern}" if pattern else base: ()}
     else:

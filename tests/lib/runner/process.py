@@ -18,7 +18,7 @@ from ..checks import Failure, Skip
 from ..definition import describe
 from ..places import LOGS, TESTS
 
-SKIP_STATUS = 77
+PASS_STATUS, SKIP_STATUS = 76, 77  # Not 0, which code under test may exit with too early.
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 CLEANUP_S = 30  # between the timeout, which raises an exception in the test, and SIGKILL
 DESCRIPTORS = 1024  # the usual soft limit; a test that needs more raises its own
@@ -73,7 +73,7 @@ def run_here(test):
         if inspect.isgenerator(remark) or remark is False:
             raise Failure(f"the test returned {remark!r}; it has to raise Failure or Skip")
         print(f"\n{remark or ''}")
-        return 0
+        return PASS_STATUS
     except Skip as e:
         print(f"\n{e}")
         return SKIP_STATUS
@@ -175,6 +175,9 @@ class Child:
         with self.output:
             self.output.seek(0)
             self.lines = self.output.read().splitlines() or [""]
+        if self.status == 0:
+            self.lines.append("the test's process exited before the test had returned")
+        self.status = {PASS_STATUS: 0, 0: 1}.get(self.status, self.status)
         if self.status < 0:
             self.lines.append(f"the test did not end within {self.test.timeout_s:g} s" if is_overdue else
                               f"the test was ended by {signal.Signals(-self.status).name}")

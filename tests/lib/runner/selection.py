@@ -86,6 +86,9 @@ def _unknown(tests, word, sets):
     names = {*sets, *(name for test in tests for name in (test.name, *test.name.split("/")))}
     close = difflib.get_close_matches(word, names, 3)
     hint = f"did you mean {' or '.join(close)}?" if close else "./check --list shows the names"
+    search, _, seed = word.rpartition("-")
+    if search and seed.isdigit() and any(test.is_seeded for test, _ in by_name(tests, search)):
+        hint = f"did you mean {search} --seeds {seed}?"
     return UsageError(f"{word!r} is neither a folder with tests nor part of a test's name; {hint}")
 
 
