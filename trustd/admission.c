@@ -232,8 +232,11 @@ static int fail_taken(const struct trustd *t, struct request *r, const char *id,
     /* Only a CA host has proved its key. Any other at the caller's address is the caller. */
     if (where != NULL && (registry_is_keeper(host) || !field_is(r->in, "address", where)))
         return trust_fail(&r->error, TRUST_CONFLICT,
-                          "%s, and %s is running at %s; choose another %s", conflict, name, where,
-                          flag);
+                          "%s, and %s is running at %s; choose another %s%s", conflict, name, where,
+                          flag,
+                          cluster_counts(t, id)
+                              ? ""
+                              : ". If it was lost only a moment ago, add --replace with its name");
     return trust_fail(
         &r->error, TRUST_CONFLICT,
         "%s; choose another %s. Only if %s is gone for good, take its place with --replace %s",

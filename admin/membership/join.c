@@ -267,7 +267,7 @@ static int confirm(const struct join *j, bool yes)
     if (j->replace != NULL && !j->has_current_data && strcmp(j->replace, m->host.name) != 0)
         buf_appendf(
             &text,
-            "This happens even if %s is running and healthy, and its applications lose access. conclave status on a member shows whether it runs.\n",
+            "This happens even if %s is running and healthy, and its applications lose access. If it is a member, conclave status on another one shows whether it runs.\n",
             j->replace);
     if (m->is_enrolled && j->list == NULL && !m->host.is_removed)
         buf_appendf(&text,

@@ -274,6 +274,7 @@ def test_running_host_is_not_offered_for_replacement():
         for name, where in (("n1", n1.address), ("n3", n3.address), ("app", "127.")):
             refuses("conflict", f"and {name} is running at {where}", join_as(name))
         refuses("conflict", f"n3 is running at {n3.address}; choose another --address", join_as("n4", n3.address))
+        refuses("conflict", "If it was lost only a moment ago, add --replace", join_as("app"))
         # The requests of all hosts come from this address, so this one is made on app's machine.
         refuses("conflict", "take its place with --replace app", join_as("app", "127.0.0.1"))
         n3.stop()
