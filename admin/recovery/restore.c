@@ -72,7 +72,7 @@ static int choose_ca(const struct managed *m, struct restore_source *source,
 {
     if (m->is_enrolled && ctl_args_bool(args, "new-ca") && !restore_ca_is_unused(m))
         return admin_fail_usage(
-            "this host has a CA that others use. For a rehearsal, take a host that has not joined. To leave their cluster for good, run `conclave leave --force` first");
+            "this host has a CA that others use. For a rehearsal, take a host that has not joined. Only if their cluster is gone, run `conclave leave --force` first");
     if (m->is_enrolled && source->authority != NULL && !restore_ca_compare(m, source->authority))
         json_decref(TAKE(source->authority));
     if (source->authority != NULL &&
