@@ -203,6 +203,10 @@ class Member:
         except OSError:
             return ""
 
+    def wait_log(self, text):
+        """A thread writes the log, so a line may appear after the event that it reports."""
+        until(lambda: f"{self.name} logs {text!r}:\n{self.log()[-1500:]}", lambda: text in self.log())
+
     # -- its processes --
 
     def processes(self):

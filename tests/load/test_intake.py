@@ -21,7 +21,7 @@ def test_large_puts_wait_in_the_client():
                 until("the flood makes progress", lambda: load.progress() >= 100)
             expect("the flooder's errors", load.result["failed"], {})
             expect(f"{daemon} took {peak_mb(way_in, daemon)} MB, less than half", peak_mb(way_in, daemon) < 500)
-        expect("the log names the limit", "buffered-bytes-wait" in member.log())
+        member.wait_log("buffered-bytes-wait")
 
 
 def test_repeated_headers_keep_their_user():

@@ -248,7 +248,7 @@ def test_only_the_longest_queue_is_refused():
             member.disk.heal()
             expect("the light client's put", light.finish(other).code, 0)
         expect("refused puts that were applied", refused & set(revisions(member, "k/")), set())
-        expect("the log names the limit", "waiting-bytes" in member.log())
+        member.wait_log("waiting-bytes")
 
 
 def test_what_needs_no_quorum_does_not_wait_for_one():

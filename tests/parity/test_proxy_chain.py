@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.lib import Cluster, expect, until
+from tests.lib import Cluster, until
 from tests.lib.client import ROOT
 from tests.parity.commands import ctl, must
 from tests.parity.proxies import Proxy
@@ -27,4 +27,4 @@ def test_ordered_reads_continue_in_a_recreated_cluster():
         until("the inner proxy follows", lambda: ctl(inner, "put", "k", "new").returncode == 0, 60, pause_s=0.2)
         until("the outer proxy follows", lambda: ctl(outer, "--command-timeout=5s", "get", "k").stdout == b"k\nnew\n", 40,
               pause_s=0.2)
-        expect("its log says so", "following a restore" in outer.log())
+        outer.wait_log("following a restore")

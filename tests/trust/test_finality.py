@@ -240,7 +240,7 @@ def test_host_stays_while_a_mistaken_rescue_has_revoked_nothing():
             e.force(n2)
             until("n2 lists only itself", lambda: app.call(n2, "members") and list(app.call(n2, "refresh")["members"]) == ["n2"])
             expect("the refusal", "is split" in app.conclave("cert", "renew", "--timeout=1s", status=1), True)
-            expect("the members that the proxy host knows", app.read("members"), known)
+            expect("the members that the proxy host knows", sorted(app.read("members").split()), sorted(known.split()))
 
 
 @needs_driver

@@ -73,7 +73,7 @@ def test_closed_v2_api(target):
             until("a write is answered", lambda: answered_write(m))
         check_closed(m)
         expect("doctor", doctor_says(proxy), "ok")
-        expect("the refusal is logged", "refused a request from 127.0.0.1" in m.log(), True)
+        m.wait_log("refused a request from 127.0.0.1")
 
         advice = re.findall("`(.*?)`", response(NOBODY, m, "GET", "keys/")[1])
         expect("the advice", advice, ["role add guest", "user add root", "auth enable"])

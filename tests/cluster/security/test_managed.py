@@ -366,7 +366,7 @@ def follow_survivor(target, recover, checks_split=False):
         os.unlink(proxy.trust + "/split")
         proxy.wait_healthy()
         expect("the key", must(proxy.ctl("get", "a", "--print-value-only")), "kept\n")
-        expect("the proxy's log", "following a restore" in proxy.log(), True)
+        wait_log(proxy, "following a restore")
         must(proxy.ctl("put", "a", "new"))
         site.stop()
     return "the proxy follows one member"

@@ -64,8 +64,9 @@ def page(member, name):
 def wait_reason(member, text):
     until(lambda: f"/health of {member.name} says '{text}': {page(member, '/health')}",
           lambda: text in page(member, "/health"))
-    if json.loads(page(member, "/health?serializable=true"))["health"] != "false" or text not in member.log():
+    if json.loads(page(member, "/health?serializable=true"))["health"] != "false":
         raise Failure(member.log()[-1500:])
+    member.wait_log(text)
 
 
 def wait_repaired(member, count=1):
