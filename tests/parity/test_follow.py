@@ -54,11 +54,13 @@ def test_first_logins_wait_for_the_first_leader():
     """Only a leader can commit the key with which a member vouches for a user."""
     with etcd(3) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
         cluster.start().enable_auth()
-        first, *others = cluster.members
+        # A member that stops with an entry that it has not applied is in doubt. Each login is an entry, and so is a handover.
+        first = cluster.followers()[0]
+        others = [member for member in cluster.members if member is not first]
         login = json.dumps({"name": "root", "password": "secret"})
-        for member in cluster.members:
+        for member in *others, first:
             until(f"{member} has the user", lambda m=member: m.http("/v3/auth/authenticate", login)[0] == 200)
-        for member in cluster.members:
+        for member in first, *others:
             member.stop()
             member.target = Target.from_environment()
         first.start()
