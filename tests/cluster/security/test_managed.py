@@ -28,10 +28,6 @@ def refused(result, text, what):
         raise Failure(f"{what} was not refused with '{text}': {result}")
 
 
-def wait_log(host, text):
-    until(f"the log of {host.name} has '{text}'", lambda: text in host.log())
-
-
 def add_learner(member, host):
     return re.search(r"Member +(\w+) added", must(member.ctl("member", "add", host.name, "--learner", "--peer-urls", host.peer_url)))[1]
 
@@ -49,7 +45,7 @@ def test_managed_roles(target):
         for caller in (proxy, client, standby):
             expect(f"{caller.role} at the client port", caller.request(n1, site.client_port, "/version").status, 200)
         expect("a client at the peer port", client.request(n1, site.peer_port, "/members"), None)
-        wait_log(n1, "its certificate is not a host's")
+        n1.wait_log("its certificate is not a host's")
         response = proxy.request(n1, site.peer_port, "/members", headers=offer)
         expect("a proxy gets the member list", n1.peer_url in response.text, True)
         expect("a proxy's offer",
@@ -68,7 +64,7 @@ def test_managed_roles(target):
         joiner.flags = ["--initial-cluster-state", "existing"]
         add_learner(n1, joiner)
         joiner.start()
-        wait_log(n1, "its certificate is a proxy's, not a member's")
+        n1.wait_log("its certificate is a proxy's, not a member's")
         joiner.destroy()
         shutil.rmtree(joiner.data_dir)
         expect("members after a proxy's attempt", started(n1), ["n1"])
@@ -82,8 +78,8 @@ def test_managed_roles(target):
         until("the joiner serves", lambda: joiner.ctl("endpoint", "status")[0] == 0)
         proxy.stop()  # It logs only the first failure of each member.
         proxy.start()
-        wait_log(proxy, "its certificate is not that of a member or standby")
-        wait_log(n1, "its certificate is not that of a member or standby")
+        proxy.wait_log("its certificate is not that of a member or standby")
+        n1.wait_log("its certificate is not that of a member or standby")
         site.stop()
     return "proxies, clients and strangers are no members"
 
@@ -161,17 +157,17 @@ def test_managed_revocation(target):
             alice.certify()
             expect("a revoked key with a new certificate", alice.request(n1, site.client_port, "/version"), None)
             n1.write("revoked", b"nonsense\n")
-            wait_log(n1, "revoked:1: expected a key ID")
+            n1.wait_log("revoked:1: expected a key ID")
             expect("a revoked key after a damaged file", alice.request(n1, site.client_port, "/version"), None)
             bob.request(n1, site.client_port, "/v2/keys/never?value=still-open", "PUT")
             expect("the watch of another client", b"still-open" in of_bob.recv(4096), True)
-        wait_log(proxy, f"member at https://{n2.address} cannot be reached")
+        proxy.wait_log(f"member at https://{n2.address} cannot be reached")
         must(proxy.ctl("put", "a", "1"))
 
         # n2 does not know, so n1 alone has to end the connections of both directions.
         n1.revoke(n2)
         until("both members lose each other", lambda: not has_peer(site, bob, n1) and not has_peer(site, bob, n2))
-        wait_log(n1, "its key is revoked")
+        n1.wait_log("its key is revoked")
         n1.revoke()
         until("the members find each other", lambda: has_peer(site, bob, n1) and has_peer(site, bob, n2))
 
@@ -182,7 +178,7 @@ def test_managed_revocation(target):
         until("n1 loses the fenced member", lambda: not has_peer(site, bob, n1))
         for port in (site.client_port, site.peer_port):
             until("the fenced member refuses a member", lambda port=port: n1.request(n2, port, "/members") is None)
-        wait_log(proxy, f"member at https://{n1.address} cannot be reached")
+        proxy.wait_log(f"member at https://{n1.address} cannot be reached")
         site.stop()
     return "open connections end, and a revoked host fences itself"
 
@@ -356,7 +352,7 @@ def follow_survivor(target, recover, checks_split=False):
         recover(site, n2)
         site.run(n2)
         proxy.start()
-        wait_log(proxy, "no member is available")
+        proxy.wait_log("no member is available")
         proxy.write("split", b"")
         proxy.write("members", f"n2={n2.ip}\n".encode())
         end = time.monotonic() + 8 * checks_split  # An outage lasts five seconds before a proxy leaves its cluster.
@@ -366,7 +362,7 @@ def follow_survivor(target, recover, checks_split=False):
         os.unlink(proxy.trust + "/split")
         proxy.wait_healthy()
         expect("the key", must(proxy.ctl("get", "a", "--print-value-only")), "kept\n")
-        wait_log(proxy, "following a restore")
+        proxy.wait_log("following a restore")
         must(proxy.ctl("put", "a", "new"))
         site.stop()
     return "the proxy follows one member"
