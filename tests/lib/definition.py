@@ -11,7 +11,7 @@ from .checks import Failure, Skip
 
 # The needs that are built, in their order: first what lets the most waiting begin.
 BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
-LAST_RELEASE = "a17ae81"  # The usual run builds no other earlier release.
+USUAL_RELEASES = {"a17ae81", "6f6fbf4"}  # 0.2.0 and 0.3.0. The usual run builds no other earlier release.
 
 
 @dataclass
@@ -41,7 +41,7 @@ class Test:
             raise Failure(f"{self.name}: when={self.when!r} is not always, long or named")
         if unknown := {need.partition(":")[0] for need in [*(self.needs or ()), *self.long_needs]} - {*BUILDS, "packages"}:
             raise Failure(f"{self.name}: there is no need {unknown.pop()!r}")
-        if self.when == "always" and self.releases - {LAST_RELEASE}:
+        if self.when == "always" and self.releases - USUAL_RELEASES:
             self.when = "long"
 
     @property
