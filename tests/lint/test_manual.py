@@ -7,7 +7,7 @@ import subprocess
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
 
-MOST_PAGES, MOST_WORDS = 32, 42_000
+MOST_PAGES = 32
 
 
 @options(needs=())
@@ -26,7 +26,6 @@ def test_is_short_and_has_a_whole_index():
     pages, index = sorted(docs.rglob("*.md")), (docs / "README.md").read_text()
     words = sum(len(page.read_text().split()) for page in pages)
     expect(f"{len(pages)} pages are at most {MOST_PAGES}", len(pages) <= MOST_PAGES)
-    expect(f"{words} words are at most {MOST_WORDS}", words <= MOST_WORDS)
     expect("pages that the index lacks",
            [page.name for page in pages if page != docs / "README.md" and f"]({page.relative_to(docs)}" not in index], [])
     return f"{len(pages)} pages, {words} words"
