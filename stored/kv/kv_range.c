@@ -103,7 +103,7 @@ static uint32_t kvs_field(const struct kv_range *g)
                                      : PB_RANGE_RESPONSE__KVS;
 }
 
-/* keys_only leaves out value and lease, unless VALUE was the sort target (etcd 3.7). */
+/* keys_only leaves out only the value. etcd 3.7 also loses the lease, which is a regression. */
 static int keys_only_record(const struct kv_range *g, const struct item *item,
                             struct kv_record *ret)
 {
@@ -113,9 +113,15 @@ static int keys_only_record(const struct kv_range *g, const struct item *item,
         .mod_revision = item->v.main,
         .version = item->v.version,
     };
-    return g->m.sort_target == KV_BY_VALUE
-               ? kv_version_lease(g->kv, item->entry, &item->v, &ret->lease)
-               : 0;
+    return kv_version_lease(g->kv, item->entry, &item->v, &ret->lease);
+}
+
+/* What finding the lease costs, in keys looked at: only its record has that of an older version. */
+static size_t lease_cost(const struct kv_range *g, const struct item *item)
+{
+    return emits_records(g) || g->m.count_only || kv_index_knows_lease(g->kv, item->entry, &item->v)
+               ? 0
+               : (size_t)kv_record_cost(item->v.size);
 }
 
 static int add_size(struct kv_range *g, const struct item *item)
@@ -181,10 +187,9 @@ static int is_seen(struct kv_range *g, struct item *item, size_t *work)
 
     if (!kv_version_at(g->kv, item->entry, g->at, &item->v))
         return 0;
+    *work += lease_cost(g, item);
     if (LIKELY(g->lease == 0))
         return 1;
-    if (item->v.main != item->entry->mod_revision) /* Only its record has the lease. */
-        *work += (size_t)kv_record_cost(item->v.size);
     r = kv_version_lease(g->kv, item->entry, &item->v, &lease);
     return r < 0 ? r : lease == g->lease;
 }
@@ -414,9 +419,10 @@ static int measure(struct kv_range *g, size_t max)
 {
     int r = 0;
 
-    for (; r == 0 && max > 0 && g->next < g->sort.count; max--, g->taken++) {
+    for (size_t work = 0; r == 0 && work < max && g->next < g->sort.count; g->taken++) {
         struct item item = take_from_window(g);
 
+        work += 1 + lease_cost(g, &item);
         r = add_size(g, &item);
     }
     if (r < 0 || g->next < g->sort.count)
@@ -592,6 +598,7 @@ static int next_item(struct kv_range *g, struct kv_index_iter *it, struct item *
 
     if (g->sorts) {
         *ret = take_from_window(g);
+        *work += lease_cost(g, ret);
         return 1;
     }
     ret->entry = kv_index_iter_get(it);

@@ -1215,3 +1215,43 @@ Test(kv_entry, long_generations)
     }
     kv_entry_free(e);
 }
+
+/* The index has only the lease of a key's newest version, so the older ones come from the records. */
+Test(kv, keys_only_leaves_out_only_the_value)
+{
+    enum { KEYS = 300, FIRST = 77, SECOND = -78 };
+    const int64_t leases[] = {FIRST, SECOND};
+    char key[16];
+
+    for (size_t round = 0; round < ARRAY_LEN(leases); round++) {
+        CLEANUP(buf_fini) struct buf grant = grant_body(leases[round]);
+
+        cr_assert_eq(harness_apply(&h, PROTO_KIND_LEASE_GRANT, buf_bytes(&grant)), OUT_OK);
+        for (int i = 0; i < KEYS; i++) {
+            CLEANUP(buf_fini) struct buf put = BUF_INIT;
+
+            snprintf(key, sizeof(key), "k%03d", i);
+            put = put_body(&(struct kv_put_request){KEY(key), KEY("v"), .lease = leases[round]});
+            cr_assert_eq(harness_apply(&h, PROTO_KIND_PUT, buf_bytes(&put)), OUT_OK);
+        }
+    }
+    for (unsigned int form = 0; form < 16; form++) {
+        bool is_old = (form & 1) != 0, is_single = (form & 2) != 0, is_limited = (form & 4) != 0;
+        struct kv_range_request m = {.key = KEY("k000"),
+                                     .range_end = KEY(is_single ? "" : "l"),
+                                     .revision = is_old ? 1 + KEYS : 0,
+                                     .limit = is_limited ? KEYS - 1 : 0,
+                                     .sort_order = form & 8 ? KV_SORT_DESCEND : KV_SORT_NONE,
+                                     .keys_only = true};
+        Etcdserverpb__RangeResponse *r;
+
+        cr_assert_eq(harness_range(&h, &m, 1000), OUT_OK);
+        r = harness_range_answer(&h);
+        cr_assert_eq(r->n_kvs, is_single ? 1 : (size_t)(KEYS - is_limited), "form %u", form);
+        for (size_t i = 0; i < r->n_kvs; i++) {
+            cr_assert_eq(r->kvs[i]->lease, is_old ? FIRST : SECOND, "form %u", form);
+            cr_assert_eq(r->kvs[i]->value.len, 0);
+        }
+        etcdserverpb__range_response__free_unpacked(r, NULL);
+    }
+}
