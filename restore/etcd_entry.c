@@ -7,7 +7,6 @@
 
 #include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
-#include "lib/etcd/txn_checks.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/base64.h"
@@ -17,6 +16,7 @@
 #include "restore/etcd_members.h"
 #include "restore/etcd_tree.h"
 #include "stored/auth_store/auth_password.h"
+#include "stored/kv/store_alarms.h"
 
 static int refuse(const struct etcd_entry *e, const char *why, char **ret_error)
 {
@@ -63,6 +63,17 @@ static const struct {
     {PB_RAFT_REQUEST__DOWNGRADE_VERSION_TEST, PROTO_KIND_NOTHING},
 };
 
+static uint64_t number_in(struct bytes message, uint32_t field)
+{
+    struct pb_reader r = pb_reader(message);
+    struct pb_field f;
+
+    while (pb_next(&r, &f))
+        if (f.number == field && f.type == PB_VARINT)
+            return f.value;
+    return 0;
+}
+
 static bool read_header(struct bytes message, struct proto_carried *who)
 {
     struct pb_reader r = pb_reader(message);
@@ -95,10 +106,12 @@ static bool put_lease_grant(struct bytes message, int64_t ttl_min, struct buf *b
 
 /* etcd 3.4 has the password in its log, 3.5 its hash in base64. A user without one has neither. */
 static bool put_password(struct bytes password, struct bytes encoded, uint32_t field,
-                         struct buf *body)
+                         const struct etcd_rules *rules, struct buf *body)
 {
     CLEANUP(buf_fini) struct buf hash = BUF_INIT;
 
+    if (password.len == 0 && encoded.len == 0 && etcd_keeps_empty_password(rules))
+        return true;
     if (encoded.len > 0 ? base64_decode(&hash, encoded) != 0
                         : auth_password_hash(password, AUTH_COST_DEFAULT, &hash) != OUT_OK)
         return false;
@@ -107,7 +120,8 @@ static bool put_password(struct bytes password, struct bytes encoded, uint32_t f
 }
 
 /* AuthUserAddRequest or AuthUserChangePasswordRequest; both begin with name and password. */
-static bool put_user(struct bytes message, bool is_add, struct buf *body)
+static bool put_user(struct bytes message, bool is_add, const struct etcd_rules *rules,
+                     struct buf *body)
 {
     struct pb_reader r = pb_reader(message), options = {0};
     struct bytes password = BYTES_EMPTY, encoded = BYTES_EMPTY;
@@ -132,27 +146,36 @@ static bool put_user(struct bytes message, bool is_add, struct buf *body)
         has_password =
             has_password && !(f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.value != 0);
     return !r.bad && !options.bad &&
-           (!has_password || put_password(password, encoded, hash_field, body));
+           (!has_password || put_password(password, encoded, hash_field, rules, body));
 }
 
-static bool put_body(enum proto_kind kind, struct bytes message, int64_t ttl_min, struct buf *body)
+/* etcd records an alarm of any type, without an effect. Here other types have meanings of their own. */
+static enum proto_kind kind_to_carry(enum proto_kind kind, struct bytes message)
+{
+    uint64_t type = kind == PROTO_KIND_ALARM ? number_in(message, PB_ALARM_REQUEST__ALARM) : 0;
+
+    return type > STORE_ALARM_CORRUPT ? PROTO_KIND_NOTHING : kind;
+}
+
+static bool put_body(enum proto_kind kind, struct bytes message, const struct etcd_rules *rules,
+                     struct buf *body)
 {
     switch (kind) {
     case PROTO_KIND_NOTHING:
         return true;
     case PROTO_KIND_LEASE_GRANT:
-        return put_lease_grant(message, ttl_min, body);
+        return put_lease_grant(message, rules->lease_ttl_min, body);
     case PROTO_KIND_USER_ADD:
     case PROTO_KIND_USER_CHANGE_PASSWORD:
-        return put_user(message, kind == PROTO_KIND_USER_ADD, body);
+        return put_user(message, kind == PROTO_KIND_USER_ADD, rules, body);
     default:
         buf_append_bytes(body, message);
         return true;
     }
 }
 
-static const char *read_request(struct bytes data, int64_t ttl_min, struct proto_carried *who,
-                                enum proto_kind *kind, struct buf *body)
+static const char *read_request(struct bytes data, const struct etcd_rules *rules,
+                                struct proto_carried *who, enum proto_kind *kind, struct buf *body)
 {
     struct pb_reader r = pb_reader(data);
     bool found = false;
@@ -169,9 +192,9 @@ static const char *read_request(struct bytes data, int64_t ttl_min, struct proto
         for (size_t i = 0; i < ARRAY_LEN(requests); i++) {
             if (requests[i].field != f.number || f.type != PB_LENGTH)
                 continue;
-            if (found || !put_body(requests[i].kind, f.bytes, ttl_min, body))
-                return "a request that cannot be read";
-            *kind = requests[i].kind;
+            *kind = kind_to_carry(requests[i].kind, f.bytes);
+            if (found || !put_body(*kind, f.bytes, rules, body))
+                return "a request that cannot be read, or a password that cannot be hashed: " ETCD_APPLY_IT_THERE;
             known = found = true;
         }
         if (!known)
@@ -199,17 +222,6 @@ static const char *read_v2(const struct etcd_entry *e, int64_t now_ns, enum prot
         proto_v2_write_encode(body, &request.write);
     }
     return NULL;
-}
-
-static uint64_t number_in(struct bytes message, uint32_t field)
-{
-    struct pb_reader r = pb_reader(message);
-    struct pb_field f;
-
-    while (pb_next(&r, &f))
-        if (f.number == field && f.type == PB_VARINT)
-            return f.value;
-    return 0;
 }
 
 uint64_t etcd_entry_note(const struct etcd_entry *e, uint64_t *ret_sender)
@@ -247,27 +259,6 @@ bool etcd_entry_may_change_v3(const struct etcd_entry *e)
     return true;
 }
 
-uint64_t etcd_omitted_txn_checks(const char *version)
-{
-    /* The first patch release with each check: GHSA-rfx7-8w68-q57q and GHSA-x35m-3gp4-4fh5. */
-    static const struct {
-        const char *series;
-        long nested, put_options;
-    } fixes[] = {{"3.4.", 42, 44}, {"3.5.", 28, 30}, {"3.6.", 9, 11}};
-
-    for (size_t i = 0; version != NULL && i < ARRAY_LEN(fixes); i++) {
-        size_t len = strlen(fixes[i].series);
-        long patch;
-
-        if (strncmp(version, fixes[i].series, len) != 0)
-            continue;
-        patch = strtol(version + len, NULL, 10);
-        return (patch < fixes[i].nested ? TXN_CHECK_NESTED : 0U) |
-               (patch < fixes[i].put_options ? TXN_CHECK_PUT_OPTIONS : 0U);
-    }
-    return 0;
-}
-
 int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2,
                      struct etcd_rules rules, struct buf *payload, char **ret_error)
 {
@@ -292,12 +283,12 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
     } else if (etcd_entry_is_v2(e->data)) {
         why = v2->is_any ? read_v2(e, v2->now_ns, &p.kind, &body) : NULL;
     } else {
-        why = read_request(e->data, rules.lease_ttl_min, &who, &p.kind, &body);
+        why = read_request(e->data, &rules, &who, &p.kind, &body);
     }
     if (why != NULL)
         return refuse(e, why, ret_error);
     if (p.kind == PROTO_KIND_TXN)
-        p.request_id = rules.omitted_txn_checks;
+        p.request_id = etcd_omitted_txn_checks(&rules);
     proto_carried_encode(&identity, &who);
     p.identity = buf_bytes(&identity);
     p.body = buf_bytes(&body);

@@ -8,6 +8,7 @@
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "restore/etcd_log.h"
+#include "restore/etcd_rules.h"
 
 /* What the entry did to etcd's store of API 2 (etcd_tree.h). */
 struct etcd_v2_effect {
@@ -15,13 +16,6 @@ struct etcd_v2_effect {
     uint64_t index; /* after it */
     int64_t now_ns; /* what is left of TTLs is counted from */
 };
-/* How the etcd that wrote the log applies an entry. */
-struct etcd_rules {
-    int64_t lease_ttl_min; /* the seconds to which it raises a lease's TTL */
-    uint64_t omitted_txn_checks;
-};
-/* Those of lib/etcd/txn_checks.h that a release such as "3.5.16" lacks; 0 for NULL or another text. */
-uint64_t etcd_omitted_txn_checks(const char *version);
 /* Appends the payload. 0, or -EBADMSG with *ret_error (free()): nobody knows what it would do. */
 int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2,
                      struct etcd_rules rules, struct buf *payload, char **ret_error);

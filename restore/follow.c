@@ -338,6 +338,7 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
 {
     CLEANUP(buf_fini) struct buf payload = BUF_INIT;
     struct takeover *t = &f->t;
+    struct etcd_rules rules = takeover_rules(t);
 
     takeover_read_clock(t);
     while (t->index < committed_index(f) && loop_clock_ns() < deadline_ns) {
@@ -360,6 +361,8 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
             &(struct proto_entry){
                 .index = own.index, .term = own.term, .type = own.type, .data = own.data},
             &f->error);
+        if (r >= 0)
+            r = etcd_rules_check(&rules, replica_kv(f->replica), own.index, own.data, r, &f->error);
         if (r != 0)
             return r;
         if (own.type == PROTO_ENTRY_CONF)
@@ -502,8 +505,11 @@ static int finish(struct follower *f)
     args.wal_dir = f->etcd->new_wal_dir;
     args.applied_count = f->tail.end - f->tail.first;
     args.applied = args.applied_count > 0 ? f->tail.entries + f->tail.first : NULL;
+    replica_stop(f->replica);
+    e = takeover_rehearse(t, replica_kv(f->replica));
     replica_close(f->replica);
-    e = member_build_log(&args, &t->built, &f->error);
+    if (e == 0)
+        e = member_build_log(&args, &t->built, &f->error);
     if (e == 0)
         respond(json_pack("{s:b}", "finished", true));
     return e;

@@ -109,6 +109,8 @@ static int try_state(struct build *b, const char *path)
         return e;
     e = kv_import_open(engine_leveldb_kv(engine), b->args->index, &b->result->imported, &kv,
                        b->error);
+    if (e == 0 && b->args->try_state != NULL)
+        e = b->args->try_state(b->args->user, kv);
     kv_free(kv);
     engine_leveldb_close(engine);
     return e;

@@ -11,6 +11,7 @@
 #include "raftd/wal/wal.h"
 #include "stored/kv/kv_import.h"
 
+struct kv;
 struct loop;
 struct snapshot_file;
 
@@ -37,6 +38,8 @@ struct member_build_args {
     size_t applied_count;
     /* What the new log has behind `index`; NULL: nothing. 0, or negative with *ret_error. */
     int (*fill_log)(void *user, struct wal *wal, char **ret_error);
+    /* member_build passes it the opened state, which is freed next. It may be NULL, and fails like fill_log. */
+    int (*try_state)(void *user, struct kv *kv);
     void (*on_step)(void *user); /* after each batch of the import; may be NULL */
     void *user;
 };

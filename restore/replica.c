@@ -124,7 +124,7 @@ static void end_turn(struct replica *r)
     r->turn_bytes = 0;
 }
 
-static void stop(struct replica *r)
+void replica_stop(struct replica *r)
 {
     end_turn(r);
     kv_checkpoint_free(TAKE(r->source));
@@ -135,7 +135,7 @@ static void stop(struct replica *r)
 
 void replica_close(struct replica *r)
 {
-    stop(r);
+    replica_stop(r);
     engine_leveldb_close(TAKE(r->engine));
 }
 
@@ -143,7 +143,7 @@ void replica_free(struct replica *r)
 {
     if (r == NULL)
         return;
-    stop(r);
+    replica_stop(r);
     kv_free(TAKE(r->kv));
     engine_leveldb_close(r->engine);
     free(r->db);
@@ -186,7 +186,7 @@ int replica_apply(struct replica *r, const struct proto_entry *entry, char **ret
     if (r->turn_bytes >= BATCH_BYTES)
         end_turn(r);
     if (e >= 0)
-        return 0;
+        return e;
     *ret_error = xasprintf("entry %" PRIu64 " cannot be applied: %s", entry->index, strerror(-e));
     return e;
 }

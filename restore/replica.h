@@ -24,7 +24,11 @@ void replica_free(struct replica *r); /* accepts NULL */
 struct kv *replica_kv(const struct replica *r);
 uint64_t replica_disk_bytes(const struct replica *r);
 
-/* Entries form one batch until it is large, or until replica_work or replica_close. */
+/* Hands over the last batch. The keyspace may then be spoiled, if only replica_close follows. */
+void replica_stop(struct replica *r);
+
+/* Returns the entry's outcome, or fails. Entries form one batch until it is large, or until
+ * replica_work or replica_stop. */
 int replica_apply(struct replica *r, const struct proto_entry *entry, char **ret_error);
 /* Compacts and writes checkpoints until about deadline_ns. Returns 1 if there is more to do. */
 int replica_work(struct replica *r, uint64_t deadline_ns, char **ret_error);

@@ -275,14 +275,44 @@ int takeover_advance_tree(struct takeover *t)
     return execute(t, &t->tree, t->index, t->error);
 }
 
+struct etcd_rules takeover_rules(const struct takeover *t)
+{
+    return etcd_rules_of(t->args->etcd_version, t->is_3_5_or_later, t->args->election_ms);
+}
+
+int takeover_rehearse(struct takeover *t, struct kv *kv)
+{
+    CLEANUP(buf_fini) struct buf payload = BUF_INIT;
+    struct etcd_rules rules = takeover_rules(t);
+    const struct etcd_entry *e;
+    int r = 0;
+
+    kv_begin_turn(kv); /* It never ends, so nothing is written. */
+    for (uint64_t i = t->index + 1; r == 0 && (e = etcd_log_find(&t->log, i)) != NULL; i++) {
+        struct proto_entry entry = {.index = i, .term = e->term, .type = PROTO_ENTRY_NORMAL};
+
+        buf_clear(&payload);
+        if (etcd_entry_may_change_v3(e) &&
+            (r = etcd_entry_carry(e, &(struct etcd_v2_effect){0}, rules, &payload, t->error)) != 0)
+            return r;
+        entry.data = buf_bytes(&payload);
+        r = kv_apply(kv, &entry, NULL);
+        if (r >= 0)
+            r = etcd_rules_check(&rules, kv, i, entry.data, r, t->error);
+        else
+            *t->error = xasprintf("entry %" PRIu64 " cannot be applied: %s", i, strerror(-r));
+    }
+    return r;
+}
+
+static int rehearse(void *user, struct kv *kv)
+{
+    return takeover_rehearse(user, kv);
+}
+
 int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct buf *payload)
 {
     char **ret_error = t->error;
-    struct etcd_rules rules = {
-        /* one and a half election timeouts, as in etcd */
-        .lease_ttl_min = (int64_t)((t->args->election_ms * 3 / 2 + 999) / 1000),
-        .omitted_txn_checks = etcd_omitted_txn_checks(t->args->etcd_version),
-    };
     uint64_t before = t->keys.index;
     int r = etcd_tree_apply(&t->tree, e, ret_error);
     struct etcd_v2_effect v2 = {t->keys.index != before, t->keys.index, t->now_ns};
@@ -293,7 +323,7 @@ int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct 
             "any key by API 3, and stop it");
         r = -EBADMSG;
     }
-    return r == 0 ? etcd_entry_carry(e, &v2, rules, payload, ret_error) : r;
+    return r == 0 ? etcd_entry_carry(e, &v2, takeover_rules(t), payload, ret_error) : r;
 }
 
 /* What the database does not have yet goes into the new log as it is in the old one, committed or not: raft
@@ -361,6 +391,7 @@ struct member_build_args takeover_build_args(struct takeover *t,
                                       .chain_hash = kv_carried_hash(t->index, t->term),
                                       .fill_v2 = fill_v2,
                                       .fill_log = carry,
+                                      .try_state = rehearse,
                                       .user = t};
 }
 

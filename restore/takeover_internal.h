@@ -4,6 +4,7 @@
 
 #include "lib/bbolt/snapshot_file.h"
 #include "restore/etcd_log.h"
+#include "restore/etcd_rules.h"
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
@@ -44,6 +45,10 @@ int takeover_open_db(struct takeover *t, const char *path);
 int takeover_find_state(struct takeover *t);
 /* Brings the tree from the snapshot to t->index. */
 int takeover_advance_tree(struct takeover *t);
+struct etcd_rules takeover_rules(const struct takeover *t);
+/* Applies the rest of the log in memory, and refuses an entry whose effect in etcd may be another.
+ * `kv` is as of t->index, and can only be freed afterwards. */
+int takeover_rehearse(struct takeover *t, struct kv *kv);
 /* Appends the payload of the entry after the tree's, and advances the tree. */
 int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct buf *payload);
 /* For a member as of t->index, without directories and loop. It borrows from `t`. */

@@ -23,6 +23,7 @@
 #include "lib/conf/settings_table.h"
 #include "lib/datadir/names.h"
 #include "lib/settings/settings.h"
+#include "lib/etcd/closed_settings.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
 #include "lib/util/text.h"
@@ -484,6 +485,19 @@ static char *peer_file(const struct planner *p, const char *kind)
     return xstrdup(*given == '\0' ? "" : copy != NULL ? copy : path);
 }
 
+static int check_nothing_opens(const struct planner *p)
+{
+    const char *obstacle = closed_settings_obstacle(
+        (struct closed_settings){.auth_token = setting(p, "auth-token"),
+                                 .v2v3_prefix = setting(p, "experimental-enable-v2v3"),
+                                 .serves_v2 = admin_setting_is_given(&p->settings, "enable-v2") &&
+                                              admin_setting_is_on(&p->settings, "enable-v2")});
+
+    if (obstacle == NULL || p->unit.runs_conclave)
+        return 0;
+    return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle);
+}
+
 static int write_config(struct planner *p)
 {
     struct adoption *a = p->adoption;
@@ -507,6 +521,9 @@ static int write_config(struct planner *p)
     if (!p->unit.runs_conclave && !admin_setting_is_given(&p->settings, "enable-v2"))
         buf_appendf(&p->config, "# As in etcd, where the v2 API is off by default.\n"
                                 "enable-v2: false\n");
+    if (!p->unit.runs_conclave && !admin_setting_is_on(&p->settings, "enable-grpc-gateway"))
+        buf_appendf(&p->config, "# The console would accept the JSON requests that etcd refused.\n"
+                                "console: \"off\"\n");
     buf_appendf(&p->config, "# Without its data, this member must not bootstrap an empty cluster.\n"
                             "initial-cluster-state: existing\n");
     a->config = text_of(&p->config);
@@ -622,7 +639,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
     };
     ret->old_wal_dir = wal_dir_of(&p, ret->old_data_dir);
     if (check_member(&p) < 0 || adopt_data_check(ret, *request->data_dir != '\0') < 0 ||
-        check_settings(&p) < 0 || write_config(&p) < 0)
+        check_settings(&p) < 0 || check_nothing_opens(&p) < 0 || write_config(&p) < 0)
         return -1;
     carry_address_filters(&p);
     ret->drop_in = drop_in(&p);

@@ -51,15 +51,23 @@ static bool means_same(const struct setting_def *d, const char *text, const char
     return strcmp(text, shown) == 0;
 }
 
+/* A cluster that was migrated from etcd serves the v2 API only where the setting is given. */
+static bool must_be_given(const struct setting_def *d, const char *metrics)
+{
+    return strcmp(d->name, "enable-v2") == 0 &&
+           strstr(metrics, "\nconclave_gateway_v2_migrated 1\n") != NULL;
+}
+
 static int take(const struct managed *m, const struct setting_def *d, const char *shown,
-                char **text)
+                bool is_explicit, char **text)
 {
     CLEANUP(freep) char *quoted = yaml_quote(shown);
 
-    if (means_same(d, admin_setting(&m->settings, d->name), shown))
+    if (means_same(d, admin_setting(&m->settings, d->name), shown) &&
+        (!is_explicit || admin_setting_is_given(&m->settings, d->name)))
         return 0;
     admin_progress("Setting %s to %s, as on the members.", d->name, shown);
-    if (means_same(d, setting_default(d), shown))
+    if (!is_explicit && means_same(d, setting_default(d), shown))
         return yaml_edit(text, d->name, NULL);
     return yaml_edit(text, d->name, strcmp(shown, "-1") == 0 ? shown : quoted);
 }
@@ -94,7 +102,8 @@ int shared_settings_take(const struct managed *m, bool keeps_copy)
         const struct setting_def *d = &setting_defs[i];
         CLEANUP(freep) char *shown = shown_value((const char *)metrics.data, d->name);
 
-        if (shown != NULL && strcmp(d->name, "auth-token") != 0 && take(m, d, shown, &text) < 0)
+        if (shown != NULL && strcmp(d->name, "auth-token") != 0 &&
+            take(m, d, shown, must_be_given(d, (const char *)metrics.data), &text) < 0)
             return -1;
     }
     if (admin_config_replace(text, keeps_copy) < 0)

@@ -8,6 +8,7 @@
 #include "config.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/v2/v2.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/offsite/status.h"
@@ -35,6 +36,9 @@ static void put_access(const struct gatewayd *gw, struct buf *b)
     metrics_u64(b, "conclave_gateway_v2_anonymous_access", "gauge",
                 "1 if anonymous clients can use v2 keys although v3 authentication is enabled.",
                 gw->v2_exposed);
+    metrics_u64(b, "conclave_gateway_v2_migrated", "gauge",
+                "1 if the cluster was migrated from etcd, so that its v2 API is off by default.",
+                backend_auth_state(gw->backend)->v2_migrated);
 }
 
 static void put_certificate(const struct gatewayd *gw, struct buf *b)
@@ -97,14 +101,15 @@ static void put_offsite(const struct gatewayd *gw, int64_t now_ms, struct buf *b
                 "Unix time of the newest gap in the archive, or 0.", (uint64_t)s.gap_ms / 1000);
 }
 
-static void put_settings(const struct gatewayd_conf *c, struct buf *b)
+static void put_settings(const struct gatewayd *gw, struct buf *b)
 {
     static const char family[] = "conclave_gateway_setting_info";
+    const struct gatewayd_conf *c = gw->conf;
 
     setting_info_family(b, family);
     setting_info(b, family, "max-request-bytes", "%" PRIu64, c->server.max_request_bytes);
     setting_info(b, family, "max-txn-ops", "%" PRIu64, c->max_txn_ops);
-    setting_info(b, family, "enable-v2", c->enable_v2 ? "true" : "false");
+    setting_info(b, family, "enable-v2", v2_is_served(gw) ? "true" : "false");
     setting_info(b, family, "auth-open-cluster-info", c->auth_open_cluster_info ? "true" : "false");
 }
 
@@ -123,7 +128,7 @@ void host_metrics(const struct gatewayd *gw, struct buf *b)
     server_put_securing_metrics(gw->server, b);
     put_backup(gw, b);
     put_offsite(gw, now.tv_sec * 1000 + now.tv_nsec / 1000000, b);
-    put_settings(gw->conf, b);
+    put_settings(gw, b);
 }
 
 void host_metrics_alarms(struct bytes alarms, struct buf *b)

@@ -122,7 +122,8 @@ static void on_request(void *backend, struct server_request *r)
     size_t root = strlen(route->path);
 
     call->path = bytes_of(call->path.data + root, call->path.len - root);
-    if (route->allow == NULL || is_in_list(route->allow, http_req_method(r->http)))
+    if (route->allow == NULL || is_in_list(route->allow, http_req_method(r->http)) ||
+        !v2_is_served(backend))
         v2_gate_pass(call, route->subject, route->serve);
     else
         v2_refuse_method(call, route->allow);

@@ -6,6 +6,9 @@
  * apply then. Otherwise a v3 user may read, and the v3 root user may set up v2 authentication. Nobody
  * may write a key, because that would put the store in use and so open it to everybody.
  *
+ * A cluster that was migrated from etcd keeps etcd's default, and has a v2 API only where enable-v2 is
+ * set explicitly: etcd's directory can hold v2 keys that no client has been able to read for years.
+ *
  * The decision is made before anything is proposed, so members of all releases apply the same.
  */
 #include "gatewayd/backend/auth_header.h"
@@ -26,9 +29,20 @@ static const char closed_text[] =
     "in this order, as the v3 root user. The role guest must have no permissions: anonymous "
     "clients get them. Without that role, or with enable-v2: true, anybody could write v2 keys";
 
+static const char migrated_text[] =
+    "the v2 API is disabled, as it is by default in etcd, from which this cluster was migrated: "
+    "set enable-v2: true to serve it, including the v2 keys that etcd had";
+
+bool v2_is_served(const struct gatewayd *gw)
+{
+    return gw->conf->enable_v2 &&
+           (gw->conf->enable_v2_explicit || !backend_auth_state(gw->backend)->v2_migrated);
+}
+
 static bool is_open(const struct gatewayd *gw)
 {
-    return gw->conf->enable_v2_explicit || backend_auth_state(gw->backend)->v2_in_use;
+    return v2_is_served(gw) &&
+           (gw->conf->enable_v2_explicit || backend_auth_state(gw->backend)->v2_in_use);
 }
 
 static bool is_read(const struct v2_call *call)
@@ -43,9 +57,12 @@ static void refuse(struct v2_call *call)
     struct gatewayd *gw = call->gw;
 
     if (log_pace_every(&gw->v2_refusals, REFUSAL_LOG_MS, loop_now_ms(gw->loop), NULL))
-        log_warn("refused a request from %s: %s", http_req_peer(call->req), closed_text);
+        log_warn("refused a request from %s: %s", http_req_peer(call->req),
+                 v2_is_served(gw) ? closed_text : migrated_text);
     call->headers = V2_HEADERS_NONE;
-    if (call->subject == V2_SUBJECT_KEYS)
+    if (!v2_is_served(gw))
+        server_respond_text(call->req, 404, BYTES_LIT("404 page not found\n"));
+    else if (call->subject == V2_SUBJECT_KEYS)
         v2_refuse(gw, call->req, V2_NOT_PERMITTED, closed_text);
     else
         v2_refuse_message(call, 401, closed_text);
@@ -56,9 +73,9 @@ static void decide(struct v2_call *call, int outcome)
 {
     call->backend.identity = BYTES_EMPTY;
     call->backend.body = BYTES_EMPTY;
-    if (outcome == OUT_OK || is_open(call->gw))
+    if ((outcome == OUT_OK && v2_is_served(call->gw)) || is_open(call->gw))
         call->admitted(call);
-    else if (auth_outcome_is_denial(outcome))
+    else if (auth_outcome_is_denial(outcome) || !v2_is_served(call->gw))
         refuse(call);
     else
         v2_refuse_outcome(call->gw, call->req, outcome);
@@ -110,8 +127,12 @@ void v2_gate_pass(struct v2_call *call, enum v2_subject subject, void (*next)(st
     call->admitted = next;
     if (subject == V2_SUBJECT_CLUSTER && is_read(call))
         call->backend.partial_service = call->waiter.partial_service = MEMBER_SERVES_RECOVERY;
-    if (is_open(gw) || (is_public && is_read(call)))
+    if (!v2_is_served(gw))
+        refuse(call);
+    else if (is_open(gw) || (is_public && is_read(call) && subject == V2_SUBJECT_CLUSTER))
         next(call);
+    else if (is_public && is_read(call)) /* A new member may just have received a migrated store. */
+        ask_stored(call);
     else if (is_read(call) || subject == V2_SUBJECT_ACCOUNTS)
         identify(call);
     else
@@ -123,9 +144,11 @@ void v2_gate_auth_changed(struct gatewayd *gw)
     const struct proto_auth_state *auth = backend_auth_state(gw->backend);
     bool was_exposed = gw->v2_exposed;
 
-    v2_waits_recheck(gw->v2_waits, auth->enabled && !is_open(gw) ? closed_text : NULL);
-    gw->v2_exposed = gw->conf->enable_v2 && auth->enabled &&
-                     (auth->v2_guests_read || auth->v2_guests_write) && is_open(gw);
+    v2_waits_recheck(gw->v2_waits, !v2_is_served(gw)               ? migrated_text
+                                   : auth->enabled && !is_open(gw) ? closed_text
+                                                                   : NULL);
+    gw->v2_exposed =
+        auth->enabled && (auth->v2_guests_read || auth->v2_guests_write) && is_open(gw);
     if (gw->v2_exposed && !was_exposed)
         log_warn("v3 authentication is enabled, but anonymous clients can use v2 keys because %s: "
                  "%srevoke the permissions of the role guest (`role revoke guest --path '/*' --rw` "

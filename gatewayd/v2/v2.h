@@ -80,6 +80,8 @@ void v2_auth_enable_serve(struct v2_call *call);
 
 /* ---- gate.c ---- */
 
+/* Whether this member has a v2 API at all. */
+bool v2_is_served(const struct gatewayd *gw);
 /* Continues with `next`, at once or later, unless v3 authentication closes the route to the caller. */
 void v2_gate_pass(struct v2_call *call, enum v2_subject subject,
                   void (*next)(struct v2_call *call));

@@ -222,8 +222,8 @@ const struct setting_def setting_defs[] = {
              "revisions)."},
     {.name = "enable-v2", .type = SETTING_BOOL, .def = "true", .daemons = FOR_GATEWAYD,
      .series = "3.2-3.5", .group = "Clustering",
-     .help = "Serve the v2 API. Enabling v3 authentication closes an unprotected v2 API unless "
-             "this is set to true explicitly."},
+     .help = "Serve the v2 API. Enabling v3 authentication closes an unprotected v2 API, and a "
+             "cluster that was migrated from etcd has none, unless this is set to true explicitly."},
     {.name = "v2-deprecation", .type = SETTING_ENUM, .def = "write-only",
      .effect = SETTING_MEANINGLESS,
      .values = "not-yet,write-only,write-only-skip-check,write-only-drop-data,gone",
@@ -694,6 +694,9 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_STORED, .series = "", .group = "Conclave",
      .help = "Cancel a stream's watches if its client reads no pending event for this long. 0 "
              "disables the timeout.", .in_sample = true},
+    {.name = "migrate-from-version", .type = SETTING_STRING, .series = "", .group = "Conclave",
+     .help = "Release of the etcd that last ran on data-dir, such as 3.5.16. A migration in place "
+             "asks for it if the effect of a log entry depends on it."},
     {.name = "runtime-dir", .type = SETTING_STRING, .series = "", .group = "Conclave",
      .help = "Parent of the private directory for the daemons' sockets. If empty: the first "
              "usable of $RUNTIME_DIRECTORY, /tmp, $XDG_RUNTIME_DIR, /dev/shm and data-dir."},

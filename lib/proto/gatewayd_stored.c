@@ -99,6 +99,7 @@ void proto_auth_state_encode(struct buf *b, const struct proto_auth_state *m)
     wire_put_u8(b, m->enabled);
     wire_put_u8(b, m->v2_enabled);
     wire_put_u8(b, m->v2_in_use);
+    wire_put_u8(b, m->v2_migrated);
     wire_put_u8(b, m->v2_guests_read);
     wire_put_u8(b, m->v2_guests_write);
     wire_put_u64(b, m->revision);
@@ -111,6 +112,7 @@ int proto_auth_state_decode(struct bytes body, struct proto_auth_state *ret)
     ret->enabled = get_bool(&r);
     ret->v2_enabled = get_bool(&r);
     ret->v2_in_use = get_bool(&r);
+    ret->v2_migrated = get_bool(&r);
     ret->v2_guests_read = get_bool(&r);
     ret->v2_guests_write = get_bool(&r);
     ret->revision = wire_get_u64(&r);

@@ -116,7 +116,8 @@ enum proto_auth_need {
 
 struct proto_auth_state {
     bool enabled, v2_enabled;
-    bool v2_in_use; /* a v2 key was ever written, or v2 authentication is enabled */
+    bool v2_in_use;   /* a v2 key was ever written, or v2 authentication is enabled */
+    bool v2_migrated; /* the v2 store came from etcd's data directory */
     bool v2_guests_read, v2_guests_write; /* v2's own rules allow that for some key */
     uint64_t revision;
 };

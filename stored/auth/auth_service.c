@@ -100,7 +100,7 @@ struct stored_auth {
     struct list jobs; /* all, by struct stored_auth_job.all */
     struct token_service *simple;
     uint64_t told_generation, told_logouts;
-    bool told_v2_in_use;
+    bool told_v2_in_use, told_v2_migrated;
     uint64_t started_total, dropped_total;
     struct loop_timer *key_timer; /* runs after a key was proposed */
 };
@@ -638,6 +638,7 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
         b, &(struct proto_auth_state){.enabled = a->enabled,
                                       .v2_enabled = v2->auth.enabled,
                                       .v2_in_use = v2_store_is_in_use(v2),
+                                      .v2_migrated = v2_store_is_migrated(v2),
                                       .v2_guests_read = v2_auth_allows_guests(&v2->auth, false),
                                       .v2_guests_write = v2_auth_allows_guests(&v2->auth, true),
                                       .revision = a->revision});
@@ -649,11 +650,14 @@ void stored_auth_tell(struct stored_auth *auth)
     uint64_t generation = kv_auth_generation(kv_of(auth));
     uint64_t logouts = kv_auth_tokens(kv_of(auth))->logout_count;
     bool v2_in_use = v2_store_is_in_use(kv_v2(kv_of(auth)));
-    bool has_changed = generation != auth->told_generation || v2_in_use != auth->told_v2_in_use;
+    bool v2_migrated = v2_store_is_migrated(kv_v2(kv_of(auth)));
+    bool has_changed = generation != auth->told_generation || v2_in_use != auth->told_v2_in_use ||
+                       v2_migrated != auth->told_v2_migrated;
 
     if (LIKELY(!has_changed && logouts == auth->told_logouts))
         return;
     auth->told_v2_in_use = v2_in_use;
+    auth->told_v2_migrated = v2_migrated;
     auth->told_generation = generation;
     auth->told_logouts = logouts;
     if (has_changed)

@@ -29,6 +29,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"
+#include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_xxh3.h"
 
 enum { BATCH_BYTES_HINT_MAX = 512 << 10 };

@@ -29,6 +29,9 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
  * -EAGAIN after about `max` keys, with the place to go on at in *next (0 at first). */
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next);
 
+/* May whoever asked for this entry have it executed? OUT_OK or the refusal. */
+struct proto_payload;
+int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload);
 /* A READ, content included: 0 or the refusal. */
 int kv_auth_admit_read(struct kv *kv, enum proto_read_kind kind, struct bytes stamp,
                        struct bytes body);

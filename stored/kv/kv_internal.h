@@ -543,8 +543,6 @@ int kv_txn_execute(struct kv *kv, struct kv_writer *w, const struct kv_txn_reque
                    struct kv_reply *reply);
 
 /* ---- auth (kv_auth.c) ---- */
-/* May whoever asked for this entry have it executed? OUT_OK or the refusal. */
-int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload);
 int kv_auth_replay(struct kv *kv, struct bytes ops); /* -EBADMSG */
 /* Entries of the Auth service; message NULL: nobody waits. */
 int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t index,

@@ -1,5 +1,5 @@
 /*
- * The head: index, begun, how many nodes and events follow, users and roles. Then the nodes but the root, depth
+ * The head: index, phase, how many nodes and events follow, users and roles. Then the nodes but the root, depth
  * first, each with its depth; then the events, oldest first.
  */
 #include "stored/v2/v2_state.h"
@@ -12,6 +12,8 @@
 #include "lib/wire/wire.h"
 #include "stored/v2/v2_page.h"
 
+/* Releases up to 0.3.0 read both of the latter as PHASE_BEGUN. */
+enum { PHASE_NEW, PHASE_BEGUN, PHASE_MIGRATED };
 enum { NODE_DIR = 1, NODE_TIMED = 2, NODE_FLAGS = 3 };
 enum { EVENT_REFRESH = 1, EVENT_PREV = 2, EVENT_FLAGS = 3 };
 
@@ -22,6 +24,7 @@ void v2_state_begin(struct v2_state *w, struct v2_store *s)
     *w = (struct v2_state){.garbage = &s->garbage,
                            .index = s->index,
                            .begun = s->begun,
+                           .migrated = s->migrated,
                            .has_auth = s->auth.used,
                            .node_count = s->root->children.count};
     v2_walk_init(&w->walk, s->root, BYTES_EMPTY, &s->garbage);
@@ -67,7 +70,7 @@ void v2_state_rewind(struct v2_state *w)
 void v2_state_head(const struct v2_state *w, struct buf *b)
 {
     wire_put_u64(b, w->index);
-    wire_put_u8(b, w->begun);
+    wire_put_u8(b, !w->begun ? PHASE_NEW : w->migrated ? PHASE_MIGRATED : PHASE_BEGUN);
     wire_put_u64(b, w->node_count);
     wire_put_u32(b, (uint32_t)w->history.count);
     wire_put_bytes(b, buf_bytes(&w->auth));
@@ -170,9 +173,12 @@ void v2_loader_free(struct v2_loader *l)
 int v2_loader_head(struct v2_loader *l, struct bytes head)
 {
     struct wire_reader r = wire_reader(head);
+    uint8_t phase;
 
     l->store->index = wire_get_u64(&r);
-    l->store->begun = wire_get_u8(&r) != 0;
+    phase = wire_get_u8(&r);
+    l->store->begun = phase != PHASE_NEW;
+    l->store->migrated = phase == PHASE_MIGRATED;
     l->nodes_left = wire_get_u64(&r);
     l->events_left = wire_get_u32(&r);
     if (v2_auth_decode(&l->store->auth, wire_get_bytes(&r)) != 0)
@@ -274,8 +280,10 @@ static int load_event(struct v2_loader *l, struct wire_reader *r)
         return -EBADMSG;
     }
     e.path = v2_name_new(path);
+    /* An earlier release has migrated the store, and nobody has used it since. */
+    if (--l->events_left == 0 && v2_event_is_filler(&e))
+        l->store->migrated = true;
     v2_history_add(&l->store->history, &e, &l->store->garbage);
-    l->events_left--;
     return 0;
 }
 

@@ -765,18 +765,26 @@ void v2_store_begin(struct v2_store *s, uint64_t index, int64_t now_ns)
     if (is_taken_over)
         settle(s, now_ns);
     s->begun = true;
+    s->migrated = is_taken_over;
+}
+
+bool v2_store_is_migrated(const struct v2_store *s)
+{
+    return s->begun ? s->migrated : s->index != V2_FIRST_INDEX;
+}
+
+/* A client can refresh only a key that exists. */
+bool v2_event_is_filler(const struct v2_event *e)
+{
+    return e->action == V2_SET && e->is_refresh && e->prev == NULL &&
+           bytes_eq(v2_event_path(e), FILLER_PATH);
 }
 
 bool v2_store_is_in_use(const struct v2_store *s)
 {
-    const struct v2_event *newest;
-
-    if (s->root->children.count > 0 || s->auth.enabled)
-        return true;
-    if (s->history.count == 0)
-        return false;
-    newest = v2_history_at(&s->history, s->history.count - 1);
-    return !newest->is_refresh || !bytes_eq(v2_event_path(newest), FILLER_PATH);
+    return s->root->children.count > 0 || s->auth.enabled ||
+           (s->history.count > 0 &&
+            !v2_event_is_filler(v2_history_at(&s->history, s->history.count - 1)));
 }
 
 /* ---- opening ---- */

@@ -36,7 +36,8 @@ enum { V2_FIRST_INDEX = 3 /* of a new store: etcd has written its members and ve
 struct v2_store {
     struct v2_node *root;
     uint64_t index;
-    bool begun; /* the cluster may write: PROTO_KIND_V2_BEGIN */
+    bool begun;    /* the cluster may write: PROTO_KIND_V2_BEGIN */
+    bool migrated; /* once it has begun: see v2_store_is_migrated */
     struct v2_history history;
     struct v2_auth auth;
     struct v2_garbage garbage;
@@ -76,6 +77,11 @@ static inline bool v2_store_wants_begin(const struct v2_store *s)
 /* Whether a key was ever written or v2 authentication is enabled. The history remembers keys that have
  * been deleted or have expired. */
 bool v2_store_is_in_use(const struct v2_store *s);
+/* Whether the store came from etcd's data directory. Earlier releases do not record that, so members
+ * can differ in it, and no entry's result may depend on it. */
+bool v2_store_is_migrated(const struct v2_store *s);
+/* Whether the event is one of those with which the history begins after a migration. */
+bool v2_event_is_filler(const struct v2_event *e);
 
 /* ---- what etcd's log says (proto_carried) ---- */
 

@@ -6,6 +6,7 @@
 #include <fnmatch.h>
 #include <inttypes.h>
 #include <jansson.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -13,6 +14,7 @@
 
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/layout.h"
+#include "lib/etcd/closed_settings.h"
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -114,6 +116,29 @@ static int check_certificates(const char *data_dir, const struct settings *s, ch
     return -EINVAL;
 }
 
+static bool is_release(const char *text)
+{
+    int end = 0;
+
+    (void)sscanf(text, "3.%*1[4-7].%*[0-9]%n", &end);
+    return end > 0 && (text[end] == '\0' || text[end] == '-');
+}
+
+static const char *settings_obstacle(const struct settings *s)
+{
+    const char *version = settings_text(s, "migrate-from-version");
+
+    if (*version != '\0' && !is_release(version))
+        return "migrate-from-version must be a release of etcd 3.4 to 3.7, such as 3.5.16";
+    if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
+        return "enable-grpc-gateway is false, but Conclave's web console would accept JSON "
+               "requests. Set console to off, or to on if you want it";
+    return closed_settings_obstacle((struct closed_settings){
+        .auth_token = settings_text(s, "auth-token"),
+        .v2v3_prefix = settings_text(s, "experimental-enable-v2v3"),
+        .serves_v2 = settings_is_given(s, "enable-v2") && settings_bool(s, "enable-v2")});
+}
+
 int takeover_run(const char *data_dir, const struct settings *s, const char *libexec_dir,
                  char **ret_why)
 {
@@ -128,11 +153,18 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 settings_text(s, "wal-dir"),
                                 "--election-timeout",
                                 election_ms,
+                                "--etcd-version",
+                                settings_text(s, "migrate-from-version"),
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
+    const char *obstacle = settings_obstacle(s);
     int r;
 
+    if (obstacle != NULL) {
+        *ret_why = xasprintf("not migrating etcd's data in %s: %s", data_dir, obstacle);
+        return -EINVAL;
+    }
     if (check_certificates(data_dir, s, ret_why) < 0)
         return -EINVAL;
     notify_manager("STATUS=taking over etcd's data in %s", data_dir);

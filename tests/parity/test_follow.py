@@ -205,11 +205,11 @@ def add_writer(cluster):
 
 
 def test_entry_with_another_effect_is_noticed():
-    """Some etcd releases apply a txn that returns a value which its user may not read. This one's is not given."""
+    """Some etcd releases apply a txn that returns a value which its user may not read. This one's is given wrongly."""
     with etcd(1) as cluster:
         member = cluster.start().members[0]
         add_writer(cluster)
-        follower = Follower(member)
+        follower = Follower(member, etcd_version="3.7.1")
         follower.await_ready()
         with cluster.client(user=("writer", "secret")) as writer:
             put = pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=b"value", prev_kv=True))
@@ -218,6 +218,20 @@ def test_entry_with_another_effect_is_noticed():
             until("the difference is noticed", lambda: "but the copy has" in str(follower.remarks))
         switch(cluster, [follower])
         return None if is_applied else "this etcd refuses it too"
+
+
+def test_last_entry_whose_effect_is_uncertain_is_refused():
+    with etcd(1, "--backend-batch-interval", "1h") as cluster:
+        member = cluster.start().members[0]
+        add_writer(cluster)
+        follower = Follower(member)
+        follower.await_ready()
+        follower.pause()
+        with cluster.client(user=("writer", "secret")) as writer:
+            put = pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=b"value", prev_kv=True))
+            error_of(writer.call, "KV/Txn", pb.TxnRequest(success=[put]))
+        member.crash()
+        expect("the last step names the cause", "a txn that only some releases of etcd permit" in (follower.finish() or ""))
 
 
 def test_last_txns_have_the_effect_that_they_had_in_etcd():

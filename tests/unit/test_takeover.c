@@ -263,6 +263,40 @@ Test(takeover, passwords_become_hashes)
     cr_expect_eq(p.body.len, 0);
 }
 
+/* etcd 3.4 hashes it like any other, and later releases store no hash. */
+Test(takeover, an_empty_password_allows_a_login_only_where_it_did_in_etcd)
+{
+    static const struct etcd_entry change = {.data = BYTES_LIT("\xfa\x44\x03\x0a\x01u")};
+
+    for (int is_later = 0; is_later < 2; is_later++) {
+        CLEANUP(buf_fini) struct buf room = BUF_INIT;
+        struct bytes hash = BYTES_EMPTY;
+        struct proto_payload p;
+        struct pb_reader r;
+        struct pb_field f;
+        char *why = NULL;
+
+        cr_assert_eq(
+            etcd_entry_carry(&change, &no_effect, etcd_rules_of(NULL, is_later, 1000), &room, &why),
+            0);
+        cr_assert_eq(proto_payload_decode(buf_bytes(&room), &p), 0);
+        cr_assert_eq(p.kind, PROTO_KIND_USER_CHANGE_PASSWORD);
+        for (r = pb_reader(p.body); pb_next(&r, &f);)
+            if (f.number == 3)
+                hash = f.bytes;
+        cr_expect_eq(auth_password_matches(BYTES_EMPTY, hash), !is_later);
+    }
+}
+
+Test(takeover, an_alarm_of_an_unknown_type_does_nothing)
+{
+    CLEANUP(buf_fini) struct buf known = BUF_INIT;
+    CLEANUP(buf_fini) struct buf unknown = BUF_INIT;
+
+    cr_expect_eq(carried(10, BYTES_LIT("\x08\x01\x18\x02"), &known).kind, PROTO_KIND_ALARM);
+    cr_expect_eq(carried(10, BYTES_LIT("\x08\x01\x18\x03"), &unknown).kind, PROTO_KIND_NOTHING);
+}
+
 Test(takeover, a_lease_gets_the_minimum_ttl_of_the_election_timeout)
 {
     CLEANUP(buf_fini) struct buf room = BUF_INIT;
@@ -580,10 +614,12 @@ Test(takeover, only_releases_before_a_fix_omit_its_txn_check)
         {"3.7.0", 0},
         {"3.40.1", 0},
         {"", 0},
+        {NULL, 0},
     };
 
-    for (size_t i = 0; i < ARRAY_LEN(rows); i++)
-        cr_expect_eq(etcd_omitted_txn_checks(rows[i].version), rows[i].omitted, "%s",
-                     rows[i].version);
-    cr_expect_eq(etcd_omitted_txn_checks(NULL), 0);
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct etcd_rules rules = etcd_rules_of(rows[i].version, false, 1000);
+
+        cr_expect_eq(etcd_omitted_txn_checks(&rules), rows[i].omitted, "%s", rows[i].version);
+    }
 }

@@ -274,16 +274,11 @@ def test_closed_v2_api_after_a_migration(target):
             m.stop()
             cluster.target, cluster.flags = target, []
             m.start()
-            if uses_v2:
-                wait_serving(m)
-                NOBODY.must(m, "PUT", "keys/lock", "2")
-            else:
-                until("a write is answered", lambda m=m: answered_write(m))
-                check_closed(m)
-                ROOT.must(m, "PUT", "auth/roles/guest", {"role": "guest"})
-                check_closed(m)
+            wait_serving(m)
+            for method, path, body in [("GET", path, None) for path in READS] + KEY_WRITES + OTHER_WRITES:
+                expect(f"{method} {path}", [response(user, m, method, path, body)[0] for user in (NOBODY, ROOT)], [404, 404])
             cluster.stop()
-    return "closed, unless etcd had v2 keys"
+    return "off, as in etcd without enable-v2"
 
 
 @options(not_on_etcd="etcd has no such rule")

@@ -1,0 +1,234 @@
+"""A migration in place opens nothing that etcd kept closed, and gives each entry of its log etcd's effect."""
+
+import json
+import os
+import shutil
+
+from tests.cluster.shared.snapshots import ctl, restore
+from tests.cluster.shared.v2 import NOBODY
+from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib.wire.protobuf import fields_of, msg
+
+QUICK = ["--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300"]
+WRITER = ("writer", "secret")
+NOSPACE = 1
+
+
+def etcd():
+    return Cluster(1, QUICK, target=Target("etcd"))
+
+
+def switch(cluster, target=None, flags=()):
+    member = cluster.members[0]
+    member.stop()
+    cluster.target = member.target = target or Target.from_environment()
+    member.flags = list(flags)
+
+
+def refusal(member):
+    """Starts it. Returns None once it serves, or its last line if it exits."""
+    member.start()
+    until(f"{member} serves or exits", lambda: member.proc.poll() is not None or member.healthy())
+    if member.proc.poll() is None:
+        return None
+    status, member.proc = member.proc.returncode, None
+    expect("the exit status", status, 1)
+    expect("etcd's database is in place", os.path.exists(f"{member.data_dir}/member/snap/db"))
+    return member.log().splitlines()[-1]
+
+
+# ---- the v2 API ----
+
+def store_old_v2_key(cluster):
+    member = cluster.members[0]
+    member.flags = ["--enable-v2"]
+    cluster.start()
+    NOBODY.must(member, "PUT", "keys/old", "swordfish")
+
+
+def expect_no_v2(member):
+    member.wait_healthy()
+    for path, body in ("keys/old", None), ("keys/?wait=true&recursive=true&waitIndex=1", None), ("keys/queue", "value=1"):
+        expect(f"/v2/{path} at {member}", member.http(f"/v2/{path}", body), (404, "404 page not found\n"))
+    expect("the console's route", member.http("/console/v2/keys/old")[0], 404)
+
+
+@options(cases=["anonymous", "with-logins"], not_on_etcd="it only opens its own")
+def test_v2_api_stays_off(case):
+    with etcd() as cluster, Cluster(1, QUICK) as restored:
+        store_old_v2_key(cluster)
+        if case == "with-logins":
+            cluster.enable_auth()
+        first = cluster.members[0]
+        switch(cluster)
+        expect_no_v2(cluster.start().members[0])
+        expect("a v3 user", first.http("/v2/keys/old", headers={"Authorization": "Basic cm9vdDpzZWNyZXQ="})[0], 404)
+        first.wait_log("set enable-v2: true")
+
+        # A write leaves only the store's own mark to tell where it came from.
+        switch(cluster, flags=["--enable-v2"])
+        expect_in("swordfish", cluster.start().members[0].http("/v2/keys/old")[1])
+        NOBODY.must(first, "PUT", "keys/new", "1")
+        switch(cluster)
+        expect_no_v2(cluster.start().members[0])
+
+        second = cluster.add_member()
+        second.start()
+        expect_no_v2(second)
+        second.crash()
+        second.start()
+        expect_no_v2(second)
+
+        ctl(first, "snapshot", "save", f"{cluster.dir}/backup.db", user=cluster.user and ":".join(cluster.user))
+        restore(restored, f"{cluster.dir}/backup.db")
+        restored.user = cluster.user
+        expect_no_v2(restored.start().members[0])
+
+
+@options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
+def test_upgrade_closes_what_an_earlier_migration_opened():
+    earlier = Target("conclave", released_build("6f6fbf4"))
+    with etcd() as cluster:
+        store_old_v2_key(cluster)
+        member = cluster.members[0]
+        for _ in range(2):  # The second round shows that the earlier release still reads the directory.
+            switch(cluster, earlier)
+            cluster.start()
+            until("the earlier release serves the key", lambda: "swordfish" in member.http("/v2/keys/old?quorum=true")[1])
+            switch(cluster)
+            expect_no_v2(cluster.start().members[0])
+
+
+# ---- settings ----
+
+@options(not_on_etcd="it only opens its own")
+def test_settings_that_would_open_something_are_refused():
+    with etcd() as cluster:
+        member = cluster.start().members[0]
+        for flags, remedy in ((["--enable-grpc-gateway=false"], "Set console to off"),
+                              (["--auth-token="], "set auth-token to simple"),
+                              (["--enable-v2", "--experimental-enable-v2v3=/v2"], "Remove that setting"),
+                              (["--migrate-from-version=3.5"], "such as 3.5.16")):
+            switch(cluster, flags=flags)
+            expect_in(remedy, refusal(member) or "it serves")
+        switch(cluster, flags=["--enable-grpc-gateway=false", "--console=off"])
+        expect("with the remedy", refusal(member), None)
+        expect("JSON", [member.http(f"{top}/v3/kv/range", "{}")[0] for top in ("", "/console")], [404, 404])
+
+
+# ---- entries that are only in the log ----
+
+def put(key, **more):
+    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"new", **more))
+
+
+def txn(client, *ops):
+    error_of(client.call, "KV/Txn", pb.TxnRequest(success=ops))
+
+
+def nested(*ops):
+    return pb.RequestOp(request_txn=pb.TxnRequest(success=ops))
+
+
+def set_alarm(root, is_raised):
+    root.call("Maintenance/Alarm", msg((1, 1 if is_raised else 2), (2, 1), (3, NOSPACE)))
+
+
+def denied_requests(root, writer):
+    error_of(writer.put, "other", "new")
+    error_of(writer.put, "key", "new", 7)
+    error_of(writer.call, "KV/DeleteRange", msg((1, "key"), (2, "\0")))
+    error_of(writer.call, "KV/DeleteRange", msg((1, "key"), (3, 1)))
+    error_of(writer.call, "Lease/LeaseRevoke", msg((1, 7)))
+    error_of(writer.call, "Auth/UserGrantRole", msg((1, "writer"), (2, "root")))
+    error_of(root.call, "Lease/LeaseGrant", msg((1, 60), (2, 7)))
+    txn(writer, put(b"key"), put(b"other"))
+    txn(writer, put(b"key"))
+
+
+def txn_options(_, writer):
+    txn(writer, put(b"key", prev_kv=True))
+    txn(writer, nested(put(b"other")))
+
+
+def empty_password(root, _):
+    root.call("Auth/UserChangePassword", msg((1, "writer")))
+
+
+def forbidden_delete_without_space(root, writer):
+    set_alarm(root, True)
+    error_of(writer.call, "KV/DeleteRange", msg((1, "other")))
+
+
+def nested_put_without_space(root, _):
+    set_alarm(root, True)
+    txn(root, nested(put(b"key")))
+
+
+def empty_permission(root, _):
+    error_of(root.call, "Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((2, "z"), (3, "a")))))
+
+
+def unknown_sort_order(root, _):
+    txn(root, put(b"key"), pb.RequestOp.FromString(msg((1, msg((1, "key"), (5, 7))))))
+
+
+# What a migration needs at most: nothing, etcd's release, or another run of etcd.
+HISTORIES = {"denied-requests": (denied_requests, 0), "empty-password": (empty_password, 0),
+             "txn-options": (txn_options, 1), "forbidden-delete-without-space": (forbidden_delete_without_space, 2),
+             "nested-put-without-space": (nested_put_without_space, 2), "empty-permission": (empty_permission, 2),
+             "unknown-sort-order": (unknown_sort_order, 2)}
+
+
+def prepare(root):
+    """The writer may write "key", and nothing else."""
+    root.call("Auth/UserAdd", msg((1, "writer"), (2, "secret")))
+    root.call("Auth/RoleAdd", msg((1, "writer")))
+    root.call("Auth/UserGrantRole", msg((1, "writer"), (2, "writer")))
+    root.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 1), (2, "key")))))
+    root.call("Lease/LeaseGrant", msg((1, 600), (2, 7)))
+    root.put("key", "old")
+    root.put("other", "old", 7)
+    root.call("Maintenance/Hash")  # makes etcd write its database
+
+
+def state(cluster):
+    with cluster.client() as root:
+        found = root.call("KV/Range", pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse)
+        accounts = [[value for number, value in fields_of(root.call(f"Auth/{what}Get", msg((1, "writer")))).items() if number != 1]
+                    for what in ("User", "Role")]
+        logins = [error_of(root.call, "Auth/Authenticate", msg((1, "writer"), (2, word))) is None for word in ("", "secret")]
+        return found.header.revision, [(kv.key, kv.value, kv.lease) for kv in found.kvs], accounts, logins
+
+
+@options(cases=HISTORIES, not_on_etcd="it only opens its own")
+def test_log_has_etcds_effect_or_is_refused(case):
+    """etcd gets its earlier database back, as if it had crashed before writing it."""
+    history, needed = case
+    with etcd() as cluster:
+        member = cluster.start().members[0]
+        version, db = json.loads(member.http("/version")[1])["etcdserver"], f"{member.data_dir}/member/snap/db"
+        cluster.enable_auth()
+        with cluster.client() as root, cluster.client(user=WRITER) as writer:
+            prepare(root)
+            shutil.copy(db, f"{member.dir}/earlier")
+            history(root, writer)
+        wanted = state(cluster)
+        switch(cluster)
+        shutil.copy(f"{member.dir}/earlier", db)
+        why = refusal(member)
+        if why and needed >= 1:
+            expect_in("set migrate-from-version", why)
+            switch(cluster, flags=[f"--migrate-from-version={version}"])
+            why = refusal(member)
+        if why and needed >= 2:
+            expect_in("start etcd once more", why)
+            switch(cluster, Target("etcd"))
+            with cluster.start().client() as root:
+                set_alarm(root, False)
+                root.put("any", "key")
+            wanted = state(cluster)
+            switch(cluster)
+            why = refusal(member)
+        expect("the refusal", why, None)
+        expect("the state", state(cluster), wanted)
