@@ -6,16 +6,18 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <xxhash.h>
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/client/ctl_secure.h"
 #include "lib/client/ctl_watch.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 
-enum { PAGE_KEYS = 1000, REPORT_MS = 30000 };
+enum { PAGE_KEYS = 1000, REPORT_MS = 30000, PROBE_MARGIN_NS = 500000000 };
 
 struct change {
     struct list link;
@@ -31,7 +33,6 @@ struct mirror {
     size_t ops_max;
     uint64_t total;
     struct list changes;
-    size_t change_count;
     bool ended;
     char *why;
 };
@@ -65,12 +66,41 @@ static void source_range(const struct mirror *m, ProtobufCBinaryData *ret_key,
     *ret_end = *m->prefix == '\0' ? ctl_zero_byte() : ctl_prefix_end(*ret_key);
 }
 
+static void on_probe_message(void *user, struct bytes message)
+{
+}
+
+static void on_probe_done(void *user, int code, const char *message)
+{
+}
+
+/* The mirror's own calls wait without a deadline. This one has one, so the channel reports the
+ * endpoints that it cannot reach. */
+static void probe(const struct mirror *m, struct grpc_channel *channel)
+{
+    static const struct grpc_rpc_handler handler = {on_probe_message, on_probe_done};
+    Etcdserverpb__StatusRequest empty = ETCDSERVERPB__STATUS_REQUEST__INIT;
+
+    /* An attempt to connect has to fail first, or there is no cause to report. */
+    grpc_rpc_start(channel, &(struct grpc_rpc_args){.method = &etcd_method_health_check,
+                                                    .request = &empty.base,
+                                                    .timeout_ns = m->c->dial_ns + PROBE_MARGIN_NS,
+                                                    .handler = &handler});
+}
+
+static void probe_both(const struct mirror *m)
+{
+    probe(m, m->to);
+    probe(m, ctl_connect(m->c));
+}
+
 static void on_report(void *user)
 {
     const struct mirror *m = user;
 
     printf("%" PRIu64 "\n", m->total);
     ctl_flush();
+    probe_both(m);
 }
 
 /* ---- the base ---- */
@@ -136,7 +166,6 @@ static void on_response(void *user, const Etcdserverpb__WatchResponse *r)
         change->revision = kv->mod_revision;
         change->deletes = r->events[i]->type == MVCCPB__EVENT__EVENT_TYPE__DELETE;
         list_push_back(&m->changes, &change->link);
-        m->change_count++;
     }
 }
 
@@ -148,6 +177,46 @@ static void on_ended(void *user, const char *message)
     m->why = xstrdup(message);
 }
 
+static void change_free(struct change *change)
+{
+    free(change->key.data);
+    free(change->value.data);
+    free(change);
+}
+
+static struct bytes key_of(const struct change *change)
+{
+    return bytes_of(change->key.data, change->key.len);
+}
+
+/* Takes the oldest changes of one revision, and returns how many. A revision may change a key
+ * several times but a transaction may not, so the last change replaces the others. */
+static size_t take_changes(struct mirror *m, struct change **taken)
+{
+    CLEANUP(hmap_fini) struct hmap places = HMAP_INIT; /* in `taken`, by the key's hash */
+    size_t count = 0;
+
+    while (!list_empty(&m->changes)) {
+        struct change *change = LIST_ENTRY(m->changes.next, struct change, link);
+        uint64_t hash = XXH3_64bits(change->key.data, change->key.len);
+        struct change **place;
+
+        while ((place = hmap_get(&places, hash)) != NULL &&
+               !bytes_eq(key_of(*place), key_of(change)))
+            hash++;
+        if ((count > 0 && change->revision != taken[0]->revision) ||
+            (place == NULL && count == m->ops_max))
+            break;
+        if (place != NULL)
+            change_free(*place);
+        else
+            hmap_put(&places, hash, place = &taken[count++]);
+        list_remove(&change->link);
+        *place = change;
+    }
+    return count;
+}
+
 /* The oldest changes of one revision, at most ops_max of them, in one transaction. */
 static void apply_changes(struct mirror *m)
 {
@@ -155,17 +224,8 @@ static void apply_changes(struct mirror *m)
     struct change **taken = xcalloc(m->ops_max, sizeof(*taken));
     ProtobufCMessage *answer = NULL;
     struct grpc_error error = {0};
-    size_t count = 0;
+    size_t count = take_changes(m, taken);
 
-    while (count < m->ops_max && !list_empty(&m->changes)) {
-        struct change *change = LIST_ENTRY(m->changes.next, struct change, link);
-
-        if (count > 0 && change->revision != taken[0]->revision)
-            break;
-        list_remove(&change->link);
-        taken[count++] = change;
-    }
-    m->change_count -= count;
     txn.success = xcalloc(count + 1, sizeof(*txn.success));
     txn.n_success = count;
     for (size_t i = 0; i < count; i++) {
@@ -194,9 +254,7 @@ static void apply_changes(struct mirror *m)
     for (size_t i = 0; i < count; i++) {
         free(txn.success[i]->request_put); /* either kind: one pointer of a union */
         free(txn.success[i]);
-        free(taken[i]->key.data);
-        free(taken[i]->value.data);
-        free(taken[i]);
+        change_free(taken[i]);
     }
     free(txn.success);
     free(taken);
@@ -209,20 +267,24 @@ static struct grpc_channel *connect_destination(struct ctl *c, const struct ctl_
     const char *user = ctl_args_string(a, "dest-user");
     const char *password = ctl_args_string(a, "dest-password");
     const char *colon = strchr(user, ':');
-    char *endpoint = xstrdup(a->argv[0]);
-    struct ctl to = *c;
-    struct grpc_error error = {0};
     struct grpc_channel *client;
+    struct ctl to;
 
     ctl_globals(c);
     to = *c;
+    to.client = NULL;
+    to.endpoints = NULL;
+    to.endpoint_count = 0;
+    ctl_add_endpoints(&to, a->argv[0]);
+    if (to.endpoint_count == 0)
+        ctl_die(CTL_EXIT_BAD_CONNECTION, "the destination is empty");
     to.user = to.password = NULL;
     to.tls_name = NULL;
     to.tls = ctl_secure_context(&(struct ctl_secure){.cert = ctl_args_string(a, "dest-cert"),
                                                      .key = ctl_args_string(a, "dest-key"),
                                                      .cacert = ctl_args_string(a, "dest-cacert"),
-                                                     .endpoints = &endpoint,
-                                                     .endpoint_count = 1});
+                                                     .endpoints = to.endpoints,
+                                                     .endpoint_count = to.endpoint_count});
     if (*user != '\0') {
         to.user = colon != NULL && *password == '\0' ? xstrndup(user, (size_t)(colon - user))
                                                      : xstrdup(user);
@@ -232,10 +294,10 @@ static struct grpc_channel *connect_destination(struct ctl *c, const struct ctl_
         if (to.password == NULL)
             ctl_die(CTL_EXIT_ERROR, "no password on standard input");
     }
-    client = ctl_connect_one(&to, endpoint, &error);
-    if (client == NULL)
-        ctl_die(CTL_EXIT_BAD_CONNECTION, "%s", error.message);
-    free(endpoint);
+    client = ctl_connect(&to);
+    for (size_t i = 0; i < to.endpoint_count; i++)
+        free(to.endpoints[i]);
+    free(to.endpoints);
     return client;
 }
 
@@ -261,6 +323,7 @@ static int run_make_mirror(struct ctl *c, struct ctl_args *a)
     c->command_ns = 0; /* it waits for a cluster that is away, on either side */
     timer = loop_timer_new(c->loop, "report", on_report, &m);
     loop_timer_start(timer, REPORT_MS, REPORT_MS);
+    probe_both(&m);
     if (revision <= 0)
         revision = copy_base(&m);
     source_range(&m, &watch.key, &watch.range_end);

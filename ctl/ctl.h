@@ -79,6 +79,8 @@ extern const struct ctl_help_conf etcdutl_help; /* etcdutl.c */
 void ctl_globals(struct ctl *c);
 /* NULL: plain text. Dies (exit code 128) when the files do not do. */
 struct tls_context *ctl_secure_context(const struct ctl_secure *secure);
+/* Appends those of a list that is separated by commas. */
+void ctl_add_endpoints(struct ctl *c, const char *text);
 /* The client of all endpoints, authenticated where a user is given. */
 struct grpc_channel *ctl_connect(struct ctl *c);
 /* Another client, of one endpoint; NULL and *ret_error instead of dying. */

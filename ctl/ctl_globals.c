@@ -186,7 +186,7 @@ static void read_format(struct ctl *c)
     ctl_die(CTL_EXIT_BAD_FEATURE, "unsupported output format");
 }
 
-static void split_endpoints(struct ctl *c, const char *text)
+void ctl_add_endpoints(struct ctl *c, const char *text)
 {
     while (*text != '\0') {
         size_t len = strcspn(text, ",");
@@ -208,7 +208,7 @@ static void use_admin_socket(struct ctl *c)
         ctl_die(CTL_EXIT_BAD_CONNECTION,
                 "%s: %s; --admin needs root and a running member on this host", path,
                 strerror(errno));
-    split_endpoints(c, url);
+    ctl_add_endpoints(c, url);
 }
 
 static void read_endpoints(struct ctl *c)
@@ -232,11 +232,11 @@ static void read_endpoints(struct ctl *c)
         if (!insecure) /* who answers for the domain may name any host, but not any certificate */
             c->tls_name = domain;
         if (found != NULL) {
-            split_endpoints(c, found);
+            ctl_add_endpoints(c, found);
             return;
         }
     }
-    split_endpoints(c, ctl_args_string(c->args, "endpoints"));
+    ctl_add_endpoints(c, ctl_args_string(c->args, "endpoints"));
     if (c->endpoint_count == 0)
         ctl_die(CTL_EXIT_BAD_CONNECTION, "etcdclient: no available endpoints");
 }
