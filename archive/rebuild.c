@@ -195,9 +195,8 @@ static int add_records(struct rebuild *b, struct io_error *e)
         const struct change *c = &r.change;
         struct bytes value = c->record;
 
-        /* As in the cluster, a compaction keeps the deletions of its own revision. */
-        if (c->revision <= b->compact_revision && !is_newest(&b->kept, c) &&
-            !(c->is_delete && c->revision == b->compact_revision))
+        /* As in the cluster, a compaction keeps all events of its own revision. */
+        if (c->revision < b->compact_revision && !is_newest(&b->kept, c))
             continue;
         if (c->is_delete) {
             buf_clear(&b->value);

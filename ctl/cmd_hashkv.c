@@ -1,7 +1,7 @@
 /*
  * hashkv: etcd's hash over the history in a snapshot file, the one that `endpoint hashkv` asks a
  * member for. Versions up to the compact revision count only when a read at the hashed revision
- * sees them; when it sees no key at all, everything that is there counts.
+ * sees them; when it sees no key at all, those count that a read at the compact revision sees.
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -181,6 +181,21 @@ static void read_history(struct history *h)
         qsort(h->seen, kept, sizeof(*h->seen), by_revision);
 }
 
+/* Fills `seen` with the versions up to the compact revision that count. */
+static void find_counted(struct history *h)
+{
+    struct history compacted;
+
+    read_history(h);
+    if (h->seen_count > 0 || h->compact_revision <= 0)
+        return;
+    compacted = *h;
+    compacted.revision = h->compact_revision;
+    read_history(&compacted);
+    h->seen = compacted.seen;
+    h->seen_count = compacted.seen_count;
+}
+
 static uint32_t hash_history(const struct history *h)
 {
     struct bbolt_bucket bucket = find_bucket(h->db, "key");
@@ -197,8 +212,9 @@ static uint32_t hash_history(const struct history *h)
             malformed();
         if (v.main > h->revision)
             continue;
-        if (v.main <= h->compact_revision && h->seen_count > 0 &&
-            bsearch(&v, h->seen, h->seen_count, sizeof(v), by_revision) == NULL)
+        if (v.main <= h->compact_revision &&
+            (h->seen_count == 0 ||
+             bsearch(&v, h->seen, h->seen_count, sizeof(v), by_revision) == NULL))
             continue;
         crc = crc32c(crc, item.key.data, item.key.len);
         crc = crc32c(crc, item.value.data, item.value.len);
@@ -214,7 +230,7 @@ uint32_t file_hash_at(const struct bbolt *db, int64_t revision, int64_t compact_
         .db = db, .revision = revision, .compact_revision = MIN(compact_revision, revision)};
     uint32_t hash;
 
-    read_history(&h);
+    find_counted(&h);
     hash = hash_history(&h);
     free(h.seen);
     return hash;
@@ -240,7 +256,7 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     h.db = &file.db;
     h.compact_revision = compact_revision(h.db);
-    read_history(&h);
+    find_counted(&h);
     hash = hash_history(&h);
     cells[0] = xasprintf("%" PRIu32, hash);
     cells[1] = xasprintf("%" PRId64, h.revision);

@@ -365,6 +365,21 @@ static void follow(struct contest *c, struct bytes kv, int64_t revision)
     contest_watch(c, leading.key, BYTES_EMPTY, revision + 1, 0, on_leader_events);
 }
 
+/* Whether the put's own revision deletes the key again. `later` reads the events after the put. */
+static bool is_deleted_at_once(struct pb_reader later, const struct contest_kv *put)
+{
+    struct contest_kv next;
+    struct pb_field f;
+    struct bytes kv;
+    bool is_delete;
+
+    while (pb_next(&later, &f) && decode_event(f.bytes, &is_delete, &kv) == 0 &&
+           contest_decode_kv(kv, &next) == 0 && next.mod_revision == put->mod_revision)
+        if (is_delete && bytes_eq(next.key, put->key))
+            return true;
+    return false;
+}
+
 static void on_first_events(struct contest *c, int64_t revision, struct bytes events)
 {
     struct pb_reader r = pb_reader(events);
@@ -376,7 +391,7 @@ static void on_first_events(struct contest *c, int64_t revision, struct bytes ev
         bool is_delete;
 
         if (decode_event(f.bytes, &is_delete, &kv) != 0 || is_delete ||
-            contest_decode_kv(kv, &first) != 0)
+            contest_decode_kv(kv, &first) != 0 || is_deleted_at_once(r, &first))
             continue;
         follow(c, kv, first.mod_revision);
         return;

@@ -260,15 +260,15 @@ bool kv_entry_before(const struct kv_entry *e, int64_t revision, struct kv_entry
     return true;
 }
 
-size_t kv_entry_versions(const struct kv_entry *e, int64_t from, int64_t to, struct kv_cell *ret,
-                         size_t max)
+size_t kv_entry_versions(const struct kv_entry *e, int64_t from, uint32_t from_sub, int64_t to,
+                         struct kv_cell *ret, size_t max)
 {
     const struct kv_history *h = e->history;
     size_t count = 0;
 
-    if (e->mod_revision < from)
+    if (e->mod_revision < from || (e->mod_revision == from && e->mod_sub < from_sub))
         return 0;
-    for (uint32_t i = h != NULL ? cells_up_to(h, from - 1) : 0;
+    for (uint32_t i = h != NULL ? cells_before(h, from, from_sub) : 0;
          h != NULL && i < h->count && count < max; i++) {
         if (is_generation(&h->cells[i]))
             continue;
@@ -324,19 +324,15 @@ bool kv_entry_compact(struct kv_entry *e, int64_t revision, kv_entry_dropped dro
                       uint64_t *ret_record_bytes)
 {
     struct kv_history *h = e->history;
-    bool newest_counts = e->mod_revision <= revision;
-    bool remove = newest_counts && !kv_entry_is_live(e) && e->mod_revision < revision;
+    bool remove = !kv_entry_is_live(e) && e->mod_revision < revision;
     uint64_t record_bytes = 0;
-    uint32_t drop;
 
     if (h != NULL) {
-        /* the newest version <= revision stays, unless it is an older deletion */
-        drop = newest_counts ? h->count : cells_up_to(h, revision);
-        if (!newest_counts && drop > 0 &&
-            !(h->cells[drop - 1].size == KV_CELL_DELETED && h->cells[drop - 1].main < revision))
-            drop--;
-        if (drop > 0 && drop < h->count && h->cells[drop].size == KV_CELL_DELETED)
-            drop--; /* its generation cell stays with it; what it tells nobody asks */
+        uint32_t drop = cells_up_to(h, revision - 1);
+        bool is_superseded = e->mod_revision <= revision || cells_up_to(h, revision) > drop;
+
+        if (drop > 0 && !is_superseded && h->cells[drop - 1].size != KV_CELL_DELETED)
+            drop--; /* A read at the revision sees this put. */
         for (uint32_t i = 0; i < drop; i++) {
             const struct kv_cell *c = &h->cells[i];
 

@@ -8,7 +8,8 @@
  * is preceded by a cell that keeps create_revision and last version of the generation it ended.
  *
  * Revisions are (main, sub). Cells ascend. A read at revision R sees the newest version with
- * main <= R.
+ * main <= R. One revision may hold several versions of a key: a txn can delete it, put it, and
+ * delete it again.
  */
 #ifndef CONCLAVE_STORED_KV_ENTRY_H
 #define CONCLAVE_STORED_KV_ENTRY_H
@@ -124,20 +125,20 @@ static inline bool kv_entry_at(const struct kv_entry *e, int64_t revision, struc
  * version existed. */
 bool kv_entry_before(const struct kv_entry *e, int64_t revision, struct kv_entry *ret,
                      uint32_t *ret_cells);
-/* Versions with from <= main <= to, deletions (size KV_CELL_DELETED) included, ascending; at most
- * max. How many. */
-size_t kv_entry_versions(const struct kv_entry *e, int64_t from, int64_t to, struct kv_cell *ret,
-                         size_t max);
+/* Versions from (from, from_sub) through revision `to`, deletions (size KV_CELL_DELETED) included,
+ * ascending; at most max. How many. */
+size_t kv_entry_versions(const struct kv_entry *e, int64_t from, uint32_t from_sub, int64_t to,
+                         struct kv_cell *ret, size_t max);
 /* Is (main, sub) a version of this key, a deletion included, that is not compacted away? */
 bool kv_entry_has(const struct kv_entry *e, int64_t main, uint32_t sub);
-/* Is (main, sub) a put of this key that a store compacted at `compact` keeps? */
+/* Is (main, sub) a put of this key that a read at `compact` or later can see? */
 bool kv_entry_keeps(const struct kv_entry *e, int64_t main, uint32_t sub, int64_t compact);
 
 /* The highest revision <= `revision` at which kv_entry_compact drops about `max` versions at most. */
 int64_t kv_entry_compact_part(const struct kv_entry *e, int64_t revision, uint32_t max);
 /* Drops what compaction at `revision` removes and calls `dropped` for each version of it, the
- * deletions included; their records took *ret_record_bytes. True: nothing is left, remove the
- * entry. */
+ * deletions included; their records took *ret_record_bytes. All versions of `revision` itself stay,
+ * because a watch may start there. True: nothing is left, remove the entry. */
 typedef void (*kv_entry_dropped)(void *user, struct kv_cell version);
 bool kv_entry_compact(struct kv_entry *e, int64_t revision, kv_entry_dropped dropped, void *user,
                       uint64_t *ret_record_bytes);

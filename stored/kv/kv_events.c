@@ -56,7 +56,7 @@ void kv_observe(struct kv *kv, int64_t main, uint32_t sub, struct bytes record)
     kv->observer(kv->observer_user, &e);
 }
 
-static size_t entry_events(const struct kv_entry *e, int64_t from, int64_t to,
+static size_t entry_events(const struct kv_entry *e, struct kv_revision from, int64_t to,
                            struct kv_event_place *ret, size_t max)
 {
     struct kv_cell cells[RANGE_CELLS];
@@ -64,14 +64,14 @@ static size_t entry_events(const struct kv_entry *e, int64_t from, int64_t to,
 
     while (count < max) {
         size_t want = MIN(max - count, (size_t)RANGE_CELLS);
-        size_t got = kv_entry_versions(e, from, to, cells, want);
+        size_t got = kv_entry_versions(e, from.main, from.sub, to, cells, want);
 
         for (size_t i = 0; i < got; i++)
             ret[count++] = (struct kv_event_place){cells[i].main, cells[i].sub,
                                                    cells[i].size == KV_CELL_DELETED};
         if (got < want)
             break;
-        from = cells[got - 1].main + 1; /* a key changes once in a revision */
+        from = (struct kv_revision){cells[got - 1].main, cells[got - 1].sub + 1};
     }
     return count;
 }
@@ -81,7 +81,7 @@ size_t kv_key_events(const struct kv *kv, struct bytes key, int64_t from, int64_
 {
     const struct kv_entry *e = kv_index_find(&kv->index, key);
 
-    return e != NULL ? entry_events(e, from, to, ret, max) : 0;
+    return e != NULL ? entry_events(e, (struct kv_revision){from, 0}, to, ret, max) : 0;
 }
 
 size_t kv_range_events(const struct kv *kv, struct bytes key, struct bytes range_end, int64_t from,
@@ -95,7 +95,7 @@ size_t kv_range_events(const struct kv *kv, struct bytes key, struct bytes range
 
     kv_index_seek(&kv->index, bounds.from, &it);
     for (; (e = kv_index_iter_get(&it)) != NULL; kv_index_iter_next(&it)) {
-        int64_t after = from;
+        struct kv_revision after = {from, 0};
         size_t got;
 
         if (kv_bounds_past(&bounds, kv_entry_key(e)))
@@ -109,7 +109,7 @@ size_t kv_range_events(const struct kv *kv, struct bytes key, struct bytes range
             for (size_t i = 0; i < got; i++)
                 ret[count++] = (struct kv_key_place){places[i], kv_entry_key(e)};
             if (got > 0)
-                after = places[got - 1].main + 1;
+                after = (struct kv_revision){places[got - 1].main, places[got - 1].sub + 1};
         } while (got == RANGE_CELLS);
     }
     return count;

@@ -17,7 +17,7 @@ struct kv_usage {
     struct kv *kv;
     struct kv_pin pin;
     struct buf next_key;
-    int64_t next_revision; /* next_key's versions below it have been counted */
+    struct kv_revision next; /* next_key's versions below it have been counted */
     bool has_read_index;
     struct v2_walk tree;
     uint64_t total[HITTER_COLUMNS];
@@ -57,13 +57,13 @@ void kv_usage_free(struct kv_usage *u)
 }
 
 /* Counts one batch of a key's versions, because a key may have millions. Returns their number.
- * next_revision is 0 afterwards if that was the last batch. */
+ * next.main is 0 afterwards if that was the last batch. */
 static size_t count_versions(struct kv_usage *u, const struct kv_entry *e)
 {
     struct kv_cell versions[VERSIONS_PER_BATCH];
     uint64_t counts[HITTER_COLUMNS] = {0};
-    size_t count = kv_entry_versions(e, MAX(u->next_revision, 1), u->pin.revision, versions,
-                                     ARRAY_LEN(versions));
+    size_t count = kv_entry_versions(e, MAX(u->next.main, 1), u->next.sub, u->pin.revision,
+                                     versions, ARRAY_LEN(versions));
     struct kv_version live = {0};
 
     (void)kv_entry_at(e, u->pin.revision, &live);
@@ -78,7 +78,9 @@ static size_t count_versions(struct kv_usage *u, const struct kv_entry *e)
     }
     if (counts[BYTES] > 0)
         add(u, key_prefix(kv_entry_key(e)), counts);
-    u->next_revision = count == ARRAY_LEN(versions) ? versions[count - 1].main + 1 : 0;
+    u->next = (struct kv_revision){0};
+    if (count == ARRAY_LEN(versions))
+        u->next = (struct kv_revision){versions[count - 1].main, versions[count - 1].sub + 1};
     return count;
 }
 
@@ -90,10 +92,10 @@ static void step_index(struct kv_usage *u, size_t max_items)
     kv_index_seek(&u->kv->index, buf_bytes(&u->next_key), &it);
     e = kv_index_iter_get(&it);
     if (e != NULL && !bytes_eq(kv_entry_key(e), buf_bytes(&u->next_key)))
-        u->next_revision = 0; /* A compaction has removed that key. */
+        u->next = (struct kv_revision){0}; /* A compaction has removed that key. */
     for (size_t items = 0; e != NULL && items < max_items; e = kv_index_iter_get(&it)) {
         items += 1 + count_versions(u, e);
-        if (u->next_revision == 0)
+        if (u->next.main == 0)
             kv_index_iter_next_with_history(&it);
     }
     u->has_read_index = e == NULL;

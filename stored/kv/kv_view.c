@@ -1,6 +1,6 @@
 /*
- * Above the compact revision, the view has every version. Up to it, it has at most one per key;
- * those are listed in a walk over the index, and sorted by whoever reads first.
+ * Above the compact revision, the view has every version. Up to it, it has those that a compaction
+ * keeps; they are listed in a walk over the index, and sorted by whoever reads first.
  */
 #include "stored/kv/kv_view.h"
 
@@ -26,7 +26,7 @@ struct kv_view {
 
     /* the walk over the index */
     struct buf cursor;
-    int64_t cursor_revision; /* the next one of the cursor's key; 0: its first */
+    struct kv_revision next; /* of the cursor's key; main is 0 before its first */
     bool is_prepared;
     struct buf kept; /* struct kv_revision, up to the compact revision */
 
@@ -85,43 +85,33 @@ void kv_view_free(struct kv_view *v)
 
 /* ---- the index ---- */
 
-/* A compaction keeps the newest put, or a deletion in its own revision, which watchers may ask for. */
-static void list_kept(struct kv_view *v, const struct kv_entry *e)
+static void keep(struct kv_view *v, struct kv_cell cell)
 {
-    struct kv_cell cells[CELLS_AT_ONCE], kept;
-    struct kv_version put;
-    size_t count;
-
-    if (kv_entry_at(e, v->compact_revision, &put)) {
-        kept = (struct kv_cell){put.main, put.sub, put.size};
-    } else {
-        count =
-            kv_entry_versions(e, v->compact_revision, v->compact_revision, cells, ARRAY_LEN(cells));
-        if (count == 0)
-            return;
-        kept = cells[count - 1];
-    }
-    buf_append(&v->kept, &(struct kv_revision){kept.main, kept.sub}, sizeof(struct kv_revision));
-    v->list_digest += cell_hash(kept);
+    if (cell.main <= v->compact_revision)
+        buf_append(&v->kept, &(struct kv_revision){cell.main, cell.sub},
+                   sizeof(struct kv_revision));
+    v->list_digest += cell_hash(cell);
 }
 
-/* Lists some versions of the cursor's key, and returns how many. */
+/* Lists some versions of the cursor's key, and returns how many. A compaction keeps the put that a
+ * read at its revision sees, and all versions of that revision, which watchers may ask for. */
 static size_t list_versions(struct kv_view *v, const struct kv_entry *e)
 {
     struct kv_cell cells[CELLS_AT_ONCE];
+    struct kv_version put;
     size_t count;
 
-    if (v->cursor_revision == 0) {
-        list_kept(v, e);
-        v->cursor_revision = MAX(v->compact_revision + 1, 1);
+    if (v->next.main == 0) {
+        if (kv_entry_at(e, v->compact_revision, &put) && put.main < v->compact_revision)
+            keep(v, (struct kv_cell){put.main, put.sub, put.size});
+        v->next.main = MAX(v->compact_revision, 1);
     }
-    count = kv_entry_versions(e, v->cursor_revision, v->revision, cells, ARRAY_LEN(cells));
-    /* A revision may delete a key and put it again, so its versions stay in one call. */
-    v->cursor_revision = count == ARRAY_LEN(cells) ? cells[count - 1].main : 0;
-    while (count > 0 && cells[count - 1].main == v->cursor_revision)
-        count--;
+    count = kv_entry_versions(e, v->next.main, v->next.sub, v->revision, cells, ARRAY_LEN(cells));
     for (size_t i = 0; i < count; i++)
-        v->list_digest += cell_hash(cells[i]);
+        keep(v, cells[i]);
+    v->next = (struct kv_revision){0};
+    if (count == ARRAY_LEN(cells))
+        v->next = (struct kv_revision){cells[count - 1].main, cells[count - 1].sub + 1};
     return count;
 }
 
@@ -139,7 +129,7 @@ bool kv_view_prepare(struct kv_view *v, size_t max_versions)
         kv_index_first(&v->kv->index, &it);
     while ((e = kv_index_iter_get(&it)) != NULL && looked < max_versions) {
         looked += 1 + list_versions(v, e);
-        if (v->cursor_revision == 0)
+        if (v->next.main == 0)
             kv_index_iter_next_with_history(&it);
     }
     buf_clear(&v->cursor);

@@ -120,7 +120,7 @@ static uint32_t place_of(struct chunk *c, bool prev_kv)
     if (*place != NOT_IN_TABLE)
         return *place;
     buf_clear(&hub->prev);
-    if (prev_kv) {
+    if (prev_kv && !watch_event_creates(&c->event)) {
         int r = kv_event_prev_kept(watch_log_kv(hub->args.log), c->event.key, c->event.main,
                                    &hub->prev);
 

@@ -86,7 +86,7 @@ static enum more take(struct slice *s, const struct kv_event *e, int *ret_result
         !watch_range_contains(s->c->group->range, e->key))
         return MORE;
     buf_clear(&hub->prev);
-    if ((s->c->group->flags & PROTO_WATCH_PREV_KV) != 0) {
+    if ((s->c->group->flags & PROTO_WATCH_PREV_KV) != 0 && !watch_event_creates(e)) {
         *ret_result = kv_event_prev(watch_log_kv(hub->args.log), e->key, e->main, &hub->prev);
         if (*ret_result < 0)
             return STOP;
@@ -173,12 +173,14 @@ static int read_key(struct slice *s)
                                  places, KEY_PLACES);
     int r = 0;
 
+    s->next = s->hub->head + 1;
     for (size_t i = 0; i < count; i++) {
-        if (take_place(s, key, &places[i], &record, &r) == STOP)
-            return r;
+        if (i == KEY_PLACES - 1) /* More places may follow, also in the same revision. */
+            stop_before(s, &(struct kv_event){.main = places[i].main, .sub = places[i].sub});
+        else if (take_place(s, key, &places[i], &record, &r) == STOP)
+            break;
     }
-    s->next = count < KEY_PLACES ? s->hub->head + 1 : places[count - 1].main + 1;
-    return 0;
+    return r;
 }
 
 static int cmp_places(const void *a, const void *b)

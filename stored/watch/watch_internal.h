@@ -5,10 +5,12 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/etcd/fields.h"
 #include "lib/proto/watch.h"
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
+#include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
 #include "stored/watch/watch.h"
 #include "stored/watch/watch_log.h"
@@ -126,6 +128,14 @@ void watch_cohort_cancel(struct watch_hub *hub, struct watch_cohort *c, int outc
 static inline bool watch_flags_want(uint8_t flags, bool is_delete)
 {
     return (flags & (is_delete ? PROTO_WATCH_NO_DELETE : PROTO_WATCH_NO_PUT)) == 0;
+}
+
+/* As in etcd, such an event has no prev_kv, even if its revision deleted the key first. Any other
+ * event has the key as it was before the revision. */
+static inline bool watch_event_creates(const struct kv_event *e)
+{
+    return !e->is_delete &&
+           (int64_t)pb_find_u64(e->record, PB_KEY_VALUE__CREATE_REVISION) == e->main;
 }
 
 /* One slice for a cohort that is behind, which may free it. 1: made progress; 0: it waits for the

@@ -210,6 +210,32 @@ static void random_range(struct world *w, struct harness *h)
     check_range(w, h, &m, from, to);
 }
 
+/* A watch may start at the compact revision, and gets all of its events. */
+static void check_events(struct world *w, struct harness *h)
+{
+    unsigned int key = (unsigned int)prng_below(&w->prng, KEYS);
+    CLEANUP(freep) struct kv_event_place *places = xcalloc(w->version_count + 1, sizeof(*places));
+    size_t count, n = 0;
+    char name[8];
+
+    if (kv_is_ending(h->kv))
+        return;
+    key_name(key, name);
+    count = kv_key_events(h->kv, KEY(name), MAX(w->compact, 1), w->revision, places,
+                          w->version_count + 1);
+    for (size_t i = 0; i < w->version_count; i++) {
+        const struct version *v = &w->versions[i];
+
+        if (v->key != key || v->main < w->compact)
+            continue;
+        cr_assert(n < count && places[n].main == v->main && places[n].is_delete == v->is_delete,
+                  "seed %lu: an event of revision %ld is missing", (unsigned long)w->seed,
+                  (long)v->main);
+        n++;
+    }
+    cr_assert_eq(n, count);
+}
+
 /* ---- making history ---- */
 
 static void add_entry(struct world *w, enum proto_kind kind, struct buf body)
@@ -230,7 +256,25 @@ static void random_entry(struct world *w)
     key_name(to, end);
     snprintf(value, sizeof(value), "%lu",
              (unsigned long)prng_below(&w->prng, from % 2 ? 100000 : 4));
-    switch (prng_below(&w->prng, 12)) {
+    switch (prng_below(&w->prng, 13)) {
+    case 12: { /* A deletion without an end may overlap a put, so a key changes up to three times. */
+        struct op_parts wipe = {.type = KV_OP_DELETE,
+                                .delete_range = {.key = KEY(key), .range_end = BYTES_LIT("\0")}};
+        struct op_parts ops[] = {
+            wipe, {.type = KV_OP_PUT, .put = {.key = KEY(key), .value = KEY(value)}}, wipe};
+        size_t first = prng_below(&w->prng, 4) == 0, last = 1 + (prng_below(&w->prng, 3) == 0);
+
+        entry.kind = PROTO_KIND_TXN;
+        entry.body = txn_body(
+            &(struct txn_parts){.success = ops + first, .success_count = last - first + 1});
+        w->revision++;
+        if (first == 0)
+            model_delete(w, from, KEYS, w->revision);
+        model_put(w, from, value, w->revision);
+        if (last == 2)
+            model_delete(w, from, KEYS, w->revision);
+        break;
+    }
     case 0:
     case 1:
         entry.kind = PROTO_KIND_DELETE_RANGE;
@@ -504,6 +548,7 @@ static void run(uint64_t seed, unsigned int steps)
             same_state(&w);
             random_range(&w, &w.a);
             random_range(&w, &w.b);
+            check_events(&w, &w.b);
         }
         if (prng_below(&w.prng, 40) == 0) {
             int64_t at;

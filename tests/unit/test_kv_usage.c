@@ -149,6 +149,29 @@ Test(kv_usage, matches_a_model)
     }
 }
 
+Test(kv_usage, counts_a_key_that_changes_twice_in_a_revision)
+{
+    struct op_parts ops[] = {
+        {.type = KV_OP_DELETE, .delete_range = {.key = KEY("/"), .range_end = BYTES_LIT("\0")}},
+        {.type = KV_OP_PUT, .put = {.key = KEY("/app/k"), .value = KEY("v")}}};
+    json_auto_t *result = NULL;
+    struct kv_stats stats;
+    struct kv_usage *u;
+    struct harness h;
+
+    harness_init(&h, false);
+    for (int i = 0; i < 100; i++)
+        cr_assert_eq(harness_txn(&h, &(struct txn_parts){.success = ops, .success_count = 2}),
+                     OUT_OK);
+    kv_get_stats(h.kv, &stats);
+    u = kv_usage_new(h.kv);
+    while (kv_usage_step(u, 5))
+        ;
+    result = result_of(u);
+    cr_expect_eq((uint64_t)field_number(result, "bytes"), stats.record_bytes);
+    harness_fini(&h);
+}
+
 /* USAGE_KEYS=1000000 tries a large keyspace. */
 Test(kv_usage, finds_a_large_prefix_among_too_many)
 {

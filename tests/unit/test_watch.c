@@ -74,6 +74,7 @@ struct world {
     bool has_lease; /* puts attach their keys to it */
     bool live[KEYS], leased[KEYS];
     unsigned int value_of[KEYS];
+    struct happened first[KEYS]; /* of the last revision that changed the key */
     struct client clients[WATCHERS];
     uint64_t received[STREAMS], acked[STREAMS];
     bool stalled[STREAMS];
@@ -108,8 +109,12 @@ static bool wants(const struct client *c, const struct happened *e)
 static void happen(struct world *w, struct happened e)
 {
     cr_assert(w->history_count < EVENTS_MAX);
-    e.has_prev = w->live[e.key];
-    e.prev_value = w->value_of[e.key];
+    if (w->first[e.key].main != e.main)
+        w->first[e.key] = (struct happened){
+            .main = e.main, .has_prev = w->live[e.key], .prev_value = w->value_of[e.key]};
+    /* As in etcd: the value before the revision, and none for an event that creates the key. */
+    e.has_prev = w->first[e.key].has_prev && (e.is_delete || w->live[e.key]);
+    e.prev_value = w->first[e.key].prev_value;
     w->live[e.key] = !e.is_delete;
     w->leased[e.key] = false;
     if (!e.is_delete)
@@ -494,6 +499,36 @@ static void txn(struct world *w)
     w->values += KEYS;
 }
 
+/* One revision changes a key up to three times: a deletion without an end may overlap a put. */
+static void overlapping_txn(struct world *w, unsigned int key, bool deletes_before,
+                            bool deletes_after)
+{
+    char name[8], value[16];
+    struct op_parts ops[3];
+    struct op_parts wipe = {.type = KV_OP_DELETE,
+                            .delete_range = {.key = KEY("k"), .range_end = BYTES_LIT("\0")}};
+    size_t count = 0;
+
+    key_name(key, name);
+    snprintf(value, sizeof(value), "%u", ++w->values);
+    if (deletes_before)
+        ops[count++] = wipe;
+    ops[count++] =
+        (struct op_parts){.type = KV_OP_PUT, .put = {.key = KEY(name), .value = KEY(value)}};
+    if (deletes_after)
+        ops[count++] = wipe;
+    cr_assert_eq(harness_txn(&w->h, &(struct txn_parts){.success = ops, .success_count = count}),
+                 OUT_OK);
+    w->revision++;
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].type == KV_OP_PUT)
+            happen(w, (struct happened){.main = w->revision, .key = key, .value = w->values});
+        for (unsigned int k = 0; k < KEYS && ops[i].type == KV_OP_DELETE; k++)
+            if (w->live[k])
+                happen(w, (struct happened){.main = w->revision, .key = k, .is_delete = true});
+    }
+}
+
 static void turn(struct world *w)
 {
     unsigned int key = (unsigned int)below(w, KEYS);
@@ -501,7 +536,10 @@ static void turn(struct world *w)
     kv_begin_turn(w->h.kv);
     w->h.in_turn = true;
     for (uint64_t n = 1 + below(w, 4); n > 0; n--) {
-        switch (below(w, 8)) {
+        switch (below(w, 9)) {
+        case 8:
+            overlapping_txn(w, key, below(w, 4) != 0, below(w, 4) == 0);
+            break;
         case 0:
             txn(w);
             break;
@@ -787,6 +825,34 @@ Test(watch, events_and_progress_beside_an_ending_lease)
     cr_assert_eq(w->progressed, 1);
     cr_assert_eq(w->progress_revision, w->revision);
     end_world(w);
+}
+
+/* The index is read in batches, which may end between two changes of one revision. */
+Test(watch, a_key_that_changes_several_times_in_each_revision)
+{
+    for (unsigned int shift = 0; shift < 6; shift++) {
+        struct world *w = small_world();
+        int64_t start = shift < 3 ? 1 : 20 + shift;
+
+        prng_init(&w->prng, shift);
+        for (unsigned int i = 0; i <= shift; i++)
+            put(w, 1);
+        for (unsigned int i = 0; i < 600; i++)
+            overlapping_txn(w, 1, true, shift > 0 && below(w, 3) == 0);
+        if (start > 1) {
+            cr_assert_eq(harness_compact(&w->h, start), OUT_OK);
+            harness_finish_compaction(&w->h);
+        }
+        replace_keyspace(w);
+        create_as(w, 0, &(struct client){.key = "k01", .start = start});
+        create_as(w, 1, &(struct client){.key = "k00", .range_end = "k09", .start = start});
+        create_as(w, 2,
+                  &(struct client){.key = "k01", .start = start, .flags = PROTO_WATCH_PREV_KV});
+        settle(w);
+        for (uint32_t id = 0; id < 3; id++)
+            cr_assert(!w->clients[id].over && w->clients[id].got > 1000);
+        end_world(w);
+    }
 }
 
 Test(watch, creation)
