@@ -10,11 +10,13 @@
 #include <stdlib.h>
 #include "lib/etcd/fields.h"
 #include "lib/etcd/history.pb-c.h"
+#include "lib/etcd/lease_origin.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/disk_space.h"
 #include "lib/util/hmap.h"
+#include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
@@ -22,8 +24,18 @@ enum {
     SEGMENT_BYTES = 12 << 20, /* but a revision is never split */
     MEMORY_BYTES = 15 << 20,  /* A segment that gets larger goes to the disk. */
     LOOKUPS_MAX = 64,         /* of leases, in flight */
+    REPEATS_MAX = 64,         /* of lookups between two observations that are made at once */
     TIMES_MAX = 10000,        /* in one request */
     ARRIVAL_STEP_MS = 50,
+};
+
+/* A lease ID that a segment's puts use. */
+struct lease_use {
+    struct list node; /* in spool.due or spool.deferred, or in neither */
+    int64_t id, last_put;
+    int64_t asked_up_to; /* A later put may belong to another lease with this ID. */
+    size_t result;       /* its latest in spool.leases, from 1 */
+    bool is_in_flight;
 };
 
 struct spool {
@@ -31,17 +43,18 @@ struct spool {
     uint64_t whole_bytes; /* up to the end of revision `last` */
     int64_t first, last;
     struct time_mark *arrivals;
-    struct lease_ttl *leases; /* a TTL of -1 awaits its lookup */
-    size_t arrival_count, lease_count, leases_asked;
+    struct lease_ttl *leases;
+    size_t arrival_count, lease_count;
     int64_t arrival_began_ms;
-    struct hmap lease_ids;
+    struct hmap uses; /* by ID */
+    struct list due, deferred;
 };
 
 struct lookup {
     struct feed *feed;
     struct grpc_rpc *call; /* NULL: unused */
     struct spool *spool;
-    size_t index;
+    struct lease_use *use;
 };
 
 struct feed {
@@ -66,7 +79,7 @@ struct feed {
     struct io_error error;
 
     struct lookup lookups[LOOKUPS_MAX];
-    size_t lookup_count;
+    size_t lookup_count, repeats;
 };
 
 static struct spool *spool_new(struct feed *f, int64_t after)
@@ -78,6 +91,8 @@ static struct spool *spool_new(struct feed *f, int64_t after)
                                .memory_max = MEMORY_BYTES,
                                .pending = f->spare};
     f->spare = BUF_INIT;
+    list_init(&s->due);
+    list_init(&s->deferred);
     segment_begin(&s->file.pending);
     s->whole_bytes = scratch_size(&s->file);
     s->first = after + 1;
@@ -87,10 +102,15 @@ static struct spool *spool_new(struct feed *f, int64_t after)
 
 static void spool_free(struct spool *s)
 {
+    uint64_t id;
+    void *use;
+
     if (s == NULL)
         return;
     scratch_fini(&s->file);
-    hmap_fini(&s->lease_ids);
+    for (size_t pos = 0; hmap_next(&s->uses, &pos, &id, &use);)
+        free(use);
+    hmap_fini(&s->uses);
     free(s->arrivals);
     free(s->leases);
     free(s);
@@ -100,12 +120,60 @@ static void spool_free(struct spool *s)
 
 static void ask_leases(struct feed *f);
 
+static void move_uses(struct list *from, struct list *to)
+{
+    for (struct list *node; (node = list_pop_front(from)) != NULL;)
+        list_push_back(to, node);
+}
+
+/* A lease that is put all the time would keep a lookup in flight, so repeats are rationed. */
+static void queue_use(struct feed *f, struct spool *s, struct lease_use *use)
+{
+    bool is_due;
+
+    if (use->is_in_flight || !list_empty(&use->node) || use->last_put <= use->asked_up_to)
+        return;
+    is_due = use->asked_up_to == 0 || s == f->closed || f->repeats++ < REPEATS_MAX;
+    list_push_back(is_due ? &s->due : &s->deferred, &use->node);
+}
+
+static void note_use(struct feed *f, const struct change *c)
+{
+    struct lease_use *use = hmap_get(&f->open->uses, (uint64_t)c->lease);
+
+    if (use == NULL) {
+        use = xcalloc(1, sizeof(*use));
+        list_init(&use->node);
+        use->id = c->lease;
+        hmap_put(&f->open->uses, (uint64_t)c->lease, use);
+    }
+    use->last_put = c->revision;
+    queue_use(f, f->open, use);
+}
+
 static void on_ttl(void *user, struct bytes message)
 {
     struct lookup *l = user;
+    struct lease_use *use = l->use;
+    struct spool *s = l->spool;
+    struct bytes header = pb_find_bytes(message, PB_LEASE_TIME_TO_LIVE_RESPONSE__HEADER);
+    struct lease_ttl found = {
+        .id = use->id,
+        .ttl = (int64_t)pb_find_u64(message, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL),
+        .from = (int64_t)pb_find_u64(message, LEASE_ORIGIN__SINCE),
+        .to = (int64_t)pb_find_u64(header, PB_RESPONSE_HEADER__REVISION),
+        .is_grant = pb_find_u64(message, LEASE_ORIGIN__IS_GRANT) != 0};
 
-    l->spool->leases[l->index].ttl =
-        MAX((int64_t)pb_find_u64(message, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL), 0);
+    use->asked_up_to = MAX(use->asked_up_to, found.to);
+    if (found.from == 0) /* The member does not know the field. */
+        found.from = found.to;
+    if (found.ttl <= 0 || found.from > found.to)
+        return;
+    if (use->result == 0 || s->leases[use->result - 1].from != found.from) {
+        APPEND(s->leases, s->lease_count) = found;
+        use->result = s->lease_count;
+    }
+    s->leases[use->result - 1].to = found.to;
 }
 
 static void on_ttl_done(void *user, int code, const char *message)
@@ -114,8 +182,13 @@ static void on_ttl_done(void *user, int code, const char *message)
 
     l->call = NULL;
     l->feed->lookup_count--;
-    if (code != 0) /* Without a leader each would wait in vain, and delay the upload. */
-        l->spool->leases_asked = l->spool->lease_count;
+    l->use->is_in_flight = false;
+    if (code == 0) {
+        queue_use(l->feed, l->spool, l->use);
+    } else { /* Without a leader each would wait in vain, and delay the upload. */
+        list_push_back(&l->spool->deferred, &l->use->node);
+        move_uses(&l->spool->due, &l->spool->deferred);
+    }
     ask_leases(l->feed);
 }
 
@@ -124,14 +197,24 @@ static void ask_leases_of(struct feed *f, struct spool *s)
     static const struct grpc_rpc_handler handler = {.on_message = on_ttl, .on_done = on_ttl_done};
     Etcdserverpb__LeaseTimeToLiveRequest request = ETCDSERVERPB__LEASE_TIME_TO_LIVE_REQUEST__INIT;
     struct lookup *l = f->lookups;
+    uint8_t yes = 1;
 
-    for (; s->leases_asked < s->lease_count && f->lookup_count < LOOKUPS_MAX; s->leases_asked++) {
-        if (s->leases[s->leases_asked].ttl >= 0)
-            continue;
+    request.base.n_unknown_fields = 1;
+    request.base.unknown_fields =
+        &(ProtobufCMessageUnknownField){.tag = LEASE_ORIGIN__WANTED,
+                                        .wire_type = PROTOBUF_C_WIRE_TYPE_VARINT,
+                                        .len = 1,
+                                        .data = &yes};
+    while (f->lookup_count < LOOKUPS_MAX && !list_empty(&s->due)) {
+        struct lease_use *use = LIST_ENTRY(s->due.next, struct lease_use, node);
+
+        list_remove(&use->node);
+        use->is_in_flight = true;
+        use->asked_up_to = use->last_put;
         while (l->call != NULL)
             l++;
-        request.id = s->leases[s->leases_asked].id;
-        *l = (struct lookup){.feed = f, .spool = s, .index = s->leases_asked};
+        request.id = use->id;
+        *l = (struct lookup){.feed = f, .spool = s, .use = use};
         l->call = grpc_rpc_start(f->member->channel,
                                  &(struct grpc_rpc_args){.method = &etcd_method_lease_ttl,
                                                          .request = &request.base,
@@ -154,7 +237,7 @@ static bool is_asking(const struct feed *f, const struct spool *s)
     for (size_t i = 0; i < LOOKUPS_MAX; i++)
         if (f->lookups[i].call != NULL && f->lookups[i].spool == s)
             return true;
-    return s->leases_asked < s->lease_count;
+    return !list_empty(&s->due);
 }
 
 /* ---- the watch ---- */
@@ -217,8 +300,8 @@ static void take_event(struct feed *f, struct bytes event)
     f->crc = crc32c(crc32c(f->crc, c.key.data, c.key.len), numbers, sizeof(numbers));
     if (c.revision == s->last)
         return;
-    if (c.lease != 0 && hmap_put(&s->lease_ids, (uint64_t)c.lease, s) == NULL)
-        APPEND(s->leases, s->lease_count) = (struct lease_ttl){c.lease, -1};
+    if (c.lease != 0)
+        note_use(f, &c);
     segment_put_event(&s->file.pending, event);
     f->is_over = scratch_spill(&s->file, &f->error) != 0;
 }
@@ -332,6 +415,11 @@ int feed_resume(struct feed *f, struct io_error *e)
         f->error.code = IO_OK;
         return -1;
     }
+    f->repeats = 0;
+    if (f->member->seen.is_current) {
+        move_uses(&f->open->deferred, &f->open->due);
+        ask_leases(f);
+    }
     open_watch(f);
     return 0;
 }
@@ -409,13 +497,15 @@ int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct
     f->open = spool_new(f, s->last);
     f->sealed = (struct sealed){.object = {.first = s->first, .last = s->last}, .tail = f->tail};
     open_watch(f);
-    s->leases_asked = o->is_current ? 0 : s->lease_count;
+    if (o->is_current)
+        move_uses(&s->deferred, &s->due);
+    else
+        move_uses(&s->due, &s->deferred);
     ask_leases(f);
     while (is_asking(f, s))
         loop_run_once(f->member->loop, 100);
     for (size_t i = 0; i < s->lease_count; i++)
-        if (s->leases[i].ttl > 0)
-            segment_put_lease(&s->file.pending, &s->leases[i]);
+        segment_put_lease(&s->file.pending, &s->leases[i]);
     object->until_ms = put_marks(f, s, &compact_revision);
     if (o->is_current && o->revision <= s->last)
         object->until_ms = MAX(object->until_ms, o->confirmed_ms);

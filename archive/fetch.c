@@ -132,7 +132,8 @@ static void explain(const struct fetch *f, size_t guessed)
               stderr);
     if (guessed > 0)
         fprintf(stderr,
-                "Warning: %zu leases ended before the archive had read their TTL, and get %d s.\n",
+                "Warning: %zu leases ended before the archive had read their TTL, and get %d s, "
+                "or the longest TTL that their ID may have had.\n",
                 guessed, REBUILD_TTL_UNKNOWN_S);
 }
 

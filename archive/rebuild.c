@@ -26,12 +26,20 @@ struct newest {
     uint64_t seed;
 };
 
+/* A lease of the result. Its ID has had keys in every revision since `start`, so it has meant this
+ * lease since then: the end of a lease leaves a revision without any. */
+struct kept_lease {
+    int64_t id, ttl;
+    int64_t start, emptied_at;
+    size_t key_count;
+};
+
 struct rebuild {
     const struct base *base;
     struct bytes events;
     int64_t compact_revision; /* 0: as in the backup */
     struct newest kept;       /* as of that */
-    struct lease_ttl *leases;
+    struct kept_lease *leases;
     size_t lease_count;
     struct bbolt_writer *writer;
     struct buf value;
@@ -130,13 +138,13 @@ static struct newest find_newest(const struct rebuild *b, int64_t revision, bool
 
 static int compare_ids(const void *x, const void *y)
 {
-    uint64_t a = (uint64_t)((const struct lease_ttl *)x)->id;
-    uint64_t b = (uint64_t)((const struct lease_ttl *)y)->id;
+    uint64_t a = (uint64_t)((const struct kept_lease *)x)->id;
+    uint64_t b = (uint64_t)((const struct kept_lease *)y)->id;
 
     return a < b ? -1 : a > b;
 }
 
-static void add_ttls_of_base(const struct base *base, struct hmap *ttls)
+static void add_ttls_of_base(const struct base *base, struct ttls *ttls)
 {
     struct bbolt_bucket root = bbolt_root(&base->file.db), bucket;
     struct bbolt_cursor c;
@@ -144,37 +152,66 @@ static void add_ttls_of_base(const struct base *base, struct hmap *ttls)
 
     if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_LEASE]), &bucket) != 0)
         return;
-    for (bbolt_cursor_init(&c, &bucket); bbolt_cursor_next(&c, &item) == 1;) {
-        uint64_t id = pb_find_u64(item.value, PB_LEASE__ID);
-        uint64_t ttl = pb_find_u64(item.value, PB_LEASE__TTL);
+    for (bbolt_cursor_init(&c, &bucket); bbolt_cursor_next(&c, &item) == 1;)
+        ttls_add(ttls, &(struct lease_ttl){.id = (int64_t)pb_find_u64(item.value, PB_LEASE__ID),
+                                           .ttl = (int64_t)pb_find_u64(item.value, PB_LEASE__TTL),
+                                           .from = base->revision,
+                                           .to = base->revision});
+}
 
-        if (ttl > 0 && hmap_get(ttls, id) == NULL)
-            hmap_put(ttls, id, (void *)(uintptr_t)ttl);
+/* Lists the leases that have a key in the end, by ID. */
+static void list_leases(struct rebuild *b, const struct newest *leased)
+{
+    CLEANUP(hmap_fini) struct hmap seen = HMAP_INIT;
+    struct records r;
+
+    for (records_init(&r, b); leased->map.count > 0 && records_next(&r);)
+        if (is_newest(leased, &r.change) && hmap_put(&seen, (uint64_t)r.change.lease, b) == NULL)
+            APPEND(b->leases, b->lease_count) = (struct kept_lease){.id = r.change.lease};
+    if (b->lease_count > 0)
+        qsort(b->leases, b->lease_count, sizeof(*b->leases), compare_ids);
+}
+
+/* With the seed of `leased`, no key has the hash of another one that has a lease. */
+static void find_starts(struct rebuild *b, const struct newest *leased)
+{
+    CLEANUP(hmap_fini) struct hmap attached = HMAP_INIT;
+    struct records r;
+
+    for (records_init(&r, b); b->lease_count > 0 && records_next(&r);) {
+        const struct change *c = &r.change;
+        uint64_t hash = hash_of(leased, c->key);
+        struct kept_lease *l = c->key.len > 0 ? hmap_remove(&attached, hash) : NULL;
+
+        if (l != NULL && --l->key_count == 0)
+            l->emptied_at = c->revision;
+        l = c->lease == 0 ? NULL
+                          : bsearch(&(struct kept_lease){.id = c->lease}, b->leases, b->lease_count,
+                                    sizeof(*l), compare_ids);
+        if (l == NULL)
+            continue;
+        if (l->key_count++ == 0 && l->emptied_at != c->revision)
+            l->start = c->revision;
+        hmap_put(&attached, hash, l);
     }
 }
 
-/* Returns the number of unknown TTLs. */
+/* Returns the number of unknown TTLs. A TTL that is too long only delays an expiry. */
 static size_t find_leases(struct rebuild *b, struct replay *replay)
 {
     struct newest leased = find_newest(b, replay->revision, true);
-    CLEANUP(hmap_fini) struct hmap seen = HMAP_INIT;
-    struct records r;
     size_t guessed = 0;
 
     add_ttls_of_base(b->base, &replay->ttls);
-    for (records_init(&r, b); leased.map.count > 0 && records_next(&r);) {
-        uint64_t id = (uint64_t)r.change.lease;
-        int64_t ttl = (int64_t)(uintptr_t)hmap_get(&replay->ttls, id);
-
-        if (id == 0 || !is_newest(&leased, &r.change) || hmap_put(&seen, id, b) != NULL)
-            continue;
-        guessed += ttl == 0;
-        APPEND(b->leases, b->lease_count) =
-            (struct lease_ttl){r.change.lease, ttl != 0 ? ttl : REBUILD_TTL_UNKNOWN_S};
-    }
+    list_leases(b, &leased);
     hmap_fini(&leased.map);
-    if (b->lease_count > 0)
-        qsort(b->leases, b->lease_count, sizeof(*b->leases), compare_ids);
+    find_starts(b, &leased);
+    for (struct kept_lease *l = b->leases; l < b->leases + b->lease_count; l++) {
+        if (ttls_find(&replay->ttls, l->id, l->start, replay->revision, &l->ttl))
+            continue;
+        l->ttl = MAX(l->ttl, (int64_t)REBUILD_TTL_UNKNOWN_S);
+        guessed++;
+    }
     return guessed;
 }
 
@@ -215,7 +252,7 @@ static int add_leases(struct rebuild *b, struct io_error *e)
 {
     uint8_t key[8];
 
-    for (const struct lease_ttl *l = b->leases; l < b->leases + b->lease_count; l++) {
+    for (const struct kept_lease *l = b->leases; l < b->leases + b->lease_count; l++) {
         wire_store_be64(key, (uint64_t)l->id);
         buf_clear(&b->value);
         pb_put_i64(&b->value, PB_LEASE__ID, l->id);

@@ -91,9 +91,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
             return STATUS_FAILED;
         r->revision = c.revision;
     }
-    for (size_t i = 0; i < s->lease_count; i++)
-        if (s->leases[i].ttl > 0)
-            hmap_put(&r->ttls, (uint64_t)s->leases[i].id, (void *)(uintptr_t)s->leases[i].ttl);
+    ttls_add_segment(&r->ttls, s);
     if (object->last <= p->goal)
         r->compact_revision = MAX(r->compact_revision, MIN(s->compact_revision, object->last));
     return STATUS_OK;
@@ -182,5 +180,5 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
 void replay_fini(struct replay *p)
 {
     scratch_fini(&p->events);
-    hmap_fini(&p->ttls);
+    ttls_fini(&p->ttls);
 }

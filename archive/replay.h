@@ -3,15 +3,15 @@
 #define CONCLAVE_ARCHIVE_REPLAY_H
 
 #include "archive/plan.h"
-#include "lib/util/hmap.h"
+#include "archive/ttls.h"
 
 struct replay {
     struct scratch events; /* as in a segment; the caller sets its directory */
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     int64_t compact_revision;
-    struct hmap ttls; /* from the ID of a lease to its TTL, as a uintptr_t */
-    bool is_rough;    /* a later revision may be from before the plan's time too */
+    struct ttls ttls;
+    bool is_rough; /* a later revision may be from before the plan's time too */
 };
 
 enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,

@@ -13,7 +13,7 @@
 enum { CRC_BYTES = 4 };
 enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION, WAL };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
-enum { LEASE_ID = 1, LEASE_TTL };
+enum { LEASE_ID = 1, LEASE_TTL, LEASE_FROM, LEASE_TO, LEASE_IS_GRANT };
 
 bool change_of_record(struct bytes key_value, struct change *ret)
 {
@@ -74,6 +74,9 @@ void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
 
     pb_put_i64(&m, LEASE_ID, lease->id);
     pb_put_i64(&m, LEASE_TTL, lease->ttl);
+    pb_put_i64(&m, LEASE_FROM, lease->from);
+    pb_put_i64(&m, LEASE_TO, lease->to);
+    pb_put_bool(&m, LEASE_IS_GRANT, lease->is_grant);
     pb_put_message(out, LEASE, buf_bytes(&m));
 }
 
@@ -109,6 +112,15 @@ bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct cha
     return true;
 }
 
+static struct lease_ttl parse_lease(struct bytes m)
+{
+    return (struct lease_ttl){.id = (int64_t)pb_find_u64(m, LEASE_ID),
+                              .ttl = (int64_t)pb_find_u64(m, LEASE_TTL),
+                              .from = (int64_t)pb_find_u64(m, LEASE_FROM),
+                              .to = (int64_t)pb_find_u64(m, LEASE_TO),
+                              .is_grant = pb_find_u64(m, LEASE_IS_GRANT) != 0};
+}
+
 /* Whether the rest is well-formed, and its marks end at the last revision. */
 static bool parse_lists(struct pb_reader r, const struct segment_object *s, struct segment *ret)
 {
@@ -119,8 +131,7 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
         if (f.number == EVENT)
             return false;
         if (f.number == LEASE && f.type == PB_LENGTH)
-            APPEND(ret->leases, ret->lease_count) = (struct lease_ttl){
-                (int64_t)pb_find_u64(f.bytes, LEASE_ID), (int64_t)pb_find_u64(f.bytes, LEASE_TTL)};
+            APPEND(ret->leases, ret->lease_count) = parse_lease(f.bytes);
         if (f.number == MARK && f.type == PB_LENGTH) {
             struct time_mark mark = {(int64_t)pb_find_u64(f.bytes, MARK_REVISION),
                                      (int64_t)pb_find_u64(f.bytes, MARK_TIME_MS),

@@ -25,8 +25,11 @@ struct time_mark {
     bool is_arrival; /* the time can be much later than the revision */
 };
 
+/* Since IDs can be granted again, a TTL holds only for the keys of certain revisions. */
 struct lease_ttl {
-    int64_t id, ttl; /* in seconds, as granted; 0: unknown */
+    int64_t id, ttl;  /* in seconds, as granted */
+    int64_t from, to; /* 0 in a segment that does not say */
+    bool is_grant;    /* The lease did not exist before `from`; otherwise that is not known. */
 };
 
 /* Writing: begin, the events, the marks and leases in any order, and end. */

@@ -59,6 +59,7 @@ int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_heade
     if (outcome == OUT_OK)
         outcome = lease_table_grant(&kv->leases, m.id, m.ttl, m.ttl_min, &l);
     if (outcome == OUT_OK) {
+        l->granted_at = kv->revision;
         kv->lease_granted_total++;
         metrics_histogram_add(&kv->lease_ttls, (uint64_t)l->ttl);
     }

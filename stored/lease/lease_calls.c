@@ -20,6 +20,7 @@
 #include <string.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/etcd/lease_origin.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
@@ -70,7 +71,7 @@ struct lease_call {
     int64_t revision;           /* when the call arrived */
     size_t position;            /* of its first item in the message to the leader */
     uint64_t wait_index;        /* the leader's applied index when it responded */
-    bool with_keys;
+    bool with_keys, with_origin;
     size_t count;
     struct item items[];
 };
@@ -131,6 +132,16 @@ static void put_keep_alive(struct stored_leases *leases, struct buf *out,
     memcpy(out->data + at, &len, sizeof(len));
 }
 
+static void put_origin(const struct stored_leases *leases, struct buf *out, const struct lease *l)
+{
+    if (l == NULL)
+        return;
+    pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, l->ttl);
+    pb_put_i64(out, LEASE_ORIGIN__SINCE,
+               l->granted_at != 0 ? l->granted_at + 1 : leases->loaded_revision);
+    pb_put_bool(out, LEASE_ORIGIN__IS_GRANT, l->granted_at != 0);
+}
+
 /* Returns the source of the whole response if it is too large for `out`, or NULL. */
 static struct kv_range *put_ttl(struct stored_leases *leases, struct buf *out,
                                 const struct lease_call *call, const struct item *item)
@@ -144,7 +155,10 @@ static struct kv_range *put_ttl(struct stored_leases *leases, struct buf *out,
     kv_put_header(out, &leases->role.header, state.revision);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__ID, item->id);
     pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__TTL, item->ttl);
-    pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, item->granted);
+    if (call->with_origin)
+        put_origin(leases, out, l);
+    else
+        pb_put_i64(out, PB_LEASE_TIME_TO_LIVE_RESPONSE__GRANTED_TTL, item->granted);
     if (!call->with_keys || l == NULL || item->ttl < 0)
         return NULL;
     range = kv_range_of_lease(kv_of(leases), l, buf_bytes(out));
@@ -506,6 +520,7 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
         call = call_from_gateway(leases, gw, id, 1);
         call->items[0] = (struct item){.op = OP_TTL, .id = lease};
         call->with_keys = with_keys;
+        call->with_origin = pb_find_u64(body, LEASE_ORIGIN__WANTED) != 0;
         return OUT_OK;
     }
     if (body.len == 0 || body.len % sizeof(int64_t) != 0 ||

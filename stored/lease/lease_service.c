@@ -44,6 +44,7 @@ void stored_leases_state_gone(struct stored_leases *leases)
     step_down(leases);
     lease_calls_state_gone(leases);
     lease_list_state_gone(leases);
+    leases->loaded_revision = 0;
 }
 
 static void propose_number(struct stored_leases *leases, enum proto_kind kind, uint64_t value,
@@ -137,6 +138,12 @@ void stored_leases_work(struct stored_leases *leases)
     uint64_t now_ms = leases->now_ms = lease_host_now_ms(leases), due_ms = leases->tick_due_ms;
     bool ticked = leases->ticked || (due_ms != 0 && now_ms >= due_ms);
 
+    if (leases->loaded_revision == 0) {
+        struct kv_state state;
+
+        kv_get_state(kv_of(leases), &state);
+        leases->loaded_revision = state.revision;
+    }
     stored_leases_role(leases);
     lease_clock_note(&leases->clock, t, now_ms);
     if (ticked) {

@@ -42,8 +42,9 @@ struct stored_leases {
     struct loop_timer *timer;
     uint64_t tick_due_ms; /* when the timer should fire; 0: it is not set */
     bool ticked;
-    uint64_t now_ms;    /* read at the start of the turn's work */
-    struct buf message; /* for encoding */
+    uint64_t now_ms;         /* read at the start of the turn's work */
+    struct buf message;      /* for encoding */
+    int64_t loaded_revision; /* of the state's first turn; 0 before that */
 
     /* the role */
     struct lease_role role;

@@ -65,6 +65,7 @@ struct lease {
     int64_t ttl;          /* granted, seconds */
     uint64_t number;      /* the how many-th lease ever granted */
     uint64_t deadline_ms; /* 0: not known */
+    int64_t granted_at;   /* the revision; not replicated, and 0 in a lease that was loaded */
     struct lease_keys keys;
     struct lease_local local;
 };

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from tests.lib import Cluster, expect, throughout, until
+from tests.lib import Cluster, expect, pb, throughout, until
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
@@ -119,6 +119,43 @@ def test_revisions_times_and_leases():
         expect("a copy of it", site.fetch(location=shutil.copy(location, site.dir))["revision"], base)
         expect("an empty location", "has no backup" in site.refusal(location=archiver.state))
         archive("fetch", site.location, "--output", site.dir, status=2)
+
+
+def test_lease_ids_that_are_granted_again():
+    with Bucket() as bucket, running(bucket) as (site, archiver, client):
+        def grant_again(ttl):
+            """Returns the revision of the new lease's key."""
+            if granted_ttl(client, 77):
+                client.call("Lease/LeaseRevoke", msg((1, 77)))
+            client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=77, TTL=ttl))
+            return put(client, "key", lease=77)
+
+        def restored_ttl(revision):
+            warns = "their TTL" in site.fetch(revision)["stderr"]
+            with restored(site.output) as copy, copy.client() as other:
+                return granted_ttl(other, 77), warns
+        # While no upload succeeds, two leases share a segment.
+        bucket.inject("deny", r"^PUT .*\.seg")
+        put(client, "stuck")
+        archiver.wait("a segment fails", lambda s: ".seg" in s["error"])
+        grant_again(500)
+        throughout("the segment stays open", lambda: archiver.status()["archive_revision"] == 1, 2 * PERIOD_S)
+        successor = grant_again(700)
+        bucket.heal()
+        archiver.reach(successor)
+        archiver.stop()
+        unseen, newest = grant_again(900), grant_again(6000)
+        archiver.start().reach(newest)
+        expect("the second lease of a segment", restored_ttl(successor), (700, False))
+        expect("a lease that was never seen does not get its successor's TTL", restored_ttl(unseen), (700, True))
+        expect("the lease that lives", restored_ttl(newest), (6000, False))
+        archiver.stop()
+        loaded = grant_again(800)
+        archiver.member.stop()
+        archiver.member.start()
+        archiver.member.wait_healthy()
+        archiver.start().reach(loaded)
+        expect("a lease that the member has loaded", restored_ttl(loaded), (800, False))
 
 
 def test_format_1_stays_readable():

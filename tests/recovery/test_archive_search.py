@@ -20,6 +20,7 @@ from tests.recovery.reverting import ALL, compact, delete_op, insist, put_op, tx
 FAULTS = ("archiver", "leader", "bucket", "pause", "overtaken", "requests", "slow")
 ROUNDS = len(FAULTS)  # one of each
 KEYS = [b"%c%d" % (letter, i) for letter in b"abcd" for i in range(8)]
+CHOSEN_IDS = (1, 2)  # They are granted again and again.
 LONG_TTL_S = 3000  # No such lease expires during a search.
 
 
@@ -27,16 +28,29 @@ class Workload(threading.Thread):
     def __init__(self, cluster, rng):
         super().__init__(daemon=True)
         self.client, self.rng, self.is_over = cluster.client(), rng, False
-        self.ttls, self.revoked, self.live = {}, set(), []
+        self.grants, self.live = collections.defaultdict(list), []  # by ID: (revision, TTL)
+        self.revoked, self.unsure = set(), set()
         self.begun_ms = {}  # by revision, of the writes that were acknowledged
 
     def step(self):
         rng, kind = self.rng, self.rng.random()
         if kind < 0.06:
             ttl = rng.choice([1, 2, LONG_TTL_S + rng.randrange(100)])
-            response = self.client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=ttl), pb.LeaseGrantResponse, 2)
-            self.ttls[response.ID] = response.TTL
-            self.live = [*self.live[-4:], response.ID]
+            lease = rng.choice([rng.randrange(100, 1 << 62), rng.choice(CHOSEN_IDS)])
+            if lease in self.live:
+                self.live.remove(lease)
+                self.revoked.add(lease)
+                self.client.call("Lease/LeaseRevoke", msg((1, lease)), timeout=2)
+            try:
+                response = self.client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl), pb.LeaseGrantResponse, 2)
+            except RpcError as e:
+                if "already exists" in str(e):
+                    self.live.append(lease)
+                else:
+                    self.unsure.add(lease)
+                raise
+            self.grants[lease].append((response.header.revision, response.TTL))
+            self.live = [*self.live[-4:], lease]
         elif kind < 0.08 and self.live:
             lease = self.live.pop(rng.randrange(len(self.live)))
             self.revoked.add(lease)
@@ -48,8 +62,15 @@ class Workload(threading.Thread):
             ops = [delete_op(key) if i and rng.random() < 0.3 else
                    put_op(key, rng.randbytes(rng.choice([0, 9, 9, 5000])), rng.choice([0] * 6 + self.live))
                    for i, key in enumerate(rng.sample(KEYS, rng.randint(1, 5)))]
+            if kind < 0.16:  # A deletion without an end may overlap the puts, so keys change twice in a revision.
+                ops.insert(rng.randint(0, len(ops)), delete_op(rng.choice(KEYS), b"\0"))
             begun_ms = now_ms() - 1
             self.begun_ms[txn(self.client, *ops)] = begun_ms
+
+    def ttl_at(self, lease, revision):
+        """Of the lease that had this ID in that revision; 0 if it is not known."""
+        earlier = [ttl for granted, ttl in self.grants[lease] if granted < revision]
+        return earlier[-1] if earlier and lease not in self.unsure else 0
 
     def run(self):
         while not self.is_over:
@@ -146,15 +167,17 @@ class Search:
         return self.catch_up()
 
     def compare(self, to):
-        revision = self.site.fetch(to)["revision"]
+        found = self.site.fetch(to)
+        revision = found["revision"]
         expect("the revision", revision, to)
         wanted = self.model.at(revision)
         with restored(self.site.output) as copy, copy.client() as other:
             # Short leases go on expiring in the copy.
             expect(f"the records at revision {revision}", records(other, revision), wanted)
-            for lease in {kv.lease for kv in wanted if self.workload.ttls.get(kv.lease, 0) >= LONG_TTL_S}:
-                ttl = granted_ttl(other, lease)
-                expect(f"the TTL of {lease}, {ttl}", ttl == self.workload.ttls[lease] or (ttl == 60 and lease in self.workload.revoked))
+            for lease in {kv.lease for kv in wanted if self.workload.ttl_at(kv.lease, revision) >= LONG_TTL_S}:
+                ttl, real = granted_ttl(other, lease), self.workload.ttl_at(lease, revision)
+                is_guess = "their TTL" in found["stderr"] and lease in self.workload.revoked and ttl >= 60
+                expect(f"the TTL of {lease} at revision {revision} is {ttl}, not {real}", ttl == real or is_guess)
                 self.seen["leases"] += 1
             if revision in self.hashes and hash_at(other, revision)[1] <= self.hashes[revision][1]:
                 with contextlib.suppress(RpcError):

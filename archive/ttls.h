@@ -1,0 +1,23 @@
+/*
+ * What a backup and its segments say about the TTLs of leases. An ID can be granted again, so each
+ * statement holds for a span of revisions.
+ */
+#ifndef CONCLAVE_ARCHIVE_TTLS_H
+#define CONCLAVE_ARCHIVE_TTLS_H
+
+#include "archive/segment.h"
+#include "lib/util/hmap.h"
+
+struct ttls {
+    struct hmap by_id;
+};
+
+void ttls_fini(struct ttls *t);
+void ttls_add(struct ttls *t, const struct lease_ttl *known);
+void ttls_add_segment(struct ttls *t, const struct segment *s);
+
+/* Whether the TTL is known of the lease that had keys in every revision from `from` to `to`. If not,
+ * *ret_ttl is the longest among the leases that may be this one, or 0. */
+bool ttls_find(const struct ttls *t, int64_t id, int64_t from, int64_t to, int64_t *ret_ttl);
+
+#endif
