@@ -30,6 +30,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
+#include "stored/kv/kv_auth.h"
 #include "stored/links/gateways.h"
 
 enum {
@@ -72,6 +73,7 @@ struct lease_call {
     size_t position;            /* of its first item in the message to the leader */
     uint64_t wait_index;        /* the leader's applied index when it responded */
     bool with_keys, with_origin;
+    struct buf stamp; /* of the caller */
     size_t count;
     struct item items[];
 };
@@ -101,6 +103,7 @@ static void call_free(struct stored_leases *leases, struct lease_call *call)
 {
     list_remove(&call->node);
     leases->call_count--;
+    buf_fini(&call->stamp);
     free(call);
 }
 
@@ -172,12 +175,25 @@ static struct kv_range *put_ttl(struct stored_leases *leases, struct buf *out,
     return NULL;
 }
 
+/* The lease's keys and the permissions may change while a call waits, so it is checked against the
+ * state that the response shows. */
+static int admit_ttl(struct stored_leases *leases, const struct lease_call *call)
+{
+    buf_clear(&leases->message);
+    pb_put_i64(&leases->message, PB_LEASE_TIME_TO_LIVE_REQUEST__ID, call->items[0].id);
+    pb_put_bool(&leases->message, PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS, call->with_keys);
+    return kv_auth_admit_read(kv_of(leases), PROTO_READ_LEASE_TTL, buf_bytes(&call->stamp),
+                              buf_bytes(&leases->message));
+}
+
 static void send_result(struct stored_leases *leases, const struct lease_call *call, int outcome)
 {
     struct kv_range *keys = NULL;
 
     if (call->gw->generation != call->gateway_generation)
         return; /* The gatewayd died, and its successor uses the same ids. */
+    if (outcome == OUT_OK && call->items[0].op == OP_TTL)
+        outcome = admit_ttl(leases, call);
     buf_clear(&leases->message);
     for (size_t i = 0; i < call->count && outcome == OUT_OK; i++) {
         if (call->items[i].op == OP_KEEP_ALIVE)
@@ -503,7 +519,7 @@ static struct lease_call *call_from_gateway(struct stored_leases *leases, struct
 }
 
 int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
-                       enum proto_read_kind kind, struct bytes body)
+                       enum proto_read_kind kind, struct bytes stamp, struct bytes body)
 {
     struct wire_reader r = wire_reader(body);
     struct lease_call *call;
@@ -519,6 +535,7 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
             return OUT_MALFORMED;
         call = call_from_gateway(leases, gw, id, 1);
         call->items[0] = (struct item){.op = OP_TTL, .id = lease};
+        buf_append_bytes(&call->stamp, stamp);
         call->with_keys = with_keys;
         call->with_origin = pb_find_u64(body, LEASE_ORIGIN__WANTED) != 0;
         return OUT_OK;

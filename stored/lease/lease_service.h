@@ -37,9 +37,9 @@ struct stored_leases_args {
 struct stored_leases *stored_leases_new(const struct stored_leases_args *args);
 void stored_leases_free(struct stored_leases *leases);
 
-/* Takes keep-alives or LEASE_TTL. OUT_OK means that the answer is sent later. */
+/* Takes keep-alives, or LEASE_TTL, whose permission it checks. OUT_OK means that the answer is sent later. */
 int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
-                       enum proto_read_kind kind, struct bytes body);
+                       enum proto_read_kind kind, struct bytes stamp, struct bytes body);
 /* Takes LeaseLeases from the caller with that stamp. Returns -EINPROGRESS, or a refusal. */
 int stored_leases_list(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
                        struct bytes stamp);

@@ -383,7 +383,7 @@ void lease_submit(struct sim *s, struct sim_node *n, struct sim_op *op)
     wire_put_i64(&body, op->lease);
     CHECK(s,
           stored_leases_read(n->leases.service, &host->gateway, op->id, PROTO_READ_LEASE_KEEP_ALIVE,
-                             buf_bytes(&body)) == OUT_OK,
+                             BYTES_EMPTY, buf_bytes(&body)) == OUT_OK,
           "a keep-alive is refused");
 }
 
