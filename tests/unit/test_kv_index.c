@@ -153,7 +153,7 @@ static void compact(struct world *w, int64_t to)
                 keep = j;
         for (size_t j = 0; j < k->count; j++) {
             struct model_version *v = &k->versions[j];
-            bool stays = v->main > to || (j == keep && (!v->is_delete || v->main == to));
+            bool stays = v->main >= to || (j == keep && !v->is_delete);
 
             expected += !stays && !v->gone;
             v->gone = v->gone || !stays;
