@@ -40,6 +40,23 @@ void peer_conn_open(struct peer_conn *c, const struct peers *p, int fd, loop_io_
     c->io = loop_io_new(p->loop, "peer", fd, cb, user);
 }
 
+void peer_conn_move(struct peer_conn *to, struct peer_conn *from, const struct peers *p,
+                    loop_io_cb cb, void *user)
+{
+    assert(from->io != NULL);
+    loop_io_free(TAKE(from->io));
+    *to = (struct peer_conn){.transport = from->transport};
+    to->io = loop_io_new(p->loop, "peer", to->transport.fd, cb, user);
+}
+
+int peer_conn_error(const struct peer_conn *c)
+{
+    int error = 0;
+    socklen_t len = sizeof(error);
+
+    return getsockopt(c->transport.fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0 ? errno : error;
+}
+
 /* The other lanes fill the link's queue, so this one loses packets too. With exponential back-off,
  * three losses in a row would last longer than an election timeout. */
 void peer_conn_set_urgent(struct peer_conn *c)

@@ -21,6 +21,31 @@ socklen_t peer_address_len(const struct sockaddr_storage *a)
     return a->ss_family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(struct sockaddr_in6);
 }
 
+bool peer_address_is_any(const struct sockaddr_storage *a)
+{
+    const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)(const void *)a;
+    const struct sockaddr_in *v4 = (const struct sockaddr_in *)(const void *)a;
+
+    return a->ss_family == AF_INET
+               ? v4->sin_addr.s_addr == INADDR_ANY
+               : a->ss_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&v6->sin6_addr);
+}
+
+uint16_t peer_address_port(const struct sockaddr_storage *a)
+{
+    return ntohs(a->ss_family == AF_INET
+                     ? ((const struct sockaddr_in *)(const void *)a)->sin_port
+                     : ((const struct sockaddr_in6 *)(const void *)a)->sin6_port);
+}
+
+void peer_address_clear_port(struct sockaddr_storage *a)
+{
+    if (a->ss_family == AF_INET)
+        ((struct sockaddr_in *)(void *)a)->sin_port = 0;
+    else
+        ((struct sockaddr_in6 *)(void *)a)->sin6_port = 0;
+}
+
 /* An IPv4 caller on a socket of both families is told as what it is. */
 void peer_address_format(const struct sockaddr_storage *a, char *to, size_t size)
 {

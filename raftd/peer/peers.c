@@ -349,6 +349,7 @@ static void on_check(void *user)
 
         for (int k = 0; k < PEER_LANE_COUNT; k++)
             peers_lane_rest(&peer->lanes[k]);
+        peers_offers_check(peer);
         if (peer->stats.up && ping_due)
             ping(p, peer->id, PEER_PING, loop_clock_ns());
         if (!peer->stats.up && !peer->silence_logged && now - peer->down_since_ms >= SILENCE_MS) {

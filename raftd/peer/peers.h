@@ -2,7 +2,7 @@
  * The connections to the other members (README.md).
  *
  * Per other member we dial one connection for each lane, so that neither entries nor a snapshot
- * delay a heartbeat; the member dials as many to us for what it says. Each
+ * delay a heartbeat; the member dials as many to us for what it says, or is offered them. Each
  * begins with a header from both sides, then frames go one way. Frames queued in a loop turn leave
  * with one write per connection in LOOP_PHASE_FLUSH; what the socket does not take waits in a
  * bounded queue. What would exceed it, or has no connection, is dropped: peers_begin says so, and

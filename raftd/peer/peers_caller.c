@@ -39,6 +39,7 @@ struct caller {
     enum caller_state state;
     bool stranger;
     bool muted;
+    bool was_offered;     /* This member has dialed it (peers_offer.c). */
     bool takes_part;      /* A log claim or a Raft message has come. */
     uint64_t number;      /* in the order of accepting */
     uint64_t deadline_ms; /* until the greeting is there */
@@ -117,6 +118,7 @@ static int answer(struct caller *c)
     h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
              PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
              PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES |
+             PEER_HEADER_TAKES_OFFERS |
              (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
              (introduces ? PEER_HEADER_INTRODUCES : 0);
     h.generation = c->peers->process;
@@ -234,6 +236,11 @@ static int take_greeting(struct caller *c, struct bytes *in)
         return refuse(c, who_is_it(c, *in), &totals->malformed);
     if (r == 0)
         return 0;
+    if ((c->header.lane & PEER_HEADER_OFFER) != 0) {
+        if (!c->was_offered && in->len == 0)
+            peers_lane_adopt(c->peers, &c->header, &c->from, &c->conn);
+        return -ECANCELED; /* Adopted or not, it is no caller. */
+    }
     c->state = TALKING;
     c->deadline_ms = 0;
     return answer(c);
@@ -566,6 +573,35 @@ static struct caller *find_caller(struct peers *p, uint64_t connection)
     return NULL;
 }
 
+static const struct caller *find_newest(const struct peers *p, uint64_t id, enum peer_lane kind)
+{
+    const struct list *lists[] = {&p->strangers, &p->callers};
+    const struct caller *newest = NULL;
+
+    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
+        LIST_FOREACH(it, lists[i]) {
+            const struct caller *c = LIST_ENTRY(it, struct caller, link);
+
+            if (c->state == TALKING && c->header.from == id && c->header.lane == kind &&
+                (newest == NULL || c->number > newest->number))
+                newest = c;
+        }
+    }
+    return newest;
+}
+
+/* An entries lane ends with its main lane, even if a firewall hides that. */
+bool peers_caller_is_missing(const struct peers *p, uint64_t id, enum peer_lane kind)
+{
+    const struct caller *c = find_newest(p, id, kind);
+    const struct caller *main_lane = find_newest(p, id, PEER_LANE_MAIN);
+
+    if (kind != PEER_LANE_ENTRIES)
+        return c == NULL;
+    return main_lane != NULL && main_lane->was_offered &&
+           (c == NULL || c->number < main_lane->number);
+}
+
 void peers_mute(struct peers *p, uint64_t connection, bool muted)
 {
     struct caller *c = find_caller(p, connection);
@@ -605,7 +641,7 @@ static void make_room(struct peers *p, const struct sockaddr_storage *from)
                                             : LIST_ENTRY(p->strangers.next, struct caller, link));
 }
 
-void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage *from, bool secure)
+static struct caller *caller_new(struct peers *p, const struct sockaddr_storage *from)
 {
     struct caller *c;
 
@@ -615,11 +651,29 @@ void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage 
     c->peers = p;
     c->from = *from;
     c->number = ++p->last_caller;
-    c->state = secure ? HANDSHAKE : peers_are_securing(p) ? FIRST_BYTE : GREETING;
     c->deadline_ms = loop_now_ms(p->loop) + p->timeout_ms;
     c->stranger = true;
     p->stranger_count++;
     list_push_back(&p->strangers, &c->link);
+    return c;
+}
+
+void peers_caller_adopt(struct peers *p, struct peer_conn *conn,
+                        const struct sockaddr_storage *from)
+{
+    struct caller *c = caller_new(p, from);
+
+    c->state = GREETING;
+    c->was_offered = true;
+    peer_conn_move(&c->conn, conn, p, on_io, c);
+    peer_conn_watch(&c->conn, LOOP_READ);
+}
+
+void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage *from, bool secure)
+{
+    struct caller *c = caller_new(p, from);
+
+    c->state = secure ? HANDSHAKE : peers_are_securing(p) ? FIRST_BYTE : GREETING;
     peer_conn_open(&c->conn, p, fd, on_io, c);
     peer_conn_begin(&c->conn, c->state == HANDSHAKE ? p->tls.server : NULL, NULL);
     peer_conn_watch(&c->conn, LOOP_READ);
@@ -642,7 +696,8 @@ void peers_callers_check(struct peers *p)
 
         rest(c);
         if (c->deadline_ms != 0 && now >= c->deadline_ms) {
-            refuse(c, "no greeting in time", &p->totals.timeouts);
+            if (!c->was_offered)
+                refuse(c, "no greeting in time", &p->totals.timeouts);
             caller_free(c);
         }
     }

@@ -8,6 +8,7 @@
  *   peer_tls.c       how https:// URLs are set up, and where a certificate may be used from
  *   peers_lane.c     a connection we dial: its queue, its end, the next one
  *   peers_caller.c   a connection that somebody made to us
+ *   peers_offer.c    a connection that we dial for a member that cannot dial us
  *   peers_port.c     where they call; how many strangers there may be, and what they may cost
  *   peers_revoked.c  passing on revoked keys
  *   peers.c          life, who the peers are, pings
@@ -47,6 +48,10 @@ struct peer_conn {
 };
 /* Takes fd over. Watches nothing yet. */
 void peer_conn_open(struct peer_conn *c, const struct peers *p, int fd, loop_io_cb cb, void *user);
+/* Hands the connection to another owner, and leaves `from` closed. Watches nothing yet. */
+void peer_conn_move(struct peer_conn *to, struct peer_conn *from, const struct peers *p,
+                    loop_io_cb cb, void *user);
+int peer_conn_error(const struct peer_conn *c); /* the errno of its connect, or 0 */
 /* For a connection of small frames that shares its link with large ones. */
 void peer_conn_set_urgent(struct peer_conn *c);
 /* The connection stands: from here on TLS, unless tls is NULL. name: of the server; NULL: we are
@@ -68,6 +73,9 @@ socklen_t peer_address_len(const struct sockaddr_storage *a);
 void peer_address_format(const struct sockaddr_storage *a, char *to, size_t size); /* no port */
 bool peer_address_parse(const char *text, struct sockaddr_storage *ret);           /* false: none */
 bool peer_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b);
+bool peer_address_is_any(const struct sockaddr_storage *a);
+uint16_t peer_address_port(const struct sockaddr_storage *a);
+void peer_address_clear_port(struct sockaddr_storage *a);
 
 struct peer_lookup;
 typedef void (*peer_lookup_cb)(void *user, const struct peer_lookup *answer);
@@ -137,6 +145,7 @@ int peer_tls_check_names(struct loop *loop, struct tls_stream *s,
  *      +----------+-------------+-------------+-----------+--------+
  *
  * The entries lane is CLOSED in place of WAITING, and goes to CONNECTING when the main lane is UP.
+ * An offer takes a lane from any state before HANDSHAKE to GREETING.
  */
 enum lane_state {
     LANE_CLOSED,
@@ -157,6 +166,7 @@ struct lane {
     uint32_t backoff_ms;
     uint64_t up_since_ms;
     struct url url; /* that is dialled */
+    size_t url_at;  /* its place among the member's */
     bool tries_tls; /* although the URL is http://; only while securing */
     struct peer_lookup *lookup;
     struct sockaddr_storage addresses[PEER_ADDRESSES_MAX];
@@ -170,17 +180,36 @@ struct lane {
     size_t room; /* what the window has granted */
     bool overflowed;
     bool has_revoked_keys; /* This connection was sent all of them, and is sent each new one. */
+    bool is_adopted;       /* The member has offered this connection. */
+
+    /* For the member's lane of this kind: */
+    struct offer *offer;   /* that is being made */
+    uint64_t offer_due_ms; /* 0: none is needed */
+    size_t offer_count;
 };
 void peers_lane_init(struct lane *l, struct peers *p, struct peer *peer, enum peer_lane kind);
 void peers_lane_fini(struct lane *l);
 void peers_lane_redial(struct lane *l); /* what stands ends, as we are somebody else now */
 void peers_lane_flush(struct lane *l);
 void peers_lane_rest(struct lane *l); /* now and then: gives memory back */
+/* Takes an offered connection, if it comes from where a lane without one has been dialing. */
+void peers_lane_adopt(struct peers *p, const struct peer_header *offer,
+                      const struct sockaddr_storage *from, struct peer_conn *conn);
+
+/* ---- peers_offer.c ---- */
+
+void peers_offers_check(struct peer *peer); /* now and then: offers the connections that it lacks */
+void peers_offer_cancel(struct lane *l);
 
 /* ---- peers_caller.c ---- */
 
 struct caller;
 void peers_caller_accept(struct peers *p, int fd, const struct sockaddr_storage *from, bool secure);
+/* Takes a connection on which this member has sent an offer. */
+void peers_caller_adopt(struct peers *p, struct peer_conn *conn,
+                        const struct sockaddr_storage *from);
+/* Whether that member has no such lane to this one, although it should. */
+bool peers_caller_is_missing(const struct peers *p, uint64_t id, enum peer_lane kind);
 void peers_callers_check(struct peers *p); /* now and then: deadlines, memory */
 void peers_callers_resume(struct peers *p);
 void peers_callers_free(struct peers *p);
@@ -225,7 +254,8 @@ struct peer {
     bool silence_logged, refusal_logged, update_logged;
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
-    bool knows_reports, knows_revoked;
+    bool adoption_logged;        /* since it was last dialed successfully */
+    bool knows_reports, knows_revoked, takes_offers;
     bool knows_states, knows_times, has_answered;
     bool knows_logs, knows_v2, knows_terms, knows_repair, knows_handover; /* as it answered last; */
     uint64_t process;

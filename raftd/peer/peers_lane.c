@@ -47,7 +47,7 @@ static void lane_close(struct lane *l)
     l->out_at = l->room = 0;
     l->window = (struct peer_window){0};
     l->overflowed = false;
-    l->has_revoked_keys = false;
+    l->has_revoked_keys = l->is_adopted = false;
     l->state = LANE_CLOSED;
 }
 
@@ -296,6 +296,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
         l->peer->knows_revoked = (h.lane & PEER_HEADER_KNOWS_REVOKED) != 0;
         l->peer->knows_times = (h.lane & PEER_HEADER_KNOWS_TIMES) != 0;
+        l->peer->takes_offers = (h.lane & PEER_HEADER_TAKES_OFFERS) != 0;
         l->peer->has_answered = true;
         if (l->peer->process != h.generation)
             tell_gone(l);
@@ -317,7 +318,8 @@ static int read_answer(struct lane *l)
     return r;
 }
 
-/* The timer connects, because a failure must not be told from within the main lane's set_up. */
+/* The timer connects, because a failure must not be told from within the main lane's set_up. A member
+ * that has offered the main lane offers this one too. */
 static void open_entries(const struct lane *main_lane)
 {
     struct lane *l = &main_lane->peer->lanes[PEER_LANE_ENTRIES];
@@ -325,9 +327,9 @@ static void open_entries(const struct lane *main_lane)
     assert(l->state == LANE_CLOSED);
     l->addresses[0] = main_lane->addresses[main_lane->address_at - 1];
     l->address_count = 1;
-    l->address_at = 0;
+    l->address_at = main_lane->is_adopted ? 1 : 0;
     l->state = LANE_CONNECTING;
-    loop_timer_start(l->timer, 0, 0);
+    loop_timer_start(l->timer, main_lane->is_adopted ? l->peers->timeout_ms : 0, 0);
 }
 
 static void say_hello(struct lane *l)
@@ -356,6 +358,11 @@ static void set_up(struct lane *l)
         return;
     if (peer->knows_states)
         open_entries(l);
+    if (l->is_adopted && !peer->adoption_logged)
+        log_warn("member %016" PRIx64 " cannot be dialed at %s, so it takes part over connections "
+                 "that it makes itself. Does a firewall block that port?",
+                 peer->id, l->url.text);
+    peer->adoption_logged = l->is_adopted;
     peer->silence_logged = false;
     peer->stats.up = true;
     peer->stats.up_since_ms = l->up_since_ms;
@@ -416,6 +423,8 @@ static void dial(struct lane *l)
     socklen_t len;
 
     url_fini(&l->url);
+    l->url_at = l->peer->url_at;
+    l->address_at = l->address_count = 0;
     if (url_parse(bytes_str(l->peer->urls.items[l->peer->url_at]), &l->url, &error) < 0 ||
         (is_secure(l) && peers_need_tls(l->peers, &error) < 0)) {
         lane_end(l, error);
@@ -425,7 +434,6 @@ static void dial(struct lane *l)
         lane_end(l, tls_context_fence(l->peers->tls.client));
         return;
     }
-    l->address_at = 0;
     l->address_count = tcp_address(&l->url, &l->addresses[0], &len) ? 1 : 0;
     if (l->address_count > 0) {
         connect_next(l);
@@ -435,14 +443,17 @@ static void dial(struct lane *l)
     l->lookup = peer_lookup_host(l->peers->loop, l->url.host, l->url.port, on_addresses, l);
 }
 
+/* The lane that has the URL. */
+static const struct lane *dialer_of(const struct lane *l)
+{
+    return l->kind == PEER_LANE_ENTRIES ? &l->peer->lanes[PEER_LANE_MAIN] : l;
+}
+
 static void on_connected(struct lane *l)
 {
-    const struct lane *dialled = l->kind == PEER_LANE_ENTRIES ? &l->peer->lanes[PEER_LANE_MAIN] : l;
-    int error = 0;
-    socklen_t len = sizeof(error);
+    const struct lane *dialled = dialer_of(l);
+    int error = peer_conn_error(&l->conn);
 
-    if (getsockopt(l->conn.transport.fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0)
-        error = errno;
     if (error != 0 && l->address_at < l->address_count) {
         peer_conn_close(&l->conn);
         connect_next(l);
@@ -473,6 +484,59 @@ static void on_timer(void *user)
         connect_next(l);
     } else
         lane_end(l, "timed out");
+}
+
+/* ---- offers ---- */
+
+/* The port has verified the member's certificate in the lane's place. */
+static bool is_protected_alike(const struct lane *l, const struct peer_conn *conn)
+{
+    const struct peer_tls_conf *tls = l->peers->tls_conf;
+
+    if (peers_are_securing(l->peers) || is_secure(dialer_of(l)) != (conn->transport.tls != NULL))
+        return false;
+    return conn->transport.tls == NULL || tls->auto_tls || *tls->ca_file != '\0';
+}
+
+/* Returns the number of the lane's address from which the offer comes, counted from 1, or 0. */
+static size_t match_offer(const struct lane *l, const struct peer_header *offer,
+                          const struct sockaddr_storage *from)
+{
+    /* A member that joins does not know its ID yet. */
+    if ((offer->from != 0 && offer->from != l->peer->id) ||
+        (l->state != LANE_WAITING && l->state != LANE_CONNECTING))
+        return 0;
+    for (size_t i = 0; i < l->address_count; i++)
+        if (peer_address_same_host(&l->addresses[i], from) &&
+            peer_address_port(&l->addresses[i]) == offer->generation)
+            return i + 1;
+    return 0;
+}
+
+void peers_lane_adopt(struct peers *p, const struct peer_header *offer,
+                      const struct sockaddr_storage *from, struct peer_conn *conn)
+{
+    uint32_t kind = offer->lane & ~PEER_HEADER_OFFER;
+
+    for (size_t i = 0; i < p->count && kind < PEER_LANE_COUNT; i++) {
+        struct lane *l = &p->list[i]->lanes[kind];
+        size_t number = match_offer(l, offer, from);
+
+        if (number == 0 || !is_protected_alike(l, conn))
+            continue;
+        peer_conn_close(&l->conn);
+        peer_conn_move(&l->conn, conn, p, on_io, l);
+        l->is_adopted = true;
+        l->address_at = number;
+        if (kind == PEER_LANE_MAIN) {
+            l->peer->url_at = MIN(l->url_at, l->peer->urls.count - 1);
+            peer_conn_set_urgent(&l->conn);
+        }
+        if (greet(l) < 0)
+            shutdown(l->conn.transport.fd, SHUT_RDWR);
+        peer_conn_watch(&l->conn, LOOP_READ);
+        return;
+    }
 }
 
 /* ---- events ---- */
@@ -553,6 +617,7 @@ void peers_lane_init(struct lane *l, struct peers *p, struct peer *peer, enum pe
 
 void peers_lane_fini(struct lane *l)
 {
+    peers_offer_cancel(l);
     peer_lookup_forget(l->lookup);
     loop_timer_free(l->timer);
     l->room = SIZE_MAX;

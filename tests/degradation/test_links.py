@@ -3,10 +3,12 @@
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 import threading
 
 from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib.cluster import Member
 from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import msg
 
@@ -85,15 +87,17 @@ def fall_behind(cluster, member, megabytes):
         until("the leader compacts its log", is_compacted)
 
 
+def change_rule(action, caller, callee):
+    subprocess.run(["ip", "-n", caller.host.name, "rule", action, "to", callee.host.ip, "ipproto", "tcp",
+                    "dport", callee.peer_url.rpartition(":")[2], "blackhole"], check=True)
+
+
 @contextlib.contextmanager
 def cannot_call(caller, callee):
     """Cuts the connections that one member dials to another, but not those in the other direction."""
-    def rule(action):
-        subprocess.run(["ip", "-n", caller.host.name, "rule", action, "to", callee.host.ip, "ipproto", "tcp",
-                        "dport", callee.peer_url.rpartition(":")[2], "blackhole"], check=True)
-    rule("add")
+    change_rule("add", caller, callee)
     yield
-    rule("delete")
+    change_rule("delete", caller, callee)
 
 
 @options(network=True, timeout_s=400)
@@ -161,3 +165,56 @@ def test_returning_member_follows_a_leader_that_has_moved():
         away.start()
         away.wait_healthy()
         expect("the leader", cluster.wait_leader(), moved)
+
+
+ADOPTED = "takes part over connections that it makes itself"
+
+
+def block_peer_port(cluster, member):
+    for other in cluster.members:
+        if other is not member:
+            change_rule("add", other, member)
+
+
+def writes(member):
+    with member.client() as client:
+        return error_of(client.put, "through", member.name, timeout=2) is None
+
+
+@options(network=True, not_on_etcd="etcd sends snapshots only over connections that the leader dials")
+def test_port_blocked_at_a_restart():
+    """The member takes part over the connections that it dials."""
+    with Cluster(3, SNAPSHOT_FLAGS, tls=True) as cluster:
+        leader, blocked = cluster.start().wait_leader(), cluster.followers()[0]
+        fall_behind(cluster, blocked, 1)
+        block_peer_port(cluster, blocked)
+        blocked.start()
+        until("a write through it", lambda: writes(blocked))
+        expect("the snapshots that it got", blocked.metric("conclave_raftd_snapshots_received_total"), 1)
+        cluster.move_leader(blocked)
+        until("a write while it leads", lambda: writes(leader))
+        cluster.check_equal()
+
+
+@options(network=True, not_on_etcd="it reads the log")
+def test_port_blocked_while_running():
+    with Cluster(3) as cluster:
+        leader, (blocked, third) = cluster.start().wait_leader(), cluster.followers()
+        block_peer_port(cluster, blocked)
+        leader.wait_log(ADOPTED)
+        third.stop()
+        until("a write that needs its vote", lambda: writes(blocked))
+
+
+@options(network=True, not_on_etcd="etcd lets a copy vote")
+def test_copy_on_another_host_takes_no_part():
+    with Cluster(3) as cluster:
+        leader, original = cluster.start().wait_leader(), cluster.followers()[0]
+        original.stop()
+        copy = Member(cluster, "copy")
+        cluster.others.append(copy)
+        shutil.copytree(original.data_dir, copy.data_dir)
+        copy.own_way = [*cluster.way(), "--listen-peer-urls", f"http://{copy.host.ip}:{original.peer_port}"]
+        copy.start()
+        copy.wait_log("connected to member")
+        throughout("the copy is not used", lambda: ADOPTED not in leader.log() and not writes(copy), 3)
