@@ -42,7 +42,7 @@ static bool has_quorum(struct count n)
 
 static enum member_counts counts_of(const struct reconfig_view *v, uint64_t id)
 {
-    if (id != v->self && !v->seen(v->user, id))
+    if (id == v->self ? v->self_is_at_former_url : !v->seen(v->user, id))
         return MEMBER_COUNTS_NOT;
     return SIM_BUG(REPAIRING_COUNTS) ? MEMBER_COUNTS_FULLY
                                      : member_rules(v->state(v->user, id))->counts;

@@ -21,6 +21,8 @@ struct reconfig_view {
     const struct raftd_members *members;
     uint64_t self;
     bool strict; /* --strict-reconfig-check */
+    /* The leader does not respond at its updated peer URLs, and so counts as down, as a follower would. */
+    bool self_is_at_former_url;
     uint64_t learners_max;
     uint64_t leader_match;
     /* A member is `seen` if it is reachable now, and `connected` if it has been so for 5 s.

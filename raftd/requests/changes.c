@@ -37,6 +37,7 @@ struct changes {
     uint64_t handover_ms;         /* when it did; 0: never */
     uint64_t leaving_id;          /* the member of the newest removal that it has appended */
     struct raft_proposed removal; /* that entry */
+    uint64_t own_update_index; /* of the newest update of its own peer URLs that it has appended */
     struct proof proofs[PROOFS_MAX]; /* of the changes that wait */
     const struct proof *checked;     /* of the one that is being checked */
 };
@@ -77,6 +78,23 @@ static bool seen(void *user, uint64_t id)
     return is_alive(ch, id, 0) && !peers_is_at_former_url(ch->args.peers, id);
 }
 
+/* Only the others can tell. */
+static bool self_is_at_former_url(const struct changes *ch)
+{
+    for (size_t i = 0; i < ch->args.members->count; i++)
+        if (!ch->args.members->list[i].removed &&
+            states_of(ch->args.states, ch->args.members->list[i].id).misses_you)
+            return true;
+    return false;
+}
+
+/* Whether a member's last report is too old to tell that. */
+static bool is_unaware_of_own_update(const struct changes *ch, uint64_t id)
+{
+    return peers_knows_states(ch->args.peers, id) &&
+           states_of(ch->args.states, id).applied_index < ch->own_update_index;
+}
+
 static bool connected(void *user, uint64_t id)
 {
     return seen(user, id) && is_alive(user, id, HEALTH_INTERVAL_MS);
@@ -112,7 +130,9 @@ static enum member_state proven_state_of(void *user, uint64_t id)
     if ((p->op == PROTO_CONF_REMOVE && id == p->member) ||
         (id != ch->args.self->member_id && !match(user, id, &index)))
         return state_of(user, id);
-    return p->entry.term == 0 || index < p->entry.index ? MEMBER_STARTING : state_of(user, id);
+    if (p->entry.term == 0 || index < p->entry.index || is_unaware_of_own_update(ch, id))
+        return MEMBER_STARTING;
+    return state_of(user, id);
 }
 
 /* A proof holds for one change, in one term, and for as long as its request can wait. */
@@ -140,6 +160,7 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
     struct reconfig_view view = {.members = ch->args.members,
                                  .self = ch->args.self->member_id,
                                  .strict = ch->args.self->conf->strict_reconfig_check,
+                                 .self_is_at_former_url = self_is_at_former_url(ch),
                                  .learners_max = ch->args.self->conf->max_learners,
                                  .leader_match = consensus_status(ch->args.consensus)->stored_index,
                                  .connected = connected,
@@ -255,6 +276,8 @@ int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)
         return -EAGAIN;
     *proof_of(ch, &change) = (struct proof){0};
     out = raft_propose(raft, RAFT_ENTRY_CONF, payload, &place);
+    if (out == 0 && change.op == PROTO_CONF_UPDATE && change.member.id == ch->args.self->member_id)
+        ch->own_update_index = place.index;
     if (out == 0 && change.op == PROTO_CONF_REMOVE) {
         ch->leaving_id = change.member.id;
         ch->removal = place;

@@ -127,6 +127,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, (uint8_t)list_voters(s, ids, &quorum));
     wire_put_u8(b, hears);
     wire_put_u8(b, has_met_earlier_release(s));
+    wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     peers_end(s->args.peers);
 }
 
@@ -186,7 +187,8 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     m.hears_you = wire_get_u8(&r) != 0;
     if (r.bad)
         return -EBADMSG;
-    m.met_earlier_release = wire_get_u8(&r) != 0; /* The field is optional. */
+    m.met_earlier_release = wire_get_u8(&r) != 0; /* These fields are optional. */
+    m.misses_you = wire_get_u8(&r) != 0;
     if (row == NULL)
         return 0;
     row->has_report = true;

@@ -32,6 +32,7 @@ struct member_report {
     bool hears_you;      /* The sender has lately had a frame from the receiver. */
     /* Some member ran 0.2.0 or earlier when the sender last reached it. */
     bool met_earlier_release;
+    bool misses_you; /* The receiver has not responded to the sender at its updated peer URLs. */
 };
 
 struct states_args {

@@ -46,6 +46,19 @@ def test_removal_does_not_rely_on_a_mistyped_url(repair):
         cluster.remove_member(healthy)
 
 
+def test_removal_does_not_rely_on_a_mistyped_leader():
+    with Cluster(3) as cluster:
+        cluster.start()
+        cluster.remove_member(cluster.add_member(learner=True))  # Now all have been connected for long enough.
+        leader, follower = cluster.wait_leader(), cluster.followers()[0]
+        with leader.client() as client:
+            client.call("Cluster/MemberUpdate", msg((1, leader.id), (2, f"http://127.0.0.1:{free_port()}")))
+            expect("the removal", error_of(client.call, "Cluster/MemberRemove", msg((1, follower.id))),
+                   "etcdserver: unhealthy cluster")
+            client.call("Cluster/MemberUpdate", msg((1, leader.id), (2, leader.peer_url)))
+        cluster.remove_member(follower)
+
+
 @options(namespaces=True)
 def test_removal_does_not_rely_on_a_full_disk():
     with Cluster(3) as cluster:
