@@ -227,6 +227,11 @@ static void tell_promotion(struct roster *ro)
         daemon_change_role(ro->args.self->daemon, DAEMON_ROLE_VOTER, "");
 }
 
+bool roster_has_notice(const struct roster *ro)
+{
+    return ro->notice_from != 0;
+}
+
 bool roster_is_denied_by(const struct roster *ro, uint64_t id)
 {
     return id == ro->denier && self_now_ms(ro->args.self) < ro->denied_until_ms;

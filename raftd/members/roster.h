@@ -48,6 +48,8 @@ void roster_check_removed(struct roster *ro);
 void roster_hear_removed(struct roster *ro, uint64_t from, struct bytes list);
 /* Whether that member has lately said that this one was removed. */
 bool roster_is_denied_by(const struct roster *ro, uint64_t id);
+/* Whether a peer has reported this member as removed, and no quorum has contradicted it yet. */
+bool roster_has_notice(const struct roster *ro);
 void roster_tick(struct roster *ro);
 
 #endif

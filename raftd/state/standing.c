@@ -98,7 +98,7 @@ static enum member_state state_after_start(const struct standing *s, const struc
         return state_once_served(s, f);
     if (f->applied_index < f->served_index)
         return is_alone ? MEMBER_IN_DOUBT : MEMBER_REPLAYING;
-    return is_alone ? state_once_served(s, f) : MEMBER_CATCHING_UP;
+    return is_alone && !f->is_said_removed ? state_once_served(s, f) : MEMBER_CATCHING_UP;
 }
 
 static enum member_state decide(const struct standing *s, const struct standing_facts *f)

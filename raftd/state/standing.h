@@ -22,7 +22,8 @@ struct standing_facts {
 
     bool is_named; /* The keyspace lists this member with the name that it published. */
     bool is_learner, is_removed;
-    bool is_leaving; /* It is being stopped, or has handed over to be removed. */
+    bool is_said_removed; /* A peer has reported its removal, which it is yet to believe. */
+    bool is_leaving;      /* It is being stopped, or has handed over to be removed. */
 
     uint64_t applied_index;
     uint64_t replay_index; /* the commit index when this stored connected */
