@@ -170,7 +170,7 @@ static int context_load(struct tls_context *ctx, char **ret_error)
 {
     STACK_OF(X509_CRL) *crls = NULL;
     size_t skipped = 0;
-    SSL_CTX *ssl;
+    SSL_CTX *ssl, *former = ctx->ssl;
     int r;
 
     take_stamps(ctx, ctx->stamps, &ctx->unsettled);
@@ -186,13 +186,15 @@ static int context_load(struct tls_context *ctx, char **ret_error)
         SSL_CTX_free(ssl);
         return r;
     }
-    SSL_CTX_free(ctx->ssl); /* streams hold references of their own */
     ctx->ssl = ssl;
     tls_free_crls(ctx->crls);
     ctx->crls = crls;
     ctx->skipped_ca_blocks = skipped;
     if (ctx->trust != NULL)
         tls_trust_enforce(ctx->trust, SSL_CTX_get0_certificate(ssl));
+    if (ctx->trust != NULL && former != NULL)
+        tls_trust_enforce_cas(ctx, former);
+    SSL_CTX_free(former); /* streams hold references of their own */
     return 0;
 }
 

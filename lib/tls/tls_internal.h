@@ -40,6 +40,7 @@ struct tls_key_file {
 
 struct tls_trust {
     struct tls_key_file own, relayed;
+    char *host_keys_path;
     struct buf revoked; /* the union of their IDs, sorted */
     uint64_t version;   /* changes with it */
     bool is_fenced;     /* the own key is among them */
@@ -103,6 +104,8 @@ void tls_key_id(X509 *cert, char id[TLS_KEY_ID_CHARS + 1]);
 struct tls_trust *tls_trust_new(const char *dir, const char *run_dir);
 void tls_trust_free(struct tls_trust *t);
 void tls_trust_enforce(struct tls_trust *t, X509 *own); /* after either has changed */
+/* After a reload: shuts down the streams that only a CA of `former` had admitted. */
+void tls_trust_enforce_cas(struct tls_context *ctx, SSL_CTX *former);
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s);
 /* For a certificate whose chain is verified: X509_V_OK, or the code of the refusal. */
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);

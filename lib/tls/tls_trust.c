@@ -1,10 +1,11 @@
 /*
  * What a managed cluster adds to the verification of a certificate: the role that it names, and the
- * revoked keys of tls_revoked.c. Connections that those forbid are shut down, and their owners see
- * that as any other failure.
+ * revoked keys of tls_revoked.c. Connections that those forbid, or whose CA is dropped, are shut
+ * down, and their owners see that as any other failure.
  */
 #include "lib/tls/tls_internal.h"
 
+#include <openssl/err.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +17,7 @@
 static const char own_key_revoked[] =
     "this host's own key is revoked: it was removed from the cluster";
 static const char peer_key_revoked[] = "its key is revoked: it was removed from the cluster";
+static const char ca_dropped[] = "the CA of its certificate is no longer trusted";
 
 /* ---- certificates ---- */
 
@@ -96,6 +98,69 @@ void tls_trust_enforce(struct tls_trust *t, X509 *own)
     }
 }
 
+static bool lacks_a_ca(SSL_CTX *now, SSL_CTX *former)
+{
+    STACK_OF(X509_OBJECT) *had = X509_STORE_get0_objects(SSL_CTX_get_cert_store(former));
+    STACK_OF(X509_OBJECT) *has = X509_STORE_get0_objects(SSL_CTX_get_cert_store(now));
+
+    for (int i = 0; now != former && i < sk_X509_OBJECT_num(had); i++)
+        if (X509_OBJECT_retrieve_match(has, sk_X509_OBJECT_value(had, i)) == NULL)
+            return true;
+    return false;
+}
+
+/* Whether the registry gives the peer's key the rights that its certificate has claimed. */
+static bool is_enrolled(const struct tls_stream *s, const char *host_keys)
+{
+    const char *line = strstr(host_keys, s->peer_key_id);
+    const char *role = line != NULL ? line + TLS_KEY_ID_CHARS : "";
+
+    if (strncmp(role, " proxy ", strlen(" proxy ")) == 0)
+        return s->peer_role == TLS_PEER_PROXY;
+    return *role != '\0' && s->peer_role >= TLS_PEER_PROXY;
+}
+
+static bool is_still_trusted(const struct tls_stream *s)
+{
+    X509 *leaf = SSL_get0_peer_certificate(s->ssl);
+    X509_STORE_CTX *store;
+    CLEANUP(freep) char *why = NULL;
+    int code;
+
+    if (leaf == NULL)
+        return false;
+    store = X509_STORE_CTX_new();
+    if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(s->ctx->ssl), leaf,
+                                             SSL_get_peer_cert_chain(s->ssl)) != 1)
+        PANIC("OpenSSL is out of memory");
+    code = tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER, &why);
+    X509_STORE_CTX_free(store);
+    ERR_clear_error();
+    return code == X509_V_OK;
+}
+
+/* A host keeps its connections across renewals, so most have been opened under the dropped CA, and
+ * closing them would fail writes in every rotation. But whoever forges a certificate lacks the private
+ * keys of the enrolled hosts, so these are spared. Without their list, none is. */
+void tls_trust_enforce_cas(struct tls_context *ctx, SSL_CTX *former)
+{
+    CLEANUP(buf_fini) struct buf host_keys = BUF_INIT;
+    CLEANUP(freep) char *ignored = NULL;
+
+    if (!lacks_a_ca(ctx->ssl, former))
+        return;
+    if (tls_read_file(ctx->trust->host_keys_path, &host_keys, &ignored) < 0)
+        buf_clear(&host_keys);
+    buf_append_u8(&host_keys, '\0');
+    LIST_FOREACH(it, &ctx->trust->streams) {
+        struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
+
+        if (*s->peer_key_id != '\0' && !is_enrolled(s, (const char *)host_keys.data) &&
+            !is_still_trusted(s))
+            cut(s, ca_dropped);
+    }
+}
+
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s)
 {
     list_push_back(&t->streams, &s->link);
@@ -110,6 +175,11 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why)
     if (tls_trust_is_revoked(s->ctx->trust, s->peer_key_id)) {
         *ret_why = peer_key_revoked;
         return X509_V_ERR_CERT_REVOKED;
+    }
+    /* The chain was verified against the CAs with which the handshake began. */
+    if (lacks_a_ca(s->ctx->ssl, SSL_get_SSL_CTX(s->ssl))) {
+        *ret_why = "a CA was dropped during the handshake";
+        return X509_V_ERR_CERT_REJECTED;
     }
     if (s->ctx->role == TLS_CLIENT && s->peer_role < TLS_PEER_STANDBY) {
         *ret_why = "its certificate is not that of a member or standby";
@@ -136,6 +206,7 @@ struct tls_trust *tls_trust_new(const char *dir, const char *run_dir)
 
     t->own.path = xasprintf("%s/revoked", dir);
     t->relayed.path = run_dir != NULL ? xasprintf("%s/" TLS_RELAYED_FILE, run_dir) : xstrdup("");
+    t->host_keys_path = xasprintf("%s/host-keys", dir);
     list_init(&t->streams);
     return t;
 }
@@ -147,6 +218,7 @@ void tls_trust_free(struct tls_trust *t)
     buf_fini(&t->revoked);
     buf_fini(&t->own.ids);
     buf_fini(&t->relayed.ids);
+    free(t->host_keys_path);
     free(t->own.path);
     free(t->relayed.path);
     free(t);

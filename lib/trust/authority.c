@@ -315,6 +315,37 @@ static json_t *describe_host(const json_t *registry, const char *id, int64_t lif
     return host;
 }
 
+/* Lines of "KEY-ID ROLE NAME" for the hosts that a host of this role has connections with. */
+static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
+{
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        const char *role = registry_is_proxy_key(host) ? "proxy" : field_text(host, "role");
+
+        if (!field_flag(host, "removed") && strcmp(role, "client") != 0 &&
+            (strcmp(role, "proxy") != 0 || trust_role_serves(reader)))
+            buf_appendf(&text, "%s %s %s\n", id, role, field_text(host, "name"));
+    }
+    buf_append_u8(&text, '\0');
+    return json_string((const char *)text.data);
+}
+
+/* The names of the members that a rescue or restore has declared lost. */
+static json_t *list_lost(const json_t *registry)
+{
+    json_t *names = json_array(), *record;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "lost"), id, record) {
+        json_array_append_new(names,
+                              json_string(field_text(registry_get(registry, "hosts", id), "name")));
+    }
+    return names;
+}
+
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e)
 {
@@ -335,8 +366,9 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
         chain = registry_issue(registry, id, now, lifetime_s, e);
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
-    return json_pack("{so ss ss so so sb}", "host", describe_host(registry, id, lifetime_s),
-                     "certificate", chain, "ca", authorities, "revoked",
+    return json_pack("{so so so ss ss so so sb}", "host", describe_host(registry, id, lifetime_s),
+                     "host_keys", list_host_keys(registry, subject.role), "lost",
+                     list_lost(registry), "certificate", chain, "ca", authorities, "revoked",
                      registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
                      json_is_true(registry_setting(registry, "secured")));
 }

@@ -15,10 +15,10 @@ enum { CA_MS = 5000, JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_SERVER_FILE,  TRUST_SECURED_FILE, TRUST_KEY_FILE,     TRUST_CERT_FILE,
-        TRUST_CA_FILE,      TRUST_REVOKED_FILE, TRUST_MEMBERS_FILE, TRUST_RECEIVED_FILE,
-        TRUST_MACHINE_FILE, TRUST_COPY_FILE,    TRUST_MOVED_FILE,   TRUST_PROXY_FILE,
-        TRUST_DOUBT_FILE,   TRUST_SPLIT_FILE,
+        TRUST_SERVER_FILE,  TRUST_SECURED_FILE, TRUST_KEY_FILE,       TRUST_CERT_FILE,
+        TRUST_CA_FILE,      TRUST_REVOKED_FILE, TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
+        TRUST_MACHINE_FILE, TRUST_COPY_FILE,    TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
+        TRUST_DOUBT_FILE,   TRUST_SPLIT_FILE,   TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
     };
 
     if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)
@@ -172,6 +172,7 @@ static int adopt_key(const char *dir, const char *key, const json_t *bundle, str
     const json_t *registry = json_object_get(bundle, "registry");
 
     if (lock < 0 || ((old == NULL || strcmp(old, key) != 0) && trust_remove_registry(dir, e) < 0) ||
+        trust_file_remove(dir, TRUST_FORMER_FILE, e) < 0 ||
         trust_bundle_install(dir, key, bundle, e) < 0)
         return -1;
     if (registry != NULL && trust_file_write_json(dir, TRUST_RECEIVED_FILE, registry, e) < 0)

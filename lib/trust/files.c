@@ -378,6 +378,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
     if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
+        trust_file_write(dir, TRUST_HOST_KEYS_FILE, field_text(bundle, "host_keys"), e) < 0 ||
         trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||

@@ -14,6 +14,7 @@
 #define TRUST_CA_FILE "ca.pem"
 #define TRUST_REVOKED_FILE "revoked"
 #define TRUST_MEMBERS_FILE "members"
+#define TRUST_HOST_KEYS_FILE "host-keys"
 #define TRUST_SECURED_FILE "secured"
 #define TRUST_HOST_FILE "host.json"
 #define TRUST_MACHINE_FILE "machine"
@@ -21,6 +22,7 @@
 #define TRUST_SPLIT_FILE "split"
 #define TRUST_MOVED_FILE "authority/moved.json"
 #define TRUST_DOUBT_FILE "authority/doubt.json"
+#define TRUST_FORMER_FILE "authority/former.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"
 /* A copy that a repeated join has brought, for a keeper that knows none of the present ones. */
 #define TRUST_RECEIVED_FILE "authority/received.json"

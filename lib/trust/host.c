@@ -284,6 +284,13 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_object_set_new(request, "machine", json_string(mark));
     json_object_set_new(request, "certificate", json_string(certificate));
     add_proxy(dir, key, request);
+    /* trustd's own refreshes do this, so that no command waits for members that are gone. */
+    if (!renew && (response = trust_find_way_back(dir, key, request)) != NULL) {
+        if (trust_bundle_update(dir, key, response, e) < 0)
+            return -1;
+        trust_forget_way_back(dir);
+        return 0;
+    }
     if (ask_for_bundle(dir, key, request, &response, e) == 0 &&
         stay_with_quorum(dir, key, request, &response, e) == 0 &&
         trust_bundle_update(dir, key, response, e) == 0)

@@ -1,6 +1,7 @@
 /*
  * See rivals.h. A host does not talk to a key on its list of revoked ones, so following the wrong side
- * of a split would cut it off from the working members until it joins again.
+ * of a split cuts it off from the working members. The way back therefore uses the files that it had
+ * before.
  */
 #include "lib/trust/rivals.h"
 
@@ -10,7 +11,7 @@
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 
-enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
+enum { FORMER_MS = 2000, TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
 
 enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
@@ -52,13 +53,13 @@ static bool forgets_most(const json_t *bundle, json_t *dropped, size_t known_cou
     return 2 * forgotten > known_count;
 }
 
-static bool trustd_confirms(const struct trust_peer *peer)
+static bool trustd_confirms(const struct trust_peer *peer, long timeout_ms)
 {
     json_auto_t *request = json_pack("{sb}", "confirm", true);
     json_auto_t *response = NULL;
     struct trust_error ignored;
 
-    return trust_call(peer, "members", request, TRUST_PORT_MS, &response, &ignored) == 0 &&
+    return trust_call(peer, "members", request, timeout_ms, &response, &ignored) == 0 &&
            field_flag(response, "confirmed");
 }
 
@@ -109,6 +110,29 @@ void trust_note_split(const char *dir)
         trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
 }
 
+/* Only a rescue or restore leaves a way back. Members that a quorum has removed must not get one,
+ * because with old files they can pose as a quorum themselves. */
+static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t *dropped,
+                          const json_t *bundle)
+{
+    json_auto_t *former = json_pack("{s{} ss ss}", "members", "ca", peer->authorities, "revoked",
+                                    peer->revoked != NULL ? peer->revoked : "");
+    json_t *members = json_object_get(former, "members"), *name;
+    CLEANUP(closep) int lock = -1;
+    struct trust_error ignored;
+    size_t i;
+
+    json_array_foreach(json_object_get(bundle, "lost"), i, name) {
+        if (json_is_string(name) && json_object_get(dropped, json_string_value(name)) != NULL)
+            json_object_set(members, json_string_value(name),
+                            json_object_get(dropped, json_string_value(name)));
+    }
+    /* A host that cannot write this could not install the bundle either. */
+    if (2 * json_object_size(members) > json_object_size(dropped) &&
+        (lock = trust_dir_lock(dir, &ignored)) >= 0)
+        trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+}
+
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
                                    const json_t *bundle, const struct trust_host *host)
 {
@@ -134,8 +158,9 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         enum sign sign;
 
         peer.address = json_string_value(address);
-        sign =
-            trustd_confirms(&peer) ? SIGN_READY : ask_member(dir, peer.address, host->client_port);
+        sign = trustd_confirms(&peer, TRUST_PORT_MS)
+                   ? SIGN_READY
+                   : ask_member(dir, peer.address, host->client_port);
         if (sign == SIGN_READY) {
             if (revokes_more(bundle, revoked)) /* Otherwise the sender may only be behind. */
                 trust_note_split(dir);
@@ -146,8 +171,78 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     }
     /* A silent member may be merely slow, and a majority may be in an election. Members that have
      * outlived the rescue may be restarting. */
-    if (!has_silent && 2 * responses <= json_object_size(known) &&
-        !trust_file_exists(dir, TRUST_SPLIT_FILE))
+    if ((has_silent || 2 * responses > json_object_size(known) ||
+         trust_file_exists(dir, TRUST_SPLIT_FILE)) &&
+        !has_doubted_for_long(dir, bundle))
+        return TAKE(dropped);
+    keep_way_back(dir, &peer, dropped, bundle);
+    return NULL;
+}
+
+/* ---- the way back ---- */
+
+/* By key, because the host may have joined again under its name. */
+static bool revokes_a_member(const char *dir, const json_t *bundle)
+{
+    CLEANUP(freep) char *host_keys = trust_file_read(dir, TRUST_HOST_KEYS_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+
+    for (char *rest = host_keys, *line; (line = strsep(&rest, "\n")) != NULL;) {
+        const char *id = strsep(&line, " "), *name = line != NULL ? strrchr(line, ' ') : NULL;
+
+        if (name != NULL && json_object_get(members, name + 1) != NULL &&
+            list_has_text(json_object_get(bundle, "revoked"), id))
+            return true;
+    }
+    return false;
+}
+
+/* One is not enough: it may have been expelled rightly, and then have run a rescue of its own. */
+static bool most_confirm(json_t *members, struct trust_peer *peer)
+{
+    size_t count = json_object_size(members), confirmed = 0, failed = 0;
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(members, name, address) {
+        if (2 * confirmed > count || 2 * failed >= count)
+            break;
+        peer->address = field_text(members, name);
+        if (trustd_confirms(peer, FORMER_MS))
+            confirmed++;
+        else
+            failed++;
+    }
+    return 2 * confirmed > count;
+}
+
+json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request)
+{
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    json_auto_t *confirming = json_deep_copy(request);
+    json_auto_t *bundle = NULL;
+    struct trust_peer peer = {.own_key = key,
+                              .authorities = field_text(former, "ca"),
+                              .revoked = field_text(former, "revoked")};
+    struct trust_error ignored;
+    struct trust_host host;
+
+    if (former == NULL || trust_host_read(dir, &host, &ignored) < 0 || host.has_authority)
         return NULL;
-    return has_doubted_for_long(dir, bundle) ? NULL : TAKE(dropped);
+    peer.port = host.trust_port;
+    json_object_set(confirming, "confirm", json_true());
+    /* The last one that was asked has confirmed. */
+    if (!most_confirm(json_object_get(former, "members"), &peer) ||
+        trust_call(&peer, "refresh", confirming, TRUST_PORT_MS, &bundle, &ignored) < 0)
+        return NULL;
+    return field_flag(bundle, "confirmed") && revokes_a_member(dir, bundle) ? TAKE(bundle) : NULL;
+}
+
+void trust_forget_way_back(const char *dir)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+
+    if (lock >= 0)
+        trust_file_remove(dir, TRUST_FORMER_FILE, &ignored);
 }

@@ -1,4 +1,5 @@
-/* Keeps a host that is no member from following a rescue or restore while its cluster still works. */
+/* Keeps a host that is no member from following a rescue or restore while its cluster still works,
+ * and leads it back once that cluster has removed the rescued member. */
 #ifndef CONCLAVE_TRUST_RIVALS_H
 #define CONCLAVE_TRUST_RIVALS_H
 
@@ -9,6 +10,11 @@
  * five minutes. Blocks only if the bundle drops them. */
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
                                    const json_t *bundle, const struct trust_host *host);
+/* A confirmed bundle of the members that this host has left for a rival, if they have removed that
+ * rival; otherwise NULL. `request` is that of a refresh. Blocks only if it has left any. */
+json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request);
+/* After that bundle is installed. */
+void trust_forget_way_back(const char *dir);
 /* Notes that this host's members have a quorum beside a rival, so that their next outage does not
  * take the host or its proxy to the rival. */
 void trust_note_split(const char *dir);

@@ -141,3 +141,24 @@ def test_hosts_do_not_stay_with_lost_members():
             until("it follows", lambda: app.conclave("cert", "renew", "--timeout=1s"))
         for host in (app, other):
             expect(f"the members of {host}", host.read("members"), f"n1={n1.address}\n")
+
+
+@needs_driver
+def test_hosts_return_from_the_rescue_of_a_removed_member():
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        expect("whether the hosts' keys are listed", [f"{h.key_id()} " in n1.read("host-keys") for h in (n2, app)], [True, True])
+        for host in (n2, app):
+            host.stop()
+        e.force(n2)  # while the member list that it knows still has it
+        insist(lambda: n1.ask("remove", name="n2"))
+        for host in (n1, n3):
+            host.stop()
+        n2.start()
+        insist(lambda: n2.ask("take-over"))
+        app.start()
+        until("it follows the only side that runs", lambda: app.read("members") == f"n2={n2.address}\n")
+        for host in (n1, n3):
+            host.start()
+        until("it returns", lambda: sorted(app.read("members").split()) == [f"n1={n1.address}", f"n3={n3.address}"])
+        expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.read("revoked")], [n2])

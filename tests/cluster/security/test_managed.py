@@ -310,6 +310,7 @@ def test_managed_renewal_and_rotation(target):
         threading.Thread(target=write, daemon=True).start()
         check(proxy, "the start")
         logged = [len(h.log()) for h in hosts]
+        site.list_keys(*hosts)
         old, new = site.ca, Authority(site.dir, "second")
         site.ca = new
         for host in hosts:

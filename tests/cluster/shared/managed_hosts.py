@@ -157,6 +157,11 @@ class Site(Cluster):
         self.members.append(Host(self, name, role))
         return self.members[-1]
 
+    def list_keys(self, *hosts):
+        """Tells all hosts that these are the enrolled ones."""
+        for reader in self.members:
+            reader.write("host-keys", "".join(f"{h.key_id} {h.role} {h.name}\n" for h in hosts).encode())
+
     @staticmethod
     def run(*hosts):
         for host in hosts:
