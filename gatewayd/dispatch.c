@@ -211,10 +211,10 @@ static void put_incarnation(void *backend, struct buf *out)
     const struct gatewayd *gw = backend;
     const struct proto_raft_status *raft = backend_status(gw->backend);
 
-    if (raft->election_timeout_ms == 0) /* raftd has sent no status yet */
+    if (raft->bootstrap == 0) /* also if raftd has sent no status yet */
         buf_append_bytes(out, BYTES_LIT(SERVER_INCARNATION_PENDING));
     else
-        buf_appendf(out, "%" PRIx64, raft->incarnation);
+        buf_appendf(out, "%" PRIx64 ";%" PRIx64, raft->incarnation, raft->bootstrap);
 }
 
 static void on_fence(struct backend_call *call, int outcome, struct bytes part,

@@ -189,7 +189,9 @@ static const struct check checks_of_host[] = {
     {"unfinished", .run = check_unfinished,
      .advice =
          "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
-    {"proxy", .run = check_proxy, .advice = "See `systemctl status conclave-proxy`."},
+    {"proxy", .run = check_proxy,
+     .advice =
+         "See `systemctl status conclave-proxy`. If it names another cluster or incarnation, the proxy follows other members than this host: see \"To reset the pin\" in docs/proxies.md. On an application host or standby of a managed cluster, run `conclave join` again instead."},
     {"renewal", .run = check_renewal,
      .advice = "See `systemctl status conclave-trust` here and on the members."},
     {"trust-port", check_trust_port,

@@ -67,6 +67,7 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u64(b, m->read_indexes_failed);
     wire_put_u64(b, m->election_timeout_ms);
     wire_put_u64(b, m->incarnation);
+    wire_put_u64(b, m->bootstrap);
     wire_put_str(b, m->repair);
 }
 
@@ -96,6 +97,7 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->read_indexes_failed = wire_get_u64(&r);
     ret->election_timeout_ms = wire_get_u64(&r);
     ret->incarnation = wire_get_u64(&r);
+    ret->bootstrap = wire_get_u64(&r);
     repair = wire_get_bytes(&r);
     if (repair.len >= sizeof(ret->repair))
         return -EBADMSG;

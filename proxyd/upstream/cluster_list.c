@@ -169,6 +169,14 @@ int cluster_list_load(const char *data_dir, struct cluster_list *ret,
 
         ret->left_clusters.ids[i] = text != NULL ? cluster_list_id(bytes_str(text)) : 0;
     }
+    for (size_t i = 0; i < ARRAY_LEN(ret->known.list); i++) {
+        const char *text = json_string_value(json_array_get(json_object_get(file, "Members"), i));
+
+        if (text != NULL && strchr(text, ';') != NULL)
+            ret->known.list[i] =
+                (struct known_member){cluster_list_id(bytes_str(text)),
+                                      cluster_list_id(bytes_str(strchr(text, ';') + 1))};
+    }
     ret_origin->urls = copy_string(file, "ConfiguredURLs");
     ret_origin->token = copy_string(file, "ConfiguredToken");
     json_decref(file);
@@ -187,6 +195,16 @@ static json_t *array_of_ids(const struct left_clusters *left)
 
     for (size_t i = 0; i < ARRAY_LEN(left->ids) && left->ids[i] != 0; i++)
         json_array_append_new(array, json_sprintf("%" PRIx64, left->ids[i]));
+    return array;
+}
+
+static json_t *array_of_members(const struct known_members *known)
+{
+    json_t *array = json_array();
+
+    for (size_t i = 0; i < ARRAY_LEN(known->list) && known->list[i].id != 0; i++)
+        json_array_append_new(array, json_sprintf("%" PRIx64 ";%" PRIx64, known->list[i].id,
+                                                  known->list[i].bootstrap));
     return array;
 }
 
@@ -215,6 +233,8 @@ char *cluster_list_format(const struct cluster_list *list, const struct cluster_
                             json_sprintf("%" PRIx64, list->left_incarnation));
     if (list->left_clusters.ids[0] != 0)
         json_object_set_new(file, "LeftClusterIDs", array_of_ids(&list->left_clusters));
+    if (list->known.list[0].id != 0)
+        json_object_set_new(file, "Members", array_of_members(&list->known));
     json_object_set_new(file, "ConfiguredURLs", json_string(origin->urls));
     json_object_set_new(file, "ConfiguredToken", json_string(origin->token));
     return json_dumps(file, JSON_COMPACT);

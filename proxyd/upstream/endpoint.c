@@ -80,7 +80,7 @@ static void set_fitness(struct endpoint *e, enum fitness checked)
 
 bool endpoint_is_usable(const struct endpoint *e)
 {
-    if (e->is_wiped || (e->was_empty && may_be_restored(e)))
+    if (e->is_wiped || e->is_second_bootstrap || (e->was_empty && may_be_restored(e)))
         return false;
     return e->is_up && !e->is_loop && !e->is_gone && pin_admits(e->args.pin, &e->identity) &&
            http_client_connected(pool_control(e->pool));
@@ -106,7 +106,7 @@ static void on_revision(void *user, const struct probe_result *result)
     e->revision_due = 0;
     e->identity.revision = revision;
     e->is_wiped = e->was_empty = e->was_empty && is_restored;
-    if (is_restored)
+    if (is_restored && !e->is_second_bootstrap)
         report(e, e->is_wiped ? ENDPOINT_CHANGED : ENDPOINT_RESTORED);
     set_fitness(e, FITNESS_FIT);
 }
@@ -121,7 +121,7 @@ static void on_identity(void *user, const struct probe_result *result)
     e->is_suspect = false;
     if (result->identity.cluster_id == e->identity.cluster_id &&
         !incarnations_differ(result->identity.incarnation, e->identity.incarnation)) {
-        if (!e->is_wiped)
+        if (!e->is_wiped && !e->is_second_bootstrap)
             pin_note_revision(e->args.pin, &result->identity);
         return;
     }
@@ -321,6 +321,7 @@ static void on_open(void *user, const struct identity *identity)
     e->lacks_readyz = e->refuses_status = e->is_suspect = e->is_logged_as_foreign = false;
     e->was_empty = pin_suspects_wipe(pin, identity, e->was_empty);
     e->is_wiped = e->is_low_on_space = false;
+    e->is_second_bootstrap = pin_knows_other_bootstrap(pin, identity);
     e->revision_due = is_behind ? pin->revision : 0;
     e->revision_due_epoch = pin->epoch;
     e->passed_over_beats = 0;
@@ -331,7 +332,8 @@ static void on_open(void *user, const struct identity *identity)
                                               .user = e});
     check(e);
     report(e, ENDPOINT_CHANGED);
-    pin_note_revision(pin, identity);
+    if (!e->is_second_bootstrap)
+        pin_note_revision(pin, identity);
 }
 
 static void on_lost(void *user, const char *why, bool is_loop)

@@ -42,6 +42,7 @@ struct endpoint {
     bool is_logged_as_foreign; /* on this connection */
     bool was_empty;            /* and has not caught up since, on any connection */
     bool is_wiped;             /* a linearizable read on this connection has confirmed that */
+    bool is_second_bootstrap;  /* by the pin's known members; members.c sets it */
     bool is_gone;              /* from the member list; freed when its calls are over */
     char *error;               /* why it was last lost; NULL while it is up and before that */
     struct identity identity;  /* while it is up */

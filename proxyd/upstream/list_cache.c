@@ -103,6 +103,7 @@ void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxy
                  conf->data_dir);
     if (remembers(c, "members")) {
         c->list.cluster_id = c->list.left_incarnation = 0;
+        c->list.known = (struct known_members){0};
         c->list.incarnation = (struct incarnation){0};
     }
     if (conf->sync_ns == 0)
@@ -201,6 +202,13 @@ void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct u
     c->list.cluster_id = cluster_id;
     save(c, has_new_pin);
     c->is_saved = true; /* after a failure too, or every poll would log it */
+}
+
+void list_cache_set_known(struct list_cache *c, const struct known_members *known)
+{
+    c->list.known = *known;
+    save(c, false);
+    c->is_saved = true;
 }
 
 void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation, uint64_t left)

@@ -27,5 +27,6 @@ void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct u
                        const struct url_list *clients);
 void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation,
                                 uint64_t left);
+void list_cache_set_known(struct list_cache *c, const struct known_members *known);
 
 #endif

@@ -2,11 +2,13 @@
 #include "proxyd/upstream/member_hosts.h"
 
 #include <inttypes.h>
+#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -42,6 +44,24 @@ void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls)
             add_host(address + 1, conf->peer_port, urls);
     }
     fclose(f);
+}
+
+char *member_hosts_own_address(const struct proxyd_conf *conf)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/host.json", conf->server.trust_dir);
+    json_auto_t *host = json_load_file(path, 0, NULL);
+
+    if (field_is(host, "address", "") || field_is(host, "role", "proxy"))
+        return NULL;
+    return xstrdup(field_text(host, "address"));
+}
+
+void member_hosts_add_own(const struct proxyd_conf *conf, struct url_list *urls)
+{
+    CLEANUP(freep) char *address = member_hosts_own_address(conf);
+
+    if (address != NULL)
+        add_host(address, conf->peer_port, urls);
 }
 
 bool member_hosts_are_split(const struct proxyd_conf *conf)

@@ -14,6 +14,7 @@
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
 #include "lib/util/advice.h"
+#include "lib/util/hosts.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
@@ -46,7 +47,8 @@ static bool is_managed(const struct members *m)
 
 static bool has_leader(const struct endpoint *e)
 {
-    return !e->is_wiped && (e->fitness == FITNESS_UNKNOWN || e->fitness >= FITNESS_LOW_ON_SPACE);
+    return !e->is_wiped && !e->is_second_bootstrap &&
+           (e->fitness == FITNESS_UNKNOWN || e->fitness >= FITNESS_LOW_ON_SPACE);
 }
 
 static void begin_epoch(struct members *m, uint64_t revision)
@@ -70,7 +72,8 @@ static void leave_former_members(struct members *m)
         peer_poll_soon(m->poll);
 }
 
-static void pin_cluster(struct members *m, uint64_t cluster_id)
+/* `why` is for the log; NULL: a rule of pin.h has decided. */
+static void pin_cluster(struct members *m, uint64_t cluster_id, const char *why)
 {
     uint64_t former = m->pin.cluster_id;
 
@@ -81,9 +84,14 @@ static void pin_cluster(struct members *m, uint64_t cluster_id)
     }
     m->pin.cluster_id = cluster_id;
     m->pin.incarnation = (struct incarnation){0};
+    m->cache.list.known = m->pin.known = (struct known_members){0};
     list_cache_update(&m->cache, cluster_id, NULL, NULL);
     if (former == 0) {
         log_info("serving cluster %" PRIx64, cluster_id);
+    } else if (why != NULL) {
+        log_warn("leaving cluster %" PRIx64 " for cluster %" PRIx64 ": %s", former, cluster_id,
+                 why);
+        leave_former_members(m);
     } else {
         log_warn("following a restore: %s of the members of cluster %" PRIx64
                  " now belongs to cluster %" PRIx64,
@@ -94,14 +102,18 @@ static void pin_cluster(struct members *m, uint64_t cluster_id)
         pin_note_revision(&m->pin, &e->identity);
 }
 
-static void pin_incarnation(struct members *m, struct incarnation incarnation)
+static void pin_incarnation(struct members *m, struct incarnation incarnation, const char *why)
 {
     struct incarnation former = m->pin.incarnation;
 
     m->pin.incarnation = incarnation;
     m->pin.left = former.number;
     list_cache_set_incarnation(&m->cache, incarnation, m->pin.left);
-    if (former.is_known) {
+    if (former.is_known && why != NULL) {
+        log_warn("leaving incarnation %" PRIx64 " of the cluster for incarnation %" PRIx64 ": %s",
+                 former.number, incarnation.number, why);
+        leave_former_members(m);
+    } else if (former.is_known) {
         log_warn("following a restore or a forced start: incarnation %" PRIx64
                  " of the cluster has no leader, so this proxy now serves incarnation %" PRIx64,
                  former.number, incarnation.number);
@@ -132,6 +144,62 @@ static bool must_stay(const struct members *m)
     return is_managed(m) && member_hosts_are_split(m->p->conf);
 }
 
+/* The member on this proxy's host, if it is connected and reports its incarnation. */
+static const struct endpoint *own_member(const struct members *m)
+{
+    FOR_EACH_ENDPOINT(e, m)
+        if (m->own_address != NULL && e->is_up && e->identity.incarnation.is_known &&
+            host_same_address(e->url.host, m->own_address))
+            return e;
+    return NULL;
+}
+
+/* Overrules pin.h, whose rules have to guess where the host knows. */
+static void follow_host(struct members *m, uint64_t cluster_id, struct incarnation incarnation,
+                        bool is_own)
+{
+    const char *why = is_own ? "this host's member is in that one"
+                             : "the members that this host knows have a leader in that one";
+
+    if (cluster_id != m->pin.cluster_id)
+        pin_cluster(m, cluster_id, why);
+    if (!m->pin.incarnation.is_known || incarnations_differ(incarnation, m->pin.incarnation))
+        pin_incarnation(m, incarnation, why);
+}
+
+/* Whether a founder has bootstrapped again, and no member that has served before has a leader. Members
+ * and lists that the proxy does not know may then be of the second cluster. */
+static bool suspects_second_bootstrap(const struct members *m)
+{
+    bool has_met_one = false;
+
+    FOR_EACH_ENDPOINT(e, m) {
+        if (e->is_up && pin_knows_other_bootstrap(&m->pin, &e->identity))
+            has_met_one = true;
+        else if (endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE &&
+                 pin_knows_member(&m->pin, e->identity.member_id))
+            return false;
+    }
+    return has_met_one;
+}
+
+/* The hosts of a managed cluster never bootstrap by themselves. */
+static void compare_bootstraps(struct members *m)
+{
+    bool suspects = suspects_second_bootstrap(m), has_news = false;
+
+    FOR_EACH_ENDPOINT(e, m) {
+        e->is_second_bootstrap = pin_knows_other_bootstrap(&m->pin, &e->identity) ||
+                                 (suspects && e->identity.bootstrap != 0 &&
+                                  e->identity.cluster_id == m->pin.cluster_id &&
+                                  !pin_knows_member(&m->pin, e->identity.member_id));
+        if (!is_managed(m) && endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE)
+            has_news = pin_note_member(&m->pin, &e->identity) || has_news;
+    }
+    if (has_news)
+        list_cache_set_known(&m->cache, &m->pin.known);
+}
+
 static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *votes)
 {
     struct pin_ballot ballot = {.votes = votes,
@@ -141,7 +209,7 @@ static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *v
 
     FOR_EACH_ENDPOINT(e, m) {
         ballot.endpoint_count += !e->is_loop;
-        if (e->is_up)
+        if (e->is_up && !pin_knows_other_bootstrap(&m->pin, &e->identity))
             votes[ballot.vote_count++] = (struct pin_vote){.cluster_id = e->identity.cluster_id,
                                                            .member_id = e->identity.member_id,
                                                            .first_revision = e->first_revision,
@@ -159,23 +227,48 @@ static void update_pin(struct members *m)
     struct pin_vote votes[ENDPOINTS_MAX];
     struct pin_ballot ballot = make_ballot(m, votes);
     uint64_t cluster_id = pin_choose(&m->pin, &ballot);
+    const struct endpoint *own = own_member(m);
     struct incarnation incarnation;
 
+    if (own != NULL) {
+        follow_host(m, own->identity.cluster_id, own->identity.incarnation, true);
+        return;
+    }
     if (cluster_id != m->pin.cluster_id)
-        pin_cluster(m, cluster_id);
+        pin_cluster(m, cluster_id, NULL);
     incarnation = pin_choose_incarnation(&m->pin, &ballot);
     if (incarnation.is_known != m->pin.incarnation.is_known ||
         incarnations_differ(incarnation, m->pin.incarnation))
-        pin_incarnation(m, incarnation);
+        pin_incarnation(m, incarnation, NULL);
+}
+
+static char *advise_reset(const struct members *m)
+{
+    CLEANUP(freep) char *dir = advice_path(m->p->conf->data_dir);
+
+    return strcmp(m->p->conf->remember, "cluster") == 0
+               ? xasprintf("stop the proxy, run `rm %s/" DATA_PROXY_CLUSTER "` and start it again",
+                           dir)
+               : xstrdup("restart the proxy");
 }
 
 static void log_foreign(const struct members *m, struct endpoint *e)
 {
     uint64_t id = e->identity.cluster_id;
-    CLEANUP(freep) char *dir = NULL, *advice = NULL;
+    CLEANUP(freep) char *advice = NULL;
 
     if (!e->is_up || m->pin.cluster_id == 0 || e->is_logged_as_foreign)
         return;
+    if (pin_knows_other_bootstrap(&m->pin, &e->identity)) {
+        e->is_logged_as_foreign = true;
+        advice = advise_reset(m);
+        log_warn(
+            "refusing the member at %s: it has bootstrapped again, and lacks the data that it has "
+            "served. Stop it, and recover the cluster from a member that has the data or from a "
+            "backup. If the cluster was emptied on purpose, %s",
+            e->url.text, advice);
+        return;
+    }
     if (e->is_wiped) {
         e->is_logged_as_foreign = true;
         log_warn("refusing the member at %s: it has bootstrapped again with an empty store, and "
@@ -194,11 +287,7 @@ static void log_foreign(const struct members *m, struct endpoint *e)
         return;
     }
     e->is_logged_as_foreign = true;
-    dir = advice_path(m->p->conf->data_dir);
-    advice = strcmp(m->p->conf->remember, "cluster") == 0
-                 ? xasprintf(
-                       "stop the proxy, run `rm %s/" DATA_PROXY_CLUSTER "` and start it again", dir)
-                 : xstrdup("restart the proxy");
+    advice = advise_reset(m);
     log_warn("refusing the member at %s: it belongs to cluster %" PRIx64
              ", and this proxy serves cluster %" PRIx64
              ". If the cluster was replaced on purpose, %s",
@@ -236,6 +325,7 @@ static bool is_passed_over(const struct members *m, const struct endpoint *e)
 static void review(struct members *m)
 {
     update_pin(m);
+    compare_bootstraps(m);
     FOR_EACH_ENDPOINT(e, m)
         log_foreign(m, e);
     find_fittest(m);
@@ -324,11 +414,13 @@ static bool on_peer_list(void *user, const struct cluster_list *list)
     struct members *m = user;
     bool all_serve = true;
 
+    if (suspects_second_bootstrap(m))
+        return false;
     m->member_count = list->member_count;
     list_cache_update(&m->cache, list->cluster_id != 0 ? list->cluster_id : m->pin.cluster_id,
                       &list->peers, NULL);
     if (m->pin.cluster_id == 0 && list->cluster_id != 0)
-        pin_cluster(m, list->cluster_id);
+        pin_cluster(m, list->cluster_id, NULL);
     set_endpoints(m, &list->clients);
     FOR_EACH_ENDPOINT(e, m)
         all_serve = all_serve && is_among_fittest(m, e->args.number);
@@ -344,10 +436,21 @@ static void on_other_list(void *user, const struct cluster_list *list)
             ? !is_outage(m) || pin_has_left(&m->pin, list->incarnation)
             : is_led(m) || pin_has_left_cluster(&m->pin, list->cluster_id))
         return;
-    if (must_stay(m))
+    if (must_stay(m) || own_member(m) != NULL)
         return;
     set_endpoints(m, &list->clients);
     review(m);
+}
+
+static bool on_host_list(void *user, const struct cluster_list *list, bool is_own)
+{
+    struct members *m = user;
+
+    /* What trustd knows may be outdated, so it does not end the service of members that work. */
+    if (!is_own && (own_member(m) != NULL || !(is_outage(m) || must_stay(m))))
+        return false;
+    follow_host(m, list->cluster_id, list->incarnation, is_own);
+    return true;
 }
 
 static bool is_outage_for_poll(void *user)
@@ -381,6 +484,8 @@ static void on_tick(void *user)
     loop_timer_start(m->tick, TICK_MS, 0);
     m->tick_count++;
     if (is_managed(m)) {
+        free(m->own_address);
+        m->own_address = member_hosts_own_address(m->p->conf);
         tls_context_refresh(m->tls);
         if (m->peer_tls != NULL)
             tls_context_refresh(m->peer_tls);
@@ -538,6 +643,7 @@ static int start_polling(struct members *m)
                                                          .configured = &m->cache.configured,
                                                          .on_list = on_peer_list,
                                                          .on_other_list = on_other_list,
+                                                         .on_host_list = on_host_list,
                                                          .is_outage = is_outage_for_poll,
                                                          .user = m},
                                 &m->cache.list.peers);
@@ -559,6 +665,7 @@ int members_new(struct proxyd *p, struct members **ret)
     m->pin.incarnation = m->cache.list.incarnation;
     m->pin.left = m->cache.list.left_incarnation;
     m->pin.left_clusters = m->cache.list.left_clusters;
+    m->pin.known = m->cache.list.known;
     r = proxyd_tls_new(p->conf, PROXYD_TLS_MEMBERS, &m->tls);
     if (r < 0)
         return r;
@@ -585,6 +692,7 @@ void members_free(struct members *m)
     tls_context_free(m->tls);
     tls_context_free(m->peer_tls);
     list_cache_fini(&m->cache);
+    free(m->own_address);
     free(m->status);
     buf_fini(&m->unavailable_text);
     free(m);

@@ -24,6 +24,7 @@ struct members {
     struct loop_timer *tick;
     uint64_t tick_count;
     uint64_t added_tick, led_tick; /* when an endpoint was last added, and one had a leader */
+    char *own_address;             /* of a managed member's or standby's host; otherwise NULL */
     bool has_list;
     void (*on_change)(void *user);
     void *change_user;

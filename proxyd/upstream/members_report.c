@@ -31,7 +31,7 @@ struct counts {
 static bool is_foreign(const struct members *m, const struct endpoint *e)
 {
     return e->is_up && m->pin.cluster_id != 0 &&
-           (e->is_wiped || e->identity.cluster_id != m->pin.cluster_id ||
+           (e->is_wiped || e->is_second_bootstrap || e->identity.cluster_id != m->pin.cluster_id ||
             incarnations_differ(e->identity.incarnation, m->pin.incarnation));
 }
 
@@ -50,7 +50,7 @@ static struct counts count(const struct members *m)
 
 static char *cause_of(const struct members *m, const struct endpoint *e)
 {
-    if (e->is_up && e->is_wiped)
+    if (e->is_up && (e->is_wiped || e->is_second_bootstrap))
         return xstrdup("has bootstrapped again with an empty store");
     if (is_foreign(m, e) && e->identity.cluster_id == m->pin.cluster_id)
         return xstrdup("is in another incarnation");

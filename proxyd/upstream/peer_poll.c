@@ -47,7 +47,8 @@ struct request {
 
 struct peer_poll {
     struct peer_poll_args args;
-    struct url_list configured; /* those of the arguments, and of a managed host's file */
+    struct url_list configured;   /* those of the arguments, and of a managed host's file */
+    struct url_list trusted, own; /* the members of that file, and this host's */
     struct url_list listed;
     struct url_list urls; /* those, and then the other configured ones */
     struct peer *peers;   /* one for each URL */
@@ -101,14 +102,36 @@ static void update_configured(struct peer_poll *poll)
     CLEANUP(url_list_fini) struct url_list listed = {0};
 
     cluster_list_add_all(&now, poll->args.configured);
-    if (is_managed(poll))
-        member_hosts_add(poll->args.p->conf, &now);
+    if (is_managed(poll)) {
+        url_list_fini(&poll->trusted);
+        url_list_fini(&poll->own);
+        poll->trusted = poll->own = (struct url_list){0};
+        member_hosts_add(poll->args.p->conf, &poll->trusted);
+        member_hosts_add_own(poll->args.p->conf, &poll->own);
+        cluster_list_add_all(&now, &poll->trusted);
+    }
     if (url_list_eq(&now, &poll->configured))
         return;
     url_list_fini(&poll->configured);
     cluster_list_add_all(&poll->configured, &now);
     cluster_list_add_all(&listed, &poll->listed);
     set_peers(poll, &listed);
+}
+
+static bool has_most_trusted(const struct peer_poll *poll, const struct url_list *peers)
+{
+    return 2 * cluster_list_overlap(peers, &poll->trusted) > poll->trusted.count;
+}
+
+/* Whether the proxy has followed a rescue or restore that its host does not follow. */
+static bool is_astray(const struct peer_poll *poll)
+{
+    const struct pin *pin = poll->args.pin;
+
+    return poll->trusted.count != 0 && pin->incarnation.number != 0 &&
+           (!has_most_trusted(poll, &poll->listed) ||
+            cluster_list_overlap(&poll->own, &poll->trusted) >
+                cluster_list_overlap(&poll->own, &poll->listed));
 }
 
 /* After following a rescue, the proxy still has the former list, and none of it responds. */
@@ -119,7 +142,7 @@ static size_t count_to_ask(const struct peer_poll *poll)
         (pinned.number != 0 || is_managed(poll)) && !poll->has_list && poll->failed_rounds != 0;
 
     return (pinned.is_known || is_managed(poll)) &&
-                   (may_be_stale || poll->args.is_outage(poll->args.user))
+                   (may_be_stale || is_astray(poll) || poll->args.is_outage(poll->args.user))
                ? poll->urls.count
                : poll->listed.count;
 }
@@ -175,7 +198,7 @@ static void accept_list(struct peer_poll *poll, const struct cluster_list *list,
         set_peers(poll, &list->peers);
     if (poll->args.p->conf->standby)
         spare_on_members(poll->args.p, json);
-    if (!list->is_whole)
+    if (!list->is_whole || is_astray(poll))
         poll->interval_ms = INTERVAL_MS_MIN;
     else if (all_serve)
         poll->interval_ms = refresh_ms(poll);
@@ -244,9 +267,25 @@ static void consider_other_incarnation(struct peer_poll *poll, const struct clus
     poll->args.on_other_list(poll->args.user, list);
 }
 
+static bool follows_host(struct peer_poll *poll, const struct cluster_list *list)
+{
+    const struct pin *pin = poll->args.pin;
+    const char *url = poll->urls.items[poll->request.peer];
+    bool is_own = cluster_list_has(&poll->own, url);
+
+    if (pin->cluster_id == 0 || list->cluster_id == 0 || !list->incarnation.is_known ||
+        (list->cluster_id == pin->cluster_id &&
+         !incarnations_differ(list->incarnation, pin->incarnation)))
+        return false;
+    if (!is_own && !(pin->incarnation.number != 0 && list->has_leader &&
+                     cluster_list_has(&poll->trusted, url) && has_most_trusted(poll, &list->peers)))
+        return false;
+    return poll->args.on_host_list(poll->args.user, list, is_own);
+}
+
 static void consider_list(struct peer_poll *poll, const struct cluster_list *list)
 {
-    uint64_t pinned = poll->args.pin->cluster_id;
+    uint64_t pinned = follows_host(poll, list) ? list->cluster_id : poll->args.pin->cluster_id;
 
     /* A former member's list is stale, or that of wiped hosts, unless it was rescued. In a
      * managed cluster, former members are revoked. */
@@ -306,6 +345,7 @@ static void on_closed(void *user, struct http_call *call, int error)
     } else {
         list.cluster_id = cluster_list_id(http_call_header(call, "x-etcd-cluster-id"));
         list.incarnation = incarnation_of_response(call);
+        list.has_leader = cluster_list_id(http_call_header(call, "x-conclave-leader")) != 0;
         log_refusal(poll, http_call_header(call, SPARE_REFUSED_HEADER));
         consider_list(poll, &list);
     }
@@ -443,6 +483,8 @@ void peer_poll_free(struct peer_poll *poll)
     loop_timer_free(poll->timer);
     forget_peers(poll);
     url_list_fini(&poll->configured);
+    url_list_fini(&poll->trusted);
+    url_list_fini(&poll->own);
     buf_fini(&poll->candidate);
     free(poll);
 }

@@ -25,6 +25,10 @@ struct peer_poll_args {
     /* The list of another cluster that a majority of the peers now belongs to; in a managed
      * cluster during an outage, any peer. */
     void (*on_other_list)(void *user, const struct cluster_list *list);
+    /* In a managed cluster, a list of another cluster or incarnation that this host belongs to: that
+     * of its own member or, once the proxy has followed a rescue or restore, one with a leader and
+     * with most of the members that trustd knows. Returns whether it is pinned now. */
+    bool (*on_host_list)(void *user, const struct cluster_list *list, bool is_own);
     /* While it is true, the configured peers that the list lacks are asked for a later rescue. */
     bool (*is_outage)(void *user);
     void *user;

@@ -10,7 +10,7 @@ struct tally {
     uint64_t cluster_id, revision;
     size_t endpoints, members; /* a member may have several endpoints */
     bool has_leader;
-    bool is_restored; /* a bootstrap has the incarnation 0 */
+    bool is_restored, is_bootstrapped; /* by the incarnation; neither, if none is reported */
 };
 
 bool pin_admits(const struct pin *pin, const struct identity *identity)
@@ -49,6 +49,39 @@ bool pin_suspects_wipe(const struct pin *pin, const struct identity *identity, b
            (was_empty || identity->revision <= EMPTY_REVISION);
 }
 
+static const struct known_member *find_known(const struct pin *pin, uint64_t member_id)
+{
+    for (size_t i = 0; i < ARRAY_LEN(pin->known.list); i++)
+        if (member_id != 0 && pin->known.list[i].id == member_id)
+            return &pin->known.list[i];
+    return NULL;
+}
+
+bool pin_knows_member(const struct pin *pin, uint64_t member_id)
+{
+    return find_known(pin, member_id) != NULL;
+}
+
+bool pin_knows_other_bootstrap(const struct pin *pin, const struct identity *identity)
+{
+    const struct known_member *known = find_known(pin, identity->member_id);
+
+    return identity->cluster_id == pin->cluster_id && identity->bootstrap > BOOTSTRAP_NO_FOUNDER &&
+           known != NULL && known->bootstrap != identity->bootstrap;
+}
+
+bool pin_note_member(struct pin *pin, const struct identity *identity)
+{
+    struct known_member *list = pin->known.list;
+
+    if (identity->bootstrap == 0 || identity->member_id == 0 ||
+        pin_knows_member(pin, identity->member_id))
+        return false;
+    memmove(list + 1, list, sizeof(pin->known.list) - sizeof(*list));
+    list[0] = (struct known_member){identity->member_id, identity->bootstrap};
+    return true;
+}
+
 void pin_note_revision(struct pin *pin, const struct identity *identity)
 {
     if (pin_admits(pin, identity))
@@ -81,6 +114,8 @@ static struct tally count_incarnation(const struct pin_ballot *b, uint64_t clust
         t.revision = MAX(t.revision, v->first_revision);
         t.has_leader = t.has_leader || v->has_leader;
         t.is_restored = t.is_restored || v->incarnation.number != 0;
+        t.is_bootstrapped =
+            t.is_bootstrapped || (v->incarnation.is_known && v->incarnation.number == 0);
     }
     return t;
 }
@@ -110,16 +145,19 @@ uint64_t pin_choose(const struct pin *pin, const struct pin_ballot *b)
 {
     struct tally other = strongest_other(pin, b);
     bool is_majority = other.members * 2 > b->member_count || other.endpoints == b->endpoint_count;
-    bool is_wiped = other.members == 1 && other.revision <= EMPTY_REVISION;
+    /* Following a re-created cluster would hide the loss of all keys, and of authentication. */
+    bool is_new = other.is_bootstrapped || (!other.is_restored && other.revision <= EMPTY_REVISION);
 
     if (other.members == 0)
         return pin->cluster_id;
     if (pin->cluster_id == 0)
         return is_majority || b->is_complete ? other.cluster_id : 0;
-    if (is_majority && !is_wiped && !count(b, pin->cluster_id).has_leader)
+    if (is_new)
+        return pin->cluster_id;
+    if (is_majority && !count(b, pin->cluster_id).has_leader)
         return other.cluster_id;
-    /* A managed cluster is restored on one member, and perhaps from an empty backup. */
-    if (b->is_managed && b->is_outage && other.has_leader && (!is_wiped || other.is_restored))
+    /* A managed cluster is restored on one member. */
+    if (b->is_managed && b->is_outage && other.has_leader)
         return other.cluster_id;
     return pin->cluster_id;
 }

@@ -18,6 +18,7 @@ struct pin {
     struct incarnation incarnation;
     uint64_t left; /* the incarnation that was served before that one, or 0 */
     struct left_clusters left_clusters;
+    struct known_members known;
 };
 /* Rules out a return to the pinned cluster, which is about to be replaced. */
 void pin_leave_cluster(struct pin *pin);
@@ -28,6 +29,11 @@ bool pin_has_left(const struct pin *pin, struct incarnation incarnation);
 bool pin_admits(const struct pin *pin, const struct identity *identity);
 /* Whether it may have bootstrapped again: the same settings give the same ID, and incarnation 0. */
 bool pin_suspects_wipe(const struct pin *pin, const struct identity *identity, bool was_empty);
+/* Whether it has certainly done so: it is a founder, and has served with another WAL. */
+bool pin_knows_other_bootstrap(const struct pin *pin, const struct identity *identity);
+bool pin_knows_member(const struct pin *pin, uint64_t member_id);
+/* For a member that serves. Returns whether it is new. */
+bool pin_note_member(struct pin *pin, const struct identity *identity);
 void pin_note_revision(struct pin *pin, const struct identity *identity);
 
 /* A connected endpoint. */

@@ -62,11 +62,14 @@ static void finish(struct probe *p, const struct probe_result *result)
 static void finish_with_identity(struct probe *p, const struct http_call *call,
                                  struct probe_result *result)
 {
-    if (bytes_eq(http_call_header(call, SERVER_INCARNATION_FIELD),
-                 BYTES_LIT(SERVER_INCARNATION_PENDING)))
+    struct bytes field = http_call_header(call, SERVER_INCARNATION_FIELD);
+
+    if (bytes_eq(field, BYTES_LIT(SERVER_INCARNATION_PENDING))) {
         result->error = "it is starting";
-    else
+    } else {
         result->identity.incarnation = incarnation_of_response(call);
+        result->identity.bootstrap = cluster_list_id(peek_after(field, ";"));
+    }
     finish(p, result);
 }
 

@@ -28,7 +28,9 @@ struct identity {
     uint64_t cluster_id, member_id, revision;
     uint64_t leader_id; /* only from Status; 0: not known */
     struct incarnation incarnation;
+    uint64_t bootstrap; /* as in proto_raft_status; 0: not reported */
 };
+enum { BOOTSTRAP_NO_FOUNDER = 1 };
 
 struct probe_result {
     const char *error; /* NULL: the identity is valid */

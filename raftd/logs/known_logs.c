@@ -61,6 +61,22 @@ enum log_verdict known_logs_judge_own(const struct log_claim *known, const struc
     return known_logs_judge(&theirs, own);
 }
 
+bool known_logs_are_of_other_history(const struct known_logs *k, const struct log_claim *own,
+                                     const struct log_claim *claims, size_t count)
+{
+    bool differs = false;
+
+    for (size_t i = 0; i < count; i++) {
+        const struct log_claim *known =
+            claims[i].member == own->member ? own : known_logs_find(k, claims[i].member);
+
+        if (known != NULL && known->log == claims[i].log)
+            return false;
+        differs = differs || (i != 0 && known != NULL);
+    }
+    return differs;
+}
+
 /* log_claims_decode refuses any other, so one such note would void the whole file. */
 static void assert_is_valid(const struct log_claim *c)
 {

@@ -58,6 +58,10 @@ enum log_verdict known_logs_judge(const struct known_logs *k, const struct log_c
 /* Judges the own log, whose newest batch is own->to, by another member's note. This also finds
  * a virtual machine that was put back with its memory, where the process is the same. */
 enum log_verdict known_logs_judge_own(const struct log_claim *known, const struct log_claim *own);
+/* Whether the sender of `claims`, its own and its notes, knows some member by another log, and shares
+ * no log with this member. Two bootstraps with the same IDs differ so. */
+bool known_logs_are_of_other_history(const struct known_logs *k, const struct log_claim *own,
+                                     const struct log_claim *claims, size_t count);
 /* Judges a member's claim about its own log, and notes the claim unless it is refused. */
 enum log_verdict known_logs_take(struct known_logs *k, const struct log_claim *c);
 /* Takes a third member's note, if it is better than ours. Two processes that wrote the same

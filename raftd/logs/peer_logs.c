@@ -15,6 +15,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -31,7 +32,7 @@
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 
-enum { TELL_MS = 1000 };
+enum { TELL_MS = 1000, OTHER_HISTORY_LOG_MS = 60000 };
 
 struct other {
     uint64_t id;
@@ -52,6 +53,7 @@ struct peer_logs {
     struct other others[PEERS_MAX];
     size_t count;
     uint64_t tell_at_ms;
+    struct log_pace other_history_pace;
     bool quorum_loss_logged;
     bool met;                /* some peer has been connected since the log was opened */
     struct log_claim former; /* the best note on this member heard before its log was opened */
@@ -275,6 +277,29 @@ static void overrule(struct peer_logs *l, const struct peer_frame *f, const stru
     o->is_overruled = true;
 }
 
+/* A member that both sides have met is refused by its log, but one that only the other side has met
+ * would bring its entries. A log that no leader has written to may still go either way. */
+static bool is_of_second_bootstrap(struct peer_logs *l, const struct log_claim *claims,
+                                   size_t count)
+{
+    struct wal *wal = disk_wal(l->args.disk);
+    const struct log_claim own = own_log_claim(l->own);
+    uint64_t last = wal_info(wal)->last_index, term = 0;
+
+    (void)wal_entry_term(wal, last, &term);
+    if (last == 0 || term == 1 || identity_is_in_later_incarnation(disk_identity(l->args.disk)) ||
+        !known_logs_are_of_other_history(l->known, &own, claims, count))
+        return false;
+    if (log_pace_every(&l->other_history_pace, OTHER_HISTORY_LOG_MS, self_now_ms(l->args.self),
+                       NULL))
+        log_error(
+            "member %016" PRIx64 " has another history than this member: hosts without data "
+            "have bootstrapped a second cluster with the same IDs. They ignore each other. "
+            "Keep the side that has the right data, and replace the members of the other side",
+            claims[0].member);
+    return true;
+}
+
 static void keep_early(struct peer_logs *l, const struct log_claim *c)
 {
     for (size_t i = 0; i < ARRAY_LEN(l->early); i++) {
@@ -321,8 +346,12 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
         if (l->own == NULL && claims[i].to >= l->former.to)
             l->former = claims[i]; /* birth/birth.c ends the member when it has the member list. */
     }
-    if (l->own == NULL)
+    if (l->own == NULL) {
         keep_early(l, &claims[0]);
+    } else if (is_of_second_bootstrap(l, claims, count)) {
+        overrule(l, f, &claims[0]);
+        return 0;
+    }
     if (l->own == NULL || !take_claim(l, f, &claims[0]))
         return 0;
     if (!takes_notes(l, claims, count))

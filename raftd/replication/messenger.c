@@ -11,6 +11,7 @@
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/roster.h"
+#include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
 #include "raftd/requests/api2.h"
@@ -67,6 +68,14 @@ static void count_append(struct messenger *ms, const struct raft_msg *m, size_t 
         appends_acknowledged(&ms->appends, m->from, m->log_index, loop_clock_ns());
 }
 
+/* The notes on its log are gone, so nothing else shows that a removed founder has bootstrapped again. */
+static bool is_removed(const struct messenger *ms, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(roster_members(ms->args.roster), id);
+
+    return m != NULL && m->removed;
+}
+
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
                        const struct peer_frame *f)
 {
@@ -81,6 +90,11 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return 0;
     if (peer_raft_msg_decode(f->body, h, &m) != 0)
         return -EBADMSG;
+    if ((m.type == RAFT_MSG_APPEND || m.type == RAFT_MSG_HEARTBEAT) &&
+        raft_leader(raft) != h->from && is_removed(ms, h->from)) {
+        raft_msg_fini(&m);
+        return 0;
+    }
     own_log_check_append(ms->args.self, roster_members(ms->args.roster), raft, &m);
     count_append(ms, &m, f->body.len);
     feed_on_message(ms->args.feed, &m);

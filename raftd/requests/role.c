@@ -58,6 +58,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
         .cluster_id = ro->args.self->cluster_id,
         .member_id = ro->args.self->member_id,
         .incarnation = identity_incarnation(ro->args.identity),
+        .bootstrap = identity_bootstrap(ro->args.identity),
         .member_state = states_own(ro->args.states)->state,
         .applied_index = feed_applied_index(ro->args.feed),
         .leader_changes = consensus_leader_changes(ro->args.consensus),
@@ -119,7 +120,7 @@ bool role_push(struct role *ro, bool grant)
         told->all_upgraded == states_all_upgraded(ro->args.states) &&
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
         told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
-        grant == ro->granted)
+        told->bootstrap == identity_bootstrap(ro->args.identity) && grant == ro->granted)
         return false;
     role_get_status(ro, &now);
     now.local_reads = grant;

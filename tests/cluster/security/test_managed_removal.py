@@ -1,0 +1,96 @@
+"""What a removed host has forged or rescued keeps no connection and no proxy. The tests play the trust daemon."""
+
+import contextlib
+import json
+import ssl
+
+from tests.cluster.shared.managed_hosts import Authority, Host, Site
+from tests.lib import expect, options, throughout, until
+from tests.lib.harness import Target
+
+
+def is_closed(connection: ssl.SSLSocket) -> bool:
+    connection.settimeout(0.2)
+    try:
+        return connection.recv(4096) == b""
+    except TimeoutError:
+        return False
+    except (ConnectionError, ssl.SSLError):
+        return True
+
+
+def test_dropping_a_ca_closes_its_connections(target: Target) -> None:
+    with Site(target, 1) as site, contextlib.ExitStack() as stack:
+        n1, app, upgraded = site.founders[0], site.add("app", "proxy"), site.add("upgraded", "proxy")
+        member, client = site.add("forged", "member"), site.add("root", "client")
+        site.list_keys(n1, app, upgraded)
+        upgraded.certify("member")
+        old, new = site.ca, Authority(site.dir, "second")
+        site.ca = new
+        n1.certify(chain=old.cross_sign(new))
+        renewed = site.add("renewed", "client")
+        n1.write("ca.pem", old.pem + new.pem)
+        site.run(n1)
+
+        def watch(caller: Host) -> ssl.SSLSocket:
+            connection = stack.enter_context(caller.connect(n1, site.client_port))
+            connection.sendall(b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            expect("the start of a watch", connection.recv(4096)[:12], b"HTTP/1.1 200")
+            return connection
+
+        def greet(caller: Host) -> ssl.SSLSocket:
+            connection = stack.enter_context(caller.connect(n1, site.peer_port))
+            connection.sendall(b"CNVP\1\0\0\0" + bytes(36))
+            expect("the response to a member's header", connection.recv(4096)[:4], b"CNVP")
+            return connection
+
+        kept = {"an enrolled host": watch(app), "a client of the new CA": watch(renewed)}
+        closed = {"a client": watch(client), "a forged member": greet(member), "a proxy's key as a member": greet(upgraded)}
+        n1.write("ca.pem", new.pem)
+        for name, connection in closed.items():
+            until(f"the connection of {name} is closed", lambda c=connection: is_closed(c))
+        expect("other closed connections", [name for name, connection in kept.items() if is_closed(connection)], [])
+        site.stop()
+
+
+def value_at(proxy: Host) -> str:
+    return proxy.ctl("--command-timeout=1s", "get", "side", "--consistency=s", "--print-value-only")[1].strip()
+
+
+def split(site: Site, proxy: Host) -> tuple[Host, Host, Host]:
+    """n2 is removed while it is down, and then rescued. The proxy has missed that, and only n2 runs."""
+    n1, n2, n3 = site.founders
+    proxy.write("members", "".join(f"{h.name}={h.ip}\n" for h in site.founders).encode())
+    site.run(n1, n2, n3, proxy)
+    until("a write", lambda: proxy.ctl("put", "side", "real")[0] == 0)
+    listed = json.loads(n1.ctl("member", "list", "-w", "json")[1])["members"]
+    for host in proxy, n2:
+        host.stop()
+    until("n2 is removed", lambda: n1.ctl("member", "remove", next(f"{m['ID']:x}" for m in listed if m["name"] == "n2"))[0] == 0)
+    for host in n1, n3:
+        host.stop()
+    n2.flags = ["--force-new-cluster"]
+    site.run(n2)
+    until("a write at n2", lambda: n2.ctl("put", "side", "rescued")[0] == 0)
+    return n1, n2, n3
+
+
+@options(cases=("member", "application"))
+def test_captured_proxy_returns(case: str, target: Target) -> None:
+    with Site(target, 3) as site:
+        proxy = site.add("app", "proxy")
+        n1, n2, n3 = split(site, proxy)
+        if case == "member":
+            proxy.write("host.json", json.dumps({"role": "member", "address": n3.ip}).encode())
+        proxy.start()
+        until("the proxy follows the only side that runs", lambda: value_at(proxy) == "rescued")
+        if case == "member":
+            n3.start()
+            until("the proxy returns to its member, which has no quorum", lambda: value_at(proxy) == "real")
+            throughout("it stays there", lambda: value_at(proxy) != "rescued", 7)
+        else:
+            site.run(n1, n3)
+            proxy.write("members", f"n1={n1.ip}\nn3={n3.ip}\n".encode())
+            proxy.revoke(n2)
+            until("the proxy returns", lambda: value_at(proxy) == "real")
+        site.stop()
