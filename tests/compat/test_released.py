@@ -31,7 +31,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 
 COMPACTED, REVISION = 150, 308
 # HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
-HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295}
+HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295, "6f6fbf4": 3667911945}
 WITHOUT_V2 = {"c14bcbf"}
 BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
 MIXED = {"needs": lambda commit: ["install", f"released:{commit}"], "not_on_etcd": "it is about releases of Conclave"}
@@ -127,6 +127,11 @@ def v2_tree(member):
         return response.read()
 
 
+def v2_expiration(member, key):
+    with urllib.request.urlopen(f"http://{member.address}/v2/keys/{key}", timeout=10) as response:
+        return json.load(response)["node"]["expiration"]
+
+
 @options(cases={f"{commit}-{name}": (commit, name) for commit in HASHES for name in ("killed", "clean")},
          not_on_etcd=MIXED["not_on_etcd"])
 def test_opens_directory(case, target):
@@ -205,6 +210,8 @@ class Mixed:
             self.count += 1
         if self.has_v2:
             expect("a v2 write", v2_put(member, f"n{self.count}")[0], 201)
+            # The tree does not list it, since the members count its TTL down.
+            expect("a v2 write with a TTL", v2_put(member, f"_timed{self.count}?ttl=3600")[0], 201)
 
     def view(self, member):
         """The keys now and at the compact revision, the hash of the history, and the v2 tree."""
@@ -213,9 +220,11 @@ class Mixed:
             with member.client() as c:
                 r = c.maintenance.HashKV(pb.HashKVRequest(revision=now[1]), timeout=10)
             return (now, member.contents(self.compacted), r.hash, r.compact_revision,
-                    self.has_v2 and v2_tree(member))
+                    self.has_v2 and (v2_tree(member), v2_expiration(member, f"_timed{self.count}")))
         except grpc.RpcError as e:
             return member.name, e.details()
+        except urllib.error.HTTPError as e:
+            return member.name, e.code
 
     def wait_equal(self):
         until("all have the same", lambda: len({self.view(m) for m in self.cluster.members}) == 1)
