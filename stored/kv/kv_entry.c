@@ -58,6 +58,7 @@ static struct kv_history *history_drop(struct kv_history *h, uint32_t drop)
     h->cap -= drop;
     h->count -= drop;
     h->generations_end = h->generations_end > drop ? h->generations_end - drop : 0;
+    h->found_from = h->found_end = 0;
     if (h->count > MOVE_CELLS_MAX && h->count > h->dropped / 8)
         return h;
     h = history_slide(h);
@@ -76,7 +77,7 @@ void kv_entry_reserve(struct kv_entry *e, uint32_t more)
     huge_pages_follow();
     if (h == NULL) {
         h = xmalloc(sizeof(*h) + cap * sizeof(h->cells[0]));
-        h->count = h->generations_end = h->last_found = h->dropped = 0;
+        h->count = h->generations_end = h->found_from = h->found_end = h->dropped = 0;
     } else {
         h = xrealloc(history_slide(h), sizeof(*h) + cap * sizeof(h->cells[0]));
     }
@@ -116,7 +117,7 @@ void kv_entry_set_history(struct kv_entry *e, const void *cells, uint32_t count)
         return;
     h = e->history = xmalloc(sizeof(*h) + count * sizeof(h->cells[0]));
     h->count = h->cap = count;
-    h->generations_end = h->last_found = h->dropped = 0;
+    h->generations_end = h->found_from = h->found_end = h->dropped = 0;
     memcpy(h->cells, cells, count * sizeof(h->cells[0]));
     for (uint32_t i = 0; i < count; i++)
         if (h->cells[i].size == KV_CELL_DELETED)
@@ -178,14 +179,17 @@ void kv_entry_set_sub(struct kv_entry *e, int64_t main, uint32_t old_sub, uint32
  * long, and who reads its versions one by one is not to look for its end each time. */
 static uint32_t find_generation(struct kv_history *h, uint32_t i)
 {
-    uint32_t j = h->last_found;
+    uint32_t j = i;
 
-    if (j > i && j < h->count && is_generation(&h->cells[j]) &&
-        h->cells[i].main >= h->cells[j].main)
-        return j;
-    for (j = i + 1; !is_generation(&h->cells[j]); j++)
+    if (i >= h->found_from && i < h->found_end)
+        return h->found_end;
+    for (; !is_generation(&h->cells[j]); j++) {
         assert(j + 1 < h->count);
-    h->last_found = j;
+        if (j == h->found_from && j < h->found_end)
+            j = h->found_end - 1;
+    }
+    h->found_from = i;
+    h->found_end = j;
     return j;
 }
 

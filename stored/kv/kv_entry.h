@@ -33,9 +33,9 @@ enum {
 
 struct kv_history {
     uint32_t count, cap;
-    uint32_t generations_end; /* cells before it belong to ended generations */
-    uint32_t last_found; /* the cell that ends the generation somebody asked for last; a hint */
-    uint32_t dropped;    /* The allocation begins so many cells before this struct. */
+    uint32_t generations_end;       /* cells before it belong to ended generations */
+    uint32_t found_from, found_end; /* puts of one generation, and the cell that ends it; a hint */
+    uint32_t dropped;               /* The allocation begins so many cells before this struct. */
     struct kv_cell cells[];
 };
 

@@ -1209,7 +1209,7 @@ Test(kv_entry, long_generations)
                 cr_assert_eq(v.main, create + which - 1);
                 cr_assert_eq(v.create_revision, create);
                 cr_assert_eq(v.version, which);
-                cr_assert_eq(e->history->last_found, end);
+                cr_assert_eq(e->history->found_end, end);
             }
         }
     }
